@@ -1,4 +1,4 @@
-# What people and CI run; docs/testing.md describes the tests. Each target installs what a fresh
+# What people and CI run; docs/internals/testing.md describes the tests. Each target installs what a fresh
 # Debian machine lacks, and installs nothing when everything is there.
 
 CARGO ?= cargo

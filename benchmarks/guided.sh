@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds shardline by its own profile, into target/guided: once with counters, which sysbench fills, and once by
-# these. See docs/decisions/0054-guided-builds.md.
+# these. See docs/performance.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

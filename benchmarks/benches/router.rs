@@ -42,7 +42,7 @@ fn hit_and_bind_prepared(bencher: Bencher<'_, '_>) {
 
 #[divan::bench(args = STATEMENTS)]
 fn miss(bencher: Bencher<'_, '_>, sql: &str) {
-    let mut session = Session::forgetful().expect("the catalog is within the limits");
+    let mut session = Session::always_missing().expect("the catalog is within the limits");
     let texts = for_all_tables(sql);
     let mut next = 0;
     bencher.bench_local(|| {

@@ -6,7 +6,7 @@ use divan::{
     Bencher, black_box,
     counter::{BytesCount, ItemsCount},
 };
-use shardline_benchmarks::budget::rows::{SHARDS, Shards, result, walk};
+use shardline_benchmarks::budget::rows::{SHARDS, ShardResults, result, walk};
 use shardline_wire::packet::{self, Deframer};
 
 /// The allocator that the `shardline` binary uses.
@@ -52,7 +52,7 @@ fn deframe(bencher: Bencher<'_, '_>, rows: usize) {
 
 #[divan::bench(args = [1, 100, 10_000])]
 fn ordered_merge(bencher: Bencher<'_, '_>, rows: usize) {
-    let shards = Shards::ordered(rows).expect("the statement is a scatter");
+    let shards = ShardResults::ordered(rows).expect("the statement is a scatter");
     bencher
         .counter(ItemsCount::new(rows * SHARDS))
         .bench_local(|| black_box(&shards).merge().is_ok());
@@ -60,7 +60,7 @@ fn ordered_merge(bencher: Bencher<'_, '_>, rows: usize) {
 
 #[divan::bench(args = [1, 100, 10_000])]
 fn group_merge(bencher: Bencher<'_, '_>, groups: usize) {
-    let shards = Shards::grouped(groups).expect("the statement is a scatter");
+    let shards = ShardResults::grouped(groups).expect("the statement is a scatter");
     bencher
         .counter(ItemsCount::new(groups * SHARDS))
         .bench_local(|| black_box(&shards).merge().is_ok());

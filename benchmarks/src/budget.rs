@@ -10,7 +10,7 @@ pub mod rows;
 use anyhow::Context;
 use cases::CASES;
 use clap::Args as ClapArgs;
-use record::{Record, Verdict};
+use record::{BudgetFile, Verdict};
 use std::{
     path::PathBuf,
     process::{Command, ExitCode},
@@ -58,7 +58,7 @@ fn compiler() -> anyhow::Result<String> {
 }
 
 fn record(args: &Args, compiler: String) -> anyhow::Result<ExitCode> {
-    let mut record = Record { compiler, ..Record::default() };
+    let mut record = BudgetFile { compiler, ..BudgetFile::default() };
     for case in CASES {
         let count = count::instructions(case)?;
         println!("{:>26} {count:>9}  {}", case.name, case.about);
@@ -71,7 +71,7 @@ fn record(args: &Args, compiler: String) -> anyhow::Result<ExitCode> {
 
 fn check(args: &Args, compiler: &str) -> anyhow::Result<ExitCode> {
     let again = "shardline-bench budget --record";
-    let record = Record::read(&args.file)?;
+    let record = BudgetFile::read(&args.file)?;
     let margin = args.margin.unwrap_or_else(|| record.margin_percent(compiler));
     if compiler != record.compiler {
         println!(
@@ -87,7 +87,7 @@ fn check(args: &Args, compiler: &str) -> anyhow::Result<ExitCode> {
         let verdict = record.verdict(case.name, count, margin);
         let budget = record.instructions.get(case.name).copied().unwrap_or_default();
         let remark = match verdict {
-            Verdict::Kept => "",
+            Verdict::WithinBudget => "",
             Verdict::Better => "  better",
             Verdict::Unknown => "  has no budget",
             Verdict::Exceeded => "  EXCEEDED",

@@ -7,15 +7,15 @@ mod slow_reader;
 use crate::{
     macro_run::machine::Machine,
     peers::{
-        bed::Bed,
         data::{Sizes, TableSet},
-        processor,
+        fixture::PeerFixture,
         target::Target,
+        usage,
     },
 };
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
-use report::{Figures, Report};
+use report::{MemoryResult, Report};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shardline_tests::sql;
 use std::{path::PathBuf, process::ExitCode, time::Duration};
@@ -103,7 +103,7 @@ fn raise_file_limit(needed: u64) -> Result<()> {
 
 async fn measure(args: &Args) -> Result<Report> {
     let machine = Machine::ask()?;
-    let mut bed = Bed::start(&args.targets).await?;
+    let mut bed = PeerFixture::start(&args.targets).await?;
     let sizes = Sizes { table: args.table_rows, scatter: 0 };
     bed.load(TableSet::Sbtest, sizes).await?;
     let mut figures = Vec::new();
@@ -121,7 +121,7 @@ async fn measure(args: &Args) -> Result<Report> {
             .await
             .with_context(|| format!("measuring idle connections on {name}"))?;
         eprintln!("{name}: {} connections, {before} KiB -> {after} KiB", args.connections);
-        figures.push(Figures {
+        figures.push(MemoryResult {
             target: name,
             connections: args.connections,
             before_kib: before,
@@ -137,10 +137,10 @@ async fn idle_connections(args: &Args, target: &Target) -> Result<(u64, u64)> {
     let pid = target.proxy_pid()?;
     drop(connect_all(args, target, WARM_UP_CONNECTIONS).await?);
     tokio::time::sleep(REST).await;
-    let before = processor::resident_kib(pid)?;
+    let before = usage::resident_kib(pid)?;
     let mut idle = connect_all(args, target, args.connections).await?;
     tokio::time::sleep(REST).await;
-    let after = processor::resident_kib(pid)?;
+    let after = usage::resident_kib(pid)?;
     // Check that a sample of the connections still works.
     for conn in idle.iter_mut().step_by(100) {
         point_select(conn, 1).await?;

@@ -16,7 +16,7 @@ use anyhow::Context;
 use shardline_model::{
     catalog::{Catalog, Column, ServerAddress, UniqueKey},
     change::Change,
-    declared::{ShardingFunction, TableDefinition, TableSharding},
+    table_definition::{ShardingFunction, TableDefinition, TableSharding},
 };
 use std::sync::Arc;
 

@@ -11,11 +11,11 @@ pub mod sysbench;
 pub mod workload;
 
 use crate::peers::{
-    bed::{Bed, USUAL},
     data::{Sizes, TableSet},
-    foreign::Foreign,
-    processor,
+    external::ExternalPeer,
+    fixture::{DEFAULT_TARGETS, PeerFixture},
     target::Target,
+    usage,
 };
 use anyhow::{Context, Result, ensure};
 use machine::Machine;
@@ -52,11 +52,11 @@ pub struct Args {
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub clients: Vec<u32>,
     /// Targets to measure
-    #[arg(long, value_delimiter = ',', value_name = "NAMES", default_values = USUAL)]
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", default_values = DEFAULT_TARGETS)]
     pub targets: Vec<String>,
     /// Add a running target, as name=host:port; tables are created in its database shardline_bench
     #[arg(long, value_name = "PEER")]
-    pub peer: Vec<Foreign>,
+    pub peer: Vec<ExternalPeer>,
     /// Credentials for --peer targets, as user:password
     #[arg(long, value_name = "LOGIN", default_value = "root:")]
     pub peer_login: String,
@@ -144,7 +144,7 @@ async fn measure(args: &Args) -> Result<Results> {
     let workloads =
         if args.workloads.is_empty() { vec![String::new()] } else { args.workloads.clone() };
     let workloads = workload::find(&workloads)?;
-    let mut bed = Bed::start(&args.targets).await?;
+    let mut bed = PeerFixture::start(&args.targets).await?;
     let (user, password) = args.peer_login.split_once(':').context("expected user:password")?;
     for peer in &args.peer {
         bed.add_foreign(peer, user, password);
@@ -179,7 +179,7 @@ async fn measure(args: &Args) -> Result<Results> {
 
 struct Bench<'a> {
     args: &'a Args,
-    bed: Bed,
+    bed: PeerFixture,
     scripts: Scripts,
 }
 
@@ -246,12 +246,12 @@ impl Bench<'_> {
         let pids: BTreeSet<u32> =
             targets.flat_map(|target| target.servers.iter().copied()).collect();
         let pids: Vec<u32> = pids.into_iter().collect();
-        let mut before = processor::used_together_us(&pids)?;
+        let mut before = usage::used_together_us(&pids)?;
         let mut waited = Duration::ZERO;
         while waited < SETTLE_MAX {
             tokio::time::sleep(SETTLE_STEP).await;
             waited += SETTLE_STEP;
-            let now = processor::used_together_us(&pids)?;
+            let now = usage::used_together_us(&pids)?;
             // One tick of the kernel's clock is 10 ms.
             if now - before <= 10_000 {
                 break;

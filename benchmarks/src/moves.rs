@@ -1,13 +1,13 @@
 //! Benchmarks data moves: copy speed compared with `mariadb-dump | mariadb`, and client latency at
 //! 50% of peak throughput during the copy and during each cutover.
 
-mod bed;
 mod clients;
+mod fixture;
 mod report;
 
 use anyhow::{Context, Result, ensure};
-use bed::Bed;
 use clients::Clients;
+use fixture::MoveFixture;
 use report::Report;
 use std::{path::PathBuf, time::Duration};
 
@@ -57,14 +57,14 @@ async fn measure(args: &Args) -> Result<()> {
         args.clients > 0 && args.turns > 0 && args.rows > 1_000,
         "--clients and --turns must be at least 1, and --rows must exceed 1000"
     );
-    let mut bed = Bed::start(args.rows).await?;
+    let mut bed = MoveFixture::start(args.rows).await?;
     let mut report = Report { clients: args.clients, ..Report::default() };
     for _ in 0..args.turns {
         report.dumps_s.push(bed.dump().await?.as_secs_f64());
         let (job, took) = bed.copy().await?;
         report.copies_s.push(took.as_secs_f64());
         report.rows = job.rows;
-        bed.wish(&job.id, "cancel").await?;
+        bed.call_job_verb(&job.id, "cancel").await?;
         bed.reaches(&job.id, &["cancelled"]).await?;
     }
     let clients = Clients::start(&bed, args.clients, None).await?;
@@ -77,16 +77,16 @@ async fn measure(args: &Args) -> Result<()> {
     let (job, took) = bed.copy().await?;
     report.copying = clients.since_last();
     report.yielding_s = took.as_secs_f64();
-    bed.wish(&job.id, "cancel").await?;
+    bed.call_job_verb(&job.id, "cancel").await?;
     bed.reaches(&job.id, &["cancelled"]).await?;
     for number in 0..args.switches.div_ceil(2) {
-        let first = (number as u16 * SLOTS) % bed::HALF.end;
+        let first = (number as u16 * SLOTS) % fixture::HALF.end;
         let id = bed.begin(&(first..first + SLOTS), "moved").await?;
         for (phase, verb) in [("watching", "rollback"), ("rolled back", "")] {
-            let told = bed.reaches_beside(&id, phase, &clients).await?;
+            let told = bed.wait_for_cutover(&id, phase, &clients).await?;
             report.pauses_ms.push(told);
             if !verb.is_empty() {
-                bed.wish(&id, verb).await?;
+                bed.call_job_verb(&id, verb).await?;
             }
         }
     }

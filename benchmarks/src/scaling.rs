@@ -2,8 +2,8 @@
 //! cost per query by number of shards, tables and plans.
 
 mod client;
+mod cluster;
 mod cost;
-mod front;
 mod report;
 mod routing;
 mod slowdisk;
@@ -58,7 +58,7 @@ impl Part {
 
 /// Duration and repetition count of a measurement.
 #[derive(Clone, Copy, Debug)]
-struct Effort {
+struct RunLength {
     seconds: u64,
     repetitions: u64,
 }
@@ -73,18 +73,18 @@ pub fn run(args: Args) -> Result<()> {
 }
 
 async fn measure(args: &Args) -> Result<()> {
-    let effort = Effort { seconds: args.seconds, repetitions: args.repetitions };
+    let effort = RunLength { seconds: args.seconds, repetitions: args.repetitions };
     let parts = if args.part.is_empty() { &Part::ALL[..] } else { &args.part };
     for part in parts {
         let mut results = Results::read(&args.results)?;
         results.machine = Some(Machine::ask()?);
         match part {
             Part::Latency => {
-                let method = writes::Method::latency();
+                let method = writes::ThrottleMethod::latency();
                 results.latency = Some(method.measure(&writes::SHARDS, effort).await?);
             }
             Part::Bandwidth => {
-                let method = writes::Method::bandwidth();
+                let method = writes::ThrottleMethod::bandwidth();
                 results.bandwidth = Some(method.measure(&writes::SHARDS, effort).await?);
             }
             Part::Router => results.router = routing::measure(effort.repetitions)?,
@@ -100,8 +100,8 @@ async fn measure(args: &Args) -> Result<()> {
 }
 
 async fn smoke() -> Result<()> {
-    let effort = Effort { seconds: 2, repetitions: 1 };
-    let growth = writes::Method::latency().measure(&[1, 2], effort).await?;
+    let effort = RunLength { seconds: 2, repetitions: 1 };
+    let growth = writes::ThrottleMethod::latency().measure(&[1, 2], effort).await?;
     for rate in growth.rates.iter().filter(|rate| rate.shards > 1) {
         let times = growth.of_one_shard(rate);
         let (name, shards) = (&rate.workload, rate.shards);

@@ -1,13 +1,13 @@
 //! Compares cross-shard query latency on three servers, through Shardline and MariaDB's Spider,
 //! with a single server that has the same rows. The runs are interleaved.
 
-mod bed;
+mod fixture;
 mod report;
 mod spider;
 mod statement;
 
 use anyhow::{Context, Result, ensure};
-use bed::Bed;
+use fixture::ScatterFixture;
 use mysql_async::{Conn, prelude::Queryable};
 use report::Report;
 use statement::{STATEMENTS, Statement};
@@ -49,7 +49,7 @@ pub fn run(args: Args) -> Result<()> {
 }
 
 async fn measure(args: &Args) -> Result<()> {
-    let bed = Bed::start(args.rows).await?;
+    let bed = ScatterFixture::start(args.rows).await?;
     let mut peers = Vec::new();
     for (name, conn) in bed.peers().await? {
         if args.peer.as_ref().is_none_or(|wanted| name.contains(wanted.as_str())) {

@@ -2,12 +2,12 @@
 //! on the same servers, and single writes with the guard off and on. The cases are interleaved, so
 //! that their ratios are meaningful on a shared machine.
 
-mod bed;
+mod fixture;
 mod report;
 mod work;
 
 use anyhow::{Context, Result, ensure};
-use bed::Bed;
+use fixture::TransactionFixture;
 use report::Report;
 use std::{path::PathBuf, time::Duration};
 pub use work::Case;
@@ -52,7 +52,7 @@ async fn measure(args: &Args) -> Result<()> {
         false => (args.turns, Duration::from_secs(args.seconds)),
     };
     ensure!(args.clients > 0 && turns > 0, "--clients and --turns must be at least 1");
-    let bed = Bed::start().await?;
+    let bed = TransactionFixture::start().await?;
     let mut workers = Vec::new();
     for number in 0..args.clients {
         workers.push(Worker::connect(&bed, number as u64 + 1).await?);

@@ -1,4 +1,5 @@
-# A cluster on three machines: shardline cluster check, then shardline cluster deploy (docs/deploy.md).
+# A cluster on three machines: shardline cluster check, then shardline cluster deploy.
+# See docs/operations/deploy.md.
 apiVersion: shardline/v1
 cluster: bank
 hosts:

@@ -34,8 +34,10 @@ rm -r "${out:?}/$name"
 # The package, with a unit for a cluster that is whole on one machine.
 install -D -m 644 console/packaging/shardline.service "$tree/lib/systemd/system/shardline.service"
 install -d "$tree/DEBIAN"
+# The newest glibc symbol version that the binary uses.
+libc=$(objdump -T "$program" | grep -o 'GLIBC_[0-9.]*' | cut -d_ -f2 | sort -V | tail -1)
 sed -e "s/@VERSION@/$version/" -e "s/@MACHINE@/$(dpkg --print-architecture)/" \
-    -e "s/@SIZE@/$(du -sk "$tree/usr" | cut -f1)/" console/packaging/control >"$tree/DEBIAN/control"
+    -e "s/@LIBC@/$libc/" -e "s/@SIZE@/$(du -sk "$tree/usr" | cut -f1)/" console/packaging/control >"$tree/DEBIAN/control"
 dpkg-deb --root-owner-group --build "$tree" "$out" >/dev/null
 rm -r "$tree"
 

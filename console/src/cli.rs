@@ -22,10 +22,11 @@ mod backup_schedule;
 pub mod client;
 mod completion;
 pub(crate) mod configuration;
-mod consent;
+mod confirm;
 mod deploy;
 mod down;
 mod finalize;
+pub mod help;
 mod inspect;
 mod job;
 mod live;
@@ -44,8 +45,8 @@ pub use arguments::Cli;
 
 use access_arguments::RoleVerb;
 use arguments::{LogArguments, Verb};
-use clap::Parser;
-use shardline_admin::exit::{Failure, Reason};
+use clap::FromArgMatches;
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::{Telemetry, TelemetryConfig};
 use std::{
     ffi::OsString,
@@ -59,19 +60,20 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     if arguments.get(1).is_some_and(|verb| verb == shardline_local::child::EXEC_VERB) {
         return exec_child(&arguments[2..]);
     }
-    let cli = match Cli::try_parse_from(arguments) {
+    let matches = help::command().try_get_matches_from(arguments);
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
             // clap reports `--help` and `--version` as errors, but they exit with 0.
-            let code = if error.use_stderr() { Reason::Usage.code() } else { 0 };
+            let code = if error.use_stderr() { ExitReason::Usage.code() } else { 0 };
             return match error.print() {
                 Ok(()) => ExitCode::from(code),
-                Err(_) => ExitCode::from(Reason::Failed.code()),
+                Err(_) => ExitCode::from(ExitReason::Failed.code()),
             };
         }
     };
     if !matches!(cli.verb, Verb::Up(_) | Verb::Meta(_) | Verb::Proxy(_)) {
-        end_with_the_reader();
+        exit_on_broken_pipe();
     }
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
@@ -80,7 +82,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 }
 
 /// Makes the process exit quietly when its output pipe closes, as in `shardline status | head`.
-fn end_with_the_reader() {
+fn exit_on_broken_pipe() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         let text = info.payload_as_str().unwrap_or_default();
@@ -143,19 +145,19 @@ fn run(cli: Cli) -> Result<(), Failure> {
 fn exec_child(arguments: &[OsString]) -> ExitCode {
     let parent = arguments.first().and_then(|pid| pid.to_str()?.parse().ok());
     let (Some(parent), Some(program)) = (parent, arguments.get(1)) else {
-        return Failure::new(Reason::Usage, "exec-child is for Shardline's internal use only")
+        return Failure::new(ExitReason::Usage, "exec-child is for Shardline's internal use only")
             .report();
     };
     let program = Path::new(program);
-    let error = shardline_local::child::become_child(parent, program, &arguments[2..]);
-    Failure::new(Reason::Failed, format!("cannot run {}: {error}", program.display())).report()
+    let error = shardline_local::child::exec_child(parent, program, &arguments[2..]);
+    Failure::new(ExitReason::Failed, format!("cannot run {}: {error}", program.display())).report()
 }
 
 /// Sets up logging and metrics for a long-running process.
 fn telemetry(log: &LogArguments) -> Result<Telemetry, Failure> {
     TelemetryConfig { format: log.log_format, filter: log.log.clone() }
         .build()
-        .map_err(|error| Failure::new(Reason::Usage, shardline_base::chain(&error)))
+        .map_err(|error| Failure::new(ExitReason::Usage, shardline_base::chain(&error)))
 }
 
 /// Builds a Tokio runtime with `workers` threads named `name`.
@@ -167,7 +169,7 @@ fn runtime(name: &'static str, workers: usize) -> Result<tokio::runtime::Runtime
         .thread_stack_size(shardline_router::STACK_BYTES)
         .enable_all()
         .build()
-        .map_err(|error| Failure::new(Reason::Failed, format!("cannot start threads: {error}")))
+        .map_err(|error| Failure::new(ExitReason::Failed, format!("cannot start threads: {error}")))
 }
 
 #[cfg(test)]

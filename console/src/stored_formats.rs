@@ -8,12 +8,12 @@ use crate::{
 use serde_json::{Value, json};
 use shardline_admin::format::PLAN_FORMAT;
 use shardline_backup::{
-    archive::{place::Place, record as archive},
+    archive::{directory::ArchiveDir, record as archive},
     logical::{configuration::Item, manifest},
 };
 use shardline_config as config;
 use shardline_formats::{Walker, fixture, layout};
-use shardline_local::directory::{self as folder, Folder, FolderState, RunState};
+use shardline_local::directory::{self as folder, ClusterDir, ClusterDirState, RunState};
 use shardline_model::version::ClusterVersion;
 use shardline_rebalancer::plan::RebalancePlan;
 use std::{fmt::Display, fs, path::Path};
@@ -31,14 +31,18 @@ const VALUES: &[(&str, &str)] = &[
 #[test]
 fn no_stored_type_changes_without_a_new_version() {
     let walker = || Walker::json(VALUES);
-    let up = walker().layout::<(FolderState, RunState)>();
+    let up = walker().layout::<(ClusterDirState, RunState)>();
     layout::check("up-directory", folder::FORMAT, &up);
     layout::check("backup", manifest::FORMAT, &walker().layout::<(manifest::Manifest, Item)>());
-    let archive =
-        walker().layout::<(archive::About, archive::Run, archive::Base, archive::Point)>();
+    let archive = walker().layout::<(
+        archive::ArchiveHeader,
+        archive::BinlogRun,
+        archive::BaseDump,
+        archive::RecoveryPoint,
+    )>();
     layout::check("archive", archive::FORMAT, &archive);
-    layout::check("host", host::FORMAT, &walker().layout::<host::Order>());
-    let plans = Walker::json(&[]).layout::<(RebalancePlan, config_plan::KeptPlan)>();
+    layout::check("host", host::FORMAT, &walker().layout::<host::HostWriteRequest>());
+    let plans = Walker::json(&[]).layout::<(RebalancePlan, config_plan::SavedPlan)>();
     layout::check("plan-files", PLAN_FORMAT, &plans);
 }
 
@@ -58,10 +62,10 @@ fn directory_with(names: &[&str]) -> tempfile::TempDir {
 #[test]
 fn the_released_up_directory_reads_whole() {
     let directory = directory_with(&["up/shardline.json", "up/run.json"]);
-    let folder = Folder::open(directory.path()).expect("readable").expect("an up directory");
+    let folder = ClusterDir::open(directory.path()).expect("readable").expect("an up directory");
     let state = folder.state().expect("readable").expect("present");
     fixture::assert_contains(&state, &recorded("up/shardline.json"));
-    assert_eq!(state.for_rows(), ["s1", "s2", "s3"]);
+    assert_eq!(state.data_shard_names(), ["s1", "s2", "s3"]);
     let run = folder.run_state().expect("readable").expect("present");
     fixture::assert_contains(&run, &recorded("up/run.json"));
 }
@@ -78,7 +82,7 @@ fn the_released_plan_files_read_whole() {
     let plan = rebalance_plan::read(&fixture::path("rebalance-plan.json")).expect("readable");
     fixture::assert_contains(&plan, &recorded("rebalance-plan.json"));
     assert!(!plan.moves.is_empty() && plan.moves.iter().all(|planned| planned.to_name == "s3"));
-    let plan = config_plan::kept(&fixture::path("config-plan.json")).expect("readable");
+    let plan = config_plan::read_plan_file(&fixture::path("config-plan.json")).expect("readable");
     fixture::assert_contains(&plan, &recorded("config-plan.json"));
 }
 
@@ -115,16 +119,16 @@ fn newer_files_are_refused_with_both_versions() {
     for name in ["shardline.json", "run.json", "archive.json", "catalog-1.json", "other.json"] {
         from_the_future(&root.join(name));
     }
-    let folder = Folder::open(root).expect("readable").expect("an up directory");
+    let folder = ClusterDir::open(root).expect("readable").expect("an up directory");
     assert_newer(folder.state(), folder::FORMAT);
     assert_newer(folder.run_state(), folder::FORMAT);
-    let archive = Place::at(root).expect("absolute");
+    let archive = ArchiveDir::at(root).expect("absolute");
     assert_newer(archive.about(), archive::FORMAT);
     assert_newer(archive.catalog(1), ClusterVersion::CURRENT.0);
     let other = root.join("other.json");
     assert_newer(files::read_plan(&other), host::FORMAT);
     assert_newer(rebalance_plan::read(&other), PLAN_FORMAT);
-    assert_newer(config_plan::kept(&other), PLAN_FORMAT);
+    assert_newer(config_plan::read_plan_file(&other), PLAN_FORMAT);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use shardline_admin::secret;
 use shardline_base::{Shutdown, chain};
 use shardline_meta_client::MetaClient;
 use shardline_proxy::{
-    server::inside::Inside,
+    server::handle::ProxyHandle,
     telemetry::stats::{TraceParent, TracedStatement},
 };
 use std::{sync::Arc, time::Duration};
@@ -22,7 +22,12 @@ const SERVER: u8 = 2;
 const CLIENT: u8 = 3;
 
 /// Exports pending spans every second until shutdown. Spans that fail to export are dropped.
-pub(crate) async fn send(collector: String, inside: Inside, meta: Arc<MetaClient>, stop: Shutdown) {
+pub(crate) async fn send(
+    collector: String,
+    inside: ProxyHandle,
+    meta: Arc<MetaClient>,
+    stop: Shutdown,
+) {
     let url = format!("{}{PATH}", collector.trim_end_matches('/'));
     let client = shardline_admin::http::client(REQUEST_MAX);
     let client = match client {

@@ -3,7 +3,7 @@
 pub mod cluster;
 pub mod detach;
 pub mod nodes;
-mod past;
 pub mod plan;
+mod restore;
 pub mod summary;
 pub mod tls;

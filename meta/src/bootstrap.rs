@@ -27,12 +27,12 @@ const ASK_PAUSE: Duration = Duration::from_millis(50);
 /// Tracks whether this node has every entry that it may have acknowledged. If not, it must not
 /// vote: a majority of such nodes could undo committed entries. A marker file preserves this state
 /// across a restart during catch-up.
-pub(crate) struct Memory {
+pub(crate) struct CatchUpMarker {
     lost: AtomicBool,
     mark: PathBuf,
 }
 
-impl Memory {
+impl CatchUpMarker {
     pub(crate) fn open(folder: &Path) -> Self {
         let mark = folder.join("incomplete");
         Self { lost: mark.exists().into(), mark }
@@ -68,8 +68,8 @@ pub(crate) async fn begin(
     context.raft.runtime_config().elect(false);
     let owed = loop {
         let others = config.members.iter().filter(|(id, _)| **id != config.node_id);
-        let asked = others.map(|(_, address)| ask(address, tls));
-        if let Some(owed) = owed(&futures_util::future::join_all(asked).await) {
+        let asked = others.map(|(_, address)| fetch_status(address, tls));
+        if let Some(owed) = catch_up_index(&futures_util::future::join_all(asked).await) {
             break owed;
         }
         tokio::time::sleep(ASK_PAUSE).await;
@@ -95,7 +95,7 @@ pub(crate) async fn begin(
 
 /// Returns the last log index that an empty node may have acknowledged, based on the other members'
 /// status: 0 in a new cluster, `None` while too few have responded.
-fn owed(others: &[Option<ClusterStatus>]) -> Option<u64> {
+fn catch_up_index(others: &[Option<ClusterStatus>]) -> Option<u64> {
     let answers = || others.iter().flatten();
     let history = |status: &ClusterStatus| status.last_log_index.unwrap_or(0);
     // A confirmed leader has every committed entry.
@@ -120,7 +120,7 @@ async fn initialise(raft: &Raft<MetaRaft>, config: &Config) -> Result<(), String
 }
 
 /// Fetches a member's status; `None` if it does not respond, which is normal at first startup.
-async fn ask(address: &str, tls: Option<&TlsConnector>) -> Option<ClusterStatus> {
+async fn fetch_status(address: &str, tls: Option<&TlsConnector>) -> Option<ClusterStatus> {
     let mut frames = transport::connect(address, tls, Channel::Client, ASK_LIMIT).await.ok()?;
     let asking = async {
         frames.send(&Request::ClusterStatus).await?;
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn a_node_that_is_started_again_in_the_middle_has_no_vote_either() {
         let folder = tempfile::tempdir().expect("tempdir");
-        let open = || Memory::open(folder.path());
+        let open = || CatchUpMarker::open(folder.path());
         assert!(!open().is_lost());
         open().lose().expect("noted");
         assert!(open().is_lost());
@@ -168,16 +168,16 @@ mod tests {
 
     #[test]
     fn a_new_cluster_needs_a_majority_that_knows_nothing() {
-        assert_eq!(owed(&[]), Some(0));
-        assert_eq!(owed(&[status(None, false), None]), Some(0));
-        assert_eq!(owed(&[status(Some(0), false), None]), Some(0));
-        assert_eq!(owed(&[None, None]), None);
+        assert_eq!(catch_up_index(&[]), Some(0));
+        assert_eq!(catch_up_index(&[status(None, false), None]), Some(0));
+        assert_eq!(catch_up_index(&[status(Some(0), false), None]), Some(0));
+        assert_eq!(catch_up_index(&[None, None]), None);
     }
 
     #[test]
     fn what_was_acknowledged_is_on_the_leader_or_among_all_others() {
-        assert_eq!(owed(&[status(Some(70), true), None]), Some(70));
-        assert_eq!(owed(&[status(Some(70), false), None]), None);
-        assert_eq!(owed(&[status(Some(70), false), status(Some(90), false)]), Some(90));
+        assert_eq!(catch_up_index(&[status(Some(70), true), None]), Some(70));
+        assert_eq!(catch_up_index(&[status(Some(70), false), None]), None);
+        assert_eq!(catch_up_index(&[status(Some(70), false), status(Some(90), false)]), Some(90));
     }
 }

@@ -7,7 +7,7 @@ use shardline_meta_client::rpc::{
 };
 use shardline_model::{
     catalog::Catalog,
-    change::{Applied, Change},
+    change::{Change, ChangeResult},
     id::{Epoch, Incarnation, ProxyId, TableId},
 };
 use std::{collections::BTreeSet, io::Cursor, sync::Arc};
@@ -16,7 +16,7 @@ openraft::declare_raft_types!(
     /// The openraft type configuration.
     pub(crate) MetaRaft:
         D = Command,
-        R = Outcome,
+        R = CommandResult,
         NodeId = u64,
         Node = openraft::BasicNode,
         Entry = openraft::Entry<MetaRaft>,
@@ -51,11 +51,11 @@ shardline_meta_client::message!(Command);
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Outcome {
+pub(crate) enum CommandResult {
     /// The entry had no effect: it is blank, a membership change or a stale expiry.
     Nothing,
     /// The change created this epoch, in this or an earlier attempt.
-    Changed { epoch: Epoch, applied: Applied },
+    Changed { epoch: Epoch, applied: ChangeResult },
     /// The change is not valid.
     Rejected(Rejection),
     /// The request is too old to determine whether it was already applied.

@@ -42,7 +42,7 @@ impl Incarnations {
     }
 
     /// Marks an ended incarnation as fenced on every shard. Idempotent.
-    pub(crate) fn fenced(
+    pub(crate) fn mark_fenced(
         &mut self,
         incarnation: Incarnation,
         at_unix_s: u64,
@@ -59,7 +59,7 @@ impl Incarnations {
     }
 
     /// Removes a fenced incarnation that has been fully cleaned up. Idempotent.
-    pub(crate) fn swept(&mut self, incarnation: Incarnation) -> Result<(), MarkRefusal> {
+    pub(crate) fn mark_swept(&mut self, incarnation: Incarnation) -> Result<(), MarkRefusal> {
         match self.known.get(&incarnation) {
             Some(IncarnationState::Live(_)) => Err(MarkRefusal::Live { incarnation }),
             Some(IncarnationState::Ended) => Err(MarkRefusal::NotFenced { incarnation }),
@@ -94,23 +94,23 @@ mod tests {
         let one = all.begin(PROXY).unwrap();
         assert_eq!(one, Incarnation(1));
         let live = Err(MarkRefusal::Live { incarnation: one });
-        assert_eq!((all.fenced(one, 5), all.swept(one)), (live.clone(), live));
+        assert_eq!((all.mark_fenced(one, 5), all.mark_swept(one)), (live.clone(), live));
         all.end(one);
-        assert_eq!(all.swept(one), Err(MarkRefusal::NotFenced { incarnation: one }));
+        assert_eq!(all.mark_swept(one), Err(MarkRefusal::NotFenced { incarnation: one }));
         // The first timestamp is kept.
         for at_unix_s in [5, 6] {
-            assert_eq!(all.fenced(one, at_unix_s), Ok(()));
+            assert_eq!(all.mark_fenced(one, at_unix_s), Ok(()));
             all.end(one);
             let fenced = IncarnationState::Fenced { at_unix_s: 5 };
             assert_eq!(all.all().collect::<Vec<_>>(), [(one, fenced)]);
         }
         for _ in 0..2 {
-            assert_eq!((all.swept(one), all.fenced(one, 7)), (Ok(()), Ok(())));
+            assert_eq!((all.mark_swept(one), all.mark_fenced(one, 7)), (Ok(()), Ok(())));
             assert_eq!(all.all().count(), 0);
         }
         assert_eq!(all.begin(PROXY), Some(Incarnation(2)));
         let incarnation = Incarnation(3);
-        assert_eq!(all.swept(incarnation), Err(MarkRefusal::Unknown { incarnation }));
+        assert_eq!(all.mark_swept(incarnation), Err(MarkRefusal::Unknown { incarnation }));
     }
 
     #[test]
@@ -122,9 +122,9 @@ mod tests {
         }
         assert_eq!(all.begin(PROXY), None);
         let first = Incarnation(1);
-        all.fenced(first, 0).unwrap();
+        all.mark_fenced(first, 0).unwrap();
         assert_eq!(all.begin(PROXY), None);
-        all.swept(first).unwrap();
+        all.mark_swept(first).unwrap();
         assert_eq!(all.begin(PROXY), Some(Incarnation(INCARNATIONS_MAX as u64 + 1)));
     }
 }

@@ -28,11 +28,11 @@ pub(crate) struct LeaseBoard {
     /// The lease TTL plus the margin.
     patience: Duration,
     term: u64,
-    seen: BTreeMap<ProxyId, Seen>,
+    seen: BTreeMap<ProxyId, LeaseTimer>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct LeaseTimer {
     instance: LeaseInstance,
     /// The last renewal, or when this leader first observed the lease.
     at: Instant,
@@ -44,7 +44,7 @@ struct Seen {
 
 /// What a proxy reports with each renewal.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Said {
+pub(crate) struct RenewalReport {
     /// The oldest epoch that the proxy still uses.
     pub(crate) acknowledged: Epoch,
     /// The oldest epoch under which the proxy may still admit commits.
@@ -58,7 +58,7 @@ pub(crate) struct Said {
 /// A renewal's report and arrival time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Renewal {
-    pub(crate) said: Said,
+    pub(crate) said: RenewalReport,
     pub(crate) at: Instant,
 }
 
@@ -84,11 +84,11 @@ impl LeaseBoard {
         now: Instant,
         proxy: ProxyId,
         instance: LeaseInstance,
-        said: Said,
+        said: RenewalReport,
     ) -> bool {
-        let seen = self.seen.entry(proxy).or_insert_with(|| Seen::first(now, instance));
+        let seen = self.seen.entry(proxy).or_insert_with(|| LeaseTimer::first(now, instance));
         if seen.instance != instance {
-            *seen = Seen::first(now, instance);
+            *seen = LeaseTimer::first(now, instance);
         }
         if !seen.ending {
             seen.at = now;
@@ -110,7 +110,7 @@ impl LeaseBoard {
         let mut due = Vec::new();
         for (&proxy, lease) in held {
             let seen = self.seen.entry(proxy);
-            let seen = seen.or_insert_with(|| Seen::first(now, lease.instance));
+            let seen = seen.or_insert_with(|| LeaseTimer::first(now, lease.instance));
             if now.saturating_duration_since(seen.at) >= self.patience {
                 seen.ending = true;
                 due.push((proxy, lease.instance));
@@ -126,7 +126,7 @@ impl LeaseBoard {
     }
 }
 
-impl Seen {
+impl LeaseTimer {
     fn first(now: Instant, instance: LeaseInstance) -> Self {
         Self { instance, at: now, renewal: None, ending: false }
     }
@@ -147,9 +147,9 @@ mod tests {
         BTreeMap::from([(PROXY, Lease { incarnation: Incarnation(1), instance, registration })])
     }
 
-    fn epochs(epoch: u64) -> Said {
+    fn epochs(epoch: u64) -> RenewalReport {
         let load = ProxyLoad::default();
-        Said {
+        RenewalReport {
             acknowledged: Epoch(epoch),
             admits_by: Epoch(epoch),
             load,

@@ -9,7 +9,6 @@
 mod bootstrap;
 mod command;
 pub mod config;
-mod hub;
 mod incarnations;
 mod lease_board;
 mod lease_driver;
@@ -28,6 +27,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod watch_feed;
 mod watch_stream;
 
 pub use config::{Config, ConfigError, Timing};

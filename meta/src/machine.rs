@@ -3,10 +3,10 @@
 //! the snapshot plus the log.
 
 use crate::{
-    command::{Command, MetaRaft, Outcome},
-    hub::Hub,
+    command::{Command, CommandResult, MetaRaft},
     snapshot_file::{self, SnapshotFileError},
     state::State,
+    watch_feed::WatchFeed,
 };
 use openraft::{
     AnyError, Entry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot,
@@ -54,20 +54,20 @@ pub enum MachineError {
 /// The state machine. Clones share their state; Raft applies through one of them.
 #[derive(Clone)]
 pub(crate) struct Machine {
-    shared: Arc<Shared>,
+    shared: Arc<MachineState>,
 }
 
-struct Shared {
+struct MachineState {
     folder: PathBuf,
-    at: Mutex<At>,
-    hub: Hub,
+    at: Mutex<AppliedState>,
+    hub: WatchFeed,
     /// Held while the snapshot file is read or written.
     file: tokio::sync::Mutex<()>,
 }
 
 /// The state and its position in the log.
 #[derive(Clone, Default)]
-struct At {
+struct AppliedState {
     state: State,
     applied: Option<LogId<u64>>,
     membership: StoredMembership<u64, openraft::BasicNode>,
@@ -77,16 +77,16 @@ impl Machine {
     /// Loads the snapshot in `folder`, or starts empty if there is none.
     pub(crate) fn open(folder: &Path) -> Result<Self, MachineError> {
         let at = match snapshot_file::read(folder)? {
-            None => At::default(),
-            Some(snapshot_file::Parts { version, meta, body }) => {
+            None => AppliedState::default(),
+            Some(snapshot_file::SnapshotParts { version, meta, body }) => {
                 let content = |source| MachineError::Content { folder: folder.to_owned(), source };
                 let meta: Meta = codec::decode(version, &meta).map_err(content)?;
                 let state = codec::decode(version, &body).map_err(content)?;
-                At { state, applied: meta.last_log_id, membership: meta.last_membership }
+                AppliedState { state, applied: meta.last_log_id, membership: meta.last_membership }
             }
         };
-        let hub = Hub::new(at.state.catalog.clone());
-        let shared = Shared {
+        let hub = WatchFeed::new(at.state.catalog.clone());
+        let shared = MachineState {
             folder: folder.to_owned(),
             at: Mutex::new(at),
             hub,
@@ -95,7 +95,7 @@ impl Machine {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    pub(crate) fn hub(&self) -> &Hub {
+    pub(crate) fn hub(&self) -> &WatchFeed {
         &self.shared.hub
     }
 
@@ -105,16 +105,16 @@ impl Machine {
     }
 
     #[expect(clippy::result_large_err, reason = "the error is openraft's, and ends the node")]
-    fn apply_entry(&self, entry: Entry<MetaRaft>) -> Result<Outcome> {
+    fn apply_entry(&self, entry: Entry<MetaRaft>) -> Result<CommandResult> {
         let id = entry.log_id;
         let failed = |error: AnyError| StorageError::from(StorageIOError::apply(id, error));
         let mut at = self.shared.at.lock();
         at.applied = Some(id);
         let command = match entry.payload {
-            EntryPayload::Blank => return Ok(Outcome::Nothing),
+            EntryPayload::Blank => return Ok(CommandResult::Nothing),
             EntryPayload::Membership(membership) => {
                 at.membership = StoredMembership::new(Some(id), membership);
-                return Ok(Outcome::Nothing);
+                return Ok(CommandResult::Nothing);
             }
             EntryPayload::Normal(command) => command,
         };
@@ -187,7 +187,7 @@ impl RaftStateMachine<MetaRaft> for Machine {
         Ok((at.applied, at.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcome>>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandResult>>
     where
         I: IntoIterator<Item = Entry<MetaRaft>> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -224,7 +224,11 @@ impl RaftStateMachine<MetaRaft> for Machine {
         drop(file);
         let mut at = self.shared.at.lock();
         self.shared.hub.reset(state.catalog.clone());
-        *at = At { state, applied: meta.last_log_id, membership: meta.last_membership.clone() };
+        *at = AppliedState {
+            state,
+            applied: meta.last_log_id,
+            membership: meta.last_membership.clone(),
+        };
         Ok(())
     }
 
@@ -238,7 +242,7 @@ impl RaftStateMachine<MetaRaft> for Machine {
         let stored = read
             .map_err(|error| failed(AnyError::new(&error)))?
             .map_err(|error| failed(AnyError::new(&error)))?;
-        let Some(snapshot_file::Parts { version, meta, body }) = stored else {
+        let Some(snapshot_file::SnapshotParts { version, meta, body }) = stored else {
             return Ok(None);
         };
         let meta = codec::decode(version, &meta).map_err(|error| failed(AnyError::new(&error)))?;

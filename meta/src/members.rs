@@ -18,7 +18,7 @@ const ADDRESS_BYTES_MAX: usize = 255;
 /// Maximum number of nodes, including learners.
 const NODES_MAX: usize = 9;
 
-type Written =
+type WriteResult =
     Result<ClientWriteResponse<MetaRaft>, RaftError<u64, ClientWriteError<u64, BasicNode>>>;
 
 /// Adds a node as a learner. Does nothing if it is already a member.
@@ -42,7 +42,9 @@ pub(crate) async fn add(raft: &Raft<MetaRaft>, id: u64, address: String) -> Resp
         None if known.len() >= NODES_MAX => {
             Response::Refused { reason: format!("the limit of {NODES_MAX} nodes is reached") }
         }
-        None => written(raft.add_learner(id, BasicNode { addr: address }, false)).await,
+        None => {
+            await_membership_change(raft.add_learner(id, BasicNode { addr: address }, false)).await
+        }
     }
 }
 
@@ -66,7 +68,7 @@ pub(crate) async fn set_voters(raft: &Raft<MetaRaft>, ids: BTreeSet<u64>) -> Res
     };
     match behind {
         Some(id) => Response::Unavailable { reason: format!("node {id} has not caught up yet") },
-        None => match written(raft.change_membership(ids.clone(), false)).await {
+        None => match await_membership_change(raft.change_membership(ids.clone(), false)).await {
             Response::NodesChanged => remove_followers(raft, &ids).await,
             other => other,
         },
@@ -83,11 +85,14 @@ async fn remove_followers(raft: &Raft<MetaRaft>, voters: &BTreeSet<u64>) -> Resp
     };
     match left.is_empty() {
         true => Response::NodesChanged,
-        false => written(raft.change_membership(ChangeMembers::RemoveNodes(left), false)).await,
+        false => {
+            await_membership_change(raft.change_membership(ChangeMembers::RemoveNodes(left), false))
+                .await
+        }
     }
 }
 
-async fn written(writing: impl Future<Output = Written>) -> Response {
+async fn await_membership_change(writing: impl Future<Output = WriteResult>) -> Response {
     match tokio::time::timeout(RAFT_LIMIT, writing).await {
         Ok(Ok(_)) => Response::NodesChanged,
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {

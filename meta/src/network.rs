@@ -28,24 +28,26 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A Raft request to another node.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Question {
+#[serde(rename = "Question")]
+pub(crate) enum RaftRequest {
     Append(AppendEntriesRequest<MetaRaft>),
     Vote(VoteRequest<u64>),
     Snapshot(InstallSnapshotRequest<MetaRaft>),
 }
 
-/// The response to the [`Question`] variant of the same name.
+/// The response to the [`RaftRequest`] variant of the same name.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Answer {
+#[serde(rename = "Answer")]
+pub(crate) enum RaftResponse {
     Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
     Vote(Result<VoteResponse<u64>, RaftError<u64>>),
     Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
 }
 
-shardline_meta_client::message!(Question, Answer);
+shardline_meta_client::message!(RaftRequest, RaftResponse);
 
 /// Encodes a request that must fit a frame.
-fn encode(question: &Question) -> Result<Encoded, FrameError> {
+fn encode(question: &RaftRequest) -> Result<Encoded, FrameError> {
     let encoded = question.encode()?;
     frame::check_length(&encoded)?;
     Ok(encoded)
@@ -80,7 +82,7 @@ pub(crate) struct Peer {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum AskError {
+enum RaftCallError {
     #[error(transparent)]
     Connect(#[from] TransportError),
     #[error("the request to {address} failed")]
@@ -97,7 +99,7 @@ enum AskError {
     Mismatch { address: String },
 }
 
-impl AskError {
+impl RaftCallError {
     fn into_rpc<E: std::error::Error>(self) -> RPCError<u64, BasicNode, E> {
         match self {
             // Raft backs off before retrying an unreachable node.
@@ -113,11 +115,11 @@ impl AskError {
 }
 
 impl Peer {
-    async fn ask(&self, encoded: &Encoded, limit: Duration) -> Result<Answer, AskError> {
+    async fn ask(&self, encoded: &Encoded, limit: Duration) -> Result<RaftResponse, RaftCallError> {
         let asked =
             tokio::time::timeout(limit, self.exchange(encoded)).await.unwrap_or_else(|_| {
                 let limit_ms = limit.as_millis() as u64;
-                Err(AskError::Timeout { address: self.address.clone(), limit_ms })
+                Err(RaftCallError::Timeout { address: self.address.clone(), limit_ms })
             });
         let (node, mut silent) = (self.target, self.silent.lock());
         match &asked {
@@ -131,7 +133,7 @@ impl Peer {
         asked
     }
 
-    async fn exchange(&self, encoded: &Encoded) -> Result<Answer, AskError> {
+    async fn exchange(&self, encoded: &Encoded) -> Result<RaftResponse, RaftCallError> {
         // An idle connection may be stale. Raft requests are safe to retry.
         if let Some(frames) = self.pool.take(&self.address)
             && let Ok(answer) = self.exchange_on(frames, encoded).await
@@ -141,18 +143,22 @@ impl Peer {
         self.exchange_on(self.pool.connect(&self.address).await?, encoded).await
     }
 
-    async fn exchange_on(&self, mut frames: Frames, encoded: &Encoded) -> Result<Answer, AskError> {
+    async fn exchange_on(
+        &self,
+        mut frames: Frames,
+        encoded: &Encoded,
+    ) -> Result<RaftResponse, RaftCallError> {
         let address = || self.address.clone();
-        let failed = |source| AskError::Exchange { address: address(), source };
+        let failed = |source| RaftCallError::Exchange { address: address(), source };
         frames.send_encoded(encoded).await.map_err(failed)?;
-        let answer = frames.receive::<Answer>().await.map_err(failed)?;
-        let answer = answer.ok_or_else(|| AskError::Closed { address: address() })?;
+        let answer = frames.receive::<RaftResponse>().await.map_err(failed)?;
+        let answer = answer.ok_or_else(|| RaftCallError::Closed { address: address() })?;
         self.pool.put(&self.address, frames);
         Ok(answer)
     }
 
     fn mismatch<E: std::error::Error>(&self) -> RPCError<u64, BasicNode, E> {
-        AskError::Mismatch { address: self.address.clone() }.into_rpc()
+        RaftCallError::Mismatch { address: self.address.clone() }.into_rpc()
     }
 
     fn remote<E: std::error::Error>(&self, error: E) -> RPCError<u64, BasicNode, E> {
@@ -167,16 +173,16 @@ impl RaftNetwork<MetaRaft> for Peer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
         let entries = rpc.entries.len() as u64;
-        let encoded = match encode(&Question::Append(rpc)) {
+        let encoded = match encode(&RaftRequest::Append(rpc)) {
             Ok(encoded) => encoded,
             Err(FrameError::TooLong { .. }) if entries > 1 => {
                 return Err(PayloadTooLarge::new_entries_hint(entries / 2).into());
             }
             Err(error) => return Err(NetworkError::new(&error).into()),
         };
-        match self.ask(&encoded, option.hard_ttl()).await.map_err(AskError::into_rpc)? {
-            Answer::Append(answer) => answer.map_err(|error| self.remote(error)),
-            Answer::Vote(_) | Answer::Snapshot(_) => Err(self.mismatch()),
+        match self.ask(&encoded, option.hard_ttl()).await.map_err(RaftCallError::into_rpc)? {
+            RaftResponse::Append(answer) => answer.map_err(|error| self.remote(error)),
+            RaftResponse::Vote(_) | RaftResponse::Snapshot(_) => Err(self.mismatch()),
         }
     }
 
@@ -189,10 +195,10 @@ impl RaftNetwork<MetaRaft> for Peer {
         RPCError<u64, BasicNode, RaftError<u64, InstallSnapshotError>>,
     > {
         let encoded =
-            encode(&Question::Snapshot(rpc)).map_err(|error| NetworkError::new(&error))?;
-        match self.ask(&encoded, option.hard_ttl()).await.map_err(AskError::into_rpc)? {
-            Answer::Snapshot(answer) => answer.map_err(|error| self.remote(error)),
-            Answer::Append(_) | Answer::Vote(_) => Err(self.mismatch()),
+            encode(&RaftRequest::Snapshot(rpc)).map_err(|error| NetworkError::new(&error))?;
+        match self.ask(&encoded, option.hard_ttl()).await.map_err(RaftCallError::into_rpc)? {
+            RaftResponse::Snapshot(answer) => answer.map_err(|error| self.remote(error)),
+            RaftResponse::Append(_) | RaftResponse::Vote(_) => Err(self.mismatch()),
         }
     }
 
@@ -201,10 +207,10 @@ impl RaftNetwork<MetaRaft> for Peer {
         rpc: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let encoded = encode(&Question::Vote(rpc)).map_err(|error| NetworkError::new(&error))?;
-        match self.ask(&encoded, option.hard_ttl()).await.map_err(AskError::into_rpc)? {
-            Answer::Vote(answer) => answer.map_err(|error| self.remote(error)),
-            Answer::Append(_) | Answer::Snapshot(_) => Err(self.mismatch()),
+        let encoded = encode(&RaftRequest::Vote(rpc)).map_err(|error| NetworkError::new(&error))?;
+        match self.ask(&encoded, option.hard_ttl()).await.map_err(RaftCallError::into_rpc)? {
+            RaftResponse::Vote(answer) => answer.map_err(|error| self.remote(error)),
+            RaftResponse::Append(_) | RaftResponse::Snapshot(_) => Err(self.mismatch()),
         }
     }
 
@@ -214,10 +220,10 @@ impl RaftNetwork<MetaRaft> for Peer {
 }
 
 /// Handles a Raft request from another node.
-pub(crate) async fn answer(raft: &openraft::Raft<MetaRaft>, question: Question) -> Answer {
+pub(crate) async fn answer(raft: &openraft::Raft<MetaRaft>, question: RaftRequest) -> RaftResponse {
     match question {
-        Question::Append(rpc) => Answer::Append(raft.append_entries(rpc).await),
-        Question::Vote(rpc) => Answer::Vote(raft.vote(rpc).await),
-        Question::Snapshot(rpc) => Answer::Snapshot(raft.install_snapshot(rpc).await),
+        RaftRequest::Append(rpc) => RaftResponse::Append(raft.append_entries(rpc).await),
+        RaftRequest::Vote(rpc) => RaftResponse::Vote(raft.vote(rpc).await),
+        RaftRequest::Snapshot(rpc) => RaftResponse::Snapshot(raft.install_snapshot(rpc).await),
     }
 }

@@ -1,7 +1,7 @@
 //! [`MetaNode`], the crate's entry point: builds, runs and stops one node.
 
 use crate::{
-    bootstrap::{self, Memory},
+    bootstrap::{self, CatchUpMarker},
     command::MetaRaft,
     config::{Config, ConfigError},
     lease_board::LeaseBoard,
@@ -160,7 +160,7 @@ impl Config {
         connector: Option<TlsConnector>,
     ) -> Result<MetaNode, BuildError> {
         let network = Network { pool: PeerPool::new(connector.clone()), silent: Arc::default() };
-        let memory = Memory::open(&self.data_dir);
+        let memory = CatchUpMarker::open(&self.data_dir);
         let mut settings = self.timing.raft();
         settings.enable_elect = !memory.is_lost();
         let settings = Arc::new(settings);

@@ -106,7 +106,7 @@ async fn serve_node(mut frames: Frames, context: &Context) -> Result<(), FrameEr
         if outdated_peer(&frames, context).is_some() {
             return Ok(());
         }
-        if matches!(question, network::Question::Vote(_)) && context.memory.is_lost() {
+        if matches!(question, network::RaftRequest::Vote(_)) && context.memory.is_lost() {
             return Ok(());
         }
         let answer = network::answer(&context.raft, question).await;

@@ -2,9 +2,9 @@
 //! has a timeout.
 
 use crate::{
-    bootstrap::Memory,
-    command::{Command, MetaRaft, Outcome},
-    lease_board::{LeaseBoard, Said},
+    bootstrap::CatchUpMarker,
+    command::{Command, CommandResult, MetaRaft},
+    lease_board::{LeaseBoard, RenewalReport},
     machine::Machine,
     members,
 };
@@ -42,7 +42,7 @@ pub(crate) struct Context {
     /// A leader stops serving watchers after this long without a quorum acknowledgement.
     pub(crate) quorum_silence: Duration,
     pub(crate) snapshots: Semaphore,
-    pub(crate) memory: Memory,
+    pub(crate) memory: CatchUpMarker,
     /// The TLS connector for connections to other nodes.
     pub(crate) connector: Option<TlsConnector>,
 }
@@ -75,7 +75,12 @@ impl Context {
                 self.commit(Command::ReleaseLease { proxy, instance }).await
             }
             Request::RenewLease { proxy, instance, acknowledged, admits_by, load } => {
-                self.renew(proxy, instance, Said { acknowledged, admits_by, load, version }).await
+                self.renew(
+                    proxy,
+                    instance,
+                    RenewalReport { acknowledged, admits_by, load, version },
+                )
+                .await
             }
             Request::ClusterStatus => {
                 let confirming = tokio::time::timeout(STATUS_LIMIT, self.confirm_leadership());
@@ -116,30 +121,35 @@ impl Context {
         }
     }
 
-    fn response_to(&self, outcome: Outcome) -> Response {
+    fn response_to(&self, outcome: CommandResult) -> Response {
         match outcome {
-            Outcome::Nothing => {
+            CommandResult::Nothing => {
                 Response::Unavailable { reason: "the log entry was not a command".to_owned() }
             }
-            Outcome::Changed { epoch, applied } => Response::Applied { epoch, applied },
-            Outcome::Rejected(rejection) => Response::Rejected(rejection),
-            Outcome::Forgotten { epoch } => Response::Forgotten { epoch },
-            Outcome::Reserved { first, end } => Response::Reserved { first, end },
-            Outcome::ReserveRefused(refusal) => Response::ReserveRefused(refusal),
-            Outcome::LeaseHeld { proxy, incarnation, epoch } => {
+            CommandResult::Changed { epoch, applied } => Response::Applied { epoch, applied },
+            CommandResult::Rejected(rejection) => Response::Rejected(rejection),
+            CommandResult::Forgotten { epoch } => Response::Forgotten { epoch },
+            CommandResult::Reserved { first, end } => Response::Reserved { first, end },
+            CommandResult::ReserveRefused(refusal) => Response::ReserveRefused(refusal),
+            CommandResult::LeaseHeld { proxy, incarnation, epoch } => {
                 let ttl_ms = self.lease_ttl.as_millis() as u64;
                 Response::LeaseGranted { proxy, incarnation, epoch, ttl_ms }
             }
-            Outcome::LeaseEnded => Response::LeaseEnded,
-            Outcome::LeaseRefused(refusal) => Response::LeaseRefused(refusal),
-            Outcome::Marked => Response::Marked,
-            Outcome::MarkRefused(refusal) => Response::MarkRefused(refusal),
-            Outcome::Planted(epoch) => Response::Planted { epoch },
+            CommandResult::LeaseEnded => Response::LeaseEnded,
+            CommandResult::LeaseRefused(refusal) => Response::LeaseRefused(refusal),
+            CommandResult::Marked => Response::Marked,
+            CommandResult::MarkRefused(refusal) => Response::MarkRefused(refusal),
+            CommandResult::Planted(epoch) => Response::Planted { epoch },
         }
     }
 
     /// Renews a lease in memory, after a majority has confirmed this node's leadership.
-    async fn renew(&self, proxy: ProxyId, instance: LeaseInstance, said: Said) -> Response {
+    async fn renew(
+        &self,
+        proxy: ProxyId,
+        instance: LeaseInstance,
+        said: RenewalReport,
+    ) -> Response {
         if let Err(response) = self.confirm_leadership().await {
             return response;
         }

@@ -71,7 +71,7 @@ pub(crate) fn write(
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Parts {
+pub(crate) struct SnapshotParts {
     /// The version in which both parts are encoded.
     pub(crate) version: ClusterVersion,
     /// The encoded Raft snapshot metadata.
@@ -81,7 +81,7 @@ pub(crate) struct Parts {
 }
 
 /// Reads the snapshot; None when there is none.
-pub(crate) fn read(folder: &Path) -> Result<Option<Parts>, SnapshotFileError> {
+pub(crate) fn read(folder: &Path) -> Result<Option<SnapshotParts>, SnapshotFileError> {
     let path = folder.join(FILE);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
@@ -100,7 +100,7 @@ pub(crate) fn read(folder: &Path) -> Result<Option<Parts>, SnapshotFileError> {
     if !rest.is_empty() {
         return Err(damaged("unexpected trailing bytes"));
     }
-    Ok(Some(Parts { version, meta: meta.to_vec(), body: body.to_vec() }))
+    Ok(Some(SnapshotParts { version, meta: meta.to_vec(), body: body.to_vec() }))
 }
 
 fn take_part(bytes: &[u8]) -> Result<(&[u8], &[u8]), &'static str> {
@@ -130,7 +130,10 @@ mod tests {
         write(folder.path(), version, b"meta", b"old body").unwrap();
         write(folder.path(), version, b"meta2", b"body").unwrap();
         let whole = read(folder.path()).unwrap();
-        assert_eq!(whole, Some(Parts { version, meta: b"meta2".to_vec(), body: b"body".to_vec() }));
+        assert_eq!(
+            whole,
+            Some(SnapshotParts { version, meta: b"meta2".to_vec(), body: b"body".to_vec() })
+        );
         let path = folder.path().join(FILE);
         let bytes = fs::read(&path).unwrap();
         for at in 0..bytes.len() {

@@ -2,7 +2,7 @@
 //! deterministic, with no clock, randomness or I/O, so every node computes the same state.
 
 use crate::{
-    command::{Command, Outcome},
+    command::{Command, CommandResult},
     incarnations::Incarnations,
 };
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use shardline_meta_client::rpc::{
 };
 use shardline_model::{
     catalog::Catalog,
-    change::{Applied, Change},
+    change::{Change, ChangeResult},
     id::{Epoch, Incarnation, ProxyId, TableId},
     schema::{self, SchemaEnd},
 };
@@ -38,7 +38,7 @@ pub(crate) struct State {
     /// Proxy incarnations that have not been swept.
     pub(crate) incarnations: Incarnations,
     /// The most recent changes, one per epoch, in epoch order.
-    remembered: VecDeque<Remembered>,
+    remembered: VecDeque<AppliedRequest>,
 }
 
 /// A proxy lease. Its expiry time is tracked only by the leader.
@@ -50,10 +50,11 @@ pub(crate) struct Lease {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Remembered {
+#[serde(rename = "Remembered")]
+struct AppliedRequest {
     epoch: Epoch,
     request: RequestId,
-    applied: Applied,
+    applied: ChangeResult,
 }
 
 /// A change did not advance the epoch by exactly 1. The state cannot be trusted, so the node must
@@ -70,7 +71,11 @@ pub(crate) struct BrokenEpoch {
 
 impl State {
     /// Applies one command that is committed in an entry of `term`.
-    pub(crate) fn apply(&mut self, term: u64, command: &Command) -> Result<Outcome, BrokenEpoch> {
+    pub(crate) fn apply(
+        &mut self,
+        term: u64,
+        command: &Command,
+    ) -> Result<CommandResult, BrokenEpoch> {
         Ok(match command {
             Command::Change { request, base, change } => {
                 return self.change(*request, *base, change);
@@ -81,24 +86,26 @@ impl State {
             Command::ExpireLease { proxy, instance, term: decided_in } if *decided_in == term => {
                 self.end_lease(*proxy, *instance)
             }
-            Command::ExpireLease { .. } => Outcome::Nothing,
+            Command::ExpireLease { .. } => CommandResult::Nothing,
             Command::MarkFenced { incarnation, at_unix_s } => {
-                marked(self.incarnations.fenced(*incarnation, *at_unix_s))
+                marked(self.incarnations.mark_fenced(*incarnation, *at_unix_s))
             }
-            Command::MarkSwept { incarnation } => marked(self.incarnations.swept(*incarnation)),
+            Command::MarkSwept { incarnation } => {
+                marked(self.incarnations.mark_swept(*incarnation))
+            }
             Command::Plant { catalog, ended } => self.plant(catalog, ended),
         })
     }
 
     /// Installs another service's catalog. New incarnations are numbered after those in `ended`.
-    fn plant(&mut self, catalog: &Arc<Catalog>, ended: &BTreeSet<Incarnation>) -> Outcome {
+    fn plant(&mut self, catalog: &Arc<Catalog>, ended: &BTreeSet<Incarnation>) -> CommandResult {
         if self.epoch() == Epoch::default() && self.leases.is_empty() {
             self.catalog = catalog.clone();
             self.incarnations = Incarnations::all_ended(ended);
         }
         match self.catalog == *catalog {
-            true => Outcome::Planted(catalog.epoch),
-            false => Outcome::Rejected(Rejection {
+            true => CommandResult::Planted(catalog.epoch),
+            false => CommandResult::Rejected(Rejection {
                 kind: RejectionKind::Exists,
                 reason: "this metadata service already has a different catalog".to_owned(),
             }),
@@ -119,22 +126,25 @@ impl State {
         request: RequestId,
         base: Epoch,
         change: &Change,
-    ) -> Result<Outcome, BrokenEpoch> {
+    ) -> Result<CommandResult, BrokenEpoch> {
         let before = self.epoch();
         // A request is always applied after its base epoch, so stop searching there.
         let recent = self.remembered.iter().rev().take_while(|known| known.epoch > base);
         if let Some(known) = recent.into_iter().find(|known| known.request == request) {
-            return Ok(Outcome::Changed { epoch: known.epoch, applied: known.applied.clone() });
+            return Ok(CommandResult::Changed {
+                epoch: known.epoch,
+                applied: known.applied.clone(),
+            });
         }
         // Changes are retained for all epochs after this one.
         let forgotten = Epoch(before.0 - self.remembered.len() as u64);
         if base < forgotten {
-            return Ok(Outcome::Forgotten { epoch: before });
+            return Ok(CommandResult::Forgotten { epoch: before });
         }
         let mut catalog = Catalog::clone(&self.catalog);
         let applied = match catalog.apply(change) {
             Ok(applied) => applied,
-            Err(error) => return Ok(Outcome::Rejected(Rejection::from(&error))),
+            Err(error) => return Ok(CommandResult::Rejected(Rejection::from(&error))),
         };
         let after = catalog.epoch;
         if after.0 != before.0 + 1 {
@@ -146,7 +156,11 @@ impl State {
         if self.remembered.len() == REMEMBERED_MAX {
             self.remembered.pop_front();
         }
-        self.remembered.push_back(Remembered { epoch: after, request, applied: applied.clone() });
+        self.remembered.push_back(AppliedRequest {
+            epoch: after,
+            request,
+            applied: applied.clone(),
+        });
         let may_drop = |change: &Change| match change {
             Change::DropTable { .. } | Change::DropDatabase { .. } => true,
             Change::EndSchemaChange { end, .. } => *end == SchemaEnd::Done,
@@ -155,7 +169,7 @@ impl State {
         if may_drop(change) {
             self.drop_orphan_sequences();
         }
-        Ok(Outcome::Changed { epoch: after, applied })
+        Ok(CommandResult::Changed { epoch: after, applied })
     }
 
     /// Returns the sequence resets that a change triggers, as (table, next value).
@@ -178,60 +192,64 @@ impl State {
         self.sequences.retain(|table, _| tables.contains(table));
     }
 
-    fn reserve(&mut self, table: TableId, count: u64, at_least: Option<u64>) -> Outcome {
+    fn reserve(&mut self, table: TableId, count: u64, at_least: Option<u64>) -> CommandResult {
         if table.0 == 0 || table.0 > self.catalog.last_ids.table {
-            return Outcome::ReserveRefused(ReserveRefusal::UnknownTable { table });
+            return CommandResult::ReserveRefused(ReserveRefusal::UnknownTable { table });
         }
         if count > RESERVE_COUNT_MAX {
-            return Outcome::ReserveRefused(ReserveRefusal::TooMany { count });
+            return CommandResult::ReserveRefused(ReserveRefusal::TooMany { count });
         }
         let next = self.sequences.get(&table).copied().unwrap_or(1);
         let first = next.max(at_least.unwrap_or(0));
         let Some(end) = first.checked_add(count) else {
-            return Outcome::ReserveRefused(ReserveRefusal::Exhausted { table, next });
+            return CommandResult::ReserveRefused(ReserveRefusal::Exhausted { table, next });
         };
         if end > 1 {
             self.sequences.insert(table, end);
         }
-        Outcome::Reserved { first, end }
+        CommandResult::Reserved { first, end }
     }
 
-    fn grant(&mut self, instance: LeaseInstance, registration: &ProxyRegistration) -> Outcome {
+    fn grant(
+        &mut self,
+        instance: LeaseInstance,
+        registration: &ProxyRegistration,
+    ) -> CommandResult {
         let texts = [&registration.address, &registration.version];
         if texts.iter().any(|text| text.len() > REGISTRATION_TEXT_BYTES_MAX) {
-            return Outcome::LeaseRefused(LeaseRefusal::RegistrationTooLong);
+            return CommandResult::LeaseRefused(LeaseRefusal::RegistrationTooLong);
         }
         let epoch = self.epoch();
         let held = self.leases.iter().find(|(_, lease)| lease.instance == instance);
         if let Some((&proxy, Lease { incarnation, .. })) = held {
-            return Outcome::LeaseHeld { proxy, incarnation: *incarnation, epoch };
+            return CommandResult::LeaseHeld { proxy, incarnation: *incarnation, epoch };
         }
         let free = (1..=PROXY_ID_MAX).map(ProxyId).find(|id| !self.leases.contains_key(id));
         let Some(proxy) = free else {
-            return Outcome::LeaseRefused(LeaseRefusal::Full);
+            return CommandResult::LeaseRefused(LeaseRefusal::Full);
         };
         let Some(incarnation) = self.incarnations.begin(proxy) else {
-            return Outcome::LeaseRefused(LeaseRefusal::TooManyIncarnations);
+            return CommandResult::LeaseRefused(LeaseRefusal::TooManyIncarnations);
         };
         let registration = registration.clone();
         self.leases.insert(proxy, Lease { incarnation, instance, registration });
-        Outcome::LeaseHeld { proxy, incarnation, epoch }
+        CommandResult::LeaseHeld { proxy, incarnation, epoch }
     }
 
-    fn end_lease(&mut self, proxy: ProxyId, instance: LeaseInstance) -> Outcome {
+    fn end_lease(&mut self, proxy: ProxyId, instance: LeaseInstance) -> CommandResult {
         if self.holds(proxy, instance)
             && let Some(lease) = self.leases.remove(&proxy)
         {
             self.incarnations.end(lease.incarnation);
         }
-        Outcome::LeaseEnded
+        CommandResult::LeaseEnded
     }
 }
 
-fn marked(result: Result<(), MarkRefusal>) -> Outcome {
+fn marked(result: Result<(), MarkRefusal>) -> CommandResult {
     match result {
-        Ok(()) => Outcome::Marked,
-        Err(refusal) => Outcome::MarkRefused(refusal),
+        Ok(()) => CommandResult::Marked,
+        Err(refusal) => CommandResult::MarkRefused(refusal),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Serves one watcher: a snapshot if needed, then each change in order, with heartbeats in between.
 //! Only the leader serves watchers, so that they do not receive stale state.
 
-use crate::{hub::Next, service::Context};
+use crate::{service::Context, watch_feed::WatchUpdate};
 use openraft::ServerState;
 use shardline_meta_client::{
     codec::{Encoded, Message},
@@ -36,17 +36,17 @@ impl Context {
         while self.leads() {
             bell.borrow_and_update();
             match self.machine.hub().after(have) {
-                Next::Change(epoch, encoded) => {
+                WatchUpdate::Change(epoch, encoded) => {
                     let sending = frames.send_encoded(&encoded);
                     let sent = tokio::time::timeout(WRITE_LIMIT, sending).await;
                     sent.unwrap_or(Err(FrameError::Cut))?;
                     have = Some(epoch);
                 }
-                Next::Snapshot(catalog) => {
+                WatchUpdate::Snapshot(catalog) => {
                     self.send_snapshot(&mut frames, &catalog).await?;
                     have = Some(catalog.epoch);
                 }
-                Next::Nothing => {
+                WatchUpdate::Nothing => {
                     // The sender lives in the state machine, so the channel never closes.
                     let rung = tokio::time::timeout(ALIVE_INTERVAL, bell.changed()).await;
                     if let (Err(_), Some(epoch)) = (rung, have) {

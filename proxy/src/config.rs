@@ -2,7 +2,7 @@
 
 use crate::operations::Operations;
 use shardline_backend::config::{BackendAccount, ReadFrom};
-use shardline_wire::{forwarded::Network, tls::Roots};
+use shardline_wire::{proxy_protocol::Network, tls::Roots};
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 /// Startup configuration of a proxy.
@@ -26,7 +26,7 @@ pub struct ProxyConfig {
     pub extended_metadata: bool,
     /// Limits on memory, connections and waits.
     pub limits: Limits,
-    /// Number of session threads, each with its own event loop; see [`usual_workers`].
+    /// Number of session threads, each with its own event loop; see [`default_workers`].
     pub workers: usize,
     /// How long a drain waits for open transactions.
     pub drain_timeout: Duration,
@@ -181,14 +181,14 @@ impl ProxyConfig {
             server_version: format!("10.11.0-MariaDB-shardline-{}", env!("CARGO_PKG_VERSION")),
             extended_metadata: false,
             limits: Limits::default(),
-            workers: usual_workers(),
+            workers: default_workers(),
             drain_timeout: Duration::from_secs(8),
             read_consistency: ReadConsistency::default(),
             read_from: ReadFrom::default(),
             local_infile: false,
             forwarders: Vec::new(),
             auditor: true,
-            slow_from: crate::telemetry::stats::SLOW_USUAL,
+            slow_from: crate::telemetry::stats::DEFAULT_SLOW_THRESHOLD,
             traces_to: None,
             operations: None,
         }
@@ -198,6 +198,6 @@ impl ProxyConfig {
 /// Returns the default number of session threads: half the CPUs, and at least one. The kernel's
 /// network and wake-up work runs on the other CPUs, and a thread that is seldom idle needs fewer
 /// wake-ups per statement.
-pub fn usual_workers() -> usize {
+pub fn default_workers() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1))
 }

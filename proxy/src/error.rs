@@ -532,7 +532,7 @@ impl SqlError {
     }
 
     /// Whether this error was created by [`SqlError::unmerged`].
-    pub fn is_unmerged(&self) -> bool {
+    pub fn is_merge_fallback(&self) -> bool {
         self.metric == "unmerged"
     }
 

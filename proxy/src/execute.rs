@@ -11,28 +11,28 @@ pub(crate) mod diagnostics;
 pub(crate) mod load;
 pub(crate) mod outgoing;
 pub(crate) mod read_back;
-mod rehearse;
 pub(crate) mod relay;
+mod result_limits;
 pub(crate) mod scatter;
 pub(crate) mod settings;
 pub(crate) mod single;
 pub(crate) mod snapshots;
+mod staged_write;
 pub(crate) mod statement;
 mod strict;
 mod tracking;
 pub(crate) mod transaction;
-mod unlimited;
 pub(crate) mod write;
 
 use crate::{
-    cluster::{context::Shared, registry::Registration, worker::Seat},
-    telemetry::{stats::Observed, summed::Summed},
+    cluster::{context::Shared, registry::Registration, worker::WorkerSlot},
+    telemetry::{checksum::ResultChecksum, stats::StatementObservation},
 };
 use client::Client;
 use diagnostics::Diagnostics;
 use settings::Settings;
 use shardline_backend::{
-    ConnClass, Wanted,
+    ConnClass, ConnRequest,
     state::{Names, SessionState},
 };
 use shardline_model::catalog::Catalog;
@@ -40,7 +40,9 @@ use shardline_router::{lexer::SqlMode, template::SessionValues};
 use shardline_txn::xid::Xid;
 use shardline_wire::{capability::Capabilities, session_track::SessionChange};
 use std::sync::Arc;
-use transaction::{Transaction, branches, named_lock, spread::Spread, written::Written};
+use transaction::{
+    Transaction, branches, multi_shard::MultiShardTxn, named_lock, write_set::WriteSet,
+};
 
 /// The position of a result among the results of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +60,7 @@ pub(crate) enum Position {
 pub(crate) struct Executor {
     pub(crate) shared: Arc<Shared>,
     /// The worker thread that serves the session.
-    pub(crate) seat: Seat,
+    pub(crate) worker_slot: WorkerSlot,
     pub(crate) registration: Registration,
     /// The session state that is applied to backend connections.
     pub(crate) state: SessionState,
@@ -69,27 +71,27 @@ pub(crate) struct Executor {
     /// The values of LAST_INSERT_ID(), FOUND_ROWS(), ROW_COUNT() and other session functions.
     pub(crate) values: SessionValues,
     /// Whether the proxy, not the client, has set `timestamp` for the running statement.
-    pub(crate) has_moment: bool,
+    pub(crate) has_pinned_timestamp: bool,
     pub(crate) transaction: Transaction,
     pub(crate) branches: branches::Branches,
     /// The write set of the open transaction.
-    pub(crate) written: Written,
+    pub(crate) written: WriteSet,
     /// The tracking state of a multi-shard transaction.
-    pub(crate) spread: Spread,
+    pub(crate) multi_shard: MultiShardTxn,
     /// The minimum freshness required of replicas.
-    pub(crate) seen: transaction::freshness::Seen,
+    pub(crate) seen: transaction::freshness::ReplicaFreshness,
     /// The id of the session's last distributed commit.
     pub(crate) last_xid: Option<Xid>,
     /// The catalog snapshot of a cross-shard read, held until every shard starts to respond.
     pub(crate) in_use: Option<Arc<Catalog>>,
-    pub(crate) temporary: transaction::temporary::Temporary,
+    pub(crate) temporary: transaction::temporary::TemporaryTables,
     pub(crate) named_locks: named_lock::NamedLocks,
     pub(crate) client: Client,
     pub(crate) diagnostics: Diagnostics,
     /// The running statement, for statistics.
-    pub(crate) observed: Observed,
+    pub(crate) observed: StatementObservation,
     /// The checksum of the running statement's result, during a self-check.
-    pub(crate) summed: Option<Box<Summed>>,
+    pub(crate) result_checksum: Option<Box<ResultChecksum>>,
     /// Changes of session state that the next OK packet reports.
     pub(crate) tracked: Vec<SessionChange>,
 }
@@ -100,7 +102,7 @@ impl Executor {
         shared: Arc<Shared>,
         client: Client,
         registration: Registration,
-        seat: Seat,
+        worker_slot: WorkerSlot,
         user: &str,
         host: &str,
     ) -> Self {
@@ -118,30 +120,30 @@ impl Executor {
                 port: shared.port,
                 ..SessionValues::default()
             },
-            has_moment: false,
+            has_pinned_timestamp: false,
             transaction: Transaction::default(),
             branches: branches::Branches::default(),
-            written: Written::default(),
-            spread: Spread::default(),
-            seen: transaction::freshness::Seen::default(),
+            written: WriteSet::default(),
+            multi_shard: MultiShardTxn::default(),
+            seen: transaction::freshness::ReplicaFreshness::default(),
             last_xid: None,
             in_use: None,
-            temporary: transaction::temporary::Temporary::default(),
+            temporary: transaction::temporary::TemporaryTables::default(),
             named_locks: named_lock::NamedLocks::default(),
             diagnostics: Diagnostics::default(),
-            observed: Observed::default(),
-            summed: None,
+            observed: StatementObservation::default(),
+            result_checksum: None,
             tracked: Vec::new(),
             shared,
             client,
             registration,
-            seat,
+            worker_slot,
         }
     }
 
     /// Returns the session's requirements for a backend connection.
-    pub(crate) fn wanted(&self) -> Wanted {
-        Wanted { worker: self.seat.worker(), ..self.class().into() }
+    pub(crate) fn wanted(&self) -> ConnRequest {
+        ConnRequest { worker: self.worker_slot.worker(), ..self.class().into() }
     }
 
     fn class(&self) -> ConnClass {

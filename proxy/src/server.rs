@@ -2,9 +2,9 @@
 
 pub mod advice;
 mod clients;
+pub mod handle;
 mod history;
 mod index_cleanup;
-pub mod inside;
 pub mod plans;
 
 use crate::{
@@ -25,9 +25,9 @@ use crate::{
     },
 };
 use arc_swap::ArcSwapOption;
-use clients::{Accepted, admit};
+use clients::{AcceptedSocket, admit};
 use futures_util::future::BoxFuture;
-use inside::Inside;
+use handle::ProxyHandle;
 use shardline_backend::{PoolConfig, PoolLimits, PoolSet, config::ReadFrom};
 use shardline_base::{BackoffConfig, Policy, Shutdown, Tasks};
 use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistration};
@@ -165,7 +165,7 @@ impl ProxyConfig {
             self_checks: SelfChecks::default(),
             wire,
             peer,
-            merging: shardline_merge::Room::new(limits.merge_bytes_max),
+            merging: shardline_merge::SharedMergeBudget::new(limits.merge_bytes_max),
             computing: tokio::sync::Semaphore::new((limits.backend_connections_max / 2).max(1)),
             schema_changes: SchemaChanges::new(),
         });
@@ -254,8 +254,8 @@ fn registration(address: SocketAddr) -> ProxyRegistration {
 
 impl Proxy {
     /// Returns a handle for other components in this process.
-    pub fn inside(&self) -> Inside {
-        Inside::new(self.shared.clone())
+    pub fn inside(&self) -> ProxyHandle {
+        ProxyHandle::new(self.shared.clone())
     }
 
     /// Returns the address that clients connect to.
@@ -299,14 +299,14 @@ impl Proxy {
                 () = shutdown.triggered() => break,
                 accepted = tcp.accept() => match accepted {
                     Ok((stream, peer)) => {
-                        let socket = Accepted::Tcp(stream);
+                        let socket = AcceptedSocket::Tcp(stream);
                         admit(&shared, &sessions, &workers, socket, peer.to_string());
                     }
                     Err(error) => pause(&error).await,
                 },
                 accepted = accept_unix(unix.as_ref()) => match accepted {
                     Ok(stream) => {
-                        let socket = Accepted::Unix(stream);
+                        let socket = AcceptedSocket::Unix(stream);
                         admit(&shared, &sessions, &workers, socket, "localhost".into());
                     }
                     Err(error) => pause(&error).await,
@@ -353,7 +353,7 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
             ))
         }),
         ("auditor", |shared, stop| Box::pin(audit::follow::run(shared.distributed.clone(), stop))),
-        ("statistics", |shared, stop| Box::pin(make_points(shared, stop))),
+        ("statistics", |shared, stop| Box::pin(record_points(shared, stop))),
         ("history", |shared, stop| Box::pin(history::run(shared, stop))),
         ("holds", |shared, stop| Box::pin(holds::run(shared, stop))),
         ("schema changes", |shared, stop| Box::pin(takeover::run(shared, stop))),
@@ -371,7 +371,7 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
 }
 
 /// Records a statistics point every second and reports client load to the metadata service.
-async fn make_points(shared: Arc<Shared>, stop: Shutdown) {
+async fn record_points(shared: Arc<Shared>, stop: Shutdown) {
     let mut ticks = tokio::time::interval(stats::POINT_PAUSE);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.or(ticks.tick()).await.is_some() {

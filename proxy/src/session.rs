@@ -2,33 +2,34 @@
 //! connection. One task owns the client's socket and the backend connections.
 
 mod attributes;
+mod binary_prepare;
 mod bulk;
-mod characters;
+mod client_charset;
 mod commands;
 mod cursor;
 mod idle;
 mod login;
+pub mod multibyte;
 mod parameters;
 mod pipeline;
 mod prepared;
-mod preparing;
 pub(crate) mod statements;
-pub mod wide;
 
 use crate::{
     cluster::{
         context::Shared,
         registry::{Kill, Registration},
-        worker::Seat,
+        worker::WorkerSlot,
     },
     error::{
         SqlError,
         failure::{ClientLost, Failure},
     },
     execute::{Executor, client::Client},
-    telemetry::stats::Ended,
+    telemetry::stats::StatementEnd,
 };
 use idle::IdleTimer;
+use multibyte::AsciiUnsafeCharset;
 use prepared::Statements;
 use shardline_router::{plan::TableName, router::Scratch};
 use shardline_wire::{
@@ -44,7 +45,6 @@ use std::{
     task::Poll,
     time::{Duration, Instant},
 };
-use wide::Wide;
 
 /// What ends the wait for a command.
 enum Event {
@@ -65,17 +65,17 @@ pub(crate) struct Session {
     /// The definer of the running procedure, whose privileges apply in place of the account's.
     definer: Option<String>,
     /// Caches whether the account is exempt from privilege checks.
-    known_rights: Option<pipeline::rights::Known>,
+    known_rights: Option<pipeline::privileges::CachedExemption>,
     /// Disables evaluating the running statement's uncorrelated subqueries first.
     answers_whole: bool,
     /// The running statement has its views inlined, and their privileges are already checked.
-    views_written: bool,
+    views_inlined: bool,
     /// The authentication challenge from the handshake, for COM_CHANGE_USER.
     scramble: Scramble,
     /// The client character set, if it is ASCII-unsafe and must be transcoded to UTF-8.
-    wide: Option<Wide>,
+    wide: Option<AsciiUnsafeCharset>,
     /// The table lock that the session holds.
-    table_lock: Option<statements::locked::HeldLock>,
+    table_lock: Option<statements::lock_tables::HeldLock>,
     /// The stack of running procedures, innermost last.
     called: Vec<TableName>,
     /// How many statements and procedure calls are running inside one another.
@@ -85,7 +85,7 @@ pub(crate) struct Session {
     /// The default collation of string variables in the innermost procedure.
     text_collation: String,
     /// The transaction's shards, as published in the session registry.
-    entered: pipeline::held::Entered,
+    entered: pipeline::cutover_wait::EnteredShards,
     statements: Statements,
     /// Counts the open cursors: each holds a clone.
     cursors: Arc<()>,
@@ -99,10 +99,10 @@ pub(crate) struct Session {
 }
 
 /// An authenticated client.
-pub(crate) struct Admitted {
+pub(crate) struct AuthenticatedClient {
     pub(crate) client: Client,
     pub(crate) registration: Registration,
-    pub(crate) seat: Seat,
+    pub(crate) worker_slot: WorkerSlot,
     pub(crate) login: Login,
     pub(crate) host: String,
     pub(crate) scramble: Scramble,
@@ -115,9 +115,10 @@ impl Session {
     /// The login is not allowed, or its character set or default database cannot be used.
     pub(crate) fn new(
         shared: Arc<Shared>,
-        admitted: Admitted,
+        admitted: AuthenticatedClient,
     ) -> Result<Self, Box<(Client, SqlError)>> {
-        let Admitted { client, registration, seat, login, host, scramble } = admitted;
+        let AuthenticatedClient { client, registration, worker_slot, login, host, scramble } =
+            admitted;
         let statements = Statements::new(&shared.config.limits);
         let mut session = Session {
             multi_statements: client.capabilities.contains(Capabilities::MULTI_STATEMENTS),
@@ -127,7 +128,7 @@ impl Session {
             definer: None,
             known_rights: None,
             answers_whole: false,
-            views_written: false,
+            views_inlined: false,
             scramble,
             wide: None,
             table_lock: None,
@@ -135,13 +136,13 @@ impl Session {
             nesting: 0,
             affected: 0,
             text_collation: String::new(),
-            entered: pipeline::held::Entered::new(),
+            entered: pipeline::cutover_wait::EnteredShards::new(),
             statements,
             cursors: Arc::default(),
             scratch: Scratch::new(),
             idle: IdleTimer::default(),
             ended: None,
-            exec: Executor::new(shared, client, registration, seat, &login.user, &host),
+            exec: Executor::new(shared, client, registration, worker_slot, &login.user, &host),
         };
         session.exec.registration.set_user(&session.user);
         if let Err(error) = session.check_login() {
@@ -182,9 +183,9 @@ impl Session {
                 },
             };
             if outcome.is_err() && self.exec.registration.kill.is_deadlock() {
-                outcome = Box::pin(self.exec.deadlocked(outcome)).await;
+                outcome = Box::pin(self.exec.handle_deadlock(outcome)).await;
             }
-            self.settle_shards();
+            self.sync_entered_shards();
             self.exec
                 .registration
                 .set_pins(self.exec.temporary.is_any(), self.exec.named_locks.is_any());
@@ -219,12 +220,12 @@ impl Session {
         let error = match outcome {
             Ok(()) => None,
             Err(Failure::Sql(error)) => Some(error.number),
-            Err(Failure::Answered) => self.exec.diagnostics.last_error(),
+            Err(Failure::Forwarded) => self.exec.diagnostics.last_error(),
             // The client received no response.
             Err(Failure::Client(_)) => return,
         };
         let slow = self.exec.shared.statistics.was_slow(&self.exec.observed, ended - started);
-        let end = Ended {
+        let end = StatementEnd {
             sample: if slow { self.sample(command) } else { None },
             started,
             ended,
@@ -234,7 +235,11 @@ impl Session {
             session: self.exec.registration.id,
             outside: !self.exec.transaction.is_open(),
         };
-        self.exec.shared.statistics.ended(self.exec.seat.worker(), &mut self.exec.observed, &end);
+        self.exec.shared.statistics.ended(
+            self.exec.worker_slot.worker(),
+            &mut self.exec.observed,
+            &end,
+        );
     }
 
     /// Waits for the next command. A drain ends an idle session that is outside a transaction.
@@ -311,7 +316,7 @@ impl Session {
     /// Sends the rest of the response, or the error.
     async fn conclude(&mut self, outcome: Result<(), Failure>) -> Result<(), ClientLost> {
         match outcome {
-            Ok(()) | Err(Failure::Answered) => {}
+            Ok(()) | Err(Failure::Forwarded) => {}
             Err(Failure::Client(lost)) => return Err(lost),
             Err(Failure::Sql(error)) => {
                 self.exec.shared.metrics.error(&error);

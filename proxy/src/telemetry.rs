@@ -1,5 +1,5 @@
 //! Metrics, statement statistics and result checksums.
 
+pub(crate) mod checksum;
 pub mod metrics;
 pub mod stats;
-pub(crate) mod summed;

@@ -20,7 +20,7 @@ pub(crate) struct Tuple {
 
 /// The final state of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum RowState {
     /// Insert the row, or replace the existing one.
     Upsert(Tuple),
     /// Delete the row.
@@ -29,23 +29,23 @@ pub(crate) enum Change {
 
 /// A change of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Op {
+pub(crate) struct RowOp {
     /// Index of the table within the move.
     pub(crate) table: usize,
     /// The primary key as literals.
     pub(crate) key: Vec<String>,
     /// The final state of the row.
-    pub(crate) change: Change,
+    pub(crate) change: RowState,
 }
 
-impl Op {
+impl RowOp {
     /// Returns the approximate memory usage, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let key: usize = self.key.iter().map(|part| part.len() + 24).sum();
         key + 64
             + match &self.change {
-                Change::Upsert(tuple) => tuple.sql.len(),
-                Change::Delete => 0,
+                RowState::Upsert(tuple) => tuple.sql.len(),
+                RowState::Delete => 0,
             }
     }
 }
@@ -71,13 +71,13 @@ impl Statement {
 /// The last change of each row.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    rows: BTreeMap<(usize, Vec<String>), Change>,
+    rows: BTreeMap<(usize, Vec<String>), RowState>,
     bytes: usize,
 }
 
 impl Batch {
     /// Adds a change, replacing any earlier change to the same row.
-    pub(crate) fn push(&mut self, op: Op) {
+    pub(crate) fn push(&mut self, op: RowOp) {
         self.bytes += op.bytes();
         self.rows.insert((op.table, op.key), op.change);
     }
@@ -97,11 +97,11 @@ impl Batch {
             let from = (table.number, Vec::new());
             let rows =
                 self.rows.range(from..).take_while(|((number, _), _)| *number == table.number);
-            let rows: Vec<(&Vec<String>, &Change)> =
+            let rows: Vec<(&Vec<String>, &RowState)> =
                 rows.map(|((_, key), change)| (key, change)).collect();
             let gone: Vec<&Vec<String>> = rows
                 .iter()
-                .filter(|(_, change)| matches!(change, Change::Delete))
+                .filter(|(_, change)| matches!(change, RowState::Delete))
                 .map(|(key, _)| *key)
                 .collect();
             for keys in gone.chunks(KEYS_MAX) {
@@ -113,18 +113,18 @@ impl Batch {
                 statements.push(Statement::Write(sql.into_bytes()));
             }
             let tuples = rows.iter().filter_map(|(_, change)| match change {
-                Change::Upsert(tuple) => Some(tuple),
-                Change::Delete => None,
+                RowState::Upsert(tuple) => Some(tuple),
+                RowState::Delete => None,
             });
-            statements.extend(upserts(table, tuples));
+            statements.extend(build_upserts(table, tuples));
         }
         statements
     }
 }
 
-fn upserts<'a>(table: &Table, tuples: impl Iterator<Item = &'a Tuple>) -> Vec<Statement> {
+fn build_upserts<'a>(table: &Table, tuples: impl Iterator<Item = &'a Tuple>) -> Vec<Statement> {
     let mut statements = Vec::new();
-    let mut open = Rows::default();
+    let mut open = RowGroup::default();
     for tuple in tuples {
         if !open.fits(tuple.sql.len()) {
             statements.extend(std::mem::take(&mut open).statements(table));
@@ -136,13 +136,13 @@ fn upserts<'a>(table: &Table, tuples: impl Iterator<Item = &'a Tuple>) -> Vec<St
 }
 
 /// Returns the statements that write pre-built groups of rows.
-pub(crate) fn upserts_of(table: &Table, rows: Vec<Rows>) -> Vec<Statement> {
+pub(crate) fn build_group_upserts(table: &Table, rows: Vec<RowGroup>) -> Vec<Statement> {
     rows.into_iter().flat_map(|rows| rows.statements(table)).collect()
 }
 
 /// The rows of one REPLACE statement.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rows {
+pub(crate) struct RowGroup {
     /// Comma-separated value lists.
     tuples: Vec<u8>,
     /// The values of the collision-checked unique keys, in row-major order.
@@ -153,7 +153,7 @@ pub(crate) struct Rows {
 /// Maximum number of rows per statement.
 const TUPLES_MAX: usize = 10_000;
 
-impl Rows {
+impl RowGroup {
     /// Whether a tuple still fits. The first always does.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         self.count == 0 || (self.count < TUPLES_MAX && self.tuples.len() + bytes < STATEMENT_BYTES)
@@ -202,12 +202,12 @@ mod tests {
     use super::*;
     use crate::table::tests::{table, table_of};
 
-    fn op(key: &str, change: Option<&str>) -> Op {
+    fn op(key: &str, change: Option<&str>) -> RowOp {
         let change = match change {
-            Some(sql) => Change::Upsert(Tuple { sql: sql.into(), guards: vec![key.into()] }),
-            None => Change::Delete,
+            Some(sql) => RowState::Upsert(Tuple { sql: sql.into(), guards: vec![key.into()] }),
+            None => RowState::Delete,
         };
-        Op { table: 3, key: vec![key.into()], change }
+        RowOp { table: 3, key: vec![key.into()], change }
     }
 
     fn texts(batch: &Batch, table: Table) -> Vec<String> {
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn large_rows_get_statements_of_their_own() {
-        let mut rows = Rows::default();
+        let mut rows = RowGroup::default();
         assert!(rows.fits(5 << 20));
         rows.push(&vec![b'x'; 5 << 20], std::iter::empty());
         assert!(!rows.fits(1));

@@ -10,7 +10,7 @@ const ROWS: std::ops::RangeInclusive<f64> = 16.0..=100_000.0;
 
 /// A primary key range, with an exclusive lower and an inclusive upper bound.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Range {
+pub(crate) struct KeyRange {
     /// Lower bound; empty for the start of the table.
     pub(crate) after: Vec<String>,
     /// Upper bound; `None` for the end of the table.
@@ -24,12 +24,12 @@ pub(crate) fn rows_for(row_bytes: f64, share: f64) -> u64 {
 }
 
 /// Shrinks a chunk under client load, so that it occupies a server for only milliseconds.
-pub(crate) fn smaller(rows: u64) -> u64 {
+pub(crate) fn shrink_for_throttling(rows: u64) -> u64 {
     (rows / 16).max(*ROWS.start() as u64)
 }
 
 /// Builds an indexable condition for the keys above or below `key`.
-fn beyond(names: &[String], key: &[String], sign: &str, last_sign: &str) -> String {
+fn key_comparison_sql(names: &[String], key: &[String], sign: &str, last_sign: &str) -> String {
     let mut cases = Vec::with_capacity(names.len());
     for (place, (name, value)) in names.iter().zip(key).enumerate() {
         let mut parts: Vec<String> = names
@@ -45,15 +45,15 @@ fn beyond(names: &[String], key: &[String], sign: &str, last_sign: &str) -> Stri
     format!("({})", cases.join(" OR "))
 }
 
-impl Range {
+impl KeyRange {
     fn conditions(&self, table: &Table) -> Vec<String> {
         let names = table.primary_names();
         let mut conditions = Vec::with_capacity(3);
         if !self.after.is_empty() {
-            conditions.push(beyond(&names, &self.after, ">", ">"));
+            conditions.push(key_comparison_sql(&names, &self.after, ">", ">"));
         }
         if let Some(until) = &self.until {
-            conditions.push(beyond(&names, until, "<", "<="));
+            conditions.push(key_comparison_sql(&names, until, "<", "<="));
         }
         conditions
     }
@@ -79,8 +79,13 @@ impl Range {
 
 /// Builds a query for the last key of the chunk that starts after `after`; it returns no row if the
 /// rest fits in one chunk. With `only_inside`, only moving rows count toward `rows`.
-pub(crate) fn bound(table: &Table, after: &[String], rows: u64, only_inside: bool) -> String {
-    let range = Range { after: after.to_vec(), until: None };
+pub(crate) fn boundary_sql(
+    table: &Table,
+    after: &[String],
+    rows: u64,
+    only_inside: bool,
+) -> String {
+    let range = KeyRange { after: after.to_vec(), until: None };
     let conditions = if only_inside { vec![range.inside(table)] } else { range.conditions(table) };
     let condition = if conditions.is_empty() {
         String::new()
@@ -104,19 +109,19 @@ mod tests {
     #[test]
     fn keys_of_several_columns_are_compared_part_by_part() {
         let table = table(&[&["k", "id"]]);
-        let range = Range {
+        let range = KeyRange {
             after: vec!["1".into(), "2".into()],
             until: Some(vec!["3".into(), "4".into()]),
         };
         let conditions = range.conditions(&table);
         assert_eq!(conditions[0], "((`k` > 1) OR (`k` = 1 AND `id` > 2))");
         assert_eq!(conditions[1], "((`k` < 3) OR (`k` = 3 AND `id` <= 4))");
-        let sql = bound(&table, &[], 10, false);
+        let sql = boundary_sql(&table, &[], 10, false);
         assert_eq!(
             sql,
             "SELECT `k`, `id` FROM `d`.`t` FORCE INDEX (PRIMARY) ORDER BY `k`, `id` LIMIT 1 OFFSET 9"
         );
-        assert!(bound(&table, &range.after, 10, true).contains(" AND (1 = 1) ORDER BY"));
+        assert!(boundary_sql(&table, &range.after, 10, true).contains(" AND (1 = 1) ORDER BY"));
     }
 
     #[test]

@@ -3,19 +3,19 @@
 //! Earlier changes are already in the chunk; later ones are applied on top of it.
 
 use crate::{
-    batch::Rows,
-    chunk::{self, Range},
+    batch::RowGroup,
+    chunk::{self, KeyRange},
     error::{MoveError, Side},
     fault,
-    pace::Pace,
-    run::{ChunkRows, Copied, Run},
+    in_flight::{ChunkRows, CopyProgress, InFlight},
+    pace::JobThrottle,
     session::{READING, Session},
-    state::Names,
+    state::FlowStateSql,
     table::Table,
     units::Membership,
 };
 use shardline_binlog::literal;
-use shardline_mysql::{account::Endpoint, connection::Next};
+use shardline_mysql::{account::Endpoint, connection::NextRow};
 use shardline_wire::row::TextRow;
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{Semaphore, mpsc};
@@ -25,34 +25,34 @@ const CHUNK_BYTES_MAX: usize = 16 << 20;
 
 /// State shared by the task that splits tables into key ranges and by the readers.
 #[derive(Clone)]
-pub(crate) struct Copy {
+pub(crate) struct InitialCopy {
     pub(crate) side: Side,
     pub(crate) endpoint: Endpoint,
-    pub(crate) names: Names,
+    pub(crate) names: FlowStateSql,
     pub(crate) tables: Vec<Arc<Table>>,
     pub(crate) units: Arc<Membership>,
-    pub(crate) run: Arc<Run>,
+    pub(crate) run: Arc<InFlight>,
     pub(crate) lanes: usize,
     /// Permits for chunks that are read but not yet written; `places_max` in total.
     pub(crate) places: Arc<Semaphore>,
     pub(crate) places_max: u32,
-    pub(crate) pace: Arc<Pace>,
+    pub(crate) pace: Arc<JobThrottle>,
 }
 
 /// A primary key range of a table, copied as one or more chunks.
 #[derive(Debug)]
-pub(crate) struct Piece {
+pub(crate) struct ChunkRange {
     table: usize,
     number: u64,
-    range: Range,
+    range: KeyRange,
 }
 
-impl Copy {
+impl InitialCopy {
     /// Splits the uncopied part of each table into key ranges.
-    pub(crate) async fn cut(
+    pub(crate) async fn split_tables(
         self,
-        copied: Vec<Copied>,
-        pieces: mpsc::Sender<Piece>,
+        copied: Vec<CopyProgress>,
+        pieces: mpsc::Sender<ChunkRange>,
     ) -> Result<(), MoveError> {
         let mut session = Session::open(self.side, &self.endpoint, READING).await?;
         for (table, copied) in self.tables.iter().zip(copied) {
@@ -64,8 +64,12 @@ impl Copy {
             let rows = chunk::rows_for(row_bytes, share);
             let mut after = copied.key;
             loop {
-                let rows = if self.pace.yields() { chunk::smaller(rows) } else { rows };
-                let sql = chunk::bound(table, &after, rows, !self.units.is_computed());
+                let rows = if self.pace.is_throttling() {
+                    chunk::shrink_for_throttling(rows)
+                } else {
+                    rows
+                };
+                let sql = chunk::boundary_sql(table, &after, rows, !self.units.is_computed());
                 let answer = session.one("finding a chunk boundary", &sql).await?;
                 let until = match answer.rows.first() {
                     Some(row) => {
@@ -74,9 +78,9 @@ impl Copy {
                     }
                     None => None,
                 };
-                let number = self.run.begin_piece(table.number, until.clone());
-                let range = Range { after: after.clone(), until: until.clone() };
-                if pieces.send(Piece { table: table.number, number, range }).await.is_err() {
+                let number = self.run.begin_range(table.number, until.clone());
+                let range = KeyRange { after: after.clone(), until: until.clone() };
+                if pieces.send(ChunkRange { table: table.number, number, range }).await.is_err() {
                     return Err(MoveError::Stopped);
                 }
                 match until {
@@ -92,7 +96,7 @@ impl Copy {
     pub(crate) async fn read(
         self,
         place: u32,
-        pieces: Arc<tokio::sync::Mutex<mpsc::Receiver<Piece>>>,
+        pieces: Arc<tokio::sync::Mutex<mpsc::Receiver<ChunkRange>>>,
     ) -> Result<(), MoveError> {
         let mut session = Session::open(self.side, &self.endpoint, READING).await?;
         loop {
@@ -100,17 +104,17 @@ impl Copy {
             let Some(piece) = piece else { return Ok(()) };
             let mut after = Some(piece.range.after);
             while let Some(from) = after.take() {
-                let turn = self.pace.leave().await;
+                let turn = self.pace.acquire_chunk_permit().await;
                 let begun = Instant::now();
-                let range = Range { after: from, until: piece.range.until.clone() };
+                let range = KeyRange { after: from, until: piece.range.until.clone() };
                 let bytes;
                 (after, bytes) =
-                    self.chunk(&mut session, place, piece.table, piece.number, &range).await?;
+                    self.read_chunk(&mut session, place, piece.table, piece.number, &range).await?;
                 if after.is_some() {
                     // The result was abandoned partway, so the connection is unusable.
                     session = Session::open(self.side, &self.endpoint, READING).await?;
                 }
-                if self.pace.yields() {
+                if self.pace.is_throttling() {
                     // Writes affect clients too, so time them: wait for all permits.
                     let written = self.places.acquire_many(self.places_max).await;
                     drop(written.map_err(|_| MoveError::Stopped)?);
@@ -122,13 +126,13 @@ impl Copy {
     }
 
     /// Reads and submits one chunk. Returns the key to resume after, if any, and the byte count.
-    async fn chunk(
+    async fn read_chunk(
         &self,
         session: &mut Session,
         place: u32,
         table: usize,
         piece: u64,
-        range: &Range,
+        range: &KeyRange,
     ) -> Result<(Option<Vec<String>>, u64), MoveError> {
         let permit = self.places.clone().acquire_owned().await.map_err(|_| MoveError::Stopped)?;
         let mark = self.run.marks.next();
@@ -136,8 +140,8 @@ impl Copy {
         session.one("writing a binlog marker", &self.names.mark(place, mark)).await?;
         fault::point("copy.marked").await?;
         let table = &self.tables[table];
-        let mut lanes = Lanes::new(self.lanes);
-        let rest = self.rows(session, table, range, &mut lanes).await?;
+        let mut lanes = ChunkBuilder::new(self.lanes);
+        let rest = self.read_rows(session, table, range, &mut lanes).await?;
         fault::point("copy.read").await?;
         let bytes = lanes.bytes as u64;
         let chunk = ChunkRows {
@@ -153,26 +157,26 @@ impl Copy {
     }
 
     /// Reads the rows of a chunk. Returns the last key read if it stopped at the size limit.
-    async fn rows(
+    async fn read_rows(
         &self,
         session: &mut Session,
         table: &Table,
-        range: &Range,
-        lanes: &mut Lanes,
+        range: &KeyRange,
+        lanes: &mut ChunkBuilder,
     ) -> Result<Option<Vec<String>>, MoveError> {
         const WHAT: &str = "reading rows to copy";
         session.start_rows(WHAT, &range.select(table)).await?;
         let mut tuple = Vec::new();
         loop {
             let payload = match session.next_row(WHAT).await? {
-                Next::Row(payload) => payload,
-                Next::End(_) => return Ok(None),
+                NextRow::Row(payload) => payload,
+                NextRow::End(_) => return Ok(None),
             };
             let row: Result<Vec<Option<&[u8]>>, _> = TextRow::new(&payload).collect();
             let row = row.map_err(|_| MoveError::Answer { side: self.side, what: WHAT })?;
             tuple.clear();
             table.push_tuple(&mut tuple, &row)?;
-            let lane = table.lane_of_selected(&row, &self.units, self.lanes)?;
+            let lane = table.worker_of_selected(&row, &self.units, self.lanes)?;
             lanes.push(lane, &tuple, table.guards_of_selected(&row));
             if lanes.bytes > CHUNK_BYTES_MAX {
                 return table.key_literals(&row).map(Some);
@@ -182,18 +186,18 @@ impl Copy {
 }
 
 /// The rows of a chunk, grouped by apply worker and then by statement.
-struct Lanes {
-    done: Vec<Vec<Rows>>,
-    open: Vec<Rows>,
+struct ChunkBuilder {
+    done: Vec<Vec<RowGroup>>,
+    open: Vec<RowGroup>,
     rows: u64,
     bytes: usize,
 }
 
-impl Lanes {
+impl ChunkBuilder {
     fn new(lanes: usize) -> Self {
         Self {
             done: vec![Vec::new(); lanes],
-            open: vec![Rows::default(); lanes],
+            open: vec![RowGroup::default(); lanes],
             rows: 0,
             bytes: 0,
         }
@@ -209,7 +213,7 @@ impl Lanes {
         self.bytes += tuple.len();
     }
 
-    fn finish(mut self) -> Vec<Vec<Rows>> {
+    fn finish(mut self) -> Vec<Vec<RowGroup>> {
         for (done, open) in self.done.iter_mut().zip(self.open) {
             if open.bytes() > 0 {
                 done.push(open);

@@ -2,20 +2,20 @@
 //! selects for each move, on the servers and in the catalog. Any number of drivers may run; a
 //! compare-and-set in the catalog gives each job exactly one.
 
+mod combine;
 mod cutover;
 mod job;
+mod movers;
 mod pair;
 mod replicas;
-mod rows;
 mod sequence;
-mod together;
 mod transfer;
 
-use crate::{Pace, PaceStatus, Progress, Settings, workflow::Step};
+use crate::{FlowSettings, JobThrottle, Progress, ThrottleStatus, workflow::Step};
 use futures_util::future::BoxFuture;
 use job::JobRun;
+pub use movers::names_on_targets;
 use parking_lot::Mutex;
-pub use rows::names_on_targets;
 use shardline_base::Shutdown;
 use shardline_meta_client::{
     MetaClient, ProposeError, RejectionKind,
@@ -23,9 +23,9 @@ use shardline_meta_client::{
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
-    change::{Applied, Change},
+    change::{Change, ChangeResult},
     id::{Epoch, Incarnation, JobId, MoveId, ShardId},
-    moves::{Job, JobKind, JobPhase, JobState, MoveState, Wish},
+    moves::{DesiredState, Job, JobKind, JobPhase, JobState, MoveState},
 };
 use shardline_mysql::account::{Account, Endpoint, endpoint};
 use std::{
@@ -36,7 +36,7 @@ use std::{
 };
 
 /// Polling interval for adoptable jobs.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Limit on concurrent self-finishing reshard jobs: draining a shard may create hundreds.
 const TABLES_AT_ONCE: usize = 4;
 
@@ -62,11 +62,11 @@ pub struct Driver {
     running: JobSet<JobId>,
     meta: Arc<MetaClient>,
     account: Account,
-    settings: Settings,
+    settings: FlowSettings,
     /// Returns this process's current incarnation, or `None` while it is not serving.
     incarnation: Box<dyn Fn() -> Option<Incarnation> + Send + Sync>,
     status: Mutex<BTreeMap<MoveId, MoveStatus>>,
-    paces: Mutex<BTreeMap<JobId, Arc<Pace>>>,
+    paces: Mutex<BTreeMap<JobId, Arc<JobThrottle>>>,
     /// Moves for which an operator has requested another verification.
     to_verify: Mutex<BTreeSet<MoveId>>,
 }
@@ -82,7 +82,7 @@ impl Driver {
     pub fn new(
         meta: Arc<MetaClient>,
         account: Account,
-        settings: Settings,
+        settings: FlowSettings,
         incarnation: impl Fn() -> Option<Incarnation> + Send + Sync + 'static,
     ) -> Arc<Self> {
         let incarnation = Box::new(incarnation);
@@ -100,7 +100,7 @@ impl Driver {
     }
 
     /// Returns the throttling status of a job, if this driver is running it.
-    pub fn pace(&self, job: JobId) -> Option<PaceStatus> {
+    pub fn pace(&self, job: JobId) -> Option<ThrottleStatus> {
         self.paces.lock().get(&job).map(|pace| pace.status())
     }
 
@@ -129,7 +129,7 @@ impl Driver {
     }
 
     /// Proposes a catalog change. Returns `None` if its compare-and-set precondition failed.
-    async fn change(&self, change: Change) -> Result<Option<Applied>, ProposeError> {
+    async fn change(&self, change: Change) -> Result<Option<ChangeResult>, ProposeError> {
         match self.meta.propose(change).await {
             Ok(applied) => Ok(Some(applied)),
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => Ok(None),
@@ -170,7 +170,7 @@ impl Resumable for Driver {
         let mut jobs: Vec<_> =
             catalog.jobs.values().filter(|job| is_driven(catalog, job)).collect();
         // Of the reshards that finish by themselves the newest is first: a client may wait for it.
-        jobs.sort_by_key(|job| is_for_good(job).then_some(Reverse(job.id)));
+        jobs.sort_by_key(|job| is_self_finishing_reshard(job).then_some(Reverse(job.id)));
         let unfinished = |job: &Arc<Job>| {
             let (id, owner) = (job.id, job.state.owner);
             let state = JobState { owner: Some(me), ..job.state.clone() };
@@ -183,7 +183,7 @@ impl Resumable for Driver {
 
     fn admits(&self, job: &Unfinished<JobId>, _: Incarnation) -> bool {
         let catalog = self.meta.catalog();
-        let reshards = || catalog.jobs.values().filter(|job| is_for_good(job));
+        let reshards = || catalog.jobs.values().filter(|job| is_self_finishing_reshard(job));
         reshards().all(|other| other.id != job.id)
             || reshards().filter(|job| self.running.get(&job.id).is_some()).count() < TABLES_AT_ONCE
     }
@@ -215,6 +215,6 @@ fn is_driven(catalog: &Catalog, job: &Job) -> bool {
 }
 
 /// Whether a job reshards a table and finishes without operator action.
-fn is_for_good(job: &Job) -> bool {
-    matches!(job.kind, JobKind::Full { .. }) && job.state.wish == Wish::Finish
+fn is_self_finishing_reshard(job: &Job) -> bool {
+    matches!(job.kind, JobKind::Full { .. }) && job.state.wish == DesiredState::Finish
 }

@@ -15,7 +15,7 @@ use {
 
 #[cfg(feature = "fault-points")]
 static OF_PROCESS: LazyLock<FaultPlan> =
-    LazyLock::new(|| FaultPlan::of_environment("SHARDLINE_MOVE_FAULTS"));
+    LazyLock::new(|| FaultPlan::from_environment("SHARDLINE_MOVE_FAULTS"));
 
 /// Tests share a process but not a runtime, so one test's moves never consume another's faults.
 #[cfg(feature = "fault-points")]

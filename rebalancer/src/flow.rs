@@ -2,28 +2,28 @@
 //! supervises it. Progress is stored on the receiver, so a flow can resume after any failure.
 
 use crate::{
+    apply_worker::ApplyWorker,
+    binlog_stream::{self, Stream, StreamItem},
     copy,
     error::{MoveError, Side},
     fault,
-    lane::Lane,
-    pace::Pace,
-    progress::{Meter, Progress},
-    route::{Router, is_wanted},
-    run::{ChunkRows, Copied, Marks, Run, Work},
+    in_flight::{ApplyWork, BinlogMarkers, ChunkRows, CopyProgress, InFlight},
+    pace::JobThrottle,
+    progress::{Progress, ProgressCounters},
+    route::{ChangeRouter, is_wanted},
     session::{Session, WRITING},
-    source::{self, Arrival, Stream},
     spec::MoveSpec,
-    state::{self, Direction, Names},
+    state::{self, Direction, FlowStateSql},
     table::Table,
     units::Membership,
-    weights::Weigher,
+    weights::WeightFetcher,
 };
 use parking_lot::Mutex;
 use shardline_base::BackoffConfig;
 use shardline_binlog::{literal, position::Position};
 use shardline_mysql::{
     account::Endpoint,
-    connection::{Answer, text},
+    connection::{QueryResult, text},
 };
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -35,7 +35,7 @@ use tokio::{
 };
 
 /// Queue capacity of each apply worker.
-const LANE_WORK_MAX: usize = 128;
+const WORKER_BATCH_MAX: usize = 128;
 /// How often positions are stored.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
 /// How often the flow's lag is measured.
@@ -45,13 +45,13 @@ const HEARTBEAT_PLACE: u32 = 1_000_000;
 /// The `move_mark.place` of drain requests.
 pub(crate) const DRAIN_PLACE: u32 = 1_000_001;
 /// How long to wait for the remaining tasks to report the root cause of a failure.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const ROOT_CAUSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Backoff between restarts.
 const BACKOFF: BackoffConfig = BackoffConfig { first_ms: 50, longest_ms: 5_000 };
 
 /// Concurrency settings of a flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct FlowSettings {
     /// Number of apply workers, each with a connection to the receiver.
     pub lanes: usize,
     /// Number of connections that read chunks from the sender.
@@ -60,9 +60,9 @@ pub struct Settings {
     pub chunks_max: usize,
 }
 
-impl Default for Settings {
+impl Default for FlowSettings {
     fn default() -> Self {
-        Settings { lanes: 4, readers: 2, chunks_max: 6 }
+        FlowSettings { lanes: 4, readers: 2, chunks_max: 6 }
     }
 }
 
@@ -81,7 +81,7 @@ pub enum FlowState {
 
 /// A flow's row in `move_flow` on its receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Record {
+pub(crate) struct FlowRecord {
     /// The epoch at which the flow started.
     pub(crate) since: u64,
     /// The epoch of the cutover that ended the flow, if any.
@@ -97,14 +97,14 @@ pub(crate) struct Record {
 /// The copy and change stream of one move in one direction.
 pub(crate) struct Flow {
     pub(crate) spec: Arc<MoveSpec>,
-    pub(crate) names: Names,
-    pub(crate) settings: Settings,
-    pub(crate) marks: Arc<Marks>,
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) names: FlowStateSql,
+    pub(crate) settings: FlowSettings,
+    pub(crate) marks: Arc<BinlogMarkers>,
+    pub(crate) meter: Arc<ProgressCounters>,
     pub(crate) state: watch::Sender<FlowState>,
     pub(crate) copied: watch::Sender<bool>,
-    pub(crate) pace: Arc<Pace>,
-    pub(crate) run: Mutex<Option<Arc<Run>>>,
+    pub(crate) pace: Arc<JobThrottle>,
+    pub(crate) run: Mutex<Option<Arc<InFlight>>>,
 }
 
 /// Returns the side that sends rows in `direction`.
@@ -125,8 +125,8 @@ pub(crate) fn endpoint(spec: &MoveSpec, side: Side) -> &Endpoint {
 /// Reads a flow's row. Returns `None` if there is none.
 pub(crate) async fn read_record(
     session: &mut Session,
-    names: &Names,
-) -> Result<Option<Record>, MoveError> {
+    names: &FlowStateSql,
+) -> Result<Option<FlowRecord>, MoveError> {
     let answer = match session.one("reading the move's state", &names.read_flow()).await {
         // The state tables do not exist on this server yet.
         Err(MoveError::Refused { error, .. }) if matches!(error.code, 1049 | 1146) => {
@@ -137,10 +137,10 @@ pub(crate) async fn read_record(
     Ok(answer.rows.first().and_then(record_of))
 }
 
-fn record_of(row: &shardline_mysql::connection::Row) -> Option<Record> {
+fn record_of(row: &shardline_mysql::connection::Row) -> Option<FlowRecord> {
     let number = |place| text(row, place)?.parse::<u64>().ok();
     let position = |place| Some(Position { file: text(row, place)?, offset: number(place + 1)? });
-    Some(Record {
+    Some(FlowRecord {
         since: number(0)?,
         switched: number(1),
         lanes: usize::try_from(number(2)?).ok()?,
@@ -168,7 +168,7 @@ pub(crate) async fn transaction(
     session: &mut Session,
     what: &'static str,
     statements: &[String],
-) -> Result<Vec<Answer>, MoveError> {
+) -> Result<Vec<QueryResult>, MoveError> {
     let sql = format!("BEGIN; {}; COMMIT", statements.join("; "));
     session.run(what, sql.as_bytes()).await
 }
@@ -220,7 +220,7 @@ impl Flow {
         self.begin_meter(&mut session, &tables, &units, &copied).await?;
         let stream =
             Stream::open(from, endpoint(&spec, from), &record.sender, &record.position).await?;
-        let run = Arc::new(Run::new(
+        let run = Arc::new(InFlight::new(
             self.marks.clone(),
             self.meter.clone(),
             record.position.clone(),
@@ -230,9 +230,9 @@ impl Flow {
         let mut tasks = JoinSet::new();
         let mut lanes = Vec::with_capacity(record.lanes);
         for (number, written) in written.into_iter().enumerate() {
-            let (work, queue) = mpsc::channel(LANE_WORK_MAX);
+            let (work, queue) = mpsc::channel(WORKER_BATCH_MAX);
             lanes.push(work);
-            let lane = Lane {
+            let lane = ApplyWorker {
                 number,
                 side: to,
                 endpoint: endpoint(&spec, to).clone(),
@@ -244,12 +244,17 @@ impl Flow {
             };
             tasks.spawn(lane.run());
         }
-        let router =
-            Router::new(tables.clone(), (*units).clone(), record.lanes, &names.id, &names.owner);
-        let weigher = Weigher::new(from, endpoint(&spec, from), units.types());
+        let router = ChangeRouter::new(
+            tables.clone(),
+            (*units).clone(),
+            record.lanes,
+            &names.id,
+            &names.owner,
+        );
+        let weigher = WeightFetcher::new(from, endpoint(&spec, from), units.types());
         tasks.spawn(dispatch(stream, router, weigher, lanes, run.clone()));
         tasks.spawn(self.clone().save(receiver, run.clone()));
-        tasks.spawn(self.clone().beat(session, from, run.clone()));
+        tasks.spawn(self.clone().send_heartbeats(session, from, run.clone()));
         if copied.iter().any(|table| !table.done) {
             self.spawn_copy(&mut tasks, tables, units, run, copied, record.lanes);
         }
@@ -260,7 +265,7 @@ impl Flow {
     async fn read_state(
         &self,
         session: &mut Session,
-    ) -> Result<(Record, Vec<Position>, Vec<Copied>), MoveError> {
+    ) -> Result<(FlowRecord, Vec<Position>, Vec<CopyProgress>), MoveError> {
         const WHAT: &str = "reading the move's state";
         let wrong = |reason: &str| MoveError::Step {
             id: self.names.id.clone(),
@@ -278,7 +283,8 @@ impl Flow {
         let written: Option<Vec<Position>> = rows.iter().map(position).collect();
         let written = written.filter(|lanes| lanes.len() == record.lanes);
         let written = written.ok_or_else(|| wrong("its saved state is corrupt"))?;
-        let mut copied = vec![Copied { done: true, ..Copied::default() }; self.spec.tables.len()];
+        let mut copied =
+            vec![CopyProgress { done: true, ..CopyProgress::default() }; self.spec.tables.len()];
         if self.names.direction == Direction::Forward {
             for row in session.one(WHAT, &self.names.read_tables()).await?.rows {
                 let number = |place| text(&row, place).and_then(|text| text.parse::<u64>().ok());
@@ -286,7 +292,7 @@ impl Flow {
                 let table = place.and_then(|place| copied.get_mut(place));
                 let table =
                     table.ok_or_else(|| wrong("its tables do not match its saved state"))?;
-                *table = Copied {
+                *table = CopyProgress {
                     done: number(1) == Some(1),
                     rows: number(2).unwrap_or(0),
                     bytes: number(3).unwrap_or(0),
@@ -302,7 +308,7 @@ impl Flow {
         session: &mut Session,
         tables: &[Arc<Table>],
         units: &Membership,
-        copied: &[Copied],
+        copied: &[CopyProgress],
     ) -> Result<(), MoveError> {
         let rows = copied.iter().map(|table| table.rows).sum();
         self.meter.begin(rows, copied.iter().map(|table| table.bytes).sum());
@@ -319,13 +325,13 @@ impl Flow {
         tasks: &mut JoinSet<Result<(), MoveError>>,
         tables: Vec<Arc<Table>>,
         units: Arc<Membership>,
-        run: Arc<Run>,
-        copied: Vec<Copied>,
+        run: Arc<InFlight>,
+        copied: Vec<CopyProgress>,
         lanes: usize,
     ) {
         let (side, _) = self.sides();
         let places = u32::try_from(self.settings.chunks_max).unwrap_or(u32::MAX).max(1);
-        let copy = copy::Copy {
+        let copy = copy::InitialCopy {
             side,
             endpoint: endpoint(&self.spec, side).clone(),
             names: self.names.clone(),
@@ -339,7 +345,7 @@ impl Flow {
         };
         let (pieces, cut) = mpsc::channel(self.settings.readers.max(1));
         let cut = Arc::new(tokio::sync::Mutex::new(cut));
-        tasks.spawn(copy.clone().cut(copied, pieces));
+        tasks.spawn(copy.clone().split_tables(copied, pieces));
         for reader in 0..self.settings.readers.max(1) {
             let place = u32::try_from(reader).unwrap_or(0);
             tasks.spawn(copy.clone().read(place, cut.clone()));
@@ -347,7 +353,11 @@ impl Flow {
     }
 
     /// Periodically saves the applied position and the copy progress on the receiver.
-    async fn save(self: Arc<Self>, mut session: Session, run: Arc<Run>) -> Result<(), MoveError> {
+    async fn save(
+        self: Arc<Self>,
+        mut session: Session,
+        run: Arc<InFlight>,
+    ) -> Result<(), MoveError> {
         const WHAT: &str = "saving the move's progress";
         let not_owner = || MoveError::NotOwner { id: self.names.id.clone() };
         let (mut saved, mut saved_tables) = (run.applied(), run.copied());
@@ -368,7 +378,7 @@ impl Flow {
                 if saved_tables[number] == *table {
                     continue;
                 }
-                let Copied { done, rows, bytes, key } = table;
+                let CopyProgress { done, rows, bytes, key } = table;
                 let sql = self.names.save_table(number, *done, *rows, *bytes, key);
                 if session.one(WHAT, &sql).await?.affected != 1 {
                     return Err(not_owner());
@@ -381,19 +391,19 @@ impl Flow {
     }
 
     /// Writes heartbeat markers and measures the flow's lag.
-    async fn beat(
+    async fn send_heartbeats(
         self: Arc<Self>,
         mut session: Session,
         side: Side,
-        run: Arc<Run>,
+        run: Arc<InFlight>,
     ) -> Result<(), MoveError> {
         loop {
             let mark = self.marks.next();
             self.marks.heartbeat(mark);
             let sql = self.names.mark(HEARTBEAT_PLACE, mark);
             session.one("writing a binlog marker", &sql).await?;
-            let end = source::end_of_log(&mut session, side).await?;
-            let bytes = source::bytes_between(&mut session, &run.applied(), &end).await?;
+            let end = binlog_stream::end_of_log(&mut session, side).await?;
+            let bytes = binlog_stream::bytes_between(&mut session, &run.applied(), &end).await?;
             self.meter.lag_bytes.store(bytes, Ordering::Relaxed);
             tokio::time::sleep(HEARTBEAT_PERIOD).await;
         }
@@ -419,7 +429,9 @@ async fn first_error(tasks: &mut JoinSet<Result<(), MoveError>>) -> MoveError {
     loop {
         let next = match &found {
             None => tasks.join_next().await,
-            Some(_) => tokio::time::timeout(LAST_WORDS, tasks.join_next()).await.unwrap_or(None),
+            Some(_) => {
+                tokio::time::timeout(ROOT_CAUSE_TIMEOUT, tasks.join_next()).await.unwrap_or(None)
+            }
         };
         match next {
             Some(Ok(Ok(()))) => {}
@@ -442,23 +454,23 @@ async fn first_error(tasks: &mut JoinSet<Result<(), MoveError>>) -> MoveError {
 /// Reads the binlog and dispatches its changes to the apply workers.
 async fn dispatch(
     mut stream: Stream,
-    mut router: Router,
-    mut weigher: Weigher,
-    lanes: Vec<mpsc::Sender<Work>>,
-    run: Arc<Run>,
+    mut router: ChangeRouter,
+    mut weigher: WeightFetcher,
+    lanes: Vec<mpsc::Sender<ApplyWork>>,
+    run: Arc<InFlight>,
 ) -> Result<(), MoveError> {
     let names = router.names();
     let wanted = move |table: &shardline_binlog::TableMap| is_wanted(&names, table);
     loop {
         let (transaction, position) = match stream.next(&wanted).await? {
-            Arrival::Transaction(transaction, position) => (transaction, position),
-            Arrival::Position(position) => {
+            StreamItem::Transaction(transaction, position) => (transaction, position),
+            StreamItem::Position(position) => {
                 run.read_up_to(&position);
                 continue;
             }
         };
         fault::point("stream.transaction").await?;
-        let weighed = weigher.weigh(&router.unweighed(&transaction)?).await?;
+        let weighed = weigher.weigh(&router.collect_unweighed(&transaction)?).await?;
         router.weighed.extend(weighed);
         let routed = router.route(&transaction, &position)?;
         for mark in routed.marks {
@@ -478,7 +490,7 @@ async fn dispatch(
         let number = run.begin_changes(&position, used);
         for (lane, ops) in lanes.iter().zip(routed.lanes) {
             if !ops.is_empty() {
-                let work = Work::Changes { number, position: position.clone(), ops };
+                let work = ApplyWork::Changes { number, position: position.clone(), ops };
                 lane.send(work).await.map_err(|_| MoveError::Stopped)?;
             }
         }
@@ -488,14 +500,14 @@ async fn dispatch(
 async fn send_chunk(
     chunk: ChunkRows,
     position: &Position,
-    lanes: &[mpsc::Sender<Work>],
-    run: &Run,
+    lanes: &[mpsc::Sender<ApplyWork>],
+    run: &InFlight,
 ) -> Result<(), MoveError> {
     let number = run.begin_chunk(position, &chunk);
     let ChunkRows { table, lanes: rows, permit, .. } = chunk;
     for (lane, rows) in lanes.iter().zip(rows) {
         if !rows.is_empty() {
-            let work = Work::Rows { number, table, rows, permit: permit.clone() };
+            let work = ApplyWork::Rows { number, table, rows, permit: permit.clone() };
             lane.send(work).await.map_err(|_| MoveError::Stopped)?;
         }
     }

@@ -10,8 +10,8 @@ use std::borrow::Cow;
 const UUID_BYTES: usize = 16;
 
 /// Returns the canonical value of a key column from its selected bytes, or from the identical bytes
-/// that [`stored`] returns for a row image value.
-pub(crate) fn part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPart> {
+/// that [`selected_bytes`] returns for a row image value.
+pub(crate) fn canonical_part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPart> {
     if let KeyType::Text { charset: KeyCharset::Latin1, collation, .. } = key_type {
         // The canonical form is the column's own bytes.
         let mut bytes = stored;
@@ -51,7 +51,7 @@ pub(crate) fn part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPart> {
 }
 
 /// Converts a row image value to the bytes that a SELECT would return.
-pub(crate) fn stored(value: &Value) -> Option<Cow<'_, [u8]>> {
+pub(crate) fn selected_bytes(value: &Value) -> Option<Cow<'_, [u8]>> {
     let text = |text: String| Some(Cow::Owned(text.into_bytes()));
     match value {
         Value::Int(number) => text(number.to_string()),
@@ -85,7 +85,7 @@ pub(crate) fn plain<'a>(kind: &SqlType, stored: &'a [u8]) -> &'a [u8] {
 }
 
 /// The error for a key without a canonical form, which no proxy can have written.
-pub(crate) fn unplaceable(table: &str, column: &str, stored: &[u8]) -> MoveError {
+pub(crate) fn unroutable_key_error(table: &str, column: &str, stored: &[u8]) -> MoveError {
     let shown = String::from_utf8_lossy(stored.get(..64).unwrap_or(stored)).into_owned();
     MoveError::Row {
         table: table.to_owned(),
@@ -132,7 +132,11 @@ mod tests {
         ] {
             let key_type = key_type(column_type, collation);
             let expected = key_type.canonical(&literal, KeyUse::Store).expect("a key");
-            assert_eq!(part(&key_type, stored.as_bytes()), Some(expected), "{column_type}");
+            assert_eq!(
+                canonical_part(&key_type, stored.as_bytes()),
+                Some(expected),
+                "{column_type}"
+            );
         }
     }
 
@@ -140,10 +144,10 @@ mod tests {
     fn bytes_of_latin1_and_of_binary() {
         let latin1 = key_type("varchar(9)", Some("latin1_bin"));
         let euro = latin1.canonical(&Literal::Text("€".into()), KeyUse::Store).expect("a key");
-        assert_eq!(part(&latin1, b"\x80 "), Some(euro));
+        assert_eq!(canonical_part(&latin1, b"\x80 "), Some(euro));
         let binary = key_type("binary(3)", None);
-        assert_eq!(part(&binary, b"a\0\0"), Some(KeyPart::Bytes(b"a\0\0".to_vec())));
-        assert_eq!(part(&key_type("date", None), b"0000-00-00"), None);
+        assert_eq!(canonical_part(&binary, b"a\0\0"), Some(KeyPart::Bytes(b"a\0\0".to_vec())));
+        assert_eq!(canonical_part(&key_type("date", None), b"0000-00-00"), None);
     }
 
     #[test]

@@ -16,37 +16,37 @@ mod table;
 mod batch;
 mod tracker;
 
+mod binlog_stream;
 mod route;
-mod source;
 
+mod apply_worker;
 mod chunk;
 mod copy;
-mod lane;
-mod run;
-mod yielding;
+mod in_flight;
+mod lock_retry;
 
 pub mod pace;
 pub mod progress;
 pub mod state;
 
 pub mod flow;
-mod foreground;
+mod latency_throttle;
 pub mod preflight;
 mod purge;
 pub mod verify;
 mod weights;
 
+pub mod cutover_preparation;
 pub mod driver;
 pub mod fault;
 pub mod mover;
-pub mod turn;
 pub mod workflow;
 
 pub use error::{MoveError, Side};
-pub use flow::{FlowState, Settings};
-pub use foreground::Clients;
-pub use mover::{Mover, Switches};
-pub use pace::{Load, Pace, PaceStatus, Throttle};
+pub use flow::{FlowSettings, FlowState};
+pub use latency_throttle::ClientLatency;
+pub use mover::{CutoverRecords, Mover};
+pub use pace::{JobThrottle, LoadReport, Throttle, ThrottleStatus};
 pub use progress::Progress;
-pub use spec::{MoveSpec, Rows, TableSpec};
+pub use spec::{MoveSpec, MovedRows, TableSpec};
 pub use state::Direction;

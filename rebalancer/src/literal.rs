@@ -54,7 +54,7 @@ impl Encoding {
 
 /// Returns an expression that selects the column without loss of precision.
 pub(crate) fn selected(column: &ColumnDefinition) -> String {
-    let name = shardline_binlog::literal::name(&column.name);
+    let name = shardline_binlog::literal::quote_identifier(&column.name);
     match column.kind {
         // The server rounds a float column when printing it, but not a product.
         SqlType::Float | SqlType::Double => format!("{name} * 1e0"),

@@ -3,18 +3,18 @@
 //! last one stopped. Dropping a step's future, or the whole handle, loses nothing.
 
 use crate::{
+    binlog_stream,
     error::{MoveError, Side},
-    flow::{self, DRAIN_PLACE, Flow, FlowState, Record, Settings, endpoint, sender},
-    pace::Pace,
+    flow::{self, DRAIN_PLACE, Flow, FlowRecord, FlowSettings, FlowState, endpoint, sender},
+    in_flight::BinlogMarkers,
+    pace::JobThrottle,
     preflight::{self, Finding},
-    progress::{Meter, Progress},
+    progress::{Progress, ProgressCounters},
     purge,
-    run::Marks,
     session::{Session, WRITING},
-    source,
     spec::{MoveSpec, NAME_MAX, TABLES_MAX},
-    state::{self, Direction, Names},
-    verify::{self, Verified},
+    state::{self, Direction, FlowStateSql},
+    verify::{self, VerificationReport},
 };
 use parking_lot::Mutex;
 use shardline_binlog::position::Position;
@@ -33,26 +33,26 @@ const DRAIN_MAX: Duration = Duration::from_secs(60);
 
 /// Polling interval for open transactions. InnoDB keeps returning its cached list for as long as
 /// queries are less than 100 ms apart.
-const LOOK_PAUSE: Duration = Duration::from_millis(700);
+const POLL_INTERVAL: Duration = Duration::from_millis(700);
 
 /// Runs the steps of one move between two servers.
 #[derive(Debug)]
 pub struct Mover {
     spec: Arc<MoveSpec>,
-    settings: Settings,
-    pace: Arc<Pace>,
-    running: Option<Running>,
+    settings: FlowSettings,
+    pace: Arc<JobThrottle>,
+    running: Option<RunningFlow>,
     /// The active direction, if it needs no flow because the receiver already has the rows.
     resting: Option<Direction>,
     purged: AtomicU64,
 }
 
-struct Running {
+struct RunningFlow {
     flow: Arc<Flow>,
     task: JoinHandle<MoveError>,
 }
 
-impl std::fmt::Debug for Running {
+impl std::fmt::Debug for RunningFlow {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Running")
             .field("direction", &self.flow.names.direction)
@@ -60,7 +60,7 @@ impl std::fmt::Debug for Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningFlow {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -68,7 +68,7 @@ impl Drop for Running {
 
 /// The cutovers recorded on a move's servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Switches {
+pub struct CutoverRecords {
     /// The epoch of the last cutover to the target.
     pub forward: Option<u64>,
     /// The epoch of the last cutover back to the source.
@@ -80,7 +80,7 @@ impl Mover {
     ///
     /// # Errors
     /// A name is empty or too long, or the number of tables or apply workers is out of range.
-    pub fn new(spec: MoveSpec, settings: Settings) -> Result<Self, MoveError> {
+    pub fn new(spec: MoveSpec, settings: FlowSettings) -> Result<Self, MoveError> {
         let named = |name: &str| !name.is_empty() && name.len() <= NAME_MAX;
         let reason = if !named(&spec.id) || !named(&spec.owner) {
             Some(format!("the move id and owner name must be 1 to {NAME_MAX} bytes long"))
@@ -106,12 +106,12 @@ impl Mover {
 
     /// Makes this mover share `pace` with other movers.
     #[must_use]
-    pub fn at_pace(self, pace: Arc<Pace>) -> Self {
+    pub fn at_pace(self, pace: Arc<JobThrottle>) -> Self {
         Self { pace, ..self }
     }
 
     /// Returns the throttle of the copy.
-    pub fn pace(&self) -> &Arc<Pace> {
+    pub fn pace(&self) -> &Arc<JobThrottle> {
         &self.pace
     }
 
@@ -131,8 +131,8 @@ impl Mover {
         &self.spec.id
     }
 
-    pub(crate) fn names(&self, direction: Direction) -> Names {
-        Names { id: self.spec.id.clone(), owner: self.spec.owner.clone(), direction }
+    pub(crate) fn names(&self, direction: Direction) -> FlowStateSql {
+        FlowStateSql { id: self.spec.id.clone(), owner: self.spec.owner.clone(), direction }
     }
 
     pub(crate) async fn session(&self, side: Side) -> Result<Session, MoveError> {
@@ -172,8 +172,8 @@ impl Mover {
         if flow::read_record(&mut target, &names).await?.is_some() {
             return Ok(());
         }
-        let at = source::end_of_log(&mut source, Side::Source).await?;
-        let server = source::server_name(&mut source, Side::Source).await?;
+        let at = binlog_stream::end_of_log(&mut source, Side::Source).await?;
+        let server = binlog_stream::server_name(&mut source, Side::Source).await?;
         let mut statements = names.begin(0, self.settings.lanes, &server, &at);
         statements.push(names.begin_tables(self.spec.tables.len()));
         flow::transaction(&mut target, WHAT, &statements).await?;
@@ -192,11 +192,11 @@ impl Mover {
     ///
     /// # Errors
     /// A server cannot be queried.
-    pub async fn switches(&self) -> Result<Switches, MoveError> {
+    pub async fn read_cutover_records(&self) -> Result<CutoverRecords, MoveError> {
         let forward = self.record(Direction::Forward).await?;
         let reverse = self.record(Direction::Reverse).await?;
-        let epoch = |record: Option<Record>| record.and_then(|record| record.switched);
-        Ok(Switches { forward: epoch(forward), reverse: epoch(reverse) })
+        let epoch = |record: Option<FlowRecord>| record.and_then(|record| record.switched);
+        Ok(CutoverRecords { forward: epoch(forward), reverse: epoch(reverse) })
     }
 
     /// Whether the source differs from the server whose binlog the forward flow follows, as after a
@@ -204,13 +204,13 @@ impl Mover {
     ///
     /// # Errors
     /// A server cannot be queried.
-    pub async fn began_elsewhere(&self) -> Result<bool, MoveError> {
+    pub async fn has_source_changed(&self) -> Result<bool, MoveError> {
         let Some(record) = self.record(Direction::Forward).await? else { return Ok(false) };
         let mut source = self.session(Side::Source).await?;
-        Ok(source::server_name(&mut source, Side::Source).await? != record.sender)
+        Ok(binlog_stream::server_name(&mut source, Side::Source).await? != record.sender)
     }
 
-    async fn record(&self, direction: Direction) -> Result<Option<Record>, MoveError> {
+    async fn record(&self, direction: Direction) -> Result<Option<FlowRecord>, MoveError> {
         let mut session = self.session(sender(direction).other()).await?;
         flow::read_record(&mut session, &self.names(direction)).await
     }
@@ -241,11 +241,11 @@ impl Mover {
         let turned = other.filter(|other| other.switched.is_some() && other.switched > since);
         match (mine, turned) {
             (_, Some(other)) => self.begin_back(direction, &other).await?,
-            (Some(Record { switched: None, .. }), None) => {}
+            (Some(FlowRecord { switched: None, .. }), None) => {}
             (Some(_), None) => return Err(self.step("start", "it has already been cut over")),
             (None, None) => return Err(self.step("start", "it has not been prepared")),
         }
-        if self.spec.carries(direction) {
+        if self.spec.needs_transfer(direction) {
             self.spawn(direction);
         } else {
             let mut session = self.session(sender(direction).other()).await?;
@@ -257,7 +257,7 @@ impl Mover {
     }
 
     /// Records a new flow that starts where a cutover ended the opposite one.
-    async fn begin_back(&self, direction: Direction, other: &Record) -> Result<(), MoveError> {
+    async fn begin_back(&self, direction: Direction, other: &FlowRecord) -> Result<(), MoveError> {
         let mut session = self.session(sender(direction).other()).await?;
         let names = self.names(direction);
         let since = other.switched.unwrap_or(0);
@@ -271,15 +271,15 @@ impl Mover {
             spec: self.spec.clone(),
             names: self.names(direction),
             settings: self.settings.clone(),
-            marks: Arc::new(Marks::default()),
-            meter: Arc::new(Meter::default()),
+            marks: Arc::new(BinlogMarkers::default()),
+            meter: Arc::new(ProgressCounters::default()),
             state: watch::Sender::new(FlowState::Starting),
             copied: watch::Sender::new(false),
             pace: self.pace.clone(),
             run: Mutex::new(None),
         });
         let task = tokio::spawn(flow.clone().run());
-        self.running = Some(Running { flow, task });
+        self.running = Some(RunningFlow { flow, task });
     }
 
     /// Stops the running flow; [`Mover::start`] resumes it.
@@ -359,16 +359,16 @@ impl Mover {
     /// No flow is running, or the sender cannot be queried.
     pub async fn end_of_log(&self) -> Result<Position, MoveError> {
         let side = sender(self.flow("read the binlog position")?.names.direction);
-        source::end_of_log(&mut self.session(side).await?, side).await
+        binlog_stream::end_of_log(&mut self.session(side).await?, side).await
     }
 
     /// Compares the moving rows on both servers, online. The copy must be complete.
     ///
     /// # Errors
     /// A server cannot be queried, or the flow is not making progress.
-    pub async fn verify(&self) -> Result<Verified, MoveError> {
+    pub async fn verify(&self) -> Result<VerificationReport, MoveError> {
         if self.resting.is_some() {
-            return Ok(Verified::default());
+            return Ok(VerificationReport::default());
         }
         let flow = self.flow("be verified")?;
         if !*flow.copied.borrow() {
@@ -387,7 +387,7 @@ impl Mover {
     ///
     /// # Errors
     /// The receiver cannot be queried, or has no such flow.
-    pub async fn unrecord_switch(&mut self, direction: Direction) -> Result<(), MoveError> {
+    pub async fn clear_cutover_record(&mut self, direction: Direction) -> Result<(), MoveError> {
         self.stop().await;
         let mut session = self.session(sender(direction).other()).await?;
         let sql = self.names(direction).unsave_switch();
@@ -408,7 +408,7 @@ impl Mover {
     ///
     /// # Errors
     /// The server cannot be queried.
-    pub async fn outlived(&self, side: Side) -> Result<(), MoveError> {
+    pub async fn wait_for_open_transactions(&self, side: Side) -> Result<(), MoveError> {
         const OPEN: &str = "SELECT trx_id, trx_started FROM information_schema.innodb_trx";
         let mut session = self.session(side).await?;
         let mut open = None;
@@ -419,7 +419,7 @@ impl Mover {
             if old.is_disjoint(&now) {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -433,7 +433,7 @@ impl Mover {
             Side::Source => Direction::Reverse,
             Side::Target => Direction::Forward,
         };
-        if !self.spec.carries(brought) {
+        if !self.spec.needs_transfer(brought) {
             // This side holds a copy of every row, whichever side owns them.
             return Ok(());
         }

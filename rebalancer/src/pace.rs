@@ -1,7 +1,7 @@
 //! Throttles the copy: enforces the configured rate limit, and slows down while client latency or
 //! replica lag is too high. All copies of a job share one throttle.
 
-use crate::foreground::{Clients, Foreground};
+use crate::latency_throttle::{ClientLatency, LatencyThrottle};
 use parking_lot::Mutex;
 use shardline_model::moves;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -16,15 +16,15 @@ const CHUNKS_AT_ONCE: u32 = 8;
 
 /// A throttle shared by several copies.
 #[derive(Debug)]
-pub struct Pace {
+pub struct JobThrottle {
     throttle: watch::Sender<Throttle>,
-    foreground: Mutex<Foreground>,
+    foreground: Mutex<LatencyThrottle>,
     pacer: Mutex<Pacer>,
     begun: Instant,
     turns: Semaphore,
 }
 
-impl Default for Pace {
+impl Default for JobThrottle {
     fn default() -> Self {
         Self {
             throttle: watch::Sender::new(Throttle::default()),
@@ -36,7 +36,7 @@ impl Default for Pace {
     }
 }
 
-impl Pace {
+impl JobThrottle {
     /// Sets the limits that apply to all copies combined.
     pub fn set_throttle(&self, throttle: Throttle) {
         self.throttle.send_if_modified(|old| {
@@ -47,35 +47,35 @@ impl Pace {
     }
 
     /// Reports client latency and replica lag. Call it once per second.
-    pub fn set_load(&self, load: Load) {
+    pub fn set_load(&self, load: LoadReport) {
         let throttle = self.throttle.borrow().clone();
         let lag = load.replica_lag_ms.zip(throttle.replica_lag_max_ms);
         let lagging = lag.is_some_and(|(lag, most)| lag > most);
         let (now, limit) = (self.begun.elapsed(), throttle.foreground_max_ms);
-        self.foreground.lock().hear(now, load.clients, limit, lagging);
+        self.foreground.lock().observe(now, load.clients, limit, lagging);
     }
 
     /// Returns the current duty cycle and the client latency behind it.
-    pub fn status(&self) -> PaceStatus {
+    pub fn status(&self) -> ThrottleStatus {
         let foreground = self.foreground.lock();
-        PaceStatus { share: foreground.share, felt_ms: foreground.felt }
+        ThrottleStatus { share: foreground.share, felt_ms: foreground.felt }
     }
 
     /// Whether there is client traffic to throttle for.
-    pub(crate) fn yields(&self) -> bool {
+    pub(crate) fn is_throttling(&self) -> bool {
         self.foreground.lock().felt.is_some()
     }
 
     /// Waits for permission to start a chunk; drop the permit when the chunk is done. Under client
     /// load, only one chunk runs at a time.
-    pub(crate) async fn leave(&self) -> Option<SemaphorePermit<'_>> {
-        let places = if self.yields() { CHUNKS_AT_ONCE } else { 1 };
+    pub(crate) async fn acquire_chunk_permit(&self) -> Option<SemaphorePermit<'_>> {
+        let places = if self.is_throttling() { CHUNKS_AT_ONCE } else { 1 };
         // The semaphore is never closed.
         let turn = self.turns.acquire_many(places).await.ok();
         loop {
             // Cannot fail: `self` holds the sender.
             let _ = self.throttle.subscribe().wait_for(|throttle| !throttle.paused).await;
-            if !self.foreground.lock().rests() {
+            if !self.foreground.lock().is_measuring_baseline() {
                 return turn;
             }
             tokio::time::sleep(PAUSE_STEP).await;
@@ -134,16 +134,16 @@ pub(crate) fn minute_of_day() -> u16 {
 
 /// The load measurements that drive throttling.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Load {
+pub struct LoadReport {
     /// Highest replica lag in milliseconds, if known.
     pub replica_lag_ms: Option<u64>,
     /// Client latency; `None` if client traffic is negligible.
-    pub clients: Option<Clients>,
+    pub clients: Option<ClientLatency>,
 }
 
 /// The throttling status of a job.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct PaceStatus {
+pub struct ThrottleStatus {
     /// Duty cycle: the fraction of the time in which the copies work.
     pub share: f64,
     /// Client p99 latency and its limit, in milliseconds; `None` without client traffic.
@@ -226,12 +226,12 @@ mod tests {
 
     #[test]
     fn who_suffers_is_heard() {
-        let pace = Pace::default();
+        let pace = JobThrottle::default();
         let throttle = Throttle { replica_lag_max_ms: Some(10), ..Throttle::default() };
         pace.set_throttle(throttle);
-        pace.set_load(Load { replica_lag_ms: Some(5), clients: None });
-        assert_eq!(pace.status(), PaceStatus { share: 1.0, felt_ms: None });
-        pace.set_load(Load { replica_lag_ms: Some(50), clients: None });
+        pace.set_load(LoadReport { replica_lag_ms: Some(5), clients: None });
+        assert_eq!(pace.status(), ThrottleStatus { share: 1.0, felt_ms: None });
+        pace.set_load(LoadReport { replica_lag_ms: Some(50), clients: None });
         assert!(pace.status().share < 1.0);
     }
 }

@@ -7,10 +7,10 @@ pub mod goal;
 pub mod plan_document;
 pub mod sizes;
 
-pub use forecast::{Forecast, Sample};
+pub use forecast::{Forecast, WeightedSample};
 pub use goal::{Goal, Measure};
 pub use plan_document::{PlannedMove, RebalancePlan};
-pub use sizes::{GroupSizes, Piece, Weight};
+pub use sizes::{GroupSizes, KeySegment, Weight};
 
 use shardline_model::{
     id::ShardId,
@@ -73,7 +73,11 @@ pub enum PlanError {
 ///
 /// # Errors
 /// The sharding function changes, or keys would lose their owner.
-pub fn moves(from: &Placement, to: &Placement, types: &[KeyType]) -> Result<Vec<Move>, PlanError> {
+pub fn compute_moves(
+    from: &Placement,
+    to: &Placement,
+    types: &[KeyType],
+) -> Result<Vec<Move>, PlanError> {
     match (from, to) {
         (Placement::Hash(from), Placement::Hash(to)) => Ok(slot_moves(from, to)),
         (Placement::Range(from), Placement::Range(to)) => interval_moves(from, to, types),
@@ -90,7 +94,7 @@ pub fn moves(from: &Placement, to: &Placement, types: &[KeyType]) -> Result<Vec<
 ///
 /// # Errors
 /// [`PlanError::NoShards`] if `shards` is empty.
-pub fn even_slots(from: &SlotMap, shards: &BTreeSet<ShardId>) -> Result<SlotMap, PlanError> {
+pub fn balance_slots(from: &SlotMap, shards: &BTreeSet<ShardId>) -> Result<SlotMap, PlanError> {
     if shards.is_empty() {
         return Err(PlanError::NoShards);
     }

@@ -77,7 +77,7 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     findings.extend(target_facts.findings(Side::Target));
     findings.extend(server::pair(&facts, &target_facts));
     for (session, side) in [(&mut source, Side::Source), (&mut target, Side::Target)] {
-        findings.extend(server::privileges(session, side, spec).await?);
+        findings.extend(server::check_privileges(session, side, spec).await?);
     }
     let mut known = Vec::new();
     for (number, table) in spec.tables.iter().enumerate() {
@@ -96,16 +96,17 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
         for table in &known {
             let (types, spec) = (&spec.key_types, &spec.tables[table.number]);
             findings.extend(collations::check(&mut source, &mut target, spec, types).await?);
-            findings.extend(schema::table(table, spec));
-            findings.extend(schema::equal(&mut source, &mut target, spec).await?);
-            let group = if units.is_crossing() { &[][..] } else { &known[..] };
-            findings.extend(schema::children(&mut source, spec, group).await?);
+            findings.extend(schema::check_table(table, spec));
+            findings.extend(schema::check_same_definition(&mut source, &mut target, spec).await?);
+            let group = if units.is_reshard() { &[][..] } else { &known[..] };
+            findings.extend(schema::check_foreign_keys(&mut source, spec, group).await?);
         }
         if findings.iter().all(|finding| finding.code != "schema") {
-            if spec.carries(Direction::Forward) {
-                findings.extend(rows_there(&mut target, spec, &units).await?);
+            if spec.needs_transfer(Direction::Forward) {
+                findings.extend(check_existing_rows(&mut target, spec, &units).await?);
             }
-            findings.extend(server::disk(&mut source, &mut target, &known, &units).await?);
+            findings
+                .extend(server::check_disk_space(&mut source, &mut target, &known, &units).await?);
         }
     }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
@@ -113,7 +114,7 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
 }
 
 /// Reports tables that already have rows of the moving units on the target.
-async fn rows_there(
+async fn check_existing_rows(
     target: &mut Session,
     spec: &MoveSpec,
     units: &Membership,

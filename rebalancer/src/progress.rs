@@ -47,7 +47,7 @@ pub struct Progress {
 
 /// Counters shared by the tasks of a flow.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub(crate) struct ProgressCounters {
     pub(crate) rows_copied: AtomicU64,
     pub(crate) bytes_copied: AtomicU64,
     pub(crate) rows_estimated: AtomicU64,
@@ -57,7 +57,7 @@ pub(crate) struct Meter {
     samples: Mutex<VecDeque<(Instant, u64, u64)>>,
 }
 
-impl Meter {
+impl ProgressCounters {
     pub(crate) fn copied(&self, rows: u64, bytes: u64) {
         let rows = self.rows_copied.fetch_add(rows, Ordering::Relaxed) + rows;
         let bytes = self.bytes_copied.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn rates_and_the_time_that_is_left() {
-        let meter = Meter::default();
+        let meter = ProgressCounters::default();
         meter.rows_estimated.store(300, Ordering::Relaxed);
         let start = Instant::now() - Duration::from_secs(2);
         meter.sample(start, 0, 0);

@@ -3,16 +3,16 @@
 //! no change stream replicates them.
 
 use crate::{
-    chunk::{self, Range},
+    chunk::{self, KeyRange},
     error::{MoveError, Side},
     fault,
     flow::{endpoint, read_tables},
+    lock_retry::LockRetry,
     session::{Session, WRITING},
     spec::MoveSpec,
-    state::{self, Names},
+    state::{self, FlowStateSql},
     table::Table,
     units::Membership,
-    yielding::Yielding,
 };
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -29,7 +29,7 @@ const WHAT: &str = "purging moved rows";
 /// Deletes the rows and adds their number to `gone`. Safe to rerun at any time.
 pub(crate) async fn purge(
     spec: &MoveSpec,
-    names: &Names,
+    names: &FlowStateSql,
     side: Side,
     gone: &AtomicU64,
 ) -> Result<(), MoveError> {
@@ -39,11 +39,11 @@ pub(crate) async fn purge(
         session.one("creating the move state tables", sql).await?;
     }
     session.one(WHAT, &names.begin_purge()).await?;
-    Yielding::begin(&mut session).await?;
+    LockRetry::begin(&mut session).await?;
     for table in read_tables(&mut session, side, spec, &units).await? {
         let mut after = Vec::new();
         loop {
-            let sql = chunk::bound(&table, &after, ROWS, false);
+            let sql = chunk::boundary_sql(&table, &after, ROWS, false);
             let answer = session.one(WHAT, &sql).await?;
             let until = match answer.rows.first() {
                 Some(row) => {
@@ -52,9 +52,9 @@ pub(crate) async fn purge(
                 }
                 None => None,
             };
-            let range = Range { after, until: until.clone() };
+            let range = KeyRange { after, until: until.clone() };
             let begun = std::time::Instant::now();
-            let rows = piece(&mut session, names, &table, &range).await?;
+            let rows = purge_chunk(&mut session, names, &table, &range).await?;
             gone.fetch_add(rows, Ordering::Relaxed);
             fault::point("purge.piece").await?;
             match until {
@@ -69,15 +69,15 @@ pub(crate) async fn purge(
     Ok(())
 }
 
-async fn piece(
+async fn purge_chunk(
     session: &mut Session,
-    names: &Names,
+    names: &FlowStateSql,
     table: &Table,
-    range: &Range,
+    range: &KeyRange,
 ) -> Result<u64, MoveError> {
     let delete = format!("DELETE FROM {} WHERE {}", table.sql_name, range.inside(table));
     let packet = format!("BEGIN; {}; {delete}", names.step_purge());
-    let mut turn = Yielding::default();
+    let mut turn = LockRetry::default();
     loop {
         match transaction(session, names, &packet).await {
             Ok(gone) => {
@@ -89,7 +89,11 @@ async fn piece(
     }
 }
 
-async fn transaction(session: &mut Session, names: &Names, packet: &str) -> Result<u64, MoveError> {
+async fn transaction(
+    session: &mut Session,
+    names: &FlowStateSql,
+    packet: &str,
+) -> Result<u64, MoveError> {
     let answers = session.run(WHAT, packet.as_bytes()).await?;
     if answers.get(1).is_none_or(|answer| answer.affected != 1) {
         return Err(MoveError::NotOwner { id: names.id.clone() });

@@ -2,17 +2,17 @@
 //! determine whether a row belongs to the moving units; other rows are dropped. No I/O.
 
 use crate::{
-    batch::{Change, Op},
+    batch::{RowOp, RowState},
     error::MoveError,
     key,
     spec::TABLES_MAX,
     table::Table,
     units::Membership,
-    weights::{StoredValue, Weighed},
+    weights::{CanonicalValues, StoredValue},
 };
 use shardline_binlog::{
     RowChange, TableMap, Transaction, Value, control::Query, position::Position,
-    undo::image::Places,
+    undo::image::ColumnMapping,
 };
 use std::{
     collections::{BTreeSet, HashMap},
@@ -28,23 +28,23 @@ const MAPS_MAX: usize = TABLES_MAX;
 
 /// Routes the row changes of a move's tables to the apply workers.
 #[derive(Debug)]
-pub(crate) struct Router {
+pub(crate) struct ChangeRouter {
     tables: Vec<Arc<Table>>,
     by_name: HashMap<(String, String), usize>,
     units: Membership,
     lanes: usize,
     move_id: Vec<u8>,
     owner: Vec<u8>,
-    places: HashMap<usize, (Arc<TableMap>, Places)>,
-    /// Canonical values for the keys from [`Router::unweighed`], for the next transaction.
-    pub(crate) weighed: Weighed,
+    places: HashMap<usize, (Arc<TableMap>, ColumnMapping)>,
+    /// Canonical values for the keys from [`ChangeRouter::collect_unweighed`], for the next transaction.
+    pub(crate) weighed: CanonicalValues,
 }
 
 /// The changes and markers in one transaction.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Routed {
+pub(crate) struct RoutedTransaction {
     /// Changes per apply worker.
-    pub(crate) lanes: Vec<Vec<Op>>,
+    pub(crate) lanes: Vec<Vec<RowOp>>,
     /// The markers that this driver wrote.
     pub(crate) marks: Vec<u64>,
 }
@@ -58,7 +58,7 @@ pub(crate) fn is_wanted(by_name: &HashMap<(String, String), usize>, table: &Tabl
     by_name.contains_key(&(table.database.to_string(), table.table.to_string()))
 }
 
-impl Router {
+impl ChangeRouter {
     pub(crate) fn new(
         tables: Vec<Arc<Table>>,
         units: Membership,
@@ -78,7 +78,7 @@ impl Router {
             move_id: move_id.as_bytes().to_vec(),
             owner: owner.as_bytes().to_vec(),
             places: HashMap::new(),
-            weighed: Weighed::new(),
+            weighed: CanonicalValues::new(),
         }
     }
 
@@ -87,11 +87,11 @@ impl Router {
     }
 
     /// Returns the shard key values whose collation weights must be fetched from a server. Values
-    /// with cached weights go into [`Router::weighed`], since the cache may evict them.
+    /// with cached weights go into [`ChangeRouter::weighed`], since the cache may evict them.
     ///
     /// # Errors
     /// A row does not match its table.
-    pub(crate) fn unweighed(
+    pub(crate) fn collect_unweighed(
         &mut self,
         transaction: &Transaction,
     ) -> Result<BTreeSet<StoredValue>, MoveError> {
@@ -105,7 +105,7 @@ impl Router {
             let places = self.places(&table, &change.table)?;
             for row in change.before.iter().chain(&change.after) {
                 for value in table.collated_values(&table.image(&places, row)?, &self.units) {
-                    match key::part(&self.units.types()[value.0], &value.1) {
+                    match key::canonical_part(&self.units.types()[value.0], &value.1) {
                         Some(part) => drop(self.weighed.insert(value, part)),
                         None => drop(unweighed.insert(value)),
                     }
@@ -128,11 +128,12 @@ impl Router {
         &mut self,
         transaction: &Transaction,
         position: &Position,
-    ) -> Result<Routed, MoveError> {
+    ) -> Result<RoutedTransaction, MoveError> {
         for query in &transaction.statements {
             self.check_statement(query, position)?;
         }
-        let mut routed = Routed { lanes: vec![Vec::new(); self.lanes], marks: Vec::new() };
+        let mut routed =
+            RoutedTransaction { lanes: vec![Vec::new(); self.lanes], marks: Vec::new() };
         let is_own = |change: &RowChange| {
             &*change.table.database == OWN && APPLIERS.contains(&&*change.table.table)
         };
@@ -167,7 +168,7 @@ impl Router {
         }
     }
 
-    fn change(&mut self, change: &RowChange, lanes: &mut [Vec<Op>]) -> Result<(), MoveError> {
+    fn change(&mut self, change: &RowChange, lanes: &mut [Vec<RowOp>]) -> Result<(), MoveError> {
         let Some(table) = self.table_of(change) else { return Ok(()) };
         let places = self.places(&table, &change.table)?;
         let image = |row| match row {
@@ -180,22 +181,23 @@ impl Router {
         if let Some(after) = &after {
             let key = table.key_of_image(after, &self.units, &self.weighed)?;
             if self.units.is_homeless(&key) {
-                return Err(homeless(&table));
+                return Err(unowned_row_error(&table));
             }
             if self.units.contains(&key) {
-                let lane = table.lane_of_image(after, &key, &self.units, self.lanes);
+                let lane = table.worker_of_image(after, &key, &self.units, self.lanes);
                 let literals = table.literals_of_image(after)?;
-                let upsert = Change::Upsert(table.tuple_of_image(after)?);
+                let upsert = RowState::Upsert(table.tuple_of_image(after)?);
                 kept = Some(literals.clone());
-                written = Some((lane, Op { table: table.number, key: literals, change: upsert }));
+                written =
+                    Some((lane, RowOp { table: table.number, key: literals, change: upsert }));
             }
         }
         if let Some(before) = &before {
             let key = table.key_of_image(before, &self.units, &self.weighed)?;
             let literals = table.literals_of_image(before)?;
             if self.units.contains(&key) && kept.as_ref() != Some(&literals) {
-                let lane = table.lane_of_image(before, &key, &self.units, self.lanes);
-                let gone = Op { table: table.number, key: literals, change: Change::Delete };
+                let lane = table.worker_of_image(before, &key, &self.units, self.lanes);
+                let gone = RowOp { table: table.number, key: literals, change: RowState::Delete };
                 lanes[lane].push(gone);
             }
         }
@@ -205,13 +207,13 @@ impl Router {
         Ok(())
     }
 
-    fn places(&mut self, table: &Table, map: &Arc<TableMap>) -> Result<Places, MoveError> {
+    fn places(&mut self, table: &Table, map: &Arc<TableMap>) -> Result<ColumnMapping, MoveError> {
         let address = Arc::as_ptr(map) as usize;
         if let Some((_, places)) = self.places.get(&address) {
             return Ok(places.clone());
         }
         let places =
-            Places::find(&table.definition, map).map_err(|error| MoveError::row(&error))?;
+            ColumnMapping::find(&table.definition, map).map_err(|error| MoveError::row(&error))?;
         if self.places.len() >= MAPS_MAX {
             self.places.clear();
         }
@@ -228,8 +230,10 @@ impl Router {
             let here = query.database.eq_ignore_ascii_case(&definition.database);
             let database = here || names(&text, &definition.database);
             let concerned = match kind {
-                Kind::Database => names(&text, &definition.database),
-                Kind::Ddl | Kind::Rows => database && names(&text, &definition.table),
+                StatementKind::Database => names(&text, &definition.database),
+                StatementKind::Ddl | StatementKind::Rows => {
+                    database && names(&text, &definition.table)
+                }
             };
             if !concerned {
                 continue;
@@ -237,8 +241,10 @@ impl Router {
             let (table, position) = (table.name.clone(), position.clone());
             let statement = shortened(&text);
             return Err(match kind {
-                Kind::Rows => MoveError::Statement { table, statement, position },
-                Kind::Ddl | Kind::Database => MoveError::Ddl { table, statement, position },
+                StatementKind::Rows => MoveError::Statement { table, statement, position },
+                StatementKind::Ddl | StatementKind::Database => {
+                    MoveError::Ddl { table, statement, position }
+                }
             });
         }
         Ok(())
@@ -246,7 +252,7 @@ impl Router {
 }
 
 /// The error for a row that has no owner under the old or the new sharding.
-fn homeless(table: &Table) -> MoveError {
+fn unowned_row_error(table: &Table) -> MoveError {
     let reason = "its key maps to no shard under the sharding being switched to, so the row would be \
          lost; delete the row or change its key and retry, or finish the job if it has already \
          cut over";
@@ -255,14 +261,14 @@ fn homeless(table: &Table) -> MoveError {
 
 /// The kinds of logged statement that can affect a moving table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum StatementKind {
     Ddl,
     Database,
     Rows,
 }
 
 /// Classifies a statement by its first words; `None` if it changes neither tables nor rows.
-fn kind(text: &str) -> Option<Kind> {
+fn kind(text: &str) -> Option<StatementKind> {
     let without_comments = strip_comments(text);
     let mut words = without_comments.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let mut words = words.by_ref().filter(|word| !word.is_empty()).map(str::to_ascii_uppercase);
@@ -270,21 +276,21 @@ fn kind(text: &str) -> Option<Kind> {
     let rest: Vec<String> = words.take(6).collect();
     let has = |word: &str| rest.iter().any(|other| other == word);
     match first.as_str() {
-        "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" => Some(Kind::Rows),
+        "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" => Some(StatementKind::Rows),
         "DROP" | "ALTER" | "CREATE" if has("TEMPORARY") => None,
         "DROP" | "ALTER"
             if matches!(rest.first().map(String::as_str), Some("DATABASE" | "SCHEMA")) =>
         {
-            Some(Kind::Database)
+            Some(StatementKind::Database)
         }
-        "CREATE" if has("TABLE") || has("INDEX") || has("TRIGGER") => Some(Kind::Ddl),
+        "CREATE" if has("TABLE") || has("INDEX") || has("TRIGGER") => Some(StatementKind::Ddl),
         "CREATE" => None,
         "DROP" | "ALTER" => {
             let others = ["VIEW", "USER", "ROLE", "PROCEDURE", "FUNCTION", "EVENT", "SERVER"];
             (!others.iter().any(|word| rest.first().is_some_and(|first| first == word)))
-                .then_some(Kind::Ddl)
+                .then_some(StatementKind::Ddl)
         }
-        "RENAME" | "TRUNCATE" => Some(Kind::Ddl),
+        "RENAME" | "TRUNCATE" => Some(StatementKind::Ddl),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use crate::error::{MoveError, Side};
 use shardline_binlog::Family;
 use shardline_mysql::{
     account::Endpoint,
-    connection::{Answer, Connection, Next},
+    connection::{Connection, NextRow, QueryResult},
 };
 
 const SETTINGS: &str = "configuring the session";
@@ -73,11 +73,15 @@ impl Session {
         &mut self,
         what: &'static str,
         sql: &[u8],
-    ) -> Result<Vec<Answer>, MoveError> {
+    ) -> Result<Vec<QueryResult>, MoveError> {
         self.connection.run(sql).await.map_err(|error| MoveError::of(self.side, what, error))
     }
 
-    pub(crate) async fn one(&mut self, what: &'static str, sql: &str) -> Result<Answer, MoveError> {
+    pub(crate) async fn one(
+        &mut self,
+        what: &'static str,
+        sql: &str,
+    ) -> Result<QueryResult, MoveError> {
         self.connection.one(sql).await.map_err(|error| MoveError::of(self.side, what, error))
     }
 
@@ -89,7 +93,7 @@ impl Session {
         self.connection.start_rows(sql).await.map_err(|error| MoveError::of(self.side, what, error))
     }
 
-    pub(crate) async fn next_row(&mut self, what: &'static str) -> Result<Next, MoveError> {
+    pub(crate) async fn next_row(&mut self, what: &'static str) -> Result<NextRow, MoveError> {
         self.connection.next_row().await.map_err(|error| MoveError::of(self.side, what, error))
     }
 }

@@ -5,7 +5,7 @@ use crate::state::Direction;
 use shardline_model::{
     key::KeyType,
     placement::Units,
-    reshard::{Crossing, RowOwner},
+    reshard::{RowOwner, RowRoute},
 };
 use shardline_mysql::account::Endpoint;
 
@@ -34,16 +34,16 @@ impl TableSpec {
 
 /// The rows that a move transfers.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Rows {
+pub enum MovedRows {
     /// The rows in some units of one placement.
     Units(Units),
     /// The rows whose owner changes in a reshard. The key is the old and new shard key combined.
-    Crossing(Crossing),
+    Crossing(RowRoute),
 }
 
-impl From<Units> for Rows {
+impl From<Units> for MovedRows {
     fn from(units: Units) -> Self {
-        Rows::Units(units)
+        MovedRows::Units(units)
     }
 }
 
@@ -60,7 +60,7 @@ pub struct MoveSpec {
     /// The types of the shard key.
     pub key_types: Vec<KeyType>,
     /// The rows to move.
-    pub units: Rows,
+    pub units: MovedRows,
     /// The server that currently owns the rows.
     pub source: Endpoint,
     /// The server that receives the rows.
@@ -70,11 +70,11 @@ pub struct MoveSpec {
 impl MoveSpec {
     /// Whether rows must be transferred in `direction`. They need not be if the sending side is a
     /// broadcast table: every write already goes to all of its copies.
-    pub fn carries(&self, direction: Direction) -> bool {
+    pub fn needs_transfer(&self, direction: Direction) -> bool {
         match (&self.units, direction) {
-            (Rows::Units(_), _) => true,
-            (Rows::Crossing(crossing), Direction::Forward) => crossing.from != RowOwner::Every,
-            (Rows::Crossing(crossing), Direction::Reverse) => crossing.to != RowOwner::Every,
+            (MovedRows::Units(_), _) => true,
+            (MovedRows::Crossing(crossing), Direction::Forward) => crossing.from != RowOwner::Every,
+            (MovedRows::Crossing(crossing), Direction::Reverse) => crossing.to != RowOwner::Every,
         }
     }
 }

@@ -81,7 +81,7 @@ impl Direction {
 
 /// Identifies one flow of a move and its driver, and builds the SQL for its state.
 #[derive(Clone, Debug)]
-pub(crate) struct Names {
+pub(crate) struct FlowStateSql {
     /// The move id.
     pub(crate) id: String,
     /// The driver's name.
@@ -94,7 +94,7 @@ fn quoted(text: &str) -> String {
     literal::binary(text.as_bytes())
 }
 
-impl Names {
+impl FlowStateSql {
     fn flow(&self) -> String {
         format!("move_id = {} AND direction = {}", quoted(&self.id), self.direction.number())
     }
@@ -286,7 +286,7 @@ impl Names {
     }
 }
 
-/// Parses a key saved by [`Names::save_table`].
+/// Parses a key saved by [`FlowStateSql::save_table`].
 pub(crate) fn key_of(text: &str) -> Vec<String> {
     text.split('\n').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
@@ -297,7 +297,8 @@ mod tests {
 
     #[test]
     fn every_write_asks_for_the_owner() {
-        let names = Names { id: "m".into(), owner: "o".into(), direction: Direction::Forward };
+        let names =
+            FlowStateSql { id: "m".into(), owner: "o".into(), direction: Direction::Forward };
         let at = Position { file: "b.1".into(), offset: 4 };
         for sql in [
             names.save_position(&at),

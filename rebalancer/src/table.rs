@@ -7,12 +7,12 @@ use crate::{
     session::Session,
     spec::TableSpec,
     units::Membership,
-    weights::{StoredValue, Weighed},
+    weights::{CanonicalValues, StoredValue},
 };
 use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_binlog::{
     Row, Value,
-    literal::name as quoted,
+    literal::quote_identifier as quoted,
     undo::{ColumnDefinition, Generated, TableDefinition, UndoError, definition, image},
 };
 use shardline_model::{hash, key::Key};
@@ -21,13 +21,13 @@ use shardline_mysql::connection::{Row as TextRow, text};
 /// How rows are partitioned among apply workers. Each worker writes in binlog order, so two rows
 /// that may hold the same unique value at different times must go to the same worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Spread {
+pub(crate) enum WorkerPartitioning {
     /// By primary key: it is the only unique key, and is compared byte for byte.
     PrimaryKey,
     /// By shard key: every unique key contains it.
     ShardKey,
     /// All rows go to a single worker.
-    OneLane,
+    SingleWorker,
 }
 
 /// A table of a move, as defined on one of its servers.
@@ -49,7 +49,7 @@ pub(crate) struct Table {
     /// The columns of each unique key, primary key first; an expression has an empty name.
     pub(crate) unique_keys: Vec<Vec<String>>,
     /// How rows are partitioned among apply workers.
-    pub(crate) spread: Spread,
+    pub(crate) spread: WorkerPartitioning,
     /// Whether a unique key lacks the shard key, so that rows outside the move can conflict.
     pub(crate) guarded: bool,
     /// Indexes of the columns that form a single-column unique key without the shard key.
@@ -107,11 +107,11 @@ impl Table {
         let guards = alone.filter_map(|key| place(&key[0])).collect();
         let plain = primary.iter().all(|place| key::is_plain(&definition.columns[*place].kind));
         let spread = if unique_keys.len() == 1 && plain {
-            Spread::PrimaryKey
+            WorkerPartitioning::PrimaryKey
         } else if guarded || units.has_server_collation() {
-            Spread::OneLane
+            WorkerPartitioning::SingleWorker
         } else {
-            Spread::ShardKey
+            WorkerPartitioning::ShardKey
         };
         let columns: Vec<&str> =
             shard_key.iter().map(|place| definition.columns[*place].name.as_str()).collect();
@@ -213,7 +213,7 @@ impl Table {
     }
 
     /// Returns the index of the apply worker for a selected row.
-    pub(crate) fn lane_of_selected(
+    pub(crate) fn worker_of_selected(
         &self,
         row: &[Option<&[u8]>],
         units: &Membership,
@@ -221,14 +221,14 @@ impl Table {
     ) -> Result<usize, MoveError> {
         let keys = self.primary.len();
         let text = match self.spread {
-            Spread::OneLane => Vec::new(),
-            Spread::PrimaryKey => {
+            WorkerPartitioning::SingleWorker => Vec::new(),
+            WorkerPartitioning::PrimaryKey => {
                 self.plain_text(row.iter().map(|value| value.unwrap_or_default()))
             }
-            Spread::ShardKey => {
+            WorkerPartitioning::ShardKey => {
                 let key = row.get(keys..).unwrap_or_default().iter();
                 let key = key.map(|value| value.unwrap_or_default());
-                let key = self.shard_key_of(key, units, &Weighed::new())?;
+                let key = self.shard_key_of(key, units, &CanonicalValues::new())?;
                 hash::canonical_text(&key, units.types())
             }
         };
@@ -249,15 +249,16 @@ impl Table {
         &self,
         values: impl Iterator<Item = &'a [u8]>,
         units: &Membership,
-        weighed: &Weighed,
+        weighed: &CanonicalValues,
     ) -> Result<Key, MoveError> {
         let columns = self.shard_key.iter().zip(units.types()).zip(values).enumerate();
         columns
             .map(|(index, ((place, key_type), value))| {
                 let asked = || weighed.get(&(index, value.to_vec())).cloned();
                 let part = key_type.server_collation().and_then(|_| asked());
-                part.or_else(|| key::part(key_type, value))
-                    .ok_or_else(|| key::unplaceable(&self.name, &self.column(*place).name, value))
+                part.or_else(|| key::canonical_part(key_type, value)).ok_or_else(|| {
+                    key::unroutable_key_error(&self.name, &self.column(*place).name, value)
+                })
             })
             .collect()
     }
@@ -268,13 +269,17 @@ impl Table {
         let collated = columns.filter(|(_, (_, key_type))| key_type.server_collation().is_some());
         collated
             .filter_map(|(index, (place, _))| {
-                Some((index, key::stored(&values[*place])?.into_owned()))
+                Some((index, key::selected_bytes(&values[*place])?.into_owned()))
             })
             .collect()
     }
 
     /// Returns the values of a row image in this definition's column order.
-    pub(crate) fn image(&self, places: &image::Places, row: &Row) -> Result<Vec<Value>, MoveError> {
+    pub(crate) fn image(
+        &self,
+        places: &image::ColumnMapping,
+        row: &Row,
+    ) -> Result<Vec<Value>, MoveError> {
         places.values(&self.definition, row).map_err(|error| MoveError::row(&error))
     }
 
@@ -283,18 +288,18 @@ impl Table {
         &self,
         values: &[Value],
         units: &Membership,
-        weighed: &Weighed,
+        weighed: &CanonicalValues,
     ) -> Result<Key, MoveError> {
         let stored: Vec<_> = self
             .shard_key
             .iter()
-            .map(|place| key::stored(&values[*place]).unwrap_or_default())
+            .map(|place| key::selected_bytes(&values[*place]).unwrap_or_default())
             .collect();
         self.shard_key_of(stored.iter().map(|value| &**value), units, weighed)
     }
 
     /// Returns the index of the apply worker for a row image with shard key `key`.
-    pub(crate) fn lane_of_image(
+    pub(crate) fn worker_of_image(
         &self,
         values: &[Value],
         key: &Key,
@@ -302,16 +307,16 @@ impl Table {
         lanes: usize,
     ) -> usize {
         let text = match self.spread {
-            Spread::OneLane => Vec::new(),
-            Spread::PrimaryKey => {
+            WorkerPartitioning::SingleWorker => Vec::new(),
+            WorkerPartitioning::PrimaryKey => {
                 let stored: Vec<_> = self
                     .primary
                     .iter()
-                    .map(|place| key::stored(&values[*place]).unwrap_or_default())
+                    .map(|place| key::selected_bytes(&values[*place]).unwrap_or_default())
                     .collect();
                 self.plain_text(stored.iter().map(|value| &**value))
             }
-            Spread::ShardKey => hash::canonical_text(key, units.types()),
+            WorkerPartitioning::ShardKey => hash::canonical_text(key, units.types()),
         };
         lane(self.number, &text, lanes)
     }

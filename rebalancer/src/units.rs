@@ -1,7 +1,7 @@
 //! Determines which rows belong to a move, using the catalog model's placement logic: as an SQL
 //! condition for the servers, and as a predicate on keys from the binlog.
 
-use crate::spec::{MoveSpec, Rows};
+use crate::spec::{MoveSpec, MovedRows};
 use shardline_model::{
     key::{Key, KeyType},
     placement::{Placement, SLOTS, Units},
@@ -12,13 +12,13 @@ use shardline_model::{
 /// The set of rows in one move, with the shard key's types.
 #[derive(Clone, Debug)]
 pub(crate) struct Membership {
-    rows: Rows,
+    rows: MovedRows,
     types: Vec<KeyType>,
 }
 
 impl Membership {
     #[cfg(test)]
-    pub(crate) fn of(rows: impl Into<Rows>, types: &[KeyType]) -> Self {
+    pub(crate) fn of(rows: impl Into<MovedRows>, types: &[KeyType]) -> Self {
         Self { rows: rows.into(), types: types.to_vec() }
     }
 
@@ -38,25 +38,25 @@ impl Membership {
     /// Whether a row with this key moves.
     pub(crate) fn contains(&self, key: &Key) -> bool {
         match &self.rows {
-            Rows::Units(units) => units.contains(key, &self.types),
-            Rows::Crossing(crossing) => crossing.contains(key),
+            MovedRows::Units(units) => units.contains(key, &self.types),
+            MovedRows::Crossing(crossing) => crossing.contains(key),
         }
     }
 
     /// Whether a row with this key would have no owner after the cutover or after a rollback.
     pub(crate) fn is_homeless(&self, key: &Key) -> bool {
         match &self.rows {
-            Rows::Units(_) => false,
-            Rows::Crossing(crossing) => crossing.is_homeless(key),
+            MovedRows::Units(_) => false,
+            MovedRows::Crossing(crossing) => crossing.is_homeless(key),
         }
     }
 
     /// A condition that is true for exactly the rows that move, in parentheses.
     pub(crate) fn sql(&self, columns: &[&str]) -> String {
         match &self.rows {
-            Rows::Units(units) => predicate::units_sql(units, &self.types, columns),
+            MovedRows::Units(units) => predicate::units_sql(units, &self.types, columns),
             // A reshard supplies its own column names.
-            Rows::Crossing(crossing) => crossing.sql(),
+            MovedRows::Crossing(crossing) => crossing.sql(),
         }
     }
 
@@ -66,28 +66,28 @@ impl Membership {
             matches!(owner, RowOwner::ByKey { placement: Placement::Hash(_), .. })
         };
         match &self.rows {
-            Rows::Units(units) => matches!(units, Units::Slots(_)),
-            Rows::Crossing(crossing) => hashed(&crossing.from) || hashed(&crossing.to),
+            MovedRows::Units(units) => matches!(units, Units::Slots(_)),
+            MovedRows::Crossing(crossing) => hashed(&crossing.from) || hashed(&crossing.to),
         }
     }
 
     /// Whether this is a reshard, which moves rows without the rows of colocated tables.
-    pub(crate) fn is_crossing(&self) -> bool {
-        matches!(self.rows, Rows::Crossing(_))
+    pub(crate) fn is_reshard(&self) -> bool {
+        matches!(self.rows, MovedRows::Crossing(_))
     }
 
     /// Estimates from slot counts the fraction of scanned rows that move; 1 if not hash-sharded.
     pub(crate) fn share(&self) -> f64 {
         let of_slots = |slots: usize| slots as f64 / f64::from(SLOTS);
         match &self.rows {
-            Rows::Units(Units::Slots(runs)) => {
+            MovedRows::Units(Units::Slots(runs)) => {
                 of_slots(runs.iter().map(ExactSizeIterator::len).sum())
             }
-            Rows::Units(Units::Interval { .. } | Units::Values(_) | Units::OtherValues { .. }) => {
-                1.0
-            }
+            MovedRows::Units(
+                Units::Interval { .. } | Units::Values(_) | Units::OtherValues { .. },
+            ) => 1.0,
             // Of the sender's rows, the receiver gets its share of the new slots.
-            Rows::Crossing(crossing) => match &crossing.to {
+            MovedRows::Crossing(crossing) => match &crossing.to {
                 RowOwner::ByKey { placement: Placement::Hash(map), .. } => {
                     let owners = map.owners();
                     of_slots(owners.iter().filter(|owner| **owner == crossing.target).count())

@@ -3,7 +3,7 @@
 //! the stream has applied everything that was committed when the row was read.
 
 use crate::{
-    chunk::{self, Range},
+    chunk::{self, KeyRange},
     error::{MoveError, Side},
     flow::{endpoint, read_tables},
     session::{READING, Session},
@@ -12,7 +12,7 @@ use crate::{
     units::Membership,
 };
 use shardline_binlog::{
-    literal::name as quoted,
+    literal::quote_identifier as quoted,
     undo::{ColumnDefinition, Generated, SqlType},
 };
 use shardline_mysql::connection::text;
@@ -63,7 +63,7 @@ impl std::fmt::Display for Difference {
 
 /// The result of a verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerificationReport {
     /// Number of rows compared.
     pub rows: u64,
     /// Number of chunks compared.
@@ -83,7 +83,7 @@ pub(crate) async fn verify<F>(
     spec: &MoveSpec,
     from: Side,
     drained: impl Fn() -> F,
-) -> Result<Verified, MoveError>
+) -> Result<VerificationReport, MoveError>
 where
     F: Future<Output = Result<(), MoveError>>,
 {
@@ -91,12 +91,12 @@ where
     let mut sender = Session::open(from, endpoint(spec, from), READING).await?;
     let to = from.other();
     let mut receiver = Session::open(to, endpoint(spec, to), READING).await?;
-    let mut verified = Verified::default();
+    let mut verified = VerificationReport::default();
     for table in read_tables(&mut sender, from, spec, &units).await? {
-        let mut pair = Pair { sender: &mut sender, receiver: &mut receiver, table };
+        let mut pair = TableVerifier { sender: &mut sender, receiver: &mut receiver, table };
         let mut after = Vec::new();
         loop {
-            let sql = chunk::bound(&pair.table, &after, ROWS, false);
+            let sql = chunk::boundary_sql(&pair.table, &after, ROWS, false);
             let answer = pair.sender.one("finding a chunk boundary", &sql).await?;
             let until = match answer.rows.first() {
                 Some(row) => {
@@ -105,8 +105,8 @@ where
                 }
                 None => None,
             };
-            let range = Range { after, until: until.clone() };
-            pair.piece(&range, &drained, &mut verified).await?;
+            let range = KeyRange { after, until: until.clone() };
+            pair.verify_chunk(&range, &drained, &mut verified).await?;
             match until {
                 Some(key) => after = key,
                 None => break,
@@ -116,18 +116,18 @@ where
     Ok(verified)
 }
 
-struct Pair<'a> {
+struct TableVerifier<'a> {
     sender: &'a mut Session,
     receiver: &'a mut Session,
     table: Arc<Table>,
 }
 
-impl Pair<'_> {
-    async fn piece<F>(
+impl TableVerifier<'_> {
+    async fn verify_chunk<F>(
         &mut self,
-        range: &Range,
+        range: &KeyRange,
         drained: &impl Fn() -> F,
-        verified: &mut Verified,
+        verified: &mut VerificationReport,
     ) -> Result<(), MoveError>
     where
         F: Future<Output = Result<(), MoveError>>,
@@ -163,7 +163,7 @@ impl Pair<'_> {
         &mut self,
         mut keys: Vec<Vec<String>>,
         drained: &impl Fn() -> F,
-        verified: &mut Verified,
+        verified: &mut VerificationReport,
     ) -> Result<(), MoveError>
     where
         F: Future<Output = Result<(), MoveError>>,
@@ -264,7 +264,7 @@ fn hash(table: &Table) -> String {
 }
 
 /// Returns a query for the row count and order-independent checksum of a chunk.
-fn checksum(table: &Table, range: &Range) -> String {
+fn checksum(table: &Table, range: &KeyRange) -> String {
     let half = |start: u32| {
         format!("BIT_XOR(CAST(CONV(SUBSTRING(row_hash, {start}, 16), 16, 10) AS UNSIGNED))")
     };
@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn every_written_column_counts() {
-        let sql = checksum(&table(&[&["id"]]), &Range::default());
+        let sql = checksum(&table(&[&["id"]]), &KeyRange::default());
         for part in
             ["`id` IS NULL, `k` IS NULL, `note` IS NULL", "SHA2(CAST(`note` AS BINARY), 256)"]
         {

@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashMap};
 /// A value of the shard key: the index of its column in the key, and its stored bytes.
 pub(crate) type StoredValue = (usize, Vec<u8>);
 /// Maps stored key values to their canonical form.
-pub(crate) type Weighed = HashMap<StoredValue, KeyPart>;
+pub(crate) type CanonicalValues = HashMap<StoredValue, KeyPart>;
 
 impl WeightSource for Session {
     type Error = MoveError;
@@ -26,14 +26,14 @@ impl WeightSource for Session {
 }
 
 /// Fetches collation weights over a connection that is opened on first use.
-pub(crate) struct Weigher {
+pub(crate) struct WeightFetcher {
     side: Side,
     endpoint: Endpoint,
     types: Vec<KeyType>,
     session: Option<Session>,
 }
 
-impl Weigher {
+impl WeightFetcher {
     pub(crate) fn new(side: Side, endpoint: &Endpoint, types: &[KeyType]) -> Self {
         Self { side, endpoint: endpoint.clone(), types: types.to_vec(), session: None }
     }
@@ -41,8 +41,8 @@ impl Weigher {
     pub(crate) async fn weigh(
         &mut self,
         values: &BTreeSet<StoredValue>,
-    ) -> Result<Weighed, MoveError> {
-        let mut weighed = Weighed::new();
+    ) -> Result<CanonicalValues, MoveError> {
+        let mut weighed = CanonicalValues::new();
         if values.is_empty() {
             return Ok(weighed);
         }

@@ -1,23 +1,23 @@
 //! Selects a move's next step from the current state of the catalog and the servers. It is
 //! stateless and does no I/O: any driver decides the same, so crash recovery uses the normal path.
 
-use crate::{Side, mover::Switches, state::Direction};
+use crate::{Side, mover::CutoverRecords, state::Direction};
 use shardline_model::{
     id::Epoch,
-    moves::{JobPhase, MoveState, Until, Wish},
+    moves::{DesiredState, JobPhase, MoveState, StopPoint},
 };
 use std::time::Duration;
 
 /// The lag that a change stream must stay within before a cutover holds statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Calm {
+pub struct LagRequirement {
     /// Maximum lag.
     pub lag_max: Duration,
     /// How long the lag must have stayed within `lag_max`.
     pub lasting: Duration,
 }
 
-impl Calm {
+impl LagRequirement {
     /// Returns the requirement after waiting for `waited`. It relaxes over time, because a stream
     /// on slow servers never gets close; a hold can still wait out the remaining lag.
     pub fn after(waited: Duration) -> Self {
@@ -39,14 +39,14 @@ pub enum FlowView {
         direction: Direction,
         /// Every row has been copied.
         copied: bool,
-        /// The lag is low enough for a cutover attempt ([`Calm`]).
+        /// The lag is low enough for a cutover attempt ([`LagRequirement`]).
         calm: bool,
     },
 }
 
 /// The state of a move, as observed by its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct MoveView {
     /// The move's state in the catalog.
     pub state: MoveState,
     /// The epoch at which it entered that state.
@@ -54,7 +54,7 @@ pub struct View {
     /// Every proxy has acknowledged that epoch.
     pub acknowledged: bool,
     /// The cutovers recorded on the servers.
-    pub switches: Switches,
+    pub switches: CutoverRecords,
     /// The preflight checks have passed since the epoch was acknowledged.
     pub checked: bool,
     /// The state of the flow in this driver.
@@ -69,7 +69,7 @@ pub struct View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Wait for the given condition, and poll again soon.
-    Wait(Waits),
+    Wait(WaitReason),
     /// Run the preflight checks and prepare the move.
     Check,
     /// Start or resume the flow.
@@ -81,18 +81,18 @@ pub enum Step {
     /// Hold statements and cut over in this direction.
     CutOver(Direction),
     /// Clear a cutover record that is on the server but not in the catalog, so the flow resumes.
-    Unrecord(Direction),
+    ClearCutoverRecord(Direction),
     /// Set the move's state in the catalog; `None` removes the move.
     Set(Option<MoveState>),
     /// Delete this side's unowned rows and the move's state.
     Clear(Side),
     /// Do nothing: the desired state is reached.
-    Rest,
+    Idle,
 }
 
 /// What a move waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum WaitReason {
     /// All proxies acknowledging the move's state.
     Acknowledgement,
     /// The end of the copy.
@@ -104,36 +104,40 @@ pub enum Waits {
 }
 
 /// The next step of a move.
-pub fn next(wish: Wish, view: &View) -> Step {
+pub fn next(wish: DesiredState, view: &MoveView) -> Step {
     match view.state {
         MoveState::Incoming => incoming(wish, view),
-        MoveState::Held => left_held(view, view.switches.forward, MoveState::Outgoing),
+        MoveState::Held => resolve_abandoned_hold(view, view.switches.forward, MoveState::Outgoing),
         MoveState::Outgoing => outgoing(wish, view),
-        MoveState::HeldBack => left_held(view, view.switches.reverse, MoveState::Incoming),
+        MoveState::HeldBack => {
+            resolve_abandoned_hold(view, view.switches.reverse, MoveState::Incoming)
+        }
         MoveState::Purging => Step::Clear(Side::Source),
         MoveState::Clearing => Step::Clear(Side::Target),
     }
 }
 
 /// Resolves a hold that a driver abandoned. The server's record shows whether it completed.
-fn left_held(view: &View, recorded: Option<u64>, on: MoveState) -> Step {
+fn resolve_abandoned_hold(view: &MoveView, recorded: Option<u64>, on: MoveState) -> Step {
     let gone = recorded == Some(view.since.0);
     Step::Set(Some(if gone { on } else { view.state.released() }))
 }
 
-fn incoming(wish: Wish, view: &View) -> Step {
+fn incoming(wish: DesiredState, view: &MoveView) -> Step {
     match wish {
-        Wish::Cancel | Wish::RollBack => return Step::Set(Some(MoveState::Clearing)),
-        Wish::Pause if view.flow == FlowView::Stopped => return Step::Rest,
-        Wish::Pause => return Step::Stop,
-        Wish::GoOn(_) | Wish::Finish => {}
+        DesiredState::Cancel | DesiredState::RollBack => {
+            return Step::Set(Some(MoveState::Clearing));
+        }
+        DesiredState::Pause if view.flow == FlowView::Stopped => return Step::Idle,
+        DesiredState::Pause => return Step::Stop,
+        DesiredState::GoOn(_) | DesiredState::Finish => {}
     }
     if !view.acknowledged {
-        return Step::Wait(Waits::Acknowledgement);
+        return Step::Wait(WaitReason::Acknowledgement);
     }
     // A cutover was recorded, but its hold was released before the catalog was updated.
     if view.switches.forward > view.switches.reverse {
-        return Step::Unrecord(Direction::Forward);
+        return Step::ClearCutoverRecord(Direction::Forward);
     }
     if !view.checked {
         return Step::Check;
@@ -142,65 +146,67 @@ fn incoming(wish: Wish, view: &View) -> Step {
         return Step::Start(Direction::Forward);
     };
     if !copied {
-        return Step::Wait(Waits::Copy);
+        return Step::Wait(WaitReason::Copy);
     }
     if !view.verified {
         return Step::Verify;
     }
     match wish {
-        Wish::GoOn(Until::Ready) => Step::Rest,
+        DesiredState::GoOn(StopPoint::Ready) => Step::Idle,
         _ => when_calm(calm, view, Direction::Forward),
     }
 }
 
-fn outgoing(wish: Wish, view: &View) -> Step {
+fn outgoing(wish: DesiredState, view: &MoveView) -> Step {
     match wish {
-        Wish::Finish => return Step::Set(Some(MoveState::Purging)),
-        Wish::Pause if view.flow == FlowView::Stopped => return Step::Rest,
-        Wish::Pause => return Step::Stop,
+        DesiredState::Finish => return Step::Set(Some(MoveState::Purging)),
+        DesiredState::Pause if view.flow == FlowView::Stopped => return Step::Idle,
+        DesiredState::Pause => return Step::Stop,
         // Cancelling after the cutover rolls the move back.
-        Wish::GoOn(_) | Wish::RollBack | Wish::Cancel => {}
+        DesiredState::GoOn(_) | DesiredState::RollBack | DesiredState::Cancel => {}
     }
     if view.switches.reverse > view.switches.forward {
-        return Step::Unrecord(Direction::Reverse);
+        return Step::ClearCutoverRecord(Direction::Reverse);
     }
     let FlowView::Running { direction: Direction::Reverse, calm, .. } = view.flow else {
         return Step::Start(Direction::Reverse);
     };
     match wish {
-        Wish::RollBack | Wish::Cancel => when_calm(calm, view, Direction::Reverse),
-        Wish::GoOn(_) | Wish::Pause | Wish::Finish => Step::Rest,
+        DesiredState::RollBack | DesiredState::Cancel => when_calm(calm, view, Direction::Reverse),
+        DesiredState::GoOn(_) | DesiredState::Pause | DesiredState::Finish => Step::Idle,
     }
 }
 
-fn when_calm(calm: bool, view: &View, direction: Direction) -> Step {
+fn when_calm(calm: bool, view: &MoveView, direction: Direction) -> Step {
     if !calm {
-        return Step::Wait(Waits::Lag);
+        return Step::Wait(WaitReason::Lag);
     }
     match view.backs_off {
-        true => Step::Wait(Waits::Attempt),
+        true => Step::Wait(WaitReason::Attempt),
         false => Step::CutOver(direction),
     }
 }
 
 /// Derives a job's phase from the state and next step of each of its moves in the catalog.
-pub fn phase(wish: Wish, steps: &[(MoveState, Step)]) -> JobPhase {
+pub fn phase(wish: DesiredState, steps: &[(MoveState, Step)]) -> JobPhase {
     let any = |wanted: fn(&(MoveState, Step)) -> bool| steps.iter().any(wanted);
     if steps.is_empty() {
         return match wish {
-            Wish::Cancel => JobPhase::Cancelled,
-            Wish::RollBack => JobPhase::RolledBack,
-            Wish::GoOn(_) | Wish::Pause | Wish::Finish => JobPhase::Finished,
+            DesiredState::Cancel => JobPhase::Cancelled,
+            DesiredState::RollBack => JobPhase::RolledBack,
+            DesiredState::GoOn(_) | DesiredState::Pause | DesiredState::Finish => {
+                JobPhase::Finished
+            }
         };
     }
-    if wish == Wish::Pause && steps.iter().all(|(_, step)| *step == Step::Rest) {
+    if wish == DesiredState::Pause && steps.iter().all(|(_, step)| *step == Step::Idle) {
         return JobPhase::Paused;
     }
-    if any(|(_, step)| matches!(step, Step::Check | Step::Wait(Waits::Acknowledgement))) {
+    if any(|(_, step)| matches!(step, Step::Check | Step::Wait(WaitReason::Acknowledgement))) {
         return JobPhase::Preparing;
     }
     let copies = |(state, step): &(MoveState, Step)| {
-        let begins = matches!(step, Step::Start(Direction::Forward) | Step::Wait(Waits::Copy));
+        let begins = matches!(step, Step::Start(Direction::Forward) | Step::Wait(WaitReason::Copy));
         begins && *state == MoveState::Incoming
     };
     if any(copies) {
@@ -210,16 +216,16 @@ pub fn phase(wish: Wish, steps: &[(MoveState, Step)]) -> JobPhase {
         return JobPhase::Verifying;
     }
     let moved = |(state, step): &(MoveState, Step)| {
-        *state == MoveState::Outgoing && matches!(step, Step::Rest | Step::Start(_))
+        *state == MoveState::Outgoing && matches!(step, Step::Idle | Step::Start(_))
     };
     if steps.iter().all(moved) {
         return JobPhase::Watching;
     }
-    if any(|(_, step)| *step == Step::Wait(Waits::Lag)) {
+    if any(|(_, step)| *step == Step::Wait(WaitReason::Lag)) {
         return JobPhase::CatchingUp;
     }
     let waits =
-        |(state, step): &(MoveState, Step)| *state == MoveState::Incoming && *step == Step::Rest;
+        |(state, step): &(MoveState, Step)| *state == MoveState::Incoming && *step == Step::Idle;
     if steps.iter().all(waits) { JobPhase::Ready } else { JobPhase::Cutover }
 }
 

@@ -1,26 +1,26 @@
 //! Name resolution: binds a statement's table and column names to the catalog, scope by scope.
 
 mod derived;
+mod in_subquery;
 mod names;
-mod within;
 
 pub(crate) use self::{
-    derived::Aggregates,
+    derived::AggregateFinder,
     names::{
         column_index, column_parts, find_table, is_built_in, is_system_schema, primary_key,
         same_name,
     },
-    within::{only_item, selected},
 };
 use crate::{
-    called::Called,
+    call_dependencies::CallDependencies,
     conjunct::Conjuncts,
-    parse::{NotUnderstood, Pieces, piece_of},
-    places,
+    parse::{AnalysisError, Pieces, piece_of},
     planner::functions,
+    table_refs,
     walk::Walk,
-    word::Marks,
+    word::WordFlags,
 };
+pub(crate) use in_subquery::{filterable_item, only_item};
 use shardline_model::catalog::{Catalog, Column, Sharding, Table, TableKind};
 use smallvec::SmallVec;
 use sqlparser::ast::{
@@ -38,7 +38,7 @@ const INSTANCES_MAX: usize = 256;
 
 /// One reference to a table.
 #[derive(Clone, Debug)]
-pub(crate) struct Instance {
+pub(crate) struct TableInstance {
     /// The catalog entry. None for system schemas, temporary tables and missing tables.
     pub(crate) table: Option<Arc<Table>>,
     /// The name that qualifies its columns: the alias, or else the table name.
@@ -56,7 +56,7 @@ pub(crate) struct Instance {
     pub(crate) is_built_in: bool,
 }
 
-impl Instance {
+impl TableInstance {
     /// Returns the real table name, ignoring any alias.
     pub(crate) fn table_name(&self, pieces: &Pieces<'_>) -> Option<String> {
         let known = self.table.as_ref().map(|table| &table.name);
@@ -92,11 +92,11 @@ pub(crate) struct BoundColumn {
 
 /// The result of name resolution: a statement's tables, scopes, joins and key predicates.
 #[derive(Debug, Default)]
-pub(crate) struct Facts {
-    pub(crate) instances: Vec<Instance>,
+pub(crate) struct BoundStatement {
+    pub(crate) instances: Vec<TableInstance>,
     pub(crate) scopes: Vec<Scope>,
     pub(crate) conjuncts: Conjuncts,
-    derived: Vec<derived::Derived>,
+    derived: Vec<derived::DerivedTable>,
     /// Number of SELECTs; more than one means subqueries, derived tables or UNION.
     pub(crate) selects: usize,
     /// Preserved and null-supplied tables of each outer join.
@@ -107,10 +107,10 @@ pub(crate) struct Facts {
     pub(crate) lacks_database: bool,
     /// A table is read with FOR SYSTEM_TIME.
     pub(crate) reads_past: bool,
-    pub(crate) called: Option<Box<Called>>,
+    pub(crate) called: Option<Box<CallDependencies>>,
 }
 
-impl Facts {
+impl BoundStatement {
     /// Drops everything but the outermost scope.
     pub(crate) fn without_subqueries(mut self) -> Self {
         let end = self.scopes.first().map_or(0, |scope| scope.instances.end);
@@ -137,7 +137,7 @@ impl Facts {
             let this = self.scopes.get(index)?;
             let mut found = None;
             for instance in this.instances.clone() {
-                if !self.answers_to(instance, qualifier) {
+                if !self.matches_qualifier(instance, qualifier) {
                     continue;
                 }
                 if self.instances[instance].is_hidden {
@@ -162,7 +162,7 @@ impl Facts {
         None
     }
 
-    fn answers_to(&self, instance: usize, qualifier: &[&str]) -> bool {
+    fn matches_qualifier(&self, instance: usize, qualifier: &[&str]) -> bool {
         let instance = &self.instances[instance];
         match qualifier {
             [] => true,
@@ -198,12 +198,12 @@ pub(crate) fn bind(
     pieces: &Pieces<'_>,
     catalog: &Catalog,
     database: Option<&str>,
-) -> Result<Facts, NotUnderstood> {
+) -> Result<BoundStatement, AnalysisError> {
     let mut binder = Binder {
         pieces,
         catalog,
         database,
-        facts: Facts::default(),
+        facts: BoundStatement::default(),
         stack: SmallVec::new(),
         firsts: SmallVec::new(),
         cte_names: BTreeSet::new(),
@@ -212,17 +212,17 @@ pub(crate) fn bind(
     match statement.walk(&mut binder) {
         ControlFlow::Continue(()) => {
             let mut facts = binder.facts;
-            facts.called = Called::of(pieces, catalog, database);
-            facts.reads_past =
-                pieces.has_marked(Marks::SKIPPED) && places::reads_past(pieces, 0..pieces.len());
-            if facts.reads_past && !names::is_past_of_tables(pieces, &facts) {
+            facts.called = CallDependencies::of(pieces, catalog, database);
+            facts.reads_past = pieces.has_marked(WordFlags::SKIPPED)
+                && table_refs::has_system_time(pieces, 0..pieces.len());
+            if facts.reads_past && !names::system_time_is_on_base_tables(pieces, &facts) {
                 return unsupported("FOR SYSTEM_TIME on a view or derived table");
             }
             // ROWNUM() in a subquery also counts rows that an outer condition filters out.
             if facts.selects > 1 && functions::numbers_rows(pieces) {
                 return unsupported("a subquery with ROWNUM()");
             }
-            within::learn(statement, &mut facts, pieces);
+            in_subquery::record_key_equalities(statement, &mut facts, pieces);
             Ok(facts)
         }
         ControlFlow::Break(error) => Err(error),
@@ -233,7 +233,7 @@ struct Binder<'a> {
     pieces: &'a Pieces<'a>,
     catalog: &'a Catalog,
     database: Option<&'a str>,
-    facts: Facts,
+    facts: BoundStatement,
     /// Scopes that names are looked up in, innermost last.
     stack: SmallVec<[Option<usize>; 4]>,
     /// For each enclosing derived table, its first inner scope.
@@ -263,10 +263,10 @@ enum OnKind {
     Right,
 }
 
-type Flow = ControlFlow<NotUnderstood>;
+type Flow = ControlFlow<AnalysisError>;
 
-fn unsupported<T>(what: &str) -> Result<T, NotUnderstood> {
-    Err(NotUnderstood { reason: format!("cannot analyze {what}") })
+fn unsupported<T>(what: &str) -> Result<T, AnalysisError> {
+    Err(AnalysisError { reason: format!("cannot analyze {what}") })
 }
 
 impl Binder<'_> {
@@ -274,7 +274,7 @@ impl Binder<'_> {
         &mut self,
         from: &'e [TableWithJoins],
         selection: Option<&'e Expr>,
-    ) -> Result<(), NotUnderstood> {
+    ) -> Result<(), AnalysisError> {
         let parent = self.stack.last().copied().flatten();
         let scope = self.facts.scopes.len();
         let start = self.facts.instances.len();
@@ -332,7 +332,7 @@ impl Binder<'_> {
         nullable: bool,
         scope: usize,
         clauses: &mut Vec<OnClause<'e>>,
-    ) -> Result<(), NotUnderstood> {
+    ) -> Result<(), AnalysisError> {
         let start = self.facts.instances.len();
         let last_right = tree.joins.iter().rposition(is_right_join);
         self.factor(&tree.relation, nullable || last_right.is_some(), scope, clauses)?;
@@ -363,7 +363,7 @@ impl Binder<'_> {
         nullable: bool,
         scope: usize,
         clauses: &mut Vec<OnClause<'e>>,
-    ) -> Result<(), NotUnderstood> {
+    ) -> Result<(), AnalysisError> {
         match factor {
             TableFactor::Table { name, alias, args: None, version: None, sample: None, .. } => {
                 let alias = alias.as_ref().map(|alias| alias.name.value.as_str());
@@ -386,7 +386,7 @@ impl Binder<'_> {
         name: &ObjectName,
         alias: Option<&str>,
         scope: usize,
-    ) -> Result<(), NotUnderstood> {
+    ) -> Result<(), AnalysisError> {
         let parts = name_parts(name)?;
         let (database, table) = match parts.as_slice() {
             [table] => (None, *table),
@@ -424,11 +424,11 @@ impl Binder<'_> {
         // Whether these are distinct names depends on the servers' configuration.
         let name = alias.unwrap_or(&table.value);
         let is_alike =
-            |other: &Instance| other.name != name && other.name.eq_ignore_ascii_case(name);
+            |other: &TableInstance| other.name != name && other.name.eq_ignore_ascii_case(name);
         if self.facts.instances.iter().any(is_alike) {
             return unsupported("table names that differ only in case");
         }
-        self.facts.instances.push(Instance {
+        self.facts.instances.push(TableInstance {
             is_built_in: found.is_none() && is_built_in(&database, &table.value),
             table: found,
             name: name.to_owned(),
@@ -441,7 +441,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn try_query(&mut self, query: &Query) -> Result<(), NotUnderstood> {
+    fn try_query(&mut self, query: &Query) -> Result<(), AnalysisError> {
         if let Some(with) = &query.with {
             for cte in &with.cte_tables {
                 self.cte_names.insert(cte.alias.name.value.to_lowercase());
@@ -461,7 +461,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn try_statement(&mut self, statement: &Statement) -> Result<(), NotUnderstood> {
+    fn try_statement(&mut self, statement: &Statement) -> Result<(), AnalysisError> {
         match statement {
             Statement::Query(_) => Ok(()),
             Statement::Update(update) if update.from.is_none() => {
@@ -516,14 +516,14 @@ fn is_right_join(join: &Join) -> bool {
     matches!(join.join_operator, JoinOperator::Right(_) | JoinOperator::RightOuter(_))
 }
 
-fn name_parts(name: &ObjectName) -> Result<Vec<&Ident>, NotUnderstood> {
+fn name_parts(name: &ObjectName) -> Result<Vec<&Ident>, AnalysisError> {
     match name.0.iter().map(|part| part.as_ident()).collect::<Option<Vec<_>>>() {
         Some(parts) => Ok(parts),
         None => unsupported("this identifier"),
     }
 }
 
-fn flow(result: Result<(), NotUnderstood>) -> Flow {
+fn flow(result: Result<(), AnalysisError>) -> Flow {
     match result {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) => ControlFlow::Break(error),
@@ -531,7 +531,7 @@ fn flow(result: Result<(), NotUnderstood>) -> Flow {
 }
 
 impl Visitor for Binder<'_> {
-    type Break = NotUnderstood;
+    type Break = AnalysisError;
 
     fn pre_visit_statement(&mut self, statement: &Statement) -> Flow {
         flow(self.try_statement(statement))
@@ -550,7 +550,7 @@ impl Visitor for Binder<'_> {
         let scope = self.stack.pop().flatten();
         if let Some(scope) = scope.filter(|scope| self.facts.reads_derived(*scope)) {
             let mut conjuncts = std::mem::take(&mut self.facts.conjuncts);
-            self.facts.learn_of_derived(self.pieces, scope, select, &mut conjuncts);
+            self.facts.collect_derived_predicates(self.pieces, scope, select, &mut conjuncts);
             self.facts.conjuncts = conjuncts;
         }
         ControlFlow::Continue(())

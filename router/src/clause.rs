@@ -9,7 +9,7 @@ pub mod render;
 mod tests;
 
 pub(crate) use find::find;
-pub use render::{carrier, render};
+pub use render::{render, render_as_comment};
 
 use crate::{
     cursor::Cursor,

@@ -3,7 +3,7 @@
 //! relevant row are kept; omitting one is always safe.
 
 use crate::{
-    bind::{BoundColumn, Facts, column_parts},
+    bind::{BoundColumn, BoundStatement, column_parts},
     lexer::TokenKind,
     parse::{Pieces, piece_of},
 };
@@ -67,13 +67,13 @@ impl Conjuncts {
     /// null-supplied side of an outer join, where only equalities between columns count.
     pub(crate) fn filter(
         &mut self,
-        facts: &Facts,
+        facts: &BoundStatement,
         pieces: &Pieces<'_>,
         scope: usize,
         condition: &Expr,
         filters: bool,
     ) {
-        let reader = Reader { facts, pieces, scope, place: Facts::key_index };
+        let reader = PredicateReader { facts, pieces, scope, place: BoundStatement::key_index };
         for term in and_terms(condition) {
             if let Some((left, right)) = reader.equal_columns(term) {
                 self.tie(facts, scope, left, right);
@@ -87,14 +87,14 @@ impl Conjuncts {
     /// preserved columns, so it never implies an equality between preserved tables.
     pub(crate) fn outer(
         &mut self,
-        facts: &Facts,
+        facts: &BoundStatement,
         pieces: &Pieces<'_>,
         scope: usize,
         condition: &Expr,
         preserved: &Range<usize>,
         supplied: &Range<usize>,
     ) {
-        let reader = Reader { facts, pieces, scope, place: Facts::key_index };
+        let reader = PredicateReader { facts, pieces, scope, place: BoundStatement::key_index };
         let mut ties = Vec::new();
         for term in and_terms(condition) {
             let Some((left, right)) = reader.equal_columns(term) else { continue };
@@ -110,7 +110,7 @@ impl Conjuncts {
     /// Records the equalities of a USING clause.
     pub(crate) fn using(
         &mut self,
-        facts: &Facts,
+        facts: &BoundStatement,
         preserved: &Range<usize>,
         supplied: &Range<usize>,
         columns: &[ObjectName],
@@ -133,7 +133,7 @@ impl Conjuncts {
         self.tie_outer(facts, &ties);
     }
 
-    fn tie_outer(&mut self, facts: &Facts, ties: &[(BoundColumn, BoundColumn)]) {
+    fn tie_outer(&mut self, facts: &BoundStatement, ties: &[(BoundColumn, BoundColumn)]) {
         let mut roots: Vec<(usize, KeySlot)> = Vec::new();
         for &(preserved, supplied) in ties {
             let Some((preserved, supplied)) = key_slots(facts, preserved, supplied) else {
@@ -149,9 +149,9 @@ impl Conjuncts {
         }
     }
 
-    fn tie(&mut self, facts: &Facts, scope: usize, left: BoundColumn, right: BoundColumn) {
+    fn tie(&mut self, facts: &BoundStatement, scope: usize, left: BoundColumn, right: BoundColumn) {
         let Some((left, right)) = key_slots(facts, left, right) else { return };
-        let own = |slot: KeySlot| facts.is_of(scope, slot.instance);
+        let own = |slot: KeySlot| facts.reads_instance(scope, slot.instance);
         match (own(left), own(right)) {
             (true, true) => self.join_classes(left, right),
             (true, false) => self.from_outer.push((left, right)),
@@ -185,7 +185,12 @@ impl Conjuncts {
     }
 
     /// Records that only subquery rows whose key equals the outer row's key are relevant.
-    pub(crate) fn tie_within(&mut self, facts: &Facts, inner: BoundColumn, outer: BoundColumn) {
+    pub(crate) fn tie_within(
+        &mut self,
+        facts: &BoundStatement,
+        inner: BoundColumn,
+        outer: BoundColumn,
+    ) {
         self.from_outer.extend(key_slots(facts, inner, outer));
     }
 
@@ -215,7 +220,11 @@ impl Conjuncts {
 }
 
 /// Returns both columns as key slots if they share a key position in one colocation group.
-fn key_slots(facts: &Facts, left: BoundColumn, right: BoundColumn) -> Option<(KeySlot, KeySlot)> {
+fn key_slots(
+    facts: &BoundStatement,
+    left: BoundColumn,
+    right: BoundColumn,
+) -> Option<(KeySlot, KeySlot)> {
     let slot = |bound: BoundColumn| {
         Some(KeySlot { instance: bound.instance, index: facts.key_index(bound)? })
     };
@@ -262,36 +271,36 @@ fn bare(mut expr: &Expr) -> &Expr {
 
 /// Extracts the primary key predicates from the condition of a single-table statement.
 pub(crate) fn of_primary_key(
-    facts: &Facts,
+    facts: &BoundStatement,
     pieces: &Pieces<'_>,
     condition: &Expr,
 ) -> Vec<(KeySlot, Predicate)> {
-    let reader = Reader { facts, pieces, scope: 0, place: Facts::primary_index };
+    let reader = PredicateReader { facts, pieces, scope: 0, place: BoundStatement::primary_index };
     let terms = and_terms(condition).into_iter();
     terms.flat_map(|term| reader.predicates(term)).collect()
 }
 
 /// Extracts the predicates on all columns, by column index, of a single-table statement.
 pub(crate) fn of_columns(
-    facts: &Facts,
+    facts: &BoundStatement,
     pieces: &Pieces<'_>,
     condition: &Expr,
 ) -> Vec<(KeySlot, Predicate)> {
-    let reader = Reader { facts, pieces, scope: 0, place: |_, bound| Some(bound.column) };
+    let reader = PredicateReader { facts, pieces, scope: 0, place: |_, bound| Some(bound.column) };
     let terms = and_terms(condition).into_iter();
     terms.flat_map(|term| reader.predicates(term)).collect()
 }
 
 /// Extracts predicates from terms in one scope.
-struct Reader<'a> {
-    facts: &'a Facts,
+struct PredicateReader<'a> {
+    facts: &'a BoundStatement,
     pieces: &'a Pieces<'a>,
     scope: usize,
     /// Maps a column to its position in the key that predicates are collected for.
-    place: fn(&Facts, BoundColumn) -> Option<usize>,
+    place: fn(&BoundStatement, BoundColumn) -> Option<usize>,
 }
 
-impl Reader<'_> {
+impl PredicateReader<'_> {
     fn column(&self, expr: &Expr) -> Option<BoundColumn> {
         let parts = column_parts(bare(expr), self.pieces)?;
         let found = self.facts.column(self.scope, &parts);
@@ -310,7 +319,7 @@ impl Reader<'_> {
     /// Resolves `expr` to a key column of this scope's own tables.
     fn key(&self, expr: &Expr) -> Option<KeySlot> {
         let bound = self.column(expr)?;
-        let own = self.facts.is_of(self.scope, bound.instance);
+        let own = self.facts.reads_instance(self.scope, bound.instance);
         let index = (self.place)(self.facts, bound)?;
         own.then_some(KeySlot { instance: bound.instance, index })
     }

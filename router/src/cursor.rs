@@ -159,7 +159,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// The next token as text, for messages.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn describe_next(&self) -> String {
         if self.at_end() {
             return "the end of the statement".into();
         }
@@ -171,7 +171,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     /// Builds a syntax error at the current position.
     pub(crate) fn unexpected(&self, wanted: &str) -> Refusal {
         Refusal::syntax(
-            format!("expected {wanted} near {}", self.shown()),
+            format!("expected {wanted} near {}", self.describe_next()),
             "see docs/reference/sql.md for the syntax",
         )
     }

@@ -2,7 +2,7 @@
 //! Column definitions are left to the servers; the catalog reads them from `information_schema`.
 
 mod alter;
-mod filled;
+mod create_select;
 pub(crate) mod temporary;
 mod view;
 
@@ -26,7 +26,7 @@ pub(crate) fn recognise(
     database: Option<&str>,
     catalog: &Catalog,
 ) -> Result<Plan, Refusal> {
-    if let Some(filled) = filled::recognise(tokens, database)? {
+    if let Some(filled) = create_select::recognise(tokens, database)? {
         check_databases(&filled.kind)?;
         if let DdlKind::CreateTableAs { query, .. } = &filled.kind {
             refuse_calls(tokens, query.start)?;
@@ -130,7 +130,7 @@ fn kind(
     let or_replace = cursor.accept("CREATE OR REPLACE TABLE");
     if or_replace || cursor.accept("CREATE TABLE") {
         if or_replace {
-            if filled::query(cursor).is_some() {
+            if create_select::query(cursor).is_some() {
                 return Err(Refusal::not_supported(
                     "CREATE OR REPLACE TABLE .. SELECT would drop the old table before filling \
                      the new one",
@@ -177,7 +177,7 @@ fn kind(
     }
     cursor.index += 1;
     Err(Refusal::not_supported(
-        format!("DDL on {} is not supported", cursor.shown()),
+        format!("DDL on {} is not supported", cursor.describe_next()),
         "see docs/reference/sql.md for the supported DDL statements",
     ))
 }
@@ -295,7 +295,7 @@ fn create_index(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<D
     cursor.accept_any(&["FULLTEXT", "SPATIAL"]);
     if !cursor.accept("INDEX") {
         return Err(Refusal::not_supported(
-            format!("CREATE {} is not known", cursor.shown().trim_matches('\'')),
+            format!("CREATE {} is not known", cursor.describe_next().trim_matches('\'')),
             "see docs/reference/sql.md for the supported DDL statements",
         ));
     }

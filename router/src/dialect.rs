@@ -199,12 +199,12 @@ fn search(parser: &mut Parser) -> Result<Expr, ParserError> {
     parser.parse_parenthesized_qualified_column_list(IsOptional::Mandatory, false)?;
     parser.expect_keyword_is(Keyword::AGAINST)?;
     parser.expect_token(&Token::LParen)?;
-    let sought = parser.parse_subexpr(ServerDialect.prec_value(Precedence::Between))?;
+    let keyed_columns = parser.parse_subexpr(ServerDialect.prec_value(Precedence::Between))?;
     while matches!(parser.peek_token_ref().token, Token::Word(_)) {
         parser.advance_token();
     }
     parser.expect_token(&Token::RParen)?;
-    Ok(Expr::UnaryOp { op: UnaryOperator::BitwiseNot, expr: Box::new(sought) })
+    Ok(Expr::UnaryOp { op: UnaryOperator::BitwiseNot, expr: Box::new(keyed_columns) })
 }
 
 /// Fast path: whether a literal or parameter comes next. sqlparser would first try a type name and

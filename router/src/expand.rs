@@ -4,14 +4,14 @@
 //!
 //! Definitions are stored as the servers print them: fully qualified, with every column aliased.
 
-mod change;
 mod definition;
-pub(crate) mod hidden;
-mod joined;
 mod merge;
+mod multi_table_write;
 pub(crate) mod references;
+pub(crate) mod shadowed;
 #[cfg(test)]
 mod tests;
+mod write_through;
 
 pub use definition::of_create;
 pub(crate) use definition::select;
@@ -22,19 +22,19 @@ use crate::{
     lexer::{SqlMode, TokenKind},
     naming,
     parse::{self, Pieces},
-    places,
     plan::Refusal,
     splice::{Edit, Splicer},
+    table_refs,
     template::alias,
 };
-use change::Target;
-use references::Reference;
+use references::ViewReference;
 use shardline_model::{
     catalog::{Catalog, Table},
     sql::quote_identifier,
 };
 use sqlparser::ast::Statement;
 use std::{ops::Range, sync::Arc};
+use write_through::TargetView;
 
 /// Maximum nesting depth of views.
 const DEPTH_MAX: usize = 32;
@@ -43,7 +43,7 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// The context in which views are inlined.
 #[derive(Clone, Copy, Debug)]
-pub struct Reading<'a> {
+pub struct InlineContext<'a> {
     /// The current database.
     pub database: Option<&'a str>,
     /// The session's lexer settings.
@@ -58,8 +58,8 @@ pub struct Reading<'a> {
 ///
 /// # Errors
 /// The statement is an unsupported write through a view, cannot be parsed, or grows too long.
-pub fn views(sql: &[u8], reading: &Reading<'_>) -> Result<Vec<u8>, Refusal> {
-    written_out(sql, reading, 0)?.ok_or_else(|| {
+pub fn inline_views(sql: &[u8], reading: &InlineContext<'_>) -> Result<Vec<u8>, Refusal> {
+    inline_recursively(sql, reading, 0)?.ok_or_else(|| {
         Refusal::not_supported(
             "the view cannot be inlined at this position in the statement",
             "query the view's base tables directly",
@@ -68,25 +68,27 @@ pub fn views(sql: &[u8], reading: &Reading<'_>) -> Result<Vec<u8>, Refusal> {
 }
 
 /// Inlines views recursively; None if `sql` references no view.
-fn written_out(
+fn inline_recursively(
     sql: &[u8],
-    reading: &Reading<'_>,
+    reading: &InlineContext<'_>,
     depth: usize,
 ) -> Result<Option<Vec<u8>>, Refusal> {
     let pieces = Pieces::of(sql, reading.mode)?;
     if depth > 0 {
-        hidden::refuse(&pieces, reading.catalog)?;
+        shadowed::refuse(&pieces, reading.catalog)?;
         refuse_invalid(&pieces, reading.catalog)?;
     }
     let parsed = match (0..pieces.len()).find_map(|index| parse::json_table(&pieces, index)) {
-        Some(_) => Err(parse::NotUnderstood { reason: "the statement uses JSON_TABLE".into() }),
+        Some(_) => Err(parse::AnalysisError { reason: "the statement uses JSON_TABLE".into() }),
         None => parse::parse(&pieces).map(|parsed| parsed.statement),
     };
     let found = match parsed.as_deref() {
         Ok(statement) => {
-            if let Some(target) = Target::of(statement, reading) {
+            if let Some(target) = TargetView::of(statement, reading) {
                 let select = select_of(&target.view, reading, depth)?;
-                let changed = change::written(&pieces, statement, &target, &select, reading);
+                let changed = write_through::rewrite_to_base_table(
+                    &pieces, statement, &target, &select, reading,
+                );
                 return changed.unwrap_or_else(|| Err(refuse_change(&pieces, &target))).map(Some);
             }
             references(statement, &pieces, reading.database, reading.catalog)
@@ -108,14 +110,14 @@ fn written_out(
     let selects = found.iter().map(|reference| {
         let select = select_of(&reference.view, reading, depth)?;
         let start = reference.name.end;
-        let Some(end) = places::behind_system_time(&pieces, start) else { return Ok(select) };
-        in_the_past(&select, &sql[pieces.start_of(start)..pieces.end_of(end)])
+        let Some(end) = table_refs::after_system_time(&pieces, start) else { return Ok(select) };
+        add_system_time(&select, &sql[pieces.start_of(start)..pieces.end_of(end)])
     });
     let selects = selects.collect::<Result<Vec<_>, _>>()?;
     let statement = parsed.as_deref().ok();
     let merged = statement.and_then(|tree| match tree {
-        Statement::Query(_) => merge::merged(&pieces, tree, &found, &selects, reading),
-        _ => joined::merged(&pieces, tree, &found, &selects, reading),
+        Statement::Query(_) => merge::merge_views(&pieces, tree, &found, &selects, reading),
+        _ => multi_table_write::merge_views(&pieces, tree, &found, &selects, reading),
     });
     let text = merged.unwrap_or_else(|| derived(&pieces, statement, &found, &selects));
     if text.len() > BYTES_MAX.max(sql.len().saturating_mul(2)) {
@@ -126,7 +128,7 @@ fn written_out(
 }
 
 /// Returns a view's SELECT with nested views inlined.
-fn select_of(view: &Table, reading: &Reading<'_>, depth: usize) -> Result<Vec<u8>, Refusal> {
+fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<Vec<u8>, Refusal> {
     if depth == DEPTH_MAX {
         return Err(too_large());
     }
@@ -137,8 +139,8 @@ fn select_of(view: &Table, reading: &Reading<'_>, depth: usize) -> Result<Vec<u8
             "SET NAMES utf8mb4 first",
         ));
     }
-    let inner = Reading { database: None, mode: SqlMode::default(), ..*reading };
-    let written = written_out(select.as_bytes(), &inner, depth + 1)?;
+    let inner = InlineContext { database: None, mode: SqlMode::default(), ..*reading };
+    let written = inline_recursively(select.as_bytes(), &inner, depth + 1)?;
     Ok(written.unwrap_or_else(|| select.into_bytes()))
 }
 
@@ -156,10 +158,11 @@ fn views_named<'c>(
 /// Refuses a definition that uses a dropped table or column; a server then reports the invalid
 /// view.
 fn refuse_invalid(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> {
-    let mut tables =
-        places::tables(pieces).into_iter().filter_map(|name| places::named(pieces, &name, None));
+    let mut tables = table_refs::tables(pieces)
+        .into_iter()
+        .filter_map(|name| table_refs::named(pieces, &name, None));
     let lacks_column = |at: usize| {
-        let (database, name) = places::named(pieces, &(at..at + 3), None)?;
+        let (database, name) = table_refs::named(pieces, &(at..at + 3), None)?;
         let column =
             pieces.identifier(at + 4).filter(|name| !matches!(&**name, "row_start" | "row_end"))?;
         Some(column_index(catalog.table(&database, &name)?, &column).is_none())
@@ -192,12 +195,12 @@ fn is_alias(pieces: &Pieces<'_>, name: usize) -> bool {
 }
 
 /// Adds the `FOR SYSTEM_TIME ..` clause to each table of a view's SELECT that has none.
-fn in_the_past(select: &[u8], clause: &[u8]) -> Result<Vec<u8>, Refusal> {
+fn add_system_time(select: &[u8], clause: &[u8]) -> Result<Vec<u8>, Refusal> {
     let pieces = Pieces::of(select, SqlMode::default())?;
-    let tables = places::tables(&pieces).into_iter().filter(|name| name.len() > 1);
+    let tables = table_refs::tables(&pieces).into_iter().filter(|name| name.len() > 1);
     let choices = tables
-        .map(|name| places::choice(&pieces, name.end))
-        .filter(|choice| !places::reads_past(&pieces, choice.clone()));
+        .map(|name| table_refs::table_selector(&pieces, name.end))
+        .filter(|choice| !table_refs::has_system_time(&pieces, choice.clone()));
     let edits: Vec<_> = choices
         .map(|choice| Edit { pieces: choice.end..choice.end, text: clause.to_vec() })
         .collect();
@@ -212,7 +215,7 @@ fn too_large() -> Refusal {
 }
 
 /// Builds the error for an unsupported write through a view.
-fn refuse_change(pieces: &Pieces<'_>, target: &Target) -> Refusal {
+fn refuse_change(pieces: &Pieces<'_>, target: &TargetView) -> Refusal {
     let name = pieces.sql.get(pieces.start_of(target.name.start)..pieces.end_of(target.name.end));
     Refusal::not_supported(
         format!(
@@ -230,7 +233,7 @@ fn refuse_change(pieces: &Pieces<'_>, target: &Target) -> Refusal {
 fn derived(
     pieces: &Pieces<'_>,
     statement: Option<&Statement>,
-    found: &[Reference],
+    found: &[ViewReference],
     selects: &[Vec<u8>],
 ) -> Vec<u8> {
     let mut edits = nameless(pieces, statement, found);
@@ -246,7 +249,7 @@ fn derived(
         }
         let Range { start, end } = reference.name;
         edits.push(Edit {
-            pieces: start..places::behind_system_time(pieces, end).unwrap_or(end),
+            pieces: start..table_refs::after_system_time(pieces, end).unwrap_or(end),
             text,
         });
     }
@@ -257,14 +260,18 @@ fn derived(
 }
 
 /// Aliases the unaliased select items that contain a view, to preserve their column names.
-fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>, found: &[Reference]) -> Vec<Edit> {
+fn nameless(
+    pieces: &Pieces<'_>,
+    statement: Option<&Statement>,
+    found: &[ViewReference],
+) -> Vec<Edit> {
     let changed = |range: &&Range<usize>| found.iter().any(|one| range.contains(&one.name.start));
-    let items = naming::nameless(pieces, statement);
+    let items = naming::unaliased_items(pieces, statement);
     items.iter().filter(changed).map(|range| alias(pieces, range)).collect()
 }
 
 /// Strips the database from `database.view.column`, since a derived table has no database.
-fn without_database(pieces: &Pieces<'_>, reference: &Reference) -> Vec<Edit> {
+fn without_database(pieces: &Pieces<'_>, reference: &ViewReference) -> Vec<Edit> {
     let is = |index: usize, name: &str| pieces.identifier(index).is_some_and(|found| found == name);
     let qualified = |index: &usize| {
         is(*index, &reference.view.database)

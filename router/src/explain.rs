@@ -2,9 +2,10 @@
 //! followed by indented details.
 
 use crate::plan::{
-    Affected, Among, BitFold, ColumnRef, Compute, Ddl, InsertId, Merge, MergeFunction, OrderKey,
-    Plan, Portion, Refusal, Rehearsal, Scatter, SessionStatement, ShardSql, ShardStatement, Single,
-    SortColumn, TableName, Target, Traits, Whole, Write,
+    AffectedRows, BitFold, ColumnRef, Compute, Ddl, FullCopyLocation, InsertId, Merge,
+    MergeFunction, OrderKey, Plan, ReferenceScan, Refusal, Scatter, SemiJoinFilter,
+    SessionStatement, ShardSql, ShardStatement, Single, SortColumn, StagedWrite, StatementTraits,
+    TableName, Target, Write,
 };
 use shardline_model::{catalog::Catalog, id::ShardId};
 use std::fmt::{self, Display, Formatter};
@@ -35,7 +36,7 @@ impl Plan {
             Self::Scatter(scatter) => scatter.explain(f, name),
             Self::Compute(compute) => compute.explain(f, name),
             Self::Write(write) => write.explain(f, name),
-            Self::Rehearse(rehearsal) => rehearsal.explain(f, name),
+            Self::StagedWrite(rehearsal) => rehearsal.explain(f, name),
             Self::Ddl(ddl) => ddl.fmt(f),
             Self::Session(SessionStatement::ShowWhere { show, condition }) => {
                 let [show, condition] = [show, condition].map(|text| String::from_utf8_lossy(text));
@@ -88,11 +89,11 @@ impl Compute {
             let TableName { database, table } = &fetch.table;
             write!(f, "\n  fill {database}.{table}")?;
             match fetch.whole {
-                Whole::Nowhere => {}
-                Whole::On(shard) => write!(f, " unless that is {}", name(shard))?,
-                Whole::Everywhere => write!(f, " when in a transaction")?,
+                FullCopyLocation::Nowhere => {}
+                FullCopyLocation::On(shard) => write!(f, " unless that is {}", name(shard))?,
+                FullCopyLocation::Everywhere => write!(f, " when in a transaction")?,
             }
-            match fetch.portions.as_slice() {
+            match fetch.scans.as_slice() {
                 [] => fill(f, name, &fetch.parts)?,
                 [portion] => self.portion(f, name, portion)?,
                 several => {
@@ -116,7 +117,7 @@ impl Compute {
     }
 }
 
-impl Rehearsal {
+impl StagedWrite {
     fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         write!(f, "rehearse on the server of any shard: {}", self.reason)?;
         traits(f, self.compute.statement.traits)?;
@@ -138,13 +139,18 @@ impl Rehearsal {
 }
 
 impl Compute {
-    fn portion(&self, f: &mut Formatter<'_>, name: Names<'_>, portion: &Portion) -> fmt::Result {
+    fn portion(
+        &self,
+        f: &mut Formatter<'_>,
+        name: Names<'_>,
+        portion: &ReferenceScan,
+    ) -> fmt::Result {
         fill(f, name, &portion.parts)?;
-        for Among { column, of } in &portion.among {
+        for SemiJoinFilter { column, of } in &portion.semi_join {
             let Some(fetch) = self.fetches.get(of.fetch) else { continue };
             let Some(other) = fetch.columns.get(of.column) else { continue };
             write!(f, "\n    if few: only {column} among {}.{}", fetch.table.table, other.name)?;
-            if fetch.portions.len() > 1 {
+            if fetch.scans.len() > 1 {
                 write!(f, " for reference {}", of.portion + 1)?;
             }
         }
@@ -164,8 +170,8 @@ impl Write {
         write!(f, "write on {}: {}", shards(self.parts.len()), self.reason)?;
         insert_id(f, self.insert_id)?;
         match self.affected {
-            Affected::Sum => write!(f, "\n  affected rows: the sum")?,
-            Affected::Copies => write!(f, "\n  affected rows: of one copy")?,
+            AffectedRows::Sum => write!(f, "\n  affected rows: the sum")?,
+            AffectedRows::Copies => write!(f, "\n  affected rows: of one copy")?,
         }
         parts(f, name, &self.parts)?;
         for index in &self.indexes {
@@ -295,7 +301,7 @@ fn parts(f: &mut Formatter<'_>, name: Names<'_>, parts: &[ShardStatement]) -> fm
 }
 
 /// Prints the traits that are not obvious from the statement itself.
-fn traits(f: &mut Formatter<'_>, traits: Traits) -> fmt::Result {
+fn traits(f: &mut Formatter<'_>, traits: StatementTraits) -> fmt::Result {
     let words = [
         (traits.writes, "writes"),
         (traits.locks, "locks"),

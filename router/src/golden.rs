@@ -9,7 +9,7 @@ use crate::{
     digest::Digest,
     lexer::{CommentKind, Lexer, SqlMode, TokenKind},
     plan::Plan,
-    rights::{self, Need},
+    privileges::{self, PrivilegeRequirement},
     rule,
     session::{self, Recognised},
     view::SessionView,
@@ -106,7 +106,7 @@ fn digests() {
 #[test]
 fn rules() {
     check("rules.case", |case| match rule::parse(&case.sql) {
-        Ok(clause) => format!("{clause:?}\n{}", clause::carrier(&clause, "bank")),
+        Ok(clause) => format!("{clause:?}\n{}", clause::render_as_comment(&clause, "bank")),
         Err(refusal) => refusal.to_string(),
     });
 }
@@ -141,22 +141,33 @@ fn schema_changes() {
     check("ddl.case", |case| recognised(case, &catalog()));
 }
 
-fn shown(need: &Need) -> String {
+fn shown(need: &PrivilegeRequirement) -> String {
     match need {
-        Need::Everywhere(privileges) => format!("{} on everything", privileges.names().join(", ")),
-        Need::Database { name, privileges } => {
+        PrivilegeRequirement::Everywhere(privileges) => {
+            format!("{} on everything", privileges.names().join(", "))
+        }
+        PrivilegeRequirement::Database { name, privileges } => {
             format!("{} on database {name}", privileges.names().join(", "))
         }
-        Need::Table { name, privileges } | Need::BaseTable { name, privileges } => {
+        PrivilegeRequirement::Table { name, privileges }
+        | PrivilegeRequirement::BaseTable { name, privileges } => {
             format!("{} on {}.{}", privileges.names().join(", "), name.database, name.table)
         }
-        Need::AnyOnTable { name } => format!("any on {}.{}", name.database, name.table),
-        Need::Listing { name } => format!("to list {}.{}", name.database, name.table),
-        Need::Definer { account } => format!("to be {account}"),
-        Need::Nested { account, need, .. } => format!("{} for {account:?}", shown(need)),
-        Need::BackendRole => "the backend role".to_owned(),
-        Need::Function { name } => format!("EXECUTE on {}.{}", name.database, name.table),
-        Need::Any { database } => format!("any in {database}"),
+        PrivilegeRequirement::AnyOnTable { name } => {
+            format!("any on {}.{}", name.database, name.table)
+        }
+        PrivilegeRequirement::Listing { name } => {
+            format!("to list {}.{}", name.database, name.table)
+        }
+        PrivilegeRequirement::Definer { account } => format!("to be {account}"),
+        PrivilegeRequirement::Nested { account, need, .. } => {
+            format!("{} for {account:?}", shown(need))
+        }
+        PrivilegeRequirement::BackendRole => "the backend role".to_owned(),
+        PrivilegeRequirement::Function { name } => {
+            format!("EXECUTE on {}.{}", name.database, name.table)
+        }
+        PrivilegeRequirement::Any { database } => format!("any in {database}"),
     }
 }
 
@@ -168,7 +179,7 @@ fn rights_needed() {
             sql_mode: case.mode,
             ..SessionView::default()
         };
-        match rights::needs(case.sql.as_bytes(), &view, &catalog()) {
+        match privileges::required_privileges(case.sql.as_bytes(), &view, &catalog()) {
             Ok(needs) if needs.is_empty() => "nothing".into(),
             Ok(needs) => needs.iter().map(shown).collect::<Vec<_>>().join("\n"),
             Err(refusal) => refusal.to_string(),

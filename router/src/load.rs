@@ -3,7 +3,7 @@
 
 mod lines;
 
-pub use lines::{Format, Line, Lines, Value};
+pub use lines::{Format, Line, LineSplitter, Value};
 
 use crate::{lexer::SqlMode, plan::Refusal, planner::insert::bind::no_owner};
 use data_encoding::HEXLOWER;
@@ -30,9 +30,9 @@ pub struct Load {
     /// Set if lines must be converted to INSERT rows because shards cannot load them directly.
     pub rows: Option<LoadRows>,
     /// Routing information; None unless the table is sharded.
-    pub(crate) home: Option<Home>,
+    pub(crate) home: Option<LoadRouting>,
     /// The AUTO_INCREMENT column, when the cluster's sequence fills it.
-    pub(crate) ids: Option<Ids>,
+    pub(crate) ids: Option<LoadIdColumn>,
 }
 
 /// Converts lines to the rows of an INSERT.
@@ -79,7 +79,7 @@ impl LoadRows {
 
 /// Routing information for a sharded table.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Home {
+pub(crate) struct LoadRouting {
     pub(crate) table: Arc<Table>,
     pub(crate) group: Arc<ColocationGroup>,
     pub(crate) key: Vec<KeyColumn>,
@@ -108,7 +108,7 @@ pub(crate) enum KeySource {
 
 /// An AUTO_INCREMENT column that the cluster's sequence fills.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Ids {
+pub(crate) struct LoadIdColumn {
     pub(crate) table: TableId,
     pub(crate) column: String,
     /// The column's field index; None if the column is not loaded.
@@ -120,7 +120,7 @@ pub(crate) struct Ids {
 
 /// The routing result for one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Placed {
+pub struct RoutedLine {
     /// The destination.
     pub owner: LineOwner,
     /// The line's AUTO_INCREMENT value.
@@ -166,7 +166,7 @@ pub enum LineId {
 
 /// Why a line could not be routed.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Unplaced {
+pub enum LineRouteError {
     /// The line needs an id from this table's sequence.
     NeedsId(TableId),
     /// The line cannot be loaded.
@@ -187,7 +187,7 @@ impl Load {
 
     /// Returns the statements for lines that are [`LineOwner::AskServer`].
     pub fn owner_queries(&self) -> Option<OwnerQueries> {
-        let Home { table, group, types, .. } = self.home.as_ref()?;
+        let LoadRouting { table, group, types, .. } = self.home.as_ref()?;
         let names: Vec<String> = (1..=types.len()).map(|number| format!("k{number}")).collect();
         let mut columns = String::new();
         for (name, column) in names.iter().zip(table.key_column_names()) {
@@ -216,25 +216,25 @@ impl Load {
     /// set if the statement names none.
     ///
     /// # Errors
-    /// [`Unplaced`].
+    /// [`LineRouteError`].
     pub fn place(
         &self,
         line: &Line<'_>,
         ids: &mut Range<u64>,
         charset: &str,
-    ) -> Result<Placed, Unplaced> {
+    ) -> Result<RoutedLine, LineRouteError> {
         let id = match &self.ids {
             Some(column) => column.id(line, ids)?,
             None => LineId::None,
         };
         let owner = match &self.home {
-            Some(home) => home.owner(line, id, charset).map_err(Unplaced::Refused)?,
+            Some(home) => home.owner(line, id, charset).map_err(LineRouteError::Refused)?,
             None => LineOwner::All,
         };
         if let LineId::Generated(_) = id {
             ids.start += 1;
         }
-        Ok(Placed { owner, id })
+        Ok(RoutedLine { owner, id })
     }
 
     /// Appends the line as it is sent to its shard, with any generated id.
@@ -247,10 +247,10 @@ impl Load {
     }
 }
 
-impl Ids {
-    fn id(&self, line: &Line<'_>, ids: &Range<u64>) -> Result<LineId, Unplaced> {
+impl LoadIdColumn {
+    fn id(&self, line: &Line<'_>, ids: &Range<u64>) -> Result<LineId, LineRouteError> {
         let refuse = |reason: String, hint: &str| {
-            Err(Unplaced::Refused(Refusal::not_supported(reason, hint)))
+            Err(LineRouteError::Refused(Refusal::not_supported(reason, hint)))
         };
         let column = &self.column;
         let explicit = match self.field.map(|field| line.value(field)) {
@@ -293,13 +293,13 @@ impl Ids {
                 "omit the column, or SET shardline_allow_explicit_ids = 1 if the values are unique",
             ),
             Some(number) => Ok(LineId::Explicit(number)),
-            None if ids.is_empty() => Err(Unplaced::NeedsId(self.table)),
+            None if ids.is_empty() => Err(LineRouteError::NeedsId(self.table)),
             None => Ok(LineId::Generated(ids.start)),
         }
     }
 }
 
-impl Home {
+impl LoadRouting {
     fn owner(&self, line: &Line<'_>, id: LineId, charset: &str) -> Result<LineOwner, Refusal> {
         let charset = self.charset.as_deref().unwrap_or(charset);
         let columns = || self.key.iter().zip(&self.types);

@@ -11,12 +11,16 @@ use sqlparser::ast::{Select, SelectItem, Statement, Visitor};
 use std::ops::{ControlFlow, Range};
 
 /// Replaces non-overlapping byte ranges of a statement, preserving its result column names.
-pub fn replaced(sql: &[u8], mode: SqlMode, mut edits: Vec<(Range<usize>, Vec<u8>)>) -> Vec<u8> {
+pub fn replace_keeping_names(
+    sql: &[u8],
+    mode: SqlMode,
+    mut edits: Vec<(Range<usize>, Vec<u8>)>,
+) -> Vec<u8> {
     if !edits.is_empty()
         && let Ok(pieces) = Pieces::of(sql, mode)
     {
         let parsed = parse::parse(&pieces).ok();
-        let items = nameless(&pieces, parsed.as_ref().map(|parsed| &*parsed.statement));
+        let items = unaliased_items(&pieces, parsed.as_ref().map(|parsed| &*parsed.statement));
         let aliases = items.iter().filter_map(|item| {
             let (start, end) = (pieces.start_of(item.start), pieces.end_of(item.end));
             let changes = edits.iter().any(|(place, _)| start <= place.start && place.end <= end);
@@ -35,20 +39,23 @@ pub fn replaced(sql: &[u8], mode: SqlMode, mut edits: Vec<(Range<usize>, Vec<u8>
 }
 
 /// Returns the unaliased select items: from the tree for a query, else from the tokens.
-pub(crate) fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>) -> Vec<Range<usize>> {
+pub(crate) fn unaliased_items(
+    pieces: &Pieces<'_>,
+    statement: Option<&Statement>,
+) -> Vec<Range<usize>> {
     let Some(Statement::Query(query)) = statement else { return shape::unnamed(pieces) };
-    let mut finder = Finder { pieces, found: Vec::new() };
+    let mut finder = UnaliasedItemFinder { pieces, found: Vec::new() };
     // This visitor never breaks.
     let _ = query.walk(&mut finder);
     finder.found
 }
 
-struct Finder<'a> {
+struct UnaliasedItemFinder<'a> {
     pieces: &'a Pieces<'a>,
     found: Vec<Range<usize>>,
 }
 
-impl Visitor for Finder<'_> {
+impl Visitor for UnaliasedItemFinder<'_> {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {

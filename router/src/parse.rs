@@ -1,12 +1,14 @@
 //! Parses tokens into a sqlparser tree. The tree is only inspected, never printed. The column of
 //! each location in it is a piece index plus one, which leads back to the byte span.
 //!
-//! Syntax that sqlparser would misread is replaced or removed first; the rest is [`NotUnderstood`].
+//! Syntax that sqlparser would misread is replaced or removed first; the rest is [`AnalysisError`].
 
 mod arguments;
 mod size;
 
-use crate::{dialect::ServerDialect, lexer::TokenKind, places, planner::sequence, word::Marks};
+use crate::{
+    dialect::ServerDialect, lexer::TokenKind, planner::sequence, table_refs, word::WordFlags,
+};
 use smallvec::SmallVec;
 use sqlparser::{
     ast::Statement,
@@ -21,7 +23,7 @@ pub use size::STACK_BYTES;
 
 /// The statement could not be analyzed. It may still be valid on a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NotUnderstood {
+pub(crate) struct AnalysisError {
     /// The cause, for error messages.
     pub(crate) reason: String,
 }
@@ -34,9 +36,9 @@ pub(crate) struct Parsed {
 }
 
 /// Parses one statement.
-pub(crate) fn parse(pieces: &Pieces<'_>) -> Result<Parsed, NotUnderstood> {
+pub(crate) fn parse(pieces: &Pieces<'_>) -> Result<Parsed, AnalysisError> {
     size::check(pieces)
-        .map_err(|what| NotUnderstood { reason: format!("the statement has {what}") })?;
+        .map_err(|what| AnalysisError { reason: format!("the statement has {what}") })?;
     let tokens = tree_tokens(pieces)?;
     let dialect = ServerDialect;
     let mut parser = Parser::new(&dialect)
@@ -51,7 +53,7 @@ pub(crate) fn parse(pieces: &Pieces<'_>) -> Result<Parsed, NotUnderstood> {
     let statement = statement.map_err(|error| not_understood(pieces, &error))?;
     if parser.peek_token_ref().token != Token::EOF {
         let at = piece_of(&parser.peek_token_ref().span).unwrap_or(pieces.len());
-        return Err(NotUnderstood { reason: near(pieces, at) });
+        return Err(AnalysisError { reason: near(pieces, at) });
     }
     Ok(Parsed { statement })
 }
@@ -68,17 +70,17 @@ fn near(pieces: &Pieces<'_>, at: usize) -> String {
     format!("cannot parse the statement near '{text}' at byte {start}")
 }
 
-fn not_understood(pieces: &Pieces<'_>, error: &sqlparser::parser::ParserError) -> NotUnderstood {
+fn not_understood(pieces: &Pieces<'_>, error: &sqlparser::parser::ParserError) -> AnalysisError {
     // The parser reports "... at Line: 1, Column: N", where N identifies a piece.
     let text = error.to_string();
     let at = text
         .rsplit_once("Column: ")
         .and_then(|(_, number)| number.trim().parse::<usize>().ok())
         .map_or(pieces.len(), |column| column.saturating_sub(1));
-    NotUnderstood { reason: near(pieces, at) }
+    AnalysisError { reason: near(pieces, at) }
 }
 
-fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood> {
+fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, AnalysisError> {
     let mut tokens = Vec::with_capacity(pieces.len());
     let mut lists = JoinLists::new(pieces);
     let (mut index, mut left_out) = (0, Vec::<Range<usize>>::new());
@@ -87,7 +89,7 @@ fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood>
             index = index.max(range.end);
             continue;
         }
-        if pieces.is_marked(index, Marks::SKIPPED) {
+        if pieces.is_marked(index, WordFlags::SKIPPED) {
             left_out.extend(arguments::left_out(pieces, index));
         }
         let skipped = skipped(pieces, index);
@@ -99,7 +101,7 @@ fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood>
         let mut push = |token| {
             tokens.push(TokenWithSpan::new(token, TreeSpan::new(location, location)));
         };
-        if let Some((others, end)) = stand_in(pieces, index) {
+        if let Some((others, end)) = substitute_tokens(pieces, index) {
             others.into_iter().for_each(push);
             index = end - 1;
         } else if lists.joins(pieces, index) {
@@ -107,7 +109,7 @@ fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood>
             push(Token::make_keyword("JOIN"));
         } else {
             let token = tree_token(pieces, index);
-            push(token.ok_or_else(|| NotUnderstood { reason: near(pieces, index) })?);
+            push(token.ok_or_else(|| AnalysisError { reason: near(pieces, index) })?);
         }
         index += 1;
     }
@@ -118,12 +120,12 @@ fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood>
 }
 
 /// Returns substitute tokens for syntax that sqlparser lacks, and the piece after that syntax.
-fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
+fn substitute_tokens(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
     // An opaque value, like a variable.
     let unknown = || Token::make_word("@", Some('`'));
     let piece = pieces.get(index)?;
-    if piece.marks.intersects(Marks::CALL) {
-        return Some((vec![unknown()], sequence::Call::at(pieces, index)?.pieces.end));
+    if piece.marks.intersects(WordFlags::CALL) {
+        return Some((vec![unknown()], sequence::SequenceCall::at(pieces, index)?.pieces.end));
     }
     if piece.kind == TokenKind::LeftBrace {
         // `{d '2026-01-31'}`
@@ -131,7 +133,7 @@ fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
             pieces.is(index + 2, TokenKind::String) && pieces.is(index + 3, TokenKind::RightBrace);
         return is_value.then(|| (vec![unknown()], index + 4));
     }
-    if !piece.marks.intersects(Marks::RENAMED) {
+    if !piece.marks.intersects(WordFlags::RENAMED) {
         return None;
     }
     if pieces.is_any_word(index, SIDES) && pieces.is_word(index + 1, "FROM") {
@@ -142,7 +144,7 @@ fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
     }
     if pieces.is_word(index, "INTERVAL") && pieces.is(index + 1, TokenKind::LeftParen) {
         // With several arguments, INTERVAL is a function.
-        let inside = index + 2..pieces.behind_parenthesis(index + 1) - 1;
+        let inside = index + 2..pieces.after_parenthesis(index + 1) - 1;
         let name = Token::make_word("INTERVAL", Some('`'));
         return (pieces.split_commas(inside).len() > 1).then(|| (vec![name], index + 1));
     }
@@ -157,7 +159,7 @@ fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
 /// references.
 pub(crate) fn json_table(pieces: &Pieces<'_>, index: usize) -> Option<usize> {
     let begins = pieces.is_word(index, "JSON_TABLE") && pieces.is(index + 1, TokenKind::LeftParen);
-    begins.then(|| pieces.behind_parenthesis(index + 1).min(pieces.len()))
+    begins.then(|| pieces.after_parenthesis(index + 1).min(pieces.len()))
 }
 
 /// Moves a DELETE's RETURNING before ORDER BY and LIMIT, where sqlparser expects it.
@@ -354,7 +356,7 @@ fn word(pieces: &Pieces<'_>, index: usize) -> Option<Token> {
     if is_qualified {
         return Some(Token::make_word(text, Some('`')));
     }
-    if !piece.marks.intersects(Marks::RENAMED) {
+    if !piece.marks.intersects(WordFlags::RENAMED) {
         return plain(text.to_owned());
     }
     if is("MOD") && ends_operand(pieces, index) {
@@ -433,7 +435,7 @@ fn skipped(pieces: &Pieces<'_>, index: usize) -> usize {
     if pieces.is(index, TokenKind::Dot) && is_all_of_deleted(pieces, index) {
         return 2;
     }
-    if !pieces.is_marked(index, Marks::SKIPPED) {
+    if !pieces.is_marked(index, WordFlags::SKIPPED) {
         return 0;
     }
     if pieces.is_any_word(index, MODIFIERS) {
@@ -447,7 +449,7 @@ fn skipped(pieces: &Pieces<'_>, index: usize) -> usize {
     if locks > 0 {
         return locks;
     }
-    if let Some(end) = places::behind_system_time(pieces, index) {
+    if let Some(end) = table_refs::after_system_time(pieces, index) {
         return end - index;
     }
     // CAST(x AS CHAR(5) CHARACTER SET utf8mb4)
@@ -479,7 +481,7 @@ fn is_quantifier(pieces: &Pieces<'_>, index: usize) -> bool {
 
 /// Returns the length in pieces of `LOCK IN SHARE MODE`, `FOR UPDATE` or `FOR SHARE` at `index`.
 pub(crate) fn locking_clause(pieces: &Pieces<'_>, index: usize) -> usize {
-    if !pieces.is_marked(index, Marks::SKIPPED) {
+    if !pieces.is_marked(index, WordFlags::SKIPPED) {
         return 0;
     }
     let mut end = index;

@@ -3,7 +3,7 @@
 
 use crate::{
     lexer::{Lexer, Span, SqlMode, TokenKind, Tokens},
-    word::{self, Marks},
+    word::{self, WordFlags},
 };
 use smallvec::SmallVec;
 use sqlparser::keywords::Keyword;
@@ -19,7 +19,7 @@ pub(crate) struct Piece {
     /// Whether whitespace or a comment precedes the piece.
     pub(crate) gap: bool,
     /// The word's classification flags.
-    pub(crate) marks: Marks,
+    pub(crate) marks: WordFlags,
     /// The word's sqlparser keyword.
     pub(crate) keyword: Keyword,
 }
@@ -32,7 +32,7 @@ pub(crate) struct Pieces<'a> {
     pub(crate) literals: usize,
     pub(crate) parameters: usize,
     /// The union of all pieces' marks.
-    marks: Marks,
+    marks: WordFlags,
 }
 
 impl<'a> Pieces<'a> {
@@ -48,7 +48,7 @@ impl<'a> Pieces<'a> {
             list: Vec::with_capacity(tokens.len()),
             literals: 0,
             parameters: 0,
-            marks: Marks::default(),
+            marks: WordFlags::default(),
         };
         let (mut index, mut open) = (0, SmallVec::<[usize; 16]>::new());
         while index < tokens.len() {
@@ -62,7 +62,7 @@ impl<'a> Pieces<'a> {
                 },
                 ordinal: 0,
                 gap: !tokens.is_adjacent(index),
-                marks: Marks::default(),
+                marks: WordFlags::default(),
                 keyword: Keyword::NoKeyword,
             };
             if length > 0 {
@@ -78,7 +78,7 @@ impl<'a> Pieces<'a> {
                 let known = word::look_up(first.span.of(tokens.sql));
                 (piece.marks, piece.keyword) = (known.marks, known.keyword);
             } else if first.kind == TokenKind::SystemVariable {
-                piece.marks = Marks::CALL;
+                piece.marks = WordFlags::CALL;
             } else if first.kind == TokenKind::LeftParen {
                 open.push(pieces.list.len());
             } else if first.kind == TokenKind::RightParen
@@ -117,12 +117,12 @@ impl<'a> Pieces<'a> {
     }
 
     /// Whether piece `index` is a word with one of these marks.
-    pub(crate) fn is_marked(&self, index: usize, marks: Marks) -> bool {
+    pub(crate) fn is_marked(&self, index: usize, marks: WordFlags) -> bool {
         self.list.get(index).is_some_and(|piece| piece.marks.intersects(marks))
     }
 
     /// Whether any piece has one of these marks.
-    pub(crate) fn has_marked(&self, marks: Marks) -> bool {
+    pub(crate) fn has_marked(&self, marks: WordFlags) -> bool {
         self.marks.intersects(marks)
     }
 
@@ -167,7 +167,7 @@ impl<'a> Pieces<'a> {
     }
 
     /// Returns the piece after the `)` that matches `open`, or the end if it is unclosed.
-    pub(crate) fn behind_parenthesis(&self, open: usize) -> usize {
+    pub(crate) fn after_parenthesis(&self, open: usize) -> usize {
         let is_opening = |piece: &&Piece| piece.kind == TokenKind::LeftParen;
         match self.list.get(open..).and_then(|rest| rest.iter().find(is_opening)) {
             Some(piece) if piece.ordinal > 0 => piece.ordinal as usize,
@@ -183,7 +183,7 @@ impl<'a> Pieces<'a> {
         while index < range.end {
             match self.kind(index) {
                 Some(TokenKind::LeftParen) => {
-                    index = self.behind_parenthesis(index);
+                    index = self.after_parenthesis(index);
                     continue;
                 }
                 Some(TokenKind::Comma) => {
@@ -246,7 +246,7 @@ mod tests {
     fn parentheses_are_matched_at_any_depth() {
         let ends = |sql: &str, opens: &[usize]| {
             let pieces = Pieces::of(sql.as_bytes(), SqlMode::default()).unwrap();
-            Vec::from_iter(opens.iter().map(|open| pieces.behind_parenthesis(*open)))
+            Vec::from_iter(opens.iter().map(|open| pieces.after_parenthesis(*open)))
         };
         assert_eq!(ends("f((1), ()) + (2", &[0, 1, 2, 6, 10, 99]), [9, 9, 5, 8, 12, 12]);
         assert_eq!(ends(") ('a' 'b') x", &[1]), [4]);

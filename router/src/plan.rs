@@ -4,24 +4,25 @@
 mod account;
 mod compute;
 mod merge;
-mod rehearsal;
 mod session;
+mod staged_write;
 mod write;
 
 pub use account::{AccountOptions, AccountStatement, Login, LoginMethod, Password, RoleChoice};
 pub use compute::{
-    Among, Apart, Carried, Compute, DERIVED_TABLE, Fetch, FetchColumn, First, Groups, Portion,
-    Sought, Source, StandIn, Whole,
+    AliasedCopies, Compute, DERIVED_TABLE, Fetch, FetchColumn, FullCopyLocation, KeyedColumn,
+    MergedGroupsTable, ReferenceScan, SemiJoinFilter, SemiJoinSource, TempTableSpec,
+    UncorrelatedSubquery, ValueEncoding,
 };
 pub use merge::{
     AggregateColumn, Concatenation, Dispersion, Grouping, Merge, MergeFunction, Moments,
 };
-pub use rehearsal::{FilledIds, KeyColumn, Lookup, Outcome, Rehearsal};
 pub use session::{
     Argument, Assignment, Filled, LockedTable, OperationRole, OperationTable, PreparedText,
     ResolveChoice, Routine, RoutineStatement, SessionList, TemporaryTable, TriggerStatement,
 };
-pub use write::{Affected, Follow, IndexRows, Write};
+pub use staged_write::{FilledIds, IndexLookup, KeyColumn, RowDelta, StagedWrite};
+pub use write::{AffectedRows, IndexMaintenance, IndexRows, Write};
 
 use shardline_model::id::{ShardId, TableId};
 use std::ops::Range;
@@ -38,7 +39,7 @@ pub enum Plan {
     /// A write that is pushed down to several shards.
     Write(Write),
     /// A staged write: it runs on copies of the rows, then the changes are applied to the shards.
-    Rehearse(Box<Rehearsal>),
+    StagedWrite(Box<StagedWrite>),
     /// A schema change on all shards.
     Ddl(Ddl),
     /// Handled by the session.
@@ -57,7 +58,7 @@ pub struct Single {
     /// The SQL text to send.
     pub sql: ShardSql,
     /// The statement's side effects.
-    pub traits: Traits,
+    pub traits: StatementTraits,
     /// Where its insert id comes from.
     pub insert_id: InsertId,
 }
@@ -88,7 +89,7 @@ pub enum ShardSql {
 
 /// What a statement does to the data and to the session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traits {
+pub struct StatementTraits {
     /// It changes rows.
     pub writes: bool,
     /// It takes row locks (`FOR UPDATE` and the like).
@@ -118,7 +119,7 @@ pub struct Scatter {
     /// How the shards' results are merged.
     pub merge: Merge,
     /// The statement's side effects.
-    pub traits: Traits,
+    pub traits: StatementTraits,
     /// Why one shard was not enough, for EXPLAIN.
     pub reason: String,
 }
@@ -282,7 +283,7 @@ pub enum DdlKind {
         table: TableName,
         if_not_exists: bool,
         sharding: Option<ShardingClause>,
-        filling: Filling,
+        filling: DuplicateHandling,
         query: Range<usize>,
     },
     /// ALTER TABLE, CREATE INDEX, DROP INDEX; `renamed` when it also renames.
@@ -297,7 +298,7 @@ pub enum DdlKind {
     /// DROP TABLE of one or more tables.
     DropTables { tables: Vec<TableName>, if_exists: bool },
     /// CREATE VIEW and ALTER VIEW; `body` follows the name: column list, AS and the SELECT.
-    CreateView { view: TableName, there: WhereThere, materialized: bool, body: String },
+    CreateView { view: TableName, there: IfExists, materialized: bool, body: String },
     /// DROP VIEW of one or more views.
     DropViews { views: Vec<TableName>, if_exists: bool },
     /// TRUNCATE TABLE.
@@ -308,7 +309,7 @@ pub enum DdlKind {
 
 /// How `CREATE TABLE .. SELECT` handles duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Filling {
+pub enum DuplicateHandling {
     /// A duplicate key is an error.
     Insert,
     /// `IGNORE`: the first row is kept.
@@ -319,7 +320,7 @@ pub enum Filling {
 
 /// What a CREATE or ALTER does if the object already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WhereThere {
+pub enum IfExists {
     /// Plain `CREATE`: an existing object is an error.
     Refused,
     /// `IF NOT EXISTS`: the existing object is kept.
@@ -380,7 +381,7 @@ pub struct ListClauseUnit {
 
 /// SHOW statements that a shard answers and the proxy adjusts for the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum ShowTarget {
     /// SHOW TRIGGERS and SHOW CREATE TRIGGER.
     Triggers,
     /// SHOW TABLES.
@@ -488,7 +489,7 @@ pub enum SessionStatement {
     /// CREATE and DROP of triggers.
     Trigger(Box<TriggerStatement>),
     /// A SHOW of schema objects: any shard runs it, and the proxy adjusts the result.
-    ShowDefinitions(Shown),
+    ShowDefinitions(ShowTarget),
     /// `SHOW .. WHERE ..` whose condition one shard cannot evaluate, split at WHERE.
     ShowWhere { show: Vec<u8>, condition: Vec<u8> },
     /// `CALL procedure(..)`.

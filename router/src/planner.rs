@@ -13,32 +13,31 @@ pub(crate) mod load;
 pub(crate) mod lookup;
 pub(crate) mod modify;
 pub(crate) mod named_lock;
-pub(crate) mod nested;
-mod part;
-pub(crate) mod rehearse;
+pub(crate) mod ownership_filter;
 pub(crate) mod scatter;
 pub(crate) mod select;
 pub(crate) mod sequence;
 pub(crate) mod session_call;
 pub(crate) mod shape;
-pub(crate) mod strangers;
+pub(crate) mod staged_write;
+mod subplan;
+pub(crate) mod subquery_pushdown;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod union;
-pub(crate) mod untold;
+pub(crate) mod unparsed;
 
 use crate::{
-    bind::{self, Facts},
-    called::Called,
+    access_set::AccessSetForm,
+    bind::{self, BoundStatement},
+    call_dependencies::CallDependencies,
     expand,
     lexer::{TokenKind, Tokens},
-    parse::{self, NotUnderstood, Pieces},
-    places,
-    plan::{InsertId, Refusal, Target, Traits},
+    parse::{self, AnalysisError, Pieces},
+    plan::{InsertId, Refusal, StatementTraits, Target},
     planner::holds::Holds,
-    search,
-    template::{Fixed, Form, Template},
-    touch::Touching,
+    search, table_refs,
+    template::{FixedTargetForm, PlanForm, Template},
     view::SessionView,
 };
 use shardline_model::catalog::{Catalog, Table, TableKind};
@@ -74,7 +73,7 @@ pub(crate) fn plan(
     let form = match of_locks.transpose()?.flatten() {
         Some(form) => form,
         None if called.is_some_and(|called| called.has_own_views) => {
-            untold::plan(&context, &NotUnderstood { reason: "a view cannot be inlined".into() })?
+            unparsed::plan(&context, &AnalysisError { reason: "a view cannot be inlined".into() })?
         }
         None => context.form()?,
     };
@@ -89,11 +88,11 @@ impl Context<'_> {
     }
 
     /// Finds the stored functions and sequences that the statement calls, and what they access.
-    pub(crate) fn called(&self) -> Option<Box<Called>> {
-        Called::of(self.pieces, self.catalog, self.view.database)
+    pub(crate) fn called(&self) -> Option<Box<CallDependencies>> {
+        CallDependencies::of(self.pieces, self.catalog, self.view.database)
     }
 
-    fn form(&self) -> Result<Form, Refusal> {
+    fn form(&self) -> Result<PlanForm, Refusal> {
         let pieces = self.pieces;
         let first = (0..pieces.len()).find(|&i| !pieces.is(i, TokenKind::LeftParen)).unwrap_or(0);
         if pieces.is_any_word(first, &["SELECT", "WITH", "VALUES", "TABLE"]) {
@@ -106,13 +105,13 @@ impl Context<'_> {
             return modify::plan(self);
         }
         if pieces.is_any_word(0, &["SHOW", "DESC", "DESCRIBE", "EXPLAIN", "HELP"]) {
-            let traits = Traits { returns_rows: true, ..Traits::default() };
-            return Ok(Form::Fixed(Fixed {
+            let traits = StatementTraits { returns_rows: true, ..StatementTraits::default() };
+            return Ok(PlanForm::Fixed(FixedTargetForm {
                 target: Target::Any,
                 traits,
                 insert_id: InsertId::None,
                 named_id: None,
-                touching: Touching::default(),
+                access: AccessSetForm::default(),
             }));
         }
         if pieces.is_word(0, "LOAD") {
@@ -120,7 +119,7 @@ impl Context<'_> {
             return load::plan(self);
         }
         if pieces.is_word(0, "DO") {
-            return untold::plan(self, &NotUnderstood { reason: "DO is not analyzed".into() });
+            return unparsed::plan(self, &AnalysisError { reason: "DO is not analyzed".into() });
         }
         let verb = String::from_utf8_lossy(pieces.text(0)).to_uppercase();
         Err(Refusal::not_supported(
@@ -134,11 +133,12 @@ impl Context<'_> {
         if self.catalog.shards.len() == 1 {
             return Ok(());
         }
-        Called::on_several(self.called().as_deref())?;
+        CallDependencies::check_multi_shard(self.called().as_deref())?;
         // Skip the target table.
-        let names = places::tables(self.pieces).into_iter();
+        let names = table_refs::tables(self.pieces).into_iter();
         let read = names.filter(|name| !self.pieces.is_word(name.start - 1, "TABLE"));
-        let read = read.filter_map(|name| places::named(self.pieces, &name, self.view.database));
+        let read =
+            read.filter_map(|name| table_refs::named(self.pieces, &name, self.view.database));
         let mut read =
             read.filter_map(|(database, name)| bind::find_table(self.catalog, &database, &name));
         match read.find(|table| table.is_view() || !matches!(table.kind, TableKind::Broadcast)) {
@@ -151,7 +151,7 @@ impl Context<'_> {
     }
 
     /// Parses the statement and resolves its names against the catalog.
-    pub(crate) fn facts(&self) -> Result<(Box<Statement>, Facts), NotUnderstood> {
+    pub(crate) fn facts(&self) -> Result<(Box<Statement>, BoundStatement), AnalysisError> {
         let parsed = parse::parse(self.pieces)?;
         let facts = bind::bind(&parsed.statement, self.pieces, self.catalog, self.view.database)?;
         Ok((parsed.statement, facts))
@@ -176,7 +176,11 @@ impl Context<'_> {
 
     /// Refuses what no plan supports: names without a database, tables missing from the catalog,
     /// and views in a cluster of more than one shard.
-    pub(crate) fn check_tables(&self, statement: &Statement, facts: &Facts) -> Result<(), Refusal> {
+    pub(crate) fn check_tables(
+        &self,
+        statement: &Statement,
+        facts: &BoundStatement,
+    ) -> Result<(), Refusal> {
         if facts.lacks_database {
             return Err(Refusal::no_database());
         }
@@ -204,7 +208,7 @@ impl Context<'_> {
         }
     }
 
-    pub(crate) fn refuse_not_understood(&self, error: &NotUnderstood) -> Refusal {
+    pub(crate) fn refuse_not_understood(&self, error: &AnalysisError) -> Refusal {
         Refusal::not_supported(
             format!("{}, and its tables span multiple shards", error.reason),
             "simplify the syntax, or keep all its tables on one shard (SINGLE)",

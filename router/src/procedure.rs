@@ -3,18 +3,18 @@
 //! text with placeholders for variables. No I/O.
 
 mod digits;
+mod integer_expr;
 mod kind;
 pub mod read;
-mod simple;
 #[cfg(test)]
 mod tests;
 mod text;
 
 pub use digits::with_digits;
-pub use kind::{Charset, Kind, Plain};
+pub use integer_expr::IntegerExpr;
+pub use kind::{Charset, NativeValues, VariableType};
 pub use read::{read, read_call};
-pub use simple::Simple;
-pub use text::{Form, Part, Text};
+pub use text::{Part, SqlTemplate, ValueForm};
 
 use std::sync::Arc;
 
@@ -22,18 +22,18 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Procedure {
     /// The mode of each parameter; parameters are the first variables.
-    pub parameters: Vec<Direction>,
+    pub parameters: Vec<ParameterMode>,
     /// The parameters and the local variables of all blocks.
     pub variables: Vec<Variable>,
     /// The queries of its cursors.
-    pub cursors: Vec<Text>,
+    pub cursors: Vec<SqlTemplate>,
     /// The instructions. Execution ends after the last one.
     pub code: Vec<Instruction>,
 }
 
 /// A parameter mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
+pub enum ParameterMode {
     /// IN.
     In,
     /// OUT.
@@ -48,7 +48,7 @@ pub struct Variable {
     /// The variable name, for messages.
     pub name: String,
     /// The declared type.
-    pub kind: Kind,
+    pub kind: VariableType,
 }
 
 /// The target of an assignment.
@@ -65,13 +65,13 @@ pub enum Target {
 #[expect(missing_docs, reason = "fields are named as in the text of their variant")]
 pub enum Instruction {
     /// Runs a statement and sends its rows to the client.
-    Run(Text),
+    Run(SqlTemplate),
     /// `SELECT .. INTO`: stores the query's single row.
-    Select { query: Text, into: Vec<Target> },
+    Select { query: SqlTemplate, into: Vec<Target> },
     /// DECLARE with a value, and SET.
-    Set { variable: usize, value: Text },
+    Set { variable: usize, value: SqlTemplate },
     /// Jumps to `to` unless the condition is true; resumes at `after` if an error is handled.
-    Unless { condition: Text, to: usize, after: usize },
+    Unless { condition: SqlTemplate, to: usize, after: usize },
     /// Jumps to `to`, exiting `leave` blocks.
     Jump { to: usize, leave: usize },
     /// Enters a block that ends before `end`.
@@ -89,9 +89,14 @@ pub enum Instruction {
     /// CALL; a `database` of None means the calling procedure's database.
     Call { database: Option<String>, name: String, arguments: Vec<Argument> },
     /// SIGNAL, or RESIGNAL (`again`), which takes omitted items from the handled condition.
-    Signal { again: bool, state: Option<[u8; 5]>, message: Option<Text>, number: Option<Text> },
+    Signal {
+        again: bool,
+        state: Option<[u8; 5]>,
+        message: Option<SqlTemplate>,
+        number: Option<SqlTemplate>,
+    },
     /// GET DIAGNOSTICS.
-    Diagnose(Vec<(Target, Item)>),
+    Diagnose(Vec<(Target, DiagnosticsItem)>),
     /// No WHEN of a CASE statement matched.
     NoCase,
 }
@@ -100,14 +105,14 @@ pub enum Instruction {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Argument {
     /// The argument expression.
-    pub value: Text,
+    pub value: SqlTemplate,
     /// The variable that an OUT parameter writes to, if the argument is one.
     pub target: Option<Target>,
 }
 
 /// An information item of GET DIAGNOSTICS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Item {
+pub enum DiagnosticsItem {
     /// NUMBER: the statement's number of conditions.
     Number,
     /// ROW_COUNT: the statement's affected rows.
@@ -124,7 +129,7 @@ pub enum Item {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handler {
     /// The conditions that it handles.
-    pub catches: Vec<Caught>,
+    pub catches: Vec<ConditionValue>,
     /// EXIT rather than CONTINUE.
     pub exits: bool,
     /// Index of its first instruction.
@@ -133,7 +138,7 @@ pub struct Handler {
 
 /// A condition value of a handler; variants are ordered from most to least specific.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Caught {
+pub enum ConditionValue {
     /// An error number.
     Number(u16),
     /// An SQLSTATE.
@@ -146,15 +151,17 @@ pub enum Caught {
     Exceptions,
 }
 
-impl Caught {
+impl ConditionValue {
     /// Whether a raised condition matches this value.
     pub fn is(self, number: u16, state: [u8; 5], warning: bool) -> bool {
         match self {
-            Caught::Number(wanted) => wanted == number,
-            Caught::State(wanted) => wanted == state,
-            Caught::NotFound => state.starts_with(b"02"),
-            Caught::Warnings => state.starts_with(b"01") || (warning && !state.starts_with(b"02")),
-            Caught::Exceptions => {
+            ConditionValue::Number(wanted) => wanted == number,
+            ConditionValue::State(wanted) => wanted == state,
+            ConditionValue::NotFound => state.starts_with(b"02"),
+            ConditionValue::Warnings => {
+                state.starts_with(b"01") || (warning && !state.starts_with(b"02"))
+            }
+            ConditionValue::Exceptions => {
                 !warning
                     && !["00", "01", "02"].iter().any(|class| state.starts_with(class.as_bytes()))
             }

@@ -41,7 +41,7 @@ impl Refusal {
     }
 
     /// Whether only sharding causes the refusal, so that a single server may run the statement.
-    pub(crate) fn is_of_shards(&self) -> bool {
+    pub(crate) fn is_sharding_limit(&self) -> bool {
         self.code == NOT_SUPPORTED
     }
 

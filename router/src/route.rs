@@ -2,8 +2,8 @@
 //! bound values of its literals and parameters.
 
 use crate::{
-    bind::Facts,
-    called::Called,
+    bind::BoundStatement,
+    call_dependencies::CallDependencies,
     conjunct::{Bound, KeySlot, Predicate, ValueRef},
     lexer::{LiteralSpan, SqlMode},
 };
@@ -74,7 +74,7 @@ fn negated(literal: Literal<'_>) -> Option<Literal<'_>> {
 
 /// The shards that may hold the relevant rows of one sharded table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum ShardSet {
     /// No row can match.
     Nowhere,
     /// Exactly one shard.
@@ -83,7 +83,7 @@ pub(crate) enum Reach {
     Many(BTreeSet<ShardId>),
 }
 
-impl Reach {
+impl ShardSet {
     fn of(shards: BTreeSet<ShardId>) -> Self {
         match (shards.first(), shards.len()) {
             (None, _) => Self::Nowhere,
@@ -95,7 +95,7 @@ impl Reach {
 
 /// The predicates on the columns of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pins {
+pub(crate) struct KeyPredicates {
     pub(crate) key_types: SmallVec<[KeyType; 1]>,
     /// The predicates on each column.
     pub(crate) keys: SmallVec<[Vec<Predicate>; 1]>,
@@ -106,16 +106,16 @@ pub(crate) struct Pins {
 pub(crate) struct TableRoute {
     pub(crate) group: GroupId,
     /// Uses this table's own key types; those of the group's first table may be narrower.
-    pub(crate) pins: Pins,
+    pub(crate) pins: KeyPredicates,
 }
 
 impl TableRoute {
     /// Returns the shards that may hold the relevant rows.
-    pub(crate) fn reach(&self, values: &Values<'_>, catalog: &Catalog) -> Reach {
-        let Some(group) = catalog.groups.get(&self.group) else { return Reach::Nowhere };
+    pub(crate) fn reach(&self, values: &Values<'_>, catalog: &Catalog) -> ShardSet {
+        let Some(group) = catalog.groups.get(&self.group) else { return ShardSet::Nowhere };
         if let Some(shard) = self.one_key(values, group).or_else(|| group.placement.owner_of_all())
         {
-            return Reach::One(shard);
+            return ShardSet::One(shard);
         }
         let mut shards = match self.listed(values, group) {
             Some(shards) => shards,
@@ -129,12 +129,12 @@ impl TableRoute {
                 shards.retain(|shard| within.contains(shard));
             }
         }
-        Reach::of(shards)
+        ShardSet::of(shards)
     }
 
     /// Fast path: the owner if each key column has exactly one value. No allocation for integers.
     fn one_key(&self, values: &Values<'_>, group: &ColocationGroup) -> Option<ShardId> {
-        let Pins { key_types, keys } = &self.pins;
+        let KeyPredicates { key_types, keys } = &self.pins;
         if key_types.len() != keys.len() {
             return None;
         }
@@ -154,10 +154,10 @@ impl TableRoute {
     }
 }
 
-impl Pins {
+impl KeyPredicates {
     /// Collects the shard key predicates of a table instance.
     pub(crate) fn of_shard_key(
-        facts: &Facts,
+        facts: &BoundStatement,
         instance: usize,
         table: &Table,
         sharding: &Sharding,
@@ -275,23 +275,25 @@ pub(crate) enum Destination {
     /// Several shards: the union over the sharded tables.
     Several(BTreeSet<ShardId>),
     /// A single table and the other relevant rows are on different shards.
-    Apart,
+    DifferentShards,
 }
 
 impl Route {
     /// Builds the route for all tables of a statement.
-    pub(crate) fn of(facts: &Facts) -> Self {
+    pub(crate) fn of(facts: &BoundStatement) -> Self {
         let mut route = Self::default();
         for (instance, bound) in facts.instances.iter().enumerate() {
             let Some(table) = &bound.table else { continue };
-            route.add(table, |sharding| Pins::of_shard_key(facts, instance, table, sharding));
+            route.add(table, |sharding| {
+                KeyPredicates::of_shard_key(facts, instance, table, sharding)
+            });
         }
         route.add_called(facts.called.as_deref());
         route
     }
 
     /// Adds the tables and sequences that function calls use.
-    pub(crate) fn add_called(&mut self, called: Option<&Called>) {
+    pub(crate) fn add_called(&mut self, called: Option<&CallDependencies>) {
         for table in called.iter().flat_map(|called| called.tables.iter().chain(&called.sequences))
         {
             self.add_whole(table);
@@ -302,11 +304,11 @@ impl Route {
     pub(crate) fn add_whole(&mut self, table: &Table) {
         self.add(table, |_| {
             let key_types: SmallVec<_> = table.key_types().unwrap_or_default().into();
-            Pins { keys: key_types.iter().map(|_| Vec::new()).collect(), key_types }
+            KeyPredicates { keys: key_types.iter().map(|_| Vec::new()).collect(), key_types }
         });
     }
 
-    fn add(&mut self, table: &Table, pins: impl FnOnce(&Sharding) -> Pins) {
+    fn add(&mut self, table: &Table, pins: impl FnOnce(&Sharding) -> KeyPredicates) {
         match &table.kind {
             TableKind::Sharded(sharding) => {
                 let this = TableRoute { group: sharding.group, pins: pins(sharding) };
@@ -328,26 +330,26 @@ impl Route {
         let mut one = None;
         for home in &self.homes {
             if one.is_some_and(|shard| shard != *home) {
-                return Destination::Apart;
+                return Destination::DifferentShards;
             }
             one = Some(*home);
         }
         let mut several = BTreeSet::new();
         for table in &self.tables {
             match table.reach(values, catalog) {
-                Reach::Nowhere => {}
-                Reach::One(shard) => match one {
+                ShardSet::Nowhere => {}
+                ShardSet::One(shard) => match one {
                     Some(before) if before != shard => {
                         several.extend([before, shard]);
                     }
                     _ => one = Some(shard),
                 },
-                Reach::Many(shards) => several.extend(shards),
+                ShardSet::Many(shards) => several.extend(shards),
             }
         }
         if !several.is_empty() {
             if !self.homes.is_empty() {
-                return Destination::Apart;
+                return Destination::DifferentShards;
             }
             several.extend(one);
             return Destination::Several(several);

@@ -3,6 +3,7 @@
 
 pub use crate::session::{routine::pieces, set::check_charset};
 use crate::{
+    access_set::AccessSet,
     cache::{CacheContext, PLAN_BYTES_MAX, PLANS_MAX, PlanCache},
     ddl,
     digest::Digest,
@@ -11,7 +12,6 @@ use crate::{
     planner, reserved,
     session::{self, Prefix, Recognised},
     template::{BindInput, SessionValues, StatementDigest, Template, Waits},
-    touch::Touches,
     view::SessionView,
 };
 use shardline_model::catalog::Catalog;
@@ -94,7 +94,7 @@ impl Router {
         }
         let (template, keep) = plan(sql, view, catalog, digest).or_else(|refusal| {
             let Some(rewrite) = refusal.rewrite else { return Err(refusal) };
-            Ok((fixed(Plan::Rewrite(rewrite, refusal), Touches::default(), digest), false))
+            Ok((fixed(Plan::Rewrite(rewrite, refusal), AccessSet::default(), digest), false))
         })?;
         let named = StatementDigest::new(&digest.text, view.database);
         let template = Arc::new(template.named(named));
@@ -125,7 +125,7 @@ fn plan(
         // A comment-only statement, such as the first line of a dump, is a no-op.
         let comment = !tokens.comments.is_empty();
         return if comment {
-            Ok((fixed(nothing(), Touches::default(), digest), true))
+            Ok((fixed(nothing(), AccessSet::default(), digest), true))
         } else {
             Err(Refusal::empty())
         };
@@ -164,10 +164,10 @@ fn plan(
     let keep = digest.literals.is_empty() && matches!(plan, Plan::Session(_) | Plan::Single(_));
     let keep = keep
         && !matches!(plan, Plan::Session(crate::plan::SessionStatement::ExplainSharding { .. }));
-    Ok((fixed(plan, Touches::default(), digest), keep))
+    Ok((fixed(plan, AccessSet::default(), digest), keep))
 }
 
-fn fixed(plan: Plan, touches: Touches, digest: &Digest) -> Template {
+fn fixed(plan: Plan, touches: AccessSet, digest: &Digest) -> Template {
     Template::of_plan(plan, touches, digest.parameters)
 }
 
@@ -185,7 +185,7 @@ fn prefixed(
     statement: usize,
     view: &SessionView<'_>,
     catalog: &Catalog,
-) -> Result<(Plan, Touches, Waits), Refusal> {
+) -> Result<(Plan, AccessSet, Waits), Refusal> {
     let found = match session::is_planned(tokens, statement) {
         true => single_shard(tokens, statement, view, catalog),
         false => Ok(None),
@@ -197,21 +197,21 @@ fn prefixed(
                 single.traits.locks = false;
                 single.traits.assigns_variables = false;
                 single.insert_id = crate::plan::InsertId::None;
-                touches = Touches::default();
+                touches = AccessSet::default();
                 waits = Waits::new();
             }
             single.traits.returns_rows |=
                 tokens.is_keyword(0, "ANALYZE") || prefix == Prefix::Explain;
             Ok((Plan::Single(single), touches, waits))
         }
-        (_, Prefix::Explain) => Ok((session::any_shard(true), Touches::default(), Waits::new())),
+        (_, Prefix::Explain) => Ok((session::any_shard(true), AccessSet::default(), Waits::new())),
         (_, Prefix::Set) => {
             let plan = session::set::for_statement(tokens, statement)?;
-            Ok((plan, Touches::default(), Waits::new()))
+            Ok((plan, AccessSet::default(), Waits::new()))
         }
         (Err(refusal), Prefix::Analyze) => Err(refusal),
         (Ok(None), Prefix::Analyze) if tokens.is_keyword(statement, "SELECT") => {
-            Ok((session::any_shard(true), Touches::default(), Waits::new()))
+            Ok((session::any_shard(true), AccessSet::default(), Waits::new()))
         }
         (Ok(None), Prefix::Analyze) => Err(Refusal::not_supported(
             "ANALYZE of a write is supported only if one shard can run the statement unchanged",
@@ -226,7 +226,7 @@ fn single_shard(
     statement: usize,
     view: &SessionView<'_>,
     catalog: &Catalog,
-) -> Result<Option<(Single, Touches, Waits)>, Refusal> {
+) -> Result<Option<(Single, AccessSet, Waits)>, Refusal> {
     let (Some(first), Some(last)) = (tokens.get(statement), tokens.last()) else { return Ok(None) };
     let sql = Span { start: first.span.start, end: last.span.end }.of(tokens.sql);
     let mut digest = Digest::new();

@@ -5,10 +5,10 @@ use crate::{
     lexer::{SqlMode, TokenKind},
     naming,
     parse::Pieces,
-    places,
     plan::{Refusal, Rewrite},
-    planner::{Context, functions, untold},
+    planner::{Context, functions, unparsed},
     splice::{Splicer, utf8_literal},
+    table_refs,
     view::SessionView,
 };
 use shardline_model::{
@@ -22,7 +22,7 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 const COLUMN_PIECES_MAX: usize = 4 + 32 * 6;
 
 /// One MATCH .. AGAINST expression.
-pub(crate) struct Match {
+pub(crate) struct FullTextMatch {
     start: usize,
     names: Vec<String>,
     /// The table qualifier of its columns, if any.
@@ -31,13 +31,13 @@ pub(crate) struct Match {
     pub(crate) against: Range<usize>,
 }
 
-impl Match {
+impl FullTextMatch {
     /// Parses the expression whose MATCH keyword is at piece `start`.
     pub(crate) fn at(pieces: &Pieces<'_>, start: usize) -> Option<Self> {
         let is_against =
             |at: &usize| pieces.is_word(*at, "AGAINST") && pieces.is(at + 1, TokenKind::LeftParen);
         let word = (start + 2..start + COLUMN_PIECES_MAX).find(is_against)?;
-        let end = pieces.behind_parenthesis(word + 1).min(pieces.len());
+        let end = pieces.after_parenthesis(word + 1).min(pieces.len());
         let parentheses = usize::from(pieces.is(start + 1, TokenKind::LeftParen));
         let list = pieces.split_commas(start + 1 + parentheses..word - parentheses);
         let names: Vec<_> =
@@ -66,9 +66,9 @@ impl Match {
 
     /// Returns the nearest table that the search may refer to; None if no query names one.
     pub(crate) fn table(&self, pieces: &Pieces<'_>, fits: impl Fn(&str) -> bool) -> Option<String> {
-        let meant = places::tables(pieces).into_iter().filter_map(|name| {
+        let meant = table_refs::tables(pieces).into_iter().filter_map(|name| {
             let table = pieces.identifier(name.end - 1)?;
-            let alias = places::alias(pieces, places::choice(pieces, name.end).end);
+            let alias = table_refs::alias(pieces, table_refs::table_selector(pieces, name.end).end);
             let called = pieces.identifier(alias.unwrap_or(name.end - 1))?;
             let fits = self.qualifier.as_ref().is_none_or(|qualifier| *qualifier == called)
                 && fits(&table);
@@ -85,8 +85,8 @@ impl Match {
 fn distance(pieces: &Pieces<'_>, between: Range<usize>) -> (usize, usize) {
     let (mut at, mut queries, mut parentheses) = (between.start, 0, 0);
     while at < between.end {
-        if pieces.is(at, TokenKind::LeftParen) && pieces.behind_parenthesis(at) <= between.end {
-            at = pieces.behind_parenthesis(at);
+        if pieces.is(at, TokenKind::LeftParen) && pieces.after_parenthesis(at) <= between.end {
+            at = pieces.after_parenthesis(at);
             continue;
         }
         queries += usize::from(pieces.is_word(at, "SELECT"));
@@ -100,16 +100,16 @@ fn distance(pieces: &Pieces<'_>, between: Range<usize>) -> (usize, usize) {
 }
 
 /// Finds the first WITH QUERY EXPANSION search on a sharded table.
-fn expanding(context: &Context<'_>) -> Option<(Match, Arc<Table>)> {
+fn expanding(context: &Context<'_>) -> Option<(FullTextMatch, Arc<Table>)> {
     let pieces = context.pieces;
-    if !functions::are_any(pieces) || context.catalog.shards.len() == 1 {
+    if !functions::has_special_words(pieces) || context.catalog.shards.len() == 1 {
         return None;
     }
     (0..pieces.len()).filter(|at| pieces.is_word(*at, "MATCH")).find_map(|start| {
-        let call = Match::at(pieces, start).filter(|call| {
+        let call = FullTextMatch::at(pieces, start).filter(|call| {
             pieces.are_words(call.against.end - 3, &["WITH", "QUERY", "EXPANSION"])
         })?;
-        let mut tables = untold::tables(context);
+        let mut tables = unparsed::tables(context);
         tables.retain(|table| call.fits(table));
         let meant = call.table(pieces, |name| tables.iter().any(|table| table.name == name));
         let table = tables
@@ -132,7 +132,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<(), Refusal> {
 
 /// The two steps of a cross-shard search WITH QUERY EXPANSION.
 #[derive(Debug)]
-pub struct Expansion<'a> {
+pub struct QueryExpansion<'a> {
     /// The first step: a query for the texts that match without expansion.
     pub query: Vec<u8>,
     sql: &'a [u8],
@@ -142,7 +142,7 @@ pub struct Expansion<'a> {
     modifier: Range<usize>,
 }
 
-impl<'a> Expansion<'a> {
+impl<'a> QueryExpansion<'a> {
     /// That of a statement which was refused with [`Rewrite::ExpandSearch`], with these parameters.
     pub fn of(
         sql: &'a [u8],
@@ -155,14 +155,14 @@ impl<'a> Expansion<'a> {
         let Range { start, end } = call.against;
         let modifier =
             (start..end).find(|at| pieces.are_words(*at, &["IN", "NATURAL"])).unwrap_or(end - 3);
-        let sought =
+        let keyed_columns =
             Splicer { pieces: &pieces, edits: Vec::new().into(), params }.text(start..modifier);
         let (columns, database, name) =
             (call.columns(), quote_identifier(&table.database), quote_identifier(&table.name));
         let head =
             format!("SELECT {columns} FROM {database}.{name} WHERE MATCH ({columns}) AGAINST (");
         Some(Self {
-            query: [head.as_bytes(), &sought, b")"].concat(),
+            query: [head.as_bytes(), &keyed_columns, b")"].concat(),
             sql,
             mode: view.sql_mode,
             open: pieces.start_of(start - 1)..pieces.end_of(start),
@@ -171,14 +171,14 @@ impl<'a> Expansion<'a> {
     }
 
     /// Rewrites the statement to also search for the words in the UTF-8 `texts`. Keeps parameters.
-    pub fn expanded<'t>(&self, texts: impl Iterator<Item = &'t [u8]>) -> Vec<u8> {
+    pub fn rewrite_with_words<'t>(&self, texts: impl Iterator<Item = &'t [u8]>) -> Vec<u8> {
         let parts = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && *byte != b'_';
         let words: BTreeSet<_> = texts.flat_map(|text| text.split(parts)).collect();
         let words = utf8_literal(
             words.into_iter().flat_map(|word| b" ".iter().chain(word)).copied().collect::<Vec<_>>(),
         );
         let more = format!("USING utf8mb4), {words})").into_bytes();
-        naming::replaced(
+        naming::replace_keeping_names(
             self.sql,
             self.mode,
             vec![(self.open.clone(), b"(CONCAT(CONVERT(".to_vec()), (self.modifier.clone(), more)],

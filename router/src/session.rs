@@ -18,7 +18,10 @@ use crate::{
     cursor::Cursor,
     ddl::temporary,
     lexer::{Span, TokenKind, Tokens},
-    plan::{InsertId, Plan, Refusal, SessionStatement, ShardSql, Shown, Single, Target, Traits},
+    plan::{
+        InsertId, Plan, Refusal, SessionStatement, ShardSql, ShowTarget, Single, StatementTraits,
+        Target,
+    },
 };
 
 /// The class of a statement, determined from its leading keywords.
@@ -134,7 +137,7 @@ pub(crate) fn recognise(
         _ => {
             refused::statement(&cursor)?;
             Err(Refusal::syntax(
-                format!("unknown statement starting with {}", cursor.shown()),
+                format!("unknown statement starting with {}", cursor.describe_next()),
                 "check the spelling; docs/reference/sql.md lists the supported statements",
             ))
         }
@@ -156,7 +159,7 @@ pub(crate) fn any_shard(returns_rows: bool) -> Plan {
     Plan::Single(Single {
         target: Target::Any,
         sql: ShardSql::Unchanged,
-        traits: Traits { returns_rows, ..Traits::default() },
+        traits: StatementTraits { returns_rows, ..StatementTraits::default() },
         insert_id: InsertId::None,
     })
 }
@@ -243,7 +246,7 @@ fn kill(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     }
     let Some(id) = cursor.integer() else {
         return Err(Refusal::not_supported(
-            format!("KILL requires a numeric connection id, not {}", cursor.shown()),
+            format!("KILL requires a numeric connection id, not {}", cursor.describe_next()),
             "find the id with SHOW PROCESSLIST",
         ));
     };
@@ -294,7 +297,7 @@ fn explain(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Recogn
     if analyze || cursor.tokens.identifier(statement).is_none() {
         return Err(cursor.unexpected("a statement or a table name"));
     }
-    let shown = Shown::Columns(cursor.table(database)?);
+    let shown = ShowTarget::Columns(cursor.table(database)?);
     Ok(Recognised::Plan(Plan::Session(SessionStatement::ShowDefinitions(shown))))
 }
 

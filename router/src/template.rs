@@ -2,27 +2,29 @@
 //! each execution. Binding a single-shard statement with one integer key does not allocate.
 
 use crate::{
+    access_set::{self, AccessSet, AccessSetForm},
     conjunct::ValueRef,
     lexer::SqlMode,
     parse::Pieces,
     plan::{
-        Affected, InsertId, Lookup, Plan, Refusal, Rewrite, ShardStatement, Target, Traits, Write,
+        AffectedRows, IndexLookup, InsertId, Plan, Refusal, Rewrite, ShardStatement,
+        StatementTraits, Target, Write,
     },
     planner::{
         self, Context, holds::Holds, insert::InsertForm, load::LoadForm, modify::ModifyForm,
-        rehearse::RehearsalForm, select::ReadForm, session_call::SessionCall, strangers::Strangers,
+        ownership_filter::OwnershipFilter, select::ReadForm, session_call::SessionCall,
+        staged_write::StagedWriteForm,
     },
-    rights::{self, Need},
+    privileges::{self, PrivilegeRequirement},
     route::{Destination, Values},
     splice::Edit,
-    touch::{self, Touches, Touching},
     view::SessionView,
 };
 use shardline_model::{
     catalog::Catalog,
     id::{ShardId, TableId},
     key::Literal,
-    rights::Privileges,
+    privileges::Privileges,
 };
 use std::{
     ops::Range,
@@ -118,16 +120,16 @@ pub enum BindError {
 
 /// A statement whose target shard does not depend on its values.
 #[derive(Debug)]
-pub(crate) struct Fixed {
+pub(crate) struct FixedTargetForm {
     pub(crate) target: Target,
-    pub(crate) traits: Traits,
+    pub(crate) traits: StatementTraits,
     pub(crate) insert_id: InsertId,
     /// The source of `named` in [`InsertId::IfGenerated`].
     pub(crate) named_id: Option<ValueRef>,
-    pub(crate) touching: Touching,
+    pub(crate) access: AccessSetForm,
 }
 
-impl Fixed {
+impl FixedTargetForm {
     fn insert_id(&self, values: &Values<'_>) -> InsertId {
         let InsertId::IfGenerated { may_update, .. } = self.insert_id else {
             return self.insert_id;
@@ -144,49 +146,49 @@ impl Fixed {
 
 /// The value-independent form of a statement's plan.
 #[derive(Debug)]
-pub(crate) enum Form {
-    Fixed(Fixed),
+pub(crate) enum PlanForm {
+    Fixed(FixedTargetForm),
     Read(ReadForm),
     Insert(InsertForm),
     Modify(ModifyForm),
     /// A staged write, regardless of its values.
-    Rehearse(Box<RehearsalForm>),
+    StagedWrite(Box<StagedWriteForm>),
     /// LOAD DATA LOCAL.
     Load(Box<LoadForm>),
     /// A plan that is the same for every execution.
-    Whole(Plan, Touching),
+    Constant(Plan, AccessSetForm),
 }
 
 /// A statement planned for one digest and one epoch.
 #[derive(Debug)]
 pub struct Template {
     digest: StatementDigest,
-    form: Form,
+    form: PlanForm,
     calls: Vec<SessionCall>,
     parameter_count: usize,
     mode: SqlMode,
-    traits: Traits,
+    traits: StatementTraits,
     holds: Holds,
     /// The required privileges, computed on first use.
-    needs: OnceLock<Box<[Need]>>,
+    needs: OnceLock<Box<[PrivilegeRequirement]>>,
     reads_clock: OnceLock<bool>,
 }
 
 impl Template {
     pub(crate) fn new(
-        form: Form,
+        form: PlanForm,
         calls: Vec<SessionCall>,
         pieces: &Pieces<'_>,
         holds: Holds,
     ) -> Self {
         let traits = match &form {
-            Form::Fixed(fixed) => fixed.traits,
-            Form::Read(read) => read.traits,
-            Form::Insert(insert) => insert.traits,
-            Form::Modify(modify) => modify.traits,
-            Form::Rehearse(rehearsal) => rehearsal.traits,
-            Form::Load(load) => load.traits,
-            Form::Whole(..) => Traits::default(),
+            PlanForm::Fixed(fixed) => fixed.traits,
+            PlanForm::Read(read) => read.traits,
+            PlanForm::Insert(insert) => insert.traits,
+            PlanForm::Modify(modify) => modify.traits,
+            PlanForm::StagedWrite(rehearsal) => rehearsal.traits,
+            PlanForm::Load(load) => load.traits,
+            PlanForm::Constant(..) => StatementTraits::default(),
         };
         let (parameter_count, mode) = (pieces.parameters, pieces.mode);
         let digest = StatementDigest::default();
@@ -196,19 +198,19 @@ impl Template {
 
     /// Wraps a finished plan, as for DDL and session statements. The template is valid only for
     /// texts with the same literals. `touches` is the plan's write set and lock set.
-    pub fn of_plan(plan: Plan, touches: Touches, parameter_count: usize) -> Self {
+    pub fn of_plan(plan: Plan, touches: AccessSet, parameter_count: usize) -> Self {
         let traits = match &plan {
             Plan::Single(single) => single.traits,
             Plan::Scatter(scatter) => scatter.traits,
             Plan::Compute(compute) => compute.statement.traits,
-            Plan::Write(_) => Traits { writes: true, ..Traits::default() },
-            Plan::Rehearse(rehearsal) => rehearsal.compute.statement.traits,
+            Plan::Write(_) => StatementTraits { writes: true, ..StatementTraits::default() },
+            Plan::StagedWrite(rehearsal) => rehearsal.compute.statement.traits,
             Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => {
-                Traits::default()
+                StatementTraits::default()
             }
         };
         let mode = SqlMode::default();
-        let form = Form::Whole(plan, Touching::told(touches));
+        let form = PlanForm::Constant(plan, AccessSetForm::told(touches));
         let holds = Holds::default();
         let digest = StatementDigest::default();
         Self {
@@ -243,7 +245,9 @@ impl Template {
     /// The contents of its plan, if that is a [`Plan::Rewrite`].
     #[inline]
     pub fn rewrite(&self) -> Option<(Rewrite, &Refusal)> {
-        let Form::Whole(Plan::Rewrite(rewrite, refusal), _) = &self.form else { return None };
+        let PlanForm::Constant(Plan::Rewrite(rewrite, refusal), _) = &self.form else {
+            return None;
+        };
         Some((*rewrite, refusal))
     }
 
@@ -272,8 +276,8 @@ impl Template {
     }
 
     /// Returns the global index lookup to run before this execution, if any.
-    pub fn lookup(&self, input: &BindInput<'_>) -> Option<Box<Lookup>> {
-        let Form::Read(form) = &self.form else { return None };
+    pub fn lookup(&self, input: &BindInput<'_>) -> Option<Box<IndexLookup>> {
+        let PlanForm::Read(form) = &self.form else { return None };
         form.lookup.as_ref()?.bind(&self.values(input), input.catalog)
     }
 
@@ -289,11 +293,16 @@ impl Template {
 
     /// Returns the required privileges. The arguments must be those that the template was planned
     /// with, or equivalent ones.
-    pub fn needs(&self, sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> &[Need] {
+    pub fn needs(
+        &self,
+        sql: &[u8],
+        view: &SessionView<'_>,
+        catalog: &Catalog,
+    ) -> &[PrivilegeRequirement] {
         self.needs.get_or_init(|| {
             // A statement that cannot be analyzed requires all privileges.
-            let unknown = |_| vec![Need::Everywhere(Privileges::ALL)];
-            rights::needs(sql, view, catalog).unwrap_or_else(unknown).into()
+            let unknown = |_| vec![PrivilegeRequirement::Everywhere(Privileges::ALL)];
+            privileges::required_privileges(sql, view, catalog).unwrap_or_else(unknown).into()
         })
     }
 
@@ -303,48 +312,48 @@ impl Template {
     }
 
     /// Returns the statement's side effects.
-    pub fn traits(&self) -> Traits {
+    pub fn traits(&self) -> StatementTraits {
         self.traits
     }
 
     /// Returns the databases that it writes or locks, or reads while a guard is active.
     pub fn touched_databases(&self) -> &[Arc<str>] {
-        &self.touching().databases
+        &self.access_set_form().databases
     }
 
-    fn touching(&self) -> &Touching {
+    fn access_set_form(&self) -> &AccessSetForm {
         match &self.form {
-            Form::Fixed(fixed) => &fixed.touching,
-            Form::Read(read) => &read.touching,
-            Form::Insert(insert) => &insert.touching,
-            Form::Modify(modify) => &modify.touching,
-            Form::Rehearse(rehearsal) => &rehearsal.touching,
-            Form::Load(load) => &load.touching,
-            Form::Whole(_, touching) => touching,
+            PlanForm::Fixed(fixed) => &fixed.access,
+            PlanForm::Read(read) => &read.access,
+            PlanForm::Insert(insert) => &insert.access,
+            PlanForm::Modify(modify) => &modify.access,
+            PlanForm::StagedWrite(rehearsal) => &rehearsal.access,
+            PlanForm::Load(load) => &load.access,
+            PlanForm::Constant(_, access) => access,
         }
     }
 
     /// Returns the rows that one execution writes or locks, or reads while a guard is active.
     /// `input` is the one passed to [`Template::bind`], including the ids.
-    pub fn touches(&self, input: &BindInput<'_>) -> Touches {
+    pub fn touches(&self, input: &BindInput<'_>) -> AccessSet {
         let values = self.values(input);
-        self.touching().touches(&values, input.catalog, || match &self.form {
-            Form::Insert(form) => touch::insert::of_form(form, input, &values),
-            Form::Fixed(_)
-            | Form::Read(_)
-            | Form::Modify(_)
-            | Form::Rehearse(_)
-            | Form::Load(_)
-            | Form::Whole(..) => Vec::new(),
+        self.access_set_form().touches(&values, input.catalog, || match &self.form {
+            PlanForm::Insert(form) => access_set::insert::of_form(form, input, &values),
+            PlanForm::Fixed(_)
+            | PlanForm::Read(_)
+            | PlanForm::Modify(_)
+            | PlanForm::StagedWrite(_)
+            | PlanForm::Load(_)
+            | PlanForm::Constant(..) => Vec::new(),
         })
     }
 
     /// Whether the template is valid for other texts with its digest; LOAD DATA's is not.
     pub(crate) fn is_reusable(&self) -> bool {
-        !matches!(self.form, Form::Load(_))
+        !matches!(self.form, PlanForm::Load(_))
     }
 
-    pub(crate) fn form(&self) -> &Form {
+    pub(crate) fn form(&self) -> &PlanForm {
         &self.form
     }
 
@@ -361,18 +370,18 @@ impl Template {
         let values = self.values(input);
         let editor = Editor { template: self, input };
         match &self.form {
-            Form::Whole(plan, _) => Ok(plan.clone()),
-            Form::Fixed(fixed) => {
+            PlanForm::Constant(plan, _) => Ok(plan.clone()),
+            PlanForm::Fixed(fixed) => {
                 editor.plan_single(fixed.target, fixed.traits, fixed.insert_id(&values))
             }
-            Form::Read(form) if form.offset.is_some() => {
+            PlanForm::Read(form) if form.offset.is_some() => {
                 self.bind_page(form, input, values, &editor)
             }
-            Form::Read(form) => self.bind_read(form, input, values, &editor),
-            Form::Modify(form) => self.bind_modify(form, input, values, &editor),
-            Form::Insert(form) => self.bind_insert(form, input, &values, &editor),
-            Form::Rehearse(form) => form.bind(&values, input.catalog, &editor, true),
-            Form::Load(form) => form.bind(&editor),
+            PlanForm::Read(form) => self.bind_read(form, input, values, &editor),
+            PlanForm::Modify(form) => self.bind_modify(form, input, values, &editor),
+            PlanForm::Insert(form) => self.bind_insert(form, input, &values, &editor),
+            PlanForm::StagedWrite(form) => form.bind(&values, input.catalog, &editor, true),
+            PlanForm::Load(form) => form.bind(&editor),
         }
     }
 
@@ -384,7 +393,7 @@ impl Template {
         editor: &Editor<'_>,
     ) -> Result<Plan, BindError> {
         let refusal = match planner::insert::bind::bind(form, input, values, editor) {
-            Err(BindError::Refused(refusal)) if refusal.is_of_shards() => refusal,
+            Err(BindError::Refused(refusal)) if refusal.is_sharding_limit() => refusal,
             // IGNORE supplies a default for a missing or NULL key.
             Err(BindError::Refused(refusal @ Refusal { code: 1048 | 1364, .. }))
                 if form.may_keep_rows =>
@@ -428,18 +437,20 @@ impl Template {
             }
         }
         let (shards, affected) = if form.copies {
-            (planner::modify::all_shards(input.catalog), Affected::Copies)
+            (planner::modify::all_shards(input.catalog), AffectedRows::Copies)
         } else {
             match form.route.destination(&values, input.catalog) {
-                Destination::One(shard) if form.following.is_some() => (vec![shard], Affected::Sum),
+                Destination::One(shard) if form.following.is_some() => {
+                    (vec![shard], AffectedRows::Sum)
+                }
                 Destination::One(shard) => {
                     return editor.plan_single(Target::Shard(shard), form.traits, form.insert_id);
                 }
                 Destination::Anywhere => {
                     return editor.plan_single(Target::Any, form.traits, form.insert_id);
                 }
-                Destination::Several(shards) => (shards.into_iter().collect(), Affected::Sum),
-                Destination::Apart => (Vec::new(), Affected::Sum),
+                Destination::Several(shards) => (shards.into_iter().collect(), AffectedRows::Sum),
+                Destination::DifferentShards => (Vec::new(), AffectedRows::Sum),
             }
         };
         if let ([shard], None) = (shards.as_slice(), &form.following) {
@@ -460,19 +471,23 @@ impl Template {
         let text = |edits| splicer.with(edits).text(0..pieces.len());
         let follows = form.following.as_ref();
         let follows =
-            follows.map(|one| one.bind(&shards, &splicer, &form.strangers, input.catalog));
+            follows.map(|one| one.bind(&shards, &splicer, &form.unowned_filter, input.catalog));
         let follows = follows.transpose().map_err(BindError::Refused)?.unwrap_or_default();
-        let strangers = form.strangers.reason(shards.iter().copied());
+        let unowned_filter = form.unowned_filter.reason(shards.iter().copied());
         let reason = match affected {
-            Affected::Sum => format!("rows of {} are on several shards{strangers}", form.table),
-            Affected::Copies => format!("broadcast table {} has a copy on every shard", form.table),
+            AffectedRows::Sum => {
+                format!("rows of {} are on several shards{unowned_filter}", form.table)
+            }
+            AffectedRows::Copies => {
+                format!("broadcast table {} has a copy on every shard", form.table)
+            }
         };
         Ok(Plan::Write(Write {
             opens_no_snapshot: form.traits.opens_no_snapshot,
             affected,
             reason,
             follows,
-            ..Write::step(parts(shards, &form.strangers, text))
+            ..Write::step(parts(shards, &form.unowned_filter, text))
         }))
     }
 }
@@ -480,12 +495,12 @@ impl Template {
 /// Builds each shard's statement. Shards that need no ownership filter share one text.
 fn parts(
     shards: impl IntoIterator<Item = ShardId>,
-    strangers: &Strangers,
+    unowned_filter: &OwnershipFilter,
     text: impl Fn(Vec<Edit>) -> Vec<u8>,
 ) -> Vec<ShardStatement> {
     let mut plain: Option<Vec<u8>> = None;
     let mut part = |shard: ShardId| {
-        let edits = strangers.edits(shard);
+        let edits = unowned_filter.edits(shard);
         let sql = match edits.is_empty() {
             true => plain.get_or_insert_with(|| text(edits)).clone(),
             false => text(edits),
@@ -496,7 +511,7 @@ fn parts(
 }
 
 /// Renders a parameter value as an SQL literal.
-pub fn written(literal: &Literal<'_>, mode: SqlMode) -> Vec<u8> {
+pub fn literal_sql(literal: &Literal<'_>, mode: SqlMode) -> Vec<u8> {
     let mut text = Vec::new();
     crate::splice::write_literal(literal, mode.no_backslash_escapes, &mut text);
     text

@@ -12,10 +12,10 @@ use std::sync::LazyLock;
 
 /// Flags that classify a word. A flag only marks a candidate, since a column may have any name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marks(u8);
+pub(crate) struct WordFlags(u8);
 
 bitflags! {
-    impl Marks: u8 {
+    impl WordFlags: u8 {
         /// A function or word that [`functions`] looks for.
         const CALL = 1;
         /// A word that starts syntax which is hidden from sqlparser.
@@ -29,20 +29,20 @@ bitflags! {
 
 /// A word's keyword and marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct WordInfo {
     /// The sqlparser keyword.
     pub(crate) keyword: Keyword,
-    pub(crate) marks: Marks,
+    pub(crate) marks: WordFlags,
 }
 
-const UNKNOWN: Known = Known { keyword: Keyword::NoKeyword, marks: Marks(0) };
+const UNKNOWN: WordInfo = WordInfo { keyword: Keyword::NoKeyword, marks: WordFlags(0) };
 
 /// A power of two, several times the number of words.
 const SLOTS: usize = 4_096;
 
 /// A hash table with linear probing.
 struct Table {
-    slots: Vec<Option<(&'static str, Known)>>,
+    slots: Vec<Option<(&'static str, WordInfo)>>,
 }
 
 static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
@@ -62,10 +62,10 @@ impl Table {
             table.known(word).keyword = *keyword;
         }
         for (mark, lists) in [
-            (Marks::CALL, functions::WORDS),
-            (Marks::SKIPPED, parse::SKIPPED_WORDS),
-            (Marks::RENAMED, parse::RENAMED_WORDS),
-            (Marks::CLAUSE, shape::WORDS),
+            (WordFlags::CALL, functions::WORDS),
+            (WordFlags::SKIPPED, parse::SKIPPED_WORDS),
+            (WordFlags::RENAMED, parse::RENAMED_WORDS),
+            (WordFlags::CLAUSE, shape::WORDS),
         ] {
             for word in lists.iter().copied().flatten() {
                 let known = table.known(word);
@@ -76,7 +76,7 @@ impl Table {
     }
 
     /// Returns the entry for a word, inserting it if needed.
-    fn known(&mut self, word: &'static str) -> &mut Known {
+    fn known(&mut self, word: &'static str) -> &mut WordInfo {
         let mut slot = slot_of(word.as_bytes());
         while self.slots[slot].is_some_and(|(there, _)| there != word) {
             slot = (slot + 1) % SLOTS;
@@ -84,7 +84,7 @@ impl Table {
         &mut self.slots[slot].get_or_insert((word, UNKNOWN)).1
     }
 
-    fn find(&self, word: &[u8]) -> Known {
+    fn find(&self, word: &[u8]) -> WordInfo {
         let mut slot = slot_of(word);
         while let Some((there, known)) = self.slots[slot] {
             if there.as_bytes().eq_ignore_ascii_case(word) {
@@ -97,7 +97,7 @@ impl Table {
 }
 
 /// Looks up an unquoted word, ignoring case.
-pub(crate) fn look_up(word: &[u8]) -> Known {
+pub(crate) fn look_up(word: &[u8]) -> WordInfo {
     TABLE.find(word)
 }
 
@@ -125,8 +125,8 @@ mod tests {
 
     #[test]
     fn marks_add_up() {
-        assert_eq!(look_up(b"into").marks, Marks(1 | 2 | 8));
-        assert_eq!(look_up(b"Low_Priority").marks, Marks::SKIPPED);
-        assert_eq!(look_up(b"id").marks, Marks(0));
+        assert_eq!(look_up(b"into").marks, WordFlags(1 | 2 | 8));
+        assert_eq!(look_up(b"Low_Priority").marks, WordFlags::SKIPPED);
+        assert_eq!(look_up(b"id").marks, WordFlags(0));
     }
 }

@@ -6,12 +6,12 @@ use crate::{
     oracle::Account,
     packet::{Answer, Changes, Packet, Reply, shard_of},
     proxy::{Open, Proxy},
-    world::ACCOUNTS,
+    simulation::ACCOUNTS,
 };
 use shardline_model::id::{GroupId, ShardId};
 use shardline_txn::{
-    commit::Holders,
-    lock_key::{LockCheck, LockKey, LockSet, LockSpace, Touched},
+    commit::HolderState,
+    lock_key::{AffectedKeys, LockCheck, LockKey, LockSet, LockSpace},
 };
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -19,12 +19,12 @@ use std::collections::BTreeMap;
 const SPACE: LockSpace = LockSpace::Group(GroupId(1));
 
 /// Returns the write set. Two accounts on a shard share one shard key.
-fn touched(changes: &Changes) -> Touched {
-    Touched::Keys(changes.iter().map(|(account, _)| key_text(*account)).collect())
+fn touched(changes: &Changes) -> AffectedKeys {
+    AffectedKeys::Keys(changes.iter().map(|(account, _)| key_text(*account)).collect())
 }
 
 fn key_text(account: Account) -> Vec<u8> {
-    (account / (2 * crate::world::SHARDS)).to_string().into_bytes()
+    (account / (2 * crate::simulation::SHARDS)).to_string().into_bytes()
 }
 
 /// Returns the lock for an account's shard key.
@@ -74,7 +74,7 @@ impl Proxy {
 
     fn local_changes(&self) -> Changes {
         let first = self.account();
-        let second = (first + crate::world::SHARDS) % ACCOUNTS;
+        let second = (first + crate::simulation::SHARDS) % ACCOUNTS;
         self.changes(&[first, second])
     }
 
@@ -95,7 +95,7 @@ impl Proxy {
             let answer = connection.request(Packet::CheckedWrite(changes.clone(), keys)).await;
             match answer {
                 Answer::Reply(Reply::Locked(met)) => {
-                    if self.holders(shard, &met, &mut Vec::new()).await == Holders::Free {
+                    if self.holders(shard, &met, &mut Vec::new()).await == HolderState::Free {
                         connection.request(Packet::Commit).await;
                         self.counted();
                     } else {
@@ -130,7 +130,7 @@ impl Proxy {
             self.engine.sleep(self.engine.below(200 * MS)).await;
             let reply = self.control(shard, Packet::Check(keys_of(&changes))).await;
             if let Some(Reply::Locked(met)) = reply
-                && self.holders(shard, &met, &mut Vec::new()).await == Holders::Free
+                && self.holders(shard, &met, &mut Vec::new()).await == HolderState::Free
             {
                 connection.request(Packet::Commit).await;
                 self.counted();

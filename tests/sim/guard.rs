@@ -13,7 +13,7 @@ use shardline_model::{
     id::{Epoch, Incarnation, ProxyId},
 };
 use shardline_txn::{
-    guard::{Holder, Next, Observation, WANT_PATIENCE, next},
+    guard::{GUARD_WAIT_TIMEOUT, GuardObservation, GuardStep, LeaseHolder, next},
     rules::Rules,
 };
 use std::{
@@ -114,9 +114,9 @@ impl Catalog {
 
     /// Raises the guard for a proxy that needs to run a cross-shard write.
     pub(crate) async fn raise(&self, process: Process, network: &Network) {
-        let deadline = self.engine.now() + WANT_PATIENCE.as_micros() as u64;
+        let deadline = self.engine.now() + GUARD_WAIT_TIMEOUT.as_micros() as u64;
         while self.engine.now() < deadline {
-            if self.step(process, network, true, false).await == Next::Stay {
+            if self.step(process, network, true, false).await == GuardStep::Stay {
                 return;
             }
             self.engine.sleep(20 * MS).await;
@@ -126,7 +126,7 @@ impl Catalog {
     /// Lowers the guard as the janitor does when it is idle; safety does not need idleness.
     pub(crate) async fn lower(&self, process: Process, network: &Network) {
         for _ in 0..50 {
-            if self.step(process, network, false, true).await == Next::Stay {
+            if self.step(process, network, false, true).await == GuardStep::Stay {
                 return;
             }
             self.engine.sleep(20 * MS).await;
@@ -134,28 +134,35 @@ impl Catalog {
     }
 
     /// Observes the guard once and performs the resulting transition.
-    async fn step(&self, process: Process, network: &Network, wanted: bool, idle: bool) -> Next {
+    async fn step(
+        &self,
+        process: Process,
+        network: &Network,
+        wanted: bool,
+        idle: bool,
+    ) -> GuardStep {
         let guard = self.state.borrow().guard;
         self.engine.sleep(self.engine.between(MS, 20 * MS)).await;
         let (holders, unfenced) = self.leases();
         self.engine.sleep(self.engine.between(MS, 20 * MS)).await;
-        let mut seen = Observation { guard, holders: &holders, unfenced, wanted, idle, left: None };
+        let mut seen =
+            GuardObservation { guard, holders: &holders, unfenced, wanted, idle, left: None };
         let mut step = next(&seen, self.rules);
-        if step == Next::Count {
+        if step == GuardStep::Count {
             seen.left = self.count(process, network).await;
             step = next(&seen, self.rules);
         }
-        if let Next::Change(to) = step {
+        if let GuardStep::Change(to) = step {
             self.engine.sleep(self.engine.between(MS, 20 * MS)).await;
             self.change(guard, to);
         }
         step
     }
 
-    fn leases(&self) -> (Vec<Holder>, Option<Incarnation>) {
+    fn leases(&self) -> (Vec<LeaseHolder>, Option<Incarnation>) {
         let state = self.state.borrow();
         let live = state.proxies.iter().filter(|(one, _)| !state.ended.contains(one));
-        let holders = live.map(|(incarnation, known)| Holder {
+        let holders = live.map(|(incarnation, known)| LeaseHolder {
             proxy: ProxyId(incarnation.0 as u32),
             acknowledged: known.acknowledged,
         });

@@ -19,9 +19,9 @@ mod proxy;
 mod client;
 mod supervisor;
 
-mod world;
+mod simulation;
 
-mod moment;
+mod barrier_simulation;
 
 mod invariants;
 mod seeds;

@@ -5,7 +5,7 @@ use crate::engine::Engine;
 use shardline_model::id::{Incarnation, ShardId};
 use shardline_txn::{
     outcome::{Decision, Outcome},
-    recovery::Undecided,
+    recovery::InDoubtTxn,
     xid::Xid,
 };
 use std::{
@@ -46,7 +46,7 @@ pub(crate) enum BranchTruth {
 pub(crate) struct Truth {
     pub decisions: BTreeMap<Xid, Decision>,
     pub branches: BTreeMap<(Xid, ShardId), BranchTruth>,
-    pub participants: BTreeMap<Xid, Undecided>,
+    pub participants: BTreeMap<Xid, InDoubtTxn>,
     /// Balance changes of each distributed transaction.
     pub changes: BTreeMap<Xid, Vec<(Account, i64)>>,
     /// Net balance changes by single-shard transactions.

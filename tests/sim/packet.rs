@@ -5,8 +5,8 @@ use crate::oracle::Account;
 use shardline_model::id::{Incarnation, ShardId};
 use shardline_txn::{
     lock_key::{LockKey, LockSet},
-    outcome::{AbortAnswer, Reading, Settlement},
-    recovery::Undecided,
+    outcome::{AbortResult, BranchResolution, DecisionRead},
+    recovery::InDoubtTxn,
     xid::Xid,
 };
 
@@ -23,22 +23,22 @@ pub(crate) enum Packet {
     Commit,
     Rollback,
     Prepare {
-        names: Undecided,
+        names: InDoubtTxn,
         locks: LockSet,
         freed: Vec<Xid>,
     },
     Decide {
-        names: Undecided,
+        names: InDoubtTxn,
         /// Keys whose locks this packet checks itself.
         check: Vec<LockKey>,
     },
     Abort {
-        names: Undecided,
+        names: InDoubtTxn,
     },
     ReadDecision(Xid),
     KillHolder(Xid),
     Settle {
-        names: Undecided,
+        names: InDoubtTxn,
     },
     ForgetBranches(Vec<(Xid, LockSet)>),
     ForgetDecisions {
@@ -67,10 +67,10 @@ pub(crate) enum Reply {
     Locked(Vec<(LockKey, Xid)>),
     /// The decision row already exists.
     Duplicate,
-    Abort(AbortAnswer),
-    Decision(Reading),
-    Settled(Settlement),
-    Found(Vec<(Undecided, LockSet)>),
+    Abort(AbortResult),
+    Decision(DecisionRead),
+    Settled(BranchResolution),
+    Found(Vec<(InDoubtTxn, LockSet)>),
     Count(u64),
 }
 
@@ -86,5 +86,5 @@ pub(crate) enum Answer {
 
 /// Returns the shard that stores an account.
 pub(crate) fn shard_of(account: Account) -> ShardId {
-    ShardId(account % crate::world::SHARDS + 1)
+    ShardId(account % crate::simulation::SHARDS + 1)
 }

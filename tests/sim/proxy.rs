@@ -9,12 +9,14 @@ use crate::{
 };
 use shardline_model::id::{Incarnation, ShardId};
 use shardline_txn::{
-    commit::{self, BranchFate, DecideFailure, Ending, Holders, Participants},
+    commit::{self, BranchFate, CommitEnding, DecideFailure, HolderState, Participants},
     coordinator::Coordinator,
-    forget::{self, Committed, Ledger},
+    forget::{self, CommittedTxn, Ledger},
     lock_key::{LockKey, LockSet},
-    outcome::{AbortAnswer, Outcome, Settlement, WriteVerdict, standing, write_verdict},
-    recovery::{self, Resolution, Resolver, SCAN_PERIOD, Undecided},
+    outcome::{
+        AbortResult, BranchResolution, Outcome, WriteVerdict, decision_state, write_verdict,
+    },
+    recovery::{self, InDoubtTxn, Resolution, Resolver, SCAN_PERIOD},
     rules::Rules,
     xid::Xid,
 };
@@ -84,8 +86,8 @@ impl Proxy {
         shard: ShardId,
         met: &[(LockKey, Xid)],
         freed: &mut Vec<Xid>,
-    ) -> Holders {
-        let mut result = Holders::Free;
+    ) -> HolderState {
+        let mut result = HolderState::Free;
         for (_, xid) in met {
             if freed.contains(xid) {
                 continue;
@@ -94,12 +96,12 @@ impl Proxy {
             let anchor =
                 server.with(|state| state.tables.branch.get(xid).map(|row| row.names.anchor));
             // Without a branch row the lock is just being taken away.
-            let Some(anchor) = anchor else { return Holders::Held };
+            let Some(anchor) = anchor else { return HolderState::Held };
             let reply = self.control(anchor, Packet::ReadDecision(*xid)).await;
-            let Some(Reply::Decision(reading)) = reply else { return Holders::Held };
-            match write_verdict(standing(*xid, reading)) {
+            let Some(Reply::Decision(reading)) = reply else { return HolderState::Held };
+            match write_verdict(decision_state(*xid, reading)) {
                 WriteVerdict::Free => freed.push(*xid),
-                WriteVerdict::Wait | WriteVerdict::CheckAgain => result = Holders::Held,
+                WriteVerdict::Wait | WriteVerdict::CheckAgain => result = HolderState::Held,
             }
         }
         result
@@ -110,7 +112,7 @@ impl Proxy {
         shard: ShardId,
         keys: Vec<LockKey>,
         freed: &RefCell<Vec<Xid>>,
-    ) -> Holders {
+    ) -> HolderState {
         match self.control(shard, Packet::Check(keys)).await {
             Some(Reply::Locked(met)) => {
                 let mut known = freed.borrow().clone();
@@ -118,14 +120,14 @@ impl Proxy {
                 *freed.borrow_mut() = known;
                 holders
             }
-            Some(_) | None => Holders::Held,
+            Some(_) | None => HolderState::Held,
         }
     }
 
     /// Drives one commit to completion.
     pub(crate) async fn commit(&self, open: Open) -> Option<Outcome> {
         let xid = self.ledger.borrow_mut().begin()?;
-        let names = Undecided { xid, anchor: open.anchor, branches: open.branches.clone() };
+        let names = InDoubtTxn { xid, anchor: open.anchor, branches: open.branches.clone() };
         self.oracle.truth(|truth| truth.participants.insert(xid, names.clone()));
         let participants = Participants {
             anchor: open.anchor,
@@ -180,7 +182,7 @@ impl Proxy {
                     | commit::Command::Decide
                     | commit::Command::InsertAborted
                     | commit::Command::KillAnchor
-                    | commit::Command::Settle(_) => {
+                    | commit::Command::ResolveBranch(_) => {
                         let (commit, events) = (commit.clone(), events.clone());
                         self.spawn(async move {
                             if let Some(event) = commit.carry_out(command).await {
@@ -193,23 +195,23 @@ impl Proxy {
         }
     }
 
-    fn ended(&self, commit: &Rc<Commit>, ending: Ending) {
+    fn ended(&self, commit: &Rc<Commit>, ending: CommitEnding) {
         let names = &commit.names;
         match ending {
-            Ending::Committed => {
+            CommitEnding::Committed => {
                 let locks =
                     |shard: &ShardId| commit.open.locks.get(shard).cloned().unwrap_or_default();
                 let branches = names.branches.iter().map(|shard| (*shard, locks(shard))).collect();
-                self.forget(forget::Event::Committed(Committed {
+                self.forget(forget::Event::Committed(CommittedTxn {
                     xid: names.xid,
                     anchor: names.anchor,
                     branches,
                 }));
             }
-            Ending::Aborted | Ending::NeverPrepared => {
+            CommitEnding::Aborted | CommitEnding::NeverPrepared => {
                 self.forget(forget::Event::Aborted(names.xid))
             }
-            Ending::HandedOver => {
+            CommitEnding::HandedOver => {
                 let (proxy, commit) = (self.clone(), commit.clone());
                 self.spawn(async move { proxy.resolve_own(commit).await });
             }
@@ -220,9 +222,9 @@ impl Proxy {
     async fn resolve_own(&self, commit: Rc<Commit>) {
         loop {
             match self.resolve(commit.names.clone()).await {
-                Resolution::Committed => return self.ended(&commit, Ending::Committed),
+                Resolution::Committed => return self.ended(&commit, CommitEnding::Committed),
                 Resolution::Aborted | Resolution::Stuck(_) | Resolution::Forgotten => {
-                    return self.ended(&commit, Ending::Aborted);
+                    return self.ended(&commit, CommitEnding::Aborted);
                 }
                 Resolution::Later => self.engine.sleep(SCAN_PERIOD.as_micros() as u64).await,
             }
@@ -256,22 +258,22 @@ impl Proxy {
         }
     }
 
-    async fn abort(&self, names: &Undecided) -> AbortAnswer {
+    async fn abort(&self, names: &InDoubtTxn) -> AbortResult {
         match self.control(names.anchor, Packet::Abort { names: names.clone() }).await {
             Some(Reply::Abort(answer)) => answer,
-            Some(_) | None => AbortAnswer::Unreachable,
+            Some(_) | None => AbortResult::Unreachable,
         }
     }
 
-    async fn settle(&self, names: &Undecided, shard: ShardId) -> Settlement {
+    async fn settle(&self, names: &InDoubtTxn, shard: ShardId) -> BranchResolution {
         match self.control(shard, Packet::Settle { names: names.clone() }).await {
             Some(Reply::Settled(settlement)) => settlement,
-            Some(_) | None => Settlement::Failed,
+            Some(_) | None => BranchResolution::Failed,
         }
     }
 
     /// Drives one resolver.
-    async fn resolve(&self, names: Undecided) -> Resolution {
+    async fn resolve(&self, names: InDoubtTxn) -> Resolution {
         let mut machine = Resolver::new(names.clone(), self.rules);
         let events = Mailbox::new(&self.engine);
         events.send(recovery::Event::Begin);
@@ -302,9 +304,10 @@ impl Proxy {
                             proxy.control(names.anchor, Packet::KillHolder(names.xid)).await;
                             recovery::Event::Killed
                         }
-                        recovery::Command::Settle(shard) => {
-                            recovery::Event::Settled(shard, proxy.settle(&names, shard).await)
-                        }
+                        recovery::Command::ResolveBranch(shard) => recovery::Event::BranchResolved(
+                            shard,
+                            proxy.settle(&names, shard).await,
+                        ),
                         recovery::Command::Finish(_) => return,
                     };
                     events.send(event);
@@ -343,7 +346,7 @@ impl Proxy {
         }
     }
 
-    async fn forget_branches_of(&self, names: &Undecided) {
+    async fn forget_branches_of(&self, names: &InDoubtTxn) {
         for shard in &names.branches {
             let server = self.network.server(*shard);
             let locks = server
@@ -357,7 +360,7 @@ impl Proxy {
 
 struct Commit {
     proxy: Proxy,
-    names: Undecided,
+    names: InDoubtTxn,
     open: Open,
     freed: RefCell<Vec<Xid>>,
     /// Whether the decide packet checks for other transactions' locks.
@@ -422,8 +425,8 @@ impl Commit {
                 proxy.control(names.anchor, Packet::KillHolder(names.xid)).await;
                 commit::Event::Killed
             }
-            commit::Command::Settle(shard) => {
-                commit::Event::Settled(shard, proxy.settle(&names, shard).await)
+            commit::Command::ResolveBranch(shard) => {
+                commit::Event::BranchResolved(shard, proxy.settle(&names, shard).await)
             }
             commit::Command::Rollback(_)
             | commit::Command::WakeAt(_)

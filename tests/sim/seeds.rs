@@ -7,7 +7,7 @@
 use crate::{
     oracle::{Counts, Invariant, Violation},
     server::Flaw,
-    world::{Report, Setup, run},
+    simulation::{Report, Setup, run},
 };
 use shardline_txn::rules::{Rule, Rules};
 use std::{

@@ -7,13 +7,13 @@ use crate::{
     invariants,
     oracle::{Account, Oracle},
     packet::{Answer, Changes, Packet},
-    world::Setup,
+    simulation::Setup,
 };
 use shardline_model::id::{Incarnation, ShardId};
 use shardline_txn::{
     lock_key::{LockKey, LockSet},
     outcome::Decision,
-    recovery::Undecided,
+    recovery::InDoubtTxn,
     xid::Xid,
 };
 use std::{
@@ -53,7 +53,7 @@ pub(crate) enum Resource {
 
 #[derive(Clone, Debug)]
 pub(crate) struct BranchRow {
-    pub names: Undecided,
+    pub names: InDoubtTxn,
     pub prepared: bool,
     pub locks: LockSet,
     pub at: Micros,
@@ -66,7 +66,7 @@ pub(crate) struct BranchRow {
 pub(crate) enum Change {
     Row { account: Account, before: i64, after: i64 },
     Undo { account: Account, after: i64 },
-    Gtx(Undecided, Decision),
+    Gtx(InDoubtTxn, Decision),
     ForgetGtx(Xid),
     Branch(Xid, BranchRow),
     DropBranch(Xid),

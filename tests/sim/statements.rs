@@ -9,8 +9,8 @@ use crate::{
 use shardline_model::id::Incarnation;
 use shardline_txn::{
     lock_key::{LockKey, LockSet},
-    outcome::{AbortAnswer, Decision, Reading, Settlement},
-    recovery::{SCAN_AGE, SCAN_ROWS_MAX, Undecided},
+    outcome::{AbortResult, BranchResolution, Decision, DecisionRead},
+    recovery::{InDoubtTxn, SCAN_AGE, SCAN_ROWS_MAX},
     xid::Xid,
 };
 
@@ -117,7 +117,7 @@ impl Server {
     async fn prepare(
         &self,
         id: SessionId,
-        names: Undecided,
+        names: InDoubtTxn,
         locks: LockSet,
         freed: Vec<Xid>,
     ) -> Reply {
@@ -163,7 +163,7 @@ impl Server {
         Reply::Done
     }
 
-    async fn decide(&self, id: SessionId, names: Undecided, check: Vec<LockKey>) -> Reply {
+    async fn decide(&self, id: SessionId, names: InDoubtTxn, check: Vec<LockKey>) -> Reply {
         let mut met = self.locks_met(&check);
         met.retain(|(_, holder)| *holder != names.xid);
         if !met.is_empty() && self.flaw != Some(Flaw::AnchorDoesNotLook) {
@@ -183,10 +183,10 @@ impl Server {
         Reply::Done
     }
 
-    async fn abort(&self, id: SessionId, names: Undecided) -> AbortAnswer {
+    async fn abort(&self, id: SessionId, names: InDoubtTxn) -> AbortResult {
         let xid = names.xid;
         if !self.lock(id, Resource::Gtx(xid), CONTROL_WAIT).await {
-            return AbortAnswer::Waiting;
+            return AbortResult::Waiting;
         }
         let (row, below) = self.with(|state| {
             let below = state.tables.below.get(&xid.incarnation).copied().unwrap_or(0);
@@ -194,37 +194,37 @@ impl Server {
         });
         if let Some(decision) = row {
             self.roll_back(id, 0);
-            return AbortAnswer::Found(decision);
+            return AbortResult::Found(decision);
         }
         if xid.counter < below {
             self.roll_back(id, 0);
             self.oracle.truth(|truth| truth.counts.refused_late += 1);
-            return AbortAnswer::of_duplicate(xid, Reading::Absent { below });
+            return AbortResult::of_duplicate(xid, DecisionRead::Absent { below });
         }
         self.note(id, Change::Gtx(names, Decision::Aborted));
         self.commit(id).await;
-        AbortAnswer::Inserted
+        AbortResult::Inserted
     }
 
-    pub(crate) fn read_decision(&self, xid: Xid) -> Reading {
+    pub(crate) fn read_decision(&self, xid: Xid) -> DecisionRead {
         self.with(|state| match state.tables.gtx.get(&xid) {
-            Some(decision) => Reading::Row(*decision),
-            None => Reading::Absent {
+            Some(decision) => DecisionRead::Row(*decision),
+            None => DecisionRead::Absent {
                 below: state.tables.below.get(&xid.incarnation).copied().unwrap_or(0),
             },
         })
     }
 
-    async fn settle(&self, id: SessionId, names: Undecided) -> Settlement {
+    async fn settle(&self, id: SessionId, names: InDoubtTxn) -> BranchResolution {
         let xid = names.xid;
         if !self.lock(id, Resource::Branch(xid), CONTROL_WAIT).await {
-            return Settlement::Failed;
+            return BranchResolution::Failed;
         }
         let row = self.with(|state| state.tables.branch.get(&xid).cloned());
         let Some(row) = row else {
             if self.flaw == Some(Flaw::MissingFenceRow) {
                 self.roll_back(id, 0);
-                return Settlement::Done;
+                return BranchResolution::Done;
             }
             let at = self.engine.now();
             let fence = BranchRow {
@@ -236,15 +236,15 @@ impl Server {
             };
             self.note(id, Change::Branch(xid, fence));
             self.commit(id).await;
-            return Settlement::Done;
+            return BranchResolution::Done;
         };
         if !row.prepared {
             self.roll_back(id, 0);
-            return Settlement::Done;
+            return BranchResolution::Done;
         }
         if !self.undo(id, &row).await {
             self.roll_back(id, 0);
-            return Settlement::Stuck;
+            return BranchResolution::Stuck;
         }
         if self.flaw == Some(Flaw::UndoApartFromBranch) {
             self.commit(id).await;
@@ -253,7 +253,7 @@ impl Server {
         for key in row.locks.keys() {
             if !self.lock(id, Resource::Lock(key), CONTROL_WAIT).await {
                 self.roll_back(id, 0);
-                return Settlement::Failed;
+                return BranchResolution::Failed;
             }
             if self.with(|state| state.tables.rlock.get(&key) == Some(&xid)) {
                 self.note(id, Change::DropLock(key));
@@ -261,7 +261,7 @@ impl Server {
         }
         self.note(id, Change::DropBranch(xid));
         self.commit(id).await;
-        Settlement::Done
+        BranchResolution::Done
     }
 
     /// Compensates a branch. Returns false if a row differs from its after image.
@@ -313,7 +313,7 @@ impl Server {
         Reply::Done
     }
 
-    fn scan(&self) -> Vec<(Undecided, LockSet)> {
+    fn scan(&self) -> Vec<(InDoubtTxn, LockSet)> {
         let age = SCAN_AGE.as_micros() as u64;
         let now = self.engine.now();
         self.with(|state| {

@@ -162,7 +162,7 @@ impl Supervisor {
                     }
                 }
                 sweep::Command::Finish(swept) => {
-                    if swept == sweep::Swept::Clean && fenced.is_some() {
+                    if swept == sweep::SweepResult::Clean && fenced.is_some() {
                         self.leases.borrow_mut().swept.insert(incarnation);
                         self.oracle.truth(|truth| truth.counts.swept += 1);
                     }

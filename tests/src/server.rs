@@ -4,7 +4,7 @@ use crate::{folder::Folder, port::Port, process::Process, sql, wait};
 use anyhow::{Context, Result};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_local::{
-    Account, Programs, ServerSettings, Template, account::LOOPBACK, settings::ServerTuning,
+    Account, ServerBinaries, ServerSettings, Template, account::LOOPBACK, settings::ServerTuning,
 };
 use std::{ffi::OsString, fs, path::PathBuf, sync::OnceLock, time::Duration};
 
@@ -19,7 +19,7 @@ const TEMPLATE: u32 = 1;
 pub struct Server {
     process: Option<Process>,
     settings: ServerSettings,
-    programs: Programs,
+    programs: ServerBinaries,
     environment: Vec<(OsString, OsString)>,
     _port: Port,
     folder: Folder,
@@ -31,8 +31,8 @@ pub fn account() -> Account {
 }
 
 /// Finds the installed server binaries, or those named by `SHARDLINE_TEST_SERVER` (e.g. MySQL).
-pub fn programs() -> Result<Programs> {
-    Ok(Programs::find(chosen().as_deref(), &Programs::default_folders())?)
+pub fn programs() -> Result<ServerBinaries> {
+    Ok(ServerBinaries::find(chosen().as_deref(), &ServerBinaries::default_folders())?)
 }
 
 /// Returns the server binary selected for all tests, if any.
@@ -51,7 +51,7 @@ pub fn is_mysql() -> bool {
 ///
 /// # Errors
 /// MySQL is not installed.
-pub fn mysql_programs() -> Result<Programs> {
+pub fn mysql_programs() -> Result<ServerBinaries> {
     let named = std::env::var_os("SHARDLINE_MYSQLD").map(PathBuf::from);
     let usual = || {
         let home = PathBuf::from(std::env::var_os("HOME")?);
@@ -60,7 +60,7 @@ pub fn mysql_programs() -> Result<Programs> {
     let server = named.or_else(usual).context(
         "this test needs MySQL: run `.ci/dependencies mysql`, or set SHARDLINE_MYSQLD to a mysqld",
     )?;
-    Ok(Programs::find(Some(&server), &[])?)
+    Ok(ServerBinaries::find(Some(&server), &[])?)
 }
 
 /// Returns the path of one of MySQL's client programs, such as `mysqldump`.
@@ -69,7 +69,7 @@ pub fn mysql_tool(name: &str) -> Result<PathBuf> {
 }
 
 /// Returns the template data directory, which is created once per machine and version.
-fn template(programs: &Programs) -> Result<Template> {
+fn template(programs: &ServerBinaries) -> Result<Template> {
     let user = rustix::process::geteuid().as_raw();
     let version = programs.short_version();
     let folder =
@@ -107,7 +107,7 @@ impl Server {
 
     /// Starts a fresh server from the given binaries, such as MySQL's.
     pub async fn start_of(
-        programs: Programs,
+        programs: ServerBinaries,
         tuning: ServerTuning,
         server_id: u32,
         environment: Vec<(OsString, OsString)>,

@@ -33,27 +33,27 @@ const NOT_DONE: [u16; 7] = [1213, 1205, 1429, 1290, 1040, 1235, 9101];
 
 /// One of the two shards, by the value of `place`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum WitnessShard {
     /// The shard `s1`.
     One,
     /// The shard `s2`.
     Two,
 }
 
-impl Place {
+impl WitnessShard {
     /// Returns the value of the `place` column for this shard.
     pub fn number(self) -> u32 {
         match self {
-            Place::One => 1,
-            Place::Two => 2,
+            WitnessShard::One => 1,
+            WitnessShard::Two => 2,
         }
     }
 
     /// The shard's name.
     pub fn shard(self) -> &'static str {
         match self {
-            Place::One => "s1",
-            Place::Two => "s2",
+            WitnessShard::One => "s1",
+            WitnessShard::Two => "s2",
         }
     }
 }
@@ -63,7 +63,7 @@ pub type Entry = (u32, u32, u32);
 
 /// The combined observations of all clients.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct WitnessReport {
     /// Rows that were acknowledged.
     pub acknowledged: BTreeSet<Entry>,
     /// Rows whose insert has an unknown outcome.
@@ -94,7 +94,7 @@ pub async fn create(connection: &mut Conn) -> Result<()> {
 }
 
 /// Checks that all acknowledged rows exist, and that any others had unknown outcomes.
-pub async fn check(options: &Opts, seen: &Seen) -> Result<()> {
+pub async fn check(options: &Opts, seen: &WitnessReport) -> Result<()> {
     let mut connection = sql::connect(options.clone()).await?;
     let all = format!("SELECT place, client, n FROM f.entry WHERE client < {CLIENTS}");
     let found: Vec<Entry> = connection.query(all).await?;
@@ -133,7 +133,7 @@ struct Together {
 /// The running clients.
 pub struct Clients {
     stop: Shutdown,
-    running: Vec<JoinHandle<Result<Seen>>>,
+    running: Vec<JoinHandle<Result<WitnessReport>>>,
     together: Arc<Together>,
 }
 
@@ -160,7 +160,9 @@ impl Clients {
     pub fn add(
         &mut self,
         proxies: Proxies,
-        spawn: impl FnOnce(BoxFuture<'static, Result<Seen>>) -> JoinHandle<Result<Seen>>,
+        spawn: impl FnOnce(
+            BoxFuture<'static, Result<WitnessReport>>,
+        ) -> JoinHandle<Result<WitnessReport>>,
     ) {
         let number = self.running.len() as u32;
         let client = Client {
@@ -170,7 +172,7 @@ impl Clients {
             connection: None,
             together: self.together.clone(),
             next: 0,
-            seen: Seen::default(),
+            seen: WitnessReport::default(),
         };
         let stop = self.stop.clone();
         let run = async move { client.run(stop).await.with_context(|| format!("client {number}")) };
@@ -180,7 +182,7 @@ impl Clients {
     /// Waits for a successful write to `place` that *started* after `after`; returns the time.
     pub async fn success_after(
         &self,
-        place: Place,
+        place: WitnessShard,
         after: Instant,
         limit: Duration,
     ) -> Result<Instant> {
@@ -203,9 +205,9 @@ impl Clients {
     }
 
     /// Stops the clients and returns their combined observations.
-    pub async fn finish(self) -> Result<Seen> {
+    pub async fn finish(self) -> Result<WitnessReport> {
         self.stop.trigger();
-        let mut all = Seen::default();
+        let mut all = WitnessReport::default();
         for client in self.running {
             let seen = client.await.context("a client panicked")??;
             all.acknowledged.extend(seen.acknowledged);
@@ -235,18 +237,19 @@ struct Client {
     connection: Option<Conn>,
     together: Arc<Together>,
     next: u32,
-    seen: Seen,
+    seen: WitnessReport,
 }
 
 impl Client {
-    async fn run(mut self, stop: Shutdown) -> Result<Seen> {
+    async fn run(mut self, stop: Shutdown) -> Result<WitnessReport> {
         while !stop.is_triggered() {
             if self.connection.is_none() && !self.connect().await? {
                 tokio::time::sleep(LOOK_PAUSE).await;
                 continue;
             }
             self.next += 1;
-            let place = if self.next.is_multiple_of(2) { Place::One } else { Place::Two };
+            let place =
+                if self.next.is_multiple_of(2) { WitnessShard::One } else { WitnessShard::Two };
             let turn = async {
                 match self.next % 5 {
                     0 => self.transfer().await,
@@ -296,7 +299,7 @@ impl Client {
         Ok(Answer::Lost)
     }
 
-    async fn insert(&mut self, place: Place) -> Result<()> {
+    async fn insert(&mut self, place: WitnessShard) -> Result<()> {
         let entry = (place.number(), self.number, self.next);
         let text = format!("INSERT INTO f.entry VALUES ({}, {}, {})", entry.0, entry.1, entry.2);
         let begun = Instant::now();
@@ -322,7 +325,7 @@ impl Client {
     }
 
     /// Checks that all acknowledged rows exist and no rejected row does.
-    async fn count(&mut self, place: Place) -> Result<()> {
+    async fn count(&mut self, place: WitnessShard) -> Result<()> {
         let of_place = |all: &BTreeSet<Entry>| {
             all.iter().filter(|entry| entry.0 == place.number()).count() as u64
         };

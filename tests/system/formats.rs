@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use shardline_formats::fixture;
 use shardline_model::{key::KeyType, placement::Units};
-use shardline_rebalancer::{MoveSpec, Mover, Settings, TableSpec};
+use shardline_rebalancer::{FlowSettings, MoveSpec, Mover, TableSpec};
 use shardline_tests::{Cluster, ClusterConfig, Server, UpCluster, folder::Folder, released, sql};
 use std::{fs, process::Command};
 
@@ -89,7 +89,7 @@ async fn the_released_shardline_tables_are_read_and_used() -> Result<()> {
         source: endpoint(&servers[0]),
         target: endpoint(&servers[1]),
     };
-    let switches = Mover::new(spec, Settings::default())?.switches().await?;
+    let switches = Mover::new(spec, FlowSettings::default())?.read_cutover_records().await?;
     ensure!((switches.forward, switches.reverse) == (Some(109), None), "{switches:?}");
 
     let config = ClusterConfig { meta: 1, proxies: 1, ..ClusterConfig::default() };

@@ -2,7 +2,7 @@
 //! certificates.
 
 use anyhow::{Context, Result, ensure};
-use shardline_local::certificates::{Authority, Signed};
+use shardline_local::certificates::{CertificateAuthority, SignedCertificate};
 use shardline_tests::{Cluster, ClusterConfig, sql};
 use std::{fs, path::Path, process::Stdio};
 use tokio::process::Command;
@@ -28,7 +28,7 @@ async fn login(port: u16, user: &str, password: &str, more: &[&str]) -> Result<u
     number.with_context(|| said.clone())
 }
 
-fn write(folder: &Path, name: &str, signed: &Signed) -> Result<[String; 2]> {
+fn write(folder: &Path, name: &str, signed: &SignedCertificate) -> Result<[String; 2]> {
     let file = |end: &str, text: &str| {
         let path = folder.join(format!("{name}{end}"));
         fs::write(&path, text)?;
@@ -42,8 +42,9 @@ fn write(folder: &Path, name: &str, signed: &Signed) -> Result<[String; 2]> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_ask_for_more_than_passwords() -> Result<()> {
-    let authority = Authority::generate().map_err(|failure| anyhow::anyhow!(failure.message))?;
-    let sign = |authority: &Authority, name: &str| {
+    let authority =
+        CertificateAuthority::generate().map_err(|failure| anyhow::anyhow!(failure.message))?;
+    let sign = |authority: &CertificateAuthority, name: &str| {
         authority.sign(&[name.to_owned()]).map_err(|failure| anyhow::anyhow!(failure.message))
     };
     let yaml =
@@ -93,7 +94,8 @@ async fn accounts_ask_for_more_than_passwords() -> Result<()> {
     ensure!(login(port, "hidden", "p", &["--skip-ssl"]).await? == 0);
 
     // Who has no certificate of the authority's does not even get as far as the password.
-    let stranger = Authority::generate().map_err(|failure| anyhow::anyhow!(failure.message))?;
+    let stranger =
+        CertificateAuthority::generate().map_err(|failure| anyhow::anyhow!(failure.message))?;
     let strange = write(folder.path(), "eve", &sign(&stranger, "ann")?)?;
     let strange: Vec<&str> = strange.iter().map(String::as_str).collect();
     ensure!(login(port, "ann", "p", &strange).await.unwrap_or(2013) != 0);

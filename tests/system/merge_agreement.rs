@@ -7,7 +7,7 @@ use shardline_backend::{
     BackendConnection, ConnClass, PoolConfig, PoolSet, TextLimits, TextResult,
     config::BackendAccount,
 };
-use shardline_merge::{MergeLimits, Merger, RowFormat, Step, Wanted};
+use shardline_merge::{MergeLimits, Merger, NeededSource, RowFormat, Step};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
@@ -66,8 +66,8 @@ fn merge(plan: &Merge, results: &[TextResult]) -> Result<Vec<Bytes>> {
                 continue;
             }
             Step::Done => return Ok(merged),
-            Step::Need(Wanted::Source(source)) => source,
-            Step::Need(Wanted::Any) => open[0],
+            Step::Need(NeededSource::Source(source)) => source,
+            Step::Need(NeededSource::Any) => open[0],
         };
         match rows[source].next() {
             Some(row) => merger.push(source, payload(row))?,

@@ -28,7 +28,7 @@ struct Peer {
 
 impl Peer {
     async fn connect(options: ConnectOptions, without: Capabilities) -> Result<Self> {
-        let wanted = Capabilities::CLIENT.union(Capabilities::BULK_OPERATIONS).without(without);
+        let wanted = Capabilities::CLIENT.union(Capabilities::BULK_OPERATIONS).difference(without);
         let database = Some("p".to_owned());
         let options = ConnectOptions { capabilities: wanted, database, ..options };
         Ok(Self { backend: client::connect(&options).await? })

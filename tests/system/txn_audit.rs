@@ -172,7 +172,7 @@ async fn what_is_damaged_on_purpose_is_found() -> Result<()> {
     judged(&cluster).await?;
     let xid = |counter| Xid { incarnation: Incarnation(900), counter };
     let branches = [ShardId(2)];
-    let names = |xid| packets::Names { xid, anchor: ShardId(1), branches: &branches };
+    let names = |xid| packets::TxnParticipants { xid, anchor: ShardId(1), branches: &branches };
     let mut anchor = cluster.shards[0].connect().await?;
     let mut branch = cluster.shards[1].connect().await?;
 

@@ -7,7 +7,7 @@ mod strict;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_base::Shutdown;
-use shardline_local::{Programs, settings::ServerTuning};
+use shardline_local::{ServerBinaries, settings::ServerTuning};
 use shardline_tests::{
     Cluster, ClusterConfig, Server,
     server::{mysql_programs, programs},
@@ -32,7 +32,7 @@ struct Bank {
 }
 
 impl Bank {
-    async fn start(programs: &Programs) -> Result<Self> {
+    async fn start(programs: &ServerBinaries) -> Result<Self> {
         let tuning = ServerTuning { buffer_pool_mib: 32, ..ServerTuning::default() };
         let mut shards = Vec::new();
         for id in 1..=2 {
@@ -221,7 +221,7 @@ async fn levels_of_sessions_without_autocommit() -> Result<()> {
 }
 
 /// Tests reads while a transfer is paused between its branch's commit and its decision.
-async fn held_transfer(programs: &Programs) -> Result<()> {
+async fn held_transfer(programs: &ServerBinaries) -> Result<()> {
     let mut bank = Bank::start(programs).await?;
     bank.set_faults(1, "commit.before_decide=pause:1000").await?;
     let (from, to) = (bank.keys[0][0], bank.keys[1][0]);
@@ -278,7 +278,7 @@ async fn a_held_transfer_is_waited_for_on_mysql() -> Result<()> {
 }
 
 /// Tests reads when a transfer is aborted after its branch has committed.
-async fn aborted_transfer(programs: &Programs) -> Result<()> {
+async fn aborted_transfer(programs: &ServerBinaries) -> Result<()> {
     let mut bank = Bank::start(programs).await?;
     let faults =
         "commit.after_prepare=pause:500,commit.before_decide=error,commit.settle=pause:300";
@@ -384,7 +384,7 @@ async fn load(bank: &Bank, stop: &Shutdown) -> Result<Vec<JoinHandle<u64>>> {
     Ok(clients)
 }
 
-async fn totals_under_load(programs: &Programs) -> Result<()> {
+async fn totals_under_load(programs: &ServerBinaries) -> Result<()> {
     let bank = Bank::start(programs).await?;
     let stop = Shutdown::new();
     let clients = load(&bank, &stop).await?;

@@ -6,7 +6,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use shardline_model::id::TableId;
 use shardline_tests::{Cluster, ClusterConfig, sql, wait};
 use shardline_txn::{
-    coordinator::LOCK_PATIENCE,
+    coordinator::LOCK_TIMEOUT,
     lock_key::{LockKey, LockSpace},
     sql::hex,
 };
@@ -422,7 +422,7 @@ async fn who_comes_later_is_not_waited_for() -> Result<()> {
         }
         let commit = client.query_drop("COMMIT");
         let meanwhile = async {
-            tokio::time::sleep(LOCK_PATIENCE / 3).await;
+            tokio::time::sleep(LOCK_TIMEOUT / 3).await;
             sql::run(&mut direct, &second).await?;
             gone(&mut direct, &first_gone).await
         };
@@ -431,7 +431,7 @@ async fn who_comes_later_is_not_waited_for() -> Result<()> {
         committed?;
         gone(&mut direct, &second_gone).await?;
     }
-    tokio::time::sleep(LOCK_PATIENCE).await;
+    tokio::time::sleep(LOCK_TIMEOUT).await;
     for number in 1..=4 {
         gone(&mut direct, &statements(number).1).await?;
     }

@@ -7,9 +7,9 @@ use shardline_local::settings::ServerTuning;
 use shardline_model::id::{GroupId, Incarnation, ShardId};
 use shardline_tests::{Server, server::mysql_programs, sql as run};
 use shardline_txn::{
-    lock_key::{LockCheck, LockSet, LockSpace, Touched},
+    lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace},
     outcome::ALL,
-    sql::{self, LockReads, Names, Packet},
+    sql::{self, LockReads, Packet, TxnParticipants},
     xid::Xid,
 };
 
@@ -22,12 +22,12 @@ fn xid(counter: u64) -> Xid {
     Xid { incarnation: Incarnation(5), counter }
 }
 
-fn names(counter: u64) -> Names<'static> {
-    Names { xid: xid(counter), anchor: ShardId(1), branches: &SHARDS }
+fn names(counter: u64) -> TxnParticipants<'static> {
+    TxnParticipants { xid: xid(counter), anchor: ShardId(1), branches: &SHARDS }
 }
 
-fn key(text: &str) -> Touched {
-    Touched::Keys(vec![text.as_bytes().to_vec()])
+fn key(text: &str) -> AffectedKeys {
+    AffectedKeys::Keys(vec![text.as_bytes().to_vec()])
 }
 
 fn locks(text: &str) -> LockSet {
@@ -100,7 +100,7 @@ async fn the_primary_key_decides_whoever_comes_first() -> Result<()> {
         .await?;
     assert_eq!(send(&mut client, &sql::decide(names(1), None)).await, None);
     assert_eq!(send(&mut other, &sql::abort(names(1))).await, DUPLICATE);
-    assert_eq!(send(&mut other, &sql::truth(xid(1))).await, None);
+    assert_eq!(send(&mut other, &sql::confirm_decision(xid(1))).await, None);
     let read = run::rows(&mut other, &sql::read_decision(xid(1))).await?;
     assert_eq!(read, [["1", "NULL"]]);
 
@@ -181,7 +181,7 @@ async fn a_check_stops_the_packet_before_its_commit() -> Result<()> {
     let cases = [
         (LockCheck::of(SPACE, &key("1")), OVERFLOW),
         (LockCheck::of(SPACE, &key("2")), None),
-        (LockCheck::of(SPACE, &Touched::Unpinned), OVERFLOW),
+        (LockCheck::of(SPACE, &AffectedKeys::Unpinned), OVERFLOW),
         (LockCheck::default(), None),
     ];
     let all_reads = lock_reads(&mut writer).await?;
@@ -207,7 +207,7 @@ async fn a_check_stops_the_packet_before_its_commit() -> Result<()> {
     }
     let mut other = control(&server).await?;
     assert_eq!(run::value(&mut other, "SELECT v FROM d.t WHERE id = 2").await?, "36");
-    let met = run::rows(&mut other, &sql::check_from_aside(&cases[0].0)).await?;
+    let met = run::rows(&mut other, &sql::find_lock_holders(&cases[0].0)).await?;
     assert_eq!(met.len(), 1);
     Ok(())
 }
@@ -251,8 +251,8 @@ async fn a_branch_is_found_by_its_age_and_settled_with_its_locks() -> Result<()>
     }
     let found = run::rows(&mut other, &sql::scan()).await?;
     assert_eq!(found.len(), 2, "{found:?}");
-    assert_eq!(send(&mut other, &sql::settle_read(xid(2))).await, None);
-    assert_eq!(send(&mut other, &sql::settle_end(xid(2), &locks("2"))).await, None);
+    assert_eq!(send(&mut other, &sql::lock_branch_row(xid(2))).await, None);
+    assert_eq!(send(&mut other, &sql::finish_compensation(xid(2), &locks("2"))).await, None);
     assert_eq!(run::rows(&mut other, &sql::scan()).await?.len(), 1);
     assert_eq!(run::value(&mut other, "SELECT COUNT(*) FROM _shardline.rlock").await?, "2");
     Ok(())

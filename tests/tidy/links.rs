@@ -94,7 +94,6 @@ fn documents_that_a_reader_looks_for_exist() {
     for name in ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "LICENSE"] {
         assert!(root().join(name).is_file(), "{name} is missing");
     }
-    assert!(root().join("docs/decisions").is_dir(), "docs/decisions is missing");
 }
 
 #[test]

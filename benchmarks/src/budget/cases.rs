@@ -3,7 +3,7 @@
 
 use super::{
     routing::{INSERT, POINT, Session, TABLES, for_all_tables},
-    rows::{Shards, result, walk},
+    rows::{ShardResults, result, walk},
 };
 use anyhow::{bail, ensure};
 use shardline_model::{
@@ -59,7 +59,7 @@ pub fn run(name: &str, rounds: usize) -> anyhow::Result<()> {
             routed(rounds, |session| session.route_prepared(black_box(50_123)))
         }
         "miss_point_select" => {
-            let mut session = Session::forgetful()?;
+            let mut session = Session::always_missing()?;
             let texts = for_all_tables(POINT);
             let mut next = 0;
             repeat(rounds, || {
@@ -79,8 +79,8 @@ pub fn run(name: &str, rounds: usize) -> anyhow::Result<()> {
             let key = [KeyPart::Text(b"customer-0050123".to_vec())];
             repeat(rounds, || Ok(hash::slot_of(black_box(&key), &types)))
         }
-        "merge_ordered" => merged(rounds, &Shards::ordered(100)?, 300),
-        "merge_groups" => merged(rounds, &Shards::grouped(100)?, 100),
+        "merge_ordered" => merged(rounds, &ShardResults::ordered(100)?, 300),
+        "merge_groups" => merged(rounds, &ShardResults::grouped(100)?, 100),
         _ => bail!("unknown case {name}"),
     }
 }
@@ -118,7 +118,7 @@ fn walked(rounds: usize, rows: usize) -> anyhow::Result<()> {
     })
 }
 
-fn merged(rounds: usize, shards: &Shards, rows: usize) -> anyhow::Result<()> {
+fn merged(rounds: usize, shards: &ShardResults, rows: usize) -> anyhow::Result<()> {
     repeat(rounds, || {
         ensure!(black_box(shards).merge()? == rows, "the merge returned the wrong number of rows");
         Ok(())

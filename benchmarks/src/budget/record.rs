@@ -13,7 +13,8 @@ const BETTER_PERCENT: u64 = 10;
 
 /// The contents of the budget file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
+#[serde(rename = "Record")]
+pub(super) struct BudgetFile {
     /// `rustc --version` of the recording machine.
     pub(super) compiler: String,
     /// Instructions per iteration, by case name.
@@ -26,14 +27,14 @@ pub(super) enum Verdict {
     /// The case has no budget.
     Unknown,
     /// Within the margin.
-    Kept,
+    WithinBudget,
     /// Far enough below the budget that it should be recorded again.
     Better,
     /// Above the margin.
     Exceeded,
 }
 
-impl Record {
+impl BudgetFile {
     /// Reads a budget file.
     ///
     /// # Errors
@@ -66,7 +67,7 @@ impl Record {
         } else if count.saturating_mul(100) < budget.saturating_mul(100 - BETTER_PERCENT) {
             Verdict::Better
         } else {
-            Verdict::Kept
+            Verdict::WithinBudget
         }
     }
 }
@@ -77,17 +78,17 @@ mod tests {
 
     #[test]
     fn verdicts_have_their_margins() {
-        let record = Record {
+        let record = BudgetFile {
             compiler: "rustc 1".into(),
             instructions: BTreeMap::from([("a".to_owned(), 1_000)]),
         };
         let same = record.margin_percent("rustc 1");
         let other = record.margin_percent("rustc 2");
-        assert_eq!(record.verdict("a", 1_050, same), Verdict::Kept);
+        assert_eq!(record.verdict("a", 1_050, same), Verdict::WithinBudget);
         assert_eq!(record.verdict("a", 1_051, same), Verdict::Exceeded);
-        assert_eq!(record.verdict("a", 1_150, other), Verdict::Kept);
+        assert_eq!(record.verdict("a", 1_150, other), Verdict::WithinBudget);
         assert_eq!(record.verdict("a", 1_151, other), Verdict::Exceeded);
-        assert_eq!(record.verdict("a", 900, same), Verdict::Kept);
+        assert_eq!(record.verdict("a", 900, same), Verdict::WithinBudget);
         assert_eq!(record.verdict("a", 899, same), Verdict::Better);
         assert_eq!(record.verdict("b", 1, same), Verdict::Unknown);
     }

@@ -70,7 +70,7 @@ impl Session {
     ///
     /// # Errors
     /// The catalog cannot be built.
-    pub fn forgetful() -> anyhow::Result<Self> {
+    pub fn always_missing() -> anyhow::Result<Self> {
         let plan_bytes_max = PLANS_OF_MISSES << 12;
         Self::with(RouterConfig { plans_max: PLANS_OF_MISSES, plan_bytes_max }, VERSIONS)
     }

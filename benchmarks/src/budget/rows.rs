@@ -4,13 +4,13 @@
 use super::routing::Session;
 use anyhow::{Context, bail, ensure};
 use bytes::{Bytes, BytesMut};
-use shardline_merge::{MergeLimits, Merger, RowFormat, Step, Wanted};
+use shardline_merge::{MergeLimits, Merger, NeededSource, RowFormat, Step};
 use shardline_router::plan::{Merge, Plan};
 use shardline_wire::{
     capability::Capabilities,
     column::ColumnDefinition,
     packet,
-    relay::{EndPacket, Request, ResponseTracker},
+    relay::{EndPacket, RequestKind, ResponseTracker},
     response::EofPacket,
     row::put_text,
     value::ColumnType,
@@ -43,7 +43,7 @@ pub fn result(rows: usize) -> BytesMut {
 /// Scans a result as the relay does. Returns whether its end was found.
 pub fn walk(bytes: &[u8]) -> bool {
     let mut tracker = ResponseTracker::new(
-        Request::Query,
+        RequestKind::Query,
         Capabilities::SERVER.difference(Capabilities::DEPRECATE_EOF),
         EndPacket::Forward,
     );
@@ -52,7 +52,7 @@ pub fn walk(bytes: &[u8]) -> bool {
 
 /// The results of three shards and the plan that merges them.
 #[derive(Debug)]
-pub struct Shards {
+pub struct ShardResults {
     plan: Merge,
     columns: Vec<ColumnDefinition>,
     rows: Vec<Vec<Bytes>>,
@@ -62,7 +62,7 @@ fn integer(name: &str) -> ColumnDefinition {
     ColumnDefinition { kind: ColumnType::LongLong, ..ColumnDefinition::text(name, 20) }
 }
 
-impl Shards {
+impl ShardResults {
     /// Builds `rows` sorted `(number, text)` rows per shard, to be merged by number.
     ///
     /// # Errors
@@ -114,8 +114,8 @@ impl Shards {
                     continue;
                 }
                 Step::Done => return Ok(merged),
-                Step::Need(Wanted::Source(shard)) => shard,
-                Step::Need(Wanted::Any) => {
+                Step::Need(NeededSource::Source(shard)) => shard,
+                Step::Need(NeededSource::Any) => {
                     let unread = |shard: &usize| next[*shard] <= self.rows[*shard].len();
                     (0..SHARDS).find(unread).context("the merge requested too many rows")?
                 }
@@ -147,8 +147,8 @@ mod tests {
 
     #[test]
     fn merges_give_all_rows_or_groups() {
-        assert_eq!(Shards::ordered(10).unwrap().merge().unwrap(), 30);
-        assert_eq!(Shards::grouped(10).unwrap().merge().unwrap(), 10);
+        assert_eq!(ShardResults::ordered(10).unwrap().merge().unwrap(), 30);
+        assert_eq!(ShardResults::grouped(10).unwrap().merge().unwrap(), 10);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Memory results as Markdown and JSON, and their limits.
 
-use super::slow_reader::Slow;
+use super::slow_reader::SlowReaderResult;
 use crate::macro_run::machine::Machine;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -13,17 +13,17 @@ const SLOW_READER_MIB_MAX: f64 = 64.0;
 
 /// Results for one target.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Figures {
+pub(super) struct MemoryResult {
     pub(super) target: String,
     pub(super) connections: u32,
     /// Proxy memory before the connections are opened, in KiB.
     pub(super) before_kib: u64,
     /// Proxy memory with the connections open, in KiB.
     pub(super) after_kib: u64,
-    pub(super) slow: Slow,
+    pub(super) slow: SlowReaderResult,
 }
 
-impl Figures {
+impl MemoryResult {
     fn connection_bytes(&self) -> f64 {
         self.after_kib.saturating_sub(self.before_kib) as f64 * 1_024.0
             / f64::from(self.connections)
@@ -37,7 +37,7 @@ impl Figures {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) machine: Machine,
-    pub(super) figures: Vec<Figures>,
+    pub(super) figures: Vec<MemoryResult>,
 }
 
 impl Report {
@@ -90,7 +90,7 @@ impl Report {
             let verdict = if holds { "pass" } else { "FAIL" };
             (holds, format!("{verdict}: {target}: {what} is {found:.0}, limit {limit:.0}"))
         };
-        let of_target = |figures: &Figures| {
+        let of_target = |figures: &MemoryResult| {
             let target = &figures.target;
             [
                 line(
@@ -112,8 +112,13 @@ mod tests {
 
     #[test]
     fn memory_of_a_connection_is_what_came_with_it() {
-        let slow = Slow { bytes: 1 << 30, seconds: 20.0, before_kib: 10_240, peak_kib: 77_824 };
-        let figures = Figures {
+        let slow = SlowReaderResult {
+            bytes: 1 << 30,
+            seconds: 20.0,
+            before_kib: 10_240,
+            peak_kib: 77_824,
+        };
+        let figures = MemoryResult {
             target: "t".into(),
             connections: 1_000,
             before_kib: 10_000,

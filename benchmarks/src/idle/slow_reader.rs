@@ -1,7 +1,7 @@
 //! Measures the proxy's peak memory while one client reads a large result slowly.
 
 use super::Args;
-use crate::peers::{processor, target::Target};
+use crate::peers::{target::Target, usage};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{OptsBuilder, Row, prelude::Queryable};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ const BURSTS: u64 = 10;
 
 /// Results of the slow reader measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Slow {
+pub(super) struct SlowReaderResult {
     /// Bytes of row data read.
     pub(super) bytes: u64,
     /// Time taken to read the result, in seconds.
@@ -32,7 +32,7 @@ pub(super) struct Slow {
 }
 
 /// Reads a large result at a limited rate and records the proxy's memory usage.
-pub(super) async fn measure(args: &Args, target: &Target) -> Result<Slow> {
+pub(super) async fn measure(args: &Args, target: &Target) -> Result<SlowReaderResult> {
     let pid = target.proxy_pid()?;
     let options = OptsBuilder::from_opts(target.options()).db_name(Some(target.database.clone()));
     let mut conn = sql::connect(options).await?;
@@ -42,7 +42,7 @@ pub(super) async fn measure(args: &Args, target: &Target) -> Result<Slow> {
     }
     let wanted = args.result_mib << 20;
     let times = wanted.div_ceil(COLUMN_BYTES * u64::from(args.table_rows));
-    let before_kib = processor::resident_kib(pid)?;
+    let before_kib = usage::resident_kib(pid)?;
     // Resets the peak (proc(5), clear_refs).
     fs::write(format!("/proc/{pid}/clear_refs"), "5").context("resetting the peak RSS")?;
     let begun = Instant::now();
@@ -63,9 +63,9 @@ pub(super) async fn measure(args: &Args, target: &Target) -> Result<Slow> {
     drop(rows);
     let seconds = begun.elapsed().as_secs_f64();
     ensure!(bytes >= wanted, "the result had only {bytes} bytes");
-    let peak_kib = processor::resident_peak_kib(pid)?;
+    let peak_kib = usage::resident_peak_kib(pid)?;
     conn.disconnect().await?;
-    Ok(Slow { bytes, seconds, before_kib, peak_kib })
+    Ok(SlowReaderResult { bytes, seconds, before_kib, peak_kib })
 }
 
 fn text_length(row: &Row) -> Result<u64> {

@@ -1,13 +1,13 @@
 //! The performance limits that `--check` enforces.
 
 use super::{
-    results::{Cell, Figure, Results},
+    results::{Cell, Metric, Results},
     sysbench::Sample,
 };
 
 /// One limit and the value measured for it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Line {
+pub struct LimitCheck {
     /// Description of the checked value.
     pub what: String,
     /// The measured value, or `None` if it was not measured.
@@ -25,7 +25,7 @@ pub enum Limit {
     AtLeast(f64),
 }
 
-impl Line {
+impl LimitCheck {
     /// Returns whether the limit is met, or `None` if the value was not measured.
     pub fn holds(&self) -> Option<bool> {
         self.found.map(|found| match self.limit {
@@ -69,7 +69,7 @@ fn latency(sample: &Sample) -> Option<f64> {
 }
 
 /// Checks the results against all limits.
-pub fn check(results: &Results) -> Vec<Line> {
+pub fn check(results: &Results) -> Vec<LimitCheck> {
     let mut lines = Vec::new();
     for workload in WORKLOADS {
         for clients in CLIENTS {
@@ -96,10 +96,10 @@ pub fn check(results: &Results) -> Vec<Line> {
     lines
 }
 
-fn of_hot_path(lines: &mut Vec<Line>, results: &Results, workload: &str, clients: u32) {
+fn of_hot_path(lines: &mut Vec<LimitCheck>, results: &Results, workload: &str, clients: u32) {
     let place = (workload, clients);
-    let cpu = ("CPU time per query", processor as Figure);
-    let rate = ("throughput", throughput as Figure);
+    let cpu = ("CPU time per query", processor as Metric);
+    let rate = ("throughput", throughput as Metric);
     let one = |to| ("shardline-1", to);
     lines.push(line(results, place, one("relay"), cpu, Limit::AtMost(1.25)));
     lines.push(line(results, place, one("haproxy"), cpu, Limit::AtMost(1.15)));
@@ -110,17 +110,17 @@ fn of_hot_path(lines: &mut Vec<Line>, results: &Results, workload: &str, clients
     of_shards(lines, results, workload, clients);
 }
 
-fn of_shards(lines: &mut Vec<Line>, results: &Results, workload: &str, clients: u32) {
+fn of_shards(lines: &mut Vec<LimitCheck>, results: &Results, workload: &str, clients: u32) {
     let place = (workload, clients);
-    let rate = ("throughput", throughput as Figure);
-    let cpu = ("CPU time per query", processor as Figure);
+    let rate = ("throughput", throughput as Metric);
+    let cpu = ("CPU time per query", processor as Metric);
     let three = |to| ("shardline-3", to);
     lines.push(line(results, place, three("shardline-1"), rate, Limit::AtLeast(0.95)));
     lines.push(line(results, place, three("spider-3"), cpu, Limit::AtMost(0.3)));
 }
 
 /// Checks the latency that Shardline adds with one client, in microseconds.
-fn of_latency(lines: &mut Vec<Line>, results: &Results, workload: &str) {
+fn of_latency(lines: &mut Vec<LimitCheck>, results: &Results, workload: &str) {
     if !workload.starts_with("point") {
         return;
     }
@@ -129,20 +129,20 @@ fn of_latency(lines: &mut Vec<Line>, results: &Results, workload: &str) {
     let direct = results.median(cell.on("direct"), latency);
     let found = here.zip(direct).map(|(here, direct)| here - direct);
     let what = format!("{workload}, 1 client: median latency added by shardline-1 (us)");
-    lines.push(Line { what, found, limit: Limit::AtMost(30.0) });
+    lines.push(LimitCheck { what, found, limit: Limit::AtMost(30.0) });
 }
 
 fn line(
     results: &Results,
     (workload, clients): (&str, u32),
     (target, to): (&str, &str),
-    (what, figure): (&str, Figure),
+    (what, figure): (&str, Metric),
     limit: Limit,
-) -> Line {
+) -> LimitCheck {
     let cell = Cell { workload, clients, target };
     let found = results.ratio(cell, cell.on(to), figure);
     let what = format!("{workload}, {clients} clients: {target}'s {what} relative to {to}'s");
-    Line { what, found, limit }
+    LimitCheck { what, found, limit }
 }
 
 #[cfg(test)]

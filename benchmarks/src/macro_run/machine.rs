@@ -1,6 +1,6 @@
 //! Describes the machine that a benchmark ran on.
 
-use crate::peers::program;
+use crate::peers::binary;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use std::{fs, process::Command};
@@ -38,14 +38,14 @@ impl Machine {
             value.split_whitespace().next().and_then(|number| number.parse::<u64>().ok())
         });
         let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let haproxy = program::version("haproxy", "haproxy", "-v").ok();
+        let haproxy = binary::version("haproxy", "haproxy", "-v").ok();
         Ok(Self {
             processor: field(&cpuinfo, "model name").unwrap_or("unknown").to_owned(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             memory_mib: memory_kib.unwrap_or_default() / 1_024,
             kernel: kernel.trim().to_owned(),
             server: shardline_tests::server::programs()?.version,
-            sysbench: program::version("sysbench", "sysbench", "--version")?,
+            sysbench: binary::version("sysbench", "sysbench", "--version")?,
             haproxy: haproxy.map(|line| line.split(" - ").next().unwrap_or_default().to_owned()),
             revision: revision(),
         })

@@ -3,7 +3,7 @@
 use super::{
     plot::Bars,
     report,
-    results::{Cell, Figure, Results},
+    results::{Cell, Metric, Results},
 };
 use anyhow::{Context, Result};
 use std::{fs, path::Path};
@@ -20,7 +20,7 @@ pub fn write(results: &Results, folder: &Path) -> Result<()> {
     let json = serde_json::to_string_pretty(results).context("serializing the results")?;
     let mut files = vec![("macro.json", json + "\n")];
     let mut page = report::markdown(results);
-    let pictures: [(&str, &str, Figure); 2] = [
+    let pictures: [(&str, &str, Metric); 2] = [
         ("macro-processor.svg", "Proxy CPU time per query, microseconds", |sample| sample.proxy_us),
         ("macro-throughput.svg", "Queries per second", |sample| Some(sample.qps)),
     ];
@@ -40,7 +40,7 @@ pub fn write(results: &Results, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-fn bars(results: &Results, title: String, figure: Figure) -> Bars {
+fn bars(results: &Results, title: String, figure: Metric) -> Bars {
     let cells: Vec<Cell<'_>> =
         results.cells().into_iter().filter(|cell| cell.clients == CLIENTS).collect();
     let of = |name: fn(&Cell<'_>) -> String| {

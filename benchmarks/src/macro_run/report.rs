@@ -1,7 +1,7 @@
 //! The results as a Markdown page.
 
 use super::{
-    results::{Cell, Figure, Results},
+    results::{Cell, Metric, Results},
     workload::WORKLOADS,
 };
 use std::fmt::Write as _;
@@ -50,8 +50,8 @@ fn row(page: &mut String, results: &Results, cell: Cell<'_>) {
         let _ = writeln!(page, "| {clients} | {target} | refused{}", " |".repeat(13));
         return;
     }
-    let shown = |figure: Figure, digits: usize| number(results.median(cell, figure), digits);
-    let ratio = |to: &str, figure: Figure| number(results.ratio(cell, cell.on(to), figure), 2);
+    let shown = |figure: Metric, digits: usize| number(results.median(cell, figure), digits);
+    let ratio = |to: &str, figure: Metric| number(results.ratio(cell, cell.on(to), figure), 2);
     let columns = [
         clients.to_string(),
         target.to_owned(),

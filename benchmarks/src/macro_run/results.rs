@@ -49,7 +49,7 @@ pub struct Cell<'a> {
 }
 
 /// Extracts one metric from a run.
-pub type Figure = fn(&Sample) -> Option<f64>;
+pub type Metric = fn(&Sample) -> Option<f64>;
 
 impl Cell<'_> {
     /// Returns the cell with this workload and client count on another target.
@@ -85,7 +85,7 @@ impl Results {
     }
 
     /// Returns a cell's metric for each repetition.
-    fn turns(&self, cell: Cell<'_>, figure: Figure) -> Vec<(u32, f64)> {
+    fn turns(&self, cell: Cell<'_>, figure: Metric) -> Vec<(u32, f64)> {
         let value = |(turn, outcome): (u32, &Outcome)| match outcome {
             Outcome::Measured(sample) => Some((turn, figure(sample)?)),
             Outcome::Refused(_) => None,
@@ -102,12 +102,12 @@ impl Results {
     }
 
     /// Returns the median of a metric over a cell's runs.
-    pub fn median(&self, cell: Cell<'_>, figure: Figure) -> Option<f64> {
+    pub fn median(&self, cell: Cell<'_>, figure: Metric) -> Option<f64> {
         median(self.turns(cell, figure).into_iter().map(|(_, value)| value).collect())
     }
 
     /// Returns the median of the per-repetition ratios of a metric between two cells.
-    pub fn ratio(&self, cell: Cell<'_>, to: Cell<'_>, figure: Figure) -> Option<f64> {
+    pub fn ratio(&self, cell: Cell<'_>, to: Cell<'_>, figure: Metric) -> Option<f64> {
         let others = self.turns(to, figure);
         let ratios = self.turns(cell, figure).into_iter().filter_map(|(turn, value)| {
             let (_, other) = others.iter().find(|(other, _)| *other == turn)?;

@@ -4,9 +4,10 @@
 
 use super::{histogram::Histogram, workload::Workload};
 use crate::peers::{
+    binary,
     data::{TABLES, database_of},
-    processor, program,
     target::Target,
+    usage,
 };
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
@@ -108,7 +109,7 @@ struct Report {
 
 /// A sample of cumulative CPU times.
 #[derive(Clone, Copy, Debug)]
-struct Moment {
+struct CpuSample {
     at: Instant,
     proxy_us: Option<u64>,
     servers_us: u64,
@@ -117,14 +118,14 @@ struct Moment {
 
 /// The output of a run parsed so far.
 #[derive(Debug, Default)]
-struct Reading {
+struct ParsedOutput {
     /// The report for the warm-up second.
-    first: Option<(Report, Moment)>,
+    first: Option<(Report, CpuSample)>,
     /// The reports within the measurement window.
     reports: Vec<Report>,
-    last: Option<Moment>,
+    last: Option<CpuSample>,
     /// CPU times when the final statistics arrived; `totals` is transactions and queries.
-    end: Option<Moment>,
+    end: Option<CpuSample>,
     totals: [f64; 2],
     histogram: Histogram,
     errors: Vec<String>,
@@ -136,7 +137,7 @@ impl Run<'_> {
     /// # Errors
     /// sysbench cannot be started, times out, or prints unexpected output.
     pub async fn run(self) -> Result<Outcome> {
-        let mut child = Command::new(program::find("sysbench", "sysbench")?)
+        let mut child = Command::new(binary::find("sysbench", "sysbench")?)
             .args(self.arguments())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -163,7 +164,7 @@ impl Run<'_> {
             };
             return Ok(Outcome::Refused(shortened(error)));
         }
-        let kib = self.target.proxy.map(processor::resident_kib).transpose()?;
+        let kib = self.target.proxy.map(usage::resident_kib).transpose()?;
         reading.sample(kib).map(Outcome::Measured)
     }
 
@@ -191,8 +192,8 @@ impl Run<'_> {
         arguments
     }
 
-    async fn read(&self, output: impl AsyncRead + Unpin, client: u32) -> Result<Reading> {
-        let (mut lines, mut reading) = (BufReader::new(output).lines(), Reading::default());
+    async fn read(&self, output: impl AsyncRead + Unpin, client: u32) -> Result<ParsedOutput> {
+        let (mut lines, mut reading) = (BufReader::new(output).lines(), ParsedOutput::default());
         while let Some(line) = lines.next_line().await.context("reading from sysbench")? {
             if let Some(report) = report(&line) {
                 let moment = self.moment(client)?;
@@ -216,20 +217,20 @@ impl Run<'_> {
         Ok(reading)
     }
 
-    fn moment(&self, client: u32) -> Result<Moment> {
-        Ok(Moment {
+    fn moment(&self, client: u32) -> Result<CpuSample> {
+        Ok(CpuSample {
             at: Instant::now(),
-            proxy_us: self.target.proxy.map(processor::used_us).transpose()?,
-            servers_us: processor::used_together_us(&self.target.servers)?,
-            client_us: processor::used_us(client)?,
+            proxy_us: self.target.proxy.map(usage::used_us).transpose()?,
+            servers_us: usage::used_together_us(&self.target.servers)?,
+            client_us: usage::used_us(client)?,
         })
     }
 }
 
-impl Reading {
+impl ParsedOutput {
     /// Returns the window's rates and the CPU samples at its start and end. The last report races
     /// with the end of the run; if no report arrived in the window, uses the totals.
-    fn window(&self) -> Option<(Report, Moment, Moment)> {
+    fn window(&self) -> Option<(Report, CpuSample, CpuSample)> {
         let (warm_up, first) = self.first?;
         if let Some(last) = self.last {
             let count = self.reports.len() as f64;

@@ -1,6 +1,6 @@
 //! Clients that read and write single rows at a steady rate and verify each result.
 
-use super::bed::Bed;
+use super::fixture::MoveFixture;
 use crate::random::Random;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 /// Client latency over an interval.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
-pub(super) struct Felt {
+pub(super) struct LatencyStats {
     pub(super) statements: usize,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
@@ -30,12 +30,12 @@ pub(super) struct Clients {
 }
 
 /// The total work done by the clients.
-pub(super) struct Done {
+pub(super) struct ClientTotals {
     statements: u64,
     time: Duration,
 }
 
-impl Done {
+impl ClientTotals {
     pub(super) fn per_second(&self) -> f64 {
         self.statements as f64 / self.time.as_secs_f64()
     }
@@ -43,7 +43,7 @@ impl Done {
 
 impl Clients {
     /// Starts `count` clients at a combined `rate` in statements/s; `None` is unlimited.
-    pub(super) async fn start(bed: &Bed, count: usize, rate: Option<f64>) -> Result<Self> {
+    pub(super) async fn start(bed: &MoveFixture, count: usize, rate: Option<f64>) -> Result<Self> {
         let (stop, taken) = (Arc::<AtomicBool>::default(), Arc::default());
         let mut running = Vec::new();
         for number in 0..count {
@@ -62,7 +62,7 @@ impl Clients {
     }
 
     /// Returns the latency statistics since the previous call.
-    pub(super) fn since_last(&self) -> Felt {
+    pub(super) fn since_last(&self) -> LatencyStats {
         let mut taken =
             std::mem::take(&mut *self.taken.lock().unwrap_or_else(|lock| lock.into_inner()));
         taken.sort_unstable();
@@ -70,20 +70,25 @@ impl Clients {
             let index = (taken.len() * part / 100).min(taken.len().saturating_sub(1));
             taken.get(index).map_or(0.0, |taken| taken.as_secs_f64() * 1e3)
         };
-        Felt { statements: taken.len(), p50_ms: at(50), p99_ms: at(99), longest_ms: at(100) }
+        LatencyStats {
+            statements: taken.len(),
+            p50_ms: at(50),
+            p99_ms: at(99),
+            longest_ms: at(100),
+        }
     }
 
     /// Stops the clients.
     ///
     /// # Errors
     /// A statement failed or returned a wrong result.
-    pub(super) async fn finish(self) -> Result<Done> {
+    pub(super) async fn finish(self) -> Result<ClientTotals> {
         self.stop.store(true, Ordering::Relaxed);
         let mut statements = 0;
         for client in self.running {
             statements += client.await.context("a client panicked")??;
         }
-        Ok(Done { statements, time: self.begun.elapsed() })
+        Ok(ClientTotals { statements, time: self.begun.elapsed() })
     }
 }
 

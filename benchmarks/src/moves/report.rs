@@ -1,6 +1,6 @@
 //! Data move results as Markdown and JSON.
 
-use super::clients::Felt;
+use super::clients::LatencyStats;
 use crate::macro_run::machine::Machine;
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -23,8 +23,8 @@ pub(super) struct Report {
     pub(super) copies_s: Vec<f64>,
     /// Duration of the throttled copy under client load, in seconds.
     pub(super) yielding_s: f64,
-    pub(super) calm: Felt,
-    pub(super) copying: Felt,
+    pub(super) calm: LatencyStats,
+    pub(super) copying: LatencyStats,
     /// Per cutover, in ms: the highest client latency, and the pause reported by the job.
     pub(super) pauses_ms: Vec<(f64, f64)>,
 }
@@ -66,7 +66,7 @@ impl Report {
         }
         text += "\n| client latency | p50, ms | p99, ms | max, ms |\n|---|---|---|---|\n";
         for (what, felt) in [("baseline", self.calm), ("during the copy", self.copying)] {
-            let Felt { p50_ms, p99_ms, longest_ms, .. } = felt;
+            let LatencyStats { p50_ms, p99_ms, longest_ms, .. } = felt;
             writeln!(text, "| {what} | {p50_ms:.2} | {p99_ms:.2} | {longest_ms:.1} |")?;
         }
         writeln!(

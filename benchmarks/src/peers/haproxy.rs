@@ -1,6 +1,6 @@
 //! HAProxy in TCP mode in front of one server, with a typical configuration.
 
-use super::program;
+use super::binary;
 use anyhow::{Context, Result};
 use shardline_tests::{folder::Folder, port::Port, process::Process};
 use std::fs;
@@ -20,7 +20,7 @@ impl HaProxy {
     /// # Errors
     /// HAProxy is not installed or does not start.
     pub async fn start(server_port: u16) -> Result<Self> {
-        let haproxy = program::find("haproxy", "haproxy")?;
+        let haproxy = binary::find("haproxy", "haproxy")?;
         let (folder, port) = (Folder::new()?, Port::take()?);
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let configuration = format!(
@@ -35,7 +35,7 @@ impl HaProxy {
         let log = folder.path().join("haproxy.log");
         let arguments = vec!["-db".into(), "-f".into(), path.into_os_string()];
         let mut process = Process::start("haproxy", &haproxy, arguments, Vec::new(), &log).await?;
-        program::wait_listening(&mut process, port.number()).await?;
+        binary::wait_listening(&mut process, port.number()).await?;
         Ok(Self { process, port, _folder: folder })
     }
 

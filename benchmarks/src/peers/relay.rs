@@ -56,7 +56,7 @@ struct Relay {
 
 /// Whether a pair stays open after an event.
 #[derive(PartialEq, Eq)]
-enum Fate {
+enum PairState {
     Goes,
     Ends,
 }
@@ -142,16 +142,16 @@ impl Relay {
         let Some(pair) = self.pairs.get_mut(place).and_then(Option::as_mut) else {
             return;
         };
-        let mut fate = Fate::Goes;
+        let mut fate = PairState::Goes;
         if flags.contains(EventFlags::OUT) {
             fate = pair.write_rest(&self.epoll, place, side);
         }
-        if fate == Fate::Goes
+        if fate == PairState::Goes
             && flags.intersects(EventFlags::IN | EventFlags::HUP | EventFlags::ERR)
         {
             fate = pair.move_on(&self.epoll, place, side, &mut self.buffer);
         }
-        if fate == Fate::Ends {
+        if fate == PairState::Ends {
             // Closing the sockets also removes them from epoll.
             self.pairs[place] = None;
             ended.push(place);
@@ -161,53 +161,59 @@ impl Relay {
 
 impl Pair {
     /// Reads once from `side` and writes to the other.
-    fn move_on(&mut self, epoll: &OwnedFd, place: usize, side: usize, buffer: &mut [u8]) -> Fate {
+    fn move_on(
+        &mut self,
+        epoll: &OwnedFd,
+        place: usize,
+        side: usize,
+        buffer: &mut [u8],
+    ) -> PairState {
         let other = 1 - side;
         if !self.sides[other].unwritten.is_empty() {
             // Read interest is off, so this event is an error or a hang-up.
-            return Fate::Ends;
+            return PairState::Ends;
         }
         let length = match self.sides[side].socket.read(buffer) {
-            Ok(0) => return Fate::Ends,
+            Ok(0) => return PairState::Ends,
             Ok(length) => length,
-            Err(error) if would_wait(&error) => return Fate::Goes,
-            Err(_) => return Fate::Ends,
+            Err(error) if would_wait(&error) => return PairState::Goes,
+            Err(_) => return PairState::Ends,
         };
         let written = match self.sides[other].socket.write(&buffer[..length]) {
             Ok(written) => written,
             Err(error) if would_wait(&error) => 0,
-            Err(_) => return Fate::Ends,
+            Err(_) => return PairState::Ends,
         };
         if written < length {
             self.sides[other].unwritten.extend_from_slice(&buffer[written..length]);
             return self.watch_again(epoll, place);
         }
-        Fate::Goes
+        PairState::Goes
     }
 
     /// Writes the pending output of `side`.
-    fn write_rest(&mut self, epoll: &OwnedFd, place: usize, side: usize) -> Fate {
+    fn write_rest(&mut self, epoll: &OwnedFd, place: usize, side: usize) -> PairState {
         let Side { socket, unwritten } = &mut self.sides[side];
         match socket.write(unwritten) {
             Ok(written) => unwritten.drain(..written),
-            Err(error) if would_wait(&error) => return Fate::Goes,
-            Err(_) => return Fate::Ends,
+            Err(error) if would_wait(&error) => return PairState::Goes,
+            Err(_) => return PairState::Ends,
         };
-        if unwritten.is_empty() { self.watch_again(epoll, place) } else { Fate::Goes }
+        if unwritten.is_empty() { self.watch_again(epoll, place) } else { PairState::Goes }
     }
 
     /// Polls a side for reads while its peer has no pending output, for writes while it has any.
-    fn watch_again(&self, epoll: &OwnedFd, place: usize) -> Fate {
+    fn watch_again(&self, epoll: &OwnedFd, place: usize) -> PairState {
         for side in 0..2 {
             let mut flags = EventFlags::empty();
             flags.set(EventFlags::IN, self.sides[1 - side].unwritten.is_empty());
             flags.set(EventFlags::OUT, !self.sides[side].unwritten.is_empty());
             let token = EventData::new_u64((place * 2 + side) as u64);
             if epoll::modify(epoll, &self.sides[side].socket, token, flags).is_err() {
-                return Fate::Ends;
+                return PairState::Ends;
             }
         }
-        Fate::Goes
+        PairState::Goes
     }
 }
 

@@ -1,7 +1,7 @@
 //! A MariaDB server with the Spider engine and three backends, tuned for a fair comparison: backend
 //! connections stay open, and unnecessary session synchronization is off.
 
-use super::{data::TableName, program, servers};
+use super::{binary, data::TableName, servers};
 use anyhow::{Context, Result, ensure};
 use mysql_async::Conn;
 use shardline_tests::{Server, server, sql, wait};
@@ -94,7 +94,7 @@ pub fn check_installed() -> Result<()> {
     let plugin = "ha_spider.so";
     let folders = ["/usr/lib/mysql/plugin", "/usr/lib/x86_64-linux-gnu/mariadb/plugin"];
     let here = folders.iter().any(|folder| std::path::Path::new(folder).join(plugin).is_file());
-    let other = program::find("mariadbd", "mariadb-server-core")?;
+    let other = binary::find("mariadbd", "mariadb-server-core")?;
     let beside = other.ancestors().nth(2).map(|base| base.join("lib/mysql/plugin").join(plugin));
     ensure!(
         here || beside.is_some_and(|path| path.is_file()),

@@ -19,14 +19,14 @@ pub(super) struct Client {
 
 /// The statement counts of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Work {
+pub(super) struct StatementCounts {
     /// Total number of statements.
     pub(super) queries: u64,
     /// Statements per second, one value for each second.
     pub(super) per_second: Vec<f64>,
 }
 
-impl Work {
+impl StatementCounts {
     /// Returns the mean rate, excluding the first `seconds`.
     pub(super) fn rate_after(&self, seconds: usize) -> Result<f64> {
         let rates = self.per_second.get(seconds..).unwrap_or_default();
@@ -37,7 +37,7 @@ impl Work {
 
 impl Client {
     /// Runs the script with `clients` concurrent clients.
-    pub(super) async fn run(&self, clients: usize, seconds: u64) -> Result<Work> {
+    pub(super) async fn run(&self, clients: usize, seconds: u64) -> Result<StatementCounts> {
         let text = self.sysbench("run", clients, seconds).await?;
         parse(&text).with_context(|| format!("parsing sysbench's report:\n{text}"))
     }
@@ -72,8 +72,8 @@ impl Client {
 }
 
 /// Parses `[ 3s ] thds: 8 tps: 1.00 qps: 726.10 (...)` lines and the `queries:` total.
-fn parse(text: &str) -> Option<Work> {
-    let mut work = Work::default();
+fn parse(text: &str) -> Option<StatementCounts> {
+    let mut work = StatementCounts::default();
     for line in text.lines().map(str::trim) {
         if line.starts_with("[ ") {
             let rate = line.split("qps: ").nth(1)?.split_whitespace().next()?;
@@ -100,7 +100,7 @@ SQL statistics:
     #[test]
     fn seconds_and_totals_are_read() {
         let work = parse(REPORT).expect("a report");
-        assert_eq!(work, Work { queries: 1_500, per_second: vec![700.5, 800.0] });
+        assert_eq!(work, StatementCounts { queries: 1_500, per_second: vec![700.5, 800.0] });
         assert_eq!(work.rate_after(1).expect("a second is left"), 800.0);
         assert!(work.rate_after(2).is_err());
         assert_eq!(parse("FATAL: nothing"), None);

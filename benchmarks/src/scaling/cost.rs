@@ -1,7 +1,7 @@
 //! Measures proxy CPU time per point select by number of shards, tables and statement shapes. Each
 //! size has its own proxy on the same servers, so the sizes can be measured interleaved.
 
-use super::{Effort, client::Client, front::Front, median};
+use super::{RunLength, client::Client, cluster::ProxyCluster, median};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use shardline_local::settings::ServerTuning;
@@ -56,17 +56,17 @@ impl CostSeries {
 
 struct Bench {
     size: usize,
-    front: Front,
+    front: ProxyCluster,
     client: Client,
 }
 
 /// Measures the cost by number of shards.
-pub(super) async fn against_shards(effort: Effort) -> Result<CostSeries> {
+pub(super) async fn against_shards(effort: RunLength) -> Result<CostSeries> {
     let (folder, script) = script()?;
     let servers = servers(SHARDS[SHARDS.len() - 1]).await?;
     let mut benches = Vec::new();
     for size in SHARDS {
-        let front = Front::start(&format!("of{size}"), &servers[..size], "").await?;
+        let front = ProxyCluster::start(&format!("of{size}"), &servers[..size], "").await?;
         benches.push(bench(size, front, &script, (1, 1_000, 1)).await?);
     }
     let series = measure("shards", &benches, effort).await;
@@ -75,12 +75,12 @@ pub(super) async fn against_shards(effort: Effort) -> Result<CostSeries> {
 }
 
 /// Measures the cost by number of tables, all of which are queried.
-pub(super) async fn against_tables(effort: Effort) -> Result<CostSeries> {
+pub(super) async fn against_tables(effort: RunLength) -> Result<CostSeries> {
     let (folder, script) = script()?;
     let servers = servers(FEW_SHARDS).await?;
     let mut benches = Vec::new();
     for size in TABLES {
-        let front = Front::start(&format!("t{size}"), &servers, "").await?;
+        let front = ProxyCluster::start(&format!("t{size}"), &servers, "").await?;
         benches.push(bench(size, front, &script, (size, 4, 1)).await?);
     }
     let series = measure("tables", &benches, effort).await;
@@ -89,12 +89,12 @@ pub(super) async fn against_tables(effort: Effort) -> Result<CostSeries> {
 }
 
 /// Measures the cost by number of distinct statement shapes.
-pub(super) async fn against_plans(effort: Effort) -> Result<CostSeries> {
+pub(super) async fn against_plans(effort: RunLength) -> Result<CostSeries> {
     let (folder, script) = script()?;
     let servers = servers(FEW_SHARDS).await?;
     let mut benches = Vec::new();
     for size in PLANS {
-        let front = Front::start(&format!("p{size}"), &servers, "").await?;
+        let front = ProxyCluster::start(&format!("p{size}"), &servers, "").await?;
         benches.push(bench(size, front, &script, (1, 1_000, size)).await?);
     }
     let series = measure("plans", &benches, effort).await;
@@ -137,7 +137,7 @@ async fn servers(count: usize) -> Result<Vec<Server>> {
 /// Creates `tables` tables of `rows` rows, and a client that uses `shapes` statement shapes.
 async fn bench(
     size: usize,
-    front: Front,
+    front: ProxyCluster,
     script: &str,
     (tables, rows, shapes): (usize, usize, usize),
 ) -> Result<Bench> {
@@ -155,7 +155,7 @@ async fn bench(
     Ok(Bench { size, front, client })
 }
 
-async fn measure(dimension: &str, benches: &[Bench], effort: Effort) -> Result<CostSeries> {
+async fn measure(dimension: &str, benches: &[Bench], effort: RunLength) -> Result<CostSeries> {
     let mut samples = vec![Vec::new(); benches.len()];
     for _ in 0..effort.repetitions {
         for (bench, samples) in benches.iter().zip(&mut samples) {

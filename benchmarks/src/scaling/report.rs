@@ -1,7 +1,7 @@
 //! Scaling results: `scaling.json`, which a later run of a single part updates, and the
 //! `scaling.md` and plots generated from it.
 
-use super::{cost::CostSeries, writes::Growth};
+use super::{cost::CostSeries, writes::WriteScaling};
 use crate::macro_run::{machine::Machine, plot::Bars};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -13,9 +13,9 @@ pub(super) struct Results {
     /// The machine that the most recent part ran on.
     pub(super) machine: Option<Machine>,
     /// Write throughput with slow redo log syncs.
-    pub(super) latency: Option<Growth>,
+    pub(super) latency: Option<WriteScaling>,
     /// Write throughput with limited redo log bandwidth.
-    pub(super) bandwidth: Option<Growth>,
+    pub(super) bandwidth: Option<WriteScaling>,
     /// Cost of the router alone, by dimension.
     pub(super) router: Vec<CostSeries>,
     /// Cost of the proxy process, by dimension.
@@ -95,7 +95,7 @@ impl Results {
     }
 }
 
-fn growth_bars(growth: &Growth) -> Bars {
+fn growth_bars(growth: &WriteScaling) -> Bars {
     let mut shards: Vec<usize> = growth.rates.iter().map(|rate| rate.shards).collect();
     shards.sort_unstable();
     shards.dedup();
@@ -137,7 +137,7 @@ fn cost_bars(dimension: &str, router: Option<&CostSeries>, proxy: Option<&CostSe
 
 // Writing to a String cannot fail, so the results of `writeln!` are ignored below.
 
-fn growth_table(text: &mut String, growth: &Growth) {
+fn growth_table(text: &mut String, growth: &WriteScaling) {
     let _ = writeln!(text, "\n## Writes per second: {}\n", growth.method);
     let _ = writeln!(
         text,

@@ -2,9 +2,9 @@
 //! write capacity.
 
 use super::{
-    Effort,
+    RunLength,
     client::Client,
-    front::Front,
+    cluster::ProxyCluster,
     median,
     slowdisk::{Capacity, SlowDisk},
 };
@@ -21,7 +21,7 @@ const WARM_UP_S: usize = 1;
 
 /// How the servers are throttled and loaded.
 #[derive(Clone, Debug)]
-pub(super) struct Method {
+pub(super) struct ThrottleMethod {
     name: &'static str,
     capacity: Capacity,
     /// Size of the proxy's connection pool per shard.
@@ -35,7 +35,7 @@ pub(super) struct Method {
 
 /// Writes per second by number of shards.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Growth {
+pub(super) struct WriteScaling {
     /// Description of how the servers were throttled.
     pub(super) method: String,
     /// Duration of each measurement, in seconds.
@@ -61,7 +61,7 @@ pub(super) struct Rate {
     pub(super) proxy_cpu_us: f64,
 }
 
-impl Growth {
+impl WriteScaling {
     /// Returns `rate` relative to the same workload on one shard.
     pub(super) fn of_one_shard(&self, rate: &Rate) -> f64 {
         let one = |other: &&Rate| other.shards == 1 && other.workload == rate.workload;
@@ -100,7 +100,7 @@ const WORKLOADS: [Workload; 3] = [
 ];
 
 impl Workload {
-    fn client(&self, front: &Front) -> Client {
+    fn client(&self, front: &ProxyCluster) -> Client {
         Client {
             port: front.port(),
             database: front.database(self.purpose),
@@ -110,7 +110,7 @@ impl Workload {
     }
 }
 
-impl Method {
+impl ThrottleMethod {
     /// The main method: 5 ms added to each sync, and 8 connections per shard.
     pub(super) fn latency() -> Self {
         Self {
@@ -134,7 +134,11 @@ impl Method {
     }
 
     /// Measures all workloads at these shard counts, interleaved.
-    pub(super) async fn measure(&self, shards: &[usize], effort: Effort) -> Result<Growth> {
+    pub(super) async fn measure(
+        &self,
+        shards: &[usize],
+        effort: RunLength,
+    ) -> Result<WriteScaling> {
         let folder = Folder::new()?;
         let servers = self.servers(&folder, shards).await?;
         let mut fronts = Vec::new();
@@ -151,8 +155,11 @@ impl Method {
                 }
             }
         }
-        let mut growth =
-            Growth { method: self.name.to_owned(), seconds: effort.seconds, rates: Vec::new() };
+        let mut growth = WriteScaling {
+            method: self.name.to_owned(),
+            seconds: effort.seconds,
+            rates: Vec::new(),
+        };
         for (workload, samples) in WORKLOADS.iter().zip(&samples) {
             for (&shards, samples) in shards.iter().zip(samples) {
                 growth.rates.push(self.rate(workload, shards, samples));
@@ -174,9 +181,9 @@ impl Method {
         Ok(servers)
     }
 
-    async fn front(&self, servers: &[Server]) -> Result<Front> {
+    async fn front(&self, servers: &[Server]) -> Result<ProxyCluster> {
         let limits = format!("limits: {{shard_connections_max: {}}}\n", self.shard_connections);
-        let front = Front::start(&format!("of{}", servers.len()), servers, &limits).await?;
+        let front = ProxyCluster::start(&format!("of{}", servers.len()), servers, &limits).await?;
         for workload in &WORKLOADS[..2] {
             front.create_database(workload.purpose).await?;
             workload.client(&front).prepare(1).await?;
@@ -196,7 +203,12 @@ impl Method {
     }
 
     /// Returns writes per second and proxy CPU microseconds per write.
-    async fn sample(&self, workload: &Workload, front: &Front, seconds: u64) -> Result<(f64, f64)> {
+    async fn sample(
+        &self,
+        workload: &Workload,
+        front: &ProxyCluster,
+        seconds: u64,
+    ) -> Result<(f64, f64)> {
         let clients = self.clients_per_shard * front.shards();
         let before = front.proxy_cpu_us()?;
         let work = workload.client(front).run(clients, seconds + WARM_UP_S as u64).await?;
@@ -230,13 +242,13 @@ mod tests {
 
     #[test]
     fn growth_is_against_one_shard_of_the_same_workload() {
-        let method = Method::latency();
+        let method = ThrottleMethod::latency();
         let rates = vec![
             method.rate(&WORKLOADS[0], 1, &[(700.0, 20.0), (720.0, 20.0), (900.0, 20.0)]),
             method.rate(&WORKLOADS[1], 1, &[(100.0, 20.0)]),
             method.rate(&WORKLOADS[0], 2, &[(1440.0, 20.0)]),
         ];
-        let growth = Growth { rates, ..Growth::default() };
+        let growth = WriteScaling { rates, ..WriteScaling::default() };
         assert_eq!(growth.of_one_shard(&growth.rates[2]), 2.0);
         assert_eq!(growth.of_one_shard(&growth.rates[1]), 1.0);
     }

@@ -1,6 +1,6 @@
 //! Transaction results as Markdown and JSON.
 
-use super::{bed::Used, work::Case};
+use super::{fixture::CpuUsage, work::Case};
 use crate::macro_run::machine::Machine;
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -14,10 +14,10 @@ const GUARDED_MIN: f64 = 0.85;
 /// The results of all rounds.
 pub(super) struct Report {
     clients: usize,
-    turns: BTreeMap<Case, Vec<Turn>>,
+    turns: BTreeMap<Case, Vec<RoundResult>>,
 }
 
-struct Turn {
+struct RoundResult {
     rate: f64,
     p50_us: f64,
     p95_us: f64,
@@ -57,7 +57,7 @@ impl Report {
         case: Case,
         time: Duration,
         mut latencies: Vec<Duration>,
-        used: Used,
+        used: CpuUsage,
     ) {
         latencies.sort_unstable();
         let at = |part: usize| {
@@ -67,13 +67,13 @@ impl Report {
         let rate = latencies.len() as f64 / time.as_secs_f64();
         let each = |used_us: u64| used_us as f64 / latencies.len() as f64;
         let (proxy_us, servers_us) = (each(used.proxy_us), each(used.servers_us));
-        let turn = Turn { rate, p50_us: at(50), p95_us: at(95), proxy_us, servers_us };
+        let turn = RoundResult { rate, p50_us: at(50), p95_us: at(95), proxy_us, servers_us };
         self.turns.entry(case).or_default().push(turn);
     }
 
     fn line(&self, case: Case) -> Line {
         let turns = self.turns.get(&case).map(Vec::as_slice).unwrap_or_default();
-        let of = |figure: fn(&Turn) -> f64| median(turns.iter().map(figure).collect());
+        let of = |figure: fn(&RoundResult) -> f64| median(turns.iter().map(figure).collect());
         Line {
             case: case.name(),
             per_second: of(|turn| turn.rate),

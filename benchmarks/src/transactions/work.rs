@@ -1,6 +1,6 @@
 //! The benchmark client and the statements that it runs in each case.
 
-use super::bed::{Bed, GUARDED, PLAIN};
+use super::fixture::{GUARDED, PLAIN, TransactionFixture};
 use crate::random::Random;
 use anyhow::{Context, Result};
 use mysql_async::{Conn, prelude::Queryable};
@@ -50,7 +50,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) async fn connect(bed: &Bed, number: u64) -> Result<Self> {
+    pub(super) async fn connect(bed: &TransactionFixture, number: u64) -> Result<Self> {
         let (session, direct) = (bed.session().await?, bed.direct().await?);
         let random = Random::new(0x9e37_79b9_7f4a_7c15 ^ (number << 17));
         let accounts = bed.accounts.clone();

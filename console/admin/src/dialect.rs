@@ -53,7 +53,7 @@ impl Dialect {
     }
 
     /// Translates MariaDB terms to this dialect. Never pass user-supplied names or secrets.
-    pub fn says(self, text: &str) -> String {
+    pub fn translate(self, text: &str) -> String {
         match self {
             Self::Mariadb => text.to_owned(),
             Self::Mysql => {
@@ -70,7 +70,7 @@ impl Dialect {
             Self::Mariadb => ("server_id", "gtid_binlog_state", WAIT_FOR_ROOM),
             Self::Mysql => ("server_uuid", "global.gtid_executed", MYSQLS_WAIT_FOR_ROOM),
         };
-        self.says(
+        self.translate(
             "SELECT CAST(@@WRITER AS CHAR), CONCAT(@@read_only), @@rpl_semi_sync_master_enabled, \
                    @@rpl_semi_sync_master_timeout, @@rpl_semi_sync_master_wait_point, \
                    @@rpl_semi_sync_master_wait_no_slave, @@HISTORY, @@rpl_semi_sync_slave_enabled, (ROOM)",
@@ -120,13 +120,13 @@ mod tests {
 
     #[test]
     fn the_same_is_said_in_other_words() {
-        let says = |text| Dialect::Mysql.says(text);
+        let says = |text| Dialect::Mysql.translate(text);
         assert_eq!(
             says("CHANGE MASTER TO MASTER_PORT"),
             "CHANGE REPLICATION SOURCE TO SOURCE_PORT"
         );
         assert_eq!(says("Slave_SQL_Running"), "Replica_SQL_Running");
-        assert_eq!(Dialect::of("10.11.19-MariaDB-log").says("STOP SLAVE"), "STOP SLAVE");
+        assert_eq!(Dialect::of("10.11.19-MariaDB-log").translate("STOP SLAVE"), "STOP SLAVE");
         let state = Dialect::Mysql.state();
         assert!(state.contains("@@rpl_semi_sync_source_wait_no_replica, @@global.gtid_executed"));
     }

@@ -1,6 +1,6 @@
 //! The error type of cluster operations: a machine-readable code, a message and a hint.
 
-use crate::exit::{Failure, Reason};
+use crate::exit::{ExitReason, Failure};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_meta_client::{Rejection, RejectionKind};
@@ -54,16 +54,16 @@ impl Problem {
         }
     }
 
-    fn reason(self) -> Reason {
+    fn reason(self) -> ExitReason {
         match self {
-            Problem::NotFound | Problem::Failed => Reason::Failed,
-            Problem::Usage | Problem::Method => Reason::Usage,
-            Problem::Stale | Problem::Precondition | Problem::Mismatch => Reason::Precondition,
+            Problem::NotFound | Problem::Failed => ExitReason::Failed,
+            Problem::Usage | Problem::Method => ExitReason::Usage,
+            Problem::Stale | Problem::Precondition | Problem::Mismatch => ExitReason::Precondition,
             Problem::Unavailable
             | Problem::Unauthenticated
             | Problem::Forbidden
-            | Problem::TooMany => Reason::Unavailable,
-            Problem::TimedOut => Reason::TimedOut,
+            | Problem::TooMany => ExitReason::Unavailable,
+            Problem::TimedOut => ExitReason::TimedOut,
         }
     }
 }

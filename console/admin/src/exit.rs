@@ -2,13 +2,13 @@
 //!
 //! The last line on standard error and the exit code always agree.
 
-use crate::terminal::escaped;
+use crate::terminal::escape_control_characters;
 use shardline_model::version::NewerFormat;
 use std::{fmt, process::ExitCode};
 
 /// Why a command failed. Each reason has its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum ExitReason {
     /// The operation was attempted and failed.
     Failed,
     /// A check or comparison reported findings.
@@ -25,7 +25,7 @@ pub enum Reason {
     Detached,
 }
 
-impl Reason {
+impl ExitReason {
     /// Returns the process exit code.
     pub fn code(self) -> u8 {
         match self {
@@ -44,7 +44,7 @@ impl Reason {
 #[derive(Debug)]
 pub struct Failure {
     /// Determines the exit code.
-    pub reason: Reason,
+    pub reason: ExitReason,
     /// What happened, in one sentence.
     pub message: String,
     /// What to do about it, if known.
@@ -53,7 +53,7 @@ pub struct Failure {
 
 impl Failure {
     /// Creates a failure without a hint.
-    pub fn new(reason: Reason, message: impl fmt::Display) -> Self {
+    pub fn new(reason: ExitReason, message: impl fmt::Display) -> Self {
         Self { reason, message: message.to_string(), hint: None }
     }
 
@@ -66,14 +66,14 @@ impl Failure {
 
     /// Prints the failure to standard error and returns the exit code.
     pub fn report(&self) -> ExitCode {
-        eprintln!("{}", escaped(&self.to_string()));
+        eprintln!("{}", escape_control_characters(&self.to_string()));
         ExitCode::from(self.reason.code())
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.reason == Reason::Findings { "found" } else { "error" };
+        let kind = if self.reason == ExitReason::Findings { "found" } else { "error" };
         write!(f, "{kind}: {}", self.message)?;
         match &self.hint {
             Some(hint) => write!(f, "\n  hint: {hint}"),
@@ -84,12 +84,12 @@ impl fmt::Display for Failure {
 
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
-        Self::new(Reason::Failed, format!("{error:#}"))
+        Self::new(ExitReason::Failed, format!("{error:#}"))
     }
 }
 
 impl From<NewerFormat> for Failure {
     fn from(error: NewerFormat) -> Self {
-        Self::new(Reason::Precondition, error)
+        Self::new(ExitReason::Precondition, error)
     }
 }

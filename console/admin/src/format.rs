@@ -12,7 +12,8 @@ pub const PLAN_FORMAT: u32 = 2;
 
 /// Serializes a value with a `format` field before its own fields.
 #[derive(Debug, Serialize)]
-pub struct Marked<'a, T> {
+#[serde(rename = "Marked")]
+pub struct Versioned<'a, T> {
     /// The version of the file's format.
     pub format: u32,
     /// The content, a struct.

@@ -13,7 +13,7 @@ pub type SecretHash = [u8; 32];
 ///
 /// # Errors
 /// The random source failed.
-pub fn fresh() -> Result<String, OperationError> {
+pub fn generate() -> Result<String, OperationError> {
     random(SECRET_BYTES)
 }
 
@@ -36,7 +36,7 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 /// Compares two hashes in constant time.
-pub fn same(left: &SecretHash, right: &SecretHash) -> bool {
+pub fn constant_time_eq(left: &SecretHash, right: &SecretHash) -> bool {
     left.iter().zip(right).fold(0, |all, (left, right)| all | (left ^ right)) == 0
 }
 
@@ -46,9 +46,12 @@ mod tests {
 
     #[test]
     fn secrets_are_long_and_differ() {
-        let (one, two) = (fresh().expect("random"), fresh().expect("random"));
+        let (one, two) = (generate().expect("random"), generate().expect("random"));
         assert_eq!(one.len(), 2 * SECRET_BYTES);
-        assert!(!same(&hash(&one), &hash(&two)) && same(&hash(&one), &hash(&one)));
+        assert!(
+            !constant_time_eq(&hash(&one), &hash(&two))
+                && constant_time_eq(&hash(&one), &hash(&one))
+        );
         assert_eq!(hex(&[0, 255]), "00ff");
     }
 }

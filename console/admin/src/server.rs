@@ -22,7 +22,7 @@ pub struct Server {
 }
 
 /// A result row; `None` is NULL.
-pub type Values = Vec<Option<Vec<u8>>>;
+pub type RowValues = Vec<Option<Vec<u8>>>;
 
 /// Builds connection options: the Unix socket if it exists, otherwise TCP, with TLS if the account
 /// has CA certificates.
@@ -88,7 +88,7 @@ impl Server {
     }
 
     /// Runs a query and returns its rows.
-    pub async fn rows(&mut self, sql: &str) -> Result<Vec<Values>, OperationError> {
+    pub async fn rows(&mut self, sql: &str) -> Result<Vec<RowValues>, OperationError> {
         let rows = self.answer(sql).await?;
         Ok(rows.into_iter().map(|row| row.unwrap().into_iter().map(bytes).collect()).collect())
     }

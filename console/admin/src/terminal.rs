@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 /// Escapes control characters other than line breaks and tabs as `\u001b`, a form that has the same
 /// meaning inside a JSON string.
-pub fn escaped(text: &str) -> Cow<'_, str> {
+pub fn escape_control_characters(text: &str) -> Cow<'_, str> {
     let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);

@@ -3,7 +3,7 @@
 use jiff::{Timestamp, civil::DateTime, tz::Offset};
 
 /// Formats Unix seconds as `2026-11-21 00:00:00Z`.
-pub fn moment(unix_s: u64) -> String {
+pub fn format_utc(unix_s: u64) -> String {
     let at = i64::try_from(unix_s).ok().and_then(|second| Timestamp::from_second(second).ok());
     at.unwrap_or(Timestamp::MAX).strftime("%Y-%m-%d %H:%M:%SZ").to_string()
 }
@@ -33,7 +33,7 @@ mod tests {
             ("2000-02-28 23:59:59Z", 951_782_399),
             ("2026-11-21 00:00:00Z", 1_795_219_200),
         ] {
-            assert_eq!(moment(at), text);
+            assert_eq!(format_utc(at), text);
             assert_eq!(parse_ms(text), Some(at * 1_000));
         }
         assert_eq!(parse_ms("2026-2-3 4:5:6"), Some(1_770_091_506_000));

@@ -1,12 +1,12 @@
 //! Two-person approval: when it is enabled, a change is refused until another user approves that
 //! exact request. The requester then resends the request to run it.
 
-use crate::{Api, call::Call, endpoint::Endpoint, identity::Via};
+use crate::{Api, call::Call, endpoint::Endpoint, identity::AuthMethod};
 use shardline_admin::{error::OperationError, secret};
 use shardline_model::access::AuditNote;
 use shardline_operations::access::approvals::{Approval, ApprovalState};
 
-fn waits(id: u64) -> OperationError {
+fn approval_pending(id: u64) -> OperationError {
     let message = format!("a second user must approve this change: approval {id} is pending");
     OperationError::precondition("approval_needed", message).hint(format!(
         "have another user run `shardline approval approve {id}` or approve it in the console, \
@@ -23,8 +23,11 @@ impl Api {
         note: &AuditNote,
     ) -> Result<Option<u64>, OperationError> {
         // In an emergency the local administrator can disable approval alone; this is audited.
-        let in_need = endpoint.id == "setApprovalPolicy" && call.identity.via == Via::Local;
-        if !endpoint.needs_two() || in_need || !self.operations.access.approval_policy().required {
+        let in_need = endpoint.id == "setApprovalPolicy" && call.identity.via == AuthMethod::Local;
+        if !endpoint.needs_approval()
+            || in_need
+            || !self.operations.access.approval_policy().required
+        {
             return Ok(None);
         }
         let sent = format!("{:?}{:?}{:?}", call.path, call.query, call.body);
@@ -34,10 +37,10 @@ impl Api {
                 continue;
             }
             if open.state != ApprovalState::Approved {
-                return Err(waits(open.id));
+                return Err(approval_pending(open.id));
             }
             let (from, to) = (ApprovalState::Approved, ApprovalState::Used);
-            self.operations.access.turn_approval(open.id, from, to).await?;
+            self.operations.access.transition_approval(open.id, from, to).await?;
             return Ok(Some(open.id));
         }
         let approval = Approval {
@@ -48,13 +51,13 @@ impl Api {
             ..Approval::default()
         };
         let request = self.passwords.hash(sent).await?;
-        Err(waits(self.operations.access.ask_approval(approval, request).await?))
+        Err(approval_pending(self.operations.access.request_approval(approval, request).await?))
     }
 
     /// Makes an approval usable again after its change failed.
     pub(super) async fn give_back(&self, id: u64) {
         let (from, to) = (ApprovalState::Used, ApprovalState::Approved);
-        if let Err(error) = self.operations.access.turn_approval(id, from, to).await {
+        if let Err(error) = self.operations.access.transition_approval(id, from, to).await {
             tracing::warn!(id, %error, "cannot reinstate the approval of a failed change");
         }
     }

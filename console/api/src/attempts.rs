@@ -20,18 +20,18 @@ const KNOWN_MAX: usize = 10_000;
 
 /// Failed login attempts, by user name and by address.
 #[derive(Debug, Default)]
-pub struct Attempts {
-    known: HashMap<String, Record>,
+pub struct LoginThrottle {
+    known: HashMap<String, FailureRecord>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Record {
+struct FailureRecord {
     wrong: u32,
     last: Instant,
     until: Instant,
 }
 
-impl Attempts {
+impl LoginThrottle {
     /// Returns the time until the next attempt is allowed; `None` if it is allowed now.
     pub fn wait(&self, user: &str, address: &str, now: Instant) -> Option<Duration> {
         let until = [key_of_user(user), key_of_address(address)]
@@ -43,7 +43,7 @@ impl Attempts {
     }
 
     /// Records a failed attempt.
-    pub fn wrong(&mut self, user: &str, address: &str, now: Instant) {
+    pub fn record_failure(&mut self, user: &str, address: &str, now: Instant) {
         self.note(key_of_user(user), FREE_OF_USER, now);
         self.note(key_of_address(address), FREE_OF_ADDRESS, now);
     }
@@ -62,7 +62,8 @@ impl Attempts {
                 return;
             }
         }
-        let record = self.known.entry(key).or_insert(Record { wrong: 0, last: now, until: now });
+        let record =
+            self.known.entry(key).or_insert(FailureRecord { wrong: 0, last: now, until: now });
         if now.duration_since(record.last) >= FORGET {
             record.wrong = 0;
         }
@@ -90,15 +91,15 @@ mod tests {
 
     #[test]
     fn waits_grow_and_end() {
-        let (mut attempts, begin) = (Attempts::default(), Instant::now());
+        let (mut attempts, begin) = (LoginThrottle::default(), Instant::now());
         for _ in 0..FREE_OF_USER - 1 {
-            attempts.wrong("li", "1.2.3.4", begin);
+            attempts.record_failure("li", "1.2.3.4", begin);
         }
         assert_eq!(attempts.wait("li", "1.2.3.4", begin), None);
-        attempts.wrong("li", "1.2.3.4", begin);
+        attempts.record_failure("li", "1.2.3.4", begin);
         assert_eq!(attempts.wait("li", "9.9.9.9", begin), Some(WAIT_MIN), "from anywhere");
         assert_eq!(attempts.wait("wang", "1.2.3.4", begin), None, "others may");
-        (0..20).for_each(|_| attempts.wrong("li", "1.2.3.4", begin));
+        (0..20).for_each(|_| attempts.record_failure("li", "1.2.3.4", begin));
         assert_eq!(attempts.wait("li", "9.9.9.9", begin), Some(WAIT_MAX));
         assert!(attempts.wait("wang", "1.2.3.4", begin).is_some(), "the address waits too");
         assert_eq!(attempts.wait("li", "9.9.9.9", begin + WAIT_MAX), None);
@@ -108,11 +109,12 @@ mod tests {
 
     #[test]
     fn invented_names_do_not_fill_the_memory() {
-        let (mut attempts, begin) = (Attempts::default(), Instant::now());
-        (0..2 * KNOWN_MAX).for_each(|number| attempts.wrong(&number.to_string(), "1.2.3.4", begin));
+        let (mut attempts, begin) = (LoginThrottle::default(), Instant::now());
+        (0..2 * KNOWN_MAX)
+            .for_each(|number| attempts.record_failure(&number.to_string(), "1.2.3.4", begin));
         assert!(attempts.known.len() <= KNOWN_MAX);
         assert!(attempts.wait("new", "1.2.3.4", begin).is_some());
-        attempts.wrong("later", "5.6.7.8", begin + FORGET);
+        attempts.record_failure("later", "5.6.7.8", begin + FORGET);
         assert_eq!(attempts.known.len(), 2);
     }
 }

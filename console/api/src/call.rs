@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
-use shardline_operations::{Operations, statistics::live::Sight};
+use shardline_operations::{Operations, statistics::live::StatementVisibility};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 /// Maximum length of a state recorded in the audit log, in bytes.
@@ -49,12 +49,12 @@ pub struct Call {
     pub(super) query: BTreeMap<String, String>,
     /// The request body.
     pub body: Bytes,
-    pub(super) notes: Mutex<Notes>,
+    pub(super) notes: Mutex<AuditDetails>,
 }
 
 /// Details of a change that its handler supplies for the audit log.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct AuditDetails {
     pub(super) target: Option<String>,
     pub(super) before: Option<String>,
     pub(super) after: Option<String>,
@@ -161,27 +161,29 @@ impl Call {
     }
 
     /// Returns how much statement detail the caller may see.
-    pub fn sight(&self) -> Sight {
+    pub fn statement_visibility(&self) -> StatementVisibility {
         match (self.may(Scope::Statements), self.may(Scope::Values)) {
-            (true, true) => Sight::Values,
-            (true, false) => Sight::Texts,
-            (false, _) => Sight::Counts,
+            (true, true) => StatementVisibility::Values,
+            (true, false) => StatementVisibility::Texts,
+            (false, _) => StatementVisibility::Counts,
         }
     }
 
     /// Sets the target of the change for the audit log.
-    pub fn note_target(&self, target: &str) {
+    pub fn audit_target(&self, target: &str) {
         self.notes.lock().target = Some(target.to_owned());
     }
 
     /// Records the state before the change for the audit log.
-    pub fn note_before(&self, state: &impl Serialize) {
-        self.notes.lock().before = serde_json::to_value(state).ok().map(|state| noted(&state));
+    pub fn audit_before(&self, state: &impl Serialize) {
+        self.notes.lock().before =
+            serde_json::to_value(state).ok().map(|state| format_for_audit(&state));
     }
 
     /// Records the state after the change for the audit log.
-    pub fn note_after(&self, state: &impl Serialize) {
-        self.notes.lock().after = serde_json::to_value(state).ok().map(|state| noted(&state));
+    pub fn audit_after(&self, state: &impl Serialize) {
+        self.notes.lock().after =
+            serde_json::to_value(state).ok().map(|state| format_for_audit(&state));
     }
 }
 
@@ -191,15 +193,15 @@ pub(super) fn parameters(query: Option<&str>) -> Result<BTreeMap<String, String>
     for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let wrong = || OperationError::usage(format!("invalid query parameter {pair:?}"));
-        let value = endpoint::decoded(&value.replace('+', " ")).ok_or_else(wrong)?;
-        all.insert(endpoint::decoded(name).ok_or_else(wrong)?, value);
+        let value = endpoint::percent_decode(&value.replace('+', " ")).ok_or_else(wrong)?;
+        all.insert(endpoint::percent_decode(name).ok_or_else(wrong)?, value);
     }
     Ok(all)
 }
 
 /// Formats a state for the audit log, with secrets masked and the length capped.
-pub(super) fn noted(state: &Value) -> String {
-    let text = masked(state).to_string();
+pub(super) fn format_for_audit(state: &Value) -> String {
+    let text = mask_secrets(state).to_string();
     if text.len() <= NOTED_BYTES_MAX {
         return text;
     }
@@ -207,17 +209,17 @@ pub(super) fn noted(state: &Value) -> String {
     format!("{}... ({} bytes)", &text[..cut], text.len())
 }
 
-fn masked(value: &Value) -> Value {
+fn mask_secrets(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
             let field = |(name, value): (&String, &Value)| {
                 let hidden = SECRETS.contains(&name.as_str()) && !value.is_null();
-                let value = if hidden { Value::from("***") } else { masked(value) };
+                let value = if hidden { Value::from("***") } else { mask_secrets(value) };
                 (name.clone(), value)
             };
             Value::Object(fields.iter().map(field).collect())
         }
-        Value::Array(items) => Value::Array(items.iter().map(masked).collect()),
+        Value::Array(items) => Value::Array(items.iter().map(mask_secrets).collect()),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
     }
 }
@@ -230,9 +232,9 @@ mod tests {
     #[test]
     fn secrets_are_not_noted() {
         let body = json!({"name": "li", "password": "hush", "more": [{"secret": "hush"}]});
-        let text = noted(&body);
+        let text = format_for_audit(&body);
         assert!(!text.contains("hush") && text.contains("li"), "{text}");
-        assert!(noted(&json!("x".repeat(9_000))).len() < 2_100);
+        assert!(format_for_audit(&json!("x".repeat(9_000))).len() < 2_100);
     }
 
     #[test]

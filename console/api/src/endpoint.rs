@@ -10,19 +10,19 @@ use shardline_model::access::Scope;
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc};
 
 /// The future that a handler returns.
-pub type Outcome = Pin<Box<dyn Future<Output = Result<Reply, OperationError>> + Send>>;
+pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, OperationError>> + Send>>;
 /// The function that handles a request.
-pub type Handler = Arc<dyn Fn(Arc<Call>) -> Outcome + Send + Sync>;
+pub type Handler = Arc<dyn Fn(Arc<Call>) -> HandlerFuture + Send + Sync>;
 /// Generates the JSON Schema of a request or response body.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 /// The access rule of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum AccessRule {
     /// No authentication required; used for login.
     Anyone,
     /// Any authenticated caller.
-    Known,
+    Authenticated,
     /// Callers with at least one of these scopes.
     Any(&'static [Scope]),
 }
@@ -48,7 +48,7 @@ pub struct Endpoint {
     /// Path under `/api/v1`, with parameters such as `{name}`. It may end in `:verb`.
     pub path: &'static str,
     /// Access rule.
-    pub rule: Rule,
+    pub rule: AccessRule,
     /// Equivalent CLI command.
     pub cli: &'static str,
     /// One-line summary for the API reference.
@@ -86,7 +86,7 @@ impl Endpoint {
     pub fn get<A: JsonSchema, F>(
         id: &'static str,
         path: &'static str,
-        rule: Rule,
+        rule: AccessRule,
         handler: fn(Arc<Call>) -> F,
     ) -> Self
     where
@@ -116,7 +116,7 @@ impl Endpoint {
     pub fn post<T: JsonSchema, A: JsonSchema, F>(
         id: &'static str,
         path: &'static str,
-        rule: Rule,
+        rule: AccessRule,
         handler: fn(Arc<Call>) -> F,
     ) -> Self
     where
@@ -149,7 +149,7 @@ impl Endpoint {
     }
 
     /// Marks the endpoint as starting a job: it returns 202 and honors `Idempotency-Key`.
-    pub fn makes_job(mut self) -> Self {
+    pub fn starts_job(mut self) -> Self {
         (self.status, self.keyed) = (202, true);
         self
     }
@@ -161,7 +161,7 @@ impl Endpoint {
     }
 
     /// Excludes a POST endpoint from automatic auditing, typically because it changes nothing.
-    pub fn unnoted(mut self) -> Self {
+    pub fn unaudited(mut self) -> Self {
         self.audited = false;
         self
     }
@@ -173,9 +173,9 @@ impl Endpoint {
     }
 
     /// Whether the endpoint requires two-person approval when that is enabled.
-    pub fn needs_two(&self) -> bool {
+    pub fn needs_approval(&self) -> bool {
         let changes = |scope: &Scope| matches!(scope, Scope::Change | Scope::Access);
-        let rule = matches!(self.rule, Rule::Any(scopes) if scopes.iter().any(changes));
+        let rule = matches!(self.rule, AccessRule::Any(scopes) if scopes.iter().any(changes));
         self.audited && !self.alone && rule
     }
 
@@ -208,7 +208,7 @@ impl Endpoint {
                 (None, None) => return Some(values),
                 (Some(mine), Some(part)) => match name_of(mine) {
                     Some(name) if !part.is_empty() => {
-                        values.insert(name, decoded(part)?);
+                        values.insert(name, percent_decode(part)?);
                     }
                     None if mine == part => {}
                     Some(_) | None => return None,
@@ -230,7 +230,7 @@ fn name_of(part: &'static str) -> Option<&'static str> {
 }
 
 /// Percent-decodes a path segment or a query component.
-pub(super) fn decoded(text: &str) -> Option<String> {
+pub(super) fn percent_decode(text: &str) -> Option<String> {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let is_valid = text.split('%').skip(1).all(is_escape);
     percent_decode_str(text).decode_utf8().ok().filter(|_| is_valid).map(String::from)
@@ -244,7 +244,7 @@ mod tests {
         async fn nothing(_: Arc<Call>) -> Result<Reply, OperationError> {
             Err(OperationError::usage("nothing"))
         }
-        Endpoint::get::<String, _>("x", path, Rule::Known, nothing)
+        Endpoint::get::<String, _>("x", path, AccessRule::Authenticated, nothing)
     }
 
     #[test]

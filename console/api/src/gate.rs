@@ -1,11 +1,11 @@
 //! The pipeline for every request: authentication, authorization, `If-Match`, audit, handler.
 
 use crate::{
-    Api, Refused,
-    call::{self, Call, Notes, Reply},
-    endpoint::{Endpoint, Rule},
-    identity::{Identity, LOCAL_USER, Via},
-    keys::{Begun, Remembered},
+    Api, ErrorResponse,
+    call::{self, AuditDetails, Call, Reply},
+    endpoint::{AccessRule, Endpoint},
+    idempotency::{KeyOutcome, KeyState},
+    identity::{AuthMethod, Identity, LOCAL_USER},
 };
 use axum::{
     body::to_bytes,
@@ -38,7 +38,7 @@ impl Api {
         let outcome = self.clone().pass(from, request).await;
         let mut response = match outcome {
             Ok(reply) => reply.into_response(),
-            Err(error) => Refused(error).into_response(),
+            Err(error) => ErrorResponse(error).into_response(),
         };
         let epoch = self.operations.access.plans_epoch();
         if let Ok(tag) = HeaderValue::from_str(&format!("\"{epoch}\"")) {
@@ -58,11 +58,11 @@ impl Api {
         let path = parts.uri.path();
         let path = path.strip_prefix("/api/v1").unwrap_or(path);
         let found = self.find(&parts.method, path);
-        let open = matches!(&found, Ok((endpoint, _)) if endpoint.rule == Rule::Anyone);
+        let open = matches!(&found, Ok((endpoint, _)) if endpoint.rule == AccessRule::Anyone);
         let session_key = cookie(headers).map(str::to_owned);
         let identity = match self.identify(headers, session_key.as_deref()) {
             Ok(identity) => identity,
-            Err(_) if open => nobody(),
+            Err(_) if open => anonymous(),
             Err(error) => return Err(error),
         };
         let (endpoint, values) = found?;
@@ -97,13 +97,13 @@ impl Api {
             path: values,
             query,
             body,
-            notes: Mutex::new(Notes::default()),
+            notes: Mutex::new(AuditDetails::default()),
         });
         match key_of(headers, &endpoint)? {
             Some(key) => {
                 // Spawned so that it completes if the caller disconnects; else the key stays in
                 // use.
-                let done = tokio::spawn(self.once(key, endpoint, call)).await;
+                let done = tokio::spawn(self.run_idempotent(key, endpoint, call)).await;
                 done.unwrap_or_else(|error| Err(broken(&error)))
             }
             None => self.run(endpoint, call).await,
@@ -165,18 +165,18 @@ impl Api {
 
     fn of_token(&self, token: &str) -> Option<Identity> {
         let hash = secret::hash(token);
-        if self.settings.local_token.is_some_and(|local| secret::same(&local, &hash)) {
-            return Some(Identity::new(LOCAL_USER, Role::Admin, Via::Local));
+        if self.settings.local_token.is_some_and(|local| secret::constant_time_eq(&local, &hash)) {
+            return Some(Identity::new(LOCAL_USER, Role::Admin, AuthMethod::Local));
         }
         let id = token.strip_prefix("sl_")?.split('_').next()?;
         let access = self.operations.access.access();
         let known = access.tokens.get(id)?;
         let user = access.users.get(&known.user).filter(|user| !user.disabled)?;
         let over = known.expires_unix_s.is_some_and(|end| end <= shardline_base::unix_s());
-        if over || !secret::same(&known.secret_hash, &hash) {
+        if over || !secret::constant_time_eq(&known.secret_hash, &hash) {
             return None;
         }
-        let mut identity = Identity::new(&user.name, user.role, Via::Token);
+        let mut identity = Identity::new(&user.name, user.role, AuthMethod::Token);
         identity.scopes.retain(|scope| known.scopes.contains(scope));
         identity.expires_unix_s = known.expires_unix_s;
         Some(identity)
@@ -228,7 +228,7 @@ impl Api {
     }
 
     /// Runs a request once per idempotency key, and replays the stored response to retries.
-    async fn once(
+    async fn run_idempotent(
         self: Arc<Self>,
         key: String,
         endpoint: Endpoint,
@@ -238,16 +238,16 @@ impl Api {
         let asked = secret::hash(&format!("{:?}{:?}", call.path, call.body));
         let begun = self.keys.lock().begin(&key, asked, Instant::now());
         match begun {
-            Begun::First => {}
-            Begun::Again(status, value) => {
+            KeyState::First => {}
+            KeyState::Again(status, value) => {
                 let status = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
                 return Ok(Reply::Json(status, value));
             }
-            Begun::Running => {
+            KeyState::Running => {
                 let message = "a request with this Idempotency-Key is still in progress";
                 return Err(OperationError::precondition("in_progress", message));
             }
-            Begun::Other => {
+            KeyState::Other => {
                 let message = "this Idempotency-Key was used for a different request";
                 return Err(OperationError::precondition("key_reused", message)
                     .hint("use a new key for each new request"));
@@ -256,9 +256,9 @@ impl Api {
         let outcome = self.clone().run(endpoint, call).await;
         let remembered = match &outcome {
             Ok(Reply::Json(status, value)) => {
-                Remembered::Done { status: status.as_u16(), value: value.clone() }
+                KeyOutcome::Done { status: status.as_u16(), value: value.clone() }
             }
-            Ok(Reply::Other(_)) | Err(_) => Remembered::Nothing,
+            Ok(Reply::Other(_)) | Err(_) => KeyOutcome::Nothing,
         };
         self.keys.lock().end(&key, remembered);
         outcome
@@ -274,18 +274,18 @@ impl Api {
         if !endpoint.audited {
             return (endpoint.handler)(call).await;
         }
-        let done = tokio::spawn(async move { self.run_noted(&endpoint, call).await });
+        let done = tokio::spawn(async move { self.run_audited(&endpoint, call).await });
         done.await.unwrap_or_else(|error| Err(broken(&error)))
     }
 
-    async fn run_noted(
+    async fn run_audited(
         &self,
         endpoint: &Endpoint,
         call: Arc<Call>,
     ) -> Result<Reply, OperationError> {
         let target: Vec<&str> = call.path.values().map(String::as_str).collect();
         let detail = match serde_json::from_slice(&call.body) {
-            Ok(body) => call::noted(&body),
+            Ok(body) => call::format_for_audit(&body),
             Err(_) => String::new(),
         };
         let mut note = AuditNote {
@@ -320,7 +320,7 @@ impl Api {
         match &outcome {
             Ok(Reply::Json(_, value)) => {
                 note.phase = AuditPhase::Done;
-                note.after = notes.after.or_else(|| Some(call::noted(value)));
+                note.after = notes.after.or_else(|| Some(call::format_for_audit(value)));
                 note.detail = String::new();
             }
             Ok(Reply::Other(_)) => note.phase = AuditPhase::Done,
@@ -341,8 +341,8 @@ fn broken(error: &tokio::task::JoinError) -> OperationError {
     OperationError::failed("broken_off", format!("the operation was aborted: {error}"))
 }
 
-fn nobody() -> Identity {
-    let mut nobody = Identity::new("", Role::Viewer, Via::Password);
+fn anonymous() -> Identity {
+    let mut nobody = Identity::new("", Role::Viewer, AuthMethod::Password);
     nobody.scopes.clear();
     nobody
 }
@@ -361,9 +361,9 @@ pub(super) fn unauthenticated(message: &str) -> OperationError {
 
 fn check_rule(endpoint: &Endpoint, identity: &Identity) -> Result<(), OperationError> {
     let scopes = match endpoint.rule {
-        Rule::Anyone | Rule::Known => return Ok(()),
-        Rule::Any(scopes) if identity.has_any(scopes) => return Ok(()),
-        Rule::Any(scopes) => scopes,
+        AccessRule::Anyone | AccessRule::Authenticated => return Ok(()),
+        AccessRule::Any(scopes) if identity.has_any(scopes) => return Ok(()),
+        AccessRule::Any(scopes) => scopes,
     };
     let names: Vec<&str> = scopes.iter().map(|scope| scope.name()).collect();
     let message = format!("permission denied for user {} (role {})", identity.user, identity.role);
@@ -398,7 +398,9 @@ fn check_origin(headers: &HeaderMap) -> Result<(), OperationError> {
 
 fn check_csrf(headers: &HeaderMap, identity: &Identity) -> Result<(), OperationError> {
     let told = headers.get(CSRF).and_then(|told| told.to_str().ok()).unwrap_or_default();
-    if !told.is_empty() && secret::same(&secret::hash(told), &secret::hash(&identity.csrf)) {
+    if !told.is_empty()
+        && secret::constant_time_eq(&secret::hash(told), &secret::hash(&identity.csrf))
+    {
         return Ok(());
     }
     Err(csrf("the X-CSRF-Token header is missing or invalid"))

@@ -12,7 +12,8 @@ pub const SQL_USER: &str = "sql";
 /// The authentication method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Via {
+#[serde(rename = "Via")]
+pub enum AuthMethod {
     /// A session started with a password.
     Password,
     /// A session started with a single-use login link.
@@ -23,22 +24,22 @@ pub enum Via {
     Local,
 }
 
-impl Via {
+impl AuthMethod {
     /// Returns the name used in JSON and in the audit log.
     pub fn name(self) -> &'static str {
         match self {
-            Via::Password => "password",
-            Via::Link => "link",
-            Via::Token => "token",
-            Via::Local => "local",
+            AuthMethod::Password => "password",
+            AuthMethod::Link => "link",
+            AuthMethod::Token => "token",
+            AuthMethod::Local => "local",
         }
     }
 
     /// Whether the credential is a cookie, which browsers send automatically.
     pub(super) fn is_session(self) -> bool {
         match self {
-            Via::Password | Via::Link => true,
-            Via::Token | Via::Local => false,
+            AuthMethod::Password | AuthMethod::Link => true,
+            AuthMethod::Token | AuthMethod::Local => false,
         }
     }
 }
@@ -53,7 +54,7 @@ pub struct Identity {
     /// Scopes granted to this request.
     pub scopes: Vec<Scope>,
     /// Authentication method.
-    pub via: Via,
+    pub via: AuthMethod,
     /// CSRF token that the session's POST requests must send; empty without a session.
     pub csrf: String,
     /// Expiry time of the session or token, in Unix seconds; `None` if it never expires.
@@ -62,7 +63,7 @@ pub struct Identity {
 
 impl Identity {
     /// Creates an identity with all the scopes of its role.
-    pub fn new(user: &str, role: Role, via: Via) -> Self {
+    pub fn new(user: &str, role: Role, via: AuthMethod) -> Self {
         let scopes = role.scopes().to_vec();
         let user = user.to_owned();
         Self { user, role, scopes, via, csrf: String::new(), expires_unix_s: None }
@@ -88,7 +89,7 @@ pub struct SessionInfo {
     /// Expiry time, in Unix seconds; null if it never expires.
     pub expires_unix_s: Option<u64>,
     /// Authentication method.
-    pub via: Via,
+    pub via: AuthMethod,
 }
 
 impl From<&Identity> for SessionInfo {

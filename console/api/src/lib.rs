@@ -7,7 +7,7 @@ pub mod endpoint;
 pub mod identity;
 
 pub mod attempts;
-pub mod keys;
+pub mod idempotency;
 pub mod logins;
 pub mod passwords;
 
@@ -20,7 +20,7 @@ pub mod openapi;
 pub mod server;
 pub mod web;
 
-use attempts::Attempts;
+use attempts::LoginThrottle;
 use axum::{
     Json, Router,
     extract::{ConnectInfo, Request, State},
@@ -30,7 +30,7 @@ use axum::{
     routing::{any, get},
 };
 use endpoint::Endpoint;
-use keys::Keys;
+use idempotency::IdempotencyKeys;
 use logins::Logins;
 use parking_lot::Mutex;
 use passwords::Passwords;
@@ -65,8 +65,8 @@ pub struct Api {
     endpoints: Vec<Endpoint>,
     passwords: Passwords,
     logins: Mutex<Logins>,
-    attempts: Mutex<Attempts>,
-    keys: Mutex<Keys>,
+    attempts: Mutex<LoginThrottle>,
+    keys: Mutex<IdempotencyKeys>,
     /// Limits the number of concurrent event streams.
     streams: Arc<Semaphore>,
 }
@@ -152,15 +152,15 @@ pub struct ProblemDocument {
 }
 
 /// An operation error that converts to an HTTP response.
-pub(crate) struct Refused(pub(crate) OperationError);
+pub(crate) struct ErrorResponse(pub(crate) OperationError);
 
-impl From<OperationError> for Refused {
+impl From<OperationError> for ErrorResponse {
     fn from(error: OperationError) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         let error = self.0;
         let status = error.problem.http_status();

@@ -1,7 +1,7 @@
 //! The HTTP port's listener: plain TCP is allowed on loopback, and TLS is required elsewhere.
 
 use axum::serve::Listener;
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
 use std::{fs, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
@@ -54,14 +54,14 @@ pub async fn listen(address: SocketAddr, tls: Option<&AdminTls>) -> Result<Admin
         let message = format!(
             "cannot listen on {address}: a non-loopback address requires a TLS certificate"
         );
-        return Err(Failure::new(Reason::Usage, message)
+        return Err(Failure::new(ExitReason::Usage, message)
             .hint("pass --admin-tls-cert and --admin-tls-key, or listen on 127.0.0.1"));
     }
     let listener = TcpListener::bind(address).await.map_err(|error| {
         let holder = shardline_local::ports::holder(address.port());
         let holder =
             holder.map_or_else(String::new, |holder| format!("; the port is in use by {holder}"));
-        Failure::new(Reason::Failed, format!("cannot listen on {address}: {error}{holder}"))
+        Failure::new(ExitReason::Failed, format!("cannot listen on {address}: {error}{holder}"))
     })?;
     Ok(match acceptor {
         Some(acceptor) => AdminListener::Tls(listener, acceptor),
@@ -72,7 +72,7 @@ pub async fn listen(address: SocketAddr, tls: Option<&AdminTls>) -> Result<Admin
 fn acceptor(tls: &AdminTls) -> Result<TlsAcceptor, Failure> {
     let read = |path: &PathBuf| {
         fs::read(path).map_err(|error| {
-            Failure::new(Reason::Usage, format!("cannot read {}: {error}", path.display()))
+            Failure::new(ExitReason::Usage, format!("cannot read {}: {error}", path.display()))
         })
     };
     let (chain_pem, key_pem) = (read(&tls.certificate)?, read(&tls.key)?);
@@ -80,7 +80,7 @@ fn acceptor(tls: &AdminTls) -> Result<TlsAcceptor, Failure> {
         shardline_wire::tls::server_config(&chain_pem, &key_pem, None).map_err(|error| {
             let path = tls.certificate.display();
             Failure::new(
-                Reason::Usage,
+                ExitReason::Usage,
                 format!("cannot load the certificate {path}: {}", chain(&error)),
             )
         })?;

@@ -1,7 +1,7 @@
 //! Browser sessions and single-use login links. They are held in this process's memory, so users
 //! must log in again on another process and after a restart. No I/O.
 
-use crate::identity::Via;
+use crate::identity::AuthMethod;
 use shardline_admin::{
     error::OperationError,
     secret::{self, SecretHash},
@@ -27,7 +27,7 @@ pub struct LoginSession {
     /// User name.
     pub user: String,
     /// How the user logged in.
-    pub via: Via,
+    pub via: AuthMethod,
     /// CSRF token that POST requests must send.
     pub csrf: String,
     /// Version of the user record; a newer one ends the session. `None` for the local user.
@@ -53,7 +53,7 @@ impl Logins {
     pub fn begin(
         &mut self,
         user: &str,
-        via: Via,
+        via: AuthMethod,
         since: Option<Epoch>,
         now: Instant,
         now_unix_s: u64,
@@ -68,12 +68,12 @@ impl Logins {
         let session = LoginSession {
             user: user.to_owned(),
             via,
-            csrf: secret::fresh()?,
+            csrf: secret::generate()?,
             since,
             ends: now + SESSION_LIFE,
             ends_unix_s: now_unix_s + SESSION_LIFE.as_secs(),
         };
-        let key = secret::fresh()?;
+        let key = secret::generate()?;
         self.sessions.insert(secret::hash(&key), session.clone());
         Ok((key, session))
     }
@@ -104,7 +104,7 @@ impl Logins {
         if self.links.len() >= LINKS_MAX {
             self.links.remove(0);
         }
-        let link = secret::fresh()?;
+        let link = secret::generate()?;
         self.links.push((secret::hash(&link), now + LINK_LIFE));
         Ok(link)
     }
@@ -112,7 +112,7 @@ impl Logins {
     /// Consumes a login link and returns whether it was valid.
     pub fn use_link(&mut self, link: &str, now: Instant) -> bool {
         let hash = secret::hash(link);
-        let found = self.links.iter().position(|(known, _)| secret::same(known, &hash));
+        let found = self.links.iter().position(|(known, _)| secret::constant_time_eq(known, &hash));
         found.is_some_and(|at| self.links.remove(at).1 > now)
     }
 }
@@ -136,7 +136,7 @@ mod tests {
     fn sessions_end_and_make_room() {
         let (mut logins, now) = (Logins::default(), Instant::now());
         let begin = |logins: &mut Logins, at| {
-            logins.begin("li", Via::Password, Some(Epoch(3)), at, 0).expect("session").0
+            logins.begin("li", AuthMethod::Password, Some(Epoch(3)), at, 0).expect("session").0
         };
         let first = begin(&mut logins, now);
         assert_eq!(logins.find(&first, now).map(|session| session.user.as_str()), Some("li"));

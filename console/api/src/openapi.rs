@@ -2,7 +2,7 @@
 
 use crate::{
     ProblemDocument,
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use axum::http::Method;
 use schemars::{SchemaGenerator, generate::SchemaSettings};
@@ -93,8 +93,8 @@ fn operation(endpoint: &Endpoint, schemas: &mut SchemaGenerator, problem: &Value
         "responses": responses,
         "x-cli": endpoint.cli,
         "x-scopes": match endpoint.rule {
-            Rule::Anyone | Rule::Known => Vec::new(),
-            Rule::Any(scopes) => scopes.iter().map(|scope| scope.name()).collect(),
+            AccessRule::Anyone | AccessRule::Authenticated => Vec::new(),
+            AccessRule::Any(scopes) => scopes.iter().map(|scope| scope.name()).collect(),
         },
     });
     if let Some(takes) = endpoint.takes {
@@ -102,7 +102,7 @@ fn operation(endpoint: &Endpoint, schemas: &mut SchemaGenerator, problem: &Value
         all["requestBody"] =
             json!({"required": true, "content": {"application/json": {"schema": schema}}});
     }
-    if endpoint.rule == Rule::Anyone {
+    if endpoint.rule == AccessRule::Anyone {
         all["security"] = json!([]);
     }
     all

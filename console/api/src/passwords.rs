@@ -35,7 +35,7 @@ impl Passwords {
         Ok(Self {
             turns: Arc::new(Semaphore::new(AT_ONCE)),
             queue: Arc::new(Semaphore::new(WAITERS_MAX)),
-            nobody: hashed("nobody has this password")?.into(),
+            nobody: hash_password("nobody has this password")?.into(),
         })
     }
 
@@ -45,7 +45,7 @@ impl Passwords {
     /// The password is too short or too long, or the queue is full.
     pub async fn hash(&self, password: String) -> Result<String, OperationError> {
         check(&password)?;
-        self.work(move || hashed(&password)).await?
+        self.work(move || hash_password(&password)).await?
     }
 
     /// Whether `password` matches `hash`; always false if `hash` is `None`.
@@ -103,7 +103,7 @@ pub fn check(password: &str) -> Result<(), OperationError> {
     Ok(())
 }
 
-fn hashed(password: &str) -> Result<String, OperationError> {
+fn hash_password(password: &str) -> Result<String, OperationError> {
     let hash = Argon2::default().hash_password(password.as_bytes());
     hash.map(|hash| hash.to_string())
         .map_err(|error| OperationError::failed("password", error.to_string()))

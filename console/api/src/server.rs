@@ -48,7 +48,7 @@ impl Readiness {
 }
 
 #[derive(Clone)]
-struct Shared {
+struct AdminState {
     readiness: Readiness,
     telemetry: Telemetry,
     api: Option<Arc<Api>>,
@@ -64,7 +64,7 @@ pub async fn serve(
     shutdown: Shutdown,
 ) -> std::io::Result<()> {
     let shared =
-        Shared { readiness, telemetry, api: api.clone(), open_metrics: !listener.has_tls() };
+        AdminState { readiness, telemetry, api: api.clone(), open_metrics: !listener.has_tls() };
     let routes = Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
@@ -85,7 +85,7 @@ pub async fn serve(
     }
 }
 
-async fn ready(State(shared): State<Shared>) -> (StatusCode, &'static str) {
+async fn ready(State(shared): State<AdminState>) -> (StatusCode, &'static str) {
     if shared.readiness.get() {
         (StatusCode::OK, "ready\n")
     } else {
@@ -93,7 +93,7 @@ async fn ready(State(shared): State<Shared>) -> (StatusCode, &'static str) {
     }
 }
 
-async fn metrics(State(shared): State<Shared>, headers: HeaderMap) -> Response {
+async fn metrics(State(shared): State<AdminState>, headers: HeaderMap) -> Response {
     let known = |api: &Arc<Api>| api.permits(&headers, Scope::Read);
     if !shared.open_metrics && !shared.api.as_ref().is_some_and(known) {
         let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];

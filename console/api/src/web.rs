@@ -1,7 +1,7 @@
 //! Serves the web console's static files, which are embedded in the binary, with cache headers. All
 //! cluster data comes from the API.
 
-use crate::Refused;
+use crate::ErrorResponse;
 use axum::{
     Router,
     body::{Body, Bytes},
@@ -61,7 +61,7 @@ async fn answer(
         path => path,
     };
     let Some(asset) = assets.get(path) else {
-        return Refused(OperationError::not_found("page", uri.path())).into_response();
+        return ErrorResponse(OperationError::not_found("page", uri.path())).into_response();
     };
     if method != Method::GET && method != Method::HEAD {
         return (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD")]).into_response();

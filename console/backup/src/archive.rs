@@ -3,10 +3,10 @@
 //! cluster as if all hosts had lost power at that point; the proxies' crash recovery does the rest.
 //! See `docs/operations/backup.md`.
 
-pub mod place;
+pub mod directory;
 pub mod record;
 
-pub mod route;
+pub mod replay_plan;
 
 pub mod tools;
 
@@ -17,12 +17,12 @@ pub mod dump;
 pub mod follow;
 mod points;
 
-pub mod copies;
-pub mod keeper;
+pub mod archiver;
+pub mod mirror;
 
 mod accounts;
+mod binlog_window;
+mod consistent_cut;
 mod files;
-mod trail;
-mod whole;
 
-pub mod bring;
+pub mod restore;

@@ -2,28 +2,28 @@
 //! Backup and restore both go through a proxy, so a backup can be restored onto a different set of
 //! shards. See `docs/operations/backup.md`.
 
-pub mod content;
+pub mod checksum;
 pub mod value;
 
 pub mod bucket;
+pub mod encryption;
 pub mod manifest;
 pub mod part;
 pub mod progress;
-pub mod seal;
 pub mod store;
 
-pub(crate) mod crew;
 pub mod session;
+pub(crate) mod worker_pool;
 
-pub mod moment;
 mod slice;
+pub mod snapshot;
 
 pub mod check;
 pub mod configuration;
 pub mod take;
 
 mod load;
-mod spread;
+mod row_router;
 
 pub mod compare;
 pub mod restore;

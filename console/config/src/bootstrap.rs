@@ -5,20 +5,20 @@ use crate::{
     Seed,
     seed::{SeedShard, SeedUser},
 };
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
 use shardline_meta_client::MetaClient;
 use shardline_model::{
-    catalog::{Apart, ServerAddress, Shard, User},
+    catalog::{ServerAddress, Shard, ShardStatus, User},
     change::Change,
     id::ShardId,
-    rights::Rights,
+    privileges::AccountPrivileges,
 };
 use shardline_mysql::password::{has_password, with_password};
 use std::sync::Arc;
 
 /// Proposes the changes that bring the catalog in line with `seed`.
-pub async fn sow(meta: &MetaClient, seed: &Seed) -> Result<(), Failure> {
+pub async fn apply_seed(meta: &MetaClient, seed: &Seed) -> Result<(), Failure> {
     propose(meta, changes(&meta.catalog(), seed)?).await
 }
 
@@ -26,7 +26,10 @@ pub async fn sow(meta: &MetaClient, seed: &Seed) -> Result<(), Failure> {
 pub async fn propose(meta: &MetaClient, changes: Vec<Change>) -> Result<(), Failure> {
     for change in changes {
         meta.propose(change).await.map_err(|error| {
-            Failure::new(Reason::Failed, format!("cannot bootstrap the catalog: {}", chain(&error)))
+            Failure::new(
+                ExitReason::Failed,
+                format!("cannot bootstrap the catalog: {}", chain(&error)),
+            )
         })?;
     }
     Ok(())
@@ -51,12 +54,12 @@ pub fn changes(
             None => {
                 changes.push(Change::AddShard { name, primary, replicas });
                 last += 1;
-                let apart = wanted.computes.then_some(Apart::Computing);
+                let apart = wanted.computes.then_some(ShardStatus::Computing);
                 let id = ShardId(last);
                 changes.extend(apart.map(|apart| Change::SetApart { id, apart: Some(apart) }));
             }
             Some(shard) => {
-                let (primary, replicas) = corrected(shard, wanted);
+                let (primary, replicas) = current_addresses(shard, wanted);
                 if shard.primary != primary || shard.replicas != replicas {
                     changes.push(Change::UpdateShard { id: shard.id, name, primary, replicas });
                 }
@@ -86,7 +89,7 @@ pub fn changes(
 
 /// Returns a shard's current primary and replica addresses. Local servers are matched by socket and
 /// keep their catalog roles; a shard without replicas takes the seed's addresses.
-fn corrected(shard: &Shard, wanted: &SeedShard) -> (ServerAddress, Vec<ServerAddress>) {
+fn current_addresses(shard: &Shard, wanted: &SeedShard) -> (ServerAddress, Vec<ServerAddress>) {
     if shard.replicas.is_empty() {
         return (wanted.primary.clone(), wanted.replicas.clone());
     }
@@ -108,14 +111,17 @@ pub fn user(known: Option<&User>, wanted: &SeedUser) -> Result<User, Failure> {
         }
         (None, None) => {
             let message = format!("new user {} has no password", wanted.name);
-            return Err(Failure::new(Reason::Usage, message)
+            return Err(Failure::new(ExitReason::Usage, message)
                 .hint("write password: ${NAME}, or password: \"\" for none"));
         }
         (known, Some(password)) => {
-            let new =
-                || User { name: wanted.name.clone(), rights: Rights::all(), ..User::default() };
+            let new = || User {
+                name: wanted.name.clone(),
+                rights: AccountPrivileges::all(),
+                ..User::default()
+            };
             with_password(known.cloned().unwrap_or_else(new), password)
-                .map_err(|error| Failure::new(Reason::Failed, chain(&error)))?
+                .map_err(|error| Failure::new(ExitReason::Failed, chain(&error)))?
         }
     };
     let rights = wanted.rights.clone().unwrap_or_else(|| user.rights.clone());

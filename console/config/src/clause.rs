@@ -1,7 +1,7 @@
 //! Converts a table entry in `cluster.yaml` to the equivalent SQL sharding clause, so that a single
 //! grammar defines what a rule means.
 
-use crate::file::{ListSpec, RangeSpec, TableSpec, Values};
+use crate::file::{KeyValue, ListSpec, RangeSpec, TableSpec};
 use shardline_model::sql::{quote_identifier, quote_string};
 
 /// Maximum number of shard key columns in a rule. The catalog does the remaining checks.
@@ -85,7 +85,9 @@ fn function_and_columns(text: &str) -> Result<(String, Vec<String>), String> {
 fn range_unit(range: &RangeSpec, columns: usize) -> Result<String, String> {
     let bound = match &range.less_than {
         None => "MAXVALUE".to_owned(),
-        Some(Values::Text(text)) if text.eq_ignore_ascii_case("maxvalue") => "MAXVALUE".to_owned(),
+        Some(KeyValue::Text(text)) if text.eq_ignore_ascii_case("maxvalue") => {
+            "MAXVALUE".to_owned()
+        }
         Some(values) => literals(values, columns, false)?,
     };
     Ok(format!("VALUES LESS THAN ({bound}) ON {}", name(&range.on)?))
@@ -101,9 +103,9 @@ fn list_unit(list: &ListSpec, columns: usize) -> Result<String, String> {
 }
 
 /// Renders one key as SQL literals: `1` or `1, 'a'`. `grouped` parenthesizes a composite key.
-fn literals(values: &Values, columns: usize, grouped: bool) -> Result<String, String> {
+fn literals(values: &KeyValue, columns: usize, grouped: bool) -> Result<String, String> {
     let parts = match values {
-        Values::Many(parts) => parts.iter().map(literal).collect::<Result<Vec<_>, _>>()?,
+        KeyValue::Many(parts) => parts.iter().map(literal).collect::<Result<Vec<_>, _>>()?,
         one => vec![literal(one)?],
     };
     if parts.len() != columns {
@@ -113,11 +115,11 @@ fn literals(values: &Values, columns: usize, grouped: bool) -> Result<String, St
     Ok(if grouped && columns > 1 { format!("({text})") } else { text })
 }
 
-fn literal(value: &Values) -> Result<String, String> {
+fn literal(value: &KeyValue) -> Result<String, String> {
     match value {
-        Values::Integer(number) => Ok(number.to_string()),
-        Values::Text(text) => Ok(quote_string(text)),
-        Values::Many(_) => Err("a key value cannot be a list of lists".into()),
+        KeyValue::Integer(number) => Ok(number.to_string()),
+        KeyValue::Text(text) => Ok(quote_string(text)),
+        KeyValue::Many(_) => Err("a key value cannot be a list of lists".into()),
     }
 }
 

@@ -46,7 +46,7 @@ pub fn password_in(text: &str) -> &str {
 }
 
 /// Reads a file from the local disk.
-pub fn of_disk(path: &Path) -> Result<String, String> {
+pub fn read_from_disk(path: &Path) -> Result<String, String> {
     std::fs::read_to_string(path).map_err(|error| error.to_string())
 }
 

@@ -1,12 +1,12 @@
 //! Exports the catalog as a `cluster.yaml`. Planning the export against the same catalog yields no
 //! steps. Passwords are omitted; an account declared without one keeps its current password.
 
-use crate::{SharedSettings, file::API_VERSION, step::Kind};
+use crate::{SharedSettings, file::API_VERSION, step::StepKind};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, TableRule, User},
     key::Literal,
-    rights::{self, Grant, Privileges, Rights},
-    roles::{Admission, Membership, Requirement},
+    privileges::{self, AccountPrivileges, Grant, Privileges},
+    roles::{LoginPolicy, Membership, Requirement},
     sql::quote_identifier,
 };
 use shardline_router::{
@@ -37,7 +37,7 @@ pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
         line(format!("cluster: {}", scalar(&catalog.cluster)));
     }
     match local {
-        true => line(format!("shards: {}", catalog.shards_for_rows())),
+        true => line(format!("shards: {}", catalog.data_shard_count())),
         false => shards(catalog, &mut line),
     }
     databases(catalog, &mut line)?;
@@ -48,7 +48,7 @@ pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
         }
     }
     let shared = SharedSettings::of(catalog).texts();
-    for (kind, section) in [(Kind::Limit, "limits"), (Kind::Setting, "settings")] {
+    for (kind, section) in [(StepKind::Limit, "limits"), (StepKind::Setting, "settings")] {
         let mut its = shared.iter().filter(|((one, _), _)| *one == kind).peekable();
         if its.peek().is_some() {
             line(format!("{section}:"));
@@ -64,13 +64,13 @@ pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
 /// Renders an account's fields, except its password.
 fn account(user: &User) -> String {
     let mut fields = Vec::new();
-    let Admission { is_role, is_locked, requires } = &user.admission;
+    let LoginPolicy { is_role, is_locked, requires } = &user.admission;
     fields.extend(is_role.then(|| "role: true".to_owned()));
     fields.extend(is_locked.then(|| "locked: true".to_owned()));
     if *requires != Requirement::Nothing {
         fields.push(format!("require: {}", scalar(&requires.text())));
     }
-    if user.rights != rights::EVERYTHING {
+    if user.rights != privileges::EVERYTHING {
         let lines: Vec<String> = lines(&user.rights).iter().map(|line| scalar(line)).collect();
         fields.push(format!("rights: [{}]", lines.join(", ")));
     }
@@ -78,7 +78,7 @@ fn account(user: &User) -> String {
 }
 
 /// Renders privileges in GRANT syntax, one string per grant or role.
-pub fn lines(rights: &Rights) -> Vec<String> {
+pub fn lines(rights: &AccountPrivileges) -> Vec<String> {
     let line = |grant: &Grant| match grant.privileges.contains(Privileges::GRANT_OPTION) {
         true => format!("{grant} WITH GRANT OPTION"),
         false => grant.to_string(),
@@ -106,7 +106,7 @@ fn shards(catalog: &Catalog, line: &mut impl FnMut(String)) {
         if let Some(socket) = &shard.primary.socket {
             fields.push(format!("socket: {}", scalar(&socket.replace('$', "$$"))));
         }
-        if catalog.is_computing(shard.id) {
+        if catalog.is_compute_node(shard.id) {
             fields.push("compute: true".to_owned());
         }
         line(format!("  {}: {{{}}}", scalar(&shard.name), fields.join(", ")));

@@ -1,7 +1,7 @@
 //! The schema of `cluster.yaml`, and the validation that serde cannot do.
 
 use crate::{
-    Fault, clause,
+    ValidationError, clause,
     environment::References,
     hosts::{self, HostSpec},
     settings::{Limits, PoliciesSpec, SettingsSpec},
@@ -10,8 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de};
 use serde_saphyr::Spanned;
 use shardline_model::{
-    rights::Rights,
-    roles::{Admission, Requirement},
+    privileges::AccountPrivileges,
+    roles::{LoginPolicy, Requirement},
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -173,7 +173,7 @@ pub struct TableSpec {
 #[serde(deny_unknown_fields)]
 pub struct RangeSpec {
     /// Exclusive upper bound, with one value per key column. Omit it for MAXVALUE.
-    pub less_than: Option<Values>,
+    pub less_than: Option<KeyValue>,
     /// Name of the shard that stores this range.
     pub on: String,
 }
@@ -184,7 +184,7 @@ pub struct RangeSpec {
 pub struct ListSpec {
     /// The shard key values in this list.
     #[serde(rename = "in")]
-    pub values: Vec<Values>,
+    pub values: Vec<KeyValue>,
     /// Name of the shard that stores these values.
     pub on: String,
 }
@@ -192,39 +192,40 @@ pub struct ListSpec {
 /// A shard key value: a scalar, or a list with one value per key column.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
-pub enum Values {
+#[schemars(rename = "Values")]
+pub enum KeyValue {
     /// An integer.
     Integer(i128),
     /// A string, date or decimal.
     Text(String),
     /// One value per column of a composite key.
-    Many(Vec<Values>),
+    Many(Vec<KeyValue>),
 }
 
-impl<'de> Deserialize<'de> for Values {
+impl<'de> Deserialize<'de> for KeyValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct OneOrMany;
         impl<'de> de::Visitor<'de> for OneOrMany {
-            type Value = Values;
+            type Value = KeyValue;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str("an integer, a string (quote decimals and dates), or a list of these")
             }
 
-            fn visit_i64<E: de::Error>(self, number: i64) -> Result<Values, E> {
-                Ok(Values::Integer(number.into()))
+            fn visit_i64<E: de::Error>(self, number: i64) -> Result<KeyValue, E> {
+                Ok(KeyValue::Integer(number.into()))
             }
 
-            fn visit_u64<E: de::Error>(self, number: u64) -> Result<Values, E> {
-                Ok(Values::Integer(number.into()))
+            fn visit_u64<E: de::Error>(self, number: u64) -> Result<KeyValue, E> {
+                Ok(KeyValue::Integer(number.into()))
             }
 
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Values, E> {
-                Ok(Values::Text(text.to_owned()))
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<KeyValue, E> {
+                Ok(KeyValue::Text(text.to_owned()))
             }
 
-            fn visit_seq<A: de::SeqAccess<'de>>(self, seq: A) -> Result<Values, A::Error> {
-                Vec::deserialize(de::value::SeqAccessDeserializer::new(seq)).map(Values::Many)
+            fn visit_seq<A: de::SeqAccess<'de>>(self, seq: A) -> Result<KeyValue, A::Error> {
+                Vec::deserialize(de::value::SeqAccessDeserializer::new(seq)).map(KeyValue::Many)
             }
         }
         deserializer.deserialize_any(OneOrMany)
@@ -253,9 +254,9 @@ pub struct UserSpec {
 
 impl UserSpec {
     /// Returns the login restrictions. Unset fields take the default if `usual`, else `known`.
-    pub fn admission(&self, known: &Admission, usual: bool) -> Admission {
-        let known = if usual { &Admission::default() } else { known };
-        Admission {
+    pub fn admission(&self, known: &LoginPolicy, usual: bool) -> LoginPolicy {
+        let known = if usual { &LoginPolicy::default() } else { known };
+        LoginPolicy {
             is_role: self.role.unwrap_or(known.is_role),
             is_locked: self.locked.unwrap_or(known.is_locked),
             requires: self
@@ -276,7 +277,7 @@ impl TryFrom<String> for RequirementSpec {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let requirement = shardline_router::rights::requirement(&text);
+        let requirement = shardline_router::privileges::requirement(&text);
         requirement.map(Self).map_err(|refusal| format!("{}; {}", refusal.reason, refusal.hint))
     }
 }
@@ -285,13 +286,13 @@ impl TryFrom<String> for RequirementSpec {
 #[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
 #[serde(try_from = "Vec<String>")]
 #[schemars(with = "Vec<String>")]
-pub struct RightsSpec(pub Rights);
+pub struct RightsSpec(pub AccountPrivileges);
 
 impl TryFrom<Vec<String>> for RightsSpec {
     type Error = String;
 
     fn try_from(lines: Vec<String>) -> Result<Self, String> {
-        let rights = shardline_router::rights::of_lines(&lines);
+        let rights = shardline_router::privileges::parse_grant_lines(&lines);
         rights.map(Self).map_err(|refusal| format!("{}; {}", refusal.reason, refusal.hint))
     }
 }
@@ -309,10 +310,10 @@ impl ClusterFile {
     }
 
     /// Expands environment variables, reads password files and resolves host names.
-    pub(super) fn resolve(&mut self, references: &References<'_>) -> Result<(), Fault> {
+    pub(super) fn resolve(&mut self, references: &References<'_>) -> Result<(), ValidationError> {
         for (name, user) in &mut self.users {
-            let place = Fault::at(user, String::new()).place;
-            let fault = |message| Fault { place, message };
+            let place = ValidationError::at(user, String::new()).place;
+            let fault = |message| ValidationError { place, message };
             let spec = &mut user.value;
             spec.password = match (spec.password.take(), &spec.password_file) {
                 (Some(_), Some(_)) => {
@@ -326,13 +327,13 @@ impl ClusterFile {
             };
         }
         if let Some(shards) = &mut self.shards {
-            let place = Fault::at(shards, String::new()).place;
-            let fault = |message| Fault { place, message };
+            let place = ValidationError::at(shards, String::new()).place;
+            let fault = |message| ValidationError { place, message };
             if let ShardsSpec::Servers(servers) = &mut shards.value {
                 for shard in servers.values_mut() {
                     for address in shard.replicas.iter_mut().chain([&mut shard.primary]) {
                         *address = references.expand(address).map_err(fault)?;
-                        if let Some(known) = hosts::named(&self.hosts, address) {
+                        if let Some(known) = hosts::resolve_host_name(&self.hosts, address) {
                             *address = known;
                         }
                     }
@@ -346,36 +347,38 @@ impl ClusterFile {
     }
 
     /// Validates the constraints that deserialization does not enforce.
-    pub(super) fn check(&self) -> Result<(), Fault> {
+    pub(super) fn check(&self) -> Result<(), ValidationError> {
         if let Some(shards) = &self.shards
             && let ShardsSpec::Servers(servers) = &shards.value
         {
             if servers.is_empty() {
-                return Err(Fault::at(shards, "a cluster needs at least one shard"));
+                return Err(ValidationError::at(shards, "a cluster needs at least one shard"));
             }
             for (name, shard) in servers {
                 for address in shard.replicas.iter().chain([&shard.primary]) {
-                    crate::seed::server_address(address, None)
-                        .map_err(|message| Fault::at(shards, format!("shard {name}: {message}")))?;
+                    crate::seed::server_address(address, None).map_err(|message| {
+                        ValidationError::at(shards, format!("shard {name}: {message}"))
+                    })?;
                 }
             }
         }
         for database in self.databases.values() {
             for (name, table) in &database.value.tables {
-                clause::render(&table.value)
-                    .map_err(|message| Fault::at(table, format!("table {name}: {message}")))?;
+                clause::render(&table.value).map_err(|message| {
+                    ValidationError::at(table, format!("table {name}: {message}"))
+                })?;
             }
         }
         Ok(())
     }
 
     /// Returns the number of local shards, or `None` if the file has no `shards` key.
-    pub fn local_shards(&self) -> Result<Option<u32>, Fault> {
+    pub fn local_shards(&self) -> Result<Option<u32>, ValidationError> {
         match &self.shards {
             None => Ok(None),
             Some(shards) => match &shards.value {
                 ShardsSpec::Local(count) => Ok(Some(*count)),
-                ShardsSpec::Servers(_) => Err(Fault::at(
+                ShardsSpec::Servers(_) => Err(ValidationError::at(
                     shards,
                     "shards lists server addresses, but `shardline up` starts its own servers: \
                      write `shards: 3`, or use the file with `shardline meta --bootstrap`",

@@ -29,7 +29,10 @@ pub struct HostSpec {
 }
 
 /// Replaces the host name in an address such as `db1:3306` with its IP; `None` if it is unknown.
-pub(super) fn named(hosts: &BTreeMap<String, HostSpec>, address: &str) -> Option<String> {
+pub(super) fn resolve_host_name(
+    hosts: &BTreeMap<String, HostSpec>,
+    address: &str,
+) -> Option<String> {
     let (name, port) = address.rsplit_once(':')?;
     Some(SocketAddr::new(hosts.get(name)?.address, port.parse().ok()?).to_string())
 }

@@ -22,7 +22,7 @@ pub use settings::{
     SharedSettings,
 };
 
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
 use std::path::{Path, PathBuf};
 
@@ -65,14 +65,14 @@ pub enum ConfigError {
 
 /// A validation error at a position in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct ValidationError {
     /// 1-based line and column.
     pub place: (u64, u64),
     /// Description of the problem and how to fix it.
     pub message: String,
 }
 
-impl Fault {
+impl ValidationError {
     /// Creates a fault at the position of `value`.
     pub fn at<T>(value: &serde_saphyr::Spanned<T>, message: impl Into<String>) -> Self {
         Self { place: place_of(&value.referenced), message: message.into() }
@@ -94,12 +94,12 @@ pub fn load(
     path: &Path,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<ClusterFile, ConfigError> {
-    let text = text_of(path)?;
+    let text = read_text(path)?;
     parse(&text, variable).map_err(|fault| fault.in_file(path))
 }
 
 /// Reads a cluster file, rejecting one that exceeds the size limit.
-pub fn text_of(path: &Path) -> Result<String, ConfigError> {
+pub fn read_text(path: &Path) -> Result<String, ConfigError> {
     let read = |source| ConfigError::Read { path: path.to_owned(), source };
     let bytes = std::fs::metadata(path).map_err(read)?.len();
     if bytes > FILE_BYTES_MAX {
@@ -109,23 +109,28 @@ pub fn text_of(path: &Path) -> Result<String, ConfigError> {
 }
 
 /// Parses and validates a cluster file's text. Password files are read from the local disk.
-pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<ClusterFile, Fault> {
-    parse_with(text, &References { variable: &variable, file: &environment::of_disk })
+pub fn parse(
+    text: &str,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<ClusterFile, ValidationError> {
+    parse_with(text, &References { variable: &variable, file: &environment::read_from_disk })
 }
 
 /// Like [`parse`], but resolves variables and password files through `references`.
-pub fn parse_with(text: &str, references: &References<'_>) -> Result<ClusterFile, Fault> {
+pub fn parse_with(text: &str, references: &References<'_>) -> Result<ClusterFile, ValidationError> {
     check_api_version(text)?;
     let mut file: ClusterFile = from_yaml(text).map_err(|error| {
         let error = error.without_snippet();
-        Fault {
+        ValidationError {
             place: error.location().map_or((1, 1), |location| place_of(&location)),
             message: message_without_place(&error.to_string()),
         }
     })?;
     file.resolve(references)?;
     file.check()?;
-    file.limits.check().map_err(|message| Fault { place: place_of_limits(text), message })?;
+    file.limits
+        .check()
+        .map_err(|message| ValidationError { place: place_of_limits(text), message })?;
     Ok(file)
 }
 
@@ -138,7 +143,7 @@ fn place_of_limits(text: &str) -> (u64, u64) {
 }
 
 /// Checks `apiVersion` first, so that a newer file is not rejected for its unknown keys.
-fn check_api_version(text: &str) -> Result<(), Fault> {
+fn check_api_version(text: &str) -> Result<(), ValidationError> {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Mark {
@@ -150,7 +155,7 @@ fn check_api_version(text: &str) -> Result<(), Fault> {
             let message = format!(
                 "apiVersion must be {supported}: this build of Shardline does not support {found:?}"
             );
-            Err(Fault::at(&api_version, message))
+            Err(ValidationError::at(&api_version, message))
         }
         Ok(_) | Err(_) => Ok(()),
     }
@@ -176,8 +181,8 @@ fn message_without_place(text: &str) -> String {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         let reason = match &error {
-            ConfigError::Read { .. } => Reason::Unavailable,
-            ConfigError::TooLarge { .. } | ConfigError::Invalid { .. } => Reason::Usage,
+            ConfigError::Read { .. } => ExitReason::Unavailable,
+            ConfigError::TooLarge { .. } | ConfigError::Invalid { .. } => ExitReason::Usage,
         };
         Self::new(reason, chain(&error))
     }

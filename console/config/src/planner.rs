@@ -16,11 +16,11 @@ use crate::{
     ClusterFile, Limits, SettingsSpec, SharedSettings,
     export::lines,
     seed,
-    step::{By, Kind, Step},
+    step::{ApplyMode, Step, StepKind},
 };
 use shardline_model::{
     catalog::{Catalog, TableRule},
-    rights::Rights,
+    privileges::AccountPrivileges,
     rule::matches,
     sql::quote_identifier,
     supervision::FailoverPolicy,
@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The desired state and the options for planning toward it.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish<'a> {
+pub struct DesiredState<'a> {
     /// The parsed `cluster.yaml`.
     pub file: &'a ClusterFile,
     /// Whether to delete objects that are not in the file.
@@ -42,7 +42,7 @@ pub struct Wish<'a> {
     pub local: bool,
 }
 
-impl Wish<'_> {
+impl DesiredState<'_> {
     /// Returns whether objects missing from a section are deleted.
     fn prunes(&self, section_is_empty: bool) -> bool {
         self.prune && (self.whole || !section_is_empty)
@@ -53,31 +53,31 @@ impl Wish<'_> {
 ///
 /// # Errors
 /// The file contains an invalid rule or address.
-pub fn plan(catalog: &Catalog, wish: &Wish<'_>) -> Result<Vec<Step>, String> {
+pub fn plan(catalog: &Catalog, wish: &DesiredState<'_>) -> Result<Vec<Step>, String> {
     let rules = rules(catalog, wish)?;
     let mut steps = Vec::new();
     if let Some(name) = wish.file.cluster.as_ref().filter(|name| **name != catalog.cluster) {
         let before = Some(catalog.cluster.clone());
-        steps.push(Step::new(Kind::Cluster, "name", before, Some(name.clone())));
+        steps.push(Step::new(StepKind::Cluster, "name", before, Some(name.clone())));
     }
     let policy = catalog.supervision.policy;
     let wanted = wish.file.policies.failover.map(FailoverPolicy::from);
     if let Some(wanted) = wanted.filter(|wanted| *wanted != policy) {
         let (before, after) = (Some(policy.name().to_owned()), Some(wanted.name().to_owned()));
-        steps.push(Step::new(Kind::Failover, "policy", before, after));
+        steps.push(Step::new(StepKind::Failover, "policy", before, after));
     }
-    of_settings(catalog, wish, &mut steps);
-    of_users(catalog, wish, &mut steps);
+    plan_settings(catalog, wish, &mut steps);
+    plan_users(catalog, wish, &mut steps);
     servers::plan(catalog, wish, &mut steps)?;
-    of_databases(catalog, wish, &mut steps);
-    of_rules(catalog, &rules, &mut steps);
+    plan_databases(catalog, wish, &mut steps);
+    plan_rules(catalog, &rules, &mut steps);
     tables::plan(catalog, &rules, &mut steps)?;
     steps.sort_by_key(|step| step.kind);
     Ok(steps)
 }
 
 /// Returns the desired limits and settings.
-pub fn shared(catalog: &Catalog, wish: &Wish<'_>) -> SharedSettings {
+pub fn shared(catalog: &Catalog, wish: &DesiredState<'_>) -> SharedSettings {
     let wanted = seed::shared(wish.file);
     let mut then = SharedSettings::of(catalog).with(&wanted);
     if wish.prunes(wanted.limits == Limits::default()) {
@@ -89,7 +89,7 @@ pub fn shared(catalog: &Catalog, wish: &Wish<'_>) -> SharedSettings {
     then
 }
 
-fn of_settings(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
+fn plan_settings(catalog: &Catalog, wish: &DesiredState<'_>, steps: &mut Vec<Step>) {
     let (now, then) = (SharedSettings::of(catalog).texts(), shared(catalog, wish).texts());
     for (kind, name) in now.keys().chain(then.keys()).collect::<BTreeSet<_>>() {
         let key = (*kind, name.clone());
@@ -102,21 +102,25 @@ fn of_settings(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
     }
 }
 
-fn of_users(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
+fn plan_users(catalog: &Catalog, wish: &DesiredState<'_>, steps: &mut Vec<Step>) {
     let users = &wish.file.users;
     let password = |text: &str| if text.is_empty() { "no password" } else { "another password" };
     for (name, spec) in users {
         let wanted = spec.value.rights.as_ref().map(|rights| &rights.0);
-        let all = Rights::all();
+        let all = AccountPrivileges::all();
         let wanted = wanted.or_else(|| wish.whole.then_some(&all));
         let Some(user) = catalog.users.get(name) else {
-            let step =
-                Step::new(Kind::User, name, None, Some(wanted.map(shown).unwrap_or_default()));
+            let step = Step::new(
+                StepKind::User,
+                name,
+                None,
+                Some(wanted.map(format_privileges).unwrap_or_default()),
+            );
             let command = "add a password to the file: password: ${NAME}, or \"\" for none";
             steps.push(match &spec.value.password {
                 Some(_) => step,
                 None if spec.value.role == Some(true) => step,
-                None => step.by(By::Hand, command, "reversible at any time"),
+                None => step.by(ApplyMode::Hand, command, "reversible at any time"),
             });
             continue;
         };
@@ -128,8 +132,8 @@ fn of_users(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
             after.push(password(other).to_owned());
         }
         if let Some(wanted) = wanted.filter(|wanted| **wanted != user.rights) {
-            before.push(shown(&user.rights));
-            after.push(shown(wanted));
+            before.push(format_privileges(&user.rights));
+            after.push(format_privileges(wanted));
         }
         let admission = spec.value.admission(&user.admission, wish.whole);
         if admission != user.admission {
@@ -139,7 +143,7 @@ fn of_users(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
         if before.is_empty() {
             continue;
         }
-        let step = Step::new(Kind::User, name, Some(before.join("; ")), Some(after.join("; ")));
+        let step = Step::new(StepKind::User, name, Some(before.join("; ")), Some(after.join("; ")));
         steps.push(match other {
             Some(_) => step.destroying(
                 "reversible only by setting the old password again, which is not stored",
@@ -150,7 +154,7 @@ fn of_users(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
     // Never prune all accounts: at least one must be able to log in.
     if wish.prune && !users.is_empty() {
         for name in catalog.users.keys().filter(|name| !users.contains_key(*name)) {
-            let step = Step::new(Kind::User, name, Some(String::new()), None);
+            let step = Step::new(StepKind::User, name, Some(String::new()), None);
             steps.push(step.destroying(
                 "reversible only by adding the user again; the password is not stored",
             ));
@@ -158,15 +162,15 @@ fn of_users(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
     }
 }
 
-fn shown(rights: &Rights) -> String {
+fn format_privileges(rights: &AccountPrivileges) -> String {
     lines(rights).join("; ")
 }
 
-fn of_databases(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
+fn plan_databases(catalog: &Catalog, wish: &DesiredState<'_>, steps: &mut Vec<Step>) {
     let wanted = &wish.file.databases;
     for name in seed::plain_databases(wish.file) {
         if !catalog.databases.contains_key(&name) {
-            let step = Step::new(Kind::Database, &name, None, Some(String::new()));
+            let step = Step::new(StepKind::Database, &name, None, Some(String::new()));
             let command = format!("DROP DATABASE {}", quote_identifier(&name));
             steps.push(Step { reversible: format!("reversible with {command}"), ..step });
         }
@@ -178,9 +182,9 @@ fn of_databases(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
         if !wanted.keys().any(|pattern| matches(pattern, name)) {
             let before = Some(format!("{} tables", database.tables.len()));
             let command = format!("DROP DATABASE {}", quote_identifier(name));
-            let step = Step::new(Kind::Database, name, before, None);
+            let step = Step::new(StepKind::Database, name, before, None);
             steps.push(step.destroying("").by(
-                By::Hand,
+                ApplyMode::Hand,
                 command,
                 "irreversible: all its rows are deleted",
             ));
@@ -192,11 +196,11 @@ fn of_databases(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
 ///
 /// # Errors
 /// The file contains an invalid rule.
-pub fn rules(catalog: &Catalog, wish: &Wish<'_>) -> Result<Vec<TableRule>, String> {
+pub fn rules(catalog: &Catalog, wish: &DesiredState<'_>) -> Result<Vec<TableRule>, String> {
     let now = by_name(&catalog.rules);
     let mut rules = seed::rules(wish.file)?;
     for rule in &mut rules {
-        let same = now.get(&key(rule)).filter(|old| says_the_same(&old.clause, &rule.clause));
+        let same = now.get(&key(rule)).filter(|old| is_equivalent(&old.clause, &rule.clause));
         if let Some(old) = same {
             rule.clause.clone_from(&old.clause);
         }
@@ -211,13 +215,13 @@ pub fn rules(catalog: &Catalog, wish: &Wish<'_>) -> Result<Vec<TableRule>, Strin
     Ok(rules)
 }
 
-fn of_rules(catalog: &Catalog, rules: &[TableRule], steps: &mut Vec<Step>) {
+fn plan_rules(catalog: &Catalog, rules: &[TableRule], steps: &mut Vec<Step>) {
     let (now, then) = (by_name(&catalog.rules), by_name(rules));
     for name in now.keys().chain(then.keys()).collect::<BTreeSet<_>>() {
         let clause = |rule: Option<&&TableRule>| rule.map(|rule| rule.clause.clone());
         let (before, after) = (clause(now.get(name)), clause(then.get(name)));
         if before != after {
-            steps.push(Step::new(Kind::Rule, full_name(name.0, name.1), before, after));
+            steps.push(Step::new(StepKind::Rule, full_name(name.0, name.1), before, after));
         }
     }
 }
@@ -244,6 +248,6 @@ fn by_name(rules: &[TableRule]) -> BTreeMap<(&str, &str), &TableRule> {
     all
 }
 
-fn says_the_same(one: &str, other: &str) -> bool {
+fn is_equivalent(one: &str, other: &str) -> bool {
     one == other || matches!((parse(one), parse(other)), (Ok(one), Ok(other)) if one == other)
 }

@@ -4,8 +4,8 @@ use crate::{ClusterFile, ShardsSpec, SharedSettings, UserSpec, clause, file::Sha
 use serde_saphyr::Spanned;
 use shardline_model::{
     catalog::{ServerAddress, TableRule},
-    rights::Rights,
-    roles::Admission,
+    privileges::AccountPrivileges,
+    roles::LoginPolicy,
     supervision::FailoverPolicy,
 };
 
@@ -49,9 +49,9 @@ pub struct SeedUser {
     /// The password; the catalog stores only its verifiers. `None` keeps the current password.
     pub password: Option<String>,
     /// Privileges. `None` keeps the current ones, or grants all to a new account.
-    pub rights: Option<Rights>,
+    pub rights: Option<AccountPrivileges>,
     /// Login restrictions (role, lock, TLS requirement). `None` keeps the current ones.
-    pub admission: Option<Admission>,
+    pub admission: Option<LoginPolicy>,
 }
 
 impl std::fmt::Debug for SeedUser {
@@ -61,7 +61,7 @@ impl std::fmt::Debug for SeedUser {
 }
 
 /// Builds the seed for a file that lists its shards' server addresses.
-pub fn of_servers(file: &ClusterFile) -> Result<Seed, String> {
+pub fn from_file(file: &ClusterFile) -> Result<Seed, String> {
     let Some(ShardsSpec::Servers(servers)) = file.shards.as_ref().map(|shards| &shards.value)
     else {
         return Err("shards must list server addresses: {s1: {primary: HOST:PORT}, ...}".into());
@@ -120,7 +120,7 @@ pub fn users(file: &ClusterFile) -> Vec<SeedUser> {
         let says = user.value.role.is_some()
             || user.value.locked.is_some()
             || user.value.require.is_some();
-        let admission = says.then(|| user.value.admission(&Admission::default(), true));
+        let admission = says.then(|| user.value.admission(&LoginPolicy::default(), true));
         SeedUser { admission, ..of_user(name, &user.value) }
     };
     file.users.iter().map(one).collect()

@@ -1,14 +1,14 @@
 //! The `limits`, `settings` and `policies` sections of `cluster.yaml`. Limits and settings are
 //! stored as one catalog record, which each proxy reads at startup.
 
-use crate::step::Kind;
+use crate::step::StepKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 use shardline_model::{
     catalog::Catalog, change::Change, record::Record, supervision::FailoverPolicy,
 };
-use shardline_wire::forwarded::Network;
+use shardline_wire::proxy_protocol::Network;
 use std::collections::BTreeMap;
 
 /// Kind of the catalog record that stores limits and settings.
@@ -256,8 +256,9 @@ impl SharedSettings {
     }
 
     /// Returns each value as a string, keyed by kind and name.
-    pub fn texts(&self) -> BTreeMap<(Kind, String), String> {
-        let parts = [(Kind::Limit, json!(self.limits)), (Kind::Setting, json!(self.settings))];
+    pub fn texts(&self) -> BTreeMap<(StepKind, String), String> {
+        let parts =
+            [(StepKind::Limit, json!(self.limits)), (StepKind::Setting, json!(self.settings))];
         let mut all = BTreeMap::new();
         for (kind, part) in parts {
             for (name, value) in part.as_object().into_iter().flatten() {

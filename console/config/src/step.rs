@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+#[serde(rename = "Kind")]
+pub enum StepKind {
     /// The cluster's name.
     Cluster,
     /// The failover policy.
@@ -36,29 +37,30 @@ pub enum Kind {
     Data,
 }
 
-impl Kind {
+impl StepKind {
     /// Returns the name used in plan output.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Cluster => "cluster",
-            Kind::Failover => "failover",
-            Kind::Limit => "limit",
-            Kind::Setting => "setting",
-            Kind::User => "user",
-            Kind::Shard => "shard",
-            Kind::Primary => "primary",
-            Kind::Replica => "replica",
-            Kind::Database => "database",
-            Kind::Rule => "rule",
-            Kind::Table => "table",
-            Kind::Data => "data",
+            StepKind::Cluster => "cluster",
+            StepKind::Failover => "failover",
+            StepKind::Limit => "limit",
+            StepKind::Setting => "setting",
+            StepKind::User => "user",
+            StepKind::Shard => "shard",
+            StepKind::Primary => "primary",
+            StepKind::Replica => "replica",
+            StepKind::Database => "database",
+            StepKind::Rule => "rule",
+            StepKind::Table => "table",
+            StepKind::Data => "data",
         }
     }
 }
 
 /// Whether a step adds, changes or removes an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-pub enum Sign {
+#[serde(rename = "Sign")]
+pub enum StepAction {
     /// The object is added.
     #[serde(rename = "+")]
     Add,
@@ -70,13 +72,13 @@ pub enum Sign {
     Remove,
 }
 
-impl Sign {
+impl StepAction {
     /// Returns the symbol used in plan output.
     pub fn name(self) -> &'static str {
         match self {
-            Sign::Add => "+",
-            Sign::Change => "~",
-            Sign::Remove => "-",
+            StepAction::Add => "+",
+            StepAction::Change => "~",
+            StepAction::Remove => "-",
         }
     }
 }
@@ -84,7 +86,8 @@ impl Sign {
 /// How a step is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum By {
+#[serde(rename = "By")]
+pub enum ApplyMode {
     /// `apply` performs it.
     Apply,
     /// It moves data: `apply` performs it only with `--move-data`, or run its command at any time.
@@ -95,7 +98,8 @@ pub enum By {
 
 /// Estimated cost of a step that moves data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Cost {
+#[serde(rename = "Cost")]
+pub struct StepCost {
     /// Number of rows moved, as estimated by the servers.
     pub rows: u64,
     /// Number of bytes moved.
@@ -108,9 +112,9 @@ pub struct Cost {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
     /// `+` to add, `~` to change or `-` to remove.
-    pub sign: Sign,
+    pub sign: StepAction,
     /// Kind of the object.
-    pub kind: Kind,
+    pub kind: StepKind,
     /// Name of the object.
     pub name: String,
     /// Current value; absent if the object is added.
@@ -118,7 +122,7 @@ pub struct Step {
     /// Desired value; absent if the object is removed.
     pub after: Option<String>,
     /// How the step is applied.
-    pub by: By,
+    pub by: ApplyMode,
     /// The command that performs the step, if `apply` does not perform it by default.
     pub command: Option<String>,
     /// Whether the step destroys something that a configuration rollback cannot restore.
@@ -126,21 +130,21 @@ pub struct Step {
     /// Human-readable note on whether, how and until when the step can be reversed.
     pub reversible: String,
     /// Estimated cost; absent if no data moves or the servers give no estimate.
-    pub cost: Option<Cost>,
+    pub cost: Option<StepCost>,
 }
 
 impl Step {
     /// Creates a step that `apply` performs and that a configuration rollback reverses.
     pub fn new(
-        kind: Kind,
+        kind: StepKind,
         name: impl Into<String>,
         before: Option<String>,
         after: Option<String>,
     ) -> Self {
         let sign = match (&before, &after) {
-            (None, _) => Sign::Add,
-            (Some(_), Some(_)) => Sign::Change,
-            (Some(_), None) => Sign::Remove,
+            (None, _) => StepAction::Add,
+            (Some(_), Some(_)) => StepAction::Change,
+            (Some(_), None) => StepAction::Remove,
         };
         Self {
             sign,
@@ -148,7 +152,7 @@ impl Step {
             name: name.into(),
             before,
             after,
-            by: By::Apply,
+            by: ApplyMode::Apply,
             command: None,
             destroys: false,
             reversible: "reversible with shardline config rollback".to_owned(),
@@ -158,7 +162,7 @@ impl Step {
 
     /// Sets how the step is applied, its command and its reversibility note.
     #[must_use]
-    pub fn by(mut self, by: By, command: impl Into<String>, reversible: &str) -> Self {
+    pub fn by(mut self, by: ApplyMode, command: impl Into<String>, reversible: &str) -> Self {
         (self.by, self.command) = (by, Some(command.into()));
         reversible.clone_into(&mut self.reversible);
         self
@@ -175,9 +179,9 @@ impl Step {
     /// Returns whether `apply` performs this step.
     pub fn is_applied(&self, move_data: bool) -> bool {
         match self.by {
-            By::Apply => true,
-            By::Move => move_data,
-            By::Hand => false,
+            ApplyMode::Apply => true,
+            ApplyMode::Move => move_data,
+            ApplyMode::Hand => false,
         }
     }
 
@@ -191,9 +195,9 @@ impl Step {
     #[must_use]
     pub fn inverted(self) -> Self {
         let sign = match self.sign {
-            Sign::Add => Sign::Remove,
-            Sign::Change => Sign::Change,
-            Sign::Remove => Sign::Add,
+            StepAction::Add => StepAction::Remove,
+            StepAction::Change => StepAction::Change,
+            StepAction::Remove => StepAction::Add,
         };
         Self { sign, before: self.after, after: self.before, ..self }
     }

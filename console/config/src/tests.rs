@@ -6,7 +6,7 @@ fn no_variables(_: &str) -> Option<String> {
     None
 }
 
-fn fault(text: &str) -> Fault {
+fn fault(text: &str) -> ValidationError {
     parse(text, no_variables).expect_err("the file is wrong")
 }
 

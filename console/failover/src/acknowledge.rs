@@ -26,12 +26,12 @@ impl Claim {
     /// A statement fails. The call can be retried.
     pub async fn acknowledge(&mut self, on: bool) -> Result<(), MemberError> {
         self.apply_all().await?;
-        self.order_of_its_own("STOP SLAVE").await?;
+        self.execute_translated("STOP SLAVE").await?;
         self.set_acknowledges(on).await?;
         if on {
             self.acknowledge_received().await?;
         }
-        self.order_of_its_own("START SLAVE").await
+        self.execute_translated("START SLAVE").await
     }
 
     /// Acknowledges events received before acknowledgement was enabled; commits waiting for them
@@ -43,13 +43,13 @@ impl Claim {
             return Ok(());
         }
         let (dialect, from) = (self.dialect, quote_string(&file));
-        let change = dialect.says("CHANGE MASTER TO");
+        let change = dialect.translate("CHANGE MASTER TO");
         let [log_file, log_place] =
-            ["MASTER_LOG_FILE", "MASTER_LOG_POS"].map(|it| dialect.says(it));
+            ["MASTER_LOG_FILE", "MASTER_LOG_POS"].map(|it| dialect.translate(it));
         let by_place = dialect.by_place();
-        self.order(&format!("{change} {by_place}, {log_file} = {from}, {log_place} = {at}"))
+        self.execute(&format!("{change} {by_place}, {log_file} = {from}, {log_place} = {at}"))
             .await?;
-        self.order_of_its_own("START SLAVE").await?;
+        self.execute_translated("START SLAVE").await?;
         let deadline = Instant::now() + ORDER_MAX;
         match dialect {
             Dialect::Mariadb => self.hear_from([file, at], deadline).await?,
@@ -64,8 +64,8 @@ impl Claim {
             }
         }
         self.stop_between_transactions().await?;
-        self.order_of_its_own("STOP SLAVE").await?;
-        self.order(&format!("{change} {}", dialect.by_gtid())).await
+        self.execute_translated("STOP SLAVE").await?;
+        self.execute(&format!("{change} {}", dialect.by_gtid())).await
     }
 
     /// Stops the I/O thread and waits until the relay log is applied. The thread may stop inside a
@@ -73,7 +73,7 @@ impl Claim {
     /// when the applier stalls, the I/O thread runs again until more has arrived.
     async fn stop_between_transactions(&mut self) -> Result<(), MemberError> {
         let deadline = Instant::now() + ORDER_MAX * 4;
-        self.order_of_its_own("STOP SLAVE IO_THREAD").await?;
+        self.execute_translated("STOP SLAVE IO_THREAD").await?;
         let (mut last_applied, mut progressed) = (self.place_applied().await?, Instant::now());
         loop {
             let (received, applied) = (self.place_received().await?, self.place_applied().await?);
@@ -86,12 +86,12 @@ impl Claim {
             if applied != last_applied {
                 (last_applied, progressed) = (applied, Instant::now());
             } else if progressed.elapsed() >= APPLIER_STALL {
-                self.order_of_its_own("START SLAVE IO_THREAD").await?;
+                self.execute_translated("START SLAVE IO_THREAD").await?;
                 let until = Instant::now() + APPLIER_STALL;
                 while Instant::now() < until && self.place_received().await? == received {
                     tokio::time::sleep(PAUSE).await;
                 }
-                self.order_of_its_own("STOP SLAVE IO_THREAD").await?;
+                self.execute_translated("STOP SLAVE IO_THREAD").await?;
                 progressed = Instant::now();
             }
             tokio::time::sleep(PAUSE).await;

@@ -20,7 +20,7 @@ use std::{
 /// The named lock that represents a server's claim.
 pub(super) const LOCK: &str = "'shardline.claim'";
 /// Grace period before another holder's claim is revoked. Most actions take less time.
-const PATIENCE: Duration = Duration::from_millis(300);
+const GRACE_PERIOD: Duration = Duration::from_millis(300);
 /// Timeout for the newest catalog to arrive.
 const CATALOG_MAX: Duration = Duration::from_secs(1);
 
@@ -28,11 +28,11 @@ const CATALOG_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Premise {
     shard: ShardId,
-    fact: Fact,
+    fact: Topology,
 }
 
 #[derive(Clone, Debug)]
-enum Fact {
+enum Topology {
     Parts {
         primary: ServerAddress,
         /// All servers, including the primary, in any order.
@@ -54,25 +54,25 @@ impl Premise {
         let servers = shard.replicas.iter().chain([&shard.primary]).cloned().collect();
         Premise {
             shard: shard.id,
-            fact: Fact::Parts { primary: primary.clone(), servers, handover },
+            fact: Topology::Parts { primary: primary.clone(), servers, handover },
         }
     }
 
     /// Asserts that `server` is not a member of the shard.
     pub fn outside(shard: ShardId, server: &ServerAddress) -> Self {
-        Premise { shard, fact: Fact::Outside(server.clone()) }
+        Premise { shard, fact: Topology::Outside(server.clone()) }
     }
 
     fn holds_in(&self, catalog: &Catalog) -> bool {
         let Some(now) = catalog.shards.get(&self.shard) else { return false };
         match &self.fact {
-            Fact::Parts { primary, servers, handover } => {
+            Topology::Parts { primary, servers, handover } => {
                 now.primary == *primary
                     && now.replicas.len() + 1 == servers.len()
                     && now.replicas.iter().all(|replica| servers.contains(replica))
                     && catalog.handovers.get(&self.shard).map(|one| one.since) == *handover
             }
-            Fact::Outside(server) => now.primary != *server && !now.replicas.contains(server),
+            Topology::Outside(server) => now.primary != *server && !now.replicas.contains(server),
         }
     }
 
@@ -127,7 +127,7 @@ impl Claim {
                     .error(format!("connection {other} still holds the claim"))
                     .into());
             }
-            if begun.elapsed() >= PATIENCE {
+            if begun.elapsed() >= GRACE_PERIOD {
                 // Confirm after observing the holder, so it cannot be acting on a newer catalog.
                 premise.confirm(meta).await?;
                 // The connection may have closed already.

@@ -6,7 +6,7 @@ use crate::{
     Supervisor, SupervisorError,
     claim::{Claim, Premise},
     group::choose,
-    watch::Watch,
+    watch::ShardWatcher,
 };
 use futures_util::future::join_all;
 use shardline_admin::server::place;
@@ -24,11 +24,11 @@ use std::{
 /// Timeout for proxies to see the handover. One that does not is cut off when its lease expires.
 const FOLLOWED_MAX: Duration = Duration::from_secs(25);
 /// After this long, a proxy that renews its lease is assumed to have the catalog.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for fencing the old primary.
 const FENCE_MAX: Duration = Duration::from_millis(250);
 
-impl Watch {
+impl ShardWatcher {
     /// Promotes a replica and records the outcome in the journal.
     pub(super) async fn promote(&mut self, shard: &Arc<Shard>, since: Epoch, begun: Instant) {
         let supervisor = self.supervisor.clone();
@@ -57,7 +57,7 @@ impl Watch {
     ) -> Result<(ServerAddress, Vec<ServerAddress>), SupervisorError> {
         // After this, no proxy sends to the old primary or waits for it.
         let supervisor = self.supervisor.clone();
-        supervisor.followed(since, FOLLOWED_MAX, PATIENCE).await?;
+        supervisor.wait_for_proxies(since, FOLLOWED_MAX, CATALOG_TIMEOUT).await?;
         supervisor.forget_distant(shard).await?;
         let look = self.last().ok_or_else(|| refused("the servers have not been probed yet"))?;
         if look.distant != Supervisor::is_distant(&supervisor.catalog(), shard) {
@@ -107,7 +107,7 @@ impl Watch {
 async fn fence(supervisor: &Supervisor, old: &ServerAddress, premise: &Premise) {
     let told = async {
         let mut old = supervisor.claim(old, premise).await?;
-        old.end_clients().await?;
+        old.kill_clients().await?;
         Ok::<_, SupervisorError>(old.refuse_writes().await?)
     };
     match tokio::time::timeout(FENCE_MAX, told).await {

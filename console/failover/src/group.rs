@@ -9,9 +9,9 @@
 //! their transactions.
 
 use crate::{
-    distant::Distant,
-    gtid::History,
-    look::{Answer, Look, Replication, Seen, Status},
+    cross_zone::CrossZoneAck,
+    gtid::GtidHistory,
+    probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus, ShardProbe},
 };
 use shardline_admin::server::place;
 use shardline_model::{
@@ -25,38 +25,38 @@ use std::{
 
 /// Timeouts and limits for failure detection.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub struct FailoverLimits {
     /// Minimum number of consecutive failed probes before a primary can be declared dead.
     pub failures_min: u32,
     /// How long connections must have been refused or broken before it is declared dead.
     pub gone_after: Duration,
     /// How long it must have been unresponsive before it is declared dead.
     pub silent_after: Duration,
-    /// Maximum number of automatic failovers of one shard within [`Rules::flapping_window`].
+    /// Maximum number of automatic failovers of one shard within [`FailoverLimits::flapping_window`].
     pub failovers_max: usize,
-    /// The period over which [`Rules::failovers_max`] is counted.
+    /// The period over which [`FailoverLimits::failovers_max`] is counted.
     pub flapping_window: Duration,
     /// Time after which an abandoned switchover is ended.
     pub switchover_max: Duration,
     /// How long commits wait for other zones before same-zone replicas may acknowledge.
-    pub distant_patience: Duration,
+    pub cross_zone_timeout: Duration,
 }
 
-impl Default for Rules {
+impl Default for FailoverLimits {
     fn default() -> Self {
-        Rules {
+        FailoverLimits {
             failures_min: 3,
             gone_after: Duration::from_millis(500),
             silent_after: Duration::from_millis(1_500),
             failovers_max: 8,
             flapping_window: Duration::from_secs(300),
             switchover_max: Duration::from_secs(8),
-            distant_patience: Duration::from_secs(5),
+            cross_zone_timeout: Duration::from_secs(5),
         }
     }
 }
 
-/// An action for the caller of [`Group::step`] to perform.
+/// An action for the caller of [`GroupState::step`] to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Write a journal entry.
@@ -94,7 +94,7 @@ pub enum Verdict {
 
 /// State tracked for one replica.
 #[derive(Clone, Copy, Debug)]
-struct Member {
+struct ReplicaState {
     /// It still has everything it acknowledged.
     trusted: bool,
     /// It may have acknowledged a write to this primary.
@@ -106,33 +106,38 @@ struct Member {
     uptime_s: u64,
 }
 
-impl Member {
+impl ReplicaState {
     /// A replica with no history, which may have acknowledged anything.
-    const STRANGER: Self =
-        Member { trusted: false, acknowledges: true, keeps_up: false, deaf: true, uptime_s: 0 };
+    const STRANGER: Self = ReplicaState {
+        trusted: false,
+        acknowledges: true,
+        keeps_up: false,
+        deaf: true,
+        uptime_s: 0,
+    };
 }
 
 /// The state machine of one shard's replica group.
 #[derive(Clone, Debug)]
-pub struct Group {
-    rules: Rules,
+pub struct GroupState {
+    rules: FailoverLimits,
     primary: Option<ServerAddress>,
     failing_since: Option<Instant>,
     failures: u32,
-    members: BTreeMap<String, Member>,
+    members: BTreeMap<String, ReplicaState>,
     /// The primary's GTID history at its last successful probe.
-    primary_had: Option<History>,
+    primary_had: Option<GtidHistory>,
     failovers: VecDeque<Instant>,
     handover_seen: Option<(Handover, Instant)>,
-    distant: Distant,
+    distant: CrossZoneAck,
     /// The last journal entry on each topic, to suppress repeats.
     said: BTreeMap<String, String>,
 }
 
-impl Group {
+impl GroupState {
     /// Creates a state machine with no observations.
-    pub fn new(rules: Rules) -> Self {
-        Group {
+    pub fn new(rules: FailoverLimits) -> Self {
+        GroupState {
             rules,
             primary: None,
             failing_since: None,
@@ -141,7 +146,7 @@ impl Group {
             primary_had: None,
             failovers: VecDeque::new(),
             handover_seen: None,
-            distant: Distant::default(),
+            distant: CrossZoneAck::default(),
             said: BTreeMap::new(),
         }
     }
@@ -150,7 +155,7 @@ impl Group {
     pub fn step(
         &mut self,
         now: Instant,
-        look: &Look,
+        look: &ShardProbe,
         handover: Option<Handover>,
         policy: FailoverPolicy,
     ) -> Vec<Command> {
@@ -193,11 +198,11 @@ impl Group {
     fn turn_to(&mut self, primary: &ServerAddress) {
         if let Some(old) = self.primary.replace(primary.clone()) {
             let old = place(&old);
-            self.members.entry(old).or_insert(Member::STRANGER);
+            self.members.entry(old).or_insert(ReplicaState::STRANGER);
         }
         (self.failing_since, self.failures) = (None, 0);
         self.primary_had = None;
-        self.distant = Distant::default();
+        self.distant = CrossZoneAck::default();
         self.members.remove(&place(primary));
         self.members.values_mut().for_each(|member| {
             (member.trusted, member.acknowledges) = (false, true);
@@ -205,7 +210,7 @@ impl Group {
     }
 
     /// Records a probe without acting. A supervisor trusts only replicas that it has observed.
-    pub fn remember(&mut self, now: Instant, look: &Look) {
+    pub fn remember(&mut self, now: Instant, look: &ShardProbe) {
         if self.primary.as_ref() != Some(&look.primary.address) {
             // Another process replaced the primary.
             self.turn_to(&look.primary.address);
@@ -219,7 +224,7 @@ impl Group {
         }
         let source = look.primary.place();
         for replica in &look.replicas {
-            let member = self.members.entry(replica.place()).or_insert(Member::STRANGER);
+            let member = self.members.entry(replica.place()).or_insert(ReplicaState::STRANGER);
             let Some(status) = replica.status() else {
                 // If it restarts while unreachable, its uptime reveals that later.
                 continue;
@@ -229,16 +234,16 @@ impl Group {
             member.uptime_s = status.uptime_s;
             member.acknowledges |= follows && status.acknowledges;
             let connected = status.replication.as_ref().is_some_and(|one| one.connected);
-            let has_all = |had: &History| status.received().contains(had);
+            let has_all = |had: &GtidHistory| status.received().contains(had);
             let caught_up = follows && connected && self.primary_had.as_ref().is_some_and(has_all);
             // A promotion candidate stops receiving but keeps applying its relay log.
             let keeps = if follows { !member.deaf } else { status.applies(&source) };
             member.trusted = !restarted && (caught_up || (member.trusted && keeps));
             member.deaf = !follows;
-            let has_applied = |had: &History| status.history.contains(had);
+            let has_applied = |had: &GtidHistory| status.history.contains(had);
             member.keeps_up = follows && self.primary_had.as_ref().is_some_and(has_applied);
         }
-        let known: Vec<String> = look.replicas.iter().map(Seen::place).collect();
+        let known: Vec<String> = look.replicas.iter().map(ServerProbe::place).collect();
         self.members.retain(|place, _| known.contains(place));
         if let Some(status) = look.primary.status() {
             self.primary_had = Some(status.history.clone());
@@ -246,12 +251,12 @@ impl Group {
     }
 
     /// The primary is dead if its disk stays full, or neither we nor any replica can reach it.
-    pub fn verdict(&self, now: Instant, look: &Look) -> Verdict {
+    pub fn verdict(&self, now: Instant, look: &ShardProbe) -> Verdict {
         let since = self.failing_since.map_or(Duration::ZERO, |since| now - since);
         let is_early = |patience| self.failures < self.rules.failures_min || since < patience;
         let (reason, patience) = match &look.primary.answer {
-            Answer::Status(status) if !status.disk_full => return Verdict::Alive,
-            Answer::Status(_) | Answer::Full(_) => {
+            ProbeOutcome::Status(status) if !status.disk_full => return Verdict::Alive,
+            ProbeOutcome::Status(_) | ProbeOutcome::Full(_) => {
                 let reason = "its disk is full, and writes are waiting for space".to_owned();
                 return match is_early(self.rules.silent_after) {
                     true => Verdict::Doubtful(reason),
@@ -259,17 +264,17 @@ impl Group {
                     false => Verdict::Dead(reason),
                 };
             }
-            Answer::Strange(reason) => {
+            ProbeOutcome::Strange(reason) => {
                 return Verdict::Doubtful(format!("unexpected response: {reason}"));
             }
-            Answer::Gone(reason) => (reason, self.rules.gone_after),
-            Answer::Silent(reason) => (reason, self.rules.silent_after),
+            ProbeOutcome::Gone(reason) => (reason, self.rules.gone_after),
+            ProbeOutcome::Silent(reason) => (reason, self.rules.silent_after),
         };
         if is_early(patience) {
             return Verdict::Doubtful(reason.clone());
         }
         let source = look.primary.place();
-        let of_source = |seen: &Seen| -> Option<Replication> {
+        let of_source = |seen: &ServerProbe| -> Option<Replication> {
             let replication = seen.status()?.replication.clone()?;
             (replication.source == source && replication.receiving).then_some(replication)
         };
@@ -289,7 +294,7 @@ impl Group {
     fn in_handover(
         &mut self,
         now: Instant,
-        look: &Look,
+        look: &ShardProbe,
         handover: Handover,
         commands: &mut Vec<Command>,
     ) {
@@ -307,13 +312,13 @@ impl Group {
         if look.primary.working().is_some() {
             let kind = handover.kind;
             let text = format!("{} is responding; ending the {kind}", look.primary.place());
-            self.say("handover", NoteKind::Decided, text, commands);
+            self.note_once("handover", NoteKind::Decided, text, commands);
             commands.extend([Command::Lead, Command::EndHandover]);
             return;
         }
-        match self.candidates(look) {
+        match self.check_promotable(look) {
             Ok(()) => commands.push(Command::Promote),
-            Err(refusal) => self.say("failover", NoteKind::Refused, refusal, commands),
+            Err(refusal) => self.note_once("failover", NoteKind::Refused, refusal, commands),
         }
     }
 
@@ -321,8 +326,8 @@ impl Group {
     fn arrange(
         &mut self,
         now: Instant,
-        look: &Look,
-        primary: &Status,
+        look: &ShardProbe,
+        primary: &ServerStatus,
         commands: &mut Vec<Command>,
     ) {
         self.said.remove("failover");
@@ -342,7 +347,7 @@ impl Group {
                 "does not wait for replica acknowledgements"
             };
             let text = format!("primary {} {wrong}; reconfiguring it", look.primary.place());
-            self.say("lead", NoteKind::Seen, text, commands);
+            self.note_once("lead", NoteKind::Seen, text, commands);
             commands.push(Command::Lead);
         }
         let source = look.primary.place();
@@ -351,7 +356,7 @@ impl Group {
             let silent = look.distant && replica.near;
             // Only an acknowledging replica accepts back its own lost transactions.
             let lacks_own =
-                |status: &Status| primary.history.has_more_of(status.writer, &status.history);
+                |status: &ServerStatus| primary.history.has_more_of(status.writer, &status.history);
             let follow = || match replica.status() {
                 Some(status) if silent && lacks_own(status) => Command::SetDistant(false),
                 _ => Command::Follow(replica.address.clone(), !silent),
@@ -359,7 +364,7 @@ impl Group {
             let Some(status) = replica.status() else {
                 let reason = replica.trouble().unwrap_or_default();
                 let text = format!("replica {} is not responding: {reason}", replica.place());
-                self.say(&topic, NoteKind::Seen, text, commands);
+                self.note_once(&topic, NoteKind::Seen, text, commands);
                 continue;
             };
             let broken =
@@ -380,9 +385,9 @@ impl Group {
                 commands.push(follow());
             }
         }
-        let (patience, members) = (self.rules.distant_patience, &self.members);
-        let known = |seen: &Seen| members.get(&seen.place());
-        let trusted = |seen: &Seen| known(seen).is_some_and(|one| one.trusted);
+        let (patience, members) = (self.rules.cross_zone_timeout, &self.members);
+        let known = |seen: &ServerProbe| members.get(&seen.place());
+        let trusted = |seen: &ServerProbe| known(seen).is_some_and(|one| one.trusted);
         let wanted = self.distant.arrange(now, look, primary, patience, trusted);
         let late = |address: &ServerAddress| {
             members.get(&place(address)).is_none_or(|member| !member.keeps_up)
@@ -397,41 +402,41 @@ impl Group {
     fn failing(
         &mut self,
         now: Instant,
-        look: &Look,
+        look: &ShardProbe,
         verdict: Verdict,
         policy: FailoverPolicy,
         commands: &mut Vec<Command>,
     ) {
         let place = look.primary.place();
         if self.failures >= self.rules.failures_min {
-            commands.extend(deaf(look));
+            commands.extend(restart_io_threads(look));
         }
         let reason = match verdict {
             Verdict::Alive => return,
             Verdict::Doubtful(reason) => {
                 if self.failures == self.rules.failures_min {
                     let text = format!("primary {place} is not responding: {reason}");
-                    self.say("verdict", NoteKind::Seen, text, commands);
+                    self.note_once("verdict", NoteKind::Seen, text, commands);
                 }
                 return;
             }
             Verdict::Dead(reason) => reason,
         };
         let text = format!("primary {place} is down: {reason}");
-        self.say("verdict", NoteKind::Seen, text, commands);
+        self.note_once("verdict", NoteKind::Seen, text, commands);
         let refusal = match policy {
             FailoverPolicy::Off => {
                 Some("failover is off; enable it with shardline shard failover auto".to_owned())
             }
             FailoverPolicy::Auto | FailoverPolicy::Suggest => {
-                self.candidates(look).err().or_else(|| self.flapping(now))
+                self.check_promotable(look).err().or_else(|| self.flapping(now))
             }
         };
         match (refusal, policy) {
-            (Some(refusal), _) => self.say("failover", NoteKind::Refused, refusal, commands),
+            (Some(refusal), _) => self.note_once("failover", NoteKind::Refused, refusal, commands),
             (None, FailoverPolicy::Auto) => {
                 let text = format!("starting failover from {place}");
-                self.say("failover", NoteKind::Decided, text, commands);
+                self.note_once("failover", NoteKind::Decided, text, commands);
                 commands.push(Command::BeginFailover(reason));
             }
             (None, FailoverPolicy::Suggest | FailoverPolicy::Off) => {
@@ -439,18 +444,18 @@ impl Group {
                     "a replica can be promoted, but the policy is suggest; run shardline shard \
                      failover auto, or bring the primary back online"
                         .to_owned();
-                self.say("failover", NoteKind::Decided, text, commands);
+                self.note_once("failover", NoteKind::Decided, text, commands);
             }
         }
     }
 
     /// The replicas that may have acknowledged a write. The new primary must be one of them.
-    pub fn counted(&self, look: &Look) -> Vec<ServerAddress> {
+    pub fn counted(&self, look: &ShardProbe) -> Vec<ServerAddress> {
         let counted = look.replicas.iter().filter(|seen| self.counts(look, seen));
         counted.map(|seen| seen.address.clone()).collect()
     }
 
-    fn counts(&self, look: &Look, seen: &Seen) -> bool {
+    fn counts(&self, look: &ShardProbe, seen: &ServerProbe) -> bool {
         let silent = look.distant && seen.near;
         !silent && self.members.get(&seen.place()).is_none_or(|member| member.acknowledges)
     }
@@ -459,7 +464,7 @@ impl Group {
     ///
     /// # Errors
     /// Promotion is unsafe; the message gives the reason and the remedy.
-    pub fn candidates(&self, look: &Look) -> Result<(), String> {
+    pub fn check_promotable(&self, look: &ShardProbe) -> Result<(), String> {
         let mut any = false;
         for replica in &look.replicas {
             let place = replica.place();
@@ -510,7 +515,13 @@ impl Group {
     }
 
     /// Emits a journal entry unless it repeats the last one on `topic`.
-    fn say(&mut self, topic: &str, kind: NoteKind, text: String, commands: &mut Vec<Command>) {
+    fn note_once(
+        &mut self,
+        topic: &str,
+        kind: NoteKind,
+        text: String,
+        commands: &mut Vec<Command>,
+    ) {
         if self.said.get(topic) != Some(&text) {
             self.said.insert(topic.to_owned(), text.clone());
             commands.push(Command::Note(kind, text));
@@ -520,9 +531,9 @@ impl Group {
 
 /// Restarts stopped I/O threads, as left by a replica restart. Those replicas may be the only ones
 /// that can reach the primary; if so, its commits resume and it is known to be alive.
-fn deaf(look: &Look) -> impl Iterator<Item = Command> {
+fn restart_io_threads(look: &ShardProbe) -> impl Iterator<Item = Command> {
     let source = look.primary.place();
-    let is_deaf = move |seen: &&Seen| {
+    let is_deaf = move |seen: &&ServerProbe| {
         let silent = look.distant && seen.near;
         let replication = seen.status().and_then(|status| status.replication.as_ref());
         !silent
@@ -537,7 +548,7 @@ fn deaf(look: &Look) -> impl Iterator<Item = Command> {
 ///
 /// # Errors
 /// No replica qualifies; the message lists each history and the remedy.
-pub fn choose(histories: &[(ServerAddress, History)]) -> Result<ServerAddress, String> {
+pub fn choose(histories: &[(ServerAddress, GtidHistory)]) -> Result<ServerAddress, String> {
     let all = || histories.iter();
     let complete = all().find(|(_, history)| all().all(|(_, other)| history.contains(other)));
     if let Some((address, _)) = complete {

@@ -9,44 +9,44 @@ use std::{collections::BTreeMap, fmt};
 
 /// The server that originates a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writer {
+pub enum GtidOrigin {
     /// A MariaDB `server_id`.
     Number(u32),
     /// A MySQL `server_uuid`.
     Uuid([u8; 16]),
 }
 
-impl Default for Writer {
+impl Default for GtidOrigin {
     fn default() -> Self {
-        Writer::Number(0)
+        GtidOrigin::Number(0)
     }
 }
 
-impl Writer {
+impl GtidOrigin {
     /// Parses a `server_id` or a `server_uuid`.
     pub fn parse(text: &str) -> Option<Self> {
-        let number = text.parse().ok().map(Writer::Number);
-        number.or_else(|| parse_uuid(text).map(Writer::Uuid))
+        let number = text.parse().ok().map(GtidOrigin::Number);
+        number.or_else(|| parse_uuid(text).map(GtidOrigin::Uuid))
     }
 }
 
 /// The set of transactions that a server has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct GtidHistory {
     /// MariaDB: the last sequence number, by domain and server.
     last: BTreeMap<(u32, u32), u64>,
     /// MySQL: the GTID set.
     set: GtidSet,
 }
 
-impl History {
+impl GtidHistory {
     /// Parses `gtid_binlog_state`, `gtid_slave_pos`, `Gtid_IO_Pos`, `gtid_executed` or
     /// `Retrieved_Gtid_Set`; `None` if the text is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         if text.contains(':') {
             return Some(Self { set: text.parse().ok()?, ..Self::default() });
         }
-        let mut history = History::default();
+        let mut history = GtidHistory::default();
         for one in text.split(',').map(str::trim).filter(|one| !one.is_empty()) {
             let mut parts = one.split('-');
             let (domain, server) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
@@ -61,25 +61,25 @@ impl History {
     }
 
     /// Whether `self` contains all of `other`.
-    pub fn contains(&self, other: &History) -> bool {
+    pub fn contains(&self, other: &GtidHistory) -> bool {
         other.missing_in(self).is_none()
     }
 
     /// Whether `self` has a transaction from `writer` that `other` lacks.
-    pub fn has_more_of(&self, writer: Writer, other: &History) -> bool {
+    pub fn has_more_of(&self, writer: GtidOrigin, other: &GtidHistory) -> bool {
         match writer {
-            Writer::Number(server) => {
+            GtidOrigin::Number(server) => {
                 let mut own = self.last.iter().filter(|((_, origin), _)| *origin == server);
                 own.any(|(origin, number)| {
                     other.last.get(origin).is_none_or(|their_last| their_last < number)
                 })
             }
-            Writer::Uuid(uuid) => self.set.without(&other.set).has_of(&uuid),
+            GtidOrigin::Uuid(uuid) => self.set.without(&other.set).contains_uuid(&uuid),
         }
     }
 
     /// Some GTIDs of `self` that `other` lacks; `None` if there are none.
-    pub fn missing_in(&self, other: &History) -> Option<String> {
+    pub fn missing_in(&self, other: &GtidHistory) -> Option<String> {
         let found = self.last.iter().find(|(origin, number)| {
             other.last.get(origin).is_none_or(|their_last| their_last < *number)
         });
@@ -92,7 +92,7 @@ impl History {
 
     /// The union of both histories.
     #[must_use]
-    pub fn with(mut self, other: &History) -> Self {
+    pub fn with(mut self, other: &GtidHistory) -> Self {
         for (origin, number) in &other.last {
             let last = self.last.entry(*origin).or_default();
             *last = (*number).max(*last);
@@ -103,8 +103,8 @@ impl History {
 
     /// The `gtid_binlog_state` of a server at `position`: other origins first, then `position`.
     pub fn followed_by(&self, position: &str) -> String {
-        let Some(at) = History::parse(position) else { return position.to_owned() };
-        let before = History {
+        let Some(at) = GtidHistory::parse(position) else { return position.to_owned() };
+        let before = GtidHistory {
             last: self
                 .last
                 .iter()
@@ -123,7 +123,7 @@ impl History {
     }
 }
 
-impl fmt::Display for History {
+impl fmt::Display for GtidHistory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, ((domain, server), number)) in self.last.iter().enumerate() {
             let comma = if place == 0 { "" } else { "," };
@@ -140,17 +140,17 @@ mod tests {
     const ONE: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
     const TWO: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
 
-    fn history(text: &str) -> History {
-        History::parse(&text.replace("one", ONE).replace("two", TWO)).expect("a history")
+    fn history(text: &str) -> GtidHistory {
+        GtidHistory::parse(&text.replace("one", ONE).replace("two", TWO)).expect("a history")
     }
 
     #[test]
     fn a_longer_history_contains_a_shorter_one() {
         assert!(history("0-1-7,0-2-9").contains(&history("0-1-7")));
-        assert!(history("0-1-7").contains(&History::default()));
+        assert!(history("0-1-7").contains(&GtidHistory::default()));
         assert!(!history("0-1-7").contains(&history("0-1-8")));
         assert!(history("one:1-7,two:1-2").contains(&history("one:1-7")));
-        assert!(history("one:1-7").contains(&History::default()));
+        assert!(history("one:1-7").contains(&GtidHistory::default()));
         assert!(!history("one:1-3:5-7").contains(&history("one:1-7")));
     }
 
@@ -168,20 +168,20 @@ mod tests {
     #[test]
     fn what_a_server_has_written_itself_is_told_apart() {
         let (all, some) = (history("0-1-7,0-2-9"), history("0-1-7,0-2-8"));
-        assert!(all.has_more_of(Writer::Number(2), &some));
-        assert!(!all.has_more_of(Writer::Number(1), &some));
+        assert!(all.has_more_of(GtidOrigin::Number(2), &some));
+        assert!(!all.has_more_of(GtidOrigin::Number(1), &some));
         let (all, some) = (history("one:1-7,two:1-9"), history("one:1-7,two:1-8"));
-        let writer = |uuid| Writer::parse(uuid).expect("a UUID");
+        let writer = |uuid| GtidOrigin::parse(uuid).expect("a UUID");
         assert!(all.has_more_of(writer(TWO), &some));
         assert!(!all.has_more_of(writer(ONE), &some));
-        assert_eq!(Writer::parse("17"), Some(Writer::Number(17)));
+        assert_eq!(GtidOrigin::parse("17"), Some(GtidOrigin::Number(17)));
     }
 
     #[test]
     fn a_position_comes_behind_what_was_before_it() {
         let state = history("0-1-7,0-2-9,1-1-4");
         assert_eq!(state.followed_by("0-2-12,1-3-5"), "0-1-7,1-1-4,0-2-12,1-3-5");
-        assert_eq!(History::default().followed_by("0-2-12"), "0-2-12");
+        assert_eq!(GtidHistory::default().followed_by("0-2-12"), "0-2-12");
     }
 
     #[test]
@@ -190,7 +190,7 @@ mod tests {
             assert_eq!(history(text).to_string(), text);
         }
         for wrong in ["1", "0-1", "0-1-x", "0-1-2-3", "3E11FA47:1-5"] {
-            assert_eq!(History::parse(wrong), None, "{wrong}");
+            assert_eq!(GtidHistory::parse(wrong), None, "{wrong}");
         }
     }
 }

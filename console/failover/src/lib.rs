@@ -7,9 +7,9 @@
 //! step is either a conditional catalog change or a statement run under a [`claim`].
 
 pub mod gtid;
-pub mod look;
+pub mod probe;
 
-mod distant;
+mod cross_zone;
 pub mod group;
 
 #[cfg(test)]
@@ -17,8 +17,8 @@ mod simulation;
 
 mod acknowledge;
 pub mod claim;
+mod commands;
 pub mod member;
-mod orders;
 mod outage;
 
 mod failover;
@@ -27,7 +27,7 @@ mod rebuild;
 pub mod switchover;
 mod watch;
 
-pub use switchover::Switched;
+pub use switchover::SwitchoverResult;
 
 use claim::{Claim, Premise};
 use member::Member;
@@ -39,7 +39,7 @@ use shardline_local::servers::LocalShards;
 use shardline_meta_client::{ClusterStatus, MetaClient, ProposeError};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
-    change::{Applied, Change},
+    change::{Change, ChangeResult},
     id::{Epoch, Incarnation, ShardId},
     supervision::{FailoverPolicy, NOTE_BYTES_MAX, NoteKind},
 };
@@ -49,7 +49,7 @@ use std::{
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
-use watch::Watch;
+use watch::ShardWatcher;
 
 /// Interval between checks of leadership and of the shard list.
 const LEAD_PAUSE: Duration = Duration::from_millis(500);
@@ -92,21 +92,21 @@ impl From<ProposeError> for SupervisorError {
 
 /// The role of a process's supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum SupervisorRole {
     /// Probes the servers and acts.
     Leader,
     /// Standby: probes only. The leader may fail together with a primary, and a supervisor that has
     /// not observed the replicas cannot determine which of them has every write.
-    Understudy,
+    Standby,
     /// Idle.
     None,
 }
 
-impl Part {
+impl SupervisorRole {
     fn looks_on(self) -> Self {
         match self {
-            Part::Leader | Part::Understudy => Part::Understudy,
-            Part::None => Part::None,
+            SupervisorRole::Leader | SupervisorRole::Standby => SupervisorRole::Standby,
+            SupervisorRole::None => SupervisorRole::None,
         }
     }
 }
@@ -120,7 +120,7 @@ pub struct Supervisor {
     account: Account,
     local: OnceLock<Arc<LocalShards>>,
     incarnation: OnceLock<Incarnations>,
-    part: Mutex<Part>,
+    part: Mutex<SupervisorRole>,
     watched: Mutex<BTreeMap<ShardId, Shutdown>>,
 }
 
@@ -138,7 +138,7 @@ impl Supervisor {
             account,
             local: OnceLock::new(),
             incarnation: OnceLock::new(),
-            part: Mutex::new(Part::None),
+            part: Mutex::new(SupervisorRole::None),
             watched: Mutex::default(),
         })
     }
@@ -167,7 +167,7 @@ impl Supervisor {
         let shards: Vec<Arc<Shard>> = self.catalog().shards.values().cloned().collect();
         let grouped = shards.into_iter().filter(|shard| !shard.replicas.is_empty());
         let all = grouped.map(|shard| async move {
-            let mut watch = Watch::new(self.clone(), shard.id);
+            let mut watch = ShardWatcher::new(self.clone(), shard.id);
             loop {
                 watch.tick(Some(FailoverPolicy::Off)).await;
                 match watch.serves() {
@@ -193,7 +193,7 @@ impl Supervisor {
             let status = self.status().await.ok().filter(|status| status.confirmed);
             let part = self.find_part(status.as_ref());
             if let Some(text) =
-                outage.step(asked..Instant::now(), status.is_some(), part == Part::Leader)
+                outage.step(asked..Instant::now(), status.is_some(), part == SupervisorRole::Leader)
             {
                 for shard in self.catalog().shards.values().filter(|one| !one.replicas.is_empty()) {
                     self.note(shard, NoteKind::Refused, &text).await;
@@ -226,8 +226,9 @@ impl Supervisor {
             watched.entry(shard.id).or_insert_with(|| {
                 let stop = tasks.shutdown().child();
                 let (supervisor, id, own_stop) = (self.clone(), shard.id, stop.clone());
-                let start = move || Watch::new(supervisor.clone(), id).run(own_stop.clone());
-                let watching = shardline_base::restarting("shard supervisor", stop.clone(), start);
+                let start = move || ShardWatcher::new(supervisor.clone(), id).run(own_stop.clone());
+                let watching =
+                    shardline_base::run_restarting("shard supervisor", stop.clone(), start);
                 tasks.spawn(format!("supervisor of {}", shard.name), Policy::Isolated, watching);
                 stop
             });
@@ -236,25 +237,25 @@ impl Supervisor {
 
     /// Whether this process is the leading supervisor.
     pub fn leads(&self) -> bool {
-        self.part() == Part::Leader
+        self.part() == SupervisorRole::Leader
     }
 
-    fn part(&self) -> Part {
+    fn part(&self) -> SupervisorRole {
         *self.part.lock()
     }
 
     /// Derives this process's role: the live lease with the smallest proxy id leads. Without a
     /// quorum there is no leader, and a supervisor that was probing continues as a standby.
-    fn find_part(&self, confirmed: Option<&ClusterStatus>) -> Part {
+    fn find_part(&self, confirmed: Option<&ClusterStatus>) -> SupervisorRole {
         let mine = self.incarnation.get().and_then(|incarnation| incarnation());
         let (Some(mine), Some(status)) = (mine, confirmed) else { return self.part().looks_on() };
         let own = status.leases.iter().find(|lease| lease.incarnation == mine);
         let before =
             own.map(|own| status.leases.iter().filter(|one| one.proxy < own.proxy).count());
         match before {
-            Some(0) => Part::Leader,
-            Some(1..=UNDERSTUDIES) => Part::Understudy,
-            Some(_) | None => Part::None,
+            Some(0) => SupervisorRole::Leader,
+            Some(1..=UNDERSTUDIES) => SupervisorRole::Standby,
+            Some(_) | None => SupervisorRole::None,
         }
     }
 
@@ -264,7 +265,7 @@ impl Supervisor {
         Catalog::clone(&self.meta.catalog())
     }
 
-    async fn propose(&self, change: Change) -> Result<Applied, SupervisorError> {
+    async fn propose(&self, change: Change) -> Result<ChangeResult, SupervisorError> {
         Ok(self.meta.propose(change).await?)
     }
 
@@ -293,7 +294,7 @@ impl Supervisor {
     /// not serve. A proxy in a schema change does not report its epoch, and that change may be
     /// waiting for the dead server. So after `patience`, a proxy that renews its lease is assumed
     /// to have the catalog, which arrives over the same channel.
-    async fn followed(
+    async fn wait_for_proxies(
         &self,
         since: Epoch,
         limit: Duration,

@@ -3,8 +3,8 @@
 
 use crate::{
     SupervisorError,
-    gtid::{History, Writer},
-    look::{Answer, Replication, Seen, Status},
+    gtid::{GtidHistory, GtidOrigin},
+    probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus},
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_admin::{
@@ -120,44 +120,47 @@ impl Member {
     }
 
     /// Probes the server. Reconnects once if the existing connection is dead.
-    pub async fn look(&mut self) -> Seen {
+    pub async fn look(&mut self) -> ServerProbe {
         let had_connection = self.connection.is_some();
         let mut answer = self.look_once().await;
-        if had_connection && matches!(answer, Answer::Gone(_)) {
+        if had_connection && matches!(answer, ProbeOutcome::Gone(_)) {
             self.connection = None;
             answer = self.look_once().await;
         }
-        if !matches!(answer, Answer::Status(_)) {
+        if !matches!(answer, ProbeOutcome::Status(_)) {
             self.connection = None;
         }
-        Seen { address: self.address.clone(), answer, near: false }
+        ServerProbe { address: self.address.clone(), answer, near: false }
     }
 
-    async fn look_once(&mut self) -> Answer {
+    async fn look_once(&mut self) -> ProbeOutcome {
         let asked = async {
             self.connected().await?;
             let dialect = self.dialect;
             let connection = self.connected().await?;
             let state = connection.query_first::<Row, _>(dialect.state()).await?;
-            let counters = dialect.says(COUNTERS);
+            let counters = dialect.translate(COUNTERS);
             let counters = connection.query::<(String, String), _>(counters).await?;
-            let replication = connection.query_first::<Row, _>(dialect.says(REPLICATION)).await?;
+            let replication =
+                connection.query_first::<Row, _>(dialect.translate(REPLICATION)).await?;
             Ok::<_, mysql_async::Error>((state, counters, replication))
         };
         match tokio::time::timeout(LOOK_MAX, asked).await {
             Ok(Ok((Some(state), counters, replication))) => {
                 match status_of(self.dialect, state, counters, replication) {
-                    Some(status) => Answer::Status(Box::new(status)),
-                    None => Answer::Strange("cannot parse the server's status".to_owned()),
+                    Some(status) => ProbeOutcome::Status(Box::new(status)),
+                    None => ProbeOutcome::Strange("cannot parse the server's status".to_owned()),
                 }
             }
-            Ok(Ok((None, ..))) => Answer::Strange("the status query returned no rows".to_owned()),
-            Ok(Err(mysql_async::Error::Server(error))) if error.code == DISK_FULL => {
-                Answer::Full(error.to_string())
+            Ok(Ok((None, ..))) => {
+                ProbeOutcome::Strange("the status query returned no rows".to_owned())
             }
-            Ok(Err(error @ mysql_async::Error::Server(_))) => Answer::Strange(chain(&error)),
-            Ok(Err(error)) => Answer::Gone(chain(&error)),
-            Err(_) => Answer::Silent(format!("no response within {LOOK_MAX:?}")),
+            Ok(Err(mysql_async::Error::Server(error))) if error.code == DISK_FULL => {
+                ProbeOutcome::Full(error.to_string())
+            }
+            Ok(Err(error @ mysql_async::Error::Server(_))) => ProbeOutcome::Strange(chain(&error)),
+            Ok(Err(error)) => ProbeOutcome::Gone(chain(&error)),
+            Err(_) => ProbeOutcome::Silent(format!("no response within {LOOK_MAX:?}")),
         }
     }
 
@@ -165,14 +168,14 @@ impl Member {
     ///
     /// # Errors
     /// The probe fails.
-    pub async fn status(&mut self) -> Result<Status, MemberError> {
+    pub async fn status(&mut self) -> Result<ServerStatus, MemberError> {
         let seen = self.look().await;
         match seen.answer {
-            Answer::Status(status) => Ok(*status),
-            Answer::Gone(reason)
-            | Answer::Silent(reason)
-            | Answer::Strange(reason)
-            | Answer::Full(reason) => Err(self.error(reason)),
+            ProbeOutcome::Status(status) => Ok(*status),
+            ProbeOutcome::Gone(reason)
+            | ProbeOutcome::Silent(reason)
+            | ProbeOutcome::Strange(reason)
+            | ProbeOutcome::Full(reason) => Err(self.error(reason)),
         }
     }
 
@@ -199,8 +202,9 @@ impl Member {
     /// Reads two columns of `SHOW SLAVE STATUS`; empty strings if the server is not a replica.
     pub(super) async fn columns(&mut self, names: [&str; 2]) -> Result<[String; 2], MemberError> {
         self.connect().await?;
-        let row = self.ask(&self.dialect.says(REPLICATION), ORDER_MAX).await?.into_iter().next();
-        let value = |name: &str| row.as_ref()?.get(&*self.dialect.says(name));
+        let row =
+            self.ask(&self.dialect.translate(REPLICATION), ORDER_MAX).await?.into_iter().next();
+        let value = |name: &str| row.as_ref()?.get(&*self.dialect.translate(name));
         Ok(names.map(|name| text(value(name))))
     }
 
@@ -234,16 +238,16 @@ fn status_of(
     mut state: Row,
     counters: Vec<(String, String)>,
     replication: Option<Row>,
-) -> Option<Status> {
+) -> Option<ServerStatus> {
     let counters: HashMap<String, String> =
         counters.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
-    let named = |name: &str| counters.get(&dialect.says(name));
+    let named = |name: &str| counters.get(&dialect.translate(name));
     let counter = |name: &str| named(name).and_then(|text| text.parse::<u64>().ok());
     let timeout: u64 = state.take(3)?;
     let point: String = state.take(4)?;
     let alone: u8 = state.take(5)?;
-    Some(Status {
-        writer: Writer::parse(&state.take::<String, _>(0)?)?,
+    Some(ServerStatus {
+        writer: GtidOrigin::parse(&state.take::<String, _>(0)?)?,
         uptime_s: counter("uptime")?,
         read_only: shardline_wire::variable::is_on(state.take::<String, _>(1)?),
         disk_full: state.take::<u64, _>(8)? != 0,
@@ -253,7 +257,7 @@ fn status_of(
         // A replication connection keeps its initial mode even if the variable has changed.
         acknowledges: state.take::<u8, _>(7)? != 0
             || named("rpl_semi_sync_slave_status").is_some_and(|text| text == "ON"),
-        history: History::parse(&state.take::<String, _>(6)?)?,
+        history: GtidHistory::parse(&state.take::<String, _>(6)?)?,
         replication: match replication {
             Some(row) => Some(replication_of(dialect, row)?),
             None => None,
@@ -262,7 +266,7 @@ fn status_of(
 }
 
 fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
-    let mut text = |name: &str| text(row.take(&*dialect.says(name)));
+    let mut text = |name: &str| text(row.take(&*dialect.translate(name)));
     let io = text("Slave_IO_Running");
     let (io_errno, sql_errno) = (text("Last_IO_Errno"), text("Last_SQL_Errno"));
     let (io_error, sql_error) = (text("Last_IO_Error"), text("Last_SQL_Error"));
@@ -278,7 +282,7 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
             Dialect::Mariadb => text("Using_Gtid") == "Slave_Pos",
             Dialect::Mysql => text("Auto_Position") == "1",
         },
-        received: History::parse(&match dialect {
+        received: GtidHistory::parse(&match dialect {
             Dialect::Mariadb => text("Gtid_IO_Pos"),
             Dialect::Mysql => text("Retrieved_Gtid_Set"),
         })?,

@@ -3,7 +3,7 @@
 
 use crate::{
     claim::{Claim, LOCK},
-    gtid::History,
+    gtid::GtidHistory,
     member::{Member, MemberError},
 };
 use shardline_admin::{
@@ -64,7 +64,7 @@ pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
         // The clone replaces all data anyway.
         return Ok(());
     }
-    target.order("SET SESSION foreign_key_checks = 0").await?;
+    target.execute("SET SESSION foreign_key_checks = 0").await?;
     for name in target.texts("SHOW DATABASES").await?.into_iter().flatten() {
         if is_dumped(&name) {
             target.ask(&format!("DROP DATABASE {}", quote_identifier(&name)), COPY_MAX).await?;
@@ -78,7 +78,7 @@ pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
 async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
     if is_incomplete(&target.status().await?.history) {
         // Kill any client that is still loading an earlier copy.
-        target.end_clients().await?;
+        target.kill_clients().await?;
     } else {
         target.step_down().await?;
         target.stop_replicating().await?;
@@ -91,14 +91,14 @@ async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
             ),
         };
         for sql in mark.split("; ") {
-            target.order(sql).await?;
+            target.execute(sql).await?;
         }
     }
     let seconds = COPY_MAX.as_secs();
-    target.order(&format!("SET SESSION sql_log_bin = 0, SESSION wait_timeout = {seconds}")).await
+    target.execute(&format!("SET SESSION sql_log_bin = 0, SESSION wait_timeout = {seconds}")).await
 }
 
-fn is_incomplete(history: &History) -> bool {
+fn is_incomplete(history: &GtidHistory) -> bool {
     let is_mark = |one: &str| one.starts_with(NO_DOMAIN) || one.starts_with(NO_SERVER);
     history.to_string().split(',').map(str::trim).any(is_mark)
 }
@@ -139,7 +139,7 @@ async fn load(
     // Copy accounts created during the dump. Replicas skip their statements if they recur.
     copy_accounts(&mut server, &mut target).await?;
     // The last GTID listed for a domain is its current position.
-    let state = History::parse(&before).map(|before| before.followed_by(&has));
+    let state = GtidHistory::parse(&before).map(|before| before.followed_by(&has));
     let state = state.filter(|state| !state.is_empty()).unwrap_or(has.clone());
     // Use one statement, so the server is never left with neither the marker nor its history.
     let (state, has) = (quote_string(&state), quote_string(&has));
@@ -158,11 +158,11 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
         source.texts(roles).await?.concat().iter().map(|role| quote_string(role)).collect();
     for role in &roles {
         // Only a role's administrator may grant it, and its creator is one.
-        target.order(&format!("CREATE OR REPLACE ROLE {role}")).await?;
+        target.execute(&format!("CREATE OR REPLACE ROLE {role}")).await?;
     }
     for role in &roles {
         for sql in source.texts(&format!("SHOW GRANTS FOR {role}")).await?.concat() {
-            target.order(&sql).await?;
+            target.execute(&sql).await?;
         }
     }
     let all = "SELECT user, host FROM mysql.user WHERE is_role = 'N' AND user <> '' LIMIT 10000";
@@ -173,7 +173,7 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
         let made = source.texts(&format!("SHOW CREATE USER {name}")).await?;
         let grants = source.texts(&format!("SHOW GRANTS FOR {name}")).await?;
         for sql in made.into_iter().chain(grants).flatten() {
-            target.order(&sql).await?;
+            target.execute(&sql).await?;
         }
     }
     let holders = "SELECT role, user, host, admin_option FROM mysql.roles_mapping \
@@ -182,7 +182,7 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
         let [role, user, host, is_admin] = row.as_slice() else { continue };
         let (role, user, host) = (quote_string(role), quote_string(user), quote_string(host));
         let option = if is_admin == "Y" { " WITH ADMIN OPTION" } else { "" };
-        target.order(&format!("GRANT {role} TO {user}@{host}{option}")).await?;
+        target.execute(&format!("GRANT {role} TO {user}@{host}{option}")).await?;
     }
     Ok(())
 }
@@ -190,9 +190,9 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
 /// Provisions a MySQL server with the clone plugin. The target's process manager restarts it.
 async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
     let (name, account) = (place(&target.address), target.account.clone());
-    target.order("SET GLOBAL super_read_only = OFF").await?;
+    target.execute("SET GLOBAL super_read_only = OFF").await?;
     let donor = quote_string(&place(source));
-    target.order(&format!("SET GLOBAL clone_valid_donor_list = {donor}")).await?;
+    target.execute(&format!("SET GLOBAL clone_valid_donor_list = {donor}")).await?;
     let secure = if account.roots.is_some() { "" } else { " REQUIRE NO SSL" };
     let sql = format!(
         "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{secure}",

@@ -85,7 +85,7 @@ async fn renew(
         return Ok(Some(replica));
     };
     // No claim protects its files, but once it is down only this process restarts it.
-    replica.order("SHUTDOWN").await?;
+    replica.execute("SHUTDOWN").await?;
     local.rebuild(&address).await?;
     let mut replica = supervisor.claim(&address, &Premise::new(shard, None)).await?;
     if !has_whole_log {

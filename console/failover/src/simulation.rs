@@ -2,9 +2,9 @@
 //! partitioned. The primary must have every acknowledged write, and writes must resume afterwards.
 
 use crate::{
-    group::{Command, Group, Rules, choose},
-    gtid::{History, Writer},
-    look::{Answer, Look, Replication, Seen, Status},
+    group::{Command, FailoverLimits, GroupState, choose},
+    gtid::{GtidHistory, GtidOrigin},
+    probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus, ShardProbe},
 };
 use shardline_admin::server::place;
 use shardline_model::{
@@ -176,18 +176,18 @@ impl World {
         }
     }
 
-    fn history(&self, all: &[Made]) -> History {
+    fn history(&self, all: &[Made]) -> GtidHistory {
         let text: Vec<String> =
             all.iter().map(|(server, number)| format!("0-{}-{number}", server + 1)).collect();
-        History::parse(&text.join(",")).expect("a history")
+        GtidHistory::parse(&text.join(",")).expect("a history")
     }
 
-    fn seen(&self, at: usize) -> Seen {
+    fn seen(&self, at: usize) -> ServerProbe {
         let server = &self.servers[at];
         let answer = if !server.up {
-            Answer::Gone("refused".to_owned())
+            ProbeOutcome::Gone("refused".to_owned())
         } else if server.stopped || self.unseen == Some(at) {
-            Answer::Silent("no answer".to_owned())
+            ProbeOutcome::Silent("no answer".to_owned())
         } else {
             let replication = server.source.map(|source| Replication {
                 source: place(&address(source)),
@@ -198,8 +198,8 @@ impl World {
                 received: self.history(&server.received),
                 ..Replication::default()
             });
-            Answer::Status(Box::new(Status {
-                writer: Writer::Number(at as u32 + 1),
+            ProbeOutcome::Status(Box::new(ServerStatus {
+                writer: GtidOrigin::Number(at as u32 + 1),
                 uptime_s: self.tick - server.started_at,
                 read_only: server.read_only,
                 waits_for_replica: true,
@@ -207,25 +207,25 @@ impl World {
                 acknowledges: server.acknowledges,
                 history: self.history(&server.applied),
                 replication,
-                ..Status::default()
+                ..ServerStatus::default()
             }))
         };
         let of_primary = self.zones[self.primary];
         let elsewhere = self.zones.iter().any(|zone| *zone != of_primary);
         let near = at != self.primary && elsewhere && self.zones[at] == of_primary;
-        Seen { address: address(at), answer, near }
+        ServerProbe { address: address(at), answer, near }
     }
 
-    fn look(&self) -> Look {
+    fn look(&self) -> ShardProbe {
         let replicas = (0..self.servers.len()).filter(|at| *at != self.primary);
-        Look {
+        ShardProbe {
             primary: self.seen(self.primary),
             replicas: replicas.map(|at| self.seen(at)).collect(),
             distant: self.distant == Some(self.primary),
         }
     }
 
-    fn obey(&mut self, group: &mut Group, now: Instant, command: Command) {
+    fn obey(&mut self, group: &mut GroupState, now: Instant, command: Command) {
         let reached = |world: &World, at: usize| world.answers(at) && world.unseen != Some(at);
         match command {
             Command::Note(..) => {}
@@ -287,7 +287,7 @@ impl World {
 
     /// Mirrors a real failover: the candidates stop receiving and apply their relay logs, the
     /// catalog is updated, the new primary is promoted, and the others are repointed.
-    fn promote(&mut self, group: &mut Group, now: Instant) {
+    fn promote(&mut self, group: &mut GroupState, now: Instant) {
         self.distant = self.distant.filter(|primary| *primary == self.primary);
         let counted: Vec<usize> = group.counted(&self.look()).iter().map(number).collect();
         let mut histories = Vec::new();
@@ -338,16 +338,16 @@ fn number(address: &ServerAddress) -> usize {
 /// A simulated shard and its supervisors.
 struct Run {
     world: World,
-    group: Group,
+    group: GroupState,
     /// A standby supervisor.
-    understudy: Group,
+    understudy: GroupState,
     start: Instant,
 }
 
 impl Run {
     fn new(seed: u64, zones: &'static [u8]) -> Self {
-        let rules = Rules { failovers_max: 1_000, ..Rules::default() };
-        let (group, understudy) = (Group::new(rules), Group::new(rules));
+        let rules = FailoverLimits { failovers_max: 1_000, ..FailoverLimits::default() };
+        let (group, understudy) = (GroupState::new(rules), GroupState::new(rules));
         Run { world: World::new(seed, zones), group, understudy, start: Instant::now() }
     }
 
@@ -388,7 +388,12 @@ fn run(seed: u64, zones: &'static [u8]) -> u32 {
         }
         // Occasionally a fresh or a standby supervisor takes over.
         match run.world.below(90) {
-            0 => run.group = Group::new(Rules { failovers_max: 1_000, ..Rules::default() }),
+            0 => {
+                run.group = GroupState::new(FailoverLimits {
+                    failovers_max: 1_000,
+                    ..FailoverLimits::default()
+                })
+            }
             1..=2 => run.group = run.understudy.clone(),
             _ => {}
         }

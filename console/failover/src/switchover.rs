@@ -5,7 +5,7 @@
 use crate::{
     Supervisor, SupervisorError,
     claim::{Claim, Premise},
-    gtid::History,
+    gtid::GtidHistory,
     member::Member,
 };
 use futures_util::future::join_all;
@@ -47,7 +47,8 @@ const IDLE: &str = "SELECT p.id FROM information_schema.processlist p JOIN \
 /// The result of a switchover.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
-pub struct Switched {
+#[serde(rename = "Switched")]
+pub struct SwitchoverResult {
     /// Shard name.
     pub shard: String,
     /// Address of the old primary.
@@ -68,7 +69,7 @@ impl Supervisor {
         &self,
         id: ShardId,
         wanted: Option<&str>,
-    ) -> Result<Switched, SupervisorError> {
+    ) -> Result<SwitchoverResult, SupervisorError> {
         let mut attempts = 1;
         loop {
             match self.switch_over_once(id, wanted).await {
@@ -86,7 +87,7 @@ impl Supervisor {
         &self,
         id: ShardId,
         wanted: Option<&str>,
-    ) -> Result<Switched, SupervisorError> {
+    ) -> Result<SwitchoverResult, SupervisorError> {
         let shard = self.catalog().shards.get(&id).cloned();
         let shard = shard.ok_or_else(|| refused("the shard does not exist"))?;
         self.forget_distant(&shard).await?;
@@ -103,7 +104,7 @@ impl Supervisor {
                 return Err(error);
             }
         };
-        let switched = Switched {
+        let switched = SwitchoverResult {
             shard: shard.name.clone(),
             from: place(&shard.primary),
             to: place(&to),
@@ -112,7 +113,7 @@ impl Supervisor {
         if let Err(error) = leave(&mut old, &to).await {
             tracing::warn!(shard = %shard.name, %error, "cannot make the old primary a replica yet");
         }
-        let Switched { from, to, pause_ms, .. } = &switched;
+        let SwitchoverResult { from, to, pause_ms, .. } = &switched;
         let text = format!(
             "promoted {to} to replace {from} in a planned switchover; paused for {pause_ms} ms"
         );
@@ -163,21 +164,21 @@ impl Supervisor {
         let (mut old, mut new, ()) = tokio::try_join!(
             Claim::new(old, &premise, &self.meta),
             Claim::new(new, &premise, &self.meta),
-            self.followed(since, FOLLOWED_MAX, FOLLOWED_MAX),
+            self.wait_for_proxies(since, FOLLOWED_MAX, FOLLOWED_MAX),
         )?;
         if !new.status().await?.follows(&place(&shard.primary)) {
             return Err(new.error("no longer replicating from the primary").into());
         }
         drain(&mut old).await?;
-        old.order("SET SESSION lock_wait_timeout = 1").await?;
-        let locked = old.order("FLUSH TABLES WITH READ LOCK");
+        old.execute("SET SESSION lock_wait_timeout = 1").await?;
+        let locked = old.execute("FLUSH TABLES WITH READ LOCK");
         let late =
             || refused("statements on the shard did not finish in time; see SHOW PROCESSLIST");
         tokio::time::timeout(LOCK_MAX, locked).await.map_err(|_| late())??;
         // The lock blocks all writes for as long as this connection lives.
         let all = old.status().await?.history;
         wait_for(&mut new, &all, LOCK_MAX).await?;
-        old.order("DO 0").await?;
+        old.execute("DO 0").await?;
         let (from, to) = (shard.primary.clone(), new.address.clone());
         self.propose(Change::SetPrimary { shard: shard.id, since, from, to }).await?;
         // The supervisor repairs any failure from here on.
@@ -225,11 +226,11 @@ async fn leave(old: &mut Claim, new: &ServerAddress) -> Result<(), SupervisorErr
     if old.status().await?.follows(&place(new)) {
         return Ok(());
     }
-    old.end_clients().await?;
+    old.kill_clients().await?;
     old.refuse_writes().await?;
     // Clients that connected meanwhile wait for the lock, and may be exempt from `read_only`.
-    old.end_clients().await?;
-    old.order("UNLOCK TABLES").await?;
+    old.kill_clients().await?;
+    old.execute("UNLOCK TABLES").await?;
     Ok(old.follow(new, true).await?)
 }
 
@@ -247,7 +248,7 @@ pub fn is_called(address: &ServerAddress, name: &str) -> bool {
 /// Waits until a replica has applied every transaction in `all`.
 async fn wait_for(
     member: &mut Member,
-    all: &History,
+    all: &GtidHistory,
     limit: Duration,
 ) -> Result<(), SupervisorError> {
     let deadline = Instant::now() + limit;
@@ -280,7 +281,7 @@ async fn drain(old: &mut Claim) -> Result<(), SupervisorError> {
     // Statements blocked on their row locks would keep us from getting the read lock.
     for id in old.texts(IDLE).await?.concat() {
         // The connection may have closed already.
-        drop(old.order(&format!("KILL CONNECTION {id}")).await);
+        drop(old.execute(&format!("KILL CONNECTION {id}")).await);
     }
     Ok(())
 }

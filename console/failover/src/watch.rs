@@ -1,11 +1,11 @@
 //! Watches one shard: probes its servers, steps the state machine, and executes its commands.
 
 use crate::{
-    Part, Supervisor, SupervisorError,
+    Supervisor, SupervisorError, SupervisorRole,
     claim::{Claim, Premise},
-    group::{Command, Group, Rules},
-    look::{Look, Seen},
+    group::{Command, FailoverLimits, GroupState},
     member::Member,
+    probe::{ServerProbe, ShardProbe},
     rebuild::Rebuilds,
 };
 use futures_util::future::join_all;
@@ -27,20 +27,20 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 const BLIND_MAX: Duration = Duration::from_secs(5);
 
 /// The supervision loop of one shard.
-pub(super) struct Watch {
+pub(super) struct ShardWatcher {
     pub(super) supervisor: Arc<Supervisor>,
     shard: ShardId,
-    pub(super) group: Group,
+    pub(super) group: GroupState,
     /// The shard's servers, primary first.
     members: Vec<Member>,
-    last: Option<Look>,
+    last: Option<ShardProbe>,
     rebuilds: Rebuilds,
 }
 
-impl Watch {
+impl ShardWatcher {
     pub(super) fn new(supervisor: Arc<Supervisor>, shard: ShardId) -> Self {
-        let group = Group::new(Rules::default());
-        Watch {
+        let group = GroupState::new(FailoverLimits::default());
+        ShardWatcher {
             supervisor,
             shard,
             group,
@@ -56,14 +56,14 @@ impl Watch {
         loop {
             let turn = async {
                 let is_seeing = looked.elapsed() < BLIND_MAX;
-                if !is_seeing || self.supervisor.part() == Part::None {
+                if !is_seeing || self.supervisor.part() == SupervisorRole::None {
                     // Events may have been missed, so start over.
-                    self.group = Group::new(Rules::default());
+                    self.group = GroupState::new(FailoverLimits::default());
                 }
                 match self.supervisor.part() {
-                    Part::Leader => self.tick(None).await,
-                    Part::Understudy => self.observe().await,
-                    Part::None => {}
+                    SupervisorRole::Leader => self.tick(None).await,
+                    SupervisorRole::Standby => self.observe().await,
+                    SupervisorRole::None => {}
                 }
                 looked = Instant::now();
                 tokio::time::sleep(LOOK_PAUSE).await;
@@ -100,7 +100,8 @@ impl Watch {
             if !same {
                 return;
             }
-            if let Err(error) = self.obey(&shard, handover.map(|one| one.since), &command).await {
+            if let Err(error) = self.execute(&shard, handover.map(|one| one.since), &command).await
+            {
                 tracing::warn!(shard = %shard.name, ?command, %error, "command failed; deferring to the next probe");
             }
         }
@@ -125,7 +126,7 @@ impl Watch {
     }
 
     /// Probes the replicas before the primary, so that none appears to be ahead of it.
-    async fn look(&mut self, catalog: &Catalog, shard: &Shard) -> Look {
+    async fn look(&mut self, catalog: &Catalog, shard: &Shard) -> ShardProbe {
         let wanted = || std::iter::once(&shard.primary).chain(&shard.replicas);
         let same = self.members.iter().map(|member| &member.address).eq(wanted());
         if !same {
@@ -145,7 +146,7 @@ impl Watch {
             replicas.iter_mut().for_each(|seen| seen.near = zone(&seen.address) == own);
         }
         let distant = Supervisor::is_distant(catalog, shard);
-        Look { primary, replicas, distant }
+        ShardProbe { primary, replicas, distant }
     }
 
     /// Claims a server, provided that its role is unchanged since the last probe.
@@ -157,8 +158,8 @@ impl Watch {
         let mut claim = self.supervisor.claim(server, premise).await?;
         let now = claim.status().await?;
         let mut all = self.last.iter().flat_map(|look| look.replicas.iter().chain([&look.primary]));
-        let seen = all.find(|seen| seen.address == *server).and_then(Seen::status);
-        match seen.is_some_and(|seen| seen.has_part_of(&now)) {
+        let seen = all.find(|seen| seen.address == *server).and_then(ServerProbe::status);
+        match seen.is_some_and(|seen| seen.has_same_role(&now)) {
             true => Ok(claim),
             false => Err(SupervisorError::Moved(format!(
                 "the role of {} changed concurrently",
@@ -167,7 +168,7 @@ impl Watch {
         }
     }
 
-    async fn obey(
+    async fn execute(
         &mut self,
         shard: &Arc<Shard>,
         handover: Option<Epoch>,
@@ -192,7 +193,7 @@ impl Watch {
             }
             Command::Listen(replica) => {
                 let mut claim = self.claim(replica, &premise).await?;
-                claim.order_of_its_own("START SLAVE IO_THREAD").await?;
+                claim.execute_translated("START SLAVE IO_THREAD").await?;
                 tracing::info!(shard = %shard.name, replica = place(replica), "restarted replica I/O thread");
             }
             Command::Acknowledge(replica, on) => {
@@ -240,7 +241,7 @@ impl Watch {
     }
 
     /// The result of the last probe, if any.
-    pub(super) fn last(&self) -> Option<&Look> {
+    pub(super) fn last(&self) -> Option<&ShardProbe> {
         self.last.as_ref()
     }
 }

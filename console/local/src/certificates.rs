@@ -5,7 +5,7 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use serde::{Deserialize, Serialize};
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
 
 /// Common name of every cluster's CA.
@@ -13,7 +13,8 @@ const AUTHORITY: &str = "Shardline authority";
 
 /// A cluster's certificate authority, in PEM form.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Authority {
+#[serde(rename = "Authority")]
+pub struct CertificateAuthority {
     /// The CA certificate, which is public.
     pub certificate: String,
     /// The CA's private key.
@@ -22,14 +23,14 @@ pub struct Authority {
 
 /// A signed certificate and its private key, in PEM form.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Signed {
+pub struct SignedCertificate {
     /// The certificate.
     pub certificate: String,
     /// The certificate's private key.
     pub key: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates a new self-signed CA.
     ///
     /// # Errors
@@ -48,7 +49,7 @@ impl Authority {
     ///
     /// # Errors
     /// The CA key is invalid, or a name is not allowed in a certificate.
-    pub fn sign(&self, names: &[String]) -> Result<Signed, Failure> {
+    pub fn sign(&self, names: &[String]) -> Result<SignedCertificate, Failure> {
         let make = || {
             // Only the issuer's name is taken from these parameters; name and key identify it.
             let issuer = Issuer::new(Self::parameters()?, KeyPair::from_pem(&self.key)?);
@@ -61,7 +62,7 @@ impl Authority {
             params.use_authority_key_identifier_extension = true;
             let key = KeyPair::generate()?;
             let certificate = params.signed_by(&key, &issuer)?.pem();
-            Ok(Signed { certificate, key: key.serialize_pem() })
+            Ok(SignedCertificate { certificate, key: key.serialize_pem() })
         };
         make().map_err(failed)
     }
@@ -76,7 +77,7 @@ impl Authority {
 }
 
 fn failed(error: rcgen::Error) -> Failure {
-    Failure::new(Reason::Failed, format!("cannot create a certificate: {}", chain(&error)))
+    Failure::new(ExitReason::Failed, format!("cannot create a certificate: {}", chain(&error)))
 }
 
 #[cfg(test)]
@@ -86,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_certificate_has_an_authority_key_identifier() {
-        let signed = Authority::generate().unwrap().sign(&["db1".to_owned()]).unwrap();
+        let signed = CertificateAuthority::generate().unwrap().sign(&["db1".to_owned()]).unwrap();
         let lines = signed.certificate.lines().filter(|line| !line.starts_with('-'));
         let der = BASE64.decode(lines.collect::<String>().as_bytes()).unwrap();
         let oid_2_5_29_35 = [0x06, 0x03, 0x55, 0x1d, 0x23];

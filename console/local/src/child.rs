@@ -15,7 +15,7 @@ use std::{
 };
 use tokio::{process::Child, sync::oneshot};
 
-/// The internal command that [`become_child`] implements.
+/// The internal command that [`exec_child`] implements.
 pub const EXEC_VERB: &str = "exec-child";
 
 /// A process to spawn. It gets its own process group, so Ctrl-C in a terminal reaches only the
@@ -106,7 +106,7 @@ impl Spawner {
 
 /// Implements `exec-child`: requests SIGTERM on the parent's death, then executes `program`.
 /// Returns only on failure.
-pub fn become_child(parent: i32, program: &Path, arguments: &[OsString]) -> std::io::Error {
+pub fn exec_child(parent: i32, program: &Path, arguments: &[OsString]) -> std::io::Error {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::TERM)) {
         return error.into();
     }

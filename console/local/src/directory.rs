@@ -4,8 +4,8 @@
 use crate::ports::SHARD_PORT;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shardline_admin::{
-    exit::{Failure, Reason},
-    format::{self, Marked},
+    exit::{ExitReason, Failure},
+    format::{self, Versioned},
 };
 use std::{
     fs,
@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Marks a directory as a cluster directory and stores its [`FolderState`].
+/// Marks a directory as a cluster directory and stores its [`ClusterDirState`].
 const MARKER: &str = "shardline.json";
 /// Marks a directory that was empty when `up` claimed it, until the marker is written.
 const CLAIM: &str = "shardline.claim";
@@ -51,7 +51,8 @@ const SOCKET_FOLDER_BYTES_MAX: usize = 90;
 
 /// The state that a cluster directory keeps between runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FolderState {
+#[serde(rename = "FolderState")]
+pub struct ClusterDirState {
     /// Format version of the cluster directory.
     pub format: u32,
     /// The cluster's name.
@@ -65,7 +66,7 @@ pub struct FolderState {
     /// Port of the web console, HTTP API, health checks and metrics.
     pub console_port: u16,
     /// Progress of the one-time setup steps.
-    pub progress: Progress,
+    pub progress: SetupProgress,
     /// Directory for Unix sockets, if the cluster directory's path is too long for them.
     pub socket_folder: Option<PathBuf>,
 }
@@ -118,14 +119,14 @@ pub struct LocalServer {
     pub replicated: bool,
 }
 
-impl FolderState {
+impl ClusterDirState {
     /// Returns the servers of all shards.
     pub fn servers(&self) -> Vec<LocalServer> {
         (1..).zip(&self.shards).flat_map(|(place, shard)| shard.servers(place)).collect()
     }
 
     /// Returns the names of the shards that store rows, excluding compute nodes.
-    pub fn for_rows(&self) -> Vec<String> {
+    pub fn data_shard_names(&self) -> Vec<String> {
         let with_rows = self.shards.iter().filter(|shard| !shard.computes);
         with_rows.map(|shard| shard.name.clone()).collect()
     }
@@ -172,7 +173,8 @@ impl LocalShard {
 
 /// Tracks the setup steps that must run only once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+#[serde(rename = "Progress")]
+pub struct SetupProgress {
     /// The catalog has been bootstrapped.
     pub seeded: bool,
     /// Loading the demo has started.
@@ -207,17 +209,17 @@ pub struct RunState {
 
 /// A local cluster's directory.
 #[derive(Clone, Debug)]
-pub struct Folder {
+pub struct ClusterDir {
     root: PathBuf,
 }
 
 /// Held while a process runs the cluster. The kernel releases it however the process exits.
 #[derive(Debug)]
-pub struct FolderLock {
+pub struct ClusterDirLock {
     _file: fs::File,
 }
 
-impl Folder {
+impl ClusterDir {
     /// Opens a cluster directory; `None` if `root` is not one.
     pub fn open(root: &Path) -> Result<Option<Self>, Failure> {
         match root.canonicalize() {
@@ -228,7 +230,7 @@ impl Folder {
         }
     }
 
-    /// Opens a cluster directory, or claims an empty or missing one. [`Folder::save`] writes the
+    /// Opens a cluster directory, or claims an empty or missing one. [`ClusterDir::save`] writes the
     /// marker with the first state.
     pub fn open_or_take(root: &Path) -> Result<Self, Failure> {
         if let Some(folder) = Self::open(root)? {
@@ -251,7 +253,7 @@ impl Folder {
             .find(|name| name != BACKUPS && name != CLAIM);
         match strange {
             Some(name) => Err(Failure::new(
-                Reason::Precondition,
+                ExitReason::Precondition,
                 format!(
                     "{} is not empty and is not a Shardline cluster directory (it contains \
                      {name})",
@@ -277,7 +279,7 @@ impl Folder {
     }
 
     /// Locks the directory for this process; `None` if another process holds the lock.
-    pub fn lock(&self) -> Result<Option<FolderLock>, Failure> {
+    pub fn lock(&self) -> Result<Option<ClusterDirLock>, Failure> {
         let path = self.path(LOCK);
         let file = fs::OpenOptions::new()
             .create(true)
@@ -286,35 +288,35 @@ impl Folder {
             .open(&path)
             .map_err(|error| file_failure("open", &path, &error))?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(FolderLock { _file: file })),
+            Ok(()) => Ok(Some(ClusterDirLock { _file: file })),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
             Err(fs::TryLockError::Error(error)) => Err(file_failure("lock", &path, &error)),
         }
     }
 
     /// Reads the persistent state; `None` in a new directory.
-    pub fn state(&self) -> Result<Option<FolderState>, Failure> {
+    pub fn state(&self) -> Result<Option<ClusterDirState>, Failure> {
         self.read(MARKER)
     }
 
     /// Returns the initial state for a new directory, without shards or ports.
-    pub fn new_state(&self, cluster: &str) -> FolderState {
+    pub fn new_state(&self, cluster: &str) -> ClusterDirState {
         let long = self.root.as_os_str().len() > SOCKET_FOLDER_BYTES_MAX;
         let tag = RandomState::new().hash_one(&self.root);
-        FolderState {
+        ClusterDirState {
             format: FORMAT,
             cluster: cluster.to_owned(),
             shards: Vec::new(),
             meta_ports: Vec::new(),
             sql_port: 0,
             console_port: 0,
-            progress: Progress::default(),
+            progress: SetupProgress::default(),
             socket_folder: long.then(|| std::env::temp_dir().join(format!("shardline-{tag:016x}"))),
         }
     }
 
     /// Writes the persistent state.
-    pub fn save(&self, state: &FolderState) -> Result<(), Failure> {
+    pub fn save(&self, state: &ClusterDirState) -> Result<(), Failure> {
         self.write(MARKER, state)?;
         // A claim beside the marker has no effect.
         fs::remove_file(self.path(CLAIM)).ok();
@@ -328,17 +330,17 @@ impl Folder {
 
     /// Publishes this process's run state.
     pub fn publish(&self, run: &RunState) -> Result<(), Failure> {
-        self.write(RUN, &Marked { format: FORMAT, value: run })
+        self.write(RUN, &Versioned { format: FORMAT, value: run })
     }
 
-    /// Removes what [`Folder::publish`] wrote.
+    /// Removes what [`ClusterDir::publish`] wrote.
     pub fn unpublish(&self) {
         // A stale file is harmless: it is trusted only while the directory is locked.
         fs::remove_file(self.path(RUN)).ok();
     }
 
     /// Returns the directory for Unix sockets, creating it with mode 0700 if necessary.
-    pub fn socket_folder(&self, state: &FolderState) -> Result<PathBuf, Failure> {
+    pub fn socket_folder(&self, state: &ClusterDirState) -> Result<PathBuf, Failure> {
         let Some(path) = &state.socket_folder else { return Ok(self.root.clone()) };
         match fs::DirBuilder::new().mode(0o700).create(path) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
@@ -352,7 +354,7 @@ impl Folder {
             return Ok(path.clone());
         }
         Err(Failure::new(
-            Reason::Precondition,
+            ExitReason::Precondition,
             format!(
                 "cannot use {} for sockets: it is not a directory owned by this user",
                 path.display()
@@ -413,24 +415,27 @@ impl Folder {
         };
         format::check(path.display(), text.as_bytes(), FORMAT)?;
         serde_json::from_str(&text).map(Some).map_err(|error| {
-            Failure::new(Reason::Precondition, format!("cannot parse {}: {error}", path.display()))
+            Failure::new(
+                ExitReason::Precondition,
+                format!("cannot parse {}: {error}", path.display()),
+            )
         })
     }
 
     fn write<T: Serialize>(&self, name: &str, value: &T) -> Result<(), Failure> {
         let path = self.path(name);
         let text = serde_json::to_string_pretty(value)
-            .map_err(|error| Failure::new(Reason::Failed, error))?;
+            .map_err(|error| Failure::new(ExitReason::Failed, error))?;
         crate::account::write_secret(&path, &text).map_err(Failure::from)
     }
 }
 
 fn file_failure(action: &str, path: &Path, error: &std::io::Error) -> Failure {
-    Failure::new(Reason::Failed, format!("cannot {action} {}: {error}", path.display()))
+    Failure::new(ExitReason::Failed, format!("cannot {action} {}: {error}", path.display()))
 }
 
 /// Returns the port from which to search for a new server's port.
-pub fn first_server_port(state: &FolderState) -> u16 {
+pub fn first_server_port(state: &ClusterDirState) -> u16 {
     state.shards.iter().map(|shard| shard.port).min().unwrap_or(SHARD_PORT)
 }
 
@@ -442,21 +447,21 @@ mod tests {
     fn a_strangers_folder_is_left_alone() {
         let folder = tempfile::tempdir().expect("tempdir");
         fs::write(folder.path().join("precious.txt"), "x").expect("file");
-        let failure = Folder::open_or_take(folder.path()).expect_err("not ours");
-        assert_eq!(failure.reason, Reason::Precondition);
+        let failure = ClusterDir::open_or_take(folder.path()).expect_err("not ours");
+        assert_eq!(failure.reason, ExitReason::Precondition);
         assert!(failure.message.contains("precious.txt"), "{failure}");
-        assert!(Folder::open(folder.path()).expect("readable").is_none());
+        assert!(ClusterDir::open(folder.path()).expect("readable").is_none());
     }
 
     #[test]
     fn a_folder_remembers_and_is_removed_but_for_what_is_not_ours() {
         let parent = tempfile::tempdir().expect("tempdir");
         let root = parent.path().join("a/b");
-        let folder = Folder::open_or_take(&root).expect("taken");
+        let folder = ClusterDir::open_or_take(&root).expect("taken");
         assert_eq!(folder.state().expect("readable"), None);
         let state = folder.new_state("bank");
         folder.save(&state).expect("saved");
-        let again = Folder::open(&root).expect("readable").expect("ours");
+        let again = ClusterDir::open(&root).expect("readable").expect("ours");
         assert_eq!(again.state().expect("readable"), Some(state));
         fs::create_dir(folder.path("shards")).expect("folder");
         fs::write(folder.path("mine.txt"), "x").expect("file");
@@ -467,7 +472,7 @@ mod tests {
         assert!(root.join("mine.txt").exists());
         assert!(!root.join("shards").exists());
         fs::remove_file(root.join("mine.txt")).expect("removed");
-        Folder::open_or_take(&root).expect("backups are in nobody's way");
+        ClusterDir::open_or_take(&root).expect("backups are in nobody's way");
     }
 
     #[test]
@@ -475,12 +480,12 @@ mod tests {
         for name in ENTRIES.into_iter().filter(|name| *name != CLAIM) {
             let root = tempfile::tempdir().expect("tempdir");
             fs::create_dir(root.path().join(name)).expect("folder");
-            Folder::open_or_take(root.path()).expect_err(name);
+            ClusterDir::open_or_take(root.path()).expect_err(name);
         }
         let root = tempfile::tempdir().expect("tempdir");
-        let folder = Folder::open_or_take(root.path()).expect("empty");
+        let folder = ClusterDir::open_or_take(root.path()).expect("empty");
         fs::create_dir(folder.path("logs")).expect("folder");
-        Folder::open_or_take(root.path()).expect("a failed first start can be repeated");
+        ClusterDir::open_or_take(root.path()).expect("a failed first start can be repeated");
         folder.save(&folder.new_state("bank")).expect("saved");
         for name in ["notes.new", "notes.sock", "shardline.new"] {
             fs::write(folder.path(name), "x").expect("file");
@@ -493,7 +498,7 @@ mod tests {
     #[test]
     fn one_process_at_a_time() {
         let parent = tempfile::tempdir().expect("tempdir");
-        let folder = Folder::open_or_take(parent.path()).expect("taken");
+        let folder = ClusterDir::open_or_take(parent.path()).expect("taken");
         let lock = folder.lock().expect("lockable").expect("free");
         assert!(folder.lock().expect("lockable").is_none());
         drop(lock);
@@ -504,7 +509,7 @@ mod tests {
     fn sockets_of_deep_folders_go_elsewhere() {
         let parent = tempfile::tempdir().expect("tempdir");
         let deep = parent.path().join("x".repeat(120));
-        let folder = Folder::open_or_take(&deep).expect("taken");
+        let folder = ClusterDir::open_or_take(&deep).expect("taken");
         let state = folder.new_state("bank");
         let sockets = folder.socket_folder(&state).expect("made");
         assert!(sockets.as_os_str().len() <= SOCKET_FOLDER_BYTES_MAX);

@@ -20,14 +20,14 @@ pub mod supervisor;
 
 pub use account::Account;
 pub use child::Spawner;
-pub use program::Programs;
+pub use program::ServerBinaries;
 pub use settings::ServerSettings;
 pub use supervisor::{ServerState, Supervisor};
 pub use template::Template;
 
 use shardline_admin::{
     error::OperationError,
-    exit::{Failure, Reason},
+    exit::{ExitReason, Failure},
 };
 use shardline_base::chain;
 use std::path::PathBuf;
@@ -129,12 +129,12 @@ impl From<LocalError> for Failure {
         let message = chain(&error);
         match error {
             LocalError::NoServer { .. } | LocalError::NoInstaller { .. } => {
-                Self::new(Reason::Unavailable, message).hint(
+                Self::new(ExitReason::Unavailable, message).hint(
                     "install it with apt-get install mariadb-server-core mariadb-client \
                      (mariadb-server-core starts no service), or pass its path with --mariadbd",
                 )
             }
-            _ => Self::new(Reason::Failed, message),
+            _ => Self::new(ExitReason::Failed, message),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Chooses free loopback ports and identifies the process that is using a port.
 
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
 use std::{
     collections::BTreeMap,
@@ -16,14 +16,14 @@ const PORTS_TRIED_MAX: u16 = 100;
 
 /// A request for a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WantedPort {
+pub struct PortRequest {
     /// The preferred port.
     pub port: u16,
     /// Whether only this port is acceptable, as when the user specified it.
     pub pinned: bool,
 }
 
-impl WantedPort {
+impl PortRequest {
     /// Requests the user's port as pinned, or else `default` as a preference.
     pub fn new(chosen: Option<u16>, default: u16) -> Self {
         Self { port: chosen.unwrap_or(default), pinned: chosen.is_some() }
@@ -32,14 +32,14 @@ impl WantedPort {
 
 /// The process that listens on a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct PortOwner {
     /// Process id.
     pub pid: u32,
     /// Process name, from `/proc/PID/comm`.
     pub name: String,
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for PortOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (pid {})", self.name, self.pid)
     }
@@ -54,7 +54,7 @@ pub enum PortError {
         /// The port.
         port: u16,
         /// The listening process, if this user may see it.
-        holder: Option<Holder>,
+        holder: Option<PortOwner>,
     },
     /// The pinned port cannot be bound for another reason.
     #[error("cannot listen on 127.0.0.1:{port}")]
@@ -73,29 +73,29 @@ pub enum PortError {
         /// Last port tried.
         last: u16,
         /// The process listening on the first port, if this user may see it.
-        holder: Option<Holder>,
+        holder: Option<PortOwner>,
     },
 }
 
-fn holder_text(holder: Option<&Holder>) -> String {
-    holder.map_or_else(|| "another user's process".to_owned(), Holder::to_string)
+fn holder_text(holder: Option<&PortOwner>) -> String {
+    holder.map_or_else(|| "another user's process".to_owned(), PortOwner::to_string)
 }
 
 /// The ports reserved by a cluster until it stops. No other cluster of the same user picks one of
 /// them, even while its server is restarting.
 #[derive(Debug, Default)]
-pub struct HeldPorts {
+pub struct ReservedPorts {
     /// Each port's lock file. Without a lock, a conflict is detected only when the port is bound.
     held: BTreeMap<u16, Option<File>>,
 }
 
-impl HeldPorts {
+impl ReservedPorts {
     /// Chooses and reserves a free loopback port. A pinned port is chosen even if another cluster
     /// has reserved it, provided nothing listens on it.
     ///
     /// # Errors
     /// The pinned port, or every port that was tried, is in use.
-    pub fn choose(&mut self, wanted: WantedPort) -> Result<u16, PortError> {
+    pub fn choose(&mut self, wanted: PortRequest) -> Result<u16, PortError> {
         let last = wanted.port.saturating_add(PORTS_TRIED_MAX);
         for port in wanted.port..=last {
             if let Some(lock) = self.lock(port, wanted.pinned) {
@@ -143,7 +143,7 @@ impl HeldPorts {
 }
 
 /// Returns the process listening on a local TCP port, if `/proc` shows it to this user.
-pub fn holder(port: u16) -> Option<Holder> {
+pub fn holder(port: u16) -> Option<PortOwner> {
     let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .filter_map(|table| fs::read_to_string(table).ok())
@@ -153,7 +153,7 @@ pub fn holder(port: u16) -> Option<Holder> {
         return None;
     }
     let targets: Vec<String> = inodes.iter().map(|inode| format!("socket:[{inode}]")).collect();
-    processes().find(|process| has_open(&process.0, &targets)).map(|(path, pid)| Holder {
+    processes().find(|process| has_open(&process.0, &targets)).map(|(path, pid)| PortOwner {
         pid,
         name: fs::read_to_string(path.join("comm"))
             .map_or_else(|_| "unknown".to_owned(), |name| name.trim().to_owned()),
@@ -192,7 +192,7 @@ fn has_open(process: &Path, targets: &[String]) -> bool {
 
 impl From<PortError> for Failure {
     fn from(error: PortError) -> Self {
-        Self::new(Reason::Failed, chain(&error))
+        Self::new(ExitReason::Failed, chain(&error))
             .hint("stop that process, or choose another port with --sql-port or --console-port")
     }
 }
@@ -218,15 +218,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
         let port = listener.local_addr().expect("address").port();
         let error =
-            HeldPorts::default().choose(WantedPort { port, pinned: true }).expect_err("taken");
+            ReservedPorts::default().choose(PortRequest { port, pinned: true }).expect_err("taken");
         let PortError::Taken { holder: Some(holder), .. } = error else { panic!("{error}") };
         assert_eq!(holder.pid, std::process::id());
     }
 
     #[test]
     fn a_port_is_held_until_it_is_released() {
-        let wanted = |port| WantedPort { port, pinned: false };
-        let (mut one, mut other) = (HeldPorts::default(), HeldPorts::default());
+        let wanted = |port| PortRequest { port, pinned: false };
+        let (mut one, mut other) = (ReservedPorts::default(), ReservedPorts::default());
         let port = one.choose(wanted(21_311)).expect("free");
         let next = one.choose(wanted(port)).expect("free");
         assert!(next > port);

@@ -34,7 +34,7 @@ pub enum Installer {
 
 /// The binaries of one MariaDB or MySQL installation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Programs {
+pub struct ServerBinaries {
     /// Path of the server binary.
     pub server: PathBuf,
     /// How to initialize a data directory.
@@ -43,7 +43,7 @@ pub struct Programs {
     pub version: String,
 }
 
-impl Programs {
+impl ServerBinaries {
     /// Finds the binaries: `server` if given, otherwise the first match in `folders`.
     pub fn find(server: Option<&Path>, folders: &[PathBuf]) -> Result<Self, LocalError> {
         let searched =
@@ -154,7 +154,8 @@ mod tests {
     #[test]
     fn a_missing_server_says_where_it_was_looked_for() {
         let empty = tempfile::tempdir().expect("tempdir");
-        let error = Programs::find(None, &[empty.path().to_owned()]).expect_err("nothing there");
+        let error =
+            ServerBinaries::find(None, &[empty.path().to_owned()]).expect_err("nothing there");
         assert!(error.to_string().contains(&empty.path().display().to_string()), "{error}");
     }
 }

@@ -1,7 +1,7 @@
 //! Adds, removes and rebuilds the replicas of local shards while the other servers keep running.
 
 use crate::{
-    directory::{FolderState, LocalReplica, LocalServer, first_server_port},
+    directory::{ClusterDirState, LocalReplica, LocalServer, first_server_port},
     servers::{LocalShards, Servers, failed, prepare_folders},
 };
 use shardline_admin::error::OperationError;
@@ -15,12 +15,12 @@ const REBUILDS_MAX: u32 = 5;
 impl LocalShards {
     /// Returns whether this process runs the server at `address`.
     pub fn runs(&self, address: &ServerAddress) -> bool {
-        self.state().is_ok_and(|state| named(&state, address).is_some())
+        self.state().is_ok_and(|state| find_server(&state, address).is_some())
     }
 
     /// Returns whether this process runs the first server of a shard.
     pub fn runs_shard(&self, shard: &str) -> bool {
-        let is_it = |state: FolderState| state.shards.iter().any(|one| one.name == shard);
+        let is_it = |state: ClusterDirState| state.shards.iter().any(|one| one.name == shard);
         self.state().is_ok_and(is_it)
     }
 
@@ -31,7 +31,7 @@ impl LocalShards {
     pub async fn rebuild(&self, address: &ServerAddress) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
-        let server = named(&state, address).and_then(|server| state.renumber(&server.name));
+        let server = find_server(&state, address).and_then(|server| state.renumber(&server.name));
         let server = server.ok_or_else(|| {
             OperationError::failed("local", "this process does not run that server")
         })?;
@@ -91,14 +91,14 @@ impl LocalShards {
     ///
     /// # Errors
     /// The cluster directory cannot be written.
-    pub async fn set_replica_sown(
+    pub async fn set_replica_in_catalog(
         &self,
         address: &ServerAddress,
         sown: bool,
     ) -> Result<(), OperationError> {
         let servers = self.servers.lock().await;
         let mut state = self.state()?;
-        let Some(server) = named(&state, address) else { return Ok(()) };
+        let Some(server) = find_server(&state, address) else { return Ok(()) };
         for shard in &mut state.shards {
             let Some(replica) = shard.replicas.iter_mut().find(|one| one.name == server.name)
             else {
@@ -120,7 +120,7 @@ impl LocalShards {
     pub async fn remove_replica(&self, address: &ServerAddress) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
-        let Some(server) = named(&state, address) else { return Ok(()) };
+        let Some(server) = find_server(&state, address) else { return Ok(()) };
         servers.stop_one(&server.name).await;
         self.held().release(server.port);
         for shard in &mut state.shards {
@@ -137,7 +137,7 @@ impl LocalShards {
     /// Returns whether a server is its shard's first server, which shares the shard's name.
     pub fn is_first(&self, address: &ServerAddress) -> bool {
         let Ok(state) = self.state() else { return false };
-        named(&state, address)
+        find_server(&state, address)
             .is_some_and(|server| state.shards.iter().any(|shard| shard.name == server.name))
     }
 
@@ -159,7 +159,7 @@ impl LocalShards {
 }
 
 /// Finds the local server at `address` by its socket name and port.
-fn named(state: &FolderState, address: &ServerAddress) -> Option<LocalServer> {
+fn find_server(state: &ClusterDirState, address: &ServerAddress) -> Option<LocalServer> {
     let socket = std::path::Path::new(address.socket.as_deref()?);
     let name = socket.file_stem()?.to_string_lossy().into_owned();
     state.servers().into_iter().find(|server| server.name == name && server.port == address.port)

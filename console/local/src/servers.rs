@@ -2,16 +2,16 @@
 //! supervised until shutdown. Servers can be added or stopped while the others keep running.
 
 use crate::{
-    Account, Programs, ServerSettings, ServerState, Spawner, Supervisor, Template,
+    Account, ServerBinaries, ServerSettings, ServerState, Spawner, Supervisor, Template,
     account::LOOPBACK,
-    directory::{BACKUPS, Folder, FolderState, LocalServer, LocalShard, first_server_port},
+    directory::{BACKUPS, ClusterDir, ClusterDirState, LocalServer, LocalShard, first_server_port},
     leftover,
-    ports::{HeldPorts, WantedPort},
+    ports::{PortRequest, ReservedPorts},
     settings::ServerTuning,
 };
 use shardline_admin::{
     error::OperationError,
-    exit::{Failure, Reason},
+    exit::{ExitReason, Failure},
 };
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_model::catalog::ServerAddress;
@@ -33,22 +33,22 @@ const LOCAL_SHARDS_MAX: usize = 64;
 pub struct Servers {
     tasks: Tasks,
     /// The binaries that the servers are started from.
-    programs: Programs,
+    programs: ServerBinaries,
     account: Account,
     tuning: ServerTuning,
     spawner: Spawner,
     sockets: PathBuf,
-    running: BTreeMap<String, Running>,
+    running: BTreeMap<String, ServerHandle>,
 }
 
-struct Running {
+struct ServerHandle {
     state: watch::Receiver<ServerState>,
     replicated: watch::Sender<bool>,
     stop: Shutdown,
 }
 
 /// Stops servers left over from an earlier run in this directory, to free their ports and files.
-pub async fn end_leftovers(folder: &Folder, state: &FolderState) -> Result<(), Failure> {
+pub async fn end_leftovers(folder: &ClusterDir, state: &ClusterDirState) -> Result<(), Failure> {
     for server in state.servers() {
         for pid in leftover::end_all(&folder.shard_data(&server.name)).await? {
             tracing::warn!(server = %server.name, pid, "stopped a server left over from an earlier run");
@@ -60,18 +60,18 @@ pub async fn end_leftovers(folder: &Folder, state: &FolderState) -> Result<(), F
 impl Servers {
     /// Creates any missing data directories and starts all servers.
     pub async fn start(
-        folder: &Folder,
-        state: &FolderState,
-        programs: &Programs,
+        folder: &ClusterDir,
+        state: &ClusterDirState,
+        programs: &ServerBinaries,
         account: &Account,
         tuning: &ServerTuning,
     ) -> Result<Self, Failure> {
         prepare_folders(folder, &state.servers(), programs, account).await?;
         let helper = std::env::current_exe().map_err(|error| {
-            Failure::new(Reason::Failed, format!("cannot locate the shardline binary: {error}"))
+            Failure::new(ExitReason::Failed, format!("cannot locate the shardline binary: {error}"))
         })?;
         let spawner =
-            Spawner::start(helper).map_err(|error| Failure::new(Reason::Failed, error))?;
+            Spawner::start(helper).map_err(|error| Failure::new(ExitReason::Failed, error))?;
         let mut servers = Self {
             tasks: Tasks::new("servers", &Shutdown::new()),
             programs: programs.clone(),
@@ -88,7 +88,7 @@ impl Servers {
     }
 
     /// Starts one server, whose data directory must exist.
-    pub(super) fn start_one(&mut self, folder: &Folder, server: &LocalServer) {
+    pub(super) fn start_one(&mut self, folder: &ClusterDir, server: &LocalServer) {
         let (replicated, is_replicated) = watch::channel(server.replicated);
         let supervisor = Supervisor {
             name: server.name.clone(),
@@ -108,7 +108,7 @@ impl Servers {
         };
         let (sender, receiver) = watch::channel(ServerState::Starting);
         let stop = self.tasks.shutdown().child();
-        let running = Running { state: receiver, replicated, stop: stop.clone() };
+        let running = ServerHandle { state: receiver, replicated, stop: stop.clone() };
         self.running.insert(server.name.clone(), running);
         self.tasks.spawn(format!("server {}", server.name), Policy::Isolated, async move {
             if let Err(error) = supervisor.run(stop, sender.clone()).await {
@@ -125,7 +125,7 @@ impl Servers {
     /// Waits until every server is ready or one has failed to start.
     pub async fn ready(&mut self) -> Result<(), Failure> {
         for (name, running) in &mut self.running {
-            answering(name, running).await?;
+            wait_ready(name, running).await?;
         }
         Ok(())
     }
@@ -133,8 +133,8 @@ impl Servers {
     /// Waits until the named server is ready or has failed to start.
     pub(super) async fn one_ready(&mut self, name: &str) -> Result<(), Failure> {
         match self.running.get_mut(name) {
-            Some(running) => answering(name, running).await,
-            None => Err(Failure::new(Reason::Failed, format!("server {name} was not started"))),
+            Some(running) => wait_ready(name, running).await,
+            None => Err(Failure::new(ExitReason::Failed, format!("server {name} was not started"))),
         }
     }
 
@@ -146,7 +146,7 @@ impl Servers {
     }
 
     /// Returns the binaries and the account that all servers share.
-    pub(super) fn made_with(&self) -> (Programs, Account) {
+    pub(super) fn made_with(&self) -> (ServerBinaries, Account) {
         (self.programs.clone(), self.account.clone())
     }
 
@@ -167,27 +167,27 @@ impl Servers {
 }
 
 /// Waits until a server is ready or has failed to start.
-async fn answering(name: &str, running: &mut Running) -> Result<(), Failure> {
+async fn wait_ready(name: &str, running: &mut ServerHandle) -> Result<(), Failure> {
     let decided = running.state.wait_for(|state| *state != ServerState::Starting).await;
     match decided.map(|state| state.clone()) {
         Ok(ServerState::Running { .. }) => Ok(()),
-        Ok(ServerState::Down { reason }) => Err(Failure::new(Reason::Failed, reason)),
-        _ => Err(Failure::new(Reason::Failed, format!("server {name} was stopped"))),
+        Ok(ServerState::Down { reason }) => Err(Failure::new(ExitReason::Failed, reason)),
+        _ => Err(Failure::new(ExitReason::Failed, format!("server {name} was stopped"))),
     }
 }
 
 /// Adds and removes local shards, keeping the running servers and the directory's state in sync.
 pub struct LocalShards {
-    pub(crate) folder: Folder,
+    pub(crate) folder: ClusterDir,
     pub(crate) servers: Mutex<Servers>,
-    held: parking_lot::Mutex<HeldPorts>,
+    held: parking_lot::Mutex<ReservedPorts>,
     /// Path of the server binary.
     pub program: PathBuf,
 }
 
 impl LocalShards {
     /// Wraps a directory's running servers and the cluster's reserved ports.
-    pub fn new(folder: Folder, servers: Servers, held: HeldPorts) -> Self {
+    pub fn new(folder: ClusterDir, servers: Servers, held: ReservedPorts) -> Self {
         let program = servers.programs.server.clone();
         Self { folder, servers: Mutex::new(servers), held: held.into(), program }
     }
@@ -253,7 +253,7 @@ impl LocalShards {
     }
 
     /// Adds a shard to the state and returns its index.
-    fn new_shard(state: &mut FolderState, name: &str) -> Result<usize, OperationError> {
+    fn new_shard(state: &mut ClusterDirState, name: &str) -> Result<usize, OperationError> {
         if state.shards.len() >= LOCAL_SHARDS_MAX {
             let message = format!("a local cluster can have at most {LOCAL_SHARDS_MAX} shards");
             return Err(OperationError::precondition("limit", message));
@@ -287,7 +287,7 @@ impl LocalShards {
     ///
     /// # Errors
     /// The cluster directory cannot be written.
-    pub async fn set_sown(&self, name: &str, sown: bool) -> Result<(), OperationError> {
+    pub async fn set_in_catalog(&self, name: &str, sown: bool) -> Result<(), OperationError> {
         self.note(name, |shard| shard.unsown = !sown).await
     }
 
@@ -338,15 +338,15 @@ impl LocalShards {
 
     /// Reserves a free port for a new server, searching from `first`.
     pub(super) fn free_port(&self, first: u16) -> Result<u16, OperationError> {
-        let chosen = self.held().choose(WantedPort { port: first, pinned: false });
+        let chosen = self.held().choose(PortRequest { port: first, pinned: false });
         chosen.map_err(|error| OperationError::failed("port", error.to_string()))
     }
 
-    pub(crate) fn held(&self) -> parking_lot::MutexGuard<'_, HeldPorts> {
+    pub(crate) fn held(&self) -> parking_lot::MutexGuard<'_, ReservedPorts> {
         self.held.lock()
     }
 
-    pub(crate) fn state(&self) -> Result<FolderState, OperationError> {
+    pub(crate) fn state(&self) -> Result<ClusterDirState, OperationError> {
         let state = self.folder.state().map_err(failed)?;
         state.ok_or_else(|| {
             OperationError::failed("folder", "the cluster directory no longer exists")
@@ -371,9 +371,9 @@ pub(super) fn failed(failure: Failure) -> OperationError {
 }
 
 pub(super) async fn prepare_folders(
-    folder: &Folder,
+    folder: &ClusterDir,
     wanted: &[LocalServer],
-    programs: &Programs,
+    programs: &ServerBinaries,
     account: &Account,
 ) -> Result<(), Failure> {
     let data: Vec<_> = wanted.iter().map(|server| folder.shard_data(&server.name)).collect();
@@ -399,7 +399,7 @@ pub(super) async fn prepare_folders(
                     Ok(copied) => copied?,
                     Err(_) => {
                         return Err(Failure::new(
-                            Reason::Failed,
+                            ExitReason::Failed,
                             "a thread panicked while copying the template data directory",
                         ));
                     }
@@ -408,5 +408,5 @@ pub(super) async fn prepare_folders(
             Ok(())
         })
     });
-    work.await.map_err(|error| Failure::new(Reason::Failed, error))?
+    work.await.map_err(|error| Failure::new(ExitReason::Failed, error))?
 }

@@ -1,6 +1,6 @@
 //! Builds a database server's command line, its entire configuration: no option file is read.
 
-use crate::Programs;
+use crate::ServerBinaries;
 use serde::{Deserialize, Serialize};
 use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
 
@@ -52,7 +52,7 @@ impl ServerSettings {
 
     /// Returns the server's arguments. Commits and the binlog are flushed to disk before they are
     /// acknowledged, and the binlog contains what change streams need.
-    pub fn arguments(&self, programs: &Programs) -> Vec<OsString> {
+    pub fn arguments(&self, programs: &ServerBinaries) -> Vec<OsString> {
         let mut arguments: Vec<OsString> = vec!["--no-defaults".into()];
         let mut path = |name: &str, value: &std::path::Path| {
             let mut argument = OsString::from(format!("--{name}="));
@@ -155,7 +155,7 @@ const OF_MYSQLS_GROUP: [&str; 5] = [
 
 /// MySQL `performance_schema` buffers that are sized to 0, saving 250 MB per server. The schema
 /// stays on because it is the only source of lock waits and of logged disk-full errors.
-const UNSEEN: [&str; 22] = [
+const DISABLED_PERFORMANCE_SCHEMA_BUFFERS: [&str; 22] = [
     "accounts-size",
     "digests-size",
     "error-size",
@@ -181,7 +181,7 @@ const UNSEEN: [&str; 22] = [
 ];
 
 /// Returns the options that are specific to MariaDB or to MySQL.
-fn family_arguments(programs: &Programs) -> Vec<String> {
+fn family_arguments(programs: &ServerBinaries) -> Vec<String> {
     if programs.is_mariadb() {
         vec![
             format!("--innodb-log-file-size={REDO_LOG_MIB}M"),
@@ -189,7 +189,8 @@ fn family_arguments(programs: &Programs) -> Vec<String> {
             "--performance-schema=OFF".to_owned(),
         ]
     } else {
-        let unseen = UNSEEN.map(|what| format!("--performance-schema-{what}=0"));
+        let unseen = DISABLED_PERFORMANCE_SCHEMA_BUFFERS
+            .map(|what| format!("--performance-schema-{what}=0"));
         let seen = ["--performance-schema=ON", "--performance-schema-instrument=%=OFF"];
         let seen = seen.map(str::to_owned).into_iter().chain(unseen);
         let own = vec![
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn durability_and_loopback_are_never_left_to_chance() {
-        let programs = Programs {
+        let programs = ServerBinaries {
             server: "/usr/sbin/mariadbd".into(),
             installer: Installer::ServerItself,
             version: "10.11.19-MariaDB".into(),

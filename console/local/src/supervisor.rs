@@ -2,7 +2,7 @@
 //! and stops it cleanly at shutdown.
 
 use crate::{
-    Account, LocalError, Programs, ServerSettings, Spawner, child::ChildCommand, leftover,
+    Account, LocalError, ServerBinaries, ServerSettings, Spawner, child::ChildCommand, leftover,
 };
 use mysql_async::prelude::Queryable;
 use rustix::process::Signal;
@@ -57,14 +57,14 @@ pub struct Supervisor {
     /// Whether the server starts as a member of a replica group; read at each start.
     pub replicated: watch::Receiver<bool>,
     /// The server's binaries.
-    pub programs: Programs,
+    pub programs: ServerBinaries,
     /// The account used for the readiness check.
     pub account: Account,
     /// Spawns the server process.
     pub spawner: Spawner,
 }
 
-enum Ended {
+enum ServerExit {
     Shutdown,
     Died(String),
 }
@@ -83,11 +83,11 @@ impl Supervisor {
         loop {
             let begun = Instant::now();
             let reason = match self.start_and_watch(&shutdown, &state).await {
-                Ok(Ended::Shutdown) => {
+                Ok(ServerExit::Shutdown) => {
                     state.send_replace(ServerState::Stopped);
                     return Ok(());
                 }
-                Ok(Ended::Died(reason)) => reason,
+                Ok(ServerExit::Died(reason)) => reason,
                 Err(error) if !started_before => return Err(error),
                 Err(error) => shardline_base::chain(&error),
             };
@@ -108,7 +108,7 @@ impl Supervisor {
         &self,
         shutdown: &Shutdown,
         state: &watch::Sender<ServerState>,
-    ) -> Result<Ended, LocalError> {
+    ) -> Result<ServerExit, LocalError> {
         for pid in leftover::end_all(&self.settings.data_dir).await? {
             tracing::warn!(server = %self.name, pid, "stopped a server left over from an earlier run");
         }
@@ -120,7 +120,7 @@ impl Supervisor {
             ready = self.wait_ready(&mut child, log_start) => ready?,
             () = shutdown.triggered() => {
                 self.stop(&mut child).await;
-                return Ok(Ended::Shutdown);
+                return Ok(ServerExit::Shutdown);
             }
         }
         tracing::info!(server = %self.name, pid, port = self.settings.listen.port(), "server is up");
@@ -128,11 +128,11 @@ impl Supervisor {
         tokio::select! {
             status = child.wait() => {
                 let status = status.map_or_else(|error| error.to_string(), |s| s.to_string());
-                Ok(Ended::Died(format!("pid {pid} exited: {status}")))
+                Ok(ServerExit::Died(format!("pid {pid} exited: {status}")))
             }
             () = shutdown.triggered() => {
                 self.stop(&mut child).await;
-                Ok(Ended::Shutdown)
+                Ok(ServerExit::Shutdown)
             }
         }
     }
@@ -162,7 +162,7 @@ impl Supervisor {
     async fn wait_ready(&self, child: &mut Child, log_start: u64) -> Result<(), LocalError> {
         let deadline = Instant::now() + READY_WAIT;
         loop {
-            let last_error = match answers(&self.settings.socket, &self.account).await {
+            let last_error = match check_ready(&self.settings.socket, &self.account).await {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
@@ -203,7 +203,7 @@ impl Supervisor {
 }
 
 /// Checks readiness by logging in through the socket and running `SELECT 1`.
-async fn answers(socket: &Path, account: &Account) -> Result<(), String> {
+async fn check_ready(socket: &Path, account: &Account) -> Result<(), String> {
     let options = mysql_async::OptsBuilder::default()
         .socket(Some(socket.display().to_string()))
         .user(Some(&account.user))

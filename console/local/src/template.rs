@@ -1,7 +1,7 @@
 //! A template data directory, initialized once and copied for each server. Copying takes about 10%
 //! of the time that initializing does.
 
-use crate::{Account, LocalError, Programs, program::Installer, settings::REDO_LOG_MIB};
+use crate::{Account, LocalError, ServerBinaries, program::Installer, settings::REDO_LOG_MIB};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -21,7 +21,7 @@ impl Template {
     /// Creates the template at `path` unless it exists, with the account allowed from `places`. An
     /// interrupted attempt leaves nothing that could be mistaken for a complete template.
     pub fn prepare(
-        programs: &Programs,
+        programs: &ServerBinaries,
         path: &Path,
         account: &Account,
         places: &[&str],
@@ -65,7 +65,7 @@ pub fn running_as_root() -> bool {
 }
 
 fn initialize(
-    programs: &Programs,
+    programs: &ServerBinaries,
     path: &Path,
     sql_file: &Path,
     temporary: &Path,
@@ -107,12 +107,12 @@ fn initialize(
     }
     Err(LocalError::Initialize {
         path: path.to_owned(),
-        output: telling_lines(&output.stdout, &output.stderr),
+        output: error_lines(&output.stdout, &output.stderr),
     })
 }
 
 /// Returns the installer's last error lines, or else its last lines.
-fn telling_lines(stdout: &[u8], stderr: &[u8]) -> String {
+fn error_lines(stdout: &[u8], stderr: &[u8]) -> String {
     let text = [String::from_utf8_lossy(stdout), String::from_utf8_lossy(stderr)].join("\n");
     let errors: Vec<&str> =
         text.lines().filter(|line| line.contains("ERROR") || line.contains("FATAL")).collect();
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn an_installers_errors_are_picked_from_its_output() {
         let text = b"Installing ...\nERROR: 1290 no\nhelp text\nmore help\n";
-        assert_eq!(telling_lines(text, b""), "ERROR: 1290 no");
-        assert_eq!(telling_lines(b"a", b"b"), "a | b");
+        assert_eq!(error_lines(text, b""), "ERROR: 1290 no");
+        assert_eq!(error_lines(b"a", b"b"), "a | b");
     }
 }

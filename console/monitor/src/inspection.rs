@@ -10,6 +10,6 @@ pub mod checks;
 pub mod document;
 pub mod report;
 
-pub use check::{Check, Fix, Found, Language, Level, Words};
+pub use check::{Check, Fix, Language, Level, LocalizedText, RawFinding};
 pub use facts::Facts;
 pub use report::{Finding, Report};

@@ -363,9 +363,9 @@ fn health(
         let link = format!("/shards/{}", shard.name);
         if !shard.up {
             let why = shard.problem.as_deref().unwrap_or("no response");
-            let level = if shard.computes() { HealthLevel::Warn } else { HealthLevel::Bad };
+            let level = if shard.is_compute_node() { HealthLevel::Warn } else { HealthLevel::Bad };
             add(level, "shard_down", format!("shard {}: {why}", shard.name), link);
-        } else if shard.state != "serving" && !shard.computes() {
+        } else if shard.state != "serving" && !shard.is_compute_node() {
             let code = format!("shard_{}", shard.state);
             add(HealthLevel::Warn, &code, format!("shard {} is {}", shard.name, shard.state), link);
         }
@@ -435,7 +435,7 @@ fn health(
 
 /// Counts the shards that are up, excluding compute nodes.
 fn up_count(shards: &[ShardView]) -> UpCount {
-    let with_rows = || shards.iter().filter(|shard| !shard.computes());
+    let with_rows = || shards.iter().filter(|shard| !shard.is_compute_node());
     UpCount {
         up: with_rows().filter(|shard| shard.up).count() as u64,
         all: with_rows().count() as u64,

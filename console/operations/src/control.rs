@@ -1,14 +1,14 @@
 //! What every part of the operations uses: the catalog, and connections to the shards' servers.
 
-pub(crate) mod definitions;
-pub(crate) mod keeping;
+pub(crate) mod records;
+pub(crate) mod schema_copy;
 pub mod upgrade;
 
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_meta_client::{MetaClient, ProposeError};
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
-    change::{Applied, Change},
+    change::{Change, ChangeResult},
     id::Epoch,
 };
 use shardline_mysql::account::{Account, Endpoint, endpoint};
@@ -32,7 +32,7 @@ impl ControlPlane {
         Catalog::clone(&self.meta.catalog())
     }
 
-    pub(crate) async fn propose(&self, change: Change) -> Result<Applied, OperationError> {
+    pub(crate) async fn propose(&self, change: Change) -> Result<ChangeResult, OperationError> {
         self.meta.propose(change).await.map_err(|error| match &error {
             ProposeError::Rejected(why) => OperationError::rejected(why),
             error => OperationError::unavailable("metadata", shardline_base::chain(error)),
@@ -40,7 +40,10 @@ impl ControlPlane {
     }
 
     /// Waits until every proxy has acknowledged epoch `since` or a later one.
-    pub(crate) async fn acknowledged(&self, since: Epoch) -> Result<(), OperationError> {
+    pub(crate) async fn wait_for_acknowledgement(
+        &self,
+        since: Epoch,
+    ) -> Result<(), OperationError> {
         let begun = Instant::now();
         loop {
             let status = self.meta.cluster_status().await.map_err(|error| {

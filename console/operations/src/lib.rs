@@ -13,15 +13,15 @@ pub mod access;
 pub mod configuring;
 pub mod control;
 pub mod monitoring;
+mod procedure_arguments;
 pub mod rebalancing;
 pub mod recovery;
 pub mod statements;
 pub mod statistics;
 pub mod topology;
-mod words;
 
 pub use request::{JobVerb, PlanRequest, StartRequest, ThrottleRequest, UntilRequest};
-pub use view::{EventView, JobView, MoveView, ShardView, Started};
+pub use view::{EventView, JobView, MoveView, ShardView, StartResult};
 
 use access::AccessControl;
 use configuring::Configuring;
@@ -34,7 +34,7 @@ use shardline_failover::Supervisor;
 use shardline_local::servers::LocalShards;
 use shardline_meta_client::MetaClient;
 use shardline_mysql::account::Account;
-use shardline_proxy::server::inside::Inside;
+use shardline_proxy::server::handle::ProxyHandle;
 use shardline_rebalancer::driver::Driver;
 use statistics::Statistics;
 use std::{sync::Arc, time::Duration};
@@ -152,7 +152,7 @@ impl Operations {
     }
 
     /// Registers the proxy of this process.
-    pub fn set_inside(&self, inside: Inside) {
+    pub fn set_proxy_handle(&self, inside: ProxyHandle) {
         let _ = self.statistics.inside.set(inside);
     }
 
@@ -172,7 +172,7 @@ impl Operations {
     }
 
     /// Runs scheduled inspections and backups until `stop`.
-    pub async fn keep_schedules(self: Arc<Self>, stop: Shutdown) {
+    pub async fn run_schedules(self: Arc<Self>, stop: Shutdown) {
         while stop.or(tokio::time::sleep(SCHEDULE_PAUSE)).await.is_some() {
             if self.recovery.leads()
                 && let Err(error) = self.monitoring.inspect_when_due().await

@@ -2,10 +2,10 @@
 
 pub mod alarms;
 pub mod capacity;
-pub(crate) mod definition_facts;
 mod facts;
 pub mod inspection_schedule;
 pub mod inspections;
+pub(crate) mod schema_facts;
 
 use crate::{
     control::{ControlPlane, Late},

@@ -1,17 +1,17 @@
 //! Backups, their schedules, the binlog archive and restores.
 
 pub mod archives;
+pub(crate) mod backup_tasks;
 pub mod backups;
 pub mod restores;
 pub mod schedules;
-pub(crate) mod works;
 
 use crate::control::{ControlPlane, Late};
 use shardline_backup::logical::progress::Progress;
 use shardline_failover::Supervisor;
 use shardline_local::servers::LocalShards;
 use shardline_meta_client::job::JobSet;
-use shardline_proxy::server::inside::Inside;
+use shardline_proxy::server::handle::ProxyHandle;
 use std::{
     path::PathBuf,
     sync::{Arc, OnceLock},
@@ -21,7 +21,7 @@ use std::{
 pub struct Recovery {
     pub(crate) control: Arc<ControlPlane>,
     /// This process's proxy.
-    pub(crate) inside: Late<Inside>,
+    pub(crate) inside: Late<ProxyHandle>,
     /// The servers that this process runs.
     pub(crate) local: Late<Arc<LocalShards>>,
     /// Monitors the replica groups.

@@ -2,18 +2,21 @@
 
 use crate::{
     JobVerb, JobView, Operations, PlanRequest, ShardView, StartRequest,
-    statistics::live::{DigestOrder, DigestView, SessionRow, ShardTimeView, Sight, SlowView},
+    procedure_arguments::{goal, number, throttle, until},
+    statistics::live::{
+        DigestOrder, DigestView, SessionRow, ShardTimeView, SlowView, StatementVisibility,
+    },
     topology::{
         joining::AddRequest,
         replicas::{
-            AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
+            AddReplicaRequest, FailoverRequest, JournalEntryView, RemoveReplicaRequest,
+            SwitchoverRequest,
         },
     },
-    words::{goal, number, throttle, until},
 };
 use shardline_admin::error::OperationError;
 use shardline_base::unix_s;
-use shardline_failover::Switched;
+use shardline_failover::SwitchoverResult;
 use shardline_model::access::{AuditNote, AuditPhase};
 use shardline_monitor::inspection::Language;
 use shardline_proxy::operations::{
@@ -303,7 +306,11 @@ impl Operations {
                 some(shards.join(", ")),
             ]
         };
-        let slow = self.statistics.slow(SLOW_ROWS_MAX, Sight::Texts).await.map(|all| all.items);
+        let slow = self
+            .statistics
+            .slow(SLOW_ROWS_MAX, StatementVisibility::Texts)
+            .await
+            .map(|all| all.items);
         slow.unwrap_or_default().into_iter().rev().map(row).collect()
     }
 
@@ -315,7 +322,7 @@ impl Operations {
             ("kind", false),
             ("text", false),
         ];
-        let row = |note: NoteView| {
+        let row = |note: JournalEntryView| {
             vec![
                 some(note.number),
                 some(note.unix_s),
@@ -328,7 +335,7 @@ impl Operations {
     }
 
     /// Runs a procedure and, unless it is read-only, audits it before and after.
-    async fn procedure_noted(
+    async fn run_audited_procedure(
         &self,
         caller: &Caller,
         name: &str,
@@ -353,7 +360,7 @@ impl Operations {
             source: short(&caller.host),
             operation: short(name),
             target: String::new(),
-            request: shardline_admin::secret::fresh()?,
+            request: shardline_admin::secret::generate()?,
             phase: AuditPhase::Asked,
             before: None,
             after: None,
@@ -383,7 +390,7 @@ impl Operations {
         match (name.as_str(), arguments) {
             ("rebalance_plan", words) => {
                 let plan = self.rebalancing.plan(&goal(words)?).await?;
-                Ok(planned(&plan))
+                Ok(plan_table(&plan))
             }
             ("key_samples", []) => Ok(table_of(&KEY_SAMPLES, self.statistics.sample_texts())),
             ("seen", [what, since]) => {
@@ -394,7 +401,7 @@ impl Operations {
             }
             ("rebalance_simulate", words) => {
                 let request = PlanRequest { simulate: true, ..goal(words)? };
-                Ok(foretold(&self.rebalancing.plan(&request).await?))
+                Ok(forecast_table(&self.rebalancing.plan(&request).await?))
             }
             ("rebalance_start", words) => {
                 let (until, words) = until(words)?;
@@ -519,7 +526,7 @@ impl ProxyOperations for Operations {
         let runtime = self.recovery.runtime.clone();
         // Spawned so that it completes even if the session disconnects.
         let call = async move {
-            let done = self.procedure_noted(&caller, &procedure, &arguments).await;
+            let done = self.run_audited_procedure(&caller, &procedure, &arguments).await;
             done.map_err(refusal)
         };
         let called = runtime.spawn(call);
@@ -545,7 +552,7 @@ impl ProxyOperations for Operations {
     }
 }
 
-fn switched(one: &Switched) -> OperationTable {
+fn switched(one: &SwitchoverResult) -> OperationTable {
     let columns =
         [("shard", false), ("from_server", false), ("to_server", false), ("pause_ms", true)];
     let row = vec![some(&one.shard), some(&one.from), some(&one.to), some(one.pause_ms)];
@@ -560,7 +567,7 @@ fn refusal(error: OperationError) -> OperationRefusal {
     OperationRefusal { reason: error.message, hint: error.hint }
 }
 
-fn planned(plan: &shardline_rebalancer::plan::RebalancePlan) -> OperationTable {
+fn plan_table(plan: &shardline_rebalancer::plan::RebalancePlan) -> OperationTable {
     let columns = [
         ("tables", false),
         ("what", false),
@@ -583,7 +590,7 @@ fn planned(plan: &shardline_rebalancer::plan::RebalancePlan) -> OperationTable {
 }
 
 /// Returns a plan's load forecast, before and after the rebalance.
-fn foretold(plan: &RebalancePlan) -> OperationTable {
+fn forecast_table(plan: &RebalancePlan) -> OperationTable {
     let forecast = plan.forecast.clone().unwrap_or_default();
     let (now, then) = (&forecast.now, &forecast.then);
     let row = |what: &str, now: f64, then: f64| {

@@ -4,7 +4,7 @@ pub mod joining;
 mod new_server;
 pub mod replicas;
 pub(crate) mod shards;
-mod singles;
+mod single_tables;
 
 use crate::{
     control::{ControlPlane, Late},

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use shardline_admin::{error::OperationError, server::Values};
+use shardline_admin::{error::OperationError, server::RowValues};
 use shardline_model::catalog::{Catalog, Shard};
 use shardline_rebalancer::plan::RebalancePlan;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub struct ShardView {
 
 impl ShardView {
     /// Whether the shard is a compute node, which owns no rows and runs cross-shard statements.
-    pub fn computes(&self) -> bool {
+    pub fn is_compute_node(&self) -> bool {
         self.state == "computing"
     }
 }
@@ -176,7 +176,8 @@ pub struct EventView {
 
 /// The result of starting a rebalance or a drain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Started {
+#[serde(rename = "Started")]
+pub struct StartResult {
     /// The new job; null if there was nothing to move.
     pub job: Option<JobView>,
     /// Ids of the jobs that move single tables; each finishes automatically.
@@ -187,7 +188,7 @@ pub struct Started {
     pub plan: RebalancePlan,
 }
 
-impl Started {
+impl StartResult {
     /// Returns the ids of all started jobs.
     pub fn jobs(&self) -> Vec<u64> {
         self.job.iter().map(|job| job.id).chain(self.table_jobs.iter().copied()).collect()
@@ -228,7 +229,7 @@ pub(crate) fn named<'a>(
 }
 
 /// Returns a column as a string, lossily; NULL becomes the empty string.
-pub(crate) fn text(row: &Values, place: usize) -> String {
+pub(crate) fn text(row: &RowValues, place: usize) -> String {
     let value = row.get(place).and_then(Option::as_ref);
     value.map_or_else(String::new, |bytes| String::from_utf8_lossy(bytes).into_owned())
 }

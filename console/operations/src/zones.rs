@@ -7,7 +7,7 @@ use crate::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::place};
-use shardline_failover::{Switched, switchover::is_called};
+use shardline_failover::{SwitchoverResult, switchover::is_called};
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     change::Change,
@@ -47,15 +47,16 @@ pub struct ZoneView {
 #[serde(default)]
 pub struct ZoneSwitched {
     /// Shards that were switched over.
-    pub switched: Vec<Switched>,
+    pub switched: Vec<SwitchoverResult>,
     /// Shards whose primary is still in another zone.
-    pub left: Vec<LeftShard>,
+    pub left: Vec<UnswitchedShard>,
 }
 
 /// A shard that could not be switched over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct LeftShard {
+#[serde(rename = "LeftShard")]
+pub struct UnswitchedShard {
     /// Shard name.
     pub shard: String,
     /// Why the shard was not switched over.
@@ -211,7 +212,7 @@ impl Operations {
             }
             match done {
                 Some(switched) => all.switched.push(switched),
-                None => all.left.push(LeftShard { shard: shard.name.clone(), reason }),
+                None => all.left.push(UnswitchedShard { shard: shard.name.clone(), reason }),
             }
         }
         Ok(all)

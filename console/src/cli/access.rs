@@ -5,7 +5,7 @@ use super::{
         PasswordArguments, TokenVerb, UserAddArguments, UserUpdateArguments, UserVerb,
     },
     arguments::Output,
-    consent,
+    confirm,
     job::print_json,
     operator_arguments::ApiArguments,
     shard::client,
@@ -13,8 +13,8 @@ use super::{
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use shardline_admin::{
-    exit::{Failure, Reason},
-    time::moment,
+    exit::{ExitReason, Failure},
+    time::format_utc,
 };
 use shardline_api::{
     handlers::{
@@ -37,7 +37,7 @@ pub(super) async fn user(verb: &UserVerb) -> Result<(), Failure> {
     match verb {
         UserVerb::List(api) => {
             let all: Listing<UserView> = client(api)?.get("/api/v1/users").await?;
-            shown(&all, api.output, || users(&all.items))
+            print_output(&all, api.output, || users(&all.items))
         }
         UserVerb::Add(arguments) => add(arguments).await,
         UserVerb::Update(arguments) => update(arguments).await,
@@ -47,8 +47,8 @@ pub(super) async fn user(verb: &UserVerb) -> Result<(), Failure> {
                 println!("would remove user {name} and their tokens");
                 return Ok(());
             }
-            consent::ask(&format!("remove user {name}"), name, arguments.consent)?;
-            let path = format!("/api/v1/users/{}:remove", escaped(name));
+            confirm::ask(&format!("remove user {name}"), name, arguments.consent)?;
+            let path = format!("/api/v1/users/{}:remove", percent_encode(name));
             let Empty {} = client(&arguments.api)?.post(&path, &Empty {}).await?;
             println!("✓ user {name} removed");
             Ok(())
@@ -58,13 +58,13 @@ pub(super) async fn user(verb: &UserVerb) -> Result<(), Failure> {
 
 async fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
     let password = password(&arguments.password)?.ok_or_else(|| {
-        Failure::new(Reason::Usage, "no password given")
+        Failure::new(ExitReason::Usage, "no password given")
             .hint(format!("pass --password-file FILE or set {NEW_PASSWORD}"))
     })?;
     let (name, role) = (arguments.name.clone(), arguments.role.clone());
     let request = UserRequest { name, role, password };
     let user: UserView = client(&arguments.api)?.post("/api/v1/users", &request).await?;
-    shown(&user, arguments.api.output, || {
+    print_output(&user, arguments.api.output, || {
         format!("✓ user {} created with role {}", user.name, user.role)
     })
 }
@@ -78,18 +78,18 @@ async fn update(arguments: &UserUpdateArguments) -> Result<(), Failure> {
     let password = password(&arguments.password)?;
     let request = UserChange { role: arguments.role.clone(), password, disabled };
     if request == UserChange::default() {
-        return Err(Failure::new(Reason::Usage, "no changes specified")
+        return Err(Failure::new(ExitReason::Usage, "no changes specified")
             .hint("pass --role, --password-file, --disable or --enable"));
     }
-    let path = format!("/api/v1/users/{}:update", escaped(&arguments.name));
+    let path = format!("/api/v1/users/{}:update", percent_encode(&arguments.name));
     let user: UserView = client(&arguments.api)?.post(&path, &request).await?;
-    shown(&user, arguments.api.output, || users(std::slice::from_ref(&user)))
+    print_output(&user, arguments.api.output, || users(std::slice::from_ref(&user)))
 }
 
 /// Reads a password from a file, standard input or the environment; `None` if none is given.
 fn password(arguments: &PasswordArguments) -> Result<Option<String>, Failure> {
     let failed = |error: std::io::Error| {
-        Failure::new(Reason::Unavailable, format!("cannot read the password: {error}"))
+        Failure::new(ExitReason::Unavailable, format!("cannot read the password: {error}"))
     };
     let text = match &arguments.password_file {
         Some(path) if path.as_os_str() == "-" => {
@@ -109,7 +109,7 @@ fn password(arguments: &PasswordArguments) -> Result<Option<String>, Failure> {
 /// Runs `shardline role list`.
 pub(super) async fn roles(api: &ApiArguments) -> Result<(), Failure> {
     let all: Listing<RoleView> = client(api)?.get("/api/v1/roles").await?;
-    shown(&all, api.output, || {
+    print_output(&all, api.output, || {
         let mut table = table(&["ROLE", "SCOPES"]);
         for role in &all.items {
             table.add_row([role.name.clone(), role.scopes.join(" ")]);
@@ -123,7 +123,7 @@ pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
     match verb {
         TokenVerb::List(api) => {
             let all: Listing<TokenView> = client(api)?.get("/api/v1/tokens").await?;
-            shown(&all, api.output, || tokens(&all.items))
+            print_output(&all, api.output, || tokens(&all.items))
         }
         TokenVerb::Add(arguments) => {
             let request = TokenRequest {
@@ -133,7 +133,7 @@ pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
                 user: arguments.user.clone(),
             };
             let token: TokenView = client(&arguments.api)?.post("/api/v1/tokens", &request).await?;
-            shown(&token, arguments.api.output, || {
+            print_output(&token, arguments.api.output, || {
                 let secret = token.secret.as_deref().unwrap_or("-");
                 format!(
                     "✓ token {} created for user {}; its secret is shown only once:\n{secret}",
@@ -142,7 +142,7 @@ pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
             })
         }
         TokenVerb::Revoke(arguments) => {
-            let path = format!("/api/v1/tokens/{}:revoke", escaped(&arguments.id));
+            let path = format!("/api/v1/tokens/{}:revoke", percent_encode(&arguments.id));
             let Empty {} = client(&arguments.api)?.post(&path, &Empty {}).await?;
             println!("✓ token {} revoked", arguments.id);
             Ok(())
@@ -154,7 +154,7 @@ pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
 pub(super) async fn console(api: &ApiArguments) -> Result<(), Failure> {
     let client = client(api)?;
     let made: LinkView = client.post("/api/v1/login-links", &Empty {}).await?;
-    shown(&made, api.output, || {
+    print_output(&made, api.output, || {
         format!(
             "{}/?login={}\nThis link works once and expires in 15 minutes.",
             client.url(),
@@ -167,16 +167,16 @@ pub(super) async fn console(api: &ApiArguments) -> Result<(), Failure> {
 pub(super) async fn whoami(api: &ApiArguments) -> Result<(), Failure> {
     let session: Option<SessionInfo> = client(api)?.get("/api/v1/session").await?;
     let session = session.ok_or_else(|| {
-        Failure::new(Reason::Unavailable, "not authenticated to the API")
+        Failure::new(ExitReason::Unavailable, "not authenticated to the API")
             .hint("pass --token-file FILE or set SHARDLINE_TOKEN")
     })?;
-    shown(&session, api.output, || {
+    print_output(&session, api.output, || {
         format!("{} · {} · {}", session.user, session.role, session.scopes.join(" "))
     })
 }
 
 /// Prints `value` as JSON, or the result of `text` for table output.
-pub(super) fn shown(
+pub(super) fn print_output(
     value: &impl serde::Serialize,
     output: Output,
     text: impl FnOnce() -> String,
@@ -191,7 +191,7 @@ pub(super) fn shown(
 }
 
 /// Percent-encodes a name for use in a URL.
-pub(super) fn escaped(name: &str) -> String {
+pub(super) fn percent_encode(name: &str) -> String {
     const RESERVED: &AsciiSet =
         &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(name, RESERVED).to_string()
@@ -201,7 +201,7 @@ fn users(users: &[UserView]) -> String {
     let mut table = table(&["USER", "ROLE", "STATE", "CREATED"]);
     for user in users {
         let state = if user.disabled { "disabled" } else { "enabled" };
-        let since = moment(user.created_unix_s);
+        let since = format_utc(user.created_unix_s);
         table.add_row([user.name.clone(), user.role.clone(), state.to_owned(), since]);
     }
     table.to_string()
@@ -215,7 +215,7 @@ fn tokens(tokens: &[TokenView]) -> String {
             token.name.clone(),
             token.user.clone(),
             token.scopes.join(" "),
-            token.expires_unix_s.map_or_else(|| "never".to_owned(), moment),
+            token.expires_unix_s.map_or_else(|| "never".to_owned(), format_utc),
         ]);
     }
     table.to_string()
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn names_in_paths() {
-        assert_eq!(escaped("li.wei"), "li.wei");
-        assert_eq!(escaped("a/b:c é"), "a%2Fb%3Ac%20%C3%A9");
+        assert_eq!(percent_encode("li.wei"), "li.wei");
+        assert_eq!(percent_encode("a/b:c é"), "a%2Fb%3Ac%20%C3%A9");
     }
 }

@@ -1,7 +1,7 @@
 //! The `shardline alarm` command.
 
 use super::{
-    access::{escaped, shown},
+    access::{percent_encode, print_output},
     alarm_arguments::{
         AckArguments, AlarmListArguments, AlarmVerb, FormArgument, ReceiverArguments, ReceiverVerb,
         RuleArguments, RuleVerb, SilenceVerb,
@@ -9,11 +9,11 @@ use super::{
     shard::client,
     show::table,
 };
-use shardline_admin::{exit::Failure, time::moment};
+use shardline_admin::{exit::Failure, time::format_utc};
 use shardline_api::handlers::Empty;
 use shardline_monitor::alarms::{
     Alarm, RuleSetting, Silence,
-    receiver::{Form, Receiver},
+    receiver::{PayloadFormat, Receiver},
 };
 use shardline_operations::{
     monitoring::alarms::{AckRequest, RuleView, SilenceRequest},
@@ -28,7 +28,7 @@ pub(super) async fn run(verb: &AlarmVerb) -> Result<(), Failure> {
         AlarmVerb::Rule(RuleVerb::List(arguments)) => {
             let path = format!("/api/v1/alarm-rules?lang={}", arguments.lang.name());
             let all: Listing<RuleView> = client(&arguments.api)?.get(&path).await?;
-            shown(&all, arguments.api.output, || rules(&all.items))
+            print_output(&all, arguments.api.output, || rules(&all.items))
         }
         AlarmVerb::Rule(RuleVerb::Set(arguments)) => set_rule(arguments).await,
         AlarmVerb::Receiver(verb) => receiver(verb).await,
@@ -43,7 +43,7 @@ async fn list(arguments: &AlarmListArguments) -> Result<(), Failure> {
     let state = if arguments.all { "all" } else { "open" };
     let path = format!("/api/v1/alarms?state={state}&lang={}", arguments.lang.name());
     let all: Listing<Alarm> = client(&arguments.api)?.get(&path).await?;
-    shown(&all, arguments.api.output, || {
+    print_output(&all, arguments.api.output, || {
         if all.items.is_empty() {
             return "No alarms".to_owned();
         }
@@ -55,8 +55,8 @@ async fn list(arguments: &AlarmListArguments) -> Result<(), Failure> {
             table.add_row([
                 one.id.to_string(),
                 format!("{}{silenced}", one.level),
-                moment(one.raised_unix_s),
-                one.resolved_unix_s.map_or_else(|| "-".to_owned(), moment),
+                format_utc(one.raised_unix_s),
+                one.resolved_unix_s.map_or_else(|| "-".to_owned(), format_utc),
                 one.title.clone(),
                 one.subject.clone(),
                 one.evidence.chars().take(80).collect(),
@@ -71,7 +71,7 @@ async fn acknowledge(arguments: &AckArguments) -> Result<(), Failure> {
     let request = AckRequest { owner: arguments.owner.clone(), note: arguments.note.clone() };
     let path = format!("/api/v1/alarms/{}:ack", arguments.id);
     let alarm: Alarm = client(&arguments.api)?.post(&path, &request).await?;
-    shown(&alarm, arguments.api.output, || {
+    print_output(&alarm, arguments.api.output, || {
         format!("✓ {} now owns alarm {}: {}", or_dash(alarm.owner.as_ref()), alarm.id, alarm.title)
     })
 }
@@ -80,14 +80,14 @@ async fn silence(verb: &SilenceVerb) -> Result<(), Failure> {
     match verb {
         SilenceVerb::List(api) => {
             let all: Listing<Silence> = client(api)?.get("/api/v1/silences").await?;
-            shown(&all, api.output, || {
+            print_output(&all, api.output, || {
                 let mut table = table(&["SILENCE", "RULE", "SUBJECT", "UNTIL", "BY", "NOTE"]);
                 for one in &all.items {
                     table.add_row([
                         one.id.to_string(),
                         or_dash(one.rule.as_ref()),
                         or_dash(one.subject.as_ref()),
-                        moment(one.until_unix_s),
+                        format_utc(one.until_unix_s),
                         one.owner.clone(),
                         or_dash(one.note.as_ref()),
                     ]);
@@ -103,14 +103,20 @@ async fn silence(verb: &SilenceVerb) -> Result<(), Failure> {
                 note: arguments.note.clone(),
             };
             let made: Silence = client(&arguments.api)?.post("/api/v1/silences", &request).await?;
-            shown(&made, arguments.api.output, || {
-                format!("✓ silence {} added; it expires at {}", made.id, moment(made.until_unix_s))
+            print_output(&made, arguments.api.output, || {
+                format!(
+                    "✓ silence {} added; it expires at {}",
+                    made.id,
+                    format_utc(made.until_unix_s)
+                )
             })
         }
         SilenceVerb::End(arguments) => {
             let path = format!("/api/v1/silences/{}:end", arguments.id);
             let done: Empty = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            shown(&done, arguments.api.output, || format!("✓ silence {} ended", arguments.id))
+            print_output(&done, arguments.api.output, || {
+                format!("✓ silence {} ended", arguments.id)
+            })
         }
     }
 }
@@ -143,16 +149,16 @@ async fn set_rule(arguments: &RuleArguments) -> Result<(), Failure> {
         limit: arguments.limit,
         for_s: arguments.for_s,
     };
-    let path = format!("/api/v1/alarm-rules/{}:set", escaped(&arguments.id));
+    let path = format!("/api/v1/alarm-rules/{}:set", percent_encode(&arguments.id));
     let rule: RuleView = client(&arguments.api)?.post(&path, &request).await?;
-    shown(&rule, arguments.api.output, || rules(std::slice::from_ref(&rule)))
+    print_output(&rule, arguments.api.output, || rules(std::slice::from_ref(&rule)))
 }
 
 async fn receiver(verb: &ReceiverVerb) -> Result<(), Failure> {
     match verb {
         ReceiverVerb::List(api) => {
             let all: Listing<Receiver> = client(api)?.get("/api/v1/alarm-receivers").await?;
-            shown(&all, api.output, || {
+            print_output(&all, api.output, || {
                 let mut table = table(&["RECEIVER", "FORMAT", "ADDRESS"]);
                 for one in &all.items {
                     let form = format!("{:?}", one.form).to_lowercase();
@@ -163,14 +169,17 @@ async fn receiver(verb: &ReceiverVerb) -> Result<(), Failure> {
         }
         ReceiverVerb::Set(arguments) => set_receiver(arguments).await,
         ReceiverVerb::Remove(arguments) => {
-            let path = format!("/api/v1/alarm-receivers/{}:remove", escaped(&arguments.name));
+            let path =
+                format!("/api/v1/alarm-receivers/{}:remove", percent_encode(&arguments.name));
             let done: Empty = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            shown(&done, arguments.api.output, || format!("✓ receiver {} removed", arguments.name))
+            print_output(&done, arguments.api.output, || {
+                format!("✓ receiver {} removed", arguments.name)
+            })
         }
         ReceiverVerb::Test(arguments) => {
-            let path = format!("/api/v1/alarm-receivers/{}:test", escaped(&arguments.name));
+            let path = format!("/api/v1/alarm-receivers/{}:test", percent_encode(&arguments.name));
             let done: Empty = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            shown(&done, arguments.api.output, || {
+            print_output(&done, arguments.api.output, || {
                 format!("✓ test alert sent to {}", arguments.name)
             })
         }
@@ -185,7 +194,7 @@ async fn set_receiver(arguments: &ReceiverArguments) -> Result<(), Failure> {
                 format!(
                     "{}#{}{secret}",
                     arguments.url,
-                    shardline_monitor::alarms::robot::SECRET_PREFIX
+                    shardline_monitor::alarms::chat_bot::SECRET_PREFIX
                 )
             }
             None => arguments.url.clone(),
@@ -193,16 +202,16 @@ async fn set_receiver(arguments: &ReceiverArguments) -> Result<(), Failure> {
         to: arguments.to.clone(),
         from: arguments.from.clone(),
         form: match arguments.form {
-            FormArgument::Json => Form::Json,
-            FormArgument::Dingtalk => Form::Dingtalk,
-            FormArgument::Wecom => Form::Wecom,
-            FormArgument::Feishu => Form::Feishu,
+            FormArgument::Json => PayloadFormat::Json,
+            FormArgument::Dingtalk => PayloadFormat::Dingtalk,
+            FormArgument::Wecom => PayloadFormat::Wecom,
+            FormArgument::Feishu => PayloadFormat::Feishu,
         },
         lang: Some(arguments.lang.name().to_owned()),
     };
     let path = "/api/v1/alarm-receivers";
     let set: Receiver = client(&arguments.api)?.post(path, &receiver).await?;
-    shown(&set, arguments.api.output, || {
+    print_output(&set, arguments.api.output, || {
         format!("✓ receiver {} saved; next: shardline alarm receiver test {}", set.name, set.name)
     })
 }

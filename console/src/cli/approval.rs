@@ -1,12 +1,12 @@
 //! The `shardline approval` command.
 
 use super::{
-    access::shown,
+    access::print_output,
     approval_arguments::{ApprovalVerb, PolicyArguments},
     shard::client,
     show::table,
 };
-use shardline_admin::{exit::Failure, time::moment};
+use shardline_admin::{exit::Failure, time::format_utc};
 use shardline_api::handlers::Empty;
 use shardline_operations::{
     access::approvals::{Approval, ApprovalPolicy},
@@ -18,7 +18,7 @@ pub(super) async fn run(verb: &ApprovalVerb) -> Result<(), Failure> {
     let (arguments, answer) = match verb {
         ApprovalVerb::List(api) => {
             let all: Listing<Approval> = client(api)?.get(PATH).await?;
-            return shown(&all, api.output, || list(&all.items));
+            return print_output(&all, api.output, || list(&all.items));
         }
         ApprovalVerb::Policy(arguments) => return policy(arguments).await,
         ApprovalVerb::Approve(arguments) => (arguments, "approve"),
@@ -26,7 +26,7 @@ pub(super) async fn run(verb: &ApprovalVerb) -> Result<(), Failure> {
     };
     let path = format!("{PATH}/{}:{answer}", arguments.id);
     let done: Approval = client(&arguments.api)?.post(&path, &Empty {}).await?;
-    shown(&done, arguments.api.output, || list(std::slice::from_ref(&done)))
+    print_output(&done, arguments.api.output, || list(std::slice::from_ref(&done)))
 }
 
 async fn policy(arguments: &PolicyArguments) -> Result<(), Failure> {
@@ -36,7 +36,7 @@ async fn policy(arguments: &PolicyArguments) -> Result<(), Failure> {
         Some(required) => client.post(PATH, &ApprovalPolicy { required }).await?,
         None => client.get(PATH).await?,
     };
-    shown(&policy, arguments.api.output, || match policy.required {
+    print_output(&policy, arguments.api.output, || match policy.required {
         true => "Two-person approval is enabled".to_owned(),
         false => "Two-person approval is disabled".to_owned(),
     })
@@ -52,7 +52,7 @@ fn list(all: &[Approval]) -> String {
         };
         table.add_row([
             one.id.to_string(),
-            moment(one.asked_unix_s),
+            format_utc(one.asked_unix_s),
             one.user.clone(),
             one.operation.clone(),
             one.target.clone(),

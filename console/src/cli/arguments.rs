@@ -17,16 +17,16 @@ use super::{
     operator_arguments::{ApiArguments, JobVerbArguments, RebalanceVerb, ShardVerb},
     zone_arguments::ZoneVerb,
 };
-use crate::up::nodes::Admin;
+use crate::up::nodes::AdminConfig;
 use clap::{Args, Parser, Subcommand, ValueEnum, builder::BoolishValueParser};
 use shardline_api::listener::AdminTls;
 use shardline_base::LogFormat;
 use shardline_meta_client::TlsFiles;
 use std::{net::SocketAddr, path::PathBuf};
 
-/// A sharding proxy for MariaDB and MySQL.
+/// Shardline is a sharding proxy that makes many MariaDB or MySQL servers look like one.
 #[derive(Debug, Parser)]
-#[command(name = "shardline", version, about, max_term_width = 100)]
+#[command(name = "shardline", version, max_term_width = 100)]
 pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
@@ -330,14 +330,14 @@ pub struct AdminArguments {
 
 impl AdminArguments {
     /// Returns the HTTP port's settings, or `None` if no listen address was given.
-    pub fn wanted(&self, token_file: Option<&PathBuf>) -> Option<Admin> {
+    pub fn wanted(&self, token_file: Option<&PathBuf>) -> Option<AdminConfig> {
         let tls = match (&self.admin_tls_cert, &self.admin_tls_key) {
             (Some(certificate), Some(key)) => {
                 Some(AdminTls { certificate: certificate.clone(), key: key.clone() })
             }
             (Some(_) | None, _) => None,
         };
-        Some(Admin { listen: self.admin_listen?, tls, token_file: token_file.cloned() })
+        Some(AdminConfig { listen: self.admin_listen?, tls, token_file: token_file.cloned() })
     }
 }
 

@@ -1,15 +1,15 @@
 //! The `shardline audit` command: lists the audit log and verifies its hash chain.
 
 use super::{
-    access::{escaped, shown},
+    access::{percent_encode, print_output},
     access_arguments::{AuditListArguments, AuditVerb, AuditVerifyArguments},
     shard::client,
     show::table,
 };
 use shardline_admin::{
-    exit::{Failure, Reason},
+    exit::{ExitReason, Failure},
     secret::hex,
-    time::moment,
+    time::format_utc,
 };
 use shardline_api::handlers::audit::{AuditVerdict, AuditView};
 use shardline_model::{access::AuditLine, audit};
@@ -27,17 +27,17 @@ async fn list(arguments: &AuditListArguments) -> Result<(), Failure> {
     let mut path = format!("/api/v1/audit?limit={}", arguments.limit);
     for (name, value) in [("user", &arguments.user), ("operation", &arguments.operation)] {
         if let Some(value) = value {
-            path.push_str(&format!("&{name}={}", escaped(value)));
+            path.push_str(&format!("&{name}={}", percent_encode(value)));
         }
     }
     let all: Listing<AuditView> = client(&arguments.api)?.get(&path).await?;
-    shown(&all, arguments.api.output, || {
+    print_output(&all, arguments.api.output, || {
         let mut table =
             table(&["SEQ", "TIME", "USER", "SOURCE", "OPERATION", "TARGET", "", "DETAIL"]);
         for line in &all.items {
             table.add_row([
                 line.seq.to_string(),
-                moment(line.unix_s),
+                format_utc(line.unix_s),
                 format!("{} ({})", line.user, line.via),
                 line.source.clone(),
                 line.operation.clone(),
@@ -52,11 +52,11 @@ async fn list(arguments: &AuditListArguments) -> Result<(), Failure> {
 
 async fn verify(arguments: &AuditVerifyArguments) -> Result<(), Failure> {
     let verdict = match &arguments.file {
-        Some(path) => of_file(path)?,
+        Some(path) => verify_file(path)?,
         None => client(&arguments.api)?.get::<AuditVerdict>("/api/v1/audit:verify").await?,
     };
     let AuditVerdict { entries, first_seq, last_seq, head, .. } = &verdict;
-    shown(&verdict, arguments.api.output, || match verdict.broken_at {
+    print_output(&verdict, arguments.api.output, || match verdict.broken_at {
         None => format!(
             "✓ {entries} entries ({first_seq} to {last_seq}) are intact; the latest hash is {head}"
         ),
@@ -67,16 +67,16 @@ async fn verify(arguments: &AuditVerifyArguments) -> Result<(), Failure> {
     match verdict.broken_at {
         None => Ok(()),
         Some(seq) => Err(Failure::new(
-            Reason::Findings,
+            ExitReason::Findings,
             format!("audit log verification failed at entry {seq}"),
         )),
     }
 }
 
 /// Verifies exported entries. The first is trusted if its predecessor is not in the file.
-fn of_file(path: &Path) -> Result<AuditVerdict, Failure> {
+fn verify_file(path: &Path) -> Result<AuditVerdict, Failure> {
     let wrong = |error: String| {
-        Failure::new(Reason::Usage, format!("cannot load {}: {error}", path.display()))
+        Failure::new(ExitReason::Usage, format!("cannot load {}: {error}", path.display()))
     };
     let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
     let mut lines: BTreeMap<u64, AuditLine> = BTreeMap::new();

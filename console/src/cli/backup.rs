@@ -10,7 +10,7 @@ use super::{
     },
     backup_schedule,
     client::ApiClient,
-    consent,
+    confirm,
     job::print_json,
     operator_arguments::WaitArguments,
     shard::client,
@@ -18,10 +18,10 @@ use super::{
 };
 use serde::de::DeserializeOwned;
 use shardline_admin::{
-    exit::{Failure, Reason},
-    time::moment,
+    exit::{ExitReason, Failure},
+    time::format_utc,
 };
-use shardline_backup::logical::{progress::ProgressView, seal::Identities};
+use shardline_backup::logical::{encryption::Identities, progress::ProgressView};
 use shardline_local::account::write_secret;
 use shardline_operations::{
     recovery::{
@@ -37,14 +37,14 @@ use std::{
 };
 
 /// Interval between status polls.
-const LOOK_PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Interval between progress lines when standard error is not a terminal.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
 /// State of a backup, verification or restore that is in progress.
 const RUNNING: &str = "running";
 
 /// State and progress of a backup, verification or restore.
-type Look<'a> = (&'a str, Option<&'a ProgressView>);
+type ProgressStatus<'a> = (&'a str, Option<&'a ProgressView>);
 
 pub(super) async fn backup(verb: &BackupVerb) -> Result<(), Failure> {
     match verb {
@@ -83,16 +83,16 @@ fn backup_path(id: &str) -> String {
     format!("/api/v1/backups/{id}")
 }
 
-fn backup_now(backup: &BackupView) -> Look<'_> {
+fn backup_now(backup: &BackupView) -> ProgressStatus<'_> {
     (&backup.state, backup.progress.as_ref())
 }
 
-fn check_now(backup: &BackupView) -> Look<'_> {
+fn check_now(backup: &BackupView) -> ProgressStatus<'_> {
     let state = backup.verification.as_ref().map_or("", |check| check.state.as_str());
     (state, backup.progress.as_ref())
 }
 
-fn restore_now(restore: &RestoreView) -> Look<'_> {
+fn restore_now(restore: &RestoreView) -> ProgressStatus<'_> {
     (&restore.state, restore.progress.as_ref())
 }
 
@@ -101,7 +101,7 @@ async fn watch<T: DeserializeOwned>(
     api: &ApiClient,
     path: &str,
     wait: WaitArguments,
-    look: fn(&T) -> Look<'_>,
+    look: fn(&T) -> ProgressStatus<'_>,
 ) -> Result<T, Failure> {
     let (begun, terminal) = (Instant::now(), std::io::stderr().is_terminal());
     let mut told = None::<Instant>;
@@ -118,26 +118,26 @@ async fn watch<T: DeserializeOwned>(
         if wait.timeout_s.is_some_and(timed_out) {
             let seconds = begun.elapsed().as_secs();
             return Err(Failure::new(
-                Reason::TimedOut,
+                ExitReason::TimedOut,
                 format!("timed out after {seconds} s; the operation is still running"),
             ));
         }
         let due = terminal || told.is_none_or(|told| told.elapsed() >= LINE_PAUSE);
         if let Some(progress) = progress.filter(|_| due) {
-            tell(progress, terminal);
+            print_progress(progress, terminal);
             told = Some(Instant::now());
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_PAUSE) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = tokio::signal::ctrl_c() => {
                 eprintln!();
-                return Err(Failure::new(Reason::Detached, "stopped watching; the operation is still running"));
+                return Err(Failure::new(ExitReason::Detached, "stopped watching; the operation is still running"));
             }
         }
     }
 }
 
-fn tell(progress: &ProgressView, terminal: bool) {
+fn print_progress(progress: &ProgressView, terminal: bool) {
     let ProgressView { step, rows, rows_expected, bytes } = progress;
     let rows = match rows_expected {
         0 => String::new(),
@@ -145,7 +145,7 @@ fn tell(progress: &ProgressView, terminal: bool) {
     };
     let line = format!("{step}{rows}, {}", show::bytes(*bytes));
     if terminal {
-        std::eprint!("\r\x1b[2K{}", shardline_admin::terminal::escaped(&line));
+        std::eprint!("\r\x1b[2K{}", shardline_admin::terminal::escape_control_characters(&line));
         std::io::stderr().flush().ok();
     } else {
         eprintln!("{line}");
@@ -156,7 +156,7 @@ fn tell(progress: &ProgressView, terminal: bool) {
 fn key(file: &Path) -> Result<(), Failure> {
     if file.exists() {
         let message = format!("{} already exists", file.display());
-        return Err(Failure::new(Reason::Precondition, message));
+        return Err(Failure::new(ExitReason::Precondition, message));
     }
     let (secret, public) = Identities::generate();
     write_secret(file, &secret)?;
@@ -189,15 +189,15 @@ async fn create(arguments: &BackupCreateArguments) -> Result<(), Failure> {
             done.omitted.join(", ")
         );
     }
-    ended(&done.state, done.error.as_deref(), "the backup")
+    check_final_state(&done.state, done.error.as_deref(), "the backup")
 }
 
 /// Turns a failed or interrupted state into a failure with exit code 1.
-fn ended(state: &str, error: Option<&str>, what: &str) -> Result<(), Failure> {
+fn check_final_state(state: &str, error: Option<&str>, what: &str) -> Result<(), Failure> {
     match state {
         FAILED | "interrupted" => {
             let why = error.unwrap_or("the process that ran it has exited");
-            Err(Failure::new(Reason::Failed, format!("{what} ended in state '{state}': {why}")))
+            Err(Failure::new(ExitReason::Failed, format!("{what} ended in state '{state}': {why}")))
         }
         _ => Ok(()),
     }
@@ -216,9 +216,9 @@ async fn verify(arguments: &BackupVerifyArguments) -> Result<(), Failure> {
     print(&done, arguments.api.output)?;
     let check = done.verification.unwrap_or_default();
     match check.findings.first() {
-        Some(first) => Err(Failure::new(Reason::Findings, first)
+        Some(first) => Err(Failure::new(ExitReason::Findings, first)
             .hint("take another backup; run shardline backup show to see all findings")),
-        None => ended(&check.state, None, "the verification"),
+        None => check_final_state(&check.state, None, "the verification"),
     }
 }
 
@@ -230,7 +230,7 @@ async fn delete(arguments: &BackupDeleteArguments) -> Result<(), Failure> {
         println!("would delete {}/{id} ({})", backup.place, show::bytes(backup.bytes));
         return Ok(());
     }
-    consent::ask(&format!("delete backup {id} and its files"), id, arguments.consent)?;
+    confirm::ask(&format!("delete backup {id} and its files"), id, arguments.consent)?;
     let gone: BackupView = api.post(&format!("{path}:delete"), &()).await?;
     match arguments.api.output {
         Output::Json => print_json(&gone),
@@ -259,7 +259,7 @@ async fn plan(arguments: &RestorePlanArguments) -> Result<(), Failure> {
 
 fn print_plan(plan: &RestorePlan) {
     println!("Backup     {} of cluster {}, in {}", plan.backup, plan.from_cluster, plan.place);
-    println!("As of      {}", moment(plan.moment_unix_s));
+    println!("As of      {}", format_utc(plan.moment_unix_s));
     println!(
         "Creates    {} tables with {} rows in {}",
         plan.tables,
@@ -296,7 +296,7 @@ async fn start(arguments: &RestoreStartArguments) -> Result<(), Failure> {
     }
     if arguments.overwrite && !plan.occupied.is_empty() {
         let what = format!("overwrite all data in {}", plan.occupied.join(", "));
-        consent::ask(&what, &plan.cluster, arguments.consent)?;
+        confirm::ask(&what, &plan.cluster, arguments.consent)?;
         request.confirm = Some(plan.cluster);
     }
     let begun: RestoreView = api.post("/api/v1/restores", &request).await?;
@@ -309,7 +309,7 @@ async fn start(arguments: &RestoreStartArguments) -> Result<(), Failure> {
             done.notes.iter().for_each(|note| println!("Note: {note}"));
         }
     }
-    ended(&done.state, done.error.as_deref(), "the restore")
+    check_final_state(&done.state, done.error.as_deref(), "the restore")
 }
 
 async fn status(arguments: &RestoreStatusArguments) -> Result<(), Failure> {
@@ -375,7 +375,7 @@ fn print(backup: &BackupView, output: Output) -> Result<(), Failure> {
         Output::Table => println!("{}", list(std::slice::from_ref(backup))),
     }
     if let Some(moment_unix_s) = backup.moment_unix_s {
-        println!("\nPoint in time: {}", moment(moment_unix_s));
+        println!("\nPoint in time: {}", format_utc(moment_unix_s));
     }
     if !backup.databases.is_empty() {
         println!("Databases: {}", backup.databases.join(", "));
@@ -384,7 +384,7 @@ fn print(backup: &BackupView, output: Output) -> Result<(), Failure> {
         println!("Omitted (not registered): {}", backup.omitted.join(", "));
     }
     if let Some(check) = &backup.verification {
-        println!("Verification: {} ({})", moment(check.began_unix_s), check.state);
+        println!("Verification: {} ({})", format_utc(check.began_unix_s), check.state);
         if check.recovery_ms.is_some() {
             println!("Time to restore into a new cluster: {}", took(check.recovery_ms));
         }

@@ -1,13 +1,13 @@
 //! The `shardline backup archive` command.
 
-use super::{access::shown, backup_arguments::ArchiveVerb, shard::client, show};
+use super::{access::print_output, backup_arguments::ArchiveVerb, shard::client, show};
 use shardline_admin::{
-    exit::{Failure, Reason},
-    time::moment,
+    exit::{ExitReason, Failure},
+    time::format_utc,
 };
 use shardline_backup::{
-    archive::{copies::fetch, record::Form},
-    logical::{bucket::Bucket, seal::Identities},
+    archive::{mirror::fetch, record::DumpFormat},
+    logical::{bucket::Bucket, encryption::Identities},
 };
 use shardline_operations::recovery::archives::{ArchiveSettings, ArchiveView};
 
@@ -17,7 +17,7 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
     match verb {
         ArchiveVerb::Show(api) => {
             let archive: ArchiveView = client(api)?.get(PATH).await?;
-            shown(&archive, api.output, || text(&archive))
+            print_output(&archive, api.output, || text(&archive))
         }
         ArchiveVerb::Set(arguments) => {
             let settings = ArchiveSettings {
@@ -29,11 +29,11 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
                 encrypt_for: arguments.encrypt_for.clone(),
             };
             let archive: ArchiveView = client(&arguments.api)?.post(PATH, &settings).await?;
-            shown(&archive, arguments.api.output, || text(&archive))
+            print_output(&archive, arguments.api.output, || text(&archive))
         }
         ArchiveVerb::End(api) => {
             let archive: ArchiveView = client(api)?.post(&format!("{PATH}:end"), &()).await?;
-            shown(&archive, api.output, || {
+            print_output(&archive, api.output, || {
                 "✓ archiving stopped; the archive's files are kept".to_owned()
             })
         }
@@ -41,7 +41,7 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
             let to = &arguments.to;
             if to.exists() {
                 let message = format!("{} already exists", to.display());
-                return Err(Failure::new(Reason::Precondition, message));
+                return Err(Failure::new(ExitReason::Precondition, message));
             }
             let bucket = Bucket::at(&arguments.from)?;
             let keys = arguments.identity.as_deref().map(Identities::read).transpose()?;
@@ -60,7 +60,7 @@ fn text(archive: &ArchiveView) -> String {
     let moments = match (archive.first_unix_s, archive.last_unix_s) {
         (Some(first), Some(last)) => {
             let behind = archive.behind_s.unwrap_or(0);
-            format!("{} to {} ({behind} s ago)", moment(first), moment(last))
+            format!("{} to {} ({behind} s ago)", format_utc(first), format_utc(last))
         }
         _ => "not yet: waiting for the first dump of each shard".to_owned(),
     };
@@ -72,14 +72,14 @@ fn text(archive: &ArchiveView) -> String {
     );
     for (shard, dump) in &archive.dumps {
         let form = match dump.form {
-            Form::Statements => "statements",
-            Form::Files => "files",
+            DumpFormat::Statements => "statements",
+            DumpFormat::Files => "files",
         };
-        let (at, size) = (moment(dump.began_unix_s), show::bytes(dump.bytes));
+        let (at, size) = (format_utc(dump.began_unix_s), show::bytes(dump.bytes));
         text.push_str(&format!("\nDump        {shard}: {at}, {form}, {size}"));
     }
     if let Some(place) = &settings.copy_to {
-        let until = archive.copied_unix_s.map_or_else(|| "not yet".to_owned(), moment);
+        let until = archive.copied_unix_s.map_or_else(|| "not yet".to_owned(), format_utc);
         text.push_str(&format!("\nCopied      {until}, to {place}"));
     }
     if let Some(trouble) = &archive.trouble {

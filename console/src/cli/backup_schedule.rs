@@ -1,14 +1,14 @@
 //! The `shardline backup schedule` command.
 
 use super::{
-    access::shown,
+    access::print_output,
     backup_arguments::{ScheduleSetArguments, ScheduleVerb},
     shard::client,
     show::table,
 };
 use shardline_admin::{
-    exit::{Failure, Reason},
-    time::moment,
+    exit::{ExitReason, Failure},
+    time::format_utc,
 };
 use shardline_operations::{
     recovery::schedules::{Schedule, ScheduleView},
@@ -21,7 +21,7 @@ pub(super) async fn run(verb: &ScheduleVerb) -> Result<(), Failure> {
     match verb {
         ScheduleVerb::List(api) => {
             let all: Listing<ScheduleView> = client(api)?.get(PATH).await?;
-            shown(&all, api.output, || match all.items.is_empty() {
+            print_output(&all, api.output, || match all.items.is_empty() {
                 true => {
                     "No backups are scheduled. To add a schedule: shardline backup schedule set"
                         .to_owned()
@@ -30,14 +30,14 @@ pub(super) async fn run(verb: &ScheduleVerb) -> Result<(), Failure> {
             })
         }
         ScheduleVerb::Set(arguments) => {
-            let schedule = wanted(arguments)?;
+            let schedule = schedule_from_arguments(arguments)?;
             let made: ScheduleView = client(&arguments.api)?.post(PATH, &schedule).await?;
-            shown(&made, arguments.api.output, || list(std::slice::from_ref(&made)))
+            print_output(&made, arguments.api.output, || list(std::slice::from_ref(&made)))
         }
         ScheduleVerb::Remove(arguments) => {
             let path = format!("{PATH}/{}:remove", arguments.name);
             let gone: ScheduleView = client(&arguments.api)?.post(&path, &()).await?;
-            shown(&gone, arguments.api.output, || {
+            print_output(&gone, arguments.api.output, || {
                 format!("✓ schedule {} removed; its backups are kept", gone.schedule.name)
             })
         }
@@ -53,13 +53,13 @@ pub(super) fn minute_of_day(at: &str) -> Result<u32, Failure> {
     };
     minute().ok_or_else(|| {
         Failure::new(
-            Reason::Usage,
+            ExitReason::Usage,
             format!("invalid time {at:?} for --at; use HH:MM, such as 02:00"),
         )
     })
 }
 
-fn wanted(arguments: &ScheduleSetArguments) -> Result<Schedule, Failure> {
+fn schedule_from_arguments(arguments: &ScheduleSetArguments) -> Result<Schedule, Failure> {
     let at_minute = minute_of_day(&arguments.at)?;
     Ok(Schedule {
         name: arguments.name.clone(),
@@ -79,7 +79,7 @@ fn list(all: &[ScheduleView]) -> String {
         table.add_row([
             schedule.name.clone(),
             format!("{} h", schedule.every_h),
-            moment(*next_unix_s),
+            format_utc(*next_unix_s),
             schedule.keep.to_string(),
             last.clone().unwrap_or_else(|| "-".to_owned()),
             overdue_s.map_or_else(|| "-".to_owned(), |late| format!("{} min", late / 60)),

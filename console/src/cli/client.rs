@@ -6,10 +6,10 @@ use reqwest::{
     redirect::Policy,
 };
 use serde::{Serialize, de::DeserializeOwned};
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::ProblemDocument;
 use shardline_base::chain;
-use shardline_local::directory::{CONSOLE_TOKEN, Folder};
+use shardline_local::directory::{CONSOLE_TOKEN, ClusterDir};
 use std::{
     error::Error,
     fs,
@@ -29,7 +29,7 @@ const TOKEN: &str = "SHARDLINE_TOKEN";
 
 /// The API address and credentials.
 #[derive(Clone, Debug, Default)]
-pub struct ApiPlace {
+pub struct ApiTarget {
     /// `HOST:PORT` or `https://HOST:PORT`; `None` means the cluster in the local directory.
     pub address: Option<String>,
     /// File that contains the API token.
@@ -52,7 +52,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// No cluster is running in `dir`, or a file cannot be read.
-    pub fn find(place: &ApiPlace, dir: &Path) -> Result<Self, Failure> {
+    pub fn find(place: &ApiTarget, dir: &Path) -> Result<Self, Failure> {
         let token = match &place.token_file {
             Some(path) => Some(read(path)?),
             None => std::env::var(TOKEN).ok().filter(|token| !token.is_empty()),
@@ -63,14 +63,14 @@ impl ApiClient {
             let scheme = if is_secure || address.starts_with("http://") { "" } else { "http://" };
             return Self::new(format!("{scheme}{address}"), token, roots);
         }
-        let folder = Folder::open(dir)?;
+        let folder = ClusterDir::open(dir)?;
         let running = match &folder {
             Some(folder) if folder.lock()?.is_none() => folder.run_state()?,
             _ => None,
         };
         let none = || {
             let message = format!("no cluster is running in {}", dir.display());
-            Failure::new(Reason::Unavailable, message)
+            Failure::new(ExitReason::Unavailable, message)
                 .hint("start one with `shardline up`, or select another with --dir or --api")
         };
         let run = running.ok_or_else(none)?;
@@ -85,7 +85,7 @@ impl ApiClient {
     fn new(url: String, token: Option<String>, roots: Vec<Certificate>) -> Result<Self, Failure> {
         let builder = Client::builder().no_proxy().redirect(Policy::none()).tls_certs_only(roots);
         let http = builder.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(0).build();
-        let http = http.map_err(|error| Failure::new(Reason::Usage, chain(&error)))?;
+        let http = http.map_err(|error| Failure::new(ExitReason::Usage, chain(&error)))?;
         Ok(Self { url: url.trim_end_matches('/').to_owned(), token, http })
     }
 
@@ -96,12 +96,12 @@ impl ApiClient {
 
     fn unreachable(&self, error: reqwest::Error) -> Failure {
         if error.is_timeout() && !error.is_connect() {
-            return Failure::new(Reason::TimedOut, format!("no response from {}", self.url));
+            return Failure::new(ExitReason::TimedOut, format!("no response from {}", self.url));
         }
         let cause =
             std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
         let message = format!("cannot reach the API at {}: {}", self.url, cause.unwrap_or(&error));
-        Failure::new(Reason::Unavailable, message)
+        Failure::new(ExitReason::Unavailable, message)
             .hint("check that the cluster is running: shardline status")
     }
 
@@ -127,7 +127,8 @@ impl ApiClient {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, Failure> {
-        let body = serde_json::to_vec(body).map_err(|error| Failure::new(Reason::Failed, error))?;
+        let body =
+            serde_json::to_vec(body).map_err(|error| Failure::new(ExitReason::Failed, error))?;
         self.call("POST", path, body).await
     }
 
@@ -140,7 +141,7 @@ impl ApiClient {
         let mut response = self.request(Method::GET, path).send().await.map_err(lost)?;
         if !response.status().is_success() {
             let message = format!("GET {path}: HTTP {}", response.status());
-            return Err(Failure::new(Reason::Unavailable, message));
+            return Err(Failure::new(ExitReason::Unavailable, message));
         }
         let (mut name, mut pending) = (String::new(), Vec::new());
         while let Some(chunk) = response.chunk().await.map_err(lost)? {
@@ -167,7 +168,7 @@ impl ApiClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, Failure> {
-        let verb = method.parse().map_err(|error| Failure::new(Reason::Usage, error))?;
+        let verb = method.parse().map_err(|error| Failure::new(ExitReason::Usage, error))?;
         let request = self.request(verb, path).header(CONTENT_TYPE, "application/json");
         let request = request.header(CONTENT_LENGTH, body.len()).body(body).timeout(ANSWER_MAX);
         let lost = |error| self.unreachable(error);
@@ -177,7 +178,7 @@ impl ApiClient {
             body.extend_from_slice(&chunk);
             if body.len() > ANSWER_BYTES_MAX {
                 let message = format!("{method} {path}: the response exceeds 64 MiB");
-                return Err(Failure::new(Reason::Failed, message));
+                return Err(Failure::new(ExitReason::Failed, message));
             }
         }
         if !(200..300).contains(&status) {
@@ -186,12 +187,12 @@ impl ApiClient {
                 Err(_) => {
                     let text = String::from_utf8_lossy(&body);
                     let message = format!("{method} {path}: HTTP {status} {}", text.trim());
-                    Failure::new(Reason::Failed, message)
+                    Failure::new(ExitReason::Failed, message)
                 }
             });
         }
         serde_json::from_slice(&body).map_err(|error| {
-            Failure::new(Reason::Failed, format!("{method} {path}: invalid response: {error}"))
+            Failure::new(ExitReason::Failed, format!("{method} {path}: invalid response: {error}"))
         })
     }
 }
@@ -199,18 +200,18 @@ impl ApiClient {
 fn read(path: &Path) -> Result<String, Failure> {
     let text = fs::read_to_string(path).map_err(|error| {
         let message = format!("cannot read the token in {}: {error}", path.display());
-        Failure::new(Reason::Unavailable, message)
+        Failure::new(ExitReason::Unavailable, message)
     })?;
     Ok(text.trim().to_owned())
 }
 
 fn authority(path: Option<&Path>) -> Result<Vec<Certificate>, Failure> {
     let path = path.ok_or_else(|| {
-        Failure::new(Reason::Usage, "an https:// API address requires a CA certificate")
+        Failure::new(ExitReason::Usage, "an https:// API address requires a CA certificate")
             .hint("pass --api-ca FILE")
     })?;
     let failed = |error: String| {
-        Failure::new(Reason::Usage, format!("invalid CA file {}: {error}", path.display()))
+        Failure::new(ExitReason::Usage, format!("invalid CA file {}: {error}", path.display()))
     };
     let pem = fs::read(path).map_err(|error| failed(error.to_string()))?;
     let roots = Certificate::from_pem_bundle(&pem).map_err(|error| failed(chain(&error)))?;

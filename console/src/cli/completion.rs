@@ -1,13 +1,15 @@
 //! The `shardline completion` and `manual` commands: shell completion scripts and man pages.
 
-use super::arguments::{Cli, CompletionArguments, ManualArguments};
-use clap::CommandFactory;
-use shardline_admin::exit::{Failure, Reason};
+use super::{
+    arguments::{CompletionArguments, ManualArguments},
+    help,
+};
+use shardline_admin::exit::{ExitReason, Failure};
 
 pub(super) fn run(arguments: &CompletionArguments) -> Result<(), Failure> {
     clap_complete::generate(
         arguments.shell,
-        &mut Cli::command(),
+        &mut help::command(),
         "shardline",
         &mut std::io::stdout(),
     );
@@ -17,10 +19,10 @@ pub(super) fn run(arguments: &CompletionArguments) -> Result<(), Failure> {
 pub(super) fn manual(arguments: &ManualArguments) -> Result<(), Failure> {
     let folder = &arguments.folder;
     std::fs::create_dir_all(folder)
-        .and_then(|()| clap_mangen::generate_to(Cli::command(), folder))
+        .and_then(|()| clap_mangen::generate_to(help::command(), folder))
         .map_err(|error| {
             Failure::new(
-                Reason::Failed,
+                ExitReason::Failed,
                 format!("cannot write man pages to {}: {error}", folder.display()),
             )
         })

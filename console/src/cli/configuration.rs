@@ -1,13 +1,13 @@
 //! The `shardline plan`, `apply`, `diff`, `export` and `config` commands for `cluster.yaml`.
 
 use super::{
-    access::shown,
+    access::print_output,
     arguments::Output,
     client::ApiClient,
     configuration_arguments::{
-        ApplyArguments, ConfigVerb, DiffArguments, HowArguments, PlanArguments, PlanOutput,
+        ApplyArguments, ApplyOptions, ConfigVerb, DiffArguments, PlanArguments, PlanOutput,
     },
-    consent,
+    confirm,
     job::print_json,
     operator_arguments::ApiArguments,
     shard::{client, client_of},
@@ -15,14 +15,14 @@ use super::{
 };
 use serde::{Deserialize, Serialize};
 use shardline_admin::{
-    exit::{Failure, Reason},
-    format::{self, Marked, PLAN_FORMAT},
-    time::moment,
+    exit::{ExitReason, Failure},
+    format::{self, PLAN_FORMAT, Versioned},
+    time::format_utc,
 };
 use shardline_api::handlers::configuration::schema_of_file;
 use shardline_config::{
     self as config, References, environment,
-    step::{By, Step},
+    step::{ApplyMode, Step},
 };
 use shardline_operations::{
     configuring::{
@@ -46,7 +46,8 @@ const PLAN_KIND: &str = "ConfigPlan";
 
 /// A saved plan with its source YAML, in which references are left unresolved.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct KeptPlan {
+#[serde(rename = "KeptPlan")]
+pub(crate) struct SavedPlan {
     kind: String,
     yaml: String,
     prune: bool,
@@ -63,49 +64,52 @@ pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
         PlanOutput::Json => print_json(&plan)?,
         PlanOutput::File(path) => {
             print_plan(&plan);
-            keep(path, &request, &plan)?;
+            write_plan_file(path, &request, &plan)?;
             println!("next: shardline apply {}", path.display());
         }
     }
     match arguments.detailed_exitcode {
-        true => found(&plan.steps, "pending"),
+        true => fail_if_changes(&plan.steps, "pending"),
         false => Ok(()),
     }
 }
 
 /// Fails with exit code 2 if there are any steps.
-fn found(steps: &[Step], what: &str) -> Result<(), Failure> {
+fn fail_if_changes(steps: &[Step], what: &str) -> Result<(), Failure> {
     match steps.len() {
         0 => Ok(()),
-        1 => Err(Failure::new(Reason::Findings, format!("1 change {what}"))),
-        count => Err(Failure::new(Reason::Findings, format!("{count} changes {what}"))),
+        1 => Err(Failure::new(ExitReason::Findings, format!("1 change {what}"))),
+        count => Err(Failure::new(ExitReason::Findings, format!("{count} changes {what}"))),
     }
 }
 
-fn keep(path: &Path, request: &ConfigRequest, plan: &ConfigPlan) -> Result<(), Failure> {
-    let kept = KeptPlan {
+fn write_plan_file(path: &Path, request: &ConfigRequest, plan: &ConfigPlan) -> Result<(), Failure> {
+    let kept = SavedPlan {
         kind: PLAN_KIND.to_owned(),
         yaml: request.yaml.clone().unwrap_or_default(),
         prune: request.prune,
         plan: plan.clone(),
     };
-    let text = serde_json::to_string_pretty(&Marked { format: PLAN_FORMAT, value: &kept })
-        .map_err(|e| Failure::new(Reason::Failed, e))?;
+    let text = serde_json::to_string_pretty(&Versioned { format: PLAN_FORMAT, value: &kept })
+        .map_err(|e| Failure::new(ExitReason::Failed, e))?;
     Ok(shardline_local::account::write_secret(path, &text)?)
 }
 
 /// Reads a plan file.
-pub(crate) fn kept(path: &Path) -> Result<KeptPlan, Failure> {
+pub(crate) fn read_plan_file(path: &Path) -> Result<SavedPlan, Failure> {
     let wrong = |why: String| {
-        Failure::new(Reason::Usage, format!("{} is not a valid plan file: {why}", path.display()))
-            .hint(
-                "create a plan with shardline plan -f cluster.yaml -o plan.json, or pass the \
+        Failure::new(
+            ExitReason::Usage,
+            format!("{} is not a valid plan file: {why}", path.display()),
+        )
+        .hint(
+            "create a plan with shardline plan -f cluster.yaml -o plan.json, or pass the \
              cluster.yaml with -f",
-            )
+        )
     };
     let text = text(path)?;
     format::check(path.display(), text.as_bytes(), PLAN_FORMAT)?;
-    let kept: KeptPlan = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+    let kept: SavedPlan = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     match kept.kind == PLAN_KIND {
         true => Ok(kept),
         false => Err(wrong(format!("its kind is {}", kept.kind))),
@@ -117,7 +121,7 @@ pub(super) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     let api = client(&arguments.api)?;
     let (request, plan) = match (&arguments.plan, &arguments.file) {
         (Some(path), _) => {
-            let kept = kept(path)?;
+            let kept = read_plan_file(path)?;
             (request(&kept.yaml, path, kept.prune)?, kept.plan)
         }
         (None, Some(path)) => {
@@ -126,40 +130,40 @@ pub(super) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
             (request, plan)
         }
         (None, None) => {
-            return Err(Failure::new(Reason::Usage, "no cluster.yaml or plan given")
+            return Err(Failure::new(ExitReason::Usage, "no cluster.yaml or plan given")
                 .hint("shardline apply -f cluster.yaml, or shardline apply plan.json"));
         }
     };
-    applied(&api, request, plan, &arguments.how, arguments.api.output).await
+    confirm_and_apply(&api, request, plan, &arguments.how, arguments.api.output).await
 }
 
 /// Shows a plan, asks for confirmation if it is destructive, and applies it.
-async fn applied(
+async fn confirm_and_apply(
     api: &ApiClient,
     config: ConfigRequest,
     plan: ConfigPlan,
-    how: &HowArguments,
+    how: &ApplyOptions,
     output: Output,
 ) -> Result<(), Failure> {
     if how.consent.dry_run {
-        return shown(&plan, output, || described(&plan));
+        return print_output(&plan, output, || format_plan(&plan));
     }
     let mine = || plan.steps.iter().filter(|step| step.is_applied(how.move_data));
     if output == Output::Table {
         print_plan(&plan);
     }
     if mine().any(|step| step.destroys) {
-        consent::ask("make changes that a rollback cannot undo", "apply", how.consent)?;
+        confirm::ask("make changes that a rollback cannot undo", "apply", how.consent)?;
     }
     let (move_data, message) = (how.move_data, how.message.clone());
     let request = ApplyRequest { config, seen: Some(plan.steps.clone()), move_data, message };
     let made: ApplyView = api.post("/api/v1/config:apply", &request).await?;
-    shown(&made, output, || outcome(&made))?;
-    ended(made)
+    print_output(&made, output, || outcome(&made))?;
+    check_apply_result(made)
 }
 
 /// Returns an error if a step failed.
-pub(super) fn ended(made: ApplyView) -> Result<(), Failure> {
+pub(super) fn check_apply_result(made: ApplyView) -> Result<(), Failure> {
     match made.failed {
         Some(failed) => Err(Failure {
             reason: Failure::from(failed.error.clone()).reason,
@@ -205,22 +209,22 @@ pub(super) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
         }
     };
     let Some(path) = &arguments.file else {
-        shown(&now.drift, arguments.api.output, || since)?;
-        return found(&now.drift, "since the last applied version");
+        print_output(&now.drift, arguments.api.output, || since)?;
+        return fail_if_changes(&now.drift, "since the last applied version");
     };
     let request = request(&text(path)?, path, arguments.prune)?;
     let plan: ConfigPlan = api.post("/api/v1/config:plan", &request).await?;
-    shown(&plan.steps, arguments.api.output, || match plan.steps.is_empty() {
+    print_output(&plan.steps, arguments.api.output, || match plan.steps.is_empty() {
         true => format!("The cluster matches the file.\n{since}"),
         false => format!("Changes needed to match the file:\n{}\n{since}", lines(&plan.steps)),
     })?;
-    found(&plan.steps, "pending")
+    fail_if_changes(&plan.steps, "pending")
 }
 
 /// Runs `shardline export`.
 pub(super) async fn export(api: &ApiArguments) -> Result<(), Failure> {
     let now: ConfigView = client(api)?.get("/api/v1/config").await?;
-    shown(&now, api.output, || now.text.trim_end().to_owned())
+    print_output(&now, api.output, || now.text.trim_end().to_owned())
 }
 
 /// Runs `shardline config`.
@@ -228,12 +232,12 @@ pub(super) async fn run(verb: &ConfigVerb) -> Result<(), Failure> {
     match verb {
         ConfigVerb::History(api) => {
             let all: Listing<ConfigVersion> = client(api)?.get("/api/v1/config/history").await?;
-            shown(&all, api.output, || versions(&all.items))
+            print_output(&all, api.output, || versions(&all.items))
         }
         ConfigVerb::Show(arguments) => {
             let path = format!("/api/v1/config/history/{}", arguments.version);
             let one: ConfigVersion = client(&arguments.api)?.get(&path).await?;
-            shown(&one, arguments.api.output, || {
+            print_output(&one, arguments.api.output, || {
                 let steps: Vec<String> = one.steps.iter().map(Step::line).collect();
                 let text =
                     one.yaml.as_deref().unwrap_or("(the configuration was too large to store)");
@@ -246,7 +250,7 @@ pub(super) async fn run(verb: &ConfigVerb) -> Result<(), Failure> {
             let request =
                 ConfigRequest { version: Some(arguments.version), ..ConfigRequest::default() };
             let plan = api.post("/api/v1/config:plan", &request).await?;
-            applied(&api, request, plan, &arguments.how, arguments.api.output).await
+            confirm_and_apply(&api, request, plan, &arguments.how, arguments.api.output).await
         }
         ConfigVerb::Schema => print_json(&schema_of_file()),
     }
@@ -257,7 +261,7 @@ fn versions(all: &[ConfigVersion]) -> String {
     for one in all {
         table.add_row([
             one.version.to_string(),
-            moment(one.unix_s),
+            format_utc(one.unix_s),
             if one.user.is_empty() { "-".to_owned() } else { one.user.clone() },
             one.state.clone(),
             one.steps.len().to_string(),
@@ -270,12 +274,12 @@ fn versions(all: &[ConfigVersion]) -> String {
 /// Reads a file, or standard input if `path` is `-`.
 fn text(path: &Path) -> Result<String, Failure> {
     if path.as_os_str() != "-" {
-        return Ok(config::text_of(path)?);
+        return Ok(config::read_text(path)?);
     }
     let mut text = String::new();
     let read = std::io::stdin().take(FILE_BYTES_MAX).read_to_string(&mut text);
     read.map_err(|error| {
-        Failure::new(Reason::Unavailable, format!("cannot read standard input: {error}"))
+        Failure::new(ExitReason::Unavailable, format!("cannot read standard input: {error}"))
     })?;
     Ok(text)
 }
@@ -290,7 +294,7 @@ pub(super) fn request(yaml: &str, path: &Path, prune: bool) -> Result<ConfigRequ
         Some(value)
     };
     let file = |path: &Path| {
-        let text = environment::of_disk(path)?;
+        let text = environment::read_from_disk(path)?;
         password_files.borrow_mut().insert(path.to_string_lossy().into_owned(), text.clone());
         Ok(text)
     };
@@ -307,11 +311,11 @@ pub(super) fn request(yaml: &str, path: &Path, prune: bool) -> Result<ConfigRequ
 }
 
 fn print_plan(plan: &ConfigPlan) {
-    println!("{}", described(plan));
+    println!("{}", format_plan(plan));
 }
 
 /// Formats a plan in three groups: automatic changes, data moves and manual steps.
-pub(super) fn described(plan: &ConfigPlan) -> String {
+pub(super) fn format_plan(plan: &ConfigPlan) -> String {
     if plan.steps.is_empty() {
         return format!(
             "Nothing to do: the cluster matches the configuration (catalog epoch {})",
@@ -320,9 +324,9 @@ pub(super) fn described(plan: &ConfigPlan) -> String {
     }
     let mut lines = Vec::new();
     for (by, title) in [
-        (By::Apply, "Planned changes:"),
-        (By::Move, "Changes that move data (run apply --move-data, or the command shown):"),
-        (By::Hand, "Manual steps:"),
+        (ApplyMode::Apply, "Planned changes:"),
+        (ApplyMode::Move, "Changes that move data (run apply --move-data, or the command shown):"),
+        (ApplyMode::Hand, "Manual steps:"),
     ] {
         let mut its = plan.steps.iter().filter(|step| step.by == by).peekable();
         if its.peek().is_some() {
@@ -346,7 +350,7 @@ fn cost(step: &Step) -> String {
             show::bytes(cost.bytes),
             cost.minutes
         ),
-        None if step.by == By::Move => "moves an unknown number of rows".to_owned(),
+        None if step.by == ApplyMode::Move => "moves an unknown number of rows".to_owned(),
         None => "moves no rows".to_owned(),
     }
 }

@@ -1,6 +1,6 @@
 //! Command-line arguments for planning and applying `cluster.yaml`.
 
-use super::operator_arguments::{ApiArguments, ConsentArguments, PlaceArguments};
+use super::operator_arguments::{ApiArguments, ConnectionArguments, ConsentArguments};
 use clap::{Args, Subcommand, builder::BoolishValueParser};
 use std::{convert::Infallible, path::PathBuf, str::FromStr};
 
@@ -44,7 +44,7 @@ pub struct PlanArguments {
     pub output: PlanOutput,
     /// Connection options.
     #[command(flatten)]
-    pub place: PlaceArguments,
+    pub place: ConnectionArguments,
 }
 
 /// Arguments of `shardline apply`.
@@ -61,7 +61,7 @@ pub struct ApplyArguments {
     pub prune: bool,
     /// Options for applying the changes.
     #[command(flatten)]
-    pub how: HowArguments,
+    pub how: ApplyOptions,
     /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
@@ -69,7 +69,7 @@ pub struct ApplyArguments {
 
 /// Options for applying configuration changes.
 #[derive(Args, Clone, Debug)]
-pub struct HowArguments {
+pub struct ApplyOptions {
     /// Also start the jobs that move data
     #[arg(long, env = "SHARDLINE_MOVE_DATA", value_parser = BoolishValueParser::new())]
     pub move_data: bool,
@@ -127,7 +127,7 @@ pub struct RollbackArguments {
     pub version: u64,
     /// Options for applying the changes.
     #[command(flatten)]
-    pub how: HowArguments,
+    pub how: ApplyOptions,
     /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,

@@ -2,7 +2,7 @@
 //! `shardline host` commands that they run on each host, and `shardline api`.
 
 use super::{
-    configuration, consent,
+    configuration, confirm,
     deploy_arguments::{
         CallArguments, DeployArguments, HostVerb, HostsArguments, NodesArguments, ReplaceArguments,
     },
@@ -13,11 +13,11 @@ use crate::deploy::{
     facts, host,
     layout::{self, HostLayout},
     members,
-    remote::{Program, Remote},
-    rollout::{Rollout, StartOrder},
+    remote::{Build, SshHost},
+    rollout::{HostStartRequest, Rollout},
 };
 use serde::de::DeserializeOwned;
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::handlers::session::LinkView;
 use shardline_base::{Shutdown, chain};
 use shardline_config::{self as config, ClusterFile, Seed, bootstrap as sow, seed};
@@ -39,7 +39,7 @@ const INPUT_BYTES_MAX: u64 = 16 << 20;
 /// Runs `shardline cluster check`.
 pub(super) async fn check(arguments: &HostsArguments) -> Result<(), Failure> {
     let (_, rollout) = begin(arguments).await?;
-    rollout.described().iter().for_each(|line| println!("  {line}"));
+    rollout.describe_hosts().iter().for_each(|line| println!("  {line}"));
     rollout.check()?;
     println!(
         "✓ all hosts passed the checks; next: shardline cluster deploy -f {}",
@@ -51,7 +51,7 @@ pub(super) async fn check(arguments: &HostsArguments) -> Result<(), Failure> {
 /// Runs `shardline cluster deploy`.
 pub(super) async fn deploy(arguments: &DeployArguments) -> Result<(), Failure> {
     let (file, rollout) = begin(&arguments.hosts).await?;
-    rollout.described().iter().for_each(|line| println!("  {line}"));
+    rollout.describe_hosts().iter().for_each(|line| println!("  {line}"));
     rollout.check()?;
     if arguments.how.consent.dry_run {
         println!("Nothing was changed.");
@@ -60,7 +60,7 @@ pub(super) async fn deploy(arguments: &DeployArguments) -> Result<(), Failure> {
     let mut passwords = file.users.values().filter_map(|user| user.value.password.as_deref());
     if rollout.is_new() && !passwords.any(|password| !password.is_empty()) {
         return Err(Failure::new(
-            Reason::Usage,
+            ExitReason::Usage,
             "cannot deploy a new cluster: no account under users has a password",
         )
         .hint("add an account, such as users: {app: {password: \"${APP_PASSWORD}\"}}"));
@@ -69,7 +69,8 @@ pub(super) async fn deploy(arguments: &DeployArguments) -> Result<(), Failure> {
     layout::with_sockets(&mut first.shards, &layout_of(&file, &arguments.hosts.file)?);
     let first = Seed { rules: None, users: Vec::new(), shared: None, failover: None, ..first };
     let told = rollout.deploy(&sow::changes(&Default::default(), &first)?).await?;
-    let api = rollout.api().ok_or_else(|| Failure::new(Reason::Usage, "no host has a proxy"))?;
+    let api =
+        rollout.api().ok_or_else(|| Failure::new(ExitReason::Usage, "no host has a proxy"))?;
     configure(api, arguments).await?;
     for (zone, members) in zones_of(&file) {
         let path = format!("/api/v1/zones/{zone}:assign");
@@ -107,26 +108,31 @@ fn zones_of(file: &ClusterFile) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Applies the file's databases, tables, users and limits, as `shardline apply` does.
-async fn configure(api: &Remote, arguments: &DeployArguments) -> Result<(), Failure> {
+async fn configure(api: &SshHost, arguments: &DeployArguments) -> Result<(), Failure> {
     let path = &arguments.hosts.file;
-    let config = configuration::request(&config::text_of(path)?, path, false)?;
+    let config = configuration::request(&config::read_text(path)?, path, false)?;
     let plan: ConfigPlan = api.call("/api/v1/config:plan", &config).await?;
     let how = &arguments.how;
-    println!("{}", configuration::described(&plan));
+    println!("{}", configuration::format_plan(&plan));
     if plan.steps.iter().any(|step| step.is_applied(how.move_data) && step.destroys) {
-        consent::ask("make changes that a rollback cannot undo", "apply", how.consent)?;
+        confirm::ask("make changes that a rollback cannot undo", "apply", how.consent)?;
     }
     let (seen, message) = (Some(plan.steps), how.message.clone());
     let request = ApplyRequest { config, seen, move_data: how.move_data, message };
     let made: ApplyView = api.call("/api/v1/config:apply", &request).await?;
     println!("{}", configuration::outcome(&made));
-    configuration::ended(made)
+    configuration::check_apply_result(made)
 }
 
 /// Runs `shardline cluster upgrade`.
 pub(super) async fn upgrade(arguments: &ReplaceArguments) -> Result<(), Failure> {
     let (file, rollout) = begin(&arguments.hosts).await?;
-    if agreed(&file, arguments, &rollout, "restart every proxy and metadata node, one at a time")? {
+    if check_and_confirm(
+        &file,
+        arguments,
+        &rollout,
+        "restart every proxy and metadata node, one at a time",
+    )? {
         rollout.upgrade().await?;
         println!("✓ all hosts run the new build; to undo: shardline cluster rollback");
         println!("  to enable its new features, run on any host: shardline cluster finalize");
@@ -137,7 +143,12 @@ pub(super) async fn upgrade(arguments: &ReplaceArguments) -> Result<(), Failure>
 /// Runs `shardline cluster rollback`.
 pub(super) async fn roll_back(arguments: &ReplaceArguments) -> Result<(), Failure> {
     let (file, rollout) = begin(&arguments.hosts).await?;
-    if agreed(&file, arguments, &rollout, "roll back to the previous build, one host at a time")? {
+    if check_and_confirm(
+        &file,
+        arguments,
+        &rollout,
+        "roll back to the previous build, one host at a time",
+    )? {
         rollout.roll_back().await?;
         println!("✓ all hosts run the previous build");
     }
@@ -151,7 +162,7 @@ pub(super) async fn set_nodes(arguments: &NodesArguments) -> Result<(), Failure>
     config.tls = arguments.tls.files();
     let meta = MetaClient::connect(config, &Shutdown::new()).await.map_err(|error| {
         Failure::new(
-            Reason::Unavailable,
+            ExitReason::Unavailable,
             format!("cannot connect to the metadata service: {}", chain(&error)),
         )
     })?;
@@ -160,19 +171,19 @@ pub(super) async fn set_nodes(arguments: &NodesArguments) -> Result<(), Failure>
     Ok(())
 }
 
-fn agreed(
+fn check_and_confirm(
     file: &ClusterFile,
     arguments: &ReplaceArguments,
     rollout: &Rollout,
     what: &str,
 ) -> Result<bool, Failure> {
-    rollout.described().iter().for_each(|line| println!("  {line}"));
+    rollout.describe_hosts().iter().for_each(|line| println!("  {line}"));
     rollout.check()?;
     if arguments.consent.dry_run {
         println!("Nothing was changed.");
         return Ok(false);
     }
-    consent::ask(what, file.name(), arguments.consent)?;
+    confirm::ask(what, file.name(), arguments.consent)?;
     Ok(true)
 }
 
@@ -181,60 +192,65 @@ async fn begin(arguments: &HostsArguments) -> Result<(ClusterFile, Rollout), Fai
     let path = &arguments.file;
     let file = config::load(path, |name| env::var(name).ok())?;
     let layout = layout_of(&file, path)?;
-    let own = || env::current_exe().map_err(|error| Failure::new(Reason::Failed, error));
+    let own = || env::current_exe().map_err(|error| Failure::new(ExitReason::Failed, error));
     let program = match &arguments.program {
-        Some(path) => Program::read(path)?,
-        None => Program::read(&own()?)?,
+        Some(path) => Build::read(path)?,
+        None => Build::read(&own()?)?,
     };
     let rollout = Rollout::begin(layout, &program, arguments.ssh_config.as_deref()).await?;
     Ok((file, rollout))
 }
 
 fn layout_of(file: &ClusterFile, path: &Path) -> Result<Vec<HostLayout>, Failure> {
-    let wrong = |why: String| Failure::new(Reason::Usage, format!("{}: {why}", path.display()));
-    layout::of(file).map_err(wrong)
+    let wrong = |why: String| Failure::new(ExitReason::Usage, format!("{}: {why}", path.display()));
+    layout::from_file(file).map_err(wrong)
 }
 
 fn seed_of(file: &ClusterFile) -> Result<Seed, Failure> {
-    seed::of_servers(file).map_err(|message| Failure::new(Reason::Usage, message))
+    seed::from_file(file).map_err(|message| Failure::new(ExitReason::Usage, message))
 }
 
 /// Runs `shardline host`, which prints its results as JSON.
 pub(super) fn host(verb: &HostVerb) -> Result<(), Failure> {
     match verb {
-        HostVerb::Look => print_json(&facts::look(&order()?)?),
-        HostVerb::Write => print_json(&host::write(&order()?)?),
+        HostVerb::Look => print_json(&facts::gather(&read_request()?)?),
+        HostVerb::Write => print_json(&host::write(&read_request()?)?),
         HostVerb::Secrets => print_json(&host::secrets()?),
         HostVerb::Start => {
-            let StartOrder { parts, again } = order()?;
+            let HostStartRequest { parts, again } = read_request()?;
             print_json(&host::start(&parts, again)?)
         }
         HostVerb::Settle => {
             let runtime = super::runtime("host", 1)?;
-            print_json(&runtime.block_on(host::settle(&host::known_plan()?))?)
+            print_json(
+                &runtime.block_on(host::wait_for_meta_nodes(&host::require_installed_plan()?))?,
+            )
         }
         HostVerb::Members => {
-            let (runtime, plan) = (super::runtime("host", 1)?, host::known_plan()?);
+            let (runtime, plan) = (super::runtime("host", 1)?, host::require_installed_plan()?);
             print_json(&runtime.block_on(host::set_members(&plan, &plan.members))?)
         }
-        HostVerb::End => print_json(&host::end(&order()?)?),
+        HostVerb::End => print_json(&host::end(&read_request()?)?),
         HostVerb::Sow => {
             let runtime = super::runtime("host", 1)?;
-            print_json(&runtime.block_on(host::sow(&host::known_plan()?, order()?))?)
+            print_json(&runtime.block_on(host::bootstrap_catalog(
+                &host::require_installed_plan()?,
+                read_request()?,
+            ))?)
         }
         HostVerb::ClusterVersion => {
             let runtime = super::runtime("host", 1)?;
-            print_json(&runtime.block_on(host::cluster_version(&host::known_plan()?))?)
+            print_json(&runtime.block_on(host::cluster_version(&host::require_installed_plan()?))?)
         }
         HostVerb::SupportedVersion => print_json(&ClusterVersion::CURRENT),
-        HostVerb::Server { name } => Err(host::become_server(name)),
+        HostVerb::Server { name } => Err(host::exec_server(name)),
     }
 }
 
 /// Parses the JSON request on standard input.
-fn order<T: DeserializeOwned>() -> Result<T, Failure> {
+fn read_request<T: DeserializeOwned>() -> Result<T, Failure> {
     let wrong = |why: String| {
-        Failure::new(Reason::Usage, format!("invalid request on standard input: {why}"))
+        Failure::new(ExitReason::Usage, format!("invalid request on standard input: {why}"))
     };
     serde_json::from_slice(&input()?).map_err(|error| wrong(error.to_string()))
 }
@@ -243,7 +259,7 @@ fn input() -> Result<Vec<u8>, Failure> {
     let mut text = Vec::new();
     let read = std::io::stdin().take(INPUT_BYTES_MAX).read_to_end(&mut text);
     read.map_err(|error| {
-        Failure::new(Reason::Unavailable, format!("cannot read standard input: {error}"))
+        Failure::new(ExitReason::Unavailable, format!("cannot read standard input: {error}"))
     })?;
     Ok(text)
 }
@@ -256,14 +272,14 @@ pub(super) async fn call(arguments: &CallArguments) -> Result<(), Failure> {
         "POST" | "PUT" | "PATCH" => input()?,
         other => {
             return Err(Failure::new(
-                Reason::Usage,
+                ExitReason::Usage,
                 format!("unsupported HTTP method {other}; use GET, POST, PUT, PATCH or DELETE"),
             ));
         }
     };
     if !Path::new(&arguments.path).is_absolute() {
         return Err(Failure::new(
-            Reason::Usage,
+            ExitReason::Usage,
             "the path must start with /, such as /api/v1/shards",
         ));
     }

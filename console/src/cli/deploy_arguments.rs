@@ -1,7 +1,7 @@
 //! Command-line arguments for deploying clusters to remote hosts.
 
 use super::{
-    configuration_arguments::HowArguments,
+    configuration_arguments::ApplyOptions,
     operator_arguments::{ApiArguments, ConsentArguments},
 };
 use clap::{Args, Subcommand};
@@ -35,7 +35,7 @@ pub struct DeployArguments {
     pub hosts: HostsArguments,
     /// Options for applying the file's configuration.
     #[command(flatten)]
-    pub how: HowArguments,
+    pub how: ApplyOptions,
 }
 
 /// Arguments of `shardline cluster upgrade` and `rollback`.
@@ -122,5 +122,5 @@ pub struct CallArguments {
     pub path: String,
     /// Connection options.
     #[command(flatten)]
-    pub place: super::operator_arguments::PlaceArguments,
+    pub place: super::operator_arguments::ConnectionArguments,
 }

@@ -3,9 +3,9 @@
 
 use super::arguments::DownArguments;
 use rustix::process::Signal;
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_local::{
-    directory::{Folder, FolderLock},
+    directory::{ClusterDir, ClusterDirLock},
     leftover,
 };
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// Stops the cluster, and deletes its data if `--purge` is given.
 pub(super) fn run(arguments: &DownArguments) -> Result<(), Failure> {
     let dir = &arguments.dir.dir;
-    let Some(folder) = Folder::open(dir)? else {
+    let Some(folder) = ClusterDir::open(dir)? else {
         println!("nothing to stop: {} is not a Shardline cluster directory", dir.display());
         return Ok(());
     };
@@ -51,7 +51,7 @@ pub(super) fn run(arguments: &DownArguments) -> Result<(), Failure> {
 }
 
 /// Stops the running process, if any, and takes the directory lock so that no other can start.
-async fn stop(folder: &Folder) -> Result<FolderLock, Failure> {
+async fn stop(folder: &ClusterDir) -> Result<ClusterDirLock, Failure> {
     if let Some(lock) = folder.lock()? {
         println!("✓ not running");
         return Ok(lock);
@@ -76,7 +76,7 @@ async fn stop(folder: &Folder) -> Result<FolderLock, Failure> {
     let who =
         asked.map_or_else(|| "the cluster process".to_owned(), |pid| format!("process {pid}"));
     Err(Failure::new(
-        Reason::TimedOut,
+        ExitReason::TimedOut,
         format!("{who} did not stop within {} s", STOP_WAIT.as_secs()),
     )
     .hint("check its log; `kill -9` is safe because the servers run crash recovery"))

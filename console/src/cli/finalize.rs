@@ -1,9 +1,9 @@
 //! The `shardline cluster finalize` command.
 
 use super::{
-    arguments::Output, consent, deploy_arguments::FinalizeArguments, job, shard::client_of,
+    arguments::Output, confirm, deploy_arguments::FinalizeArguments, job, shard::client_of,
 };
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::handlers::Empty;
 use shardline_model::version::ClusterVersion;
 use shardline_operations::{cluster::ClusterView, control::upgrade::ClusterVersionView};
@@ -21,7 +21,7 @@ pub(super) async fn run(arguments: &FinalizeArguments) -> Result<(), Failure> {
             cluster.version,
             version.supported
         );
-        return Err(Failure::new(Reason::Precondition, message)
+        return Err(Failure::new(ExitReason::Precondition, message)
             .hint("upgrade every metadata node and proxy, then finalize again"));
     }
     let is_pending = version.active < version.supported;
@@ -30,7 +30,7 @@ pub(super) async fn run(arguments: &FinalizeArguments) -> Result<(), Failure> {
             "raise the cluster version from {} to {}, which cannot be rolled back",
             version.active, version.supported
         );
-        consent::ask(&what, &cluster.name, arguments.consent)?;
+        confirm::ask(&what, &cluster.name, arguments.consent)?;
         version = api.post("/api/v1/cluster:finalize", &Empty {}).await?;
     }
     match arguments.api.output {

@@ -1,7 +1,7 @@
 //! The `shardline inspect` command.
 
 use super::{
-    access::{escaped, shown},
+    access::{percent_encode, print_output},
     arguments::Output,
     backup_schedule::minute_of_day,
     inspect_arguments::{
@@ -14,11 +14,11 @@ use super::{
     show::table,
 };
 use shardline_admin::{
-    exit::{Failure, Reason},
-    time::moment,
+    exit::{ExitReason, Failure},
+    time::format_utc,
 };
 use shardline_monitor::inspection::{
-    Finding, Level, Report, checks::CheckView, document, report::Difference,
+    Finding, Level, Report, checks::CheckView, document, report::ReportDiff,
 };
 use shardline_operations::{
     monitoring::{
@@ -34,7 +34,8 @@ pub(super) async fn run(verb: &InspectVerb) -> Result<(), Failure> {
         InspectVerb::List(api) => list(api).await,
         InspectVerb::Show(arguments) => {
             let language = arguments.format.lang.name();
-            let path = format!("/api/v1/inspections/{}?lang={language}", escaped(&arguments.id));
+            let path =
+                format!("/api/v1/inspections/{}?lang={language}", percent_encode(&arguments.id));
             let report: Report = client(&arguments.api)?.get(&path).await?;
             print(&report, arguments.format, arguments.api.output)
         }
@@ -58,9 +59,13 @@ async fn schedule(verb: &InspectScheduleVerb) -> Result<(), Failure> {
         }
     };
     let view: InspectionScheduleView = view;
-    shown(&view, api.output, || match (view.schedule, view.next_unix_s) {
+    print_output(&view, api.output, || match (view.schedule, view.next_unix_s) {
         (Some(schedule), Some(next)) => {
-            format!("Inspections run every {} h; the next is at {}", schedule.every_h, moment(next))
+            format!(
+                "Inspections run every {} h; the next is at {}",
+                schedule.every_h,
+                format_utc(next)
+            )
         }
         _ => "No inspections are scheduled. To add a schedule: shardline inspect schedule set"
             .to_owned(),
@@ -76,11 +81,11 @@ async fn inspect(arguments: &InspectArguments) -> Result<(), Failure> {
 
 async fn list(api: &ApiArguments) -> Result<(), Failure> {
     let all: Listing<ReportLine> = client(api)?.get("/api/v1/inspections").await?;
-    shown(&all, api.output, || {
+    print_output(&all, api.output, || {
         let mut table = table(&["INSPECTION", "TIME", "CHECKS", "HIGH", "MEDIUM", "LOW"]);
         for one in &all.items {
             let counts = [one.checks, one.high, one.medium, one.low].map(|count| count.to_string());
-            table.add_row([one.id.to_string(), moment(one.unix_s)].into_iter().chain(counts));
+            table.add_row([one.id.to_string(), format_utc(one.unix_s)].into_iter().chain(counts));
         }
         table.to_string()
     })
@@ -90,11 +95,11 @@ async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let mut path = format!("/api/v1/inspections:diff?lang={}", arguments.lang.name());
     for (name, value) in [("from", &arguments.from), ("to", &arguments.to)] {
         if let Some(value) = value {
-            path.push_str(&format!("&{name}={}", escaped(value)));
+            path.push_str(&format!("&{name}={}", percent_encode(value)));
         }
     }
-    let found: Difference = client(&arguments.api)?.get(&path).await?;
-    shown(&found, arguments.api.output, || {
+    let found: ReportDiff = client(&arguments.api)?.get(&path).await?;
+    print_output(&found, arguments.api.output, || {
         let mut lines = vec![format!("Inspection {} -> {}", found.from, found.to)];
         let line = |sign: char, one: &Finding| {
             format!(
@@ -116,7 +121,7 @@ async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
 async fn checks(arguments: &ChecksArguments) -> Result<(), Failure> {
     let path = format!("/api/v1/checks?lang={}", arguments.lang.name());
     let all: Listing<CheckView> = client(&arguments.api)?.get(&path).await?;
-    shown(&all, arguments.api.output, || {
+    print_output(&all, arguments.api.output, || {
         let mut table = table(&["CHECK", "LEVEL", "PROBLEM", "IMPACT"]);
         for one in &all.items {
             table.add_row([&one.id, one.level.name(), &one.title, &one.impact]);
@@ -134,7 +139,10 @@ fn print(report: &Report, format: FormatArguments, output: Output) -> Result<(),
     match format.format.unwrap_or(usual) {
         ReportFormat::Json => print_json(report)?,
         ReportFormat::Html => {
-            print!("{}", document::html(report, &moment(report.unix_s), format.lang.language()));
+            print!(
+                "{}",
+                document::html(report, &format_utc(report.unix_s), format.lang.language())
+            );
         }
         ReportFormat::Text => println!("{}", text(report, format.lang)),
     }
@@ -144,7 +152,7 @@ fn print(report: &Report, format: FormatArguments, output: Output) -> Result<(),
     let bad = Level::ALL.into_iter().filter(|level| *level >= limit);
     let count: u64 = bad.map(|level| report.count(level)).sum();
     let message = format!("{count} findings of severity {limit} or higher");
-    Err(Failure::new(Reason::Findings, message))
+    Err(Failure::new(ExitReason::Findings, message))
 }
 
 fn text(report: &Report, lang: LanguageArgument) -> String {
@@ -152,7 +160,7 @@ fn text(report: &Report, lang: LanguageArgument) -> String {
     let mut lines = vec![format!(
         "Inspection {} · {} · {} checks · {} servers",
         report.id,
-        moment(report.unix_s),
+        format_utc(report.unix_s),
         report.checks,
         report.servers
     )];

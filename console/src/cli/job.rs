@@ -10,8 +10,8 @@ use super::{
 };
 use serde::Serialize;
 use shardline_admin::{
-    exit::{Failure, Reason},
-    time::moment,
+    exit::{ExitReason, Failure},
+    time::format_utc,
 };
 use shardline_operations::{EventView, JobView, view::Listing};
 use std::{
@@ -20,7 +20,7 @@ use std::{
 };
 
 /// Interval between status polls.
-const LOOK_PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Interval between progress lines when standard error is not a terminal.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
 /// Width of the progress bar in characters.
@@ -54,7 +54,7 @@ pub(super) async fn run(verb: &JobVerbArguments) -> Result<(), Failure> {
                 Output::Json => print_json(&all),
                 Output::Table => {
                     for event in &all.items {
-                        println!("{} {}", moment(event.unix_s), event.text);
+                        println!("{} {}", format_utc(event.unix_s), event.text);
                     }
                     Ok(())
                 }
@@ -78,8 +78,8 @@ pub(super) fn print(job: &JobView, output: Output) -> Result<(), Failure> {
 }
 
 pub(super) fn print_json(value: &impl Serialize) -> Result<(), Failure> {
-    let text =
-        serde_json::to_string_pretty(value).map_err(|error| Failure::new(Reason::Failed, error))?;
+    let text = serde_json::to_string_pretty(value)
+        .map_err(|error| Failure::new(ExitReason::Failed, error))?;
     println!("{text}");
     Ok(())
 }
@@ -99,7 +99,7 @@ pub(super) async fn watch(
         println!("job {id} started: {} · shardline rebalance watch {id}", job.summary);
         return Ok(());
     }
-    let job = until_still_or_left(api, id, wait.timeout_s).await?;
+    let job = wait_or_detach(api, id, wait.timeout_s).await?;
     print(&job, output)?;
     has_succeeded(&job)
 }
@@ -111,23 +111,23 @@ pub(super) async fn wait_for_all(
     wait: WaitArguments,
 ) -> Result<(), Failure> {
     for id in ids.iter().filter(|_| !wait.no_wait) {
-        has_succeeded(&until_still_or_left(api, *id, wait.timeout_s).await?)?;
+        has_succeeded(&wait_or_detach(api, *id, wait.timeout_s).await?)?;
     }
     Ok(())
 }
 
 /// Waits until a job stops advancing or the user presses Ctrl-C, which leaves it running.
-async fn until_still_or_left(
+async fn wait_or_detach(
     api: &ApiClient,
     id: u64,
     timeout_s: Option<u64>,
 ) -> Result<JobView, Failure> {
     let interrupt = tokio::signal::ctrl_c();
     tokio::select! {
-        watched = until_still(api, id, timeout_s) => watched,
+        watched = wait_until_stopped(api, id, timeout_s) => watched,
         _ = interrupt => {
             eprintln!();
-            Err(Failure::new(Reason::Detached, format!("stopped watching; job {id} is still running"))
+            Err(Failure::new(ExitReason::Detached, format!("stopped watching; job {id} is still running"))
                 .hint(format!("shardline job wait {id}")))
         }
     }
@@ -138,14 +138,18 @@ fn has_succeeded(job: &JobView) -> Result<(), Failure> {
     match job.phase.as_str() {
         "failed" => {
             let why = job.last_error.as_deref().unwrap_or("see its log");
-            Err(Failure::new(Reason::Failed, format!("job {id} failed: {why}"))
+            Err(Failure::new(ExitReason::Failed, format!("job {id} failed: {why}"))
                 .hint(job.next_steps.join(" · ")))
         }
         _ => Ok(()),
     }
 }
 
-async fn until_still(api: &ApiClient, id: u64, timeout_s: Option<u64>) -> Result<JobView, Failure> {
+async fn wait_until_stopped(
+    api: &ApiClient,
+    id: u64,
+    timeout_s: Option<u64>,
+) -> Result<JobView, Failure> {
     let (begun, terminal) = (Instant::now(), std::io::stderr().is_terminal());
     let (mut told, mut failures) = (None::<Instant>, 0);
     let mut phase = String::new();
@@ -153,15 +157,17 @@ async fn until_still(api: &ApiClient, id: u64, timeout_s: Option<u64>) -> Result
         let job = match find(api, id).await {
             Ok(job) => job,
             // The proxy may be restarting.
-            Err(failure) if failure.reason == Reason::Unavailable && failures < FAILURES_MAX => {
+            Err(failure)
+                if failure.reason == ExitReason::Unavailable && failures < FAILURES_MAX =>
+            {
                 failures += 1;
-                tokio::time::sleep(LOOK_PAUSE * failures).await;
+                tokio::time::sleep(POLL_INTERVAL * failures).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
         failures = 0;
-        let still = is_still(&job);
+        let still = has_stopped(&job);
         if terminal {
             bar(&job);
         } else if still
@@ -179,7 +185,7 @@ async fn until_still(api: &ApiClient, id: u64, timeout_s: Option<u64>) -> Result
         }
         if timeout_s.is_some_and(|limit| begun.elapsed() >= Duration::from_secs(limit)) {
             return Err(Failure::new(
-                Reason::TimedOut,
+                ExitReason::TimedOut,
                 format!(
                     "job {id} is in phase '{}' after the {} s timeout; it is still running",
                     job.phase,
@@ -188,12 +194,12 @@ async fn until_still(api: &ApiClient, id: u64, timeout_s: Option<u64>) -> Result
             )
             .hint(format!("shardline job wait {id}")));
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns whether the job has ended or needs operator action to advance.
-fn is_still(job: &JobView) -> bool {
+fn has_stopped(job: &JobView) -> bool {
     let goes_on = match job.phase.as_str() {
         "ready" => job.wish != "ready",
         "watching" => job.wish != "moved",
@@ -211,7 +217,10 @@ fn bar(job: &JobView) {
         Some(_) => ("", ""),
     };
     let progress = show::progress(job);
-    std::eprint!("\r\x1b[2K{colour}{bar}{plain} {}", shardline_admin::terminal::escaped(&progress));
+    std::eprint!(
+        "\r\x1b[2K{colour}{bar}{plain} {}",
+        shardline_admin::terminal::escape_control_characters(&progress)
+    );
     std::io::stderr().flush().ok();
 }
 
@@ -244,10 +253,10 @@ mod tests {
             wish: wish.into(),
             ..JobView::default()
         };
-        assert!(is_still(&job("watching", "moved")));
-        assert!(!is_still(&job("watching", "finished")));
-        assert!(is_still(&job("failed", "moved")));
-        assert!(!is_still(&job("copying", "moved")));
-        assert!(is_still(&JobView { is_over: true, ..job("cancelled", "cancelled") }));
+        assert!(has_stopped(&job("watching", "moved")));
+        assert!(!has_stopped(&job("watching", "finished")));
+        assert!(has_stopped(&job("failed", "moved")));
+        assert!(!has_stopped(&job("copying", "moved")));
+        assert!(has_stopped(&JobView { is_over: true, ..job("cancelled", "cancelled") }));
     }
 }

@@ -2,7 +2,7 @@
 //! commands.
 
 use super::{
-    access::{escaped, shown},
+    access::{percent_encode, print_output},
     deploy,
     live_arguments::{
         ClusterVerb, DatabaseVerb, ExplainArguments, HeatArguments, SessionVerb, StatisticsVerb,
@@ -12,10 +12,10 @@ use super::{
     show::{bytes, count, table},
 };
 use shardline_admin::{
-    exit::{Failure, Reason},
-    time::moment,
+    exit::{ExitReason, Failure},
+    time::format_utc,
 };
-use shardline_api::handlers::live::{ExplainRequest, KillRequest, Killed};
+use shardline_api::handlers::live::{ExplainRequest, KillRequest, KillResult};
 use shardline_operations::{
     cluster::{ClusterView, MetaNodeView, ProxyView, ServerView},
     monitoring::capacity::CapacityView,
@@ -59,7 +59,7 @@ fn rows(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String 
 pub(super) async fn streams(verb: &StreamVerb) -> Result<(), Failure> {
     let StreamVerb::Endpoints(api) = verb;
     let all: Listing<StreamView> = client(api)?.get("/api/v1/streams").await?;
-    shown(&all, api.output, || {
+    print_output(&all, api.output, || {
         let row = |stream: &StreamView| {
             let gtid = stream.gtid.as_ref().or(stream.problem.as_ref());
             let (shard, address) = (stream.shard.clone(), stream.address.clone());
@@ -74,15 +74,15 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
     match verb {
         ClusterVerb::Show(api) => {
             let cluster: ClusterView = client(api)?.get("/api/v1/cluster").await?;
-            shown(&cluster, api.output, || summary(&cluster))
+            print_output(&cluster, api.output, || summary(&cluster))
         }
         ClusterVerb::Servers(api) => {
             let all: Listing<ServerView> = client(api)?.get("/api/v1/servers").await?;
-            shown(&all, api.output, || servers(&all.items))
+            print_output(&all, api.output, || servers(&all.items))
         }
         ClusterVerb::Proxies(api) => {
             let all: Listing<ProxyView> = client(api)?.get("/api/v1/proxies").await?;
-            shown(&all, api.output, || {
+            print_output(&all, api.output, || {
                 let row = |proxy: &ProxyView| {
                     vec![
                         proxy.id.to_string(),
@@ -113,7 +113,7 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
         }
         ClusterVerb::Nodes(api) => {
             let all: Listing<MetaNodeView> = client(api)?.get("/api/v1/meta-nodes").await?;
-            shown(&all, api.output, || {
+            print_output(&all, api.output, || {
                 let row = |node: &MetaNodeView| {
                     vec![
                         node.id.to_string(),
@@ -127,7 +127,7 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
         }
         ClusterVerb::Capacity(api) => {
             let all: Listing<CapacityView> = client(api)?.get("/api/v1/capacity").await?;
-            shown(&all, api.output, || {
+            print_output(&all, api.output, || {
                 let row = |one: &CapacityView| {
                     let grows = |per_day: i64| match per_day {
                         0.. => bytes(per_day.unsigned_abs()),
@@ -150,7 +150,7 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
             let path = format!("/api/v1/metrics/series?minutes={}", arguments.minutes);
             let series: SeriesView = client(&arguments.api)?.get(&path).await?;
             series.missing.iter().for_each(|reason| eprintln!("! {reason}"));
-            shown(&series, arguments.api.output, || rates(&series))
+            print_output(&series, arguments.api.output, || rates(&series))
         }
         ClusterVerb::Watch(api) => client(api)?.stream("/api/v1/events").await,
         ClusterVerb::Check(arguments) => deploy::check(arguments).await,
@@ -205,7 +205,7 @@ fn rates(series: &SeriesView) -> String {
     let header = ["INTERVAL END", "STATEMENTS/S", "ERRORS/S", "P50", "P99", "SESSIONS"];
     let points = series.points.iter().map(|point| {
         vec![
-            moment(point.unix_s),
+            format_utc(point.unix_s),
             format!("{:.1}", point.statements_per_s),
             format!("{:.1}", point.errors_per_s),
             us(point.p50_us),
@@ -220,7 +220,7 @@ fn rates(series: &SeriesView) -> String {
 pub(super) async fn database(verb: &DatabaseVerb) -> Result<(), Failure> {
     let DatabaseVerb::List(api) = verb;
     let all: Listing<DatabaseView> = client(api)?.get("/api/v1/databases").await?;
-    shown(&all, api.output, || {
+    print_output(&all, api.output, || {
         let row = |one: &DatabaseView| {
             vec![
                 one.name.clone(),
@@ -238,9 +238,9 @@ pub(super) async fn database(verb: &DatabaseVerb) -> Result<(), Failure> {
 pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
     match verb {
         TableVerb::List(arguments) => {
-            let path = format!("/api/v1/databases/{}/tables", escaped(&arguments.database));
+            let path = format!("/api/v1/databases/{}/tables", percent_encode(&arguments.database));
             let all: Listing<TableView> = client(&arguments.api)?.get(&path).await?;
-            shown(&all, arguments.api.output, || {
+            print_output(&all, arguments.api.output, || {
                 let row = |one: &TableView| {
                     vec![
                         one.name.clone(),
@@ -257,18 +257,18 @@ pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
         }
         TableVerb::Show(arguments) => {
             let one: TableView = client(&arguments.api)?.get(&path(arguments)?).await?;
-            shown(&one, arguments.api.output, || placement(&one))
+            print_output(&one, arguments.api.output, || placement(&one))
         }
         TableVerb::Keys(arguments) => {
             let path = format!("{}/keys", path(arguments)?);
             let found: KeyAdvice = client(&arguments.api)?.get(&path).await?;
-            shown(&found, arguments.api.output, || keys(&found))
+            print_output(&found, arguments.api.output, || keys(&found))
         }
         TableVerb::Heat(HeatArguments { table, minutes }) => {
             let path = format!("{}/heat?minutes={minutes}", path(table)?);
             let found: HeatView = client(&table.api)?.get(&path).await?;
             found.missing.iter().for_each(|reason| eprintln!("! {reason}"));
-            shown(&found, table.api.output, || heat(&found))
+            print_output(&found, table.api.output, || heat(&found))
         }
     }
 }
@@ -278,8 +278,8 @@ fn path(arguments: &TableArguments) -> Result<String, Failure> {
     let (database, name) = arguments
         .table
         .split_once('.')
-        .ok_or_else(|| Failure::new(Reason::Usage, "specify the table as DATABASE.TABLE"))?;
-    Ok(format!("/api/v1/databases/{}/tables/{}", escaped(database), escaped(name)))
+        .ok_or_else(|| Failure::new(ExitReason::Usage, "specify the table as DATABASE.TABLE"))?;
+    Ok(format!("/api/v1/databases/{}/tables/{}", percent_encode(database), percent_encode(name)))
 }
 
 fn keys(advice: &KeyAdvice) -> String {
@@ -332,7 +332,7 @@ fn heat(heat: &HeatView) -> String {
     }
     let (tables, minutes) = (heat.tables.join(" "), heat.step_s / 60);
     let table = rows(&["KEYS", "SHARDS", "MEAN/S", "PEAK/S", "TIMELINE"], all);
-    format!("{tables} · from {} · {minutes} min per bar\n{table}", moment(heat.from_unix_s))
+    format!("{tables} · from {} · {minutes} min per bar\n{table}", format_utc(heat.from_unix_s))
 }
 
 fn placement(one: &TableView) -> String {
@@ -357,7 +357,7 @@ pub(super) async fn session(verb: &SessionVerb) -> Result<(), Failure> {
         SessionVerb::List(api) => {
             let all: Listing<SessionRow> = client(api)?.get("/api/v1/sessions").await?;
             all.missing.iter().for_each(|reason| eprintln!("! {reason}"));
-            shown(&all, api.output, || {
+            print_output(&all, api.output, || {
                 let row = |one: &SessionRow| {
                     vec![
                         one.id.to_string(),
@@ -386,8 +386,8 @@ pub(super) async fn session(verb: &SessionVerb) -> Result<(), Failure> {
         SessionVerb::Kill(arguments) => {
             let path = format!("/api/v1/sessions/{}:kill", arguments.id);
             let request = KillRequest { query_only: arguments.query_only };
-            let killed: Killed = client(&arguments.api)?.post(&path, &request).await?;
-            shown(&killed, arguments.api.output, || {
+            let killed: KillResult = client(&arguments.api)?.post(&path, &request).await?;
+            print_output(&killed, arguments.api.output, || {
                 format!("✓ kill request sent to session {}", killed.id)
             })
         }
@@ -398,7 +398,7 @@ pub(super) async fn session(verb: &SessionVerb) -> Result<(), Failure> {
 pub(super) async fn transaction(verb: &TransactionVerb) -> Result<(), Failure> {
     let TransactionVerb::List(api) = verb;
     let all: Listing<TransactionRow> = client(api)?.get("/api/v1/transactions").await?;
-    shown(&all, api.output, || {
+    print_output(&all, api.output, || {
         let names = ["xid", "state", "anchor", "shards", "age", "waits_for"];
         let row = |one: &TransactionRow| {
             names.iter().map(|name| maybe(one.get(*name).cloned().flatten())).collect()
@@ -416,7 +416,7 @@ pub(super) async fn explain(arguments: &ExplainArguments) -> Result<(), Failure>
         servers: arguments.servers,
     };
     let plan: PlanView = client(&arguments.api)?.post("/api/v1/sql:explain", &request).await?;
-    shown(&plan, arguments.api.output, || {
+    print_output(&plan, arguments.api.output, || {
         let servers = plan.servers.iter().map(server_plan);
         std::iter::once(plan.plan.join("\n")).chain(servers).collect::<Vec<_>>().join("\n\n")
     })
@@ -438,26 +438,26 @@ pub(super) async fn statistics(verb: &StatisticsVerb) -> Result<(), Failure> {
         StatisticsVerb::Top(arguments) => {
             let mut path = format!(
                 "/api/v1/sql/digests?order={}&limit={}",
-                escaped(&arguments.order),
+                percent_encode(&arguments.order),
                 arguments.limit
             );
             if let Some(database) = &arguments.database {
-                path.push_str(&format!("&database={}", escaped(database)));
+                path.push_str(&format!("&database={}", percent_encode(database)));
             }
             let all: DigestListing = client(&arguments.api)?.get(&path).await?;
             all.missing.iter().for_each(|reason| eprintln!("! {reason}"));
-            shown(&all, arguments.api.output, || digests(&all.items))
+            print_output(&all, arguments.api.output, || digests(&all.items))
         }
         StatisticsVerb::Slow(arguments) => {
             let path = format!("/api/v1/sql/slow?limit={}", arguments.limit);
             let all: Listing<SlowView> = client(&arguments.api)?.get(&path).await?;
             all.missing.iter().for_each(|reason| eprintln!("! {reason}"));
-            shown(&all, arguments.api.output, || slow(&all.items))
+            print_output(&all, arguments.api.output, || slow(&all.items))
         }
         StatisticsVerb::Show(arguments) => {
-            let path = format!("/api/v1/sql/digests/{}", escaped(&arguments.id));
+            let path = format!("/api/v1/sql/digests/{}", percent_encode(&arguments.id));
             let one: DigestView = client(&arguments.api)?.get(&path).await?;
-            shown(&one, arguments.api.output, || {
+            print_output(&one, arguments.api.output, || {
                 format!(
                     "{}\n{}",
                     one.text.as_deref().unwrap_or("-"),
@@ -491,7 +491,7 @@ fn slow(all: &[SlowView]) -> String {
     let row = |one: &SlowView| {
         let shards: Vec<String> = one.shards.iter().map(ShardTimeView::text).collect();
         vec![
-            moment(one.unix_s),
+            format_utc(one.unix_s),
             format!("{} ms", one.ms),
             shards.join(", "),
             one.user.clone(),

@@ -1,8 +1,8 @@
 //! The `shardline meta` command: runs one metadata node.
 
 use super::arguments::MetaArguments;
-use crate::up::nodes::{self, Parts};
-use shardline_admin::exit::{Failure, Reason};
+use crate::up::nodes::{self, TaskGroup};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::server::Readiness;
 use shardline_base::{BackoffConfig, Shutdown, chain};
 use shardline_config::{self as config, Seed, bootstrap as sow, seed};
@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, env, time::Duration};
 /// How long the node may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(8);
 /// Backoff between attempts to reach a metadata service that has no leader yet.
-const SOW_PAUSES: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 2_000 };
+const BOOTSTRAP_BACKOFF: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 2_000 };
 
 /// Runs the node until it receives a stop signal.
 pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
@@ -24,8 +24,8 @@ pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
     let seed = match &arguments.bootstrap {
         Some(path) => {
             let file = config::load(path, |name| env::var(name).ok())?;
-            let seed = seed::of_servers(&file).map_err(|message| {
-                Failure::new(Reason::Usage, format!("{}: {message}", path.display()))
+            let seed = seed::from_file(&file).map_err(|message| {
+                Failure::new(ExitReason::Usage, format!("{}: {message}", path.display()))
             })?;
             Some(seed)
         }
@@ -33,7 +33,7 @@ pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
     };
     let telemetry = super::telemetry(&arguments.log)?;
     super::runtime("control", 2)?.block_on(async {
-        let parts = Parts::new("metadata node");
+        let parts = TaskGroup::new("metadata node");
         let readiness = Readiness::default();
         if let Some(wanted) = arguments.admin.wanted(None) {
             nodes::start_admin(&parts, &wanted, readiness.clone(), telemetry, None).await?;
@@ -76,11 +76,14 @@ pub(super) fn members(peers: &[String]) -> Result<BTreeMap<u64, String>, Failure
     let mut members = BTreeMap::new();
     for peer in peers {
         let (id, address) = parse(peer).ok_or_else(|| {
-            Failure::new(Reason::Usage, format!("invalid metadata node {peer:?}; use N=HOST:PORT"))
+            Failure::new(
+                ExitReason::Usage,
+                format!("invalid metadata node {peer:?}; use N=HOST:PORT"),
+            )
         })?;
         if members.insert(id, address).is_some() {
             return Err(Failure::new(
-                Reason::Usage,
+                ExitReason::Usage,
                 format!("metadata node id {id} is listed twice"),
             ));
         }
@@ -100,12 +103,12 @@ async fn bootstrap(
     seed: Seed,
     shutdown: Shutdown,
 ) -> Result<(), BootstrapError> {
-    let mut pauses = SOW_PAUSES.build();
+    let mut pauses = BOOTSTRAP_BACKOFF.build();
     let sown = loop {
         match MetaClient::connect(client.clone(), &shutdown).await {
             Ok(client) if client.catalog().shards.is_empty() => {
                 upgrade::finalize_new_cluster(&client).await;
-                break sow::sow(&client, &seed).await.map_err(|failure| failure.message);
+                break sow::apply_seed(&client, &seed).await.map_err(|failure| failure.message);
             }
             Ok(_) => break Ok(()),
             Err(error) => {

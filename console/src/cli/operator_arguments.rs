@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// Selects the cluster to connect to.
 #[derive(Args, Clone, Debug)]
-pub struct PlaceArguments {
+pub struct ConnectionArguments {
     /// Directory of the local cluster.
     #[command(flatten)]
     pub dir: DirArguments,
@@ -28,7 +28,7 @@ pub struct PlaceArguments {
 pub struct ApiArguments {
     /// Connection options.
     #[command(flatten)]
-    pub place: PlaceArguments,
+    pub place: ConnectionArguments,
     /// Output format
     #[arg(short, long, env = "SHARDLINE_OUTPUT", default_value = "table", value_name = "FORMAT")]
     pub output: Output,
@@ -58,7 +58,7 @@ pub struct WaitArguments {
 
 /// The measure by which shards are balanced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum By {
+pub enum BalanceBy {
     /// Number of slots; range and list tables use the row count.
     Slots,
     /// Row count.
@@ -108,7 +108,7 @@ pub struct GoalArguments {
     pub to: Vec<String>,
     /// Measure by which to balance the shards
     #[arg(long, env = "SHARDLINE_BY", value_name = "MEASURE")]
-    pub by: Option<By>,
+    pub by: Option<BalanceBy>,
     /// Move these slots of a hash-sharded table, such as 0-99,200
     #[arg(long, env = "SHARDLINE_SLOTS", value_name = "SLOTS")]
     pub slots: Option<String>,
@@ -137,10 +137,10 @@ impl GoalArguments {
             to: self.to.clone(),
             drain: self.drain.clone(),
             by: self.by.map(|by| match by {
-                By::Slots => Measure::Slots,
-                By::Rows => Measure::Rows,
-                By::Bytes => Measure::Bytes,
-                By::Load => Measure::Load,
+                BalanceBy::Slots => Measure::Slots,
+                BalanceBy::Rows => Measure::Rows,
+                BalanceBy::Bytes => Measure::Bytes,
+                BalanceBy::Load => Measure::Load,
             }),
             tables: self.tables.clone(),
             slots: self.slots.clone(),

@@ -1,8 +1,8 @@
 //! The `shardline proxy` command: runs one proxy.
 
 use super::arguments::ProxyArguments;
-use crate::up::nodes::{self, Parts};
-use shardline_admin::exit::{Failure, Reason};
+use crate::up::nodes::{self, TaskGroup};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::server::Readiness;
 use shardline_backend::config::BackendAccount;
 use shardline_base::{Shutdown, chain};
@@ -30,7 +30,7 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
         client.lease_file.clone_from(&arguments.lease_file);
         let meta = MetaClient::connect(client, &Shutdown::new()).await.map_err(|error| {
             Failure::new(
-                Reason::Unavailable,
+                ExitReason::Unavailable,
                 format!("cannot connect to the metadata service: {}", chain(&error)),
             )
         })?;
@@ -39,7 +39,7 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
             nodes::apply(&mut config, &seed::shared(file));
         }
         let (proxy, admin, readiness) =
-            (Parts::new("proxy"), Parts::new("admin"), Readiness::default());
+            (TaskGroup::new("proxy"), TaskGroup::new("admin"), Readiness::default());
         let operations = nodes::start_proxy(&proxy, config, meta.clone(), data.handle()).await?;
         if let Some(folder) = &arguments.backups {
             operations.set_backup_folder(folder.clone());
@@ -69,7 +69,7 @@ fn proxy_config(arguments: &ProxyArguments) -> Result<ProxyConfig, Failure> {
     let password = match &arguments.backend_password_file {
         Some(path) => fs::read_to_string(path).map_err(|error| {
             let path = path.display();
-            Failure::new(Reason::Unavailable, format!("cannot read {path}: {error}"))
+            Failure::new(ExitReason::Unavailable, format!("cannot read {path}: {error}"))
         })?,
         None => String::new(),
     };

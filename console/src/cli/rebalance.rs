@@ -2,7 +2,7 @@
 
 use super::{
     arguments::Output,
-    consent,
+    confirm,
     job::{find, print, print_json, watch},
     operator_arguments::{
         ConsentedJobArguments, JobArguments, PlanArguments, RebalanceVerb, StartArguments,
@@ -12,10 +12,10 @@ use super::{
     show,
 };
 use shardline_admin::{
-    exit::{Failure, Reason},
-    format::{self, Marked, PLAN_FORMAT},
+    exit::{ExitReason, Failure},
+    format::{self, PLAN_FORMAT, Versioned},
 };
-use shardline_operations::{JobVerb, JobView, StartRequest, Started};
+use shardline_operations::{JobVerb, JobView, StartRequest, StartResult};
 use shardline_rebalancer::plan::RebalancePlan;
 use std::path::Path;
 
@@ -39,7 +39,7 @@ pub(super) async fn run(verb: &RebalanceVerb) -> Result<(), Failure> {
             print(&job, arguments.api.output)?;
             match job.last_error.filter(|_| job.phase == "failed") {
                 Some(why) => {
-                    Err(Failure::new(Reason::Findings, why).hint(job.next_steps.join(" · ")))
+                    Err(Failure::new(ExitReason::Findings, why).hint(job.next_steps.join(" · ")))
                 }
                 None => Ok(()),
             }
@@ -51,10 +51,15 @@ pub(super) async fn run(verb: &RebalanceVerb) -> Result<(), Failure> {
             print(&job, arguments.api.output)
         }
         RebalanceVerb::Rollback(arguments) => {
-            agreed(arguments, JobVerb::Rollback, "roll back all data that the job has moved").await
+            confirm_and_run(
+                arguments,
+                JobVerb::Rollback,
+                "roll back all data that the job has moved",
+            )
+            .await
         }
         RebalanceVerb::Finish(arguments) => {
-            agreed(
+            confirm_and_run(
                 arguments,
                 JobVerb::Finish,
                 "delete the old copies and make the move irreversible",
@@ -62,8 +67,12 @@ pub(super) async fn run(verb: &RebalanceVerb) -> Result<(), Failure> {
             .await
         }
         RebalanceVerb::Cancel(arguments) => {
-            agreed(arguments, JobVerb::Cancel, "cancel the job and delete the data copied so far")
-                .await
+            confirm_and_run(
+                arguments,
+                JobVerb::Cancel,
+                "cancel the job and delete the data copied so far",
+            )
+            .await
         }
     }
 }
@@ -83,17 +92,17 @@ async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
 }
 
 fn write(path: &Path, plan: &RebalancePlan) -> Result<(), Failure> {
-    let text = serde_json::to_string_pretty(&Marked { format: PLAN_FORMAT, value: plan })
-        .map_err(|e| Failure::new(Reason::Failed, e))?;
+    let text = serde_json::to_string_pretty(&Versioned { format: PLAN_FORMAT, value: plan })
+        .map_err(|e| Failure::new(ExitReason::Failed, e))?;
     std::fs::write(path, text).map_err(|error| {
-        Failure::new(Reason::Failed, format!("cannot write {}: {error}", path.display()))
+        Failure::new(ExitReason::Failed, format!("cannot write {}: {error}", path.display()))
     })
 }
 
 /// Reads a rebalance plan file.
 pub(crate) fn read(path: &Path) -> Result<RebalancePlan, Failure> {
     let wrong = |error: &dyn std::fmt::Display| {
-        Failure::new(Reason::Usage, format!("cannot read the plan {}: {error}", path.display()))
+        Failure::new(ExitReason::Usage, format!("cannot read the plan {}: {error}", path.display()))
     };
     let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
     format::check(path.display(), text.as_bytes(), PLAN_FORMAT)?;
@@ -119,7 +128,7 @@ async fn start(arguments: &StartArguments) -> Result<(), Failure> {
         };
         return show::plan(&plan, output);
     }
-    let started: Started = api.post("/api/v1/rebalances", &request).await?;
+    let started: StartResult = api.post("/api/v1/rebalances", &request).await?;
     let Some(job) = &started.job else {
         return match output {
             Output::Json => print_json(&started),
@@ -142,7 +151,7 @@ async fn act(arguments: &JobArguments, verb: JobVerb) -> Result<(), Failure> {
     print(&job, arguments.api.output)
 }
 
-async fn agreed(
+async fn confirm_and_run(
     arguments: &ConsentedJobArguments,
     verb: JobVerb,
     what: &str,
@@ -157,13 +166,13 @@ async fn agreed(
                 verb.name()
             );
             return Err(
-                Failure::new(Reason::Precondition, message).hint(job.next_steps.join(" · "))
+                Failure::new(ExitReason::Precondition, message).hint(job.next_steps.join(" · "))
             );
         }
         println!("would {what} ({} moves)", job.moves.len());
         return Ok(());
     }
-    consent::ask(what, &id.to_string(), arguments.consent)?;
+    confirm::ask(what, &id.to_string(), arguments.consent)?;
     let job: JobView = api.post(&format!("/api/v1/jobs/{id}:{}", verb.name()), &()).await?;
     print(&job, arguments.api.output)
 }

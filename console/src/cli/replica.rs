@@ -3,7 +3,7 @@
 
 use super::{
     arguments::Output,
-    consent,
+    confirm,
     job::print_json,
     operator_arguments::{
         AddReplicaArguments, ApiArguments, FailoverArguments, RemoveReplicaArguments,
@@ -13,11 +13,12 @@ use super::{
     show::table,
 };
 use shardline_admin::exit::Failure;
-use shardline_failover::Switched;
+use shardline_failover::SwitchoverResult;
 use shardline_operations::{
     ShardView,
     topology::replicas::{
-        AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
+        AddReplicaRequest, FailoverRequest, JournalEntryView, RemoveReplicaRequest,
+        SwitchoverRequest,
     },
     view::Listing,
 };
@@ -25,11 +26,11 @@ use shardline_operations::{
 pub(super) async fn switch_over(arguments: &ReplicaArguments) -> Result<(), Failure> {
     let request = SwitchoverRequest { to: arguments.to.clone() };
     let path = format!("/api/v1/shards/{}:switchover", arguments.name);
-    let done: Switched = client(&arguments.api)?.post(&path, &request).await?;
+    let done: SwitchoverResult = client(&arguments.api)?.post(&path, &request).await?;
     match arguments.api.output {
         Output::Json => print_json(&done),
         Output::Table => {
-            let Switched { shard, from, to, pause_ms } = &done;
+            let SwitchoverResult { shard, from, to, pause_ms } = &done;
             println!(
                 "✓ switched the primary of {shard} from {from} to {to}; statements paused for \
                  {pause_ms} ms"
@@ -52,7 +53,7 @@ pub(super) async fn remove(arguments: &RemoveReplicaArguments) -> Result<(), Fai
         println!("would remove {replica} from shard {name} and stop it if it is a local server");
         return Ok(());
     }
-    consent::ask(&format!("remove replica {replica} from shard {name}"), name, arguments.consent)?;
+    confirm::ask(&format!("remove replica {replica} from shard {name}"), name, arguments.consent)?;
     let request = RemoveReplicaRequest { replica: replica.clone(), force: arguments.force };
     let path = format!("/api/v1/shards/{name}:remove-replica");
     let shard: ShardView = api.post(&path, &request).await?;
@@ -78,7 +79,8 @@ pub(super) async fn failover(arguments: &FailoverArguments) -> Result<(), Failur
 }
 
 pub(super) async fn journal(arguments: &ApiArguments) -> Result<(), Failure> {
-    let all: Listing<NoteView> = client(arguments)?.get("/api/v1/supervisor/journal").await?;
+    let all: Listing<JournalEntryView> =
+        client(arguments)?.get("/api/v1/supervisor/journal").await?;
     match arguments.output {
         Output::Json => print_json(&all),
         Output::Table => {

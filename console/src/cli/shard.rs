@@ -2,18 +2,18 @@
 
 use super::{
     arguments::Output,
-    client::{ApiClient, ApiPlace},
-    consent,
+    client::{ApiClient, ApiTarget},
+    confirm,
     job::{print_json, wait_for_all, watch},
     operator_arguments::{
-        ApiArguments, PlaceArguments, ShardAddArguments, ShardDrainArguments, ShardVerb,
+        ApiArguments, ConnectionArguments, ShardAddArguments, ShardDrainArguments, ShardVerb,
     },
     replica,
     show::{self, table},
 };
 use shardline_admin::exit::Failure;
 use shardline_operations::{
-    PlanRequest, ShardView, StartRequest, Started, topology::joining::AddRequest, view::Listing,
+    PlanRequest, ShardView, StartRequest, StartResult, topology::joining::AddRequest, view::Listing,
 };
 use shardline_rebalancer::plan::RebalancePlan;
 
@@ -51,7 +51,7 @@ pub(super) async fn run(verb: &ShardVerb) -> Result<(), Failure> {
                 );
                 return Ok(());
             }
-            consent::ask(
+            confirm::ask(
                 &format!("remove shard {name} from the cluster"),
                 name,
                 arguments.consent,
@@ -72,8 +72,8 @@ pub(super) fn client(arguments: &ApiArguments) -> Result<ApiClient, Failure> {
     client_of(&arguments.place)
 }
 
-pub(super) fn client_of(arguments: &PlaceArguments) -> Result<ApiClient, Failure> {
-    let place = ApiPlace {
+pub(super) fn client_of(arguments: &ConnectionArguments) -> Result<ApiClient, Failure> {
+    let place = ApiTarget {
         address: arguments.api.clone(),
         token_file: arguments.token_file.clone(),
         authority: arguments.api_ca.clone(),
@@ -117,13 +117,13 @@ async fn drain(arguments: &ShardDrainArguments) -> Result<(), Failure> {
         let plan: RebalancePlan = api.post("/api/v1/rebalances:plan", &request).await?;
         return show::plan(&plan, arguments.api.output);
     }
-    consent::ask(&format!("move all data off shard {name}"), name, arguments.consent)?;
+    confirm::ask(&format!("move all data off shard {name}"), name, arguments.consent)?;
     let request = StartRequest {
         until: arguments.until.into(),
         throttle: arguments.throttle.request(),
         ..StartRequest::default()
     };
-    let started: Started = api.post(&format!("/api/v1/shards/{name}:drain"), &request).await?;
+    let started: StartResult = api.post(&format!("/api/v1/shards/{name}:drain"), &request).await?;
     if !started.table_jobs.is_empty() {
         let count = started.table_jobs.len();
         eprintln!("moving {count} single tables, one job each: shardline job list");

@@ -2,11 +2,11 @@
 
 use super::{arguments::Output, job::print_json};
 use comfy_table::{Table, presets};
-use shardline_admin::{exit::Failure, time::moment};
+use shardline_admin::{exit::Failure, time::format_utc};
 use shardline_operations::JobView;
 use shardline_rebalancer::plan::{
     RebalancePlan,
-    forecast::{Forecast, Spread},
+    forecast::{Forecast, LoadDistribution},
 };
 
 /// Maximum number of moves listed in a table.
@@ -103,8 +103,8 @@ fn forecast(forecast: &Forecast) {
     let percent = |part: f64| format!("{:.1} %", part * 100.0);
     println!(
         "\nLoad from {} to {} ({} transactions, {} sampled):",
-        moment(forecast.from_unix_s),
-        moment(forecast.until_unix_s),
+        format_utc(forecast.from_unix_s),
+        format_utc(forecast.until_unix_s),
         count(forecast.transactions),
         forecast.samples
     );
@@ -120,7 +120,7 @@ fn forecast(forecast: &Forecast) {
     for one in &forecast.shards {
         spread.add_row([format!("load on {}", one.shard), percent(one.now), percent(one.then)]);
     }
-    let busiest = |spread: &Spread| format!("{:.2}", spread.busiest_by_mean);
+    let busiest = |spread: &LoadDistribution| format!("{:.2}", spread.busiest_by_mean);
     spread.add_row(["busiest shard / mean".to_owned(), busiest(now), busiest(then)]);
     println!("{spread}");
     for one in &forecast.wider {

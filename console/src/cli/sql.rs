@@ -3,9 +3,9 @@
 
 use super::arguments::SqlArguments;
 use mysql_async::{Conn, OptsBuilder, Row, Value, prelude::Queryable};
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
-use shardline_local::directory::Folder;
+use shardline_local::directory::ClusterDir;
 use std::{
     io::{BufRead, IsTerminal, Write},
     os::unix::process::CommandExt,
@@ -15,7 +15,7 @@ use std::{
 
 const CLIENTS: [&str; 2] = ["mariadb", "mysql"];
 
-struct Target {
+struct SqlEndpoint {
     host: String,
     port: u16,
 }
@@ -23,26 +23,26 @@ struct Target {
 pub(super) fn run(arguments: &SqlArguments) -> Result<(), Failure> {
     let target = target(arguments)?;
     if let Some(client) = installed_client() {
-        return Err(become_client(&client, &target, arguments));
+        return Err(exec_client(&client, &target, arguments));
     }
     super::runtime("sql", 1)?.block_on(plain_prompt(&target, arguments))
 }
 
-fn target(arguments: &SqlArguments) -> Result<Target, Failure> {
+fn target(arguments: &SqlArguments) -> Result<SqlEndpoint, Failure> {
     if arguments.host.is_some() || arguments.port.is_some() {
         let host = arguments.host.clone().unwrap_or_else(|| "127.0.0.1".to_owned());
-        return Ok(Target { host, port: arguments.port.unwrap_or(4306) });
+        return Ok(SqlEndpoint { host, port: arguments.port.unwrap_or(4306) });
     }
     let dir = &arguments.dir.dir;
-    let running = match Folder::open(dir)? {
+    let running = match ClusterDir::open(dir)? {
         Some(folder) if folder.lock()?.is_none() => folder.run_state()?,
         _ => None,
     };
     let run = running.ok_or_else(|| {
-        Failure::new(Reason::Unavailable, format!("no cluster is running in {}", dir.display()))
+        Failure::new(ExitReason::Unavailable, format!("no cluster is running in {}", dir.display()))
             .hint("start one with shardline up, or select another with --dir, or --host and --port")
     })?;
-    Ok(Target { host: "127.0.0.1".to_owned(), port: run.sql_port })
+    Ok(SqlEndpoint { host: "127.0.0.1".to_owned(), port: run.sql_port })
 }
 
 fn installed_client() -> Option<PathBuf> {
@@ -55,7 +55,7 @@ fn installed_client() -> Option<PathBuf> {
 }
 
 /// Replaces this process with the client. Returns only on failure.
-fn become_client(client: &PathBuf, target: &Target, arguments: &SqlArguments) -> Failure {
+fn exec_client(client: &PathBuf, target: &SqlEndpoint, arguments: &SqlArguments) -> Failure {
     let mut command = Command::new(client);
     command
         .arg(format!("--host={}", target.host))
@@ -74,10 +74,10 @@ fn become_client(client: &PathBuf, target: &Target, arguments: &SqlArguments) ->
     }
     command.args(&arguments.database);
     let error = command.exec();
-    Failure::new(Reason::Failed, format!("cannot run {}: {error}", client.display()))
+    Failure::new(ExitReason::Failed, format!("cannot run {}: {error}", client.display()))
 }
 
-async fn plain_prompt(target: &Target, arguments: &SqlArguments) -> Result<(), Failure> {
+async fn plain_prompt(target: &SqlEndpoint, arguments: &SqlArguments) -> Result<(), Failure> {
     let options = OptsBuilder::default()
         .ip_or_hostname(&target.host)
         .tcp_port(target.port)
@@ -87,14 +87,17 @@ async fn plain_prompt(target: &Target, arguments: &SqlArguments) -> Result<(), F
         .db_name(arguments.database.as_ref());
     let mut connection = Conn::new(options).await.map_err(|error| {
         let place = format!("{}:{}", target.host, target.port);
-        Failure::new(Reason::Unavailable, format!("cannot connect to {place}: {}", chain(&error)))
+        Failure::new(
+            ExitReason::Unavailable,
+            format!("cannot connect to {place}: {}", chain(&error)),
+        )
     })?;
     if let Some(statement) = &arguments.execute {
         return print_results(&mut connection, statement).await.map_err(statement_failure);
     }
     let mut text = String::new();
     for line in std::io::stdin().lock().lines() {
-        let line = line.map_err(|error| Failure::new(Reason::Failed, error))?;
+        let line = line.map_err(|error| Failure::new(ExitReason::Failed, error))?;
         text.push_str(&line);
         text.push('\n');
         if line.trim_end().ends_with(';') {
@@ -111,7 +114,7 @@ async fn plain_prompt(target: &Target, arguments: &SqlArguments) -> Result<(), F
 }
 
 fn statement_failure(error: mysql_async::Error) -> Failure {
-    Failure::new(Reason::Failed, chain(&error))
+    Failure::new(ExitReason::Failed, chain(&error))
 }
 
 async fn print_results(connection: &mut Conn, statement: &str) -> mysql_async::Result<()> {

@@ -4,9 +4,9 @@
 use super::arguments::{Output, StatusArguments};
 use comfy_table::{Table, presets};
 use serde::Serialize;
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::{Shutdown, chain};
-use shardline_local::directory::Folder;
+use shardline_local::directory::ClusterDir;
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, NodeRole};
 use shardline_model::catalog::{Catalog, ServerAddress};
 use shardline_operations::control::upgrade::ClusterVersionView;
@@ -18,7 +18,8 @@ const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+#[serde(rename = "Report")]
+struct StatusReport {
     api_version: &'static str,
     kind: &'static str,
     cluster: String,
@@ -65,7 +66,7 @@ pub(super) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     match arguments.output {
         Output::Json => {
             let text = serde_json::to_string_pretty(&report)
-                .map_err(|error| Failure::new(Reason::Failed, error))?;
+                .map_err(|error| Failure::new(ExitReason::Failed, error))?;
             println!("{text}");
         }
         Output::Table => print_tables(&report),
@@ -78,20 +79,23 @@ fn endpoints(arguments: &StatusArguments) -> Result<Vec<String>, Failure> {
         return Ok(arguments.meta.clone());
     }
     let dir = &arguments.dir.dir;
-    let running = match Folder::open(dir)? {
+    let running = match ClusterDir::open(dir)? {
         Some(folder) if folder.lock()?.is_none() => folder.run_state()?,
         _ => None,
     };
     running.map(|run| run.meta).ok_or_else(|| {
-        Failure::new(Reason::Unavailable, format!("no cluster is running in {}", dir.display()))
+        Failure::new(ExitReason::Unavailable, format!("no cluster is running in {}", dir.display()))
             .hint("start one with shardline up, or select another with --dir or --meta")
     })
 }
 
-async fn gather(endpoints: Vec<String>, arguments: &StatusArguments) -> Result<Report, Failure> {
+async fn gather(
+    endpoints: Vec<String>,
+    arguments: &StatusArguments,
+) -> Result<StatusReport, Failure> {
     let unreachable = |error: &dyn std::error::Error| {
         Failure::new(
-            Reason::Unavailable,
+            ExitReason::Unavailable,
             format!("cannot query the metadata service: {}", chain(error)),
         )
     };
@@ -118,7 +122,7 @@ async fn gather(endpoints: Vec<String>, arguments: &StatusArguments) -> Result<R
     Ok(report(&catalog, &status, shards))
 }
 
-fn report(catalog: &Catalog, status: &ClusterStatus, shards: Vec<ShardLine>) -> Report {
+fn report(catalog: &Catalog, status: &ClusterStatus, shards: Vec<ShardLine>) -> StatusReport {
     let meta = status.nodes.iter().map(|node| MetaLine {
         node: node.id,
         address: node.address.clone(),
@@ -136,7 +140,7 @@ fn report(catalog: &Catalog, status: &ClusterStatus, shards: Vec<ShardLine>) -> 
         epoch: lease.acknowledged.map(|epoch| epoch.0),
         renewed_ms_ago: lease.renewed_ms_ago,
     });
-    Report {
+    StatusReport {
         api_version: "shardline/v1",
         kind: "ClusterStatus",
         cluster: catalog.cluster.clone(),
@@ -166,7 +170,7 @@ async fn probe(address: &ServerAddress) -> (&'static str, String) {
     }
 }
 
-fn print_tables(report: &Report) {
+fn print_tables(report: &StatusReport) {
     println!(
         "Cluster {} · epoch {} · {} databases · {} tables · {}\n",
         report.cluster,

@@ -1,7 +1,7 @@
 //! The `shardline zone` command.
 
-use super::{access::shown, consent, shard::client, show::table, zone_arguments::ZoneVerb};
-use shardline_admin::exit::{Failure, Reason};
+use super::{access::print_output, confirm, shard::client, show::table, zone_arguments::ZoneVerb};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::handlers::Empty;
 use shardline_operations::{
     view::Listing,
@@ -30,20 +30,20 @@ pub(super) async fn run(verb: &ZoneVerb) -> Result<(), Failure> {
                 return Ok(());
             }
             let what = format!("switch the primaries of all shards to zone {name}");
-            consent::ask(&what, name, arguments.consent)?;
+            confirm::ask(&what, name, arguments.consent)?;
             let path = format!("{PATH}/{name}:switchover");
             let done: ZoneSwitched = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            shown(&done, arguments.api.output, || switched(&done))?;
+            print_output(&done, arguments.api.output, || switched(&done))?;
             return match done.left.len() {
                 0 => Ok(()),
                 left => Err(Failure::new(
-                    Reason::Failed,
+                    ExitReason::Failed,
                     format!("{left} primaries could not be switched to the zone"),
                 )),
             };
         }
     };
-    shown(&all, api.output, || list(&all.items))
+    print_output(&all, api.output, || list(&all.items))
 }
 
 fn list(zones: &[ZoneView]) -> String {

@@ -3,12 +3,12 @@
 use super::{files, plan::HostPlan};
 use serde::{Deserialize, Serialize};
 use shardline_admin::exit::Failure;
-use shardline_local::{Programs, ports};
+use shardline_local::{ServerBinaries, ports};
 use std::path::Path;
 
 /// The facts that a host reports about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Facts {
+pub struct HostFacts {
     /// Whether the command runs as root.
     pub root: bool,
     /// Whether the host runs systemd.
@@ -36,17 +36,17 @@ const CLOCKS_APART_S_MAX: u64 = 10;
 ///
 /// # Errors
 /// The installed `host.json` cannot be read.
-pub fn look(plan: &HostPlan) -> Result<Facts, Failure> {
-    let installed = files::known()?;
+pub fn gather(plan: &HostPlan) -> Result<HostFacts, Failure> {
+    let installed = files::installed_plan()?;
     let ours = installed.as_ref().map(HostPlan::ports).unwrap_or_default();
     let foreign = plan.ports().into_iter().filter(|port| !ours.contains(port));
     let taken = foreign
         .filter_map(|port| Some(format!("port {port} is in use by {}", ports::holder(port)?)));
-    Ok(Facts {
+    Ok(HostFacts {
         root: rustix::process::geteuid().is_root(),
         systemd: Path::new("/run/systemd/system").is_dir(),
         server: (!plan.servers.is_empty()).then(|| {
-            Programs::find(None, &Programs::default_folders())
+            ServerBinaries::find(None, &ServerBinaries::default_folders())
                 .map(|found| found.version)
                 .map_err(|error| error.to_string())
         }),
@@ -66,7 +66,7 @@ fn free_mib() -> Option<u64> {
 }
 
 /// Returns one message for each problem that prevents deployment on this host.
-pub fn problems(plan: &HostPlan, facts: &Facts, unix_s: u64) -> Vec<String> {
+pub fn problems(plan: &HostPlan, facts: &HostFacts, unix_s: u64) -> Vec<String> {
     let mut found = Vec::new();
     if !facts.root {
         found
@@ -127,26 +127,26 @@ mod tests {
         }
     }
 
-    fn good() -> Facts {
-        Facts { root: true, systemd: true, free_mib: 10_000, ..Facts::default() }
+    fn good() -> HostFacts {
+        HostFacts { root: true, systemd: true, free_mib: 10_000, ..HostFacts::default() }
     }
 
     #[test]
     fn a_good_host_has_no_problems() {
         assert_eq!(problems(&plan(), &good(), 5), Vec::<String>::new());
-        let again = Facts { installed: Some(plan()), ..good() };
+        let again = HostFacts { installed: Some(plan()), ..good() };
         assert_eq!(problems(&plan(), &again, 0), Vec::<String>::new());
     }
 
     #[test]
     fn each_problem_is_told() {
         let other = HostPlan { cluster: "shop".into(), ..plan() };
-        let facts = Facts {
+        let facts = HostFacts {
             server: Some(Err("no mariadbd".into())),
             taken: vec!["port 4306 is in use by mysqld (pid 7)".into()],
             installed: Some(other),
             unix_s: 60,
-            ..Facts::default()
+            ..HostFacts::default()
         };
         let found = problems(&plan(), &facts, 0).join("\n");
         for part in ["root", "systemd", "apt-get", "pid 7", "clock is 60 s", "shop"] {

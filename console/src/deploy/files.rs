@@ -1,14 +1,14 @@
 //! The files on a deployed host: their paths, their permissions, and idempotent updates to them.
 
 use super::{
-    plan::{FORMAT, HostPlan, Order, Part, Secrets, ServerPart},
+    plan::{FORMAT, HostPlan, HostProcess, HostWriteRequest, Secrets, ServerProcess},
     units,
 };
 use shardline_admin::{
-    exit::{Failure, Reason},
+    exit::{ExitReason, Failure},
     secret::random,
 };
-use shardline_local::{Programs, certificates::Authority};
+use shardline_local::{ServerBinaries, certificates::CertificateAuthority};
 use shardline_model::version::NewerFormat;
 use std::{
     collections::BTreeSet,
@@ -63,7 +63,7 @@ exec /opt/shardline/current/shardline \"$@\"
 
 /// Permission class of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum For {
+enum FileAccess {
     Everybody,
     Program,
     Root,
@@ -71,13 +71,13 @@ enum For {
 }
 
 /// The uid and gid of the system account that runs all processes.
-struct Owner {
+struct SystemAccount {
     user: u32,
     group: u32,
 }
 
 /// Writes missing or changed files. Returns the processes that need a restart as a result.
-pub(super) fn write(order: &Order) -> Result<BTreeSet<Part>, Failure> {
+pub(super) fn write(order: &HostWriteRequest) -> Result<BTreeSet<HostProcess>, Failure> {
     NewerFormat::check("the deployment request", order.plan.format, FORMAT)?;
     let (plan, owner) = (&order.plan, owner()?);
     for folder in [CONFIGURATION, TLS] {
@@ -88,25 +88,27 @@ pub(super) fn write(order: &Order) -> Result<BTreeSet<Part>, Failure> {
             .and_then(|()| chown(folder, Some(owner.user), Some(owner.group)))
             .map_err(|error| failed("create", folder, error))?;
     }
-    let known = known()?;
+    let known = installed_plan()?;
     let mut changed = BTreeSet::new();
     if write_secrets(order, known.as_ref(), &owner)? {
         changed.extend(plan.parts());
     }
-    let servers = Programs::find(None, &Programs::default_folders()).ok();
+    let servers = ServerBinaries::find(None, &ServerBinaries::default_folders()).ok();
     changed.extend(write_variables(plan, servers.as_ref(), &owner)?);
     for part in plan.parts() {
-        let (name, text) = units::unit(&part, servers.as_ref().is_none_or(Programs::is_mariadb));
-        if put(&format!("{UNITS}/{name}"), &text, For::Everybody, &owner)? {
+        let (name, text) =
+            units::unit(&part, servers.as_ref().is_none_or(ServerBinaries::is_mariadb));
+        if write_if_changed(&format!("{UNITS}/{name}"), &text, FileAccess::Everybody, &owner)? {
             changed.insert(part);
         }
     }
     if switch(&plan.program)? {
-        changed.extend([Part::Meta, Part::Proxy]);
+        changed.extend([HostProcess::Meta, HostProcess::Proxy]);
     }
     changed.extend(servers_that_differ(known.as_ref(), plan));
-    let text = serde_json::to_string_pretty(plan).map_err(|e| Failure::new(Reason::Failed, e))?;
-    put(PLAN, &text, For::Everybody, &owner)?;
+    let text =
+        serde_json::to_string_pretty(plan).map_err(|e| Failure::new(ExitReason::Failed, e))?;
+    write_if_changed(PLAN, &text, FileAccess::Everybody, &owner)?;
     let there = plan.parts();
     changed.retain(|part| there.contains(part));
     Ok(changed)
@@ -114,21 +116,25 @@ pub(super) fn write(order: &Order) -> Result<BTreeSet<Part>, Failure> {
 
 /// Writes the password, the CA, the host certificate and the API token. Returns whether any of them
 /// except the token changed.
-fn write_secrets(order: &Order, known: Option<&HostPlan>, owner: &Owner) -> Result<bool, Failure> {
+fn write_secrets(
+    order: &HostWriteRequest,
+    known: Option<&HostPlan>,
+    owner: &SystemAccount,
+) -> Result<bool, Failure> {
     let (plan, authority) = (&order.plan, &order.secrets.authority);
-    let mut new = put(PASSWORD, &order.secrets.password, For::Program, owner)?;
-    new |= put(AUTHORITY, &authority.certificate, For::Everybody, owner)?;
-    new |= put(AUTHORITY_KEY, &authority.key, For::Root, owner)?;
+    let mut new = write_if_changed(PASSWORD, &order.secrets.password, FileAccess::Program, owner)?;
+    new |= write_if_changed(AUTHORITY, &authority.certificate, FileAccess::Everybody, owner)?;
+    new |= write_if_changed(AUTHORITY_KEY, &authority.key, FileAccess::Root, owner)?;
     if new || !Path::new(KEY).is_file() || known.is_none_or(|known| known.address != plan.address) {
         let here = ["localhost", "127.0.0.1"].map(str::to_owned);
         let names = [&[plan.host.clone(), plan.address.to_string()], &here[..]].concat();
         let signed = authority.sign(&names)?;
-        put(CERTIFICATE, &signed.certificate, For::Everybody, owner)?;
-        put(KEY, &signed.key, For::Program, owner)?;
+        write_if_changed(CERTIFICATE, &signed.certificate, FileAccess::Everybody, owner)?;
+        write_if_changed(KEY, &signed.key, FileAccess::Program, owner)?;
         new = true;
     }
     if !Path::new(TOKEN).is_file() {
-        put(TOKEN, &random(TOKEN_BYTES)?, For::Program, owner)?;
+        write_if_changed(TOKEN, &random(TOKEN_BYTES)?, FileAccess::Program, owner)?;
     }
     Ok(new)
 }
@@ -136,25 +142,40 @@ fn write_secrets(order: &Order, known: Option<&HostPlan>, owner: &Owner) -> Resu
 /// Writes the environment files and wrapper. Returns the processes whose environment changed.
 fn write_variables(
     plan: &HostPlan,
-    servers: Option<&Programs>,
-    owner: &Owner,
-) -> Result<Vec<Part>, Failure> {
+    servers: Option<&ServerBinaries>,
+    owner: &SystemAccount,
+) -> Result<Vec<HostProcess>, Failure> {
     let mut changed = Vec::new();
     if let Some(number) = plan.meta {
         let text = variables(&units::meta(plan, number));
-        if put(&format!("{CONFIGURATION}/meta.env"), &text, For::Everybody, owner)? {
-            changed.push(Part::Meta);
+        if write_if_changed(
+            &format!("{CONFIGURATION}/meta.env"),
+            &text,
+            FileAccess::Everybody,
+            owner,
+        )? {
+            changed.push(HostProcess::Meta);
         }
     }
     if let Some(port) = plan.sql_port {
-        let greeting = servers.map(Programs::greeting);
+        let greeting = servers.map(ServerBinaries::greeting);
         let text = variables(&units::proxy(plan, port, greeting));
-        if put(&format!("{CONFIGURATION}/proxy.env"), &text, For::Everybody, owner)? {
-            changed.push(Part::Proxy);
+        if write_if_changed(
+            &format!("{CONFIGURATION}/proxy.env"),
+            &text,
+            FileAccess::Everybody,
+            owner,
+        )? {
+            changed.push(HostProcess::Proxy);
         }
     }
-    put(&format!("{CONFIGURATION}/client.sh"), &client(plan), For::Everybody, owner)?;
-    put(WRAPPER, WRAPPER_TEXT, For::Execution, owner)?;
+    write_if_changed(
+        &format!("{CONFIGURATION}/client.sh"),
+        &client(plan),
+        FileAccess::Everybody,
+        owner,
+    )?;
+    write_if_changed(WRAPPER, WRAPPER_TEXT, FileAccess::Execution, owner)?;
     Ok(changed)
 }
 
@@ -166,7 +187,10 @@ pub(super) fn secrets() -> Result<Secrets, Failure> {
     let read = |path: &str| fs::read_to_string(path).map_err(|error| failed("read", path, error));
     Ok(Secrets {
         password: read(PASSWORD)?.trim().to_owned(),
-        authority: Authority { certificate: read(AUTHORITY)?, key: read(AUTHORITY_KEY)? },
+        authority: CertificateAuthority {
+            certificate: read(AUTHORITY)?,
+            key: read(AUTHORITY_KEY)?,
+        },
     })
 }
 
@@ -174,7 +198,7 @@ pub(super) fn secrets() -> Result<Secrets, Failure> {
 ///
 /// # Errors
 /// The plan is unreadable. Treating the host as new would give it different secrets.
-pub(super) fn known() -> Result<Option<HostPlan>, Failure> {
+pub(super) fn installed_plan() -> Result<Option<HostPlan>, Failure> {
     read_plan(Path::new(PLAN))
 }
 
@@ -188,18 +212,18 @@ pub(crate) fn read_plan(path: &Path) -> Result<Option<HostPlan>, Failure> {
     };
     shardline_admin::format::check(&name, &text, FORMAT)?;
     serde_json::from_slice(&text).map(Some).map_err(|error| {
-        Failure::new(Reason::Failed, format!("cannot parse {name}: {error}"))
+        Failure::new(ExitReason::Failed, format!("cannot parse {name}: {error}"))
             .hint("restore it from a backup, or use the Shardline build that wrote it")
     })
 }
 
 /// Returns the database servers whose settings differ from the installed plan.
-fn servers_that_differ(known: Option<&HostPlan>, plan: &HostPlan) -> Vec<Part> {
-    let same = |part: &ServerPart| {
+fn servers_that_differ(known: Option<&HostPlan>, plan: &HostPlan) -> Vec<HostProcess> {
+    let same = |part: &ServerProcess| {
         known.is_some_and(|known| known.servers.contains(part) && known.tuning == plan.tuning)
     };
     let differ = plan.servers.iter().filter(|part| !same(part));
-    differ.map(|part| Part::Server(part.name.clone())).collect()
+    differ.map(|part| HostProcess::Server(part.name.clone())).collect()
 }
 
 /// Makes `program` the current build, keeping the old one for rollback. True if it changed.
@@ -264,15 +288,20 @@ fn client(plan: &HostPlan) -> String {
 }
 
 /// Writes a file atomically unless it already has this content. Returns whether it wrote.
-fn put(path: &str, text: &str, reader: For, owner: &Owner) -> Result<bool, Failure> {
+fn write_if_changed(
+    path: &str,
+    text: &str,
+    reader: FileAccess,
+    owner: &SystemAccount,
+) -> Result<bool, Failure> {
     if fs::read(path).is_ok_and(|found| found == text.as_bytes()) {
         return Ok(false);
     }
     let draft = format!("{path}.new");
     let mode = match reader {
-        For::Everybody => 0o644,
-        For::Program | For::Root => 0o600,
-        For::Execution => 0o755,
+        FileAccess::Everybody => 0o644,
+        FileAccess::Program | FileAccess::Root => 0o600,
+        FileAccess::Execution => 0o755,
     };
     let write = || {
         let _ = fs::remove_file(&draft);
@@ -280,7 +309,7 @@ fn put(path: &str, text: &str, reader: For, owner: &Owner) -> Result<bool, Failu
             fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        if reader == For::Program {
+        if reader == FileAccess::Program {
             chown(&draft, Some(owner.user), Some(owner.group))?;
         }
         fs::rename(&draft, path)
@@ -290,7 +319,7 @@ fn put(path: &str, text: &str, reader: For, owner: &Owner) -> Result<bool, Failu
 }
 
 /// Returns the system account that runs all processes, creating it if necessary.
-fn owner() -> Result<Owner, Failure> {
+fn owner() -> Result<SystemAccount, Failure> {
     if let Some(owner) = find_owner() {
         return Ok(owner);
     }
@@ -298,21 +327,21 @@ fn owner() -> Result<Owner, Failure> {
     command.args(["--system", "--user-group", "--no-create-home", "--home-dir", DATA]);
     let made = command.args(["--shell", "/usr/sbin/nologin", USER]).output();
     let made = made.map_err(|error| {
-        Failure::new(Reason::Unavailable, format!("cannot run useradd: {error}"))
+        Failure::new(ExitReason::Unavailable, format!("cannot run useradd: {error}"))
     })?;
     find_owner().ok_or_else(|| {
         let said = String::from_utf8_lossy(&made.stderr).trim().to_owned();
-        Failure::new(Reason::Failed, format!("cannot create the system account {USER}: {said}"))
+        Failure::new(ExitReason::Failed, format!("cannot create the system account {USER}: {said}"))
     })
 }
 
-fn find_owner() -> Option<Owner> {
+fn find_owner() -> Option<SystemAccount> {
     let accounts = fs::read_to_string("/etc/passwd").ok()?;
     let line = accounts.lines().find(|line| line.split(':').next() == Some(USER))?;
     let mut numbers = line.split(':').skip(2).map(str::parse);
-    Some(Owner { user: numbers.next()?.ok()?, group: numbers.next()?.ok()? })
+    Some(SystemAccount { user: numbers.next()?.ok()?, group: numbers.next()?.ok()? })
 }
 
 fn failed(action: &str, path: &str, error: std::io::Error) -> Failure {
-    Failure::new(Reason::Failed, format!("cannot {action} {path}: {error}"))
+    Failure::new(ExitReason::Failed, format!("cannot {action} {path}: {error}"))
 }

@@ -2,16 +2,16 @@
 
 use super::{
     files, layout, members,
-    plan::{HostPlan, Order, Part, Secrets, ServerPart},
+    plan::{HostPlan, HostProcess, HostWriteRequest, Secrets, ServerProcess},
 };
 use crate::up::nodes::roots;
 use serde::{Deserialize, Serialize};
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::{Shutdown, chain};
-use shardline_config::bootstrap as sow;
+use shardline_config::bootstrap;
 use shardline_failover::Supervisor;
 use shardline_local::{
-    Account, Programs, ServerSettings, Template, account::EVERYWHERE, settings::REDO_LOG_MIB,
+    Account, ServerBinaries, ServerSettings, Template, account::EVERYWHERE, settings::REDO_LOG_MIB,
 };
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, TlsFiles};
 use shardline_model::{change::Change, version::ClusterVersion};
@@ -38,33 +38,33 @@ const BUFFER_POOL_MIB_MIN: u64 = 64;
 
 /// The state of a host's processes after its files were written.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Written {
+pub struct WriteResult {
     /// Processes that are running with an outdated configuration or build.
-    pub stale: BTreeSet<Part>,
+    pub stale: BTreeSet<HostProcess>,
     /// Processes that are not running.
-    pub stopped: BTreeSet<Part>,
+    pub stopped: BTreeSet<HostProcess>,
     /// Processes that are no longer in the plan but have not been stopped.
-    pub surplus: BTreeSet<Part>,
+    pub surplus: BTreeSet<HostProcess>,
 }
 
 /// Writes the files and enables the units at boot, without starting or stopping anything.
 ///
 /// # Errors
 /// A file cannot be written, or `systemctl` fails.
-pub fn write(order: &Order) -> Result<Written, Failure> {
-    let before = files::known()?.map(|plan| plan.parts()).unwrap_or_default();
+pub fn write(order: &HostWriteRequest) -> Result<WriteResult, Failure> {
+    let before = files::installed_plan()?.map(|plan| plan.parts()).unwrap_or_default();
     let changed = files::write(order)?;
     systemctl(&["daemon-reload"])?;
-    let units: Vec<String> = order.plan.parts().iter().map(Part::unit).collect();
+    let units: Vec<String> = order.plan.parts().iter().map(HostProcess::unit).collect();
     let mut enable = vec!["enable", "--quiet"];
     enable.extend(units.iter().map(String::as_str));
     systemctl(&enable)?;
-    let runs = |part: &Part| systemctl(&["is-active", "--quiet", &part.unit()]).is_ok();
-    let (running, stopped): (BTreeSet<Part>, BTreeSet<Part>) =
+    let runs = |part: &HostProcess| systemctl(&["is-active", "--quiet", &part.unit()]).is_ok();
+    let (running, stopped): (BTreeSet<HostProcess>, BTreeSet<HostProcess>) =
         order.plan.parts().into_iter().partition(runs);
     let now = order.plan.parts();
     let surplus = before.into_iter().filter(|part| !now.contains(part)).collect();
-    Ok(Written { stale: changed.intersection(&running).cloned().collect(), stopped, surplus })
+    Ok(WriteResult { stale: changed.intersection(&running).cloned().collect(), stopped, surplus })
 }
 
 /// Returns the cluster's secrets, for deploying another host.
@@ -79,16 +79,16 @@ pub fn secrets() -> Result<Secrets, Failure> {
 ///
 /// # Errors
 /// A process fails to start. The error quotes its last log line.
-pub fn start(parts: &BTreeSet<Part>, again: bool) -> Result<(), Failure> {
+pub fn start(parts: &BTreeSet<HostProcess>, again: bool) -> Result<(), Failure> {
     let verb = if again { "restart" } else { "start" };
     for part in parts {
         let unit = part.unit();
         if let Err(failure) = systemctl(&[verb, &unit]) {
             // Otherwise systemd would restart it forever.
             let _ = systemctl(&["stop", &unit]);
-            let said = last_words(&unit);
+            let said = last_log_line(&unit);
             let message = format!("the {part} failed to start: {said}");
-            return Err(Failure::new(Reason::Failed, message)
+            return Err(Failure::new(ExitReason::Failed, message)
                 .hint(failure.hint.unwrap_or_else(|| format!("journalctl -u {unit}"))));
         }
     }
@@ -99,12 +99,12 @@ pub fn start(parts: &BTreeSet<Part>, again: bool) -> Result<(), Failure> {
 ///
 /// # Errors
 /// `systemctl` fails.
-pub fn end(parts: &BTreeSet<Part>) -> Result<(), Failure> {
+pub fn end(parts: &BTreeSet<HostProcess>) -> Result<(), Failure> {
     parts.iter().try_for_each(|part| systemctl(&["disable", "--quiet", "--now", &part.unit()]))
 }
 
 /// Returns the unit's last error line in the journal, or else its last line.
-fn last_words(unit: &str) -> String {
+fn last_log_line(unit: &str) -> String {
     let mut command = Command::new("journalctl");
     command.args(["-u", unit, "-n", "20", "-o", "cat", "--no-pager"]);
     let output = command.output().map(|output| output.stdout).unwrap_or_default();
@@ -117,13 +117,13 @@ fn last_words(unit: &str) -> String {
 fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
     let output = Command::new("systemctl").args(arguments).output();
     let output = output.map_err(|error| {
-        Failure::new(Reason::Unavailable, format!("cannot run systemctl: {error}"))
+        Failure::new(ExitReason::Unavailable, format!("cannot run systemctl: {error}"))
     })?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(Failure::new(Reason::Failed, format!("systemctl {}: {said}", arguments.join(" "))))
+    Err(Failure::new(ExitReason::Failed, format!("systemctl {}: {said}", arguments.join(" "))))
 }
 
 /// Waits until the metadata nodes have a leader and all have caught up, so that another one can be
@@ -131,7 +131,7 @@ fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
 ///
 /// # Errors
 /// They do not catch up within 60 s. The error names the lagging node.
-pub async fn settle(plan: &HostPlan) -> Result<(), Failure> {
+pub async fn wait_for_meta_nodes(plan: &HostPlan) -> Result<(), Failure> {
     let begun = Instant::now();
     let meta = connect(plan).await?;
     let mut why = "no response".to_owned();
@@ -145,7 +145,10 @@ pub async fn settle(plan: &HostPlan) -> Result<(), Failure> {
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(Failure::new(Reason::TimedOut, format!("timed out waiting for the metadata nodes: {why}")))
+    Err(Failure::new(
+        ExitReason::TimedOut,
+        format!("timed out waiting for the metadata nodes: {why}"),
+    ))
 }
 
 /// Returns why it is not yet safe to stop a metadata node, or `None` if it is safe.
@@ -170,7 +173,7 @@ async fn connect(plan: &HostPlan) -> Result<std::sync::Arc<MetaClient>, Failure>
             Ok(client) => return Ok(client),
             Err(error) if begun.elapsed() > SETTLE_MAX => {
                 let message = format!("cannot connect to the metadata service: {}", chain(&error));
-                return Err(Failure::new(Reason::Unavailable, message));
+                return Err(Failure::new(ExitReason::Unavailable, message));
             }
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
@@ -192,11 +195,11 @@ pub async fn set_members(plan: &HostPlan, wanted: &BTreeMap<u64, String>) -> Res
 ///
 /// # Errors
 /// The metadata service or a server is unreachable.
-pub async fn sow(plan: &HostPlan, changes: Vec<Change>) -> Result<(), Failure> {
+pub async fn bootstrap_catalog(plan: &HostPlan, changes: Vec<Change>) -> Result<(), Failure> {
     let meta = connect(plan).await?;
     if meta.catalog().shards.is_empty() {
         upgrade::finalize_new_cluster(&meta).await;
-        sow::propose(&meta, changes).await?;
+        bootstrap::propose(&meta, changes).await?;
     }
     let account = Account::load_or_create(Path::new(files::PASSWORD))?;
     let login = shardline_mysql::account::Account {
@@ -206,7 +209,7 @@ pub async fn sow(plan: &HostPlan, changes: Vec<Change>) -> Result<(), Failure> {
     };
     let set_up = Supervisor::new(meta.clone(), login).set_up().await;
     meta.stop().await;
-    set_up.map_err(|reason| Failure::new(Reason::Failed, reason))
+    set_up.map_err(|reason| Failure::new(ExitReason::Failed, reason))
 }
 
 /// Reads the cluster version from the metadata service.
@@ -223,22 +226,22 @@ pub async fn cluster_version(plan: &HostPlan) -> Result<ClusterVersion, Failure>
 ///
 /// # Errors
 /// The host was never deployed.
-pub fn known_plan() -> Result<HostPlan, Failure> {
-    files::known()?.ok_or_else(|| {
-        Failure::new(Reason::Precondition, format!("{} does not exist", files::PLAN))
+pub fn require_installed_plan() -> Result<HostPlan, Failure> {
+    files::installed_plan()?.ok_or_else(|| {
+        Failure::new(ExitReason::Precondition, format!("{} does not exist", files::PLAN))
             .hint("this command runs only on hosts set up by `shardline cluster deploy`")
     })
 }
 
 /// Replaces this process with the named database server, creating its data directory if necessary.
 /// Returns only on failure.
-pub fn become_server(name: &str) -> Failure {
+pub fn exec_server(name: &str) -> Failure {
     let prepared = || -> Result<Command, Failure> {
-        let plan = known_plan()?;
+        let plan = require_installed_plan()?;
         let server = plan.servers.iter().find(|server| server.name == name).ok_or_else(|| {
-            Failure::new(Reason::Precondition, format!("this host has no server named {name}"))
+            Failure::new(ExitReason::Precondition, format!("this host has no server named {name}"))
         })?;
-        let programs = Programs::find(None, &Programs::default_folders())?;
+        let programs = ServerBinaries::find(None, &ServerBinaries::default_folders())?;
         let settings = settings(&plan, server, &programs);
         let account = Account::load_or_create(Path::new(files::PASSWORD))?;
         for folder in settings.data_dir.parent().into_iter().chain([&*settings.temporary_dir()]) {
@@ -254,13 +257,13 @@ pub fn become_server(name: &str) -> Failure {
         Ok(mut command) => {
             let error = command.exec();
             let program = Path::new(command.get_program()).display();
-            Failure::new(Reason::Failed, format!("cannot run {program}: {error}"))
+            Failure::new(ExitReason::Failed, format!("cannot run {program}: {error}"))
         }
         Err(failure) => failure,
     }
 }
 
-fn settings(plan: &HostPlan, server: &ServerPart, programs: &Programs) -> ServerSettings {
+fn settings(plan: &HostPlan, server: &ServerProcess, programs: &ServerBinaries) -> ServerSettings {
     let folder = Path::new(files::DATA).join("servers").join(&server.name);
     let mut tuning = plan.tuning.clone();
     if tuning.buffer_pool_mib == 0 {

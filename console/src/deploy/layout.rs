@@ -2,7 +2,7 @@
 
 use super::{
     files,
-    plan::{FORMAT, HostPlan, META_PORT, SQL_PORT, ServerPart},
+    plan::{FORMAT, HostPlan, META_PORT, SQL_PORT, ServerProcess},
 };
 use shardline_config::{
     ClusterFile, ShardsSpec,
@@ -30,7 +30,7 @@ pub struct HostLayout {
 ///
 /// # Errors
 /// The file is incomplete or inconsistent.
-pub fn of(file: &ClusterFile) -> Result<Vec<HostLayout>, String> {
+pub fn from_file(file: &ClusterFile) -> Result<Vec<HostLayout>, String> {
     if file.hosts.is_empty() {
         return Err("no hosts are defined: add `hosts: {db1: {address: 10.0.0.1}, ...}`".into());
     }
@@ -140,8 +140,8 @@ pub fn choose_metadata_nodes(
 /// Groups the servers by host IP. Servers with an unresolved host name are managed externally.
 fn servers(
     shards: &BTreeMap<String, ShardSpec>,
-) -> Result<BTreeMap<IpAddr, Vec<ServerPart>>, String> {
-    let mut servers: BTreeMap<IpAddr, Vec<ServerPart>> = BTreeMap::new();
+) -> Result<BTreeMap<IpAddr, Vec<ServerProcess>>, String> {
+    let mut servers: BTreeMap<IpAddr, Vec<ServerProcess>> = BTreeMap::new();
     let mut ids = BTreeSet::new();
     for (shard, spec) in shards {
         for text in std::iter::once(&spec.primary).chain(&spec.replicas) {
@@ -157,7 +157,7 @@ fn servers(
                      port"
                 ));
             }
-            servers.entry(host).or_default().push(ServerPart {
+            servers.entry(host).or_default().push(ServerProcess {
                 name: format!("{shard}-{}", address.port),
                 listen,
                 server_id: server_id.max(1),
@@ -184,7 +184,7 @@ mod tests {
 
     fn layout(hosts: &str, shards: &str) -> Result<Vec<HostLayout>, String> {
         let text = format!("apiVersion: shardline/v1\nhosts: {hosts}\nshards: {shards}\n");
-        of(&shardline_config::parse(&text, |_| None).map_err(|fault| fault.message)?)
+        from_file(&shardline_config::parse(&text, |_| None).map_err(|fault| fault.message)?)
     }
 
     const THREE: &str =

@@ -1,7 +1,7 @@
 //! Online membership changes of the metadata service.
 
 use super::host::{PAUSE, SETTLE_MAX, behind};
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
 use shardline_meta_client::{ClusterStatus, MetaClient, NodeRole};
 use std::{
@@ -16,7 +16,7 @@ use std::{
 /// A new node is unreachable, an id or address belonged to another node, or there is no majority.
 pub async fn set(meta: &MetaClient, wanted: &BTreeMap<u64, String>) -> Result<(), Failure> {
     let failed =
-        |error: shardline_meta_client::CallError| Failure::new(Reason::Failed, chain(&error));
+        |error: shardline_meta_client::CallError| Failure::new(ExitReason::Failed, chain(&error));
     let status = meta.cluster_status().await.map_err(failed)?;
     if voters(&status) == wanted.keys().copied().collect() && status.nodes.len() == wanted.len() {
         return Ok(());
@@ -32,7 +32,7 @@ pub async fn set(meta: &MetaClient, wanted: &BTreeMap<u64, String>) -> Result<()
     while let Some(reason) = new(&meta.cluster_status().await.map_err(failed)?) {
         if begun.elapsed() > SETTLE_MAX {
             let message = format!("the voting metadata nodes were not changed: {reason}");
-            return Err(Failure::new(Reason::TimedOut, message));
+            return Err(Failure::new(ExitReason::TimedOut, message));
         }
         tokio::time::sleep(PAUSE).await;
     }

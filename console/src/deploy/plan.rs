@@ -1,7 +1,7 @@
 //! The deployment plan of one host.
 
 use serde::{Deserialize, Serialize};
-use shardline_local::{certificates::Authority, settings::ServerTuning};
+use shardline_local::{certificates::CertificateAuthority, settings::ServerTuning};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -42,14 +42,15 @@ pub struct HostPlan {
     /// SQL port of the host's proxy; `None` if it has no proxy.
     pub sql_port: Option<u16>,
     /// The host's database servers.
-    pub servers: Vec<ServerPart>,
+    pub servers: Vec<ServerProcess>,
     /// Settings of the database servers.
     pub tuning: ServerTuning,
 }
 
 /// A database server on a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServerPart {
+#[serde(rename = "ServerPart")]
+pub struct ServerProcess {
     /// Server name, formed from the shard and port: `s1-3311`.
     pub name: String,
     /// Listen address.
@@ -66,12 +67,13 @@ pub struct Secrets {
     /// The password of the cluster's account on its database servers.
     pub password: String,
     /// The CA that signs the hosts' certificates.
-    pub authority: Authority,
+    pub authority: CertificateAuthority,
 }
 
 /// The request that `shardline host write` reads from standard input.
 #[derive(Serialize, Deserialize)]
-pub struct Order {
+#[serde(rename = "Order")]
+pub struct HostWriteRequest {
     /// The plan to install.
     pub plan: HostPlan,
     /// The cluster's secrets.
@@ -81,7 +83,7 @@ pub struct Order {
 /// A process on a host, run as a systemd unit. The variants are in startup order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Part {
+pub enum HostProcess {
     /// The database server with this name.
     Server(String),
     /// The metadata node.
@@ -90,38 +92,38 @@ pub enum Part {
     Proxy,
 }
 
-impl Part {
+impl HostProcess {
     /// Returns whether the process stores rows. Only an operator may stop or restart one that does.
     pub fn has_rows(&self) -> bool {
-        matches!(self, Part::Server(_))
+        matches!(self, HostProcess::Server(_))
     }
 
     /// Returns the name of the systemd unit.
     pub fn unit(&self) -> String {
         match self {
-            Part::Server(name) => format!("shardline-server@{name}.service"),
-            Part::Meta => "shardline-meta.service".to_owned(),
-            Part::Proxy => "shardline-proxy.service".to_owned(),
+            HostProcess::Server(name) => format!("shardline-server@{name}.service"),
+            HostProcess::Meta => "shardline-meta.service".to_owned(),
+            HostProcess::Proxy => "shardline-proxy.service".to_owned(),
         }
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for HostProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Part::Server(name) => write!(f, "server {name}"),
-            Part::Meta => f.write_str("metadata node"),
-            Part::Proxy => f.write_str("proxy"),
+            HostProcess::Server(name) => write!(f, "server {name}"),
+            HostProcess::Meta => f.write_str("metadata node"),
+            HostProcess::Proxy => f.write_str("proxy"),
         }
     }
 }
 
 impl HostPlan {
     /// Returns the host's processes in startup order.
-    pub fn parts(&self) -> Vec<Part> {
-        let servers = self.servers.iter().map(|server| Part::Server(server.name.clone()));
-        let meta = self.meta.map(|_| Part::Meta);
-        let proxy = self.sql_port.map(|_| Part::Proxy);
+    pub fn parts(&self) -> Vec<HostProcess> {
+        let servers = self.servers.iter().map(|server| HostProcess::Server(server.name.clone()));
+        let meta = self.meta.map(|_| HostProcess::Meta);
+        let proxy = self.sql_port.map(|_| HostProcess::Proxy);
         servers.chain(meta).chain(proxy).collect()
     }
 

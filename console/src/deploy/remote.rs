@@ -2,7 +2,7 @@
 
 use super::{files, layout::HostLayout};
 use serde::{Serialize, de::DeserializeOwned};
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use std::{
     path::{Path, PathBuf},
     process::Stdio,
@@ -17,7 +17,7 @@ const ERROR: &str = "error: ";
 
 /// A host that is reached over SSH.
 #[derive(Clone, Debug)]
-pub struct Remote {
+pub struct SshHost {
     /// The host's name in `cluster.yaml`.
     pub name: String,
     destination: String,
@@ -26,13 +26,13 @@ pub struct Remote {
 
 /// The Shardline binary to install on the hosts.
 #[derive(Clone, Debug)]
-pub struct Program {
+pub struct Build {
     /// Build id, also the name of its directory: `0.1.0-1f2e3d4c`.
     pub version: String,
     bytes: Arc<Vec<u8>>,
 }
 
-impl Program {
+impl Build {
     /// Reads a binary. Its build id is the version that it prints plus a hash of its contents.
     ///
     /// # Errors
@@ -40,7 +40,7 @@ impl Program {
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let wrong = |why: String| {
             Failure::new(
-                Reason::Usage,
+                ExitReason::Usage,
                 format!("{} is not a usable Shardline binary: {why}", path.display()),
             )
         };
@@ -62,7 +62,7 @@ fn is_plain(word: &str) -> bool {
     !word.is_empty() && word.len() < 64 && word.chars().all(plain)
 }
 
-impl Remote {
+impl SshHost {
     /// Creates a handle for a host. `configuration` is an alternative SSH configuration file.
     pub fn new(host: &HostLayout, configuration: Option<&Path>) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl Remote {
     ///
     /// # Errors
     /// The host is unreachable, has another CPU architecture, or is out of disk space.
-    pub async fn stage(&self, program: &Program) -> Result<(), Failure> {
+    pub async fn stage(&self, program: &Build) -> Result<(), Failure> {
         let folder = format!("{}/versions/{}", files::PROGRAMS, program.version);
         let path = format!("{folder}/shardline");
         let look = format!("uname -m; test -x {path} && touch {folder} && echo there || true");
@@ -86,7 +86,7 @@ impl Remote {
             let ours = std::env::consts::ARCH;
             let message =
                 format!("{}: the binary is built for {ours}, but the host is {machine}", self.name);
-            return Err(Failure::new(Reason::Precondition, message));
+            return Err(Failure::new(ExitReason::Precondition, message));
         }
         if !there.is_empty() {
             return Ok(());
@@ -107,13 +107,13 @@ impl Remote {
         words: &str,
         input: &impl Serialize,
     ) -> Result<T, Failure> {
-        let input = serde_json::to_vec(input).map_err(|e| Failure::new(Reason::Failed, e))?;
+        let input = serde_json::to_vec(input).map_err(|e| Failure::new(ExitReason::Failed, e))?;
         let program = format!("{}/versions/{version}/shardline", files::PROGRAMS);
         let said = self.run(&root(&format!("{program} {words}")), &input).await?;
         serde_json::from_str(&said).map_err(|error| {
             let message =
                 format!("{}: invalid response from shardline {words}: {error}", self.name);
-            Failure::new(Reason::Failed, message)
+            Failure::new(ExitReason::Failed, message)
         })
     }
 
@@ -126,12 +126,12 @@ impl Remote {
         path: &str,
         input: &impl Serialize,
     ) -> Result<T, Failure> {
-        let input = serde_json::to_vec(input).map_err(|e| Failure::new(Reason::Failed, e))?;
+        let input = serde_json::to_vec(input).map_err(|e| Failure::new(ExitReason::Failed, e))?;
         let said =
             self.run(&root(&format!("/usr/local/bin/shardline api POST {path}")), &input).await?;
         serde_json::from_str(&said).map_err(|error| {
             Failure::new(
-                Reason::Failed,
+                ExitReason::Failed,
                 format!("{}: invalid response from {path}: {error}", self.name),
             )
         })
@@ -148,7 +148,7 @@ impl Remote {
         ssh.args(["-o", "ServerAliveInterval=5", &self.destination, command]);
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = ssh.spawn().map_err(|error| {
-            failed(Reason::Unavailable, &format!("cannot run ssh: {error}"))
+            failed(ExitReason::Unavailable, &format!("cannot run ssh: {error}"))
                 .hint("install it: apt-get install openssh-client")
         })?;
         let stdin = child.stdin.take();
@@ -159,7 +159,7 @@ impl Remote {
             }
         };
         let (output, ()) = tokio::join!(child.wait_with_output(), write);
-        let output = output.map_err(|error| failed(Reason::Failed, &error.to_string()))?;
+        let output = output.map_err(|error| failed(ExitReason::Failed, &error.to_string()))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
@@ -171,7 +171,7 @@ impl Remote {
         // `ssh` exits with 255 for its own errors.
         if code == Some(255) {
             let message = format!("{}: ssh {}: {}", self.name, self.destination, said.trim());
-            return Failure::new(Reason::Unavailable, message)
+            return Failure::new(ExitReason::Unavailable, message)
                 .hint("SSH must log in without a prompt: use ssh-copy-id or an SSH agent");
         }
         // Match the last line that starts with the prefix; quoted text may contain it too.
@@ -179,13 +179,14 @@ impl Remote {
         let Some(at) = begins.or_else(|| said.starts_with(ERROR).then_some(0)) else {
             let last =
                 said.trim().lines().last().unwrap_or("a command failed with no error output");
-            return Failure::new(Reason::Failed, format!("{}: {last}", self.name));
+            return Failure::new(ExitReason::Failed, format!("{}: {last}", self.name));
         };
         let (message, hint) = match said[at + ERROR.len()..].split_once("\n  hint: ") {
             Some((message, hint)) => (message, Some(hint.trim())),
             None => (&said[at + ERROR.len()..], None),
         };
-        let failure = Failure::new(Reason::Failed, format!("{}: {}", self.name, message.trim()));
+        let failure =
+            Failure::new(ExitReason::Failed, format!("{}: {}", self.name, message.trim()));
         Failure { hint: hint.map(str::to_owned), ..failure }
     }
 }
@@ -201,14 +202,15 @@ mod tests {
 
     #[test]
     fn failures_keep_what_was_said_and_its_hint() {
-        let remote = Remote { name: "a".into(), destination: "root@a".into(), configuration: None };
+        let remote =
+            SshHost { name: "a".into(), destination: "root@a".into(), configuration: None };
         let said =
             "WARN x\nerror: the proxy does not start: no error: no lease\n  hint: journalctl\n";
         let failure = remote.failure(Some(1), said);
         assert_eq!(failure.message, "a: the proxy does not start: no error: no lease");
         assert_eq!(failure.hint.as_deref(), Some("journalctl"));
         assert_eq!(remote.failure(Some(127), "sh: x\n").message, "a: sh: x");
-        assert_eq!(remote.failure(Some(255), "no route").reason, Reason::Unavailable);
+        assert_eq!(remote.failure(Some(255), "no route").reason, ExitReason::Unavailable);
     }
 
     #[test]

@@ -1,16 +1,16 @@
 //! The operator's side of a deployment: updates all hosts step by step. Every step is idempotent.
 
 use super::{
-    facts::{self, Facts},
-    host::Written,
+    facts::{self, HostFacts},
+    host::WriteResult,
     layout::{self, HostLayout},
-    plan::{HostPlan, Order, Part, Secrets},
-    remote::{Program, Remote},
+    plan::{HostPlan, HostProcess, HostWriteRequest, Secrets},
+    remote::{Build, SshHost},
     versions,
 };
 use futures_util::future::{join_all, try_join_all};
-use shardline_admin::exit::{Failure, Reason};
-use shardline_local::{Account, certificates::Authority};
+use shardline_admin::exit::{ExitReason, Failure};
+use shardline_local::{Account, certificates::CertificateAuthority};
 use shardline_model::change::Change;
 use std::{collections::BTreeSet, path::Path};
 
@@ -20,16 +20,16 @@ pub struct Rollout {
 }
 
 struct Host {
-    remote: Remote,
+    remote: SshHost,
     plan: HostPlan,
-    facts: Facts,
+    facts: HostFacts,
 }
 
 /// The request that `shardline host start` reads from standard input.
 #[derive(serde::Serialize, serde::Deserialize)]
-pub struct StartOrder {
+pub struct HostStartRequest {
     /// The processes to start.
-    pub parts: BTreeSet<Part>,
+    pub parts: BTreeSet<HostProcess>,
     /// Whether to restart processes that are already running.
     pub again: bool,
 }
@@ -41,11 +41,11 @@ impl Rollout {
     /// Some hosts are unreachable. The error lists all of them.
     pub async fn begin(
         layout: Vec<HostLayout>,
-        program: &Program,
+        program: &Build,
         ssh: Option<&Path>,
     ) -> Result<Self, Failure> {
         let hosts = layout.into_iter().map(|mut layout| async move {
-            let remote = Remote::new(&layout, ssh);
+            let remote = SshHost::new(&layout, ssh);
             layout.plan.program.clone_from(&program.version);
             remote.stage(program).await?;
             let facts = remote.ask(&program.version, "host look", &layout.plan).await?;
@@ -63,11 +63,11 @@ impl Rollout {
         }
         let mut layouts: Vec<HostLayout> = good.iter().map(|(layout, ..)| layout.clone()).collect();
         let installed =
-            good.iter().filter_map(|(_, _, facts): &(_, _, Facts)| facts.installed.as_ref());
+            good.iter().filter_map(|(_, _, facts): &(_, _, HostFacts)| facts.installed.as_ref());
         // After an interrupted deployment, some hosts already have a newer membership.
         let known = installed.map(|plan| &plan.members).max_by_key(|members| members.keys().max());
         layout::choose_metadata_nodes(&mut layouts, &known.cloned().unwrap_or_default())
-            .map_err(|why| Failure::new(Reason::Usage, why))?;
+            .map_err(|why| Failure::new(ExitReason::Usage, why))?;
         let hosts = layouts.into_iter().zip(good);
         let hosts =
             hosts.map(|(layout, (_, remote, facts))| Host { remote, plan: layout.plan, facts });
@@ -80,9 +80,9 @@ impl Rollout {
     }
 
     /// Returns a one-line description of each host.
-    pub fn described(&self) -> Vec<String> {
+    pub fn describe_hosts(&self) -> Vec<String> {
         let line = |host: &Host| {
-            let parts: Vec<String> = host.plan.parts().iter().map(Part::to_string).collect();
+            let parts: Vec<String> = host.plan.parts().iter().map(HostProcess::to_string).collect();
             let server = match &host.facts.server {
                 Some(Ok(version)) => format!(" · {version}"),
                 _ => String::new(),
@@ -117,7 +117,7 @@ impl Rollout {
             .collect();
         match found.is_empty() {
             true => Ok(()),
-            false => Err(Failure::new(Reason::Precondition, found.join("\n  "))),
+            false => Err(Failure::new(ExitReason::Precondition, found.join("\n  "))),
         }
     }
 
@@ -132,7 +132,7 @@ impl Rollout {
             let (name, runs) = (&host.plan.host, host.runs().unwrap_or_default());
             let message =
                 format!("{name} runs build {runs}, but this deployment uses {}", host.plan.program);
-            return Err(Failure::new(Reason::Precondition, message).hint(
+            return Err(Failure::new(ExitReason::Precondition, message).hint(
                 "run shardline cluster upgrade first, or deploy with the build that the host runs",
             ));
         }
@@ -142,7 +142,7 @@ impl Rollout {
         println!("✓ files written on {} hosts", self.hosts.len());
         let all = || self.hosts.iter().zip(&written);
 
-        let base = |part: &Part| *part != Part::Proxy;
+        let base = |part: &HostProcess| *part != HostProcess::Proxy;
         try_join_all(all().map(|(host, written)| host.start(&written.stopped, base))).await?;
         println!("✓ database servers and metadata nodes are running");
         let first = self.metadata_host()?;
@@ -150,7 +150,7 @@ impl Rollout {
             first.ask::<()>("host members", &()).await?;
         }
         first.ask::<()>("host sow", &changes).await?;
-        let proxy = |part: &Part| *part == Part::Proxy;
+        let proxy = |part: &HostProcess| *part == HostProcess::Proxy;
         try_join_all(all().map(|(host, written)| host.start(&written.stopped, proxy))).await?;
         println!("✓ proxies are running");
 
@@ -158,7 +158,7 @@ impl Rollout {
         for (host, written) in all() {
             host.renew(&host.plan.program, &written.stale).await?;
             host.end(&written.surplus).await?;
-            told.extend(host.left_to_people(written));
+            told.extend(host.manual_steps(written));
         }
         Ok(told)
     }
@@ -186,7 +186,7 @@ impl Rollout {
             let installed = host.facts.installed.clone().ok_or_else(never_deployed)?;
             let program = host.facts.previous.clone().ok_or_else(|| {
                 let message = format!("{} has no previous build to roll back to", host.plan.host);
-                Failure::new(Reason::Precondition, message)
+                Failure::new(ExitReason::Precondition, message)
             })?;
             plans.push((host, HostPlan { program, ..installed }));
         }
@@ -207,9 +207,9 @@ impl Rollout {
                 println!("  {} already runs {}", plan.host, plan.program);
                 continue;
             }
-            if let Err(failure) = host.turn_into(plan, &secrets).await {
+            if let Err(failure) = host.switch_to(plan, &secrets).await {
                 println!("✗ {}: {}", plan.host, failure.message);
-                return Err(self.step_back(&plans[..=done], &secrets, failure).await);
+                return Err(self.revert(&plans[..=done], &secrets, failure).await);
             }
             println!("✓ {} now runs {} (was {runs})", plan.host, plan.program);
         }
@@ -217,7 +217,7 @@ impl Rollout {
     }
 
     /// Reverts hosts to their earlier build in reverse order. Returns the failure to report.
-    async fn step_back(
+    async fn revert(
         &self,
         begun: &[(&Host, HostPlan)],
         secrets: &Secrets,
@@ -226,7 +226,7 @@ impl Rollout {
         let mut left = Vec::new();
         for (host, _) in begun.iter().rev() {
             let Some(before) = &host.facts.installed else { continue };
-            match host.turn_into(before, secrets).await {
+            match host.switch_to(before, secrets).await {
                 Ok(()) => println!("✓ {} reverted to {}", before.host, before.program),
                 Err(failure) => left.push(failure.message),
             }
@@ -244,7 +244,7 @@ impl Rollout {
             Some(host) => host.ask("host secrets", &()).await,
             None => Ok(Secrets {
                 password: Account::generate()?.password,
-                authority: Authority::generate()?,
+                authority: CertificateAuthority::generate()?,
             }),
         }
     }
@@ -255,11 +255,11 @@ impl Rollout {
             |host: &&Host| host.facts.installed.as_ref().is_some_and(|had| had.meta.is_some());
         let host = self.hosts.iter().filter(has).find(had);
         let host = host.or_else(|| self.hosts.iter().find(has));
-        host.ok_or_else(|| Failure::new(Reason::Usage, "no host has a metadata node"))
+        host.ok_or_else(|| Failure::new(ExitReason::Usage, "no host has a metadata node"))
     }
 
     /// Returns a host with a proxy, through which the API can be called.
-    pub fn api(&self) -> Option<&Remote> {
+    pub fn api(&self) -> Option<&SshHost> {
         self.hosts.iter().find(|host| host.plan.sql_port.is_some()).map(|host| &host.remote)
     }
 
@@ -285,30 +285,33 @@ impl Host {
     }
 
     /// Writes the host's files with the plan's own build, which knows their format.
-    async fn write(&self, plan: &HostPlan, secrets: &Secrets) -> Result<Written, Failure> {
-        let order = Order { plan: plan.clone(), secrets: secrets.clone() };
+    async fn write(&self, plan: &HostPlan, secrets: &Secrets) -> Result<WriteResult, Failure> {
+        let order = HostWriteRequest { plan: plan.clone(), secrets: secrets.clone() };
         self.remote.ask(&plan.program, "host write", &order).await
     }
 
     async fn start(
         &self,
-        parts: &BTreeSet<Part>,
-        wanted: impl Fn(&Part) -> bool,
+        parts: &BTreeSet<HostProcess>,
+        wanted: impl Fn(&HostProcess) -> bool,
     ) -> Result<(), Failure> {
-        let parts: BTreeSet<Part> = parts.iter().filter(|part| wanted(part)).cloned().collect();
+        let parts: BTreeSet<HostProcess> =
+            parts.iter().filter(|part| wanted(part)).cloned().collect();
         match parts.is_empty() {
             true => Ok(()),
-            false => self.ask("host start", &StartOrder { parts, again: false }).await,
+            false => self.ask("host start", &HostStartRequest { parts, again: false }).await,
         }
     }
 
     /// Restarts a stale metadata node and proxy, and returns once the next host may do the same.
     /// Uses the target build, because the other one may not even start.
-    async fn renew(&self, version: &str, stale: &BTreeSet<Part>) -> Result<(), Failure> {
-        for part in [Part::Meta, Part::Proxy].into_iter().filter(|part| stale.contains(part)) {
-            let order = StartOrder { parts: BTreeSet::from([part.clone()]), again: true };
+    async fn renew(&self, version: &str, stale: &BTreeSet<HostProcess>) -> Result<(), Failure> {
+        for part in
+            [HostProcess::Meta, HostProcess::Proxy].into_iter().filter(|part| stale.contains(part))
+        {
+            let order = HostStartRequest { parts: BTreeSet::from([part.clone()]), again: true };
             self.remote.ask::<()>(version, "host start", &order).await?;
-            if part == Part::Meta {
+            if part == HostProcess::Meta {
                 self.remote.ask::<()>(version, "host settle", &()).await?;
             }
         }
@@ -316,9 +319,9 @@ impl Host {
     }
 
     /// Stops a metadata node or proxy that is no longer in the plan.
-    async fn end(&self, surplus: &BTreeSet<Part>) -> Result<(), Failure> {
+    async fn end(&self, surplus: &BTreeSet<HostProcess>) -> Result<(), Failure> {
         let ends = surplus.iter().filter(|part| !part.has_rows());
-        let ends: BTreeSet<Part> = ends.cloned().collect();
+        let ends: BTreeSet<HostProcess> = ends.cloned().collect();
         match ends.is_empty() {
             true => Ok(()),
             false => self.ask("host end", &ends).await,
@@ -326,7 +329,7 @@ impl Host {
     }
 
     /// Returns the manual steps for database servers, which are never stopped automatically.
-    fn left_to_people(&self, written: &Written) -> Vec<String> {
+    fn manual_steps(&self, written: &WriteResult) -> Vec<String> {
         let host = &self.plan.host;
         let surplus = written.surplus.iter().filter(|part| part.has_rows()).map(|part| {
             let unit = part.unit();
@@ -346,7 +349,7 @@ impl Host {
     }
 
     /// Installs a plan on the host and waits until it serves again.
-    async fn turn_into(&self, plan: &HostPlan, secrets: &Secrets) -> Result<(), Failure> {
+    async fn switch_to(&self, plan: &HostPlan, secrets: &Secrets) -> Result<(), Failure> {
         let written = self.write(plan, secrets).await?;
         let parts = written.stale.union(&written.stopped).cloned().collect();
         self.renew(&plan.program, &parts).await
@@ -354,7 +357,7 @@ impl Host {
 }
 
 fn never_deployed() -> Failure {
-    Failure::new(Reason::Precondition, "some hosts in the file have not been deployed yet")
+    Failure::new(ExitReason::Precondition, "some hosts in the file have not been deployed yet")
         .hint("shardline cluster deploy -f cluster.yaml")
 }
 

@@ -2,7 +2,7 @@
 
 use super::{
     files,
-    plan::{CONSOLE_PORT, HostPlan, Part},
+    plan::{CONSOLE_PORT, HostPlan, HostProcess},
 };
 use std::net::SocketAddr;
 
@@ -65,15 +65,15 @@ WantedBy=multi-user.target
 
 /// Returns a unit's file name and text. Unlike MariaDB, not every MySQL build notifies systemd when
 /// it is ready.
-pub fn unit(part: &Part, mariadb: bool) -> (&'static str, String) {
+pub fn unit(part: &HostProcess, mariadb: bool) -> (&'static str, String) {
     let process = |verb: &str, what: &str| PROCESS.replace("VERB", verb).replace("WHAT", what);
     match part {
-        Part::Server(_) => {
+        HostProcess::Server(_) => {
             let text = if mariadb { SERVER.to_owned() } else { SERVER.replace("notify", "exec") };
             ("shardline-server@.service", text)
         }
-        Part::Meta => ("shardline-meta.service", process("meta", "metadata node")),
-        Part::Proxy => ("shardline-proxy.service", process("proxy", "proxy")),
+        HostProcess::Meta => ("shardline-meta.service", process("meta", "metadata node")),
+        HostProcess::Proxy => ("shardline-proxy.service", process("proxy", "proxy")),
     }
 }
 

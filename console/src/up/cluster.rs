@@ -2,26 +2,26 @@
 //! start in this order and stop in reverse, except that the HTTP port stops last.
 
 use super::{
-    nodes::{self, Parts},
-    past, plan, summary, tls,
+    nodes::{self, TaskGroup},
+    plan, restore, summary, tls,
 };
 use crate::demo;
 use mysql_async::{Opts, OptsBuilder, prelude::Queryable};
 use shardline_admin::{
-    exit::{Failure, Reason},
+    exit::{ExitReason, Failure},
     server::Server,
-    time::moment,
+    time::format_utc,
 };
 use shardline_api::server::Readiness;
 use shardline_backend::config::BackendAccount;
-use shardline_backup::{archive::bring::Past, logical::session::settled};
+use shardline_backup::{archive::restore::RecoveryPlan, logical::session::wait_for_snapshot};
 use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
 use shardline_config::{ClusterFile, SharedSettings, bootstrap as sow, seed};
 use shardline_failover::Supervisor;
 use shardline_local::{
-    Account, Programs,
-    directory::{CONSOLE_TOKEN, Folder, FolderState, RunState},
-    ports::HeldPorts,
+    Account, ServerBinaries,
+    directory::{CONSOLE_TOKEN, ClusterDir, ClusterDirState, RunState},
+    ports::ReservedPorts,
     servers::{self, LocalShards, Servers},
 };
 use shardline_meta_client::{ClientConfig, MetaClient};
@@ -45,13 +45,13 @@ const META_STOP: Duration = Duration::from_secs(8);
 /// Everything needed to run a local cluster.
 pub struct Cluster {
     /// The cluster's directory, locked by this process.
-    pub folder: Folder,
+    pub folder: ClusterDir,
     /// Options from the command line.
-    pub wishes: plan::Wishes,
+    pub wishes: plan::UpOptions,
     /// The parsed `cluster.yaml`, if one was given.
     pub file: Option<ClusterFile>,
     /// The database server binaries.
-    pub programs: Programs,
+    pub programs: ServerBinaries,
     /// Logs and metrics.
     pub telemetry: Telemetry,
     /// Whether to load the demo database.
@@ -59,17 +59,17 @@ pub struct Cluster {
     /// Whether to run the demo workload.
     pub load: bool,
     /// The archive recovery point to restore from, if any.
-    pub past: Option<Past>,
+    pub past: Option<RecoveryPlan>,
 }
 
 /// The components started so far, in startup order.
 #[derive(Default)]
-struct Running {
+struct StartedComponents {
     servers: Option<Arc<LocalShards>>,
-    meta: Option<Parts>,
+    meta: Option<TaskGroup>,
     client: Option<Arc<MetaClient>>,
-    proxy: Option<Parts>,
-    admin: Option<Parts>,
+    proxy: Option<TaskGroup>,
+    admin: Option<TaskGroup>,
     load: Option<Tasks>,
     readiness: Readiness,
 }
@@ -87,7 +87,7 @@ impl Cluster {
                 signal
             })
         };
-        let mut running = Running::default();
+        let mut running = StartedComponents::default();
         let result = match stop.or(self.start(&mut running, &data)).await {
             Some(Ok(())) => tokio::select! {
                 () = stop.triggered() => Ok(()),
@@ -97,7 +97,7 @@ impl Cluster {
             None => Ok(()),
         };
         if stop.is_triggered() {
-            let name = signal.await.map_err(|error| Failure::new(Reason::Failed, error))??;
+            let name = signal.await.map_err(|error| Failure::new(ExitReason::Failed, error))??;
             tracing::info!(signal = name, "draining");
         }
         self.folder.unpublish();
@@ -113,7 +113,7 @@ impl Cluster {
 
     async fn start(
         &self,
-        running: &mut Running,
+        running: &mut StartedComponents,
         data: &tokio::runtime::Handle,
     ) -> Result<(), Failure> {
         let (folder, file) = (&self.folder, self.file.as_ref());
@@ -123,8 +123,8 @@ impl Cluster {
         }
         let begun = Instant::now();
         let resumed = old.is_some();
-        past::check(folder, old.as_ref(), self.past.as_ref())?;
-        let mut held = HeldPorts::default();
+        restore::check(folder, old.as_ref(), self.past.as_ref())?;
+        let mut held = ReservedPorts::default();
         let mut state = plan::decide(&self.wishes, file, folder, old, &mut held)?;
         state.progress.bringing_back = self.past.is_some();
         folder.save(&state)?;
@@ -132,7 +132,7 @@ impl Cluster {
         let account = Account::load_or_create(&folder.path("backend.password"))?;
 
         if let Some(past) = &self.past {
-            past::unpack(past, folder, &self.programs, &account).await?;
+            restore::unpack(past, folder, &self.programs, &account).await?;
         }
         let tuning = plan::tuning(file);
         let servers = Servers::start(folder, &state, &self.programs, &account, &tuning).await?;
@@ -145,14 +145,14 @@ impl Cluster {
             refuse_unsupported(&seed, &account).await?;
         }
         let brought = match &self.past {
-            Some(past) => Some(past::bring(past, folder, &mut seed, &account).await?),
+            Some(past) => Some(restore::restore_servers(past, folder, &mut seed, &account).await?),
             None => None,
         };
         let meta = self.start_meta(running, &state).await?;
         if let Some(brought) = brought {
             brought.plant(&meta).await?;
         }
-        sow::sow(&meta, &seed).await?;
+        sow::apply_seed(&meta, &seed).await?;
         set_up_groups(&meta, &account).await?;
         let operations = self.start_proxy(running, &state, &account, meta, data).await?;
         // This process is the whole cluster, unless an older `shardline proxy` has joined it.
@@ -162,10 +162,10 @@ impl Cluster {
         operations.set_local(local);
         if self.past.is_some() {
             // Transactions in doubt at the recovery point are partly visible until resolved.
-            settled(&operations.recovery.own_login()?, SETTLED_MAX).await?;
+            wait_for_snapshot(&operations.recovery.own_login()?, SETTLED_MAX).await?;
         }
-        let admin = running.admin.insert(Parts::new("admin"));
-        let wanted = nodes::Admin {
+        let admin = running.admin.insert(TaskGroup::new("admin"));
+        let wanted = nodes::AdminConfig {
             listen: loopback(state.console_port),
             tls: None,
             token_file: Some(folder.path(CONSOLE_TOKEN)),
@@ -190,7 +190,7 @@ impl Cluster {
             self.programs.server.display(),
             run.shards.join(" "),
             match (&self.past, resumed) {
-                (Some(past), _) => format!("restored to {}", moment(past.at_ms() / 1_000)),
+                (Some(past), _) => format!("restored to {}", format_utc(past.at_ms() / 1_000)),
                 (None, true) => "resumed".to_owned(),
                 (None, false) => "new cluster".to_owned(),
             },
@@ -207,10 +207,10 @@ impl Cluster {
 
     async fn start_meta(
         &self,
-        running: &mut Running,
-        state: &FolderState,
+        running: &mut StartedComponents,
+        state: &ClusterDirState,
     ) -> Result<Arc<MetaClient>, Failure> {
-        let parts = running.meta.insert(Parts::new("metadata"));
+        let parts = running.meta.insert(TaskGroup::new("metadata"));
         let members: BTreeMap<u64, String> = (1..)
             .zip(&state.meta_ports)
             .map(|(id, port)| (id, loopback(*port).to_string()))
@@ -231,7 +231,7 @@ impl Cluster {
         config.lease_file = Some(self.folder.path("proxy.lease"));
         let client = MetaClient::connect(config, &Shutdown::new()).await.map_err(|error| {
             Failure::new(
-                Reason::Failed,
+                ExitReason::Failed,
                 format!("cannot connect to the metadata service: {}", chain(&error)),
             )
         })?;
@@ -241,8 +241,8 @@ impl Cluster {
 
     async fn start_proxy(
         &self,
-        running: &mut Running,
-        state: &FolderState,
+        running: &mut StartedComponents,
+        state: &ClusterDirState,
         account: &Account,
         meta: Arc<MetaClient>,
         data: &tokio::runtime::Handle,
@@ -255,22 +255,22 @@ impl Cluster {
         config.server_version = self.programs.greeting();
         config.extended_metadata = self.programs.is_mariadb();
         nodes::apply(&mut config, &SharedSettings::of(&meta.catalog()));
-        let parts = running.proxy.insert(Parts::new("proxy"));
+        let parts = running.proxy.insert(TaskGroup::new("proxy"));
         nodes::start_proxy(parts, config, meta, data).await
     }
 
     /// Loads the demo if it is requested and not yet loaded. Returns text for the startup summary.
     async fn start_demo(
         &self,
-        running: &mut Running,
-        state: &mut FolderState,
+        running: &mut StartedComponents,
+        state: &mut ClusterDirState,
     ) -> Result<String, Failure> {
         if !self.demo {
             return Ok(String::new());
         }
         let options = client_options(state.sql_port, None);
         let failed = |error: demo::DemoError| {
-            Failure::new(Reason::Failed, format!("cannot load the demo: {}", chain(&error)))
+            Failure::new(ExitReason::Failed, format!("cannot load the demo: {}", chain(&error)))
         };
         if !state.progress.demo_loaded {
             if !state.progress.demo_begun {
@@ -278,7 +278,7 @@ impl Cluster {
                 state.progress.demo_begun = true;
                 self.folder.save(state)?;
             }
-            let shards = state.for_rows();
+            let shards = state.data_shard_names();
             demo::load(&options, &shards).await.map_err(failed)?;
             state.progress.demo_loaded = true;
             self.folder.save(state)?;
@@ -292,15 +292,18 @@ impl Cluster {
             }
         }
         let rows = demo::schema::ACCOUNTS;
-        Ok(format!("   ✓ demo: bank.account {rows} rows on {} shards", state.for_rows().len()))
+        Ok(format!(
+            "   ✓ demo: bank.account {rows} rows on {} shards",
+            state.data_shard_names().len()
+        ))
     }
 }
 
-impl Running {
+impl StartedComponents {
     /// Waits until an essential component exits.
     async fn failed(&self) -> Failure {
         let (Some(meta), Some(proxy), Some(admin)) = (&self.meta, &self.proxy, &self.admin) else {
-            return Failure::new(Reason::Failed, "some components were not started");
+            return Failure::new(ExitReason::Failed, "some components were not started");
         };
         tokio::select! {
             failure = meta.failed() => failure,
@@ -336,7 +339,7 @@ impl Running {
 /// Assigns primary and replica roles in each replica group before the proxy needs them.
 async fn set_up_groups(meta: &Arc<MetaClient>, account: &Account) -> Result<(), Failure> {
     let set_up = Supervisor::new(meta.clone(), login(account)).set_up().await;
-    set_up.map_err(|reason| Failure::new(Reason::Failed, reason))
+    set_up.map_err(|reason| Failure::new(ExitReason::Failed, reason))
 }
 
 /// Rejects a new cluster on a server that is known to be unsupported. A server that is not yet
@@ -360,14 +363,14 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-fn run_state(state: &FolderState, ready: bool) -> RunState {
+fn run_state(state: &ClusterDirState, ready: bool) -> RunState {
     RunState {
         pid: std::process::id(),
         ready,
         sql_port: state.sql_port,
         console_port: state.console_port,
         meta: state.meta_ports.iter().map(|port| loopback(*port).to_string()).collect(),
-        shards: state.for_rows(),
+        shards: state.data_shard_names(),
         demo: state.progress.demo_loaded,
         headline: String::new(),
     }
@@ -384,13 +387,13 @@ fn client_options(port: u16, database: Option<&str>) -> Opts {
 }
 
 /// Creates the databases declared in the file through the proxy, as a client would.
-async fn create_databases(state: &FolderState, names: &[String]) -> Result<(), Failure> {
+async fn create_databases(state: &ClusterDirState, names: &[String]) -> Result<(), Failure> {
     if names.is_empty() {
         return Ok(());
     }
     let failed = |error: mysql_async::Error| {
         Failure::new(
-            Reason::Failed,
+            ExitReason::Failed,
             format!("cannot create the databases in cluster.yaml: {}", chain(&error)),
         )
     };

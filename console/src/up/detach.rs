@@ -2,8 +2,8 @@
 //! it is ready or has failed.
 
 use super::summary;
-use shardline_admin::exit::{Failure, Reason};
-use shardline_local::directory::{Folder, RunState};
+use shardline_admin::exit::{ExitReason, Failure};
+use shardline_local::directory::{ClusterDir, RunState};
 use std::{
     ffi::OsString,
     fs,
@@ -18,7 +18,7 @@ const IN_BACKGROUND: &str = "SHARDLINE_IN_BACKGROUND";
 /// Reruns this command without `--detach` and waits up to `patience` for it to be ready. If it
 /// fails to start, returns the error that it printed.
 pub fn run(
-    folder: &Folder,
+    folder: &ClusterDir,
     arguments: impl Iterator<Item = OsString>,
     patience: Duration,
 ) -> Result<(), Failure> {
@@ -37,7 +37,7 @@ pub fn run(
             ));
             return Ok(());
         }
-        let ended = child.try_wait().map_err(|error| Failure::new(Reason::Failed, error))?;
+        let ended = child.try_wait().map_err(|error| Failure::new(ExitReason::Failed, error))?;
         if let Some(status) = ended {
             return Err(failure_of(
                 status.code(),
@@ -46,7 +46,7 @@ pub fn run(
         }
         if Instant::now() >= deadline {
             return Err(Failure::new(
-                Reason::TimedOut,
+                ExitReason::TimedOut,
                 format!(
                     "the cluster is not ready after {} s; it is still starting in the background",
                     patience.as_secs()
@@ -70,7 +70,7 @@ fn spawn(
     arguments: impl Iterator<Item = OsString>,
 ) -> Result<Child, Failure> {
     let failed =
-        |error: std::io::Error| Failure::new(Reason::Failed, format!("cannot detach: {error}"));
+        |error: std::io::Error| Failure::new(ExitReason::Failed, format!("cannot detach: {error}"));
     let program = std::env::current_exe().map_err(failed)?;
     let log = fs::OpenOptions::new().create(true).append(true).open(log).map_err(failed)?;
     let errors = fs::File::create(errors).map_err(failed)?;
@@ -85,17 +85,22 @@ fn spawn(
         .map_err(failed)
 }
 
-fn ready(folder: &Folder, pid: u32) -> Result<Option<RunState>, Failure> {
+fn ready(folder: &ClusterDir, pid: u32) -> Result<Option<RunState>, Failure> {
     Ok(folder.run_state()?.filter(|run| run.pid == pid && run.ready))
 }
 
 /// Reconstructs the background process's failure from its exit code and standard error.
 fn failure_of(code: Option<i32>, printed: &str) -> Failure {
-    let reasons = [Reason::Usage, Reason::Unavailable, Reason::Precondition, Reason::TimedOut];
+    let reasons = [
+        ExitReason::Usage,
+        ExitReason::Unavailable,
+        ExitReason::Precondition,
+        ExitReason::TimedOut,
+    ];
     let reason = reasons
         .into_iter()
         .find(|reason| code == Some(i32::from(reason.code())))
-        .unwrap_or(Reason::Failed);
+        .unwrap_or(ExitReason::Failed);
     let text = printed.trim().strip_prefix("error: ").unwrap_or(printed.trim());
     match text.split_once("\n  hint: ") {
         Some((message, hint)) => Failure::new(reason, message).hint(hint),
@@ -112,10 +117,10 @@ mod tests {
 
     #[test]
     fn the_failure_of_the_background_is_told_as_it_was() {
-        let original = Failure::new(Reason::Unavailable, "no mariadbd").hint("install it");
+        let original = Failure::new(ExitReason::Unavailable, "no mariadbd").hint("install it");
         let told = failure_of(Some(4), &format!("{original}\n"));
         assert_eq!(told.reason, original.reason);
         assert_eq!(told.to_string(), original.to_string());
-        assert_eq!(failure_of(None, "").reason, Reason::Failed);
+        assert_eq!(failure_of(None, "").reason, ExitReason::Failed);
     }
 }

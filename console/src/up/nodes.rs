@@ -3,7 +3,7 @@
 
 use parking_lot::Mutex;
 use shardline_admin::{
-    exit::{Failure, Reason},
+    exit::{ExitReason, Failure},
     secret,
 };
 use shardline_api::{
@@ -19,7 +19,7 @@ use shardline_meta_client::MetaClient;
 use shardline_mysql::account::Account;
 use shardline_operations::Operations;
 use shardline_proxy::config::{ClientTls, ProxyConfig, ReadConsistency};
-use shardline_rebalancer::{Settings, driver::Driver};
+use shardline_rebalancer::{FlowSettings, driver::Driver};
 use shardline_wire::tls::Roots;
 use std::{
     future::Future,
@@ -36,12 +36,12 @@ const ADMIN_STOP: Duration = Duration::from_secs(2);
 pub const PROXY_STOP: Duration = Duration::from_secs(12);
 
 /// A group of essential tasks. Records the first failure.
-pub struct Parts {
+pub struct TaskGroup {
     tasks: Tasks,
     failure: Arc<Mutex<Option<Failure>>>,
 }
 
-impl Parts {
+impl TaskGroup {
     /// Creates an empty group.
     pub fn new(name: &'static str) -> Self {
         Self { tasks: Tasks::new(name, &Shutdown::new()), failure: Arc::default() }
@@ -65,7 +65,7 @@ impl Parts {
         self.tasks.spawn(name, Policy::Essential, async move {
             if let Err(error) = part.await {
                 let text = format!("{label}: {}", chain(&error));
-                failure.lock().get_or_insert_with(|| Failure::new(Reason::Failed, text));
+                failure.lock().get_or_insert_with(|| Failure::new(ExitReason::Failed, text));
             }
         });
     }
@@ -85,7 +85,7 @@ impl Parts {
     pub async fn failed(&self) -> Failure {
         self.tasks.shutdown().triggered().await;
         self.take_failure().unwrap_or_else(|| {
-            Failure::new(Reason::Failed, "a component exited unexpectedly; see the log")
+            Failure::new(ExitReason::Failed, "a component exited unexpectedly; see the log")
         })
     }
 
@@ -100,10 +100,13 @@ impl Parts {
 }
 
 /// Builds and runs a metadata node.
-pub async fn start_meta(parts: &Parts, config: shardline_meta::Config) -> Result<(), Failure> {
+pub async fn start_meta(parts: &TaskGroup, config: shardline_meta::Config) -> Result<(), Failure> {
     let id = config.node_id;
     let node = config.build().await.map_err(|error| {
-        Failure::new(Reason::Failed, format!("cannot start metadata node {id}: {}", chain(&error)))
+        Failure::new(
+            ExitReason::Failed,
+            format!("cannot start metadata node {id}: {}", chain(&error)),
+        )
     })?;
     parts.run(format!("metadata node {id}"), node.run(parts.shutdown().clone()));
     Ok(())
@@ -111,7 +114,7 @@ pub async fn start_meta(parts: &Parts, config: shardline_meta::Config) -> Result
 
 /// Settings of a process's HTTP port.
 #[derive(Clone, Debug)]
-pub struct Admin {
+pub struct AdminConfig {
     /// Listen address.
     pub listen: SocketAddr,
     /// TLS files; required on a non-loopback address.
@@ -122,8 +125,8 @@ pub struct Admin {
 
 /// Binds and serves the HTTP port of a process.
 pub async fn start_admin(
-    parts: &Parts,
-    wanted: &Admin,
+    parts: &TaskGroup,
+    wanted: &AdminConfig,
     readiness: Readiness,
     telemetry: Telemetry,
     operations: Option<Arc<Operations>>,
@@ -168,18 +171,18 @@ fn local_token(path: &std::path::Path) -> Result<secret::SecretHash, Failure> {
         Ok(token) if !token.trim().is_empty() => token.trim().to_owned(),
         Ok(_) => {
             return Err(Failure::new(
-                Reason::Usage,
+                ExitReason::Usage,
                 format!("token file {} is empty", path.display()),
             ));
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let token = format!("local_{}", secret::fresh()?);
+            let token = format!("local_{}", secret::generate()?);
             shardline_local::account::write_secret(path, &token)?;
             token
         }
         Err(error) => {
             let path = path.display();
-            return Err(Failure::new(Reason::Failed, format!("cannot read {path}: {error}")));
+            return Err(Failure::new(ExitReason::Failed, format!("cannot read {path}: {error}")));
         }
     };
     Ok(secret::hash(&token))
@@ -189,8 +192,9 @@ fn local_token(path: &std::path::Path) -> Result<secret::SecretHash, Failure> {
 /// signals its database servers.
 pub async fn stop_signal() -> Result<&'static str, Failure> {
     use tokio::signal::unix::{SignalKind, signal};
-    let failed =
-        |error| Failure::new(Reason::Failed, format!("cannot install signal handlers: {error}"));
+    let failed = |error| {
+        Failure::new(ExitReason::Failed, format!("cannot install signal handlers: {error}"))
+    };
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let name = tokio::select! {
@@ -215,7 +219,7 @@ pub async fn stop_signal() -> Result<&'static str, Failure> {
 pub fn roots(path: &Path) -> Result<Roots, Failure> {
     let wrong = |why: String| {
         Failure::new(
-            Reason::Usage,
+            ExitReason::Usage,
             format!("cannot load CA certificates from {}: {why}", path.display()),
         )
     };
@@ -225,7 +229,7 @@ pub fn roots(path: &Path) -> Result<Roots, Failure> {
 
 /// Builds and runs a proxy on the `data` runtime, and starts the cluster's background services.
 pub async fn start_proxy(
-    parts: &Parts,
+    parts: &TaskGroup,
     mut config: ProxyConfig,
     meta: Arc<MetaClient>,
     data: &tokio::runtime::Handle,
@@ -246,15 +250,16 @@ pub async fn start_proxy(
     }
     config.operations = Some(operations.clone());
     let built = data.spawn(config.build(meta)).await;
-    let proxy = built.map_err(|error| Failure::new(Reason::Failed, error))?.map_err(|error| {
-        Failure::new(
-            Reason::Failed,
-            format!("cannot start the proxy on {listen}: {}", chain(&error)),
-        )
-    })?;
-    let driver = Driver::new(jobs, account, Settings::default(), proxy.incarnation());
+    let proxy =
+        built.map_err(|error| Failure::new(ExitReason::Failed, error))?.map_err(|error| {
+            Failure::new(
+                ExitReason::Failed,
+                format!("cannot start the proxy on {listen}: {}", chain(&error)),
+            )
+        })?;
+    let driver = Driver::new(jobs, account, FlowSettings::default(), proxy.incarnation());
     operations.set_driver(driver.clone());
-    operations.set_inside(proxy.inside());
+    operations.set_proxy_handle(proxy.inside());
     supervisor.set_incarnation(proxy.incarnation());
     parts.keep_running("supervisor", move |stop| supervisor.clone().run(stop));
     if let Some(collector) = traces_to {
@@ -266,8 +271,8 @@ pub async fn start_proxy(
     let [journal, alarms, backups, archive] = [(); 4].map(|()| operations.clone());
     parts.keep_running("journal", move |stop| journal.clone().run(stop));
     parts.keep_running("alarms", move |stop| alarms.monitoring.clone().watch_alarms(stop));
-    parts.keep_running("backups", move |stop| backups.clone().keep_schedules(stop));
-    parts.keep_running("archive", move |stop| archive.recovery.clone().keep_archive(stop));
+    parts.keep_running("backups", move |stop| backups.clone().run_schedules(stop));
+    parts.keep_running("archive", move |stop| archive.recovery.clone().run_archiver(stop));
     parts.keep_running("jobs", move |stop| driver.clone().run(stop));
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));

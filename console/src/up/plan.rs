@@ -1,11 +1,11 @@
 //! Decides the shards and ports for a run of `up`. A new cluster follows the command line and
 //! `cluster.yaml`; an existing one follows the state in its directory.
 
-use shardline_admin::exit::{Failure, Reason};
+use shardline_admin::exit::{ExitReason, Failure};
 use shardline_config::{ClusterFile, Seed, seed};
 use shardline_local::{
-    directory::{Folder, FolderState, LocalReplica, LocalShard, first_server_port},
-    ports::{HeldPorts, SHARD_PORT, WantedPort},
+    directory::{ClusterDir, ClusterDirState, LocalReplica, LocalShard, first_server_port},
+    ports::{PortRequest, ReservedPorts, SHARD_PORT},
     settings::ServerTuning,
 };
 
@@ -20,7 +20,7 @@ const COMPUTE: u32 = 1;
 
 /// The cluster options given on the command line. `None` means that an option was omitted.
 #[derive(Clone, Debug)]
-pub struct Wishes {
+pub struct UpOptions {
     /// Number of shards.
     pub shards: Option<u32>,
     /// Port for MySQL clients.
@@ -42,22 +42,23 @@ pub struct Wishes {
 /// Decides the shards and reserves their ports. An unrelated process may still take a port before
 /// it is bound, in which case binding reports the error.
 pub fn decide(
-    wishes: &Wishes,
+    wishes: &UpOptions,
     file: Option<&ClusterFile>,
-    folder: &Folder,
-    old: Option<FolderState>,
-    held: &mut HeldPorts,
-) -> Result<FolderState, Failure> {
+    folder: &ClusterDir,
+    old: Option<ClusterDirState>,
+    held: &mut ReservedPorts,
+) -> Result<ClusterDirState, Failure> {
     let declared = match file {
         Some(file) => file.local_shards().map_err(|fault| {
-            Failure::new(Reason::Usage, format!("cluster.yaml: {}", fault.message))
+            Failure::new(ExitReason::Usage, format!("cluster.yaml: {}", fault.message))
         })?,
         None => None,
     };
     let local = file.map(|file| &file.local);
-    let count = agreed("--shards", wishes.shards, declared)?;
-    let replicas = agreed("--replicas", wishes.replicas, local.and_then(|local| local.replicas))?;
-    let compute = agreed("--compute", wishes.compute, local.and_then(|local| local.compute))?;
+    let count = merge_option("--shards", wishes.shards, declared)?;
+    let replicas =
+        merge_option("--replicas", wishes.replicas, local.and_then(|local| local.replicas))?;
+    let compute = merge_option("--compute", wishes.compute, local.and_then(|local| local.compute))?;
     let mut state = match old {
         Some(state) => {
             refuse_other_count(count, &state)?;
@@ -67,7 +68,7 @@ pub fn decide(
         }
         None => {
             if ![1, 3].contains(&wishes.meta_nodes) {
-                return Err(Failure::new(Reason::Usage, "--meta-nodes must be 1 or 3"));
+                return Err(Failure::new(ExitReason::Usage, "--meta-nodes must be 1 or 3"));
             }
             let name = file.map_or("shardline", ClusterFile::name);
             let mut state = folder.new_state(name);
@@ -102,10 +103,14 @@ pub fn decide(
 }
 
 /// Combines a flag with the cluster file's value, and fails if they conflict.
-fn agreed(name: &str, flag: Option<u32>, declared: Option<u32>) -> Result<Option<u32>, Failure> {
+fn merge_option(
+    name: &str,
+    flag: Option<u32>,
+    declared: Option<u32>,
+) -> Result<Option<u32>, Failure> {
     match (flag, declared) {
         (Some(flag), Some(declared)) if flag != declared => Err(Failure::new(
-            Reason::Usage,
+            ExitReason::Usage,
             format!(
                 "{name} is {flag}, but the cluster file specifies {declared}; remove one of them"
             ),
@@ -122,11 +127,11 @@ fn names(shards: u32, compute: u32) -> Vec<(String, bool)> {
     named('s', shards, false).chain(named('c', compute, true)).collect()
 }
 
-fn refuse_other_count(count: Option<u32>, state: &FolderState) -> Result<(), Failure> {
-    let has = state.for_rows().len();
+fn refuse_other_count(count: Option<u32>, state: &ClusterDirState) -> Result<(), Failure> {
+    let has = state.data_shard_names().len();
     match count {
         Some(count) if count as usize != has => Err(Failure::new(
-            Reason::Precondition,
+            ExitReason::Precondition,
             format!("this cluster has {has} shards, not {count}"),
         )
         .hint("start it without --shards, or create another cluster with --dir")),
@@ -134,11 +139,11 @@ fn refuse_other_count(count: Option<u32>, state: &FolderState) -> Result<(), Fai
     }
 }
 
-fn refuse_other_compute(wanted: Option<u32>, state: &FolderState) -> Result<(), Failure> {
+fn refuse_other_compute(wanted: Option<u32>, state: &ClusterDirState) -> Result<(), Failure> {
     let has = state.shards.iter().filter(|shard| shard.computes).count();
     match wanted {
         Some(wanted) if wanted as usize != has => Err(Failure::new(
-            Reason::Precondition,
+            ExitReason::Precondition,
             format!("this cluster has {has} compute nodes, not {wanted}"),
         )
         .hint(
@@ -148,12 +153,12 @@ fn refuse_other_compute(wanted: Option<u32>, state: &FolderState) -> Result<(), 
     }
 }
 
-fn refuse_other_replicas(wanted: Option<u32>, state: &FolderState) -> Result<(), Failure> {
+fn refuse_other_replicas(wanted: Option<u32>, state: &ClusterDirState) -> Result<(), Failure> {
     let differs =
         |shard: &&LocalShard| wanted.is_some_and(|wanted| shard.replicas.len() != wanted as usize);
     match state.shards.iter().filter(|shard| !shard.computes).find(differs) {
         Some(shard) => Err(Failure::new(
-            Reason::Precondition,
+            ExitReason::Precondition,
             format!(
                 "shard {} has {} replicas, which differs from the requested number",
                 shard.name,
@@ -165,7 +170,7 @@ fn refuse_other_replicas(wanted: Option<u32>, state: &FolderState) -> Result<(),
     }
 }
 
-fn add_replicas(state: &mut FolderState, count: u32) {
+fn add_replicas(state: &mut ClusterDirState, count: u32) {
     let (mut server_id, port) = (state.free_server_id(), first_server_port(state));
     for shard in state.shards.iter_mut().filter(|shard| !shard.computes) {
         for number in 1..=count {
@@ -179,22 +184,22 @@ fn add_replicas(state: &mut FolderState, count: u32) {
 /// Replaces every port that is in use, except ports that the user specified and those of an
 /// existing cluster's metadata nodes, which identify each other by address.
 fn choose_ports(
-    wishes: &Wishes,
-    state: &mut FolderState,
-    held: &mut HeldPorts,
+    wishes: &UpOptions,
+    state: &mut ClusterDirState,
+    held: &mut ReservedPorts,
 ) -> Result<(), Failure> {
-    let mut choose = |wanted: WantedPort| held.choose(wanted);
-    state.sql_port = choose(WantedPort::new(wishes.sql_port, state.sql_port))?;
-    state.console_port = choose(WantedPort::new(wishes.console_port, state.console_port))?;
+    let mut choose = |wanted: PortRequest| held.choose(wanted);
+    state.sql_port = choose(PortRequest::new(wishes.sql_port, state.sql_port))?;
+    state.console_port = choose(PortRequest::new(wishes.console_port, state.console_port))?;
     let known = state.progress.seeded;
     for port in &mut state.meta_ports {
-        *port = choose(WantedPort { port: *port, pinned: known })?;
+        *port = choose(PortRequest { port: *port, pinned: known })?;
     }
     for shard in &mut state.shards {
-        shard.port = choose(WantedPort { port: shard.port, pinned: false })?;
+        shard.port = choose(PortRequest { port: shard.port, pinned: false })?;
     }
     for replica in state.shards.iter_mut().flat_map(|shard| &mut shard.replicas) {
-        replica.port = choose(WantedPort { port: replica.port, pinned: false })?;
+        replica.port = choose(PortRequest { port: replica.port, pinned: false })?;
     }
     Ok(())
 }
@@ -213,8 +218,8 @@ pub fn tuning(file: Option<&ClusterFile>) -> ServerTuning {
 /// Builds the catalog seed, which excludes databases and tables.
 pub fn seed(
     file: Option<&ClusterFile>,
-    folder: &Folder,
-    state: &FolderState,
+    folder: &ClusterDir,
+    state: &ClusterDirState,
 ) -> Result<Seed, Failure> {
     let sockets = folder.socket_folder(state)?;
     let address = |name: &str, port: u16| shardline_model::catalog::ServerAddress {
@@ -235,7 +240,7 @@ pub fn seed(
         computes: shard.computes,
     };
     let rules = file
-        .map(|file| seed::rules(file).map_err(|message| Failure::new(Reason::Usage, message)))
+        .map(|file| seed::rules(file).map_err(|message| Failure::new(ExitReason::Usage, message)))
         .transpose()?;
     let mut users = file.map(seed::users).unwrap_or_default();
     if users.is_empty() && !state.progress.seeded {
@@ -262,8 +267,8 @@ pub fn seed(
 mod tests {
     use super::*;
 
-    fn wishes() -> Wishes {
-        Wishes {
+    fn wishes() -> UpOptions {
+        UpOptions {
             shards: None,
             sql_port: None,
             console_port: None,
@@ -275,10 +280,13 @@ mod tests {
         }
     }
 
-    fn decided(wishes: &Wishes, old: Option<FolderState>) -> Result<FolderState, Failure> {
+    fn decided(
+        wishes: &UpOptions,
+        old: Option<ClusterDirState>,
+    ) -> Result<ClusterDirState, Failure> {
         let parent = tempfile::tempdir().expect("tempdir");
-        let folder = Folder::open_or_take(parent.path()).expect("taken");
-        decide(wishes, None, &folder, old, &mut HeldPorts::default())
+        let folder = ClusterDir::open_or_take(parent.path()).expect("taken");
+        decide(wishes, None, &folder, old, &mut ReservedPorts::default())
     }
 
     #[test]
@@ -289,27 +297,27 @@ mod tests {
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 7);
-        assert_eq!(state.for_rows(), ["s1", "s2", "s3"]);
+        assert_eq!(state.data_shard_names(), ["s1", "s2", "s3"]);
         assert!(state.shards[3].name == "c1" && state.shards[3].computes);
     }
 
     #[test]
     fn an_old_cluster_keeps_its_shards() {
-        let old = decided(&Wishes { shards: Some(2), ..wishes() }, None).expect("decided");
+        let old = decided(&UpOptions { shards: Some(2), ..wishes() }, None).expect("decided");
         let again = decided(&wishes(), Some(old.clone())).expect("decided");
-        assert_eq!(again.for_rows().len(), 2);
-        let refused = decided(&Wishes { shards: Some(5), ..wishes() }, Some(old));
-        assert_eq!(refused.expect_err("another count").reason, Reason::Precondition);
+        assert_eq!(again.data_shard_names().len(), 2);
+        let refused = decided(&UpOptions { shards: Some(5), ..wishes() }, Some(old));
+        assert_eq!(refused.expect_err("another count").reason, ExitReason::Precondition);
     }
 
     #[test]
     fn a_file_that_contradicts_a_flag_is_refused() {
         let file = shardline_config::parse("apiVersion: shardline/v1\nshards: 4\n", |_| None);
         let parent = tempfile::tempdir().expect("tempdir");
-        let folder = Folder::open_or_take(parent.path()).expect("taken");
-        let flag = Wishes { shards: Some(2), ..wishes() };
+        let folder = ClusterDir::open_or_take(parent.path()).expect("taken");
+        let flag = UpOptions { shards: Some(2), ..wishes() };
         let refused =
-            decide(&flag, Some(&file.expect("good")), &folder, None, &mut HeldPorts::default());
-        assert_eq!(refused.expect_err("contradiction").reason, Reason::Usage);
+            decide(&flag, Some(&file.expect("good")), &folder, None, &mut ReservedPorts::default());
+        assert_eq!(refused.expect_err("contradiction").reason, ExitReason::Usage);
     }
 }

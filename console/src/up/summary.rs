@@ -1,9 +1,9 @@
 //! The startup summary of a local cluster, with commands that are ready to paste.
 
-use shardline_local::directory::{Folder, RunState};
+use shardline_local::directory::{ClusterDir, RunState};
 
 /// Formats the summary. `link` is a one-time console login token, if there is one.
-pub fn lines(folder: &Folder, run: &RunState, link: Option<&str>) -> String {
+pub fn lines(folder: &ClusterDir, run: &RunState, link: Option<&str>) -> String {
     let dir = folder.root().display();
     let RunState { sql_port, console_port, pid, .. } = run;
     let database = if run.demo { " bank" } else { "" };

@@ -2,7 +2,9 @@
 //! signed by the cluster's own CA, whose certificate (`tls/ca.pem`) clients can trust.
 
 use shardline_admin::exit::Failure;
-use shardline_local::{account::write_secret, certificates::Authority, directory::Folder};
+use shardline_local::{
+    account::write_secret, certificates::CertificateAuthority, directory::ClusterDir,
+};
 use std::{fs, path::PathBuf};
 
 /// Paths of a local cluster's TLS files.
@@ -17,7 +19,7 @@ pub struct TlsPaths {
 }
 
 /// Returns the paths of the directory's TLS files, generating the files if necessary.
-pub fn load_or_create(folder: &Folder) -> Result<TlsPaths, Failure> {
+pub fn load_or_create(folder: &ClusterDir) -> Result<TlsPaths, Failure> {
     let dir = folder.path("tls");
     let paths = TlsPaths {
         authority: dir.join("ca.pem"),
@@ -28,7 +30,7 @@ pub fn load_or_create(folder: &Folder) -> Result<TlsPaths, Failure> {
     if paths.key.is_file() {
         return Ok(paths);
     }
-    let authority = Authority::generate()?;
+    let authority = CertificateAuthority::generate()?;
     let made = authority.sign(&["localhost", "127.0.0.1", "::1"].map(str::to_owned))?;
     fs::create_dir_all(&dir).map_err(shardline_local::LocalError::file("create", &dir))?;
     write_secret(&paths.authority, &authority.certificate)?;
@@ -44,7 +46,7 @@ mod tests {
     #[test]
     fn a_certificate_is_made_once() {
         let parent = tempfile::tempdir().expect("tempdir");
-        let folder = Folder::open_or_take(parent.path()).expect("taken");
+        let folder = ClusterDir::open_or_take(parent.path()).expect("taken");
         let paths = load_or_create(&folder).expect("made");
         let first = fs::read_to_string(&paths.certificate).expect("file");
         assert!(first.starts_with("-----BEGIN CERTIFICATE-----"));

@@ -34,7 +34,7 @@ pub struct FaultPlan(Vec<Point>);
 
 impl FaultPlan {
     /// Reads the plan from an environment variable. An invalid value is logged and ignored.
-    pub fn of_environment(variable: &'static str) -> Self {
+    pub fn from_environment(variable: &'static str) -> Self {
         let text = std::env::var(variable).unwrap_or_default();
         Self::parse(&text).unwrap_or_else(|part| {
             tracing::error!(variable, part, "invalid fault specification; no fault point is set");

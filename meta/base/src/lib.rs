@@ -20,7 +20,7 @@ pub use clock::{Clock, ManualClock, SystemClock, unix_s};
 pub use error::chain;
 #[cfg(feature = "fault-points")]
 pub use fault::FaultPlan;
-pub use restart::{TaskPanic, last_panic, restarting};
+pub use restart::{TaskPanic, last_panic, run_restarting};
 pub use shutdown::Shutdown;
 pub use tasks::{Policy, Tasks};
 pub use telemetry::{LogFormat, Telemetry, TelemetryConfig, TelemetryError};

@@ -36,7 +36,7 @@ pub(crate) fn record(description: String) {
 
 /// Runs the future that `start` returns, and a new one after each panic, until one completes or
 /// `stop` is triggered.
-pub async fn restarting<F>(name: &str, stop: Shutdown, mut start: impl FnMut() -> F)
+pub async fn run_restarting<F>(name: &str, stop: Shutdown, mut start: impl FnMut() -> F)
 where
     F: Future<Output = ()>,
 {
@@ -78,7 +78,7 @@ mod tests {
             let is_last = starts == 3;
             async move { assert!(is_last, "on purpose") }
         };
-        restarting("test", Shutdown::new(), start).await;
+        run_restarting("test", Shutdown::new(), start).await;
         assert_eq!(starts, 3);
         assert!(last_panic().is_some_and(|panic| panic.count >= 2));
     }

@@ -27,11 +27,11 @@ struct Group {
     name: &'static str,
     shutdown: Shutdown,
     tracker: TaskTracker,
-    running: Mutex<Running>,
+    running: Mutex<TaskRegistry>,
 }
 
 #[derive(Debug, Default)]
-struct Running {
+struct TaskRegistry {
     next: u64,
     /// The handle is `None` between spawning the task and storing its handle.
     tasks: BTreeMap<u64, (Cow<'static, str>, Option<AbortHandle>)>,
@@ -73,7 +73,7 @@ impl Tasks {
         F: Future<Output = ()> + Send + 'static,
     {
         let stop = self.shutdown().clone();
-        let work = crate::restarting(name, stop.clone(), move || start(stop.clone()));
+        let work = crate::run_restarting(name, stop.clone(), move || start(stop.clone()));
         self.spawn(name, Policy::Essential, work);
     }
 
@@ -88,7 +88,7 @@ impl Tasks {
         F: Future<Output = ()> + Send + 'static,
     {
         let id = self.group.register(name.into());
-        let ending = Ending { group: self.group.clone(), id, policy, finished: false };
+        let ending = TaskGuard { group: self.group.clone(), id, policy, finished: false };
         // Boxed, because the async block would otherwise reserve space for the future twice.
         let work = Box::pin(work);
         let task = async move {
@@ -162,20 +162,20 @@ impl Group {
 }
 
 /// Drop guard that runs when a task completes, panics or is aborted.
-struct Ending {
+struct TaskGuard {
     group: Arc<Group>,
     id: u64,
     policy: Policy,
     finished: bool,
 }
 
-impl Ending {
+impl TaskGuard {
     fn finish(mut self) {
         self.finished = true;
     }
 }
 
-impl Drop for Ending {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         let entry = self.group.running.lock().tasks.remove(&self.id);
         let task = entry.map(|(name, _)| name).unwrap_or_default();

@@ -49,7 +49,7 @@ enum AttemptError {
     Timeout { endpoint: String },
 }
 
-pub(crate) struct Answer {
+pub(crate) struct CallResponse {
     pub(crate) response: Response,
     pub(crate) attempts: u32,
 }
@@ -73,7 +73,7 @@ impl Caller {
         &self,
         operation: &'static str,
         request: &Request,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let limit = Duration::from_millis(self.config.timing.call_timeout_ms);
         self.call_within(operation, request, limit).await
     }
@@ -84,7 +84,7 @@ impl Caller {
         operation: &'static str,
         request: &Request,
         limit: Duration,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let last = Mutex::new(String::from("no attempt was made"));
         let asking = self.ask_until_answered(operation, request, &last);
         match self.shutdown.or(tokio::time::timeout(limit, asking)).await {
@@ -104,7 +104,7 @@ impl Caller {
         operation: &'static str,
         request: &Request,
         last: &Mutex<String>,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         // The semaphore is never closed.
         let _permit = self.permits.acquire().await;
         let mut backoff = self.config.timing.backoff.build();
@@ -131,7 +131,7 @@ impl Caller {
                 }
                 Ok(response) => {
                     self.set_leader(Some(endpoint));
-                    return Ok(Answer { response, attempts });
+                    return Ok(CallResponse { response, attempts });
                 }
                 Err(AttemptError::Frame {
                     source: source @ FrameError::PeerTooOld { .. }, ..

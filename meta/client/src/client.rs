@@ -5,7 +5,7 @@ use crate::{
     ProxyLease, ProxyRegistration, ReserveError,
     caller::Caller,
     lease,
-    note::LeaseNote,
+    lease_file::LeaseFile,
     rpc::{Request, RequestId, Response},
     watcher::Watcher,
 };
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_model::{
     catalog::Catalog,
-    change::{Applied, Change},
+    change::{Change, ChangeResult},
     id::{Epoch, Incarnation, TableId},
     version::{ClusterVersion, Requires},
 };
@@ -32,13 +32,13 @@ use tokio::{runtime::Handle, sync::watch};
 
 /// A process's connection to the metadata service. Dropping it stops its tasks.
 pub struct MetaClient {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
     tasks: Tasks,
     /// The runtime that called `connect`. All background tasks run on it.
     runtime: Handle,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct ClientState {
     pub(crate) caller: Caller,
     catalog: ArcSwap<Catalog>,
     /// Catalogs that may be in use: the newest, and older ones that are still referenced.
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     client: u64,
     next_request: AtomicU64,
     /// The lease file. `None` if not configured, or if it cannot be opened and locked.
-    pub(crate) note: Mutex<Option<LeaseNote>>,
+    pub(crate) note: Mutex<Option<LeaseFile>>,
 }
 
 impl MetaClient {
@@ -68,12 +68,12 @@ impl MetaClient {
         let connector = connector.map_err(ConnectError::Tls)?;
         let tasks = Tasks::new("meta client", shutdown);
         let note = config.lease_file.as_deref().and_then(|path| {
-            let taken = LeaseNote::take(path);
+            let taken = LeaseFile::take(path);
             let tell =
                 |error| tracing::warn!(path = %path.display(), %error, "cannot use the lease file");
             taken.map_err(tell).ok()
         });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ClientState {
             caller: Caller::new(config, connector, tasks.shutdown().clone()),
             catalog: ArcSwap::from_pointee(Catalog::default()),
             in_use: Mutex::default(),
@@ -123,7 +123,7 @@ impl MetaClient {
     /// [`MetaClient::catalog`] includes it.
     ///
     /// After [`CallError::Unavailable`] the outcome is unknown; check a later catalog.
-    pub async fn propose(&self, change: Change) -> Result<Applied, ProposeError> {
+    pub async fn propose(&self, change: Change) -> Result<ChangeResult, ProposeError> {
         let deadline = self.shared.caller.deadline();
         let change = Arc::new(change);
         loop {
@@ -138,13 +138,13 @@ impl MetaClient {
             let answer = self.shared.caller.call_within(operation, &request, limit).await?;
             match answer.response {
                 Response::Applied { epoch, applied } => {
-                    self.wait_until_here(epoch, deadline).await?;
+                    self.wait_for_epoch(epoch, deadline).await?;
                     return Ok(applied);
                 }
                 Response::Rejected(error) => return Err(ProposeError::Rejected(error)),
                 // The only attempt was not applied: the local catalog is too stale.
                 Response::Forgotten { epoch } if answer.attempts == 1 && epoch > base => {
-                    self.wait_until_here(epoch, deadline).await?;
+                    self.wait_for_epoch(epoch, deadline).await?;
                 }
                 Response::Forgotten { .. } => return Err(ProposeError::OutcomeForgotten),
                 other => return Err(self.unexpected(operation, &other).into()),
@@ -214,13 +214,13 @@ impl MetaClient {
     pub async fn cluster_status(&self) -> Result<ClusterStatus, CallError> {
         let operation = "read the status of the metadata service";
         match self.shared.caller.call(operation, &Request::ClusterStatus).await?.response {
-            Response::Status(status) => Ok(self.leaders_view(*status).await),
+            Response::Status(status) => Ok(self.fetch_leader_status(*status).await),
             other => Err(self.unexpected(operation, &other)),
         }
     }
 
     /// Queries the leader named in `seen`, which alone reports replication and renewals.
-    async fn leaders_view(&self, seen: ClusterStatus) -> ClusterStatus {
+    async fn fetch_leader_status(&self, seen: ClusterStatus) -> ClusterStatus {
         let leader = seen.nodes.iter().find(|node| Some(node.id) == seen.leader);
         self.shared.caller.set_leader(leader.map(|leader| leader.address.clone()));
         self.shared.caller.learn(&seen);
@@ -265,7 +265,7 @@ impl MetaClient {
         let (deadline, operation) = (self.shared.caller.deadline(), "bootstrap the catalog");
         let request = Request::Plant { catalog, ended };
         match self.shared.caller.call(operation, &request).await?.response {
-            Response::Planted { epoch } => self.wait_until_here(epoch, deadline).await,
+            Response::Planted { epoch } => self.wait_for_epoch(epoch, deadline).await,
             Response::Rejected(error) => Err(ProposeError::Rejected(error)),
             other => Err(self.unexpected(operation, &other).into()),
         }
@@ -288,7 +288,7 @@ impl MetaClient {
         self.tasks.stop().await;
     }
 
-    async fn wait_until_here(&self, epoch: Epoch, deadline: Instant) -> Result<(), ProposeError> {
+    async fn wait_for_epoch(&self, epoch: Epoch, deadline: Instant) -> Result<(), ProposeError> {
         let waited_ms = deadline.saturating_duration_since(Instant::now()).as_millis() as u64;
         if self.shared.wait_for(epoch, deadline).await {
             return Ok(());
@@ -301,7 +301,7 @@ impl MetaClient {
     }
 }
 
-impl Shared {
+impl ClientState {
     /// Installs a new current catalog, and only then notifies subscribers of its epoch.
     pub(crate) fn publish(&self, catalog: Arc<Catalog>) {
         let epoch = catalog.epoch;

@@ -4,8 +4,8 @@
 
 use crate::{
     CallError, LeaseError, ProxyRegistration,
-    client::Shared,
-    note::LeaseNote,
+    client::ClientState,
+    lease_file::LeaseFile,
     rpc::{LeaseInstance, LeaseRefusal, ProxyLoad, Request, Response},
 };
 use parking_lot::Mutex;
@@ -34,13 +34,13 @@ const END_LIMIT: Duration = Duration::from_secs(2);
 /// A lease on a proxy id, owned by this process while [`ProxyLease::valid`] is true. Dropping it
 /// releases the id in the background; [`ProxyLease::release`] also waits.
 pub struct ProxyLease {
-    holding: Arc<Holding>,
+    holding: Arc<LeaseState>,
     /// Stops the renewal task.
     stop: Shutdown,
     released: watch::Receiver<bool>,
 }
 
-struct Holding {
+struct LeaseState {
     proxy: ProxyId,
     incarnation: Incarnation,
     instance: LeaseInstance,
@@ -138,7 +138,7 @@ impl Drop for ProxyLease {
     }
 }
 
-impl Holding {
+impl LeaseState {
     #[inline]
     fn remaining(&self) -> Duration {
         if self.ended.load(Ordering::Acquire) {
@@ -161,13 +161,13 @@ impl Holding {
 
 /// Acquires a lease, starts renewing it, and waits for the minimum epoch that it requires.
 pub(crate) async fn acquire(
-    shared: &Arc<Shared>,
+    shared: &Arc<ClientState>,
     tasks: &Tasks,
     runtime: &Handle,
     registration: ProxyRegistration,
 ) -> Result<ProxyLease, LeaseError> {
     end_predecessor(shared).await;
-    let grant = ask(shared, registration).await?;
+    let grant = request_grant(shared, registration).await?;
     if let Some(note) = shared.note.lock().as_mut()
         && let Err(error) = note.write(grant.proxy, grant.instance)
     {
@@ -188,8 +188,8 @@ pub(crate) async fn acquire(
 }
 
 /// Ends the lease of the dead process that last held the lease file.
-async fn end_predecessor(shared: &Shared) {
-    let known = shared.note.lock().as_mut().and_then(LeaseNote::read);
+async fn end_predecessor(shared: &ClientState) {
+    let known = shared.note.lock().as_mut().and_then(LeaseFile::read);
     let Some((proxy, instance)) = known else { return };
     let request = Request::EndLease { proxy, instance };
     let ended = shared.caller.call_within("end the predecessor's lease", &request, END_LIMIT).await;
@@ -208,7 +208,10 @@ struct Grant {
     sent: Instant,
 }
 
-async fn ask(shared: &Shared, registration: ProxyRegistration) -> Result<Grant, LeaseError> {
+async fn request_grant(
+    shared: &ClientState,
+    registration: ProxyRegistration,
+) -> Result<Grant, LeaseError> {
     let operation = "acquire a proxy lease";
     let instance = random_instance();
     let request = Request::GrantLease { instance, registration };
@@ -230,9 +233,9 @@ async fn ask(shared: &Shared, registration: ProxyRegistration) -> Result<Grant, 
 }
 
 /// Starts the renewal task.
-fn hold(shared: &Arc<Shared>, tasks: &Tasks, runtime: &Handle, grant: &Grant) -> ProxyLease {
+fn hold(shared: &Arc<ClientState>, tasks: &Tasks, runtime: &Handle, grant: &Grant) -> ProxyLease {
     let Grant { proxy, incarnation, instance, ttl, sent, .. } = *grant;
-    let holding = Arc::new(Holding {
+    let holding = Arc::new(LeaseState {
         proxy,
         incarnation,
         instance,
@@ -247,7 +250,7 @@ fn hold(shared: &Arc<Shared>, tasks: &Tasks, runtime: &Handle, grant: &Grant) ->
     });
     let stop = tasks.shutdown().child();
     let (done, released) = watch::channel(false);
-    let renewal = Renewal { shared: shared.clone(), holding: holding.clone(), ttl };
+    let renewal = RenewalTask { shared: shared.clone(), holding: holding.clone(), ttl };
     let until = stop.clone();
     // Load on the caller's runtime must not delay renewals.
     let _on_clients_runtime = runtime.enter();
@@ -258,13 +261,13 @@ fn hold(shared: &Arc<Shared>, tasks: &Tasks, runtime: &Handle, grant: &Grant) ->
     ProxyLease { holding, stop, released }
 }
 
-struct Renewal {
-    shared: Arc<Shared>,
-    holding: Arc<Holding>,
+struct RenewalTask {
+    shared: Arc<ClientState>,
+    holding: Arc<LeaseState>,
     ttl: Duration,
 }
 
-impl Renewal {
+impl RenewalTask {
     async fn run(self, stop: Shutdown) {
         if stop.or(self.renew_until_lost()).await.is_some() {
             self.holding.end();

@@ -13,15 +13,15 @@ mod config;
 mod error;
 pub mod frame;
 mod lease;
-mod note;
+mod lease_file;
 mod replica;
 pub mod rpc;
 pub mod tls;
 pub mod transport;
 mod watcher;
 
-pub mod difference;
 pub mod job;
+pub mod mismatch;
 pub mod panic;
 
 pub use client::MetaClient;

@@ -5,7 +5,7 @@ use shardline_model::{catalog::Catalog, id::Epoch, version::ClusterVersion};
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
-pub(crate) struct Replica {
+pub(crate) struct CatalogReplica {
     catalog: Option<Arc<Catalog>>,
     /// Snapshot chunks received so far.
     parts: Vec<u8>,
@@ -13,7 +13,7 @@ pub(crate) struct Replica {
 
 /// The effect of one watch event.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum ReplicaUpdate {
     /// The event produced a new catalog.
     Advanced(Arc<Catalog>),
     /// The catalog is unchanged.
@@ -24,7 +24,7 @@ pub(crate) enum Step {
 
 /// The stream does not continue from the local catalog, so a snapshot is required.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Gap {
+pub(crate) enum StreamGap {
     #[error("received epoch {got}, which does not follow the local epoch {have:?}")]
     Epoch { have: Option<Epoch>, got: Epoch },
     #[error("cannot apply the change for epoch {epoch} to the local catalog: {reason}")]
@@ -35,7 +35,7 @@ pub(crate) enum Gap {
     Undecodable { reason: String },
 }
 
-impl Replica {
+impl CatalogReplica {
     /// Returns the epoch to resume from; `None` if a snapshot is required.
     pub(crate) fn epoch(&self) -> Option<Epoch> {
         self.catalog.as_ref().map(|catalog| catalog.epoch)
@@ -52,25 +52,27 @@ impl Replica {
     }
 
     /// Applies one event.
-    pub(crate) fn step(&mut self, event: WatchEvent) -> Result<Step, Gap> {
+    pub(crate) fn step(&mut self, event: WatchEvent) -> Result<ReplicaUpdate, StreamGap> {
         match event {
             WatchEvent::Snapshot { part, remaining_bytes, version } => {
                 self.part(&part, remaining_bytes, version)
             }
             WatchEvent::Change { epoch, change } => {
-                let gap = || Gap::Epoch { have: self.epoch(), got: epoch };
+                let gap = || StreamGap::Epoch { have: self.epoch(), got: epoch };
                 let old = self.catalog.as_ref().ok_or_else(gap)?;
                 if old.epoch.0.checked_add(1) != Some(epoch.0) {
                     return Err(gap());
                 }
                 let mut new = Catalog::clone(old);
                 new.apply(&change)
-                    .map_err(|error| Gap::Change { epoch, reason: error.to_string() })?;
+                    .map_err(|error| StreamGap::Change { epoch, reason: error.to_string() })?;
                 Ok(self.advance(new))
             }
-            WatchEvent::Alive { epoch } if self.epoch() == Some(epoch) => Ok(Step::Unchanged),
-            WatchEvent::Alive { epoch } => Err(Gap::Epoch { have: self.epoch(), got: epoch }),
-            WatchEvent::Moved { leader } => Ok(Step::Moved(leader)),
+            WatchEvent::Alive { epoch } if self.epoch() == Some(epoch) => {
+                Ok(ReplicaUpdate::Unchanged)
+            }
+            WatchEvent::Alive { epoch } => Err(StreamGap::Epoch { have: self.epoch(), got: epoch }),
+            WatchEvent::Moved { leader } => Ok(ReplicaUpdate::Moved(leader)),
         }
     }
 
@@ -79,25 +81,26 @@ impl Replica {
         part: &[u8],
         remaining_bytes: u64,
         version: ClusterVersion,
-    ) -> Result<Step, Gap> {
+    ) -> Result<ReplicaUpdate, StreamGap> {
         let bytes = (self.parts.len() as u64 + part.len() as u64).saturating_add(remaining_bytes);
         if bytes > frame::SNAPSHOT_BYTES_MAX {
-            return Err(Gap::TooLong { bytes });
+            return Err(StreamGap::TooLong { bytes });
         }
         self.parts.extend_from_slice(part);
         if remaining_bytes > 0 {
-            return Ok(Step::Unchanged);
+            return Ok(ReplicaUpdate::Unchanged);
         }
         let whole = std::mem::take(&mut self.parts);
-        let catalog = Catalog::decode(version, &whole)
-            .map_err(|error| Gap::Undecodable { reason: crate::caller::error_chain(&error) })?;
+        let catalog = Catalog::decode(version, &whole).map_err(|error| StreamGap::Undecodable {
+            reason: crate::caller::error_chain(&error),
+        })?;
         Ok(self.advance(catalog))
     }
 
-    fn advance(&mut self, catalog: Catalog) -> Step {
+    fn advance(&mut self, catalog: Catalog) -> ReplicaUpdate {
         let catalog = Arc::new(catalog);
         self.catalog = Some(catalog.clone());
-        Step::Advanced(catalog)
+        ReplicaUpdate::Advanced(catalog)
     }
 }
 

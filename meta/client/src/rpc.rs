@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use shardline_model::{
     catalog::Catalog,
-    change::{Applied, Change, ChangeError},
+    change::{Change, ChangeError, ChangeResult},
     id::{Epoch, Incarnation, ProxyId, TableId},
     version::{ClusterVersion, Since},
 };
@@ -165,7 +165,7 @@ pub enum Response {
         /// The epoch that the change created.
         epoch: Epoch,
         /// The ids that the change assigned.
-        applied: Applied,
+        applied: ChangeResult,
     },
     /// The change is not valid; nothing was changed.
     Rejected(Rejection),
@@ -271,8 +271,8 @@ impl From<&ChangeError> for Rejection {
             ChangeError::Unknown { .. } => RejectionKind::Unknown,
             ChangeError::NoShards
             | ChangeError::ShardInUse { .. }
-            | ChangeError::ShardApart { .. }
-            | ChangeError::ShardsStay { .. }
+            | ChangeError::ShardNotOpen { .. }
+            | ChangeError::BroadcastReshardActive { .. }
             | ChangeError::NoReplica { .. } => RejectionKind::Shard,
             ChangeError::TooMany { .. } => RejectionKind::TooMany,
             ChangeError::GuardMoved { .. }

@@ -3,8 +3,8 @@
 
 use crate::{
     caller::error_chain,
-    client::Shared,
-    replica::{Replica, Step},
+    client::ClientState,
+    replica::{CatalogReplica, ReplicaUpdate},
     rpc::{Request, WatchEvent},
     transport::Frames,
 };
@@ -12,8 +12,8 @@ use shardline_base::Shutdown;
 use std::{sync::Arc, time::Duration};
 
 pub(crate) struct Watcher {
-    shared: Arc<Shared>,
-    replica: Replica,
+    shared: Arc<ClientState>,
+    replica: CatalogReplica,
 }
 
 enum StreamEnd {
@@ -24,8 +24,8 @@ enum StreamEnd {
 }
 
 impl Watcher {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, replica: Replica::default() }
+    pub(crate) fn new(shared: Arc<ClientState>) -> Self {
+        Self { shared, replica: CatalogReplica::default() }
     }
 
     pub(crate) async fn run(mut self, shutdown: Shutdown) {
@@ -76,9 +76,9 @@ impl Watcher {
                 Ok(Ok(Some(event))) => event,
             };
             match self.replica.step(event) {
-                Ok(Step::Advanced(catalog)) => self.shared.publish(catalog),
-                Ok(Step::Unchanged) => {}
-                Ok(Step::Moved(leader)) => return StreamEnd::Moved(leader),
+                Ok(ReplicaUpdate::Advanced(catalog)) => self.shared.publish(catalog),
+                Ok(ReplicaUpdate::Unchanged) => {}
+                Ok(ReplicaUpdate::Moved(leader)) => return StreamEnd::Moved(leader),
                 Err(gap) => {
                     self.replica.forget();
                     return StreamEnd::Broken(gap.to_string());

@@ -13,28 +13,28 @@ mod supervision;
 use crate::{
     barrier::Barrier,
     catalog::{
-        Apart, Catalog, ColocationGroup, Database, ServerAddress, Shard, Sharding, Table,
+        Catalog, ColocationGroup, Database, ServerAddress, Shard, ShardStatus, Sharding, Table,
         TableKind, TableRule, User,
     },
     change::{
-        Applied, CLAUSE_BYTES_MAX, Change, ChangeError, DATABASES_MAX, NAME_CHARS_MAX,
+        CLAUSE_BYTES_MAX, Change, ChangeError, ChangeResult, DATABASES_MAX, NAME_CHARS_MAX,
         REPLICAS_MAX, RULES_MAX, SHARDS_MAX, TABLES_MAX, USERS_MAX, UserChange,
     },
-    declared::{TableDefinition, TableSharding},
     guard::{Guard, GuardState},
     id::{Epoch, GroupId, ShardId, TableId},
     key::KeyType,
     lookup,
+    privileges::GRANTS_MAX,
     reshard::Reshard,
-    rights::GRANTS_MAX,
+    table_definition::{TableDefinition, TableSharding},
     table_lock::{LOCKED_TABLES_MAX, LockHolder, LockMode, TABLE_LOCKS_MAX, TableLock},
-    validate::{self, Declared},
+    validate::{self, ShardingDeclaration},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
 impl Catalog {
     /// Applies a change without advancing the epoch. An error may leave it partly applied.
-    pub(crate) fn step(&mut self, change: &Change) -> Result<Applied, ChangeError> {
+    pub(crate) fn step(&mut self, change: &Change) -> Result<ChangeResult, ChangeError> {
         match change {
             Change::SetCluster { name } => {
                 check_name("cluster", name)?;
@@ -45,18 +45,18 @@ impl Catalog {
             }
             Change::JoinShard { name, primary, replicas } => {
                 let applied = self.add_shard(name, primary, replicas)?;
-                self.apart.extend(applied.shard.map(|id| (id, Apart::Joining)));
+                self.apart.extend(applied.shard.map(|id| (id, ShardStatus::Joining)));
                 return Ok(applied);
             }
             Change::SetApart { id, apart } => {
-                self.known_shard(*id)?;
+                self.require_shard(*id)?;
                 match apart {
                     Some(apart) => self.apart.insert(*id, *apart),
                     None => self.apart.remove(id),
                 };
             }
             Change::UpdateShard { id, name, primary, replicas } => {
-                self.known_shard(*id)?;
+                self.require_shard(*id)?;
                 self.put_shard(*id, name, primary, replicas)?;
             }
             Change::RemoveShard { id } => self.remove_shard(*id)?,
@@ -67,12 +67,12 @@ impl Catalog {
                 self.database_mut(name)?.collation.clone_from(collation);
             }
             Change::SetHome { name, home } => {
-                let home = self.shard_for_data(self.known_shard(*home)?)?;
+                let home = self.shard_for_data(self.require_shard(*home)?)?;
                 self.database_mut(name)?.home = home;
             }
             Change::DropDatabase { name } => {
                 let database = self.databases.get(name).ok_or_else(|| unknown("database", name))?;
-                database.tables.values().try_for_each(|table| self.check_rests(table))?;
+                database.tables.values().try_for_each(|table| self.check_not_moving(table))?;
                 let tables: Vec<TableId> = database.tables.values().map(|table| table.id).collect();
                 tables.into_iter().for_each(|table| self.forget_global_indexes(table));
                 self.databases.remove(name);
@@ -84,7 +84,7 @@ impl Catalog {
             Change::DropTable { database, name } => {
                 let tables = &mut self.database_mut(database)?.tables;
                 let table = tables.remove(name).ok_or_else(|| unknown("table", name))?;
-                self.check_rests(&table)?;
+                self.check_not_moving(&table)?;
                 self.forget_global_indexes(table.id);
                 self.drop_empty_groups();
             }
@@ -176,7 +176,7 @@ impl Catalog {
                 self.table(database, name).ok_or_else(|| unknown("table", name))?;
             }
         }
-        Ok(Applied::default())
+        Ok(ChangeResult::default())
     }
 
     fn lock_tables(
@@ -185,8 +185,8 @@ impl Catalog {
         tables: &BTreeMap<TableId, LockMode>,
         everything: bool,
     ) -> Result<(), ChangeError> {
-        limit("sessions with table locks", self.table_locks.len() + 1, TABLE_LOCKS_MAX)?;
-        limit("locked tables", tables.len(), LOCKED_TABLES_MAX)?;
+        check_limit("sessions with table locks", self.table_locks.len() + 1, TABLE_LOCKS_MAX)?;
+        check_limit("locked tables", tables.len(), LOCKED_TABLES_MAX)?;
         // The epoch that this change creates.
         let since = Epoch(self.epoch.0 + 1);
         let lock = TableLock { since, tables: tables.clone(), everything };
@@ -205,20 +205,20 @@ impl Catalog {
         name: &str,
         primary: &ServerAddress,
         replicas: &[ServerAddress],
-    ) -> Result<Applied, ChangeError> {
-        limit("shards", self.shards.len() + 1, SHARDS_MAX)?;
-        self.check_schema_at_rest()?;
+    ) -> Result<ChangeResult, ChangeError> {
+        check_limit("shards", self.shards.len() + 1, SHARDS_MAX)?;
+        self.check_no_schema_change()?;
         // Nothing would copy the rows of a broadcast table being resharded to the new shard.
         let everywhere = |one: &&Arc<Reshard>| {
             [&one.from, &one.to].iter().any(|kind| **kind == TableKind::Broadcast)
         };
         if let Some(one) = self.reshards.values().find(everywhere) {
-            return Err(ChangeError::ShardsStay { job: one.job });
+            return Err(ChangeError::BroadcastReshardActive { job: one.job });
         }
         self.last_ids.shard += 1;
         let id = ShardId(self.last_ids.shard);
         self.put_shard(id, name, primary, replicas)?;
-        Ok(Applied { shard: Some(id), ..Applied::default() })
+        Ok(ChangeResult { shard: Some(id), ..ChangeResult::default() })
     }
 
     fn put_shard(
@@ -229,7 +229,7 @@ impl Catalog {
         replicas: &[ServerAddress],
     ) -> Result<(), ChangeError> {
         check_name("shard", name)?;
-        limit("replicas", replicas.len(), REPLICAS_MAX)?;
+        check_limit("replicas", replicas.len(), REPLICAS_MAX)?;
         if self.shard_named(name).is_some_and(|shard| shard.id != id) {
             return Err(exists("shard", name));
         }
@@ -244,9 +244,9 @@ impl Catalog {
     }
 
     fn remove_shard(&mut self, id: ShardId) -> Result<(), ChangeError> {
-        self.known_shard(id)?;
-        self.check_schema_at_rest()?;
-        self.check_shard_rests(id)?;
+        self.require_shard(id)?;
+        self.check_no_schema_change()?;
+        self.check_shard_not_moving(id)?;
         let in_use = |reason: String| Err(ChangeError::ShardInUse { shard: id, reason });
         if let Some(database) = self.databases.values().find(|database| database.home == id) {
             return in_use(format!("it is the home shard of database '{}'", database.name));
@@ -279,12 +279,12 @@ impl Catalog {
         collation: &str,
     ) -> Result<(), ChangeError> {
         check_name("database", name)?;
-        limit("databases", self.databases.len() + 1, DATABASES_MAX)?;
+        check_limit("databases", self.databases.len() + 1, DATABASES_MAX)?;
         if self.databases.contains_key(name) {
             return Err(exists("database", name));
         }
         let home = match home {
-            Some(shard) => self.shard_for_data(self.known_shard(shard)?)?,
+            Some(shard) => self.shard_for_data(self.require_shard(shard)?)?,
             None => self.least_used_home().ok_or(ChangeError::NoShards)?,
         };
         let database = Database {
@@ -316,7 +316,7 @@ impl Catalog {
             Some(apart) => {
                 let name = self.shards.get(&id).map(|shard| shard.name.clone());
                 let shard = name.unwrap_or_else(|| id.to_string());
-                Err(ChangeError::ShardApart { shard, apart: *apart })
+                Err(ChangeError::ShardNotOpen { shard, apart: *apart })
             }
         }
     }
@@ -325,9 +325,9 @@ impl Catalog {
         &mut self,
         definition: &TableDefinition,
         sharding: &TableSharding,
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeResult, ChangeError> {
         check_name("table", &definition.name)?;
-        limit("tables", self.tables().count() + 1, TABLES_MAX)?;
+        check_limit("tables", self.tables().count() + 1, TABLES_MAX)?;
         let database = self
             .databases
             .get(&definition.database)
@@ -352,11 +352,12 @@ impl Catalog {
         match sharding {
             TableSharding::Broadcast => {}
             TableSharding::Single { shard } => {
-                let shard = self.shard_for_data(self.known_shard(shard.unwrap_or(home))?)?;
+                let shard = self.shard_for_data(self.require_shard(shard.unwrap_or(home))?)?;
                 table.kind = TableKind::Single { shard };
             }
             TableSharding::Sharded { columns, function, colocate } => {
-                let declared = Declared { columns, function, colocate: colocate.as_ref(), home };
+                let declared =
+                    ShardingDeclaration { columns, function, colocate: colocate.as_ref(), home };
                 let sharding = self.shard_table(&table, &declared)?;
                 group = Some(sharding.group);
                 table.kind = TableKind::Sharded(sharding);
@@ -364,7 +365,7 @@ impl Catalog {
             }
         }
         self.last_ids.table += 1;
-        let applied = Applied { table: Some(table.id), group, ..Applied::default() };
+        let applied = ChangeResult { table: Some(table.id), group, ..ChangeResult::default() };
         self.database_mut(&definition.database)?
             .tables
             .insert(definition.name.clone(), Arc::new(table));
@@ -375,7 +376,7 @@ impl Catalog {
     pub(crate) fn shard_table(
         &mut self,
         table: &Table,
-        declared: &Declared<'_>,
+        declared: &ShardingDeclaration<'_>,
     ) -> Result<Sharding, ChangeError> {
         let (key_columns, key_types) = validate::shard_key(table, declared.columns)?;
         self.check_collations_supported(table, &key_types)?;
@@ -413,7 +414,7 @@ impl Catalog {
         let old = self.table(database, name).cloned().ok_or_else(|| unknown("table", name))?;
         // Allowed during unit moves: the DDL has run, and began before any proxy saw the move.
         if self.reshard_of(old.id).is_some() {
-            self.check_rests(&old)?;
+            self.check_not_moving(&old)?;
         }
         let mut table = Table {
             columns: columns.clone(),
@@ -436,7 +437,7 @@ impl Catalog {
                 })?;
             }
             validate::unique_keys(&table)?;
-            validate::key_types_stay(self, &table, &names)?;
+            validate::check_key_types(self, &table, &names)?;
         }
         self.check_indexed_columns(&old, columns, &table)?;
         if let (Some(sharding), Ok(key_types)) = (table.sharding(), table.key_types()) {
@@ -456,7 +457,7 @@ impl Catalog {
         check_name("table", to_name)?;
         let tables = &mut self.database_mut(database)?.tables;
         let table = tables.remove(name).ok_or_else(|| unknown("table", name))?;
-        self.check_rests(&table)?;
+        self.check_not_moving(&table)?;
         self.check_index_stays(&table, to_database)?;
         let target = &mut self.database_mut(to_database)?.tables;
         if target.contains_key(to_name) {
@@ -517,11 +518,11 @@ impl Catalog {
     }
 
     fn set_rules(&mut self, rules: &[TableRule]) -> Result<(), ChangeError> {
-        limit("rules", rules.len(), RULES_MAX)?;
+        check_limit("rules", rules.len(), RULES_MAX)?;
         for rule in rules {
             check_name("database pattern", &rule.database)?;
             check_name("table pattern", &rule.table)?;
-            limit("bytes in a rule's sharding clause", rule.clause.len(), CLAUSE_BYTES_MAX)?;
+            check_limit("bytes in a rule's sharding clause", rule.clause.len(), CLAUSE_BYTES_MAX)?;
         }
         self.rules = rules.to_vec();
         Ok(())
@@ -530,9 +531,9 @@ impl Catalog {
     fn put_user(&mut self, user: &User) -> Result<(), ChangeError> {
         check_name("user", &user.name)?;
         let granted = user.rights.grants().len() + user.rights.roles.len();
-        limit("grants and roles for one user", granted, GRANTS_MAX)?;
+        check_limit("grants and roles for one user", granted, GRANTS_MAX)?;
         self.users.insert(user.name.clone(), Arc::new(user.clone()));
-        limit("users", self.users.len(), USERS_MAX)
+        check_limit("users", self.users.len(), USERS_MAX)
     }
 
     fn set_user(&mut self, change: &UserChange) -> Result<(), ChangeError> {
@@ -558,7 +559,7 @@ impl Catalog {
         self.groups.retain(|id, _| used.contains(id));
     }
 
-    pub(crate) fn known_shard(&self, id: ShardId) -> Result<ShardId, ChangeError> {
+    pub(crate) fn require_shard(&self, id: ShardId) -> Result<ShardId, ChangeError> {
         if self.shards.contains_key(&id) { Ok(id) } else { Err(unknown("shard", &id.to_string())) }
     }
 
@@ -568,7 +569,11 @@ impl Catalog {
     }
 }
 
-pub(crate) fn limit(what: &'static str, count: usize, limit: usize) -> Result<(), ChangeError> {
+pub(crate) fn check_limit(
+    what: &'static str,
+    count: usize,
+    limit: usize,
+) -> Result<(), ChangeError> {
     if count > limit { Err(ChangeError::TooMany { what, limit }) } else { Ok(()) }
 }
 

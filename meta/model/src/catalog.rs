@@ -11,10 +11,10 @@ use crate::{
     key::KeyType,
     moves::{Job, UnitMove},
     placement::Placement,
+    privileges::AccountPrivileges,
     record::Records,
     reshard::Reshard,
-    rights::Rights,
-    roles::Admission,
+    roles::LoginPolicy,
     schema::SchemaChange,
     supervision::{Handover, Supervision},
     table_lock::{LockHolder, TableLock},
@@ -63,7 +63,7 @@ pub struct Catalog {
     /// Explicit table locks by session.
     pub table_locks: BTreeMap<LockHolder, Arc<TableLock>>,
     /// Shards that accept no new data, with the reason. Other shards have no entry.
-    pub apart: BTreeMap<ShardId, Apart>,
+    pub apart: BTreeMap<ShardId, ShardStatus>,
     /// The last epoch that affected query plans. Plans built since then remain valid.
     pub planned: Epoch,
     /// Console users, API tokens and the audit log.
@@ -109,7 +109,8 @@ pub struct Shard {
 
 /// The status of a shard that accepts no new data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Apart {
+#[serde(rename = "Apart")]
+pub enum ShardStatus {
     /// The shard is being added. It receives the schema, broadcast tables and changes to both, but
     /// serves no queries because its copies may be incomplete.
     Joining,
@@ -262,7 +263,7 @@ pub struct User {
     /// The `client_ed25519` public key, if the account authenticates only with that plugin.
     pub ed25519_key: Option<[u8; 32]>,
     /// The account's privileges and roles.
-    pub rights: Rights,
+    pub rights: AccountPrivileges,
     /// Login restrictions.
-    pub admission: Admission,
+    pub admission: LoginPolicy,
 }

@@ -5,18 +5,17 @@ mod error;
 
 pub use error::ChangeError;
 
-use crate::schema::CollationCorrection;
 use crate::{
     access::{ApiToken, AuditNote, ConsoleUser},
-    catalog::{Apart, Catalog, Column, ServerAddress, TableRule, UniqueKey, User},
-    declared::{TableDefinition, TableSharding},
+    catalog::{Catalog, Column, ServerAddress, ShardStatus, TableRule, UniqueKey, User},
     global_index::GlobalIndex,
     guard::{Guard, GuardState},
     id::{Epoch, GroupId, Incarnation, JobId, MoveId, ShardId, TableId},
     moves::{JobKind, JobState, MoveState, NewMove},
     placement::Placement,
-    schema::{NewSchemaChange, SchemaEnd, SchemaStage},
+    schema::{CollationCorrection, NewSchemaChange, SchemaEnd, SchemaStage},
     supervision::{FailoverPolicy, HandoverKind, NoteKind},
+    table_definition::{TableDefinition, TableSharding},
     table_lock::{LockHolder, LockMode},
     version::{ClusterVersion, Requires},
 };
@@ -80,7 +79,7 @@ pub enum Change {
         /// The replicas of the primary.
         replicas: Vec<ServerAddress>,
     },
-    /// Adds a shard as [`Apart::Joining`], until all proxies know it and its copies are complete.
+    /// Adds a shard as [`ShardStatus::Joining`], until all proxies know it and its copies are complete.
     JoinShard {
         /// The shard name; unique, case-insensitively.
         name: String,
@@ -94,7 +93,7 @@ pub enum Change {
         /// The shard to update.
         id: ShardId,
         /// The new status; `None` for a normal shard that accepts data.
-        apart: Option<Apart>,
+        apart: Option<ShardStatus>,
     },
     /// Changes a shard's name or servers.
     UpdateShard {
@@ -493,7 +492,8 @@ pub struct UserChange {
 
 /// The result of applying a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
+#[serde(rename = "Applied")]
+pub struct ChangeResult {
     /// The catalog epoch after the change.
     pub epoch: Epoch,
     /// The shard that was added, if any.
@@ -513,7 +513,7 @@ impl Catalog {
     ///
     /// # Errors
     /// The change is invalid; the catalog is left unchanged.
-    pub fn apply(&mut self, change: &Change) -> Result<Applied, ChangeError> {
+    pub fn apply(&mut self, change: &Change) -> Result<ChangeResult, ChangeError> {
         let mut next = self.clone();
         let mut applied = next.step(change)?;
         next.epoch = Epoch(self.epoch.0 + 1);

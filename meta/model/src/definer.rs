@@ -34,7 +34,7 @@ impl Definer {
 
     /// Puts these attributes into a shard's SHOW CREATE VIEW or SHOW CREATE FUNCTION. On the shards,
     /// views and functions belong to a backend account and have SQL SECURITY INVOKER.
-    pub fn shown_in(&self, create: &str) -> String {
+    pub fn rewrite_show_create(&self, create: &str) -> String {
         let Some((head, rest)) = create.split_once("DEFINER=") else { return create.to_owned() };
         let kinds = [" SQL SECURITY ", " FUNCTION "];
         let Some(end) = kinds.iter().filter_map(|kind| rest.find(kind)).min() else {
@@ -65,13 +65,13 @@ mod tests {
     fn the_backend_account_is_replaced() {
         let ann = Definer { account: "a`n".into(), security: SqlSecurity::Definer };
         assert_eq!(
-            ann.shown_in(
+            ann.rewrite_show_create(
                 "CREATE DEFINER=`shardline-1`@`%` SQL SECURITY INVOKER VIEW `v` AS select 1"
             ),
             "CREATE DEFINER=`a``n`@`%` SQL SECURITY DEFINER VIEW `v` AS select 1"
         );
         assert_eq!(
-            ann.shown_in(
+            ann.rewrite_show_create(
                 "CREATE DEFINER=`shardline-1`@`%` FUNCTION `f`() RETURNS int\n    SQL SECURITY INVOKER\nRETURN 1"
             ),
             "CREATE DEFINER=`a``n`@`%` FUNCTION `f`() RETURNS int\nRETURN 1"

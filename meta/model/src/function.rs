@@ -11,7 +11,8 @@ pub const KIND: &str = "functions";
 /// A conservative superset of what a function body references.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Uses {
+#[serde(rename = "Uses")]
+pub struct FunctionDependencies {
     /// Referenced tables, as (database, table).
     pub tables: BTreeSet<(String, String)>,
     /// Called functions, as (database, name), including built-in functions.
@@ -28,9 +29,9 @@ pub struct Uses {
     pub definer: Option<Definer>,
 }
 
-impl Uses {
+impl FunctionDependencies {
     /// Merges in the dependencies of another function.
-    pub fn extend(&mut self, other: Uses) {
+    pub fn extend(&mut self, other: FunctionDependencies) {
         self.tables.extend(other.tables);
         self.calls.extend(other.calls);
         self.columns.extend(other.columns);
@@ -46,12 +47,17 @@ impl Catalog {
     }
 
     /// Returns a function's dependencies, or `None` if it is unknown. `name` is case-insensitive.
-    pub fn function(&self, database: &str, name: &str) -> Option<Uses> {
+    pub fn function(&self, database: &str, name: &str) -> Option<FunctionDependencies> {
         self.functions_named(&name.to_lowercase()).remove(database)
     }
 
     /// Builds the change that records `uses`, or removes the function. `None` if it is a no-op.
-    pub fn with_function(&self, database: &str, name: &str, uses: Option<Uses>) -> Option<Change> {
+    pub fn with_function(
+        &self,
+        database: &str,
+        name: &str,
+        uses: Option<FunctionDependencies>,
+    ) -> Option<Change> {
         let (kind, name) = (KIND.to_owned(), name.to_lowercase());
         let from = self.records.get(KIND).and_then(|all| all.get(&name)).map(|one| one.version);
         let mut all = self.functions_named(&name);
@@ -65,7 +71,7 @@ impl Catalog {
         })
     }
 
-    fn functions_named(&self, name: &str) -> BTreeMap<String, Uses> {
+    fn functions_named(&self, name: &str) -> BTreeMap<String, FunctionDependencies> {
         let record = self.records.get(KIND).and_then(|all| all.get(name));
         record.and_then(|record| serde_json::from_str(&record.text).ok()).unwrap_or_default()
     }

@@ -45,13 +45,13 @@ impl GlobalIndex {
     }
 
     /// Whether uniqueness holds for all rows: the index is unique and fully backfilled.
-    pub fn keeps_apart(&self) -> bool {
+    pub fn enforces_uniqueness(&self) -> bool {
         self.unique && !self.filling
     }
 
     /// Returns how many leading columns identify a row's entry. A backfill may have duplicates.
-    pub fn telling(&self) -> usize {
-        match self.keeps_apart() {
+    pub fn identifying_column_count(&self) -> usize {
+        match self.enforces_uniqueness() {
             true => self.columns.len(),
             false => self.columns.len() + self.kept.len(),
         }
@@ -66,7 +66,7 @@ impl GlobalIndex {
 }
 
 /// Returns the key columns that a global index stores per row; `None` without a primary key.
-pub fn kept_columns(table: &Table) -> Option<Vec<String>> {
+pub fn row_locator_columns(table: &Table) -> Option<Vec<String>> {
     let primary = table.unique_keys.first().filter(|key| key.name == "PRIMARY")?;
     let mut kept = primary.columns.clone();
     for name in table.key_column_names() {
@@ -92,8 +92,8 @@ impl Catalog {
     }
 
     /// Returns the table's global indexes that are unique and fully backfilled.
-    pub fn keys_over_shards(&self, table: TableId) -> impl Iterator<Item = &Arc<GlobalIndex>> {
-        self.global_indexes_of(table).filter(|index| index.keeps_apart())
+    pub fn unique_global_indexes(&self, table: TableId) -> impl Iterator<Item = &Arc<GlobalIndex>> {
+        self.global_indexes_of(table).filter(|index| index.enforces_uniqueness())
     }
 
     /// Looks up a table's global index by case-insensitive name.

@@ -1,7 +1,7 @@
 //! Catalog lookups: tables, columns, shards and key types by name or id.
 
 use crate::{
-    catalog::{Apart, Catalog, ColocationGroup, Column, Shard, Sharding, Table, TableKind},
+    catalog::{Catalog, ColocationGroup, Column, Shard, ShardStatus, Sharding, Table, TableKind},
     column_type::KeyTypeError,
     guard::GuardState,
     id::{GroupId, ShardId, TableId},
@@ -58,17 +58,17 @@ impl Catalog {
 
     /// Whether the shard is still being added and serves no queries.
     pub fn is_joining(&self, shard: ShardId) -> bool {
-        self.apart.get(&shard) == Some(&Apart::Joining)
+        self.apart.get(&shard) == Some(&ShardStatus::Joining)
     }
 
     /// Whether the shard is a compute node, which owns no rows.
-    pub fn is_computing(&self, shard: ShardId) -> bool {
-        self.apart.get(&shard) == Some(&Apart::Computing)
+    pub fn is_compute_node(&self, shard: ShardId) -> bool {
+        self.apart.get(&shard) == Some(&ShardStatus::Computing)
     }
 
     /// Returns the number of shards, excluding compute nodes.
-    pub fn shards_for_rows(&self) -> usize {
-        self.shards.keys().filter(|shard| !self.is_computing(**shard)).count()
+    pub fn data_shard_count(&self) -> usize {
+        self.shards.keys().filter(|shard| !self.is_compute_node(**shard)).count()
     }
 
     /// Returns the ids of all shards, in ascending order.

@@ -134,7 +134,7 @@ impl UnitMove {
     }
 
     /// Returns the shard that may hold unowned rows of the units.
-    pub fn stranger(&self) -> ShardId {
+    pub fn non_owner(&self) -> ShardId {
         if self.state.is_owned_by_source() { self.to } else { self.from }
     }
 }
@@ -185,9 +185,10 @@ pub enum JobKind {
 
 /// The state of a job that the operator has requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Wish {
+#[serde(rename = "Wish")]
+pub enum DesiredState {
     /// Run up to and including the given stage.
-    GoOn(Until),
+    GoOn(StopPoint),
     /// Pause. Changes are not replicated while the job is paused.
     Pause,
     /// Cancel the job, and roll back any units already cut over.
@@ -200,7 +201,8 @@ pub enum Wish {
 
 /// How far a job runs without operator action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Until {
+#[serde(rename = "Until")]
+pub enum StopPoint {
     /// Until all units are ready for cutover.
     Ready,
     /// Until all units are cut over. Rollback is still possible.
@@ -213,7 +215,7 @@ pub struct JobState {
     /// The current phase.
     pub phase: JobPhase,
     /// The state that the operator has requested.
-    pub wish: Wish,
+    pub wish: DesiredState,
     /// The proxy incarnation that drives the job, if any.
     pub owner: Option<Incarnation>,
     /// The job's rate limits.

@@ -1,21 +1,21 @@
 //! Wildcard patterns with `%` and `_`, as in LIKE and GRANT.
 
-enum Part {
+enum PatternPart {
     Letter(char),
     One,
     Any,
 }
 
 /// Whether all of `text` matches: `%` is any string, `_` is one character, and `\` escapes.
-pub fn fits(pattern: &str, text: &str) -> bool {
+pub fn matches(pattern: &str, text: &str) -> bool {
     let mut letters = pattern.chars();
     let mut parts = Vec::new();
     while let Some(letter) = letters.next() {
         parts.push(match letter {
-            '%' => Part::Any,
-            '_' => Part::One,
-            '\\' => Part::Letter(letters.next().unwrap_or(letter)),
-            letter => Part::Letter(letter),
+            '%' => PatternPart::Any,
+            '_' => PatternPart::One,
+            '\\' => PatternPart::Letter(letters.next().unwrap_or(letter)),
+            letter => PatternPart::Letter(letter),
         });
     }
     // `reached[n]`: whether the parts so far match the first `n` characters of the text.
@@ -26,9 +26,9 @@ pub fn fits(pattern: &str, text: &str) -> bool {
         for (place, letter) in std::iter::once(None).chain(text.chars().map(Some)).enumerate() {
             let now = reached[place];
             reached[place] = match &part {
-                Part::Any => now || (place > 0 && reached[place - 1]),
-                Part::One => before,
-                Part::Letter(wanted) => before && letter == Some(*wanted),
+                PatternPart::Any => now || (place > 0 && reached[place - 1]),
+                PatternPart::One => before,
+                PatternPart::Letter(wanted) => before && letter == Some(*wanted),
             };
             before = now;
         }
@@ -55,7 +55,7 @@ mod tests {
             ("_", "", false),
             ("\\x\\", "x\\", true),
         ] {
-            assert_eq!(fits(pattern, text), expected, "{pattern} {text}");
+            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
         }
     }
 }

@@ -51,7 +51,7 @@ impl Reshard {
     }
 
     /// Returns the shards that may hold unowned rows.
-    pub fn strangers(&self) -> &BTreeSet<ShardId> {
+    pub fn shards_with_unowned_rows(&self) -> &BTreeSet<ShardId> {
         if self.state.is_owned_by_source() { &self.to_shards } else { &self.from_shards }
     }
 
@@ -139,7 +139,7 @@ impl RowOwner {
 /// The rows that a reshard moves from one source shard to one target shard. Their key is the old
 /// shard key followed by the new one.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Crossing {
+pub struct RowRoute {
     /// Row ownership under the old distribution.
     pub from: RowOwner,
     /// Row ownership under the new distribution.
@@ -150,13 +150,13 @@ pub struct Crossing {
     pub target: ShardId,
 }
 
-impl Crossing {
+impl RowRoute {
     /// Returns the old key's columns followed by the new key's; a column may appear twice.
     pub fn columns(&self) -> Vec<String> {
         [self.from.key().0, self.to.key().0].concat()
     }
 
-    /// The types of [`Crossing::columns`].
+    /// The types of [`RowRoute::columns`].
     pub fn types(&self) -> Vec<KeyType> {
         [self.from.key().1, self.to.key().1].concat()
     }
@@ -215,7 +215,7 @@ pub enum TransferKind {
     /// A schema change that is waiting for open transactions to end.
     Schema,
     /// A schema change that is running on the shards. Its hold cannot be released.
-    FirmSchema,
+    RunningSchema,
 }
 
 impl Catalog {
@@ -258,7 +258,11 @@ impl Catalog {
             owners: self.shards.keys().copied().collect(),
             owned_since: Epoch(0),
             hold_max: hold_max(0),
-            kind: if one.stage.is_firm() { TransferKind::FirmSchema } else { TransferKind::Schema },
+            kind: if one.stage.is_running() {
+                TransferKind::RunningSchema
+            } else {
+                TransferKind::Schema
+            },
         })
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     catalog::{Catalog, User},
-    rights::{self, Privileges, Rights},
+    privileges::{self, AccountPrivileges, Privileges},
     sql::quote_string,
 };
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,8 @@ pub struct Membership {
 
 /// Login restrictions of an account, in addition to its password.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Admission {
+#[serde(rename = "Admission")]
+pub struct LoginPolicy {
     /// Whether the account is a role, which cannot log in.
     pub is_role: bool,
     /// Whether the account is locked.
@@ -61,7 +62,7 @@ impl Requirement {
     }
 }
 
-impl Display for Admission {
+impl Display for LoginPolicy {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match (self.is_role, self.is_locked) {
             (true, _) => "a role",
@@ -74,33 +75,33 @@ impl Display for Admission {
 
 /// The effective privileges of a session: those of its account and of its active roles.
 #[derive(Clone, Debug)]
-pub struct Held<'a> {
-    own: &'a Rights,
-    roles: Vec<&'a Rights>,
+pub struct EffectivePrivileges<'a> {
+    own: &'a AccountPrivileges,
+    roles: Vec<&'a AccountPrivileges>,
 }
 
-impl<'a> Held<'a> {
+impl<'a> EffectivePrivileges<'a> {
     /// Uses only the account's own privileges, with no roles.
-    pub fn own(rights: &'a Rights) -> Self {
+    pub fn own(rights: &'a AccountPrivileges) -> Self {
         Self { own: rights, roles: Vec::new() }
     }
 
-    fn each(&self) -> impl Iterator<Item = &'a Rights> {
+    fn each(&self) -> impl Iterator<Item = &'a AccountPrivileges> {
         std::iter::once(self.own).chain(self.roles.iter().copied())
     }
 
-    fn union(&self, of: impl Fn(&Rights) -> Privileges) -> Privileges {
+    fn union(&self, of: impl Fn(&AccountPrivileges) -> Privileges) -> Privileges {
         self.each().fold(Privileges::NONE, |all, rights| all.union(of(rights)))
     }
 
     /// Whether the session has every global privilege, so checks can be skipped.
     pub fn is_all(&self) -> bool {
-        self.each().any(Rights::is_all)
+        self.each().any(AccountPrivileges::is_all)
     }
 
     /// Returns the global privileges.
     pub fn everywhere(&self) -> Privileges {
-        self.union(Rights::everywhere)
+        self.union(AccountPrivileges::everywhere)
     }
 
     /// Returns the effective privileges on a database, or on one of its tables.
@@ -117,9 +118,11 @@ impl<'a> Held<'a> {
 impl Catalog {
     /// Returns the effective privileges of `user` with the roles in `taken` active. Revoked roles
     /// contribute nothing, and a dropped account has no privileges.
-    pub fn rights_of(&self, user: &str, taken: &[String]) -> Held<'_> {
-        let Some(account) = self.users.get(user) else { return Held::own(&rights::NOTHING) };
-        let mut held = Held::own(&account.rights);
+    pub fn effective_privileges(&self, user: &str, taken: &[String]) -> EffectivePrivileges<'_> {
+        let Some(account) = self.users.get(user) else {
+            return EffectivePrivileges::own(&privileges::NOTHING);
+        };
+        let mut held = EffectivePrivileges::own(&account.rights);
         let has = |role: &&String| account.rights.roles.contains_key(*role);
         let roles = self.with_inherited(taken.iter().filter(has));
         held.roles = roles.into_iter().map(|role| &role.rights).collect();
@@ -149,15 +152,15 @@ mod tests {
     use super::*;
     use crate::{
         change::Change,
-        rights::{Grant, Scope},
+        privileges::{Grant, Scope},
     };
 
     fn put(catalog: &mut Catalog, name: &str, is_role: bool, on: &str, roles: &[&str]) {
-        let mut rights = Rights::default();
+        let mut rights = AccountPrivileges::default();
         let scope = Scope::Database(on.to_owned());
         rights.grant(&Grant { privileges: Privileges::SELECT, scope });
         rights.roles = roles.iter().map(|role| (role.to_string(), Membership::default())).collect();
-        let admission = Admission { is_role, ..Admission::default() };
+        let admission = LoginPolicy { is_role, ..LoginPolicy::default() };
         let user = User { name: name.to_owned(), rights, admission, ..User::default() };
         catalog.apply(&Change::PutUser(user)).expect("valid");
     }
@@ -172,13 +175,13 @@ mod tests {
         put(&mut catalog, "ann", false, "a", &["outer"]);
         let reached = |taken: &[&str]| {
             let taken: Vec<String> = taken.iter().map(|role| role.to_string()).collect();
-            let held = catalog.rights_of("ann", &taken);
+            let held = catalog.effective_privileges("ann", &taken);
             ["a", "o", "i", "x"].into_iter().filter(|name| held.reaches(name)).collect::<String>()
         };
         assert_eq!(reached(&[]), "a");
         assert_eq!(reached(&["outer", "other"]), "aoi");
         assert_eq!(reached(&["inner"]), "a", "it has that one only by the other");
-        assert!(!catalog.rights_of("nobody", &[]).reaches("a"));
+        assert!(!catalog.effective_privileges("nobody", &[]).reaches("a"));
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub struct SchemaWork {
     /// The undo statement for one shard, in UTF-8; `None` if the change is irreversible.
     pub back: Option<String>,
     /// How to detect whether a shard has applied the change.
-    pub told: SchemaTold,
+    pub told: ApplyDetection,
     /// The settings of the session that issued the change.
     pub settings: SchemaSettings,
     /// Idempotent statements to run on each shard after `forward`.
@@ -120,7 +120,8 @@ pub struct CollationCorrection {
 
 /// How to detect whether a shard has applied a schema change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SchemaTold {
+#[serde(rename = "SchemaTold")]
+pub enum ApplyDetection {
     /// The shard's definitions differ from those recorded before the change.
     ByDefinition,
     /// The statement is safe to rerun. These error numbers mean that it was already applied.
@@ -168,7 +169,7 @@ impl SchemaStage {
     }
 
     /// Whether the hold is past the point where a waiter may release it.
-    pub fn is_firm(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         match self {
             SchemaStage::Waiting | SchemaStage::Locking => false,
             SchemaStage::Running { .. } => true,

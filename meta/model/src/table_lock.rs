@@ -59,7 +59,7 @@ impl TableLock {
     }
 
     /// Whether these locks block another session's statement on `tables`.
-    pub fn keeps_off(&self, mut tables: impl Iterator<Item = TableId>, writes: bool) -> bool {
+    pub fn blocks(&self, mut tables: impl Iterator<Item = TableId>, writes: bool) -> bool {
         (self.everything && writes)
             || tables.any(|table| match self.tables.get(&table) {
                 Some(LockMode::Write) => true,
@@ -99,11 +99,11 @@ mod tests {
     fn statements_wait_for_what_excludes_them() {
         use LockMode::{Read, Write};
         let one = |id| [TableId(id)].into_iter();
-        assert!(lock(&[(1, Write)], false).keeps_off(one(1), false));
-        assert!(!lock(&[(1, Write)], false).keeps_off(one(2), true));
-        assert!(!lock(&[(1, Read)], false).keeps_off(one(1), false));
-        assert!(lock(&[(1, Read)], false).keeps_off(one(1), true));
-        assert!(lock(&[], true).keeps_off(std::iter::empty(), true));
-        assert!(!lock(&[], true).keeps_off(one(1), false));
+        assert!(lock(&[(1, Write)], false).blocks(one(1), false));
+        assert!(!lock(&[(1, Write)], false).blocks(one(2), true));
+        assert!(!lock(&[(1, Read)], false).blocks(one(1), false));
+        assert!(lock(&[(1, Read)], false).blocks(one(1), true));
+        assert!(lock(&[], true).blocks(std::iter::empty(), true));
+        assert!(!lock(&[], true).blocks(one(1), false));
     }
 }

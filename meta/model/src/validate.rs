@@ -2,17 +2,17 @@
 //! and for a whole catalog ([`Catalog::validate`]).
 
 use crate::{
-    apply::{check_name, limit, unknown},
+    apply::{check_limit, check_name, unknown},
     catalog::{Catalog, Table, TableKind},
     change::{
         COLUMNS_MAX, ChangeError, KEY_COLUMNS_MAX, LIST_KEYS_MAX, RANGE_UNITS_MAX, UNIQUE_KEYS_MAX,
     },
-    declared::{ColocateWith, ListUnit, ShardingFunction},
     guard::GuardState,
     id::{GroupId, ShardId},
     key::{Key, KeyType},
     lookup,
     placement::{ListMap, Placement, RangeUnit, compare_keys, even_hash},
+    table_definition::{ColocateWith, ListUnit, ShardingFunction},
 };
 use std::{
     cmp::Ordering,
@@ -20,7 +20,7 @@ use std::{
 };
 
 /// The declaration of a sharded table.
-pub(crate) struct Declared<'a> {
+pub(crate) struct ShardingDeclaration<'a> {
     pub(crate) columns: &'a [String],
     pub(crate) function: &'a ShardingFunction,
     pub(crate) colocate: Option<&'a ColocateWith>,
@@ -32,8 +32,8 @@ pub(crate) struct Declared<'a> {
 pub(crate) fn definition(table: &Table) -> Result<(), ChangeError> {
     let wrong =
         |reason: String| Err(ChangeError::BadDefinition { table: table.name.clone(), reason });
-    limit("columns", table.columns.len(), COLUMNS_MAX)?;
-    limit("unique keys", table.unique_keys.len(), UNIQUE_KEYS_MAX)?;
+    check_limit("columns", table.columns.len(), COLUMNS_MAX)?;
+    check_limit("unique keys", table.unique_keys.len(), UNIQUE_KEYS_MAX)?;
     if table.columns.is_empty() && !table.is_view() {
         return wrong("it has no columns".to_owned());
     }
@@ -75,7 +75,7 @@ pub(crate) fn shard_key(
     if columns.is_empty() {
         return wrong("no shard-key column is specified".to_owned());
     }
-    limit("shard-key columns", columns.len(), KEY_COLUMNS_MAX)?;
+    check_limit("shard-key columns", columns.len(), KEY_COLUMNS_MAX)?;
     let mut indexes = Vec::with_capacity(columns.len());
     let mut types = Vec::with_capacity(columns.len());
     for name in columns {
@@ -116,7 +116,7 @@ pub(crate) fn unique_keys(table: &Table) -> Result<(), ChangeError> {
 }
 
 /// Checks that the key columns of an altered table are still compatible with its group.
-pub(crate) fn key_types_stay(
+pub(crate) fn check_key_types(
     catalog: &Catalog,
     table: &Table,
     key_columns: &[String],
@@ -142,7 +142,7 @@ pub(crate) fn colocation(
     catalog: &Catalog,
     table: &Table,
     key_types: &[KeyType],
-    declared: &Declared<'_>,
+    declared: &ShardingDeclaration<'_>,
     with: &ColocateWith,
 ) -> Result<GroupId, ChangeError> {
     let wrong = |reason: String| {
@@ -197,7 +197,7 @@ pub(crate) fn placement(
     catalog: &Catalog,
     table: &Table,
     key_types: &[KeyType],
-    declared: &Declared<'_>,
+    declared: &ShardingDeclaration<'_>,
 ) -> Result<Placement, ChangeError> {
     let placement = match declared.function {
         ShardingFunction::Hash => even_hash(&catalog.open_shards()).ok_or(ChangeError::NoShards)?,
@@ -243,7 +243,7 @@ pub(crate) fn check_placement(
 ) -> Result<(), ChangeError> {
     let wrong = |reason: String| Err(ChangeError::BadPlacement { table: table.to_owned(), reason });
     for shard in placement.shards() {
-        catalog.known_shard(shard)?;
+        catalog.require_shard(shard)?;
     }
     let fits = |key: &Key| {
         key.len() == types.len()
@@ -252,7 +252,7 @@ pub(crate) fn check_placement(
     match placement {
         Placement::Hash(_) => Ok(()),
         Placement::Range(units) => {
-            limit("intervals", units.len(), RANGE_UNITS_MAX)?;
+            check_limit("intervals", units.len(), RANGE_UNITS_MAX)?;
             if units.is_empty() {
                 return wrong("no range is defined".to_owned());
             }
@@ -275,7 +275,7 @@ pub(crate) fn check_placement(
             Ok(())
         }
         Placement::List(map) => {
-            limit("listed values", map.values.len(), LIST_KEYS_MAX)?;
+            check_limit("listed values", map.values.len(), LIST_KEYS_MAX)?;
             if map.values.is_empty() && map.default.is_none() {
                 return wrong("no values are listed".to_owned());
             }
@@ -329,7 +329,7 @@ impl Catalog {
         let mut used_groups: BTreeSet<GroupId> = self.groups_of_reshards().collect();
         let mut ids = BTreeSet::new();
         for (database_name, database) in &self.databases {
-            self.known_shard(database.home)?;
+            self.require_shard(database.home)?;
             if database.name != *database_name {
                 return Err(unknown("database", database_name));
             }
@@ -355,12 +355,12 @@ impl Catalog {
         definition(table)?;
         match &table.kind {
             TableKind::Broadcast => Ok(()),
-            TableKind::Single { shard } => self.known_shard(*shard).map(|_| ()),
+            TableKind::Single { shard } => self.require_shard(*shard).map(|_| ()),
             TableKind::Sharded(sharding) => {
                 let names: Vec<String> =
                     table.key_column_names().iter().map(|name| (*name).to_owned()).collect();
                 unique_keys(table)?;
-                key_types_stay(self, table, &names)?;
+                check_key_types(self, table, &names)?;
                 let Some(group) = table.group(self) else {
                     return Err(unknown("colocation group", &sharding.group.to_string()));
                 };

@@ -5,7 +5,7 @@ use crate::{
     command::MetaRaft,
     log_store::LogStore,
     machine::Machine,
-    network::{Answer, Question},
+    network::{RaftRequest, RaftResponse},
     snapshot_file,
     state::State,
 };
@@ -29,7 +29,7 @@ use shardline_model::{
 use std::{collections::BTreeSet, fs, path::Path, sync::Arc};
 
 type Stored = (Entry<MetaRaft>, Vote<u64>, SnapshotMeta<u64, BasicNode>, State);
-type Sent = (Request, Response, WatchEvent, Question, Answer);
+type Sent = (Request, Response, WatchEvent, RaftRequest, RaftResponse);
 
 #[test]
 fn no_metadata_type_changes_without_a_new_cluster_version() {
@@ -88,8 +88,8 @@ fn released_protocol_frames_read_and_write_alike() {
     check_frames::<Request>("request");
     check_frames::<Response>("response");
     check_frames::<WatchEvent>("watch-event");
-    check_frames::<Question>("raft-request");
-    check_frames::<Answer>("raft-response");
+    check_frames::<RaftRequest>("raft-request");
+    check_frames::<RaftResponse>("raft-response");
 }
 
 fn open_log(directory: &Path, name: &str) -> LogStore {

@@ -6,8 +6,8 @@ use shardline_meta_client::{ClientConfig, MetaClient, TlsFiles};
 use shardline_model::{
     catalog::{Column, ServerAddress},
     change::Change,
-    declared::{TableDefinition, TableSharding},
     id::{ShardId, TableId},
+    table_definition::{TableDefinition, TableSharding},
 };
 use std::{
     collections::BTreeMap,

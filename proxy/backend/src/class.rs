@@ -49,7 +49,7 @@ pub struct WorkerId(pub u16);
 
 /// Priority in the queue for a pooled connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Rank {
+pub enum QueuePriority {
     /// Served in arrival order, after all holders.
     #[default]
     Usual,
@@ -61,18 +61,18 @@ pub enum Rank {
 
 /// A request for a pooled connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ConnRequest {
     /// The required connection class.
     pub class: ConnClass,
     /// The thread that will use the connection.
     pub worker: WorkerId,
     /// The request's priority in the queue.
-    pub rank: Rank,
+    pub rank: QueuePriority,
 }
 
-impl From<ConnClass> for Wanted {
+impl From<ConnClass> for ConnRequest {
     /// Requests a connection on the first thread; for single-threaded processes.
     fn from(class: ConnClass) -> Self {
-        Wanted { class, ..Wanted::default() }
+        ConnRequest { class, ..ConnRequest::default() }
     }
 }

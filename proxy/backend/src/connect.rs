@@ -4,7 +4,7 @@
 use crate::{
     BackendError, ConnClass,
     config::BackendAccount,
-    connection::{BackendConnection, Opened},
+    connection::{BackendConnection, HandshakeResult},
     pool::address_text,
     pool_set::PoolConfig,
 };
@@ -40,7 +40,7 @@ pub async fn connect(
     account: &BackendAccount,
 ) -> Result<BackendConnection, BackendError> {
     let options = options(address, config, class, account);
-    let backend = connect_patiently(&options).await.map_err(|error| BackendError::Connect {
+    let backend = connect_with_retry(&options).await.map_err(|error| BackendError::Connect {
         name: name.clone(),
         address: address_text(address).into(),
         reason: chain(&error),
@@ -63,7 +63,7 @@ pub async fn connect(
             server: None,
         });
     }
-    let opened = Opened {
+    let opened = HandshakeResult {
         connection: backend.connection,
         capabilities: backend.capabilities,
         thread_id: backend.connection_id,
@@ -77,7 +77,7 @@ pub async fn connect(
 }
 
 /// Connects, retrying on a full backlog: there a Unix socket fails at once, whereas TCP waits.
-async fn connect_patiently(options: &ConnectOptions) -> Result<Backend, ConnectError> {
+async fn connect_with_retry(options: &ConnectOptions) -> Result<Backend, ConnectError> {
     let started = Instant::now();
     loop {
         match client::connect(options).await {

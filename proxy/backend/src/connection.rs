@@ -4,10 +4,10 @@
 
 use crate::{
     BackendError, ConnClass, Login,
-    cut::Cuttable,
-    packet::Told,
+    abort::SocketRegistration,
+    packet::PacketSessionState,
     state::{Names, RestoreCommand, SessionState, diff},
-    statements::{BackendStatement, Statements, Together},
+    statements::{BackendStatement, BackendStatementCache, SharedStatementCount},
 };
 use bytes::Bytes;
 use shardline_model::id::{Incarnation, ShardId};
@@ -15,10 +15,10 @@ use shardline_wire::{
     Capabilities, Connection, ConnectionError, ErrPacket, OkPacket, Status,
     column::ColumnDefinition,
     command::Command,
-    cursor::DecodeError,
-    relay::{End, EndKind},
+    reader::DecodeError,
+    relay::{EndKind, ResponseSummary},
     response::{ERR, OK},
-    socket::Kind,
+    socket::SocketRef,
     statement::PrepareOk,
 };
 use std::{io, sync::Arc};
@@ -28,7 +28,7 @@ const QUIT: [u8; 5] = [1, 0, 0, 0, 1];
 
 /// The connection's position in the request/response cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Condition {
+enum ResponseState {
     /// Every response has been read.
     Quiet,
     /// A response is outstanding.
@@ -39,7 +39,7 @@ enum Condition {
 
 /// The result of a handshake.
 #[derive(Debug)]
-pub struct Opened {
+pub struct HandshakeResult {
     pub connection: Connection,
     pub capabilities: Capabilities,
     pub thread_id: u32,
@@ -58,7 +58,7 @@ pub struct BackendConnection {
     thread_id: u32,
     server_version: String,
     status: Status,
-    condition: Condition,
+    condition: ResponseState,
     applied: SessionState,
     /// The number of unanswered restore commands, and the state that they produce.
     restoring: Option<(usize, SessionState)>,
@@ -66,14 +66,14 @@ pub struct BackendConnection {
     after_command: u8,
     /// SET TRANSACTION was sent and no transaction has begun since.
     characteristics_pending: bool,
-    statements: Statements,
+    statements: BackendStatementCache,
     /// The connection has temporary tables.
     scratch: bool,
-    pub(super) told: Told,
+    pub(super) told: PacketSessionState,
     /// The account that the connection is logged in with.
     login: Option<Login>,
     /// The registration that lets the pool abort the connection when the primary changes.
-    cuttable: Option<Cuttable>,
+    cuttable: Option<SocketRegistration>,
 }
 
 /// ER_MAX_PREPARED_STMT_COUNT_REACHED.
@@ -85,7 +85,7 @@ impl BackendConnection {
         shard: ShardId,
         name: Arc<str>,
         class: ConnClass,
-        opened: Opened,
+        opened: HandshakeResult,
         statements_max: usize,
     ) -> Self {
         BackendConnection {
@@ -97,14 +97,14 @@ impl BackendConnection {
             thread_id: opened.thread_id,
             server_version: opened.server_version,
             status: opened.status,
-            condition: Condition::Quiet,
+            condition: ResponseState::Quiet,
             applied: SessionState::new(Names::utf8mb4(), None),
             restoring: None,
             after_command: 1,
             characteristics_pending: false,
-            statements: Statements::new(statements_max),
+            statements: BackendStatementCache::new(statements_max),
             scratch: false,
-            told: Told::default(),
+            told: PacketSessionState::default(),
             login: None,
             cuttable: None,
         }
@@ -135,7 +135,7 @@ impl BackendConnection {
         self.login = Some(login);
     }
 
-    pub(crate) fn set_cuttable(&mut self, cuttable: Cuttable) {
+    pub(crate) fn set_cuttable(&mut self, cuttable: SocketRegistration) {
         self.cuttable = Some(cuttable);
     }
 
@@ -188,8 +188,8 @@ impl BackendConnection {
         if status.contains(Status::IN_TRANS) {
             self.characteristics_pending = false;
         }
-        if self.condition == Condition::Answering {
-            self.condition = Condition::Quiet;
+        if self.condition == ResponseState::Answering {
+            self.condition = ResponseState::Quiet;
         }
     }
 
@@ -203,13 +203,13 @@ impl BackendConnection {
 
     /// Records that the response ended with an ERR packet, which carries no status.
     pub fn response_failed(&mut self) {
-        if self.condition == Condition::Answering {
-            self.condition = Condition::Quiet;
+        if self.condition == ResponseState::Answering {
+            self.condition = ResponseState::Quiet;
         }
     }
 
     /// Records the end of a relayed response.
-    pub fn answered(&mut self, end: &End) {
+    pub fn answered(&mut self, end: &ResponseSummary) {
         match end.kind {
             EndKind::Err => self.response_failed(),
             EndKind::Ok | EndKind::RowsEnd => self.response_ended(end.status),
@@ -238,7 +238,7 @@ impl BackendConnection {
 
     /// Marks the connection as unusable, so that it is never reused.
     pub fn poison(&mut self) {
-        self.condition = Condition::Broken;
+        self.condition = ResponseState::Broken;
     }
 
     /// Sets whether the connection has temporary tables, which other sessions must not see.
@@ -254,7 +254,7 @@ impl BackendConnection {
 
     /// Whether the owning session can set the connection aside and resume using it later.
     pub(super) fn is_at_rest(&self) -> bool {
-        self.condition == Condition::Quiet
+        self.condition == ResponseState::Quiet
             && !self.in_transaction()
             && !self.characteristics_pending
             && self.restoring.is_none()
@@ -264,12 +264,12 @@ impl BackendConnection {
 
     /// Whether a response is outstanding, so that the server may still be executing.
     pub(crate) fn is_answering(&self) -> bool {
-        self.condition == Condition::Answering
+        self.condition == ResponseState::Answering
     }
 
     /// Whether the connection has failed.
     pub fn is_broken(&self) -> bool {
-        self.condition == Condition::Broken
+        self.condition == ResponseState::Broken
     }
 
     /// Whether the server has sent nothing since the last response; unsolicited data means that it
@@ -284,21 +284,21 @@ impl BackendConnection {
         }
         let mut byte = [0];
         let read = match self.connection.stream().socket().kind() {
-            Kind::Tcp(stream) => stream.try_read(&mut byte),
-            Kind::Unix(stream) => stream.try_read(&mut byte),
+            SocketRef::Tcp(stream) => stream.try_read(&mut byte),
+            SocketRef::Unix(stream) => stream.try_read(&mut byte),
         };
         matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// Closes the connection, first sending COM_QUIT if that does not block.
     pub(crate) fn close(self) {
-        if self.condition != Condition::Quiet || self.connection.stream().is_tls() {
+        if self.condition != ResponseState::Quiet || self.connection.stream().is_tls() {
             return;
         }
         // If the write fails, the server merely logs an aborted connection.
         let _ = match self.connection.stream().socket().kind() {
-            Kind::Tcp(stream) => stream.try_write(&QUIT),
-            Kind::Unix(stream) => stream.try_write(&QUIT),
+            SocketRef::Tcp(stream) => stream.try_write(&QUIT),
+            SocketRef::Unix(stream) => stream.try_write(&QUIT),
         };
     }
 }
@@ -375,12 +375,12 @@ impl BackendConnection {
     /// # Errors
     /// As [`Self::queue_restore`] and [`Self::finish_restore`].
     pub async fn apply(&mut self, wanted: &SessionState) -> Result<(), BackendError> {
-        self.allow_one().await?;
+        self.disable_multi_statements().await?;
         self.queue_restore(wanted)?;
         if self.is_restoring() {
             self.flush().await?;
             self.finish_restore().await?;
-            self.condition = Condition::Quiet;
+            self.condition = ResponseState::Quiet;
         }
         Ok(())
     }
@@ -484,7 +484,7 @@ impl BackendConnection {
     }
 
     /// Counts this connection's prepared statements in the total for its server.
-    pub(super) fn count_statements(&mut self, together: Arc<Together>) {
+    pub(super) fn count_statements(&mut self, together: Arc<SharedStatementCount>) {
         self.statements.count_together(together);
     }
 
@@ -500,12 +500,12 @@ impl BackendConnection {
     /// The connection was lost.
     pub async fn flush(&mut self) -> Result<(), BackendError> {
         let flushed = self.connection.flush().await;
-        flushed.map_err(|source| self.broke(source))
+        flushed.map_err(|source| self.fail_with_io_error(source))
     }
 
     pub(super) async fn read(&mut self) -> Result<Bytes, BackendError> {
         let packet = self.connection.read_packet().await;
-        packet.map_err(|source| self.broke(source))
+        packet.map_err(|source| self.fail_with_io_error(source))
     }
 
     /// Reads an OK packet; an ERR packet becomes [`BackendError::Server`].
@@ -560,8 +560,8 @@ impl BackendConnection {
     }
 
     fn mark_answering(&mut self) {
-        if self.condition == Condition::Quiet {
-            self.condition = Condition::Answering;
+        if self.condition == ResponseState::Quiet {
+            self.condition = ResponseState::Answering;
         }
     }
 
@@ -576,7 +576,7 @@ impl BackendConnection {
     }
 
     /// Poisons the connection after an I/O error on [`Self::wire`], and returns the error.
-    pub fn broke(&mut self, source: ConnectionError) -> BackendError {
+    pub fn fail_with_io_error(&mut self, source: ConnectionError) -> BackendError {
         self.poison();
         BackendError::Broken { name: self.name.clone(), source }
     }

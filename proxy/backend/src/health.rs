@@ -18,7 +18,7 @@ const USER_LIMIT_REACHED: u16 = 1203;
 
 /// The result of a probe.
 #[derive(Debug)]
-enum Finding {
+enum ProbeResult {
     Up,
     NoAnswer,
     Down(String),
@@ -30,7 +30,7 @@ pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
     let mut backoff = BACKOFF.build();
     let mut timeouts = 0;
     loop {
-        if shutdown.or(pool.unheld()).await.is_none() {
+        if shutdown.or(pool.wait_for_handover_end()).await.is_none() {
             return;
         }
         let finding = match shutdown.or(probe(&pool, &mut control)).await {
@@ -38,22 +38,22 @@ pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
             None => return,
         };
         let wait = match finding {
-            Finding::Up => {
+            ProbeResult::Up => {
                 timeouts = 0;
                 backoff.reset();
                 pool.set_up();
                 None
             }
-            Finding::NoAnswer if timeouts + 1 < TIMEOUTS_MAX => {
+            ProbeResult::NoAnswer if timeouts + 1 < TIMEOUTS_MAX => {
                 timeouts += 1;
                 Some(backoff.next_delay())
             }
-            Finding::NoAnswer => {
+            ProbeResult::NoAnswer => {
                 let waited = pool.config().probe_timeout;
                 pool.set_down(format!("no response within {waited:?}").into());
                 Some(backoff.next_delay())
             }
-            Finding::Down(reason) => {
+            ProbeResult::Down(reason) => {
                 pool.set_down(reason.into());
                 Some(backoff.next_delay())
             }
@@ -76,7 +76,7 @@ async fn next_turn(pool: &ShardPool) {
 }
 
 /// Pings over the control connection, or over a new one if that fails.
-async fn probe(pool: &ShardPool, control: &mut Option<BackendConnection>) -> Finding {
+async fn probe(pool: &ShardPool, control: &mut Option<BackendConnection>) -> ProbeResult {
     let attempt = async {
         if let Some(mut connection) = control.take()
             && connection.ping().await.is_ok()
@@ -91,13 +91,13 @@ async fn probe(pool: &ShardPool, control: &mut Option<BackendConnection>) -> Fin
         Ok::<(), BackendError>(())
     };
     match tokio::time::timeout(pool.config().probe_timeout, attempt).await {
-        Ok(Ok(())) => Finding::Up,
+        Ok(Ok(())) => ProbeResult::Up,
         Ok(Err(error)) => match error.server_error() {
             Some(server) if matches!(server.code, TOO_MANY_CONNECTIONS | USER_LIMIT_REACHED) => {
-                Finding::Up
+                ProbeResult::Up
             }
-            _ => Finding::Down(chain(&error)),
+            _ => ProbeResult::Down(chain(&error)),
         },
-        Err(_) => Finding::NoAnswer,
+        Err(_) => ProbeResult::NoAnswer,
     }
 }

@@ -2,41 +2,41 @@
 //! statements, and restoring session state before a statement. Pool accounting, the statement cache
 //! and session state are pure and make the decisions; the rest does I/O.
 
+mod abort;
 mod class;
 pub mod config;
 pub mod connect;
 mod connection;
-mod cut;
+mod failover_wait;
 mod health;
-mod keeper;
 mod logins;
 mod open;
+mod overflow;
 mod packet;
-mod patience;
+mod pinned;
 mod pool;
 mod pool_set;
 mod pool_state;
-mod readers;
-mod reserve;
+mod read_replicas;
 mod result;
 pub mod state;
 mod statements;
 
-pub use class::{ConnClass, Rank, Wanted, WorkerId};
+pub use class::{ConnClass, ConnRequest, QueuePriority, WorkerId};
 pub use connection::BackendConnection;
-pub use keeper::Keeper;
-pub use logins::{Login, LoginAnswer, Logins};
-pub use packet::PacketAnswer;
+pub use logins::{Login, LoginFuture, LoginProvider};
+pub use overflow::OverflowPermit;
+pub use packet::PacketResponse;
+pub use pinned::PinnedConnection;
 pub use pool::PooledConnection;
 pub use pool_set::{KillKind, PoolConfig, PoolSet, PoolStatus};
 pub use pool_state::PoolLimits;
-pub use readers::Reading;
-pub use reserve::Pass;
+pub use read_replicas::ReplicaRequest;
 pub use result::{TextLimits, TextResult};
 pub use statements::BackendStatement;
 
 use shardline_model::id::ShardId;
-use shardline_wire::{ConnectionError, ErrPacket, cursor::DecodeError};
+use shardline_wire::{ConnectionError, ErrPacket, reader::DecodeError};
 use state::NotRestorable;
 use std::{sync::Arc, time::Duration};
 

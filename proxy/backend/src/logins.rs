@@ -23,13 +23,13 @@ pub struct Login {
     pub role: Option<Arc<str>>,
 }
 
-/// The result of [`Logins::login`]; an error explains why no login is available.
-pub type LoginAnswer<'a> = Pin<Box<dyn Future<Output = Result<Login, String>> + Send + 'a>>;
+/// The result of [`LoginProvider::login`]; an error explains why no login is available.
+pub type LoginFuture<'a> = Pin<Box<dyn Future<Output = Result<Login, String>> + Send + 'a>>;
 
 /// A provider of backend logins.
-pub trait Logins: Debug + Send + Sync {
+pub trait LoginProvider: Debug + Send + Sync {
     /// Returns the login for new session connections to a shard. Cancel-safe.
-    fn login(&self, shard: ShardId) -> LoginAnswer<'_>;
+    fn login(&self, shard: ShardId) -> LoginFuture<'_>;
 
     /// Reports that the server rejected `login`, so that the account is set up again.
     fn refused(&self, shard: ShardId, login: &Login);
@@ -40,4 +40,4 @@ pub trait Logins: Debug + Send + Sync {
 
 /// The login provider of all pools; weak because the provider owns the pools. While it is unset,
 /// sessions use the configured account.
-pub(crate) type LoginsPlace = Arc<RwLock<Option<Weak<dyn Logins>>>>;
+pub(crate) type SharedLoginProvider = Arc<RwLock<Option<Weak<dyn LoginProvider>>>>;

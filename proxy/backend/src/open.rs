@@ -2,7 +2,7 @@
 
 use crate::{
     BackendError, ConnClass, config::BackendAccount, connect::connect,
-    connection::BackendConnection, logins::Login, patience::read_only, pool::ShardPool,
+    connection::BackendConnection, failover_wait::read_only, logins::Login, pool::ShardPool,
     pool_set::KillKind,
 };
 use shardline_base::chain;
@@ -32,7 +32,9 @@ impl ShardPool {
     ) -> Result<BackendConnection, BackendError> {
         let (address, replicated, term) = {
             let core = self.core().lock();
-            if let Some(reason) = core.handover.is_some().then(|| core.barred()).flatten() {
+            if let Some(reason) =
+                core.handover.is_some().then(|| core.unavailable_reason()).flatten()
+            {
                 return Err(self.down(reason, &core.address));
             }
             (core.address.clone(), core.replicated, core.term)

@@ -4,8 +4,10 @@
 //! statement. The proxy's own packet enables the option in the same write. It stays enabled while
 //! client SQL has no inner `;`; after the first that has, it is disabled after each packet.
 
-use crate::{BackendError, TextLimits, TextResult, connection::BackendConnection, result::Bounds};
-use shardline_txn::sql::{LockReads, OPEN_HANDLE, Packet, Part};
+use crate::{
+    BackendError, TextLimits, TextResult, connection::BackendConnection, result::RemainingLimits,
+};
+use shardline_txn::sql::{LockReads, OPEN_HANDLE, Packet, StatementRole};
 use shardline_wire::{ErrPacket, Status, command::Command, response::ERR};
 
 /// COM_SET_OPTION values that enable and disable multi-statements.
@@ -16,7 +18,7 @@ const UNKNOWN_TABLE: u16 = 1109;
 
 /// Server-side connection state that packets have set up.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Told {
+pub(super) struct PacketSessionState {
     /// [`OPEN_HANDLE`] has run.
     handle: bool,
     /// Multi-statements are enabled.
@@ -27,11 +29,11 @@ pub(super) struct Told {
 
 /// A server's response to a multi-statement packet.
 #[derive(Debug, Default)]
-pub struct PacketAnswer {
+pub struct PacketResponse {
     /// The results of the parts that ran, in order.
     pub results: Vec<PartResult>,
     /// The part that failed, and its error; `None` if all succeeded.
-    pub failed: Option<(Part, ErrPacket)>,
+    pub failed: Option<(StatementRole, ErrPacket)>,
 }
 
 /// The result of one statement of a packet.
@@ -43,7 +45,7 @@ pub struct PartResult {
     pub affected: u64,
 }
 
-impl PacketAnswer {
+impl PacketResponse {
     /// Takes the rows of the last part that ran.
     pub fn last_rows(&mut self) -> TextResult {
         self.results.pop().map(|last| last.rows).unwrap_or_default()
@@ -71,11 +73,11 @@ impl BackendConnection {
             return Ok(());
         }
         self.told.briefly = true;
-        self.allow_one().await
+        self.disable_multi_statements().await
     }
 
     /// Disables multi-statements.
-    pub(super) async fn allow_one(&mut self) -> Result<(), BackendError> {
+    pub(super) async fn disable_multi_statements(&mut self) -> Result<(), BackendError> {
         if self.told.several {
             self.send(Command::SetOption(MULTI_OFF)).await?;
             self.read_option().await?;
@@ -85,7 +87,7 @@ impl BackendConnection {
         Ok(())
     }
 
-    /// Queues a packet. Flush, then call [`Self::read_packet_answer`].
+    /// Queues a packet. Flush, then call [`Self::read_packet_response`].
     pub fn queue_statements(&mut self, packet: &Packet) {
         if packet.uses_handle() && !self.told.handle {
             let open = Command::Query(OPEN_HANDLE.as_bytes());
@@ -124,11 +126,11 @@ impl BackendConnection {
     ///
     /// # Errors
     /// The connection was lost; which statements ran is unknown.
-    pub async fn read_packet_answer(
+    pub async fn read_packet_response(
         &mut self,
         packet: &Packet,
         limits: TextLimits,
-    ) -> Result<PacketAnswer, BackendError> {
+    ) -> Result<PacketResponse, BackendError> {
         let mut no_handle = None;
         if packet.uses_handle() && !self.told.handle {
             self.wire().set_sequence(1);
@@ -144,8 +146,8 @@ impl BackendConnection {
             self.told.several = true;
         }
         self.wire().set_sequence(1);
-        let mut answer = PacketAnswer::default();
-        let mut bounds = Bounds::new(limits);
+        let mut answer = PacketResponse::default();
+        let mut bounds = RemainingLimits::new(limits);
         let mut status = None;
         for (at, part) in packet.parts().iter().enumerate() {
             match self.read_one_result(&mut bounds).await {
@@ -185,15 +187,15 @@ impl BackendConnection {
     /// Runs a packet.
     ///
     /// # Errors
-    /// As [`Self::read_packet_answer`].
+    /// As [`Self::read_packet_response`].
     pub async fn run_packet(
         &mut self,
         packet: &Packet,
         limits: TextLimits,
-    ) -> Result<PacketAnswer, BackendError> {
+    ) -> Result<PacketResponse, BackendError> {
         self.queue_statements(packet);
         self.flush().await?;
-        self.read_packet_answer(packet, limits).await
+        self.read_packet_response(packet, limits).await
     }
 
     /// Reads the response to COM_SET_OPTION: an EOF or OK packet with no useful content.

@@ -2,15 +2,17 @@
 //! and reclaims connections, and wakes waiters.
 
 use crate::{
-    BackendError, Rank, Wanted,
+    BackendError, ConnRequest, QueuePriority,
+    abort::SocketRegistry,
     connection::BackendConnection,
-    cut::Cuts,
-    keeper::Keeper,
-    logins::LoginsPlace,
+    logins::SharedLoginProvider,
+    overflow::{OverflowPermit, OverflowPermits},
+    pinned::PinnedConnection,
     pool_set::{PoolConfig, PoolStatus},
-    pool_state::{Checkout, Grant, Idle, Origin, PoolState, Returned, Ticket},
-    reserve::{Pass, Reserve},
-    statements::Together,
+    pool_state::{
+        Checkout, ConnectionOrigin, Grant, IdleConnection, PoolState, ReturnAction, Ticket,
+    },
+    statements::SharedStatementCount,
 };
 use parking_lot::Mutex;
 use shardline_model::{
@@ -28,14 +30,14 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 /// An abandoned query that must be killed.
 #[derive(Debug)]
-pub(crate) struct Orphan {
+pub(crate) struct AbandonedQuery {
     pub(crate) pool: Arc<ShardPool>,
     pub thread_id: u32,
 }
 
 /// What a waiter receives.
 #[derive(Debug)]
-pub(super) enum Message {
+pub(super) enum WaiterMessage {
     Grant(Grant<Box<BackendConnection>>),
     Down(Arc<str>),
 }
@@ -48,9 +50,9 @@ pub(super) enum Health {
 }
 
 #[derive(Debug)]
-pub(super) struct Core {
+pub(super) struct PoolInner {
     pub(super) state: PoolState<Box<BackendConnection>>,
-    waiting: HashMap<Ticket, oneshot::Sender<Message>>,
+    waiting: HashMap<Ticket, oneshot::Sender<WaiterMessage>>,
     pub(super) health: Health,
     pub(super) address: ServerAddress,
     /// The shard has replicas, so its primary can be replaced.
@@ -61,9 +63,9 @@ pub(super) struct Core {
     pub(super) term: u64,
 }
 
-impl Core {
+impl PoolInner {
     /// Why the shard is unavailable, if it is.
-    pub(super) fn barred(&self) -> Option<Arc<str>> {
+    pub(super) fn unavailable_reason(&self) -> Option<Arc<str>> {
         match (&self.handover, &self.health) {
             (Some(_), _) => Some("its primary is being replaced".into()),
             (None, Health::Down(reason)) => Some(reason.clone()),
@@ -78,7 +80,7 @@ impl Core {
 }
 
 /// The channel that wakes a waiter.
-pub(super) type Waiter = oneshot::Sender<Message>;
+pub(super) type Waiter = oneshot::Sender<WaiterMessage>;
 
 /// The connection pool of one shard.
 #[derive(Debug)]
@@ -87,7 +89,7 @@ pub(crate) struct ShardPool {
     home: ShardId,
     name: Arc<str>,
     config: Arc<PoolConfig>,
-    core: Mutex<Core>,
+    core: Mutex<PoolInner>,
     /// Requests an immediate health probe.
     pub(crate) suspicion: Notify,
     /// Signals that a primary is available again.
@@ -95,12 +97,12 @@ pub(crate) struct ShardPool {
     /// The number of statements that wait for a primary.
     pub(super) patient: AtomicUsize,
     /// The open connections, to be aborted when the primary is replaced.
-    pub(super) cuts: Arc<Cuts>,
+    pub(super) cuts: Arc<SocketRegistry>,
     /// The total of prepared statements on the pool's connections.
-    pub(super) statements: Arc<Together>,
-    orphans: mpsc::Sender<Orphan>,
-    pub(super) logins: LoginsPlace,
-    reserve: Reserve,
+    pub(super) statements: Arc<SharedStatementCount>,
+    orphans: mpsc::Sender<AbandonedQuery>,
+    pub(super) logins: SharedLoginProvider,
+    reserve: OverflowPermits,
 }
 
 impl ShardPool {
@@ -110,11 +112,11 @@ impl ShardPool {
         shard: &Shard,
         home: ShardId,
         config: Arc<PoolConfig>,
-        orphans: mpsc::Sender<Orphan>,
-        logins: LoginsPlace,
-        reserve: Reserve,
+        orphans: mpsc::Sender<AbandonedQuery>,
+        logins: SharedLoginProvider,
+        reserve: OverflowPermits,
     ) -> Self {
-        let core = Core {
+        let core = PoolInner {
             state: PoolState::new(config.limits, config.workers),
             waiting: HashMap::new(),
             health: Health::Up,
@@ -150,8 +152,8 @@ impl ShardPool {
     }
 
     /// Whether the server is believed to be available.
-    pub(crate) fn answers(&self) -> bool {
-        self.core.lock().barred().is_none()
+    pub(crate) fn is_available(&self) -> bool {
+        self.core.lock().unavailable_reason().is_none()
     }
 
     pub(crate) fn name(&self) -> &Arc<str> {
@@ -162,7 +164,7 @@ impl ShardPool {
         &self.config
     }
 
-    pub(super) fn core(&self) -> &Mutex<Core> {
+    pub(super) fn core(&self) -> &Mutex<PoolInner> {
         &self.core
     }
 
@@ -184,7 +186,7 @@ impl ShardPool {
     }
 
     /// Returns an idle connection of this thread, without waiting or allocating.
-    pub(crate) fn try_checkout(self: &Arc<Self>, wanted: Wanted) -> Option<PooledConnection> {
+    pub(crate) fn try_checkout(self: &Arc<Self>, wanted: ConnRequest) -> Option<PooledConnection> {
         let idle = {
             let mut core = self.core.lock();
             if core.handover.is_some() || matches!(core.health, Health::Down(_)) {
@@ -198,36 +200,39 @@ impl ShardPool {
     /// Makes one attempt to check out a connection. Cancel-safe.
     pub(super) async fn attempt(
         self: &Arc<Self>,
-        wanted: Wanted,
+        wanted: ConnRequest,
     ) -> Result<PooledConnection, BackendError> {
         match self.begin_checkout(wanted)? {
-            Begun::Connection(pooled) => Ok(pooled),
-            Begun::Place(place) => place.open(wanted).await,
-            Begun::Waiting(waiting) => self.wait(waiting, wanted).await,
+            CheckoutStart::Connection(pooled) => Ok(pooled),
+            CheckoutStart::Place(place) => place.open(wanted).await,
+            CheckoutStart::Waiting(waiting) => self.wait(waiting, wanted).await,
         }
     }
 
     /// Runs the non-blocking part of a checkout.
-    fn begin_checkout(self: &Arc<Self>, wanted: Wanted) -> Result<Begun, BackendError> {
+    fn begin_checkout(
+        self: &Arc<Self>,
+        wanted: ConnRequest,
+    ) -> Result<CheckoutStart, BackendError> {
         let mut core = self.core.lock();
-        if let Some(reason) = core.barred() {
+        if let Some(reason) = core.unavailable_reason() {
             return Err(self.down(reason, &core.address));
         }
         match core.state.checkout(wanted) {
             Checkout::Reuse(idle) => {
                 drop(core);
-                Ok(self.use_idle(idle).map_or_else(Begun::Place, Begun::Connection))
+                Ok(self.use_idle(idle).map_or_else(CheckoutStart::Place, CheckoutStart::Connection))
             }
-            Checkout::Open => Ok(Begun::Place(self.place())),
+            Checkout::Open => Ok(CheckoutStart::Place(self.place())),
             Checkout::Replace(idle) => {
                 drop(core);
                 idle.connection.close();
-                Ok(Begun::Place(self.place()))
+                Ok(CheckoutStart::Place(self.place()))
             }
             Checkout::Wait(ticket) => {
                 let (sender, receiver) = oneshot::channel();
                 core.waiting.insert(ticket, sender);
-                Ok(Begun::Waiting(Waiting { pool: self.clone(), ticket, receiver }))
+                Ok(CheckoutStart::Waiting(QueuedCheckout { pool: self.clone(), ticket, receiver }))
             }
             Checkout::QueueFull => {
                 let limits = core.state.limits();
@@ -242,29 +247,29 @@ impl ShardPool {
 
     async fn wait(
         self: &Arc<Self>,
-        mut waiting: Waiting,
-        wanted: Wanted,
+        mut waiting: QueuedCheckout,
+        wanted: ConnRequest,
     ) -> Result<PooledConnection, BackendError> {
         let started = Instant::now();
         let turn = tokio::time::timeout(self.config.checkout_timeout, &mut waiting.receiver);
         let answer = tokio::select! {
             biased;
             answer = turn => answer,
-            Some(pass) = self.reserve.pass(), if wanted.rank == Rank::Holder => {
+            Some(pass) = self.reserve.pass(), if wanted.rank == QueuePriority::Holder => {
                 drop(waiting);
-                let attempt = self.attempt(Wanted { rank: Rank::Pass, ..wanted });
+                let attempt = self.attempt(ConnRequest { rank: QueuePriority::Pass, ..wanted });
                 let mut pooled = Box::pin(attempt).await?;
                 pooled.pass = Some(Arc::new(pass));
                 return Ok(pooled);
             }
         };
         match answer {
-            Ok(Ok(Message::Grant(Grant::Connection(idle)))) => match self.use_idle(idle) {
+            Ok(Ok(WaiterMessage::Grant(Grant::Connection(idle)))) => match self.use_idle(idle) {
                 Ok(pooled) => Ok(pooled),
                 Err(place) => place.open(wanted).await,
             },
-            Ok(Ok(Message::Grant(Grant::Open))) => self.place().open(wanted).await,
-            Ok(Ok(Message::Down(reason))) => {
+            Ok(Ok(WaiterMessage::Grant(Grant::Open))) => self.place().open(wanted).await,
+            Ok(Ok(WaiterMessage::Down(reason))) => {
                 let core = self.core.lock();
                 Err(self.down(reason, &core.address))
             }
@@ -281,8 +286,8 @@ impl ShardPool {
     /// connection, drops it and returns the empty slot instead.
     fn use_idle(
         self: &Arc<Self>,
-        idle: Idle<Box<BackendConnection>>,
-    ) -> Result<PooledConnection, Place> {
+        idle: IdleConnection<Box<BackendConnection>>,
+    ) -> Result<PooledConnection, PoolSlot> {
         let place = self.place();
         if !idle.connection.is_quiet() {
             self.suspicion.notify_one();
@@ -291,8 +296,8 @@ impl ShardPool {
         Ok(place.filled(idle.connection, idle.origin))
     }
 
-    fn place(self: &Arc<Self>) -> Place {
-        Place { pool: Some(self.clone()) }
+    fn place(self: &Arc<Self>) -> PoolSlot {
+        PoolSlot { pool: Some(self.clone()) }
     }
 
     /// Marks the shard as up.
@@ -325,7 +330,7 @@ impl ShardPool {
     pub(super) fn tell(waiters: Vec<Waiter>, reason: Arc<str>) {
         for waiter in waiters {
             // A cancelled waiter needs no notification.
-            let _ = waiter.send(Message::Down(reason.clone()));
+            let _ = waiter.send(WaiterMessage::Down(reason.clone()));
         }
     }
 
@@ -364,7 +369,7 @@ impl ShardPool {
     }
 
     /// Carries out the accounting's decision after a connection or slot was returned.
-    fn settle(self: &Arc<Self>, mut returned: Returned<Box<BackendConnection>>) {
+    fn settle(self: &Arc<Self>, mut returned: ReturnAction<Box<BackendConnection>>) {
         loop {
             if let Some(connection) = returned.close.take() {
                 connection.close();
@@ -372,16 +377,19 @@ impl ShardPool {
             let Some((ticket, grant)) = returned.grant.take() else { return };
             let sender = self.core.lock().waiting.remove(&ticket);
             let refused = match sender {
-                Some(sender) => sender.send(Message::Grant(grant)).err(),
-                None => Some(Message::Grant(grant)),
+                Some(sender) => sender.send(WaiterMessage::Grant(grant)).err(),
+                None => Some(WaiterMessage::Grant(grant)),
             };
             // If the waiter was cancelled after the grant was decided, pass it to the next one.
-            let Some(Message::Grant(grant)) = refused else { return };
+            let Some(WaiterMessage::Grant(grant)) = refused else { return };
             returned = self.take_back(grant);
         }
     }
 
-    fn take_back(&self, grant: Grant<Box<BackendConnection>>) -> Returned<Box<BackendConnection>> {
+    fn take_back(
+        &self,
+        grant: Grant<Box<BackendConnection>>,
+    ) -> ReturnAction<Box<BackendConnection>> {
         let mut core = self.core.lock();
         match grant {
             Grant::Open => core.state.place_freed(),
@@ -403,20 +411,20 @@ pub(crate) fn address_text(address: &ServerAddress) -> String {
 }
 
 /// The immediate result of a checkout.
-enum Begun {
+enum CheckoutStart {
     Connection(PooledConnection),
-    Place(Place),
-    Waiting(Waiting),
+    Place(PoolSlot),
+    Waiting(QueuedCheckout),
 }
 
 /// A queued checkout; dropping it leaves the queue.
-struct Waiting {
+struct QueuedCheckout {
     pool: Arc<ShardPool>,
     ticket: Ticket,
-    receiver: oneshot::Receiver<Message>,
+    receiver: oneshot::Receiver<WaiterMessage>,
 }
 
-impl Drop for Waiting {
+impl Drop for QueuedCheckout {
     fn drop(&mut self) {
         {
             let mut core = self.pool.core.lock();
@@ -427,7 +435,7 @@ impl Drop for Waiting {
         }
         // A grant was made. After `close`, it is either received here or its send fails.
         self.receiver.close();
-        if let Ok(Message::Grant(grant)) = self.receiver.try_recv() {
+        if let Ok(WaiterMessage::Grant(grant)) = self.receiver.try_recv() {
             let returned = self.pool.take_back(grant);
             self.pool.settle(returned);
         }
@@ -435,13 +443,13 @@ impl Drop for Waiting {
 }
 
 /// A counted pool slot without a connection; dropping it frees the slot.
-struct Place {
+struct PoolSlot {
     pool: Option<Arc<ShardPool>>,
 }
 
-impl Place {
+impl PoolSlot {
     /// Opens a connection in this slot. Cancel-safe: cancelling frees the slot.
-    async fn open(self, wanted: Wanted) -> Result<PooledConnection, BackendError> {
+    async fn open(self, wanted: ConnRequest) -> Result<PooledConnection, BackendError> {
         let Some(pool) = self.pool.clone() else {
             return Err(BackendError::UnknownShard { shard: ShardId::default() });
         };
@@ -449,7 +457,7 @@ impl Place {
         match pool.connect_session(wanted.class).await {
             Ok(connection) => {
                 let opened_at = Instant::now();
-                let origin = Origin { opened_at, generation, worker: wanted.worker };
+                let origin = ConnectionOrigin { opened_at, generation, worker: wanted.worker };
                 Ok(self.filled(Box::new(connection), origin))
             }
             Err(error) => {
@@ -459,13 +467,17 @@ impl Place {
         }
     }
 
-    fn filled(mut self, connection: Box<BackendConnection>, origin: Origin) -> PooledConnection {
+    fn filled(
+        mut self,
+        connection: Box<BackendConnection>,
+        origin: ConnectionOrigin,
+    ) -> PooledConnection {
         let pool = self.pool.take();
         PooledConnection { pool, connection: Some(connection), origin, keeper: None, pass: None }
     }
 }
 
-impl Drop for Place {
+impl Drop for PoolSlot {
     fn drop(&mut self) {
         if let Some(pool) = self.pool.take() {
             let returned = pool.core.lock().state.place_freed();
@@ -481,15 +493,15 @@ pub struct PooledConnection {
     pool: Option<Arc<ShardPool>>,
     /// `None` only while being dropped.
     connection: Option<Box<BackendConnection>>,
-    origin: Origin,
+    origin: ConnectionOrigin,
     /// If set, the connection returns to this keeper instead of the pool.
-    pub(super) keeper: Option<Keeper>,
-    pass: Option<Arc<Pass>>,
+    pub(super) keeper: Option<PinnedConnection>,
+    pass: Option<Arc<OverflowPermit>>,
 }
 
 impl PooledConnection {
     /// The overflow permit that opened the connection; valid until the connection is returned.
-    pub fn pass(&self) -> Option<Weak<Pass>> {
+    pub fn pass(&self) -> Option<Weak<OverflowPermit>> {
         self.pass.as_ref().map(Arc::downgrade)
     }
 
@@ -506,10 +518,10 @@ impl PooledConnection {
 
     /// Returns the connection as dropping does, but reuses the caller's clock reading.
     pub fn give_back(mut self, now: Instant) {
-        self.returned(now);
+        self.release_connection(now);
     }
 
-    fn returned(&mut self, now: Instant) {
+    fn release_connection(&mut self, now: Instant) {
         if let Some(keeper) = self.keeper.take() {
             let (pool, connection) = (self.pool.take(), self.connection.take());
             let kept = PooledConnection {
@@ -532,7 +544,8 @@ impl PooledConnection {
                 pool.suspicion.notify_one();
             }
             if connection.is_answering() {
-                let orphan = Orphan { pool: pool.clone(), thread_id: connection.thread_id() };
+                let orphan =
+                    AbandonedQuery { pool: pool.clone(), thread_id: connection.thread_id() };
                 if pool.orphans.try_send(orphan).is_err() {
                     tracing::warn!(shard = %pool.name, "cannot kill an abandoned query: the kill queue is full");
                 }
@@ -567,7 +580,7 @@ impl DerefMut for PooledConnection {
 impl Drop for PooledConnection {
     fn drop(&mut self) {
         if self.connection.is_some() {
-            self.returned(Instant::now());
+            self.release_connection(Instant::now());
         }
     }
 }

@@ -2,12 +2,12 @@
 //! background work: probes, expiry, and killing abandoned queries.
 
 use crate::{
-    BackendConnection, BackendError, PooledConnection, Wanted, health,
-    logins::{Logins, LoginsPlace},
-    pool::{Orphan, ShardPool},
+    BackendConnection, BackendError, ConnRequest, PooledConnection, health,
+    logins::{LoginProvider, SharedLoginProvider},
+    overflow::OverflowPermits,
+    pool::{AbandonedQuery, ShardPool},
     pool_state::PoolLimits,
-    readers::{self, Reader, Readers},
-    reserve::Reserve,
+    read_replicas::{self, ReadReplica, ReadReplicas},
 };
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -119,14 +119,14 @@ pub struct PoolSet {
     config: Arc<PoolConfig>,
     /// Indexed by shard id; ids are assigned from 1 without gaps.
     pools: ArcSwap<Vec<Option<Arc<ShardPool>>>>,
-    pub(super) readers: Readers,
+    pub(super) readers: ReadReplicas,
     /// The epoch of the last applied catalog. Locked while the pools are updated.
     changing: Mutex<Epoch>,
     changed: Notify,
-    logins: LoginsPlace,
-    reserve: Reserve,
-    orphans: mpsc::Sender<Orphan>,
-    orphans_queue: Mutex<Option<mpsc::Receiver<Orphan>>>,
+    logins: SharedLoginProvider,
+    reserve: OverflowPermits,
+    orphans: mpsc::Sender<AbandonedQuery>,
+    orphans_queue: Mutex<Option<mpsc::Receiver<AbandonedQuery>>>,
 }
 
 impl PoolSet {
@@ -134,13 +134,13 @@ impl PoolSet {
     pub fn new(config: PoolConfig) -> Arc<Self> {
         let (orphans, queue) = mpsc::channel(ORPHANS_MAX);
         Arc::new(PoolSet {
-            reserve: Reserve::new(config.limits.connections_max),
+            reserve: OverflowPermits::new(config.limits.connections_max),
             config: Arc::new(config),
             pools: ArcSwap::default(),
-            readers: Readers::default(),
+            readers: ReadReplicas::default(),
             changing: Mutex::default(),
             changed: Notify::new(),
-            logins: LoginsPlace::default(),
+            logins: SharedLoginProvider::default(),
             orphans,
             orphans_queue: Mutex::new(Some(queue)),
         })
@@ -201,7 +201,7 @@ impl PoolSet {
     }
 
     /// Returns an idle connection of this thread to a shard, without waiting or allocating.
-    pub fn try_checkout(&self, shard: ShardId, wanted: Wanted) -> Option<PooledConnection> {
+    pub fn try_checkout(&self, shard: ShardId, wanted: ConnRequest) -> Option<PooledConnection> {
         match self.pools.load().get(shard.0 as usize).and_then(Option::as_ref) {
             Some(pool) => pool.try_checkout(wanted),
             None => self.readers.pool(shard)?.try_checkout(wanted),
@@ -215,7 +215,7 @@ impl PoolSet {
     pub async fn checkout(
         &self,
         shard: ShardId,
-        wanted: impl Into<Wanted>,
+        wanted: impl Into<ConnRequest>,
     ) -> Result<PooledConnection, BackendError> {
         let wanted = wanted.into();
         if let Some(idle) = self.try_checkout(shard, wanted) {
@@ -243,7 +243,7 @@ impl PoolSet {
     }
 
     /// Sets the login provider for new session connections.
-    pub fn set_logins(&self, logins: Weak<dyn Logins>) {
+    pub fn set_logins(&self, logins: Weak<dyn LoginProvider>) {
         *self.logins.write() = Some(logins);
     }
 
@@ -265,7 +265,7 @@ impl PoolSet {
     /// Closes the connections of one shard, or of all if `None`: idle ones now, the others when
     /// they are returned.
     pub fn retire_connections(&self, shard: Option<ShardId>) {
-        for pool in self.everyone() {
+        for pool in self.all_pools() {
             if shard.is_none_or(|shard| shard == pool.home()) {
                 pool.retire_connections();
             }
@@ -290,7 +290,7 @@ impl PoolSet {
                 () = self.changed.notified() => self.start_probes(&tasks, &mut probes),
                 _ = expiry.tick() => {
                     let now = Instant::now();
-                    for pool in self.everyone() {
+                    for pool in self.all_pools() {
                         pool.expire(now);
                     }
                 }
@@ -307,7 +307,7 @@ impl PoolSet {
         tasks: &Tasks,
         probes: &mut BTreeMap<ShardId, (Arc<ShardPool>, Shutdown)>,
     ) {
-        let pools = self.everyone();
+        let pools = self.all_pools();
         probes.retain(|_, (probed, stop)| {
             let current = pools.iter().any(|pool| Arc::ptr_eq(pool, probed));
             if !current {
@@ -322,7 +322,7 @@ impl PoolSet {
                 let probing = health::watch(pool.clone(), stop.clone());
                 tasks.spawn(format!("probe {}", pool.name()), Policy::Isolated, probing);
                 if let Some(reader) = readers.get(&pool.shard()) {
-                    let watching = readers::watch(self.clone(), reader.clone(), stop.clone());
+                    let watching = read_replicas::watch(self.clone(), reader.clone(), stop.clone());
                     tasks.spawn(format!("watch {}", pool.name()), Policy::Isolated, watching);
                 }
                 (pool.clone(), stop)
@@ -337,14 +337,14 @@ impl PoolSet {
     }
 
     /// The pools of all shards and of all read replicas.
-    fn everyone(&self) -> Vec<Arc<ShardPool>> {
+    fn all_pools(&self) -> Vec<Arc<ShardPool>> {
         let (pools, readers) = (self.pools.load(), self.readers.all());
-        let readers = readers.values().map(|reader: &Arc<Reader>| reader.pool.clone());
+        let readers = readers.values().map(|reader: &Arc<ReadReplica>| reader.pool.clone());
         pools.iter().flatten().cloned().chain(readers).collect()
     }
 }
 
-async fn kill_orphan(orphan: Orphan) {
+async fn kill_orphan(orphan: AbandonedQuery) {
     let killed = orphan.pool.kill(orphan.thread_id, KillKind::Connection);
     match tokio::time::timeout(orphan.pool.config().connect_timeout, killed).await {
         // A server error means that the connection is gone already.

@@ -5,7 +5,7 @@
 //! overflow permit (a lent slot is a connection in use or being opened); no request waits while a
 //! slot is free; waiters of equal rank are served in arrival order; cancelled ones are skipped.
 
-use crate::class::{ConnClass, Rank, Wanted, WorkerId};
+use crate::class::{ConnClass, ConnRequest, QueuePriority, WorkerId};
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
@@ -33,7 +33,7 @@ pub(crate) struct Ticket {
 
 /// When and where a connection was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Origin {
+pub(crate) struct ConnectionOrigin {
     pub(crate) opened_at: Instant,
     /// The pool's generation when the connection was opened.
     pub(crate) generation: u64,
@@ -43,25 +43,25 @@ pub(crate) struct Origin {
 
 /// An idle connection in the pool.
 #[derive(Debug)]
-pub(crate) struct Idle<C> {
+pub(crate) struct IdleConnection<C> {
     /// The pooled connection.
     pub connection: C,
-    pub(crate) origin: Origin,
+    pub(crate) origin: ConnectionOrigin,
     idle_since: Instant,
 }
 
 /// The idle connections of one thread, by class.
-pub(crate) type IdleLists<C> = [Vec<Idle<C>>; ConnClass::COUNT];
+pub(crate) type IdleLists<C> = [Vec<IdleConnection<C>>; ConnClass::COUNT];
 
 /// The result of [`PoolState::checkout`].
 #[derive(Debug)]
 pub(crate) enum Checkout<C> {
     /// Use this connection.
-    Reuse(Idle<C>),
+    Reuse(IdleConnection<C>),
     /// Open a connection; its slot is already counted.
     Open,
     /// Close this idle connection of another class and open a new one; its slot is counted.
-    Replace(Idle<C>),
+    Replace(IdleConnection<C>),
     /// Wait for a [`Grant`] for this ticket.
     Wait(Ticket),
     /// The wait queue is full.
@@ -72,14 +72,14 @@ pub(crate) enum Checkout<C> {
 #[derive(Debug)]
 pub(crate) enum Grant<C> {
     /// Use this connection.
-    Connection(Idle<C>),
+    Connection(IdleConnection<C>),
     /// Open a connection; its slot is already counted.
     Open,
 }
 
 /// What to do after a connection or slot was returned.
 #[derive(Debug)]
-pub(crate) struct Returned<C> {
+pub(crate) struct ReturnAction<C> {
     /// The waiter to wake, and what it receives.
     pub(crate) grant: Option<(Ticket, Grant<C>)>,
     /// The connection to close.
@@ -139,7 +139,7 @@ impl<C> PoolState<C> {
     }
 
     /// Lends an idle connection of this thread, if there is one and the queue is empty.
-    pub(crate) fn checkout_idle(&mut self, wanted: Wanted) -> Option<Idle<C>> {
+    pub(crate) fn checkout_idle(&mut self, wanted: ConnRequest) -> Option<IdleConnection<C>> {
         if !self.waiters.is_empty() {
             return None;
         }
@@ -151,7 +151,7 @@ impl<C> PoolState<C> {
     /// Handles a connection request. Prefers the thread's most recently used idle connection, and
     /// takes another thread's only if no more may be opened. Connections past their lifetime are
     /// left to [`PoolState::expire`].
-    pub(crate) fn checkout(&mut self, wanted: Wanted) -> Checkout<C> {
+    pub(crate) fn checkout(&mut self, wanted: ConnRequest) -> Checkout<C> {
         if let Some(idle) = self.checkout_idle(wanted) {
             return Checkout::Reuse(idle);
         }
@@ -169,14 +169,15 @@ impl<C> PoolState<C> {
                 return Checkout::Replace(idle);
             }
         }
-        if wanted.rank == Rank::Pass {
+        if wanted.rank == QueuePriority::Pass {
             self.lent += 1;
             return Checkout::Open;
         }
         if self.waiters.len() >= self.limits.waiters_max {
             return Checkout::QueueFull;
         }
-        let ticket = Ticket { holds_nothing: wanted.rank == Rank::Usual, number: self.next_ticket };
+        let ticket =
+            Ticket { holds_nothing: wanted.rank == QueuePriority::Usual, number: self.next_ticket };
         self.next_ticket += 1;
         let place = self.waiters.partition_point(|(before, _)| *before < ticket);
         self.waiters.insert(place, (ticket, wanted.class));
@@ -189,15 +190,15 @@ impl<C> PoolState<C> {
         now: Instant,
         connection: C,
         class: ConnClass,
-        origin: Origin,
-    ) -> Returned<C> {
+        origin: ConnectionOrigin,
+    ) -> ReturnAction<C> {
         debug_assert!(self.lent > 0, "a connection came back that was not lent");
         if self.lent > self.limits.connections_max {
-            return Returned { close: Some(connection), ..self.place_freed() };
+            return ReturnAction { close: Some(connection), ..self.place_freed() };
         }
         let stale = origin.generation != self.generation
             || now.saturating_duration_since(origin.opened_at) >= self.limits.lifetime_max;
-        let mut idle = Some(Idle { connection, origin, idle_since: now });
+        let mut idle = Some(IdleConnection { connection, origin, idle_since: now });
         let mut close = None;
         let fits = match self.waiters.front() {
             Some((_, wanted)) => !stale && class.serves(*wanted),
@@ -208,18 +209,18 @@ impl<C> PoolState<C> {
         }
         if let Some((ticket, _)) = self.waiters.pop_front() {
             let grant = idle.map_or(Grant::Open, Grant::Connection);
-            return Returned { grant: Some((ticket, grant)), close };
+            return ReturnAction { grant: Some((ticket, grant)), close };
         }
         self.lent -= 1;
         if let Some(idle) = idle {
             self.idle_count += 1;
             self.lists(origin.worker)[class.index()].push(idle);
         }
-        Returned { grant: None, close }
+        ReturnAction { grant: None, close }
     }
 
     /// Frees a slot whose connection was closed or could not be opened.
-    pub(crate) fn place_freed(&mut self) -> Returned<C> {
+    pub(crate) fn place_freed(&mut self) -> ReturnAction<C> {
         debug_assert!(self.lent > 0, "a place was freed that was not lent");
         let is_within = self.lent <= self.limits.connections_max;
         let next = self.waiters.pop_front_if(|_| is_within);
@@ -227,7 +228,7 @@ impl<C> PoolState<C> {
         if grant.is_none() {
             self.lent -= 1;
         }
-        Returned { grant, close: None }
+        ReturnAction { grant, close: None }
     }
 
     /// Removes a waiter. Returns false if it was already granted something, which it must return.
@@ -255,7 +256,7 @@ impl<C> PoolState<C> {
     /// Removes and returns the idle connections past their idle timeout or lifetime, to be closed.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<C> {
         let limits = self.limits;
-        let is_old = |idle: &Idle<C>| {
+        let is_old = |idle: &IdleConnection<C>| {
             now.saturating_duration_since(idle.idle_since) >= limits.idle_timeout
                 || now.saturating_duration_since(idle.origin.opened_at) >= limits.lifetime_max
         };
@@ -275,7 +276,7 @@ impl<C> PoolState<C> {
         &mut self.idle[place]
     }
 
-    fn take_idle(&mut self, wanted: Wanted) -> Option<Idle<C>> {
+    fn take_idle(&mut self, wanted: ConnRequest) -> Option<IdleConnection<C>> {
         for candidate in wanted.class.served_by() {
             if let Some(idle) = self.lists(wanted.worker)[candidate.index()].pop() {
                 self.idle_count -= 1;
@@ -286,7 +287,7 @@ impl<C> PoolState<C> {
     }
 
     /// Takes the most recently used suitable idle connection of any thread.
-    fn take_foreign(&mut self, wanted: Wanted) -> Option<Idle<C>> {
+    fn take_foreign(&mut self, wanted: ConnRequest) -> Option<IdleConnection<C>> {
         let places = wanted.class.served_by().flat_map(|class| {
             let newest =
                 move |lists: &IdleLists<C>| lists[class.index()].last().map(|idle| idle.idle_since);
@@ -300,7 +301,7 @@ impl<C> PoolState<C> {
     }
 
     /// Takes the longest-idle connection of any class.
-    fn take_oldest_idle(&mut self) -> Option<Idle<C>> {
+    fn take_oldest_idle(&mut self) -> Option<IdleConnection<C>> {
         let list = self
             .idle
             .iter_mut()

@@ -27,14 +27,14 @@ impl Default for TextLimits {
 
 /// The unused remainder of [`TextLimits`].
 #[derive(Debug)]
-pub(super) struct Bounds {
+pub(super) struct RemainingLimits {
     rows: usize,
     bytes: usize,
 }
 
-impl Bounds {
+impl RemainingLimits {
     pub(super) fn new(limits: TextLimits) -> Self {
-        Bounds { rows: limits.rows_max, bytes: limits.bytes_max }
+        RemainingLimits { rows: limits.rows_max, bytes: limits.bytes_max }
     }
 
     /// Accounts for one more row. Returns false if it exceeds the limits.
@@ -67,7 +67,7 @@ impl BackendConnection {
         limits: TextLimits,
     ) -> Result<TextResult, BackendError> {
         self.send(Command::Query(sql)).await?;
-        let (result, ok) = self.read_one_result(&mut Bounds::new(limits)).await?;
+        let (result, ok) = self.read_one_result(&mut RemainingLimits::new(limits)).await?;
         if ok.status.contains(Status::MORE_RESULTS) {
             return Err(self.unexpected("multiple result sets"));
         }
@@ -78,7 +78,7 @@ impl BackendConnection {
     /// Reads the next result: its rows, if any, and its final packet.
     pub(super) async fn read_one_result(
         &mut self,
-        bounds: &mut Bounds,
+        bounds: &mut RemainingLimits,
     ) -> Result<(TextResult, OkPacket), BackendError> {
         let head = self.read().await?;
         match head.first() {

@@ -16,7 +16,7 @@ const ALL_MAX: usize = 4_096;
 
 /// The number of prepared statements across all connections to one server.
 #[derive(Debug, Default)]
-pub(crate) struct Together(AtomicUsize);
+pub(crate) struct SharedStatementCount(AtomicUsize);
 
 /// A statement that is prepared on a connection.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl BackendStatement {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct BackendStatementEntry {
     statement: Arc<BackendStatement>,
     /// The connection's state at prepare time: the same SQL text has another meaning under another
     /// database, sql_mode or character set.
@@ -49,28 +49,28 @@ struct Entry {
 
 /// Prepared statements, keyed by SQL text.
 #[derive(Debug)]
-pub(crate) struct Statements {
-    by_text: HashMap<Box<[u8]>, Vec<Entry>, foldhash::fast::RandomState>,
+pub(crate) struct BackendStatementCache {
+    by_text: HashMap<Box<[u8]>, Vec<BackendStatementEntry>, foldhash::fast::RandomState>,
     count: usize,
     count_max: usize,
     clock: u64,
-    together: Arc<Together>,
+    together: Arc<SharedStatementCount>,
 }
 
-impl Drop for Statements {
+impl Drop for BackendStatementCache {
     fn drop(&mut self) {
         self.together.0.fetch_sub(self.count, Ordering::Relaxed);
     }
 }
 
-impl Statements {
+impl BackendStatementCache {
     pub(crate) fn new(count_max: usize) -> Self {
         let (by_text, together) = (HashMap::default(), Arc::default());
-        Statements { by_text, count: 0, count_max: count_max.max(1), clock: 0, together }
+        BackendStatementCache { by_text, count: 0, count_max: count_max.max(1), clock: 0, together }
     }
 
     /// Sets the counter that is shared with other connections. The cache must be empty.
-    pub(crate) fn count_together(&mut self, together: Arc<Together>) {
+    pub(crate) fn count_together(&mut self, together: Arc<SharedStatementCount>) {
         debug_assert_eq!(self.count, 0, "they were counted elsewhere");
         self.together = together;
     }
@@ -119,7 +119,11 @@ impl Statements {
         self.clock += 1;
         self.count += 1;
         self.together.0.fetch_add(1, Ordering::Relaxed);
-        let entry = Entry { statement, prepared_under: applied.clone(), used_at: self.clock };
+        let entry = BackendStatementEntry {
+            statement,
+            prepared_under: applied.clone(),
+            used_at: self.clock,
+        };
         self.by_text.entry(text.into()).or_default().push(entry);
     }
 
@@ -156,7 +160,7 @@ mod tests {
     #[test]
     fn the_least_recently_used_one_makes_room() {
         let state = SessionState::new(Names::utf8mb4(), Some("bank"));
-        let mut statements = Statements::new(2);
+        let mut statements = BackendStatementCache::new(2);
         statements.insert(b"a", &state, statement(1));
         statements.insert(b"b", &state, statement(2));
         assert_eq!(statements.find(b"a", &state).map(|found| found.id), Some(1));
@@ -171,14 +175,14 @@ mod tests {
     #[test]
     fn all_connections_have_a_limit_together() {
         let state = SessionState::new(Names::utf8mb4(), None);
-        let together = Arc::new(Together::default());
-        let mut first = Statements::new(ALL_MAX * 2);
+        let together = Arc::new(SharedStatementCount::default());
+        let mut first = BackendStatementCache::new(ALL_MAX * 2);
         first.count_together(together.clone());
         for id in 0..ALL_MAX as u32 {
             assert_eq!(first.make_room(), None);
             first.insert(&id.to_le_bytes(), &state, statement(id));
         }
-        let mut second = Statements::new(8);
+        let mut second = BackendStatementCache::new(8);
         second.count_together(together.clone());
         assert_eq!(second.make_room(), None, "one is always possible");
         second.insert(b"a", &state, statement(1));
@@ -191,7 +195,7 @@ mod tests {
     fn another_database_is_another_statement() {
         let bank = SessionState::new(Names::utf8mb4(), Some("bank"));
         let shop = SessionState::new(Names::utf8mb4(), Some("shop"));
-        let mut statements = Statements::new(8);
+        let mut statements = BackendStatementCache::new(8);
         statements.insert(b"select * from t", &bank, statement(1));
         assert!(statements.find(b"select * from t", &shop).is_none());
         statements.insert(b"select * from t", &shop, statement(2));

@@ -1,13 +1,9 @@
 //! Decompression to a known size: zlib for MariaDB's events and columns, zstd for MySQL's
 //! transaction payloads. Memory grows with the actual output, not with the declared size.
 
-use std::io::Read;
-
+use crate::{decoder::EVENT_MAX, error::DecodeError, reader::Reader};
 use bytes::Bytes;
-
-use crate::decoder::EVENT_MAX;
-use crate::error::DecodeError;
-use crate::reader::Reader;
+use std::io::Read;
 
 /// Maximum number of bytes allocated up front.
 const FIRST_RESERVED_MAX: usize = 1 << 20;
@@ -19,19 +15,19 @@ pub(crate) fn inflate(
     wrapped: bool,
 ) -> Result<Bytes, DecodeError> {
     if wrapped {
-        exactly(flate2::read::ZlibDecoder::new(compressed), length)
+        read_exact_length(flate2::read::ZlibDecoder::new(compressed), length)
     } else {
-        exactly(flate2::read::DeflateDecoder::new(compressed), length)
+        read_exact_length(flate2::read::DeflateDecoder::new(compressed), length)
     }
 }
 
 /// Decompresses zstd frames to exactly `length` bytes.
 pub(crate) fn unzstd(compressed: &[u8], length: usize) -> Result<Bytes, DecodeError> {
     let invalid = |_| DecodeError::Invalid { field: "compressed payload" };
-    exactly(zstd::stream::read::Decoder::new(compressed).map_err(invalid)?, length)
+    read_exact_length(zstd::stream::read::Decoder::new(compressed).map_err(invalid)?, length)
 }
 
-fn exactly(source: impl Read, length: usize) -> Result<Bytes, DecodeError> {
+fn read_exact_length(source: impl Read, length: usize) -> Result<Bytes, DecodeError> {
     let field = "compressed data";
     let mut out = Vec::with_capacity(length.min(FIRST_RESERVED_MAX));
     // Read one extra byte to detect output longer than declared.
@@ -45,7 +41,7 @@ fn exactly(source: impl Read, length: usize) -> Result<Bytes, DecodeError> {
 /// Decompresses the rest of a compressed MariaDB event. The header byte has bit 7 set, the
 /// algorithm in bits 4-6 (0 is zlib) and the size of the length field in the low bits. The
 /// big-endian uncompressed length and the zlib data follow.
-pub(crate) fn event_rest(reader: &mut Reader) -> Result<Bytes, DecodeError> {
+pub(crate) fn decompress_event_rest(reader: &mut Reader) -> Result<Bytes, DecodeError> {
     let field = "compressed event";
     let head = reader.u8(field)?;
     let length_bytes = usize::from(head & 7);
@@ -91,11 +87,11 @@ mod tests {
     fn an_events_rest_tells_its_length() {
         let mut rest = vec![0x82, 0x13, 0x88];
         rest.extend(zlib(&[7u8; 5_000]));
-        let found = event_rest(&mut Reader::new(Bytes::from(rest.clone())));
+        let found = decompress_event_rest(&mut Reader::new(Bytes::from(rest.clone())));
         assert_eq!(found.map(|bytes| bytes.len()), Ok(5_000));
         rest[0] = 0x92;
-        assert!(event_rest(&mut Reader::new(Bytes::from(rest.clone()))).is_err());
+        assert!(decompress_event_rest(&mut Reader::new(Bytes::from(rest.clone()))).is_err());
         rest[0] = 0x80;
-        assert!(event_rest(&mut Reader::new(Bytes::from(rest))).is_err());
+        assert!(decompress_event_rest(&mut Reader::new(Bytes::from(rest))).is_err());
     }
 }

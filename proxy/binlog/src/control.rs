@@ -1,10 +1,11 @@
 //! Non-row binlog events: format description, rotate, heartbeat, query and incident.
 
+use crate::{
+    compress,
+    error::DecodeError,
+    reader::{Reader, text},
+};
 use bytes::Bytes;
-
-use crate::compress;
-use crate::error::DecodeError;
-use crate::reader::{Reader, text};
 
 /// The server flavor: MariaDB or MySQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -149,7 +150,8 @@ impl Query {
         reader.skip(variables, "query status variables")?;
         let database = reader.bytes(database_length, "default database")?;
         reader.skip(1, "default database")?;
-        let sql = if compressed { compress::event_rest(&mut reader)? } else { reader.rest() };
+        let sql =
+            if compressed { compress::decompress_event_rest(&mut reader)? } else { reader.rest() };
         Ok(Self { thread_id, error, database: text(&database, "default database")?, sql })
     }
 

@@ -29,12 +29,12 @@ pub struct Event {
     /// The common event header.
     pub header: EventHeader,
     /// The type-specific content.
-    pub body: Body,
+    pub body: EventBody,
 }
 
 /// The decoded content of a binlog event.
 #[derive(Clone, Debug)]
-pub enum Body {
+pub enum EventBody {
     /// The format description event that starts every binlog file.
     Format(FormatDescription),
     /// A switch to another binlog file. Also the first event of a stream, naming its file.
@@ -66,7 +66,7 @@ pub enum Body {
     /// `TRANSACTION_PAYLOAD_EVENT`: all events of one transaction, decompressed.
     Payload(Vec<Event>),
     /// An ignorable event that changes no data.
-    Nothing,
+    Ignored,
 }
 
 /// Decodes the events of one stream, in order.
@@ -96,7 +96,7 @@ impl Decoder {
         }
         let end = match self.checksum {
             Checksum::None => event.len(),
-            Checksum::Crc32 => verified(&event, header)?,
+            Checksum::Crc32 => verify_checksum(&event, header)?,
         };
         let body = if end < HEADER_LENGTH {
             return Err(DecodeError::Truncated { field: "checksum" });
@@ -112,13 +112,13 @@ impl Decoder {
     fn format(&mut self, header: EventHeader, event: &Bytes) -> Result<Event, DecodeError> {
         let format = FormatDescription::decode(event.slice(HEADER_LENGTH..))?;
         if format.checksum == Checksum::Crc32 {
-            verified(event, header)?;
+            verify_checksum(event, header)?;
         }
         self.checksum = format.checksum;
         self.family = format.family();
         self.table_id_length = format.table_id_length;
         self.tables.clear();
-        Ok(Event { header, body: Body::Format(format) })
+        Ok(Event { header, body: EventBody::Format(format) })
     }
 
     fn body(
@@ -126,54 +126,54 @@ impl Decoder {
         header: EventHeader,
         body: Bytes,
         in_payload: bool,
-    ) -> Result<Body, DecodeError> {
+    ) -> Result<EventBody, DecodeError> {
         let Some(kind) = EventKind::from_byte(header.kind) else {
             if header.flags.is_ignorable() {
-                return Ok(Body::Nothing);
+                return Ok(EventBody::Ignored);
             }
             return Err(DecodeError::UnknownEvent { kind: header.kind, end: header.end });
         };
         Ok(match kind {
-            EventKind::Query => Body::Query(Query::decode(body, false)?),
-            EventKind::CompressedQuery => Body::Query(Query::decode(body, true)?),
-            EventKind::Stop => Body::Stop,
-            EventKind::Rotate => Body::Rotate(Rotate::decode(body)?),
+            EventKind::Query => EventBody::Query(Query::decode(body, false)?),
+            EventKind::CompressedQuery => EventBody::Query(Query::decode(body, true)?),
+            EventKind::Stop => EventBody::Stop,
+            EventKind::Rotate => EventBody::Rotate(Rotate::decode(body)?),
             EventKind::FormatDescription => {
                 return Err(DecodeError::Invalid { field: "format description inside a payload" });
             }
-            EventKind::Xid => Body::Xid(Reader::new(body).u64("transaction XID")?),
-            EventKind::TableMap => Body::TableMap(self.table(body)?),
+            EventKind::Xid => EventBody::Xid(Reader::new(body).u64("transaction XID")?),
+            EventKind::TableMap => EventBody::TableMap(self.table(body)?),
             EventKind::Rows(kind) => self.rows(body, kind)?,
             EventKind::Incident => return Err(control::incident(body)?),
-            EventKind::Heartbeat => Body::Heartbeat(Heartbeat::decode(body, header.end)?),
-            EventKind::HeartbeatV2 => Body::Heartbeat(Heartbeat::decode_v2(body)?),
+            EventKind::Heartbeat => EventBody::Heartbeat(Heartbeat::decode(body, header.end)?),
+            EventKind::HeartbeatV2 => EventBody::Heartbeat(Heartbeat::decode_v2(body)?),
             EventKind::RowsQuery => {
                 let mut reader = Reader::new(body);
                 // Skip the 1-byte length, which is too small for most statements.
                 reader.skip(1, "statement")?;
-                Body::Statement(reader.rest())
+                EventBody::Statement(reader.rest())
             }
-            EventKind::AnnotateRows => Body::Statement(body),
-            EventKind::MysqlGtid => Body::MysqlGtid(MysqlGtidEvent::decode(body, false)?),
-            EventKind::AnonymousGtid => Body::MysqlGtid(MysqlGtidEvent::decode(body, true)?),
-            EventKind::TaggedGtid => Body::MysqlGtid(MysqlGtidEvent::decode_tagged(body)?),
+            EventKind::AnnotateRows => EventBody::Statement(body),
+            EventKind::MysqlGtid => EventBody::MysqlGtid(MysqlGtidEvent::decode(body, false)?),
+            EventKind::AnonymousGtid => EventBody::MysqlGtid(MysqlGtidEvent::decode(body, true)?),
+            EventKind::TaggedGtid => EventBody::MysqlGtid(MysqlGtidEvent::decode_tagged(body)?),
             EventKind::PreviousGtids => {
                 GtidSet::decode(body.clone())?;
-                Body::PreviousGtids(body)
+                EventBody::PreviousGtids(body)
             }
             EventKind::TransactionPayload if in_payload => {
                 return Err(DecodeError::Invalid { field: "nested transaction payload" });
             }
-            EventKind::TransactionPayload => Body::Payload(self.payload(body)?),
+            EventKind::TransactionPayload => EventBody::Payload(self.payload(body)?),
             EventKind::MariadbGtid => {
-                Body::MariadbGtid(MariadbGtidEvent::decode(body, header.server_id)?)
+                EventBody::MariadbGtid(MariadbGtidEvent::decode(body, header.server_id)?)
             }
-            EventKind::MariadbGtidList => Body::MariadbGtidList(mariadb::decode_list(body)?),
+            EventKind::MariadbGtidList => EventBody::MariadbGtidList(mariadb::decode_list(body)?),
             EventKind::BinlogCheckpoint
             | EventKind::StartEncryption
             | EventKind::GroupReplication
-            | EventKind::Ignorable => Body::Nothing,
-            EventKind::Refused(event, advice) => {
+            | EventKind::Ignorable => EventBody::Ignored,
+            EventKind::Unsupported(event, advice) => {
                 return Err(DecodeError::Unsupported { event, end: header.end, advice });
             }
         })
@@ -189,12 +189,12 @@ impl Decoder {
         Ok(table)
     }
 
-    fn rows(&mut self, body: Bytes, kind: RowsKind) -> Result<Body, DecodeError> {
+    fn rows(&mut self, body: Bytes, kind: RowsKind) -> Result<EventBody, DecodeError> {
         let raw = RawRows::decode(body, kind, self.table_id_length)?;
         let (table_id, ends) = (raw.table_id, raw.ends_statement());
         let body = match self.tables.get(&table_id) {
-            Some(table) => Body::Rows(raw.of(Arc::clone(table), kind)?),
-            None if raw.is_dummy() => Body::StatementEnd,
+            Some(table) => EventBody::Rows(raw.of(Arc::clone(table), kind)?),
+            None if raw.is_dummy() => EventBody::StatementEnd,
             None => return Err(DecodeError::UnknownTable { table_id }),
         };
         if ends {
@@ -262,7 +262,7 @@ impl Decoder {
 
 /// Verifies the event's checksum and returns the offset at which its body ends. The checksum does
 /// not cover the in-use flag, which is set in the first event of an open binlog file.
-fn verified(event: &Bytes, header: EventHeader) -> Result<usize, DecodeError> {
+fn verify_checksum(event: &Bytes, header: EventHeader) -> Result<usize, DecodeError> {
     let end = event
         .len()
         .checked_sub(CHECKSUM_LENGTH)

@@ -79,7 +79,7 @@ pub enum DecodeError {
 
 impl DecodeError {
     /// Whether the data is corrupt, as opposed to well-formed but unsupported.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         match self {
             Self::Unsupported { .. }
             | Self::UnknownEvent { .. }

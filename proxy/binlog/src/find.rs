@@ -4,16 +4,20 @@
 //! until it ends. Unsupported events (statement format, XA, other engines) are skipped in other
 //! transactions, and are an error only in the target transaction.
 
-use crate::control::Query;
-use crate::decoder::{Body, Event};
-use crate::error::DecodeError;
-use crate::rows::{ChangeKind, Row, Rows};
-use crate::table_map::TableMap;
-use crate::transaction::{CollectError, Collector, Limits, Progress, Transaction};
+use crate::{
+    control::Query,
+    decoder::{Event, EventBody},
+    error::DecodeError,
+    rows::{ChangeKind, Row, Rows},
+    table_map::TableMap,
+    transaction::{
+        CollectError, CollectProgress, Transaction, TransactionCollector, TransactionLimits,
+    },
+};
 
 /// The marker row that identifies the target transaction.
 #[derive(Clone, Copy)]
-pub struct Mark<'a> {
+pub struct MarkerRow<'a> {
     /// The database of the marker table.
     pub database: &'a str,
     /// The name of the marker table.
@@ -22,30 +26,30 @@ pub struct Mark<'a> {
     pub is_it: &'a (dyn Fn(&Row) -> bool + Sync),
 }
 
-/// Scans binlog events for the transaction that inserts a [`Mark`].
-pub struct Finder<'a> {
-    mark: Mark<'a>,
+/// Scans binlog events for the transaction that inserts a [`MarkerRow`].
+pub struct TransactionFinder<'a> {
+    mark: MarkerRow<'a>,
     /// Selects the tables whose changes are collected.
     wanted: &'a (dyn Fn(&TableMap) -> bool + Sync),
-    limits: Limits,
-    open: Option<Open>,
+    limits: TransactionLimits,
+    open: Option<ScannedTransaction>,
 }
 
 /// The transaction being scanned.
 #[derive(Default)]
-struct Open {
+struct ScannedTransaction {
     events: Vec<Event>,
     bytes: usize,
     found: bool,
     spoiled: Option<CollectError>,
 }
 
-impl<'a> Finder<'a> {
+impl<'a> TransactionFinder<'a> {
     /// Creates a finder positioned between transactions.
     pub fn new(
-        mark: Mark<'a>,
+        mark: MarkerRow<'a>,
         wanted: &'a (dyn Fn(&TableMap) -> bool + Sync),
-        limits: Limits,
+        limits: TransactionLimits,
     ) -> Self {
         Self { mark, wanted, limits, open: None }
     }
@@ -60,14 +64,17 @@ impl<'a> Finder<'a> {
     ) -> Result<Option<Transaction>, CollectError> {
         let event = match event {
             Ok(event) => event,
-            Err(error) => return self.unreadable(error),
+            Err(error) => return self.handle_decode_error(error),
         };
         match event.body {
-            Body::MariadbGtid(_) | Body::MysqlGtid(_) => {
-                self.open = Some(Open { events: vec![event], ..Open::default() });
+            EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => {
+                self.open = Some(ScannedTransaction {
+                    events: vec![event],
+                    ..ScannedTransaction::default()
+                });
                 Ok(None)
             }
-            Body::Payload(inner) => {
+            EventBody::Payload(inner) => {
                 for event in inner {
                     if let Some(found) = self.push(Ok(event))? {
                         return Ok(Some(found));
@@ -75,17 +82,20 @@ impl<'a> Finder<'a> {
                 }
                 Ok(None)
             }
-            Body::Query(ref query) if query.is("BEGIN") && self.open.is_none() => {
-                self.open = Some(Open { events: vec![event], ..Open::default() });
+            EventBody::Query(ref query) if query.is("BEGIN") && self.open.is_none() => {
+                self.open = Some(ScannedTransaction {
+                    events: vec![event],
+                    ..ScannedTransaction::default()
+                });
                 Ok(None)
             }
-            Body::Query(ref query) if ends(query) => self.end(event),
-            Body::Xid(_) => self.end(event),
-            Body::Query(_) => {
+            EventBody::Query(ref query) if ends_transaction(query) => self.end(event),
+            EventBody::Xid(_) => self.end(event),
+            EventBody::Query(_) => {
                 self.keep(event);
                 Ok(None)
             }
-            Body::Rows(ref rows) => {
+            EventBody::Rows(ref rows) => {
                 let (is_mark, wanted) = (self.is_mark(rows)?, (self.wanted)(rows.table()));
                 if let Some(open) = &mut self.open {
                     open.found |= is_mark;
@@ -96,18 +106,18 @@ impl<'a> Finder<'a> {
                 Ok(None)
             }
             // The server stopped or restarted, so an open transaction was never committed.
-            Body::Format(_) | Body::Stop => {
+            EventBody::Format(_) | EventBody::Stop => {
                 self.open = None;
                 Ok(None)
             }
-            Body::Rotate(_)
-            | Body::Heartbeat(_)
-            | Body::MariadbGtidList(_)
-            | Body::PreviousGtids(_)
-            | Body::Statement(_)
-            | Body::TableMap(_)
-            | Body::StatementEnd
-            | Body::Nothing => Ok(None),
+            EventBody::Rotate(_)
+            | EventBody::Heartbeat(_)
+            | EventBody::MariadbGtidList(_)
+            | EventBody::PreviousGtids(_)
+            | EventBody::Statement(_)
+            | EventBody::TableMap(_)
+            | EventBody::StatementEnd
+            | EventBody::Ignored => Ok(None),
         }
     }
 
@@ -131,19 +141,22 @@ impl<'a> Finder<'a> {
         let Some(open) = &mut self.open else { return };
         open.bytes = open.bytes.saturating_add(event.header.length as usize);
         if open.bytes > self.limits.bytes_max {
-            open.spoil(CollectError::TooManyBytes { limit: self.limits.bytes_max });
+            open.fail(CollectError::TooManyBytes { limit: self.limits.bytes_max });
         }
         if open.spoiled.is_none() {
             open.events.push(event);
         }
     }
 
-    fn unreadable(&mut self, error: DecodeError) -> Result<Option<Transaction>, CollectError> {
-        if error.is_damage() {
+    fn handle_decode_error(
+        &mut self,
+        error: DecodeError,
+    ) -> Result<Option<Transaction>, CollectError> {
+        if error.is_corruption() {
             return Err(error.into());
         }
         if let Some(open) = &mut self.open {
-            open.spoil(error.into());
+            open.fail(error.into());
         }
         Ok(None)
     }
@@ -153,9 +166,9 @@ impl<'a> Finder<'a> {
         if let Some(error) = open.spoiled {
             return Err(error);
         }
-        let mut collector = Collector::new(self.limits);
+        let mut collector = TransactionCollector::new(self.limits);
         for event in open.events.into_iter().chain([event]) {
-            if let Progress::Transaction(found) = collector.push(event, self.wanted)? {
+            if let CollectProgress::Transaction(found) = collector.push(event, self.wanted)? {
                 return Ok(Some(found));
             }
         }
@@ -163,13 +176,13 @@ impl<'a> Finder<'a> {
     }
 }
 
-impl Open {
-    fn spoil(&mut self, error: CollectError) {
+impl ScannedTransaction {
+    fn fail(&mut self, error: CollectError) {
         self.events = Vec::new();
         self.spoiled.get_or_insert(error);
     }
 }
 
-fn ends(query: &Query) -> bool {
+fn ends_transaction(query: &Query) -> bool {
     query.is("COMMIT") || query.is("ROLLBACK")
 }

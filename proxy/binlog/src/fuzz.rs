@@ -1,15 +1,16 @@
 //! Fuzz targets. Each accepts arbitrary bytes and must not panic or allocate out of proportion to
 //! its input. A test runs the inputs in `corpus/<entry>/`.
 
+use crate::{
+    control::{Checksum, Family},
+    decoder::{Decoder, Event, EventBody},
+    gtid::mysql::GtidSet,
+    json::Json,
+    literal,
+    table_map::TableMap,
+    transaction::{CollectProgress, TransactionCollector, TransactionLimits},
+};
 use bytes::{Bytes, BytesMut};
-
-use crate::control::{Checksum, Family};
-use crate::decoder::{Body, Decoder, Event};
-use crate::gtid::mysql::GtidSet;
-use crate::json::Json;
-use crate::literal;
-use crate::table_map::TableMap;
-use crate::transaction::{Collector, Limits, Progress};
 
 /// A fuzz target.
 pub type Entry = fn(&[u8]);
@@ -23,27 +24,30 @@ pub const ENTRIES: [(&str, Entry); 4] =
 pub fn stream(bytes: &[u8]) {
     let mut rest = Bytes::copy_from_slice(bytes);
     let mut decoder = Decoder::new(Checksum::None);
-    let mut collector = Collector::new(Limits { rows_max: 1_000, bytes_max: 1 << 20 });
+    let mut collector =
+        TransactionCollector::new(TransactionLimits { rows_max: 1_000, bytes_max: 1 << 20 });
     while let Some(length) = rest.get(9..13).and_then(|length| length.try_into().ok()) {
         let length = u32::from_le_bytes(length) as usize;
         let event = rest.split_to(length.clamp(13, rest.len()));
         let Ok(event) = decoder.decode(event) else { continue };
         decode_rows(&event);
         match collector.push(event, &|_| true) {
-            Ok(Progress::Transaction(transaction)) => assert!(transaction.changes.len() <= 1_000),
-            Ok(Progress::None | Progress::File(_)) => {}
-            Err(_) => collector = Collector::new(Limits::default()),
+            Ok(CollectProgress::Transaction(transaction)) => {
+                assert!(transaction.changes.len() <= 1_000)
+            }
+            Ok(CollectProgress::None | CollectProgress::File(_)) => {}
+            Err(_) => collector = TransactionCollector::new(TransactionLimits::default()),
         }
     }
 }
 
 fn decode_rows(event: &Event) {
     match &event.body {
-        Body::Rows(rows) => {
+        EventBody::Rows(rows) => {
             let count = rows.clone().take_while(Result::is_ok).count();
             assert!(count <= event.header.length as usize * 1_100);
         }
-        Body::Payload(events) => events.iter().for_each(decode_rows),
+        EventBody::Payload(events) => events.iter().for_each(decode_rows),
         _ => {}
     }
 }

@@ -5,4 +5,4 @@ pub mod mariadb;
 pub mod mysql;
 
 pub use mariadb::{GtidPosition, MariadbGtid, MariadbGtidEvent};
-pub use mysql::{GtidSet, MysqlGtidEvent, Source, parse_uuid};
+pub use mysql::{GtidSet, GtidSource, MysqlGtidEvent, parse_uuid};

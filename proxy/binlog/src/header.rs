@@ -106,7 +106,7 @@ pub enum EventKind {
     /// An event whose type marks it as ignorable.
     Ignorable,
     /// A known but unsupported type: its name, and advice for the error message.
-    Refused(&'static str, &'static str),
+    Unsupported(&'static str, &'static str),
 }
 
 /// The operation and format of a rows event.
@@ -131,20 +131,20 @@ impl EventKind {
         use crate::rows::ChangeKind::{Delete, Insert, Update};
         let rows = |change, extra, compressed| Self::Rows(RowsKind { change, extra, compressed });
         Some(match byte {
-            1 => Self::Refused("START_EVENT_V3", OLD),
+            1 => Self::Unsupported("START_EVENT_V3", OLD),
             2 => Self::Query,
             3 => Self::Stop,
             4 => Self::Rotate,
-            5 => Self::Refused("INTVAR", STATEMENT),
-            6..=12 => Self::Refused("LOAD", STATEMENT),
-            13 => Self::Refused("RAND", STATEMENT),
-            14 => Self::Refused("USER_VAR", STATEMENT),
+            5 => Self::Unsupported("INTVAR", STATEMENT),
+            6..=12 => Self::Unsupported("LOAD", STATEMENT),
+            13 => Self::Unsupported("RAND", STATEMENT),
+            14 => Self::Unsupported("USER_VAR", STATEMENT),
             15 => Self::FormatDescription,
             16 => Self::Xid,
-            17 => Self::Refused("BEGIN_LOAD_QUERY", STATEMENT),
-            18 => Self::Refused("EXECUTE_LOAD_QUERY", STATEMENT),
+            17 => Self::Unsupported("BEGIN_LOAD_QUERY", STATEMENT),
+            18 => Self::Unsupported("EXECUTE_LOAD_QUERY", STATEMENT),
             19 => Self::TableMap,
-            20..=22 => Self::Refused("PRE_GA_ROWS", OLD),
+            20..=22 => Self::Unsupported("PRE_GA_ROWS", OLD),
             23 => rows(Insert, false, false),
             24 => rows(Update, false, false),
             25 => rows(Delete, false, false),
@@ -159,8 +159,8 @@ impl EventKind {
             34 => Self::AnonymousGtid,
             35 => Self::PreviousGtids,
             36 | 37 => Self::GroupReplication,
-            38 => Self::Refused("XA_PREPARE", XA),
-            39 => Self::Refused("PARTIAL_UPDATE_ROWS", PARTIAL),
+            38 => Self::Unsupported("XA_PREPARE", XA),
+            39 => Self::Unsupported("PARTIAL_UPDATE_ROWS", PARTIAL),
             40 => Self::TransactionPayload,
             41 => Self::HeartbeatV2,
             42 => Self::TaggedGtid,

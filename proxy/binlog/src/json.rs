@@ -59,7 +59,7 @@ impl Json {
             return Ok(Self::Null);
         }
         // Valid values share no nodes, so the input size bounds nodes plus string bytes.
-        let mut tree = Tree { budget: bytes.len() };
+        let mut tree = JsonDecoder { budget: bytes.len() };
         tree.value(bytes[0], bytes.slice(1..), 0)
     }
 
@@ -89,11 +89,11 @@ fn is_read_exactly(number: f64) -> bool {
         && exponent.parse().is_ok_and(|exponent: i32| exponent.abs() <= 15)
 }
 
-struct Tree {
+struct JsonDecoder {
     budget: usize,
 }
 
-impl Tree {
+impl JsonDecoder {
     fn spend(&mut self, amount: usize) -> Result<(), DecodeError> {
         self.budget = self.budget.checked_sub(amount).ok_or(INVALID)?;
         Ok(())

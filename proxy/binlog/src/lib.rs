@@ -37,11 +37,11 @@ pub mod fuzz;
 pub mod position;
 
 pub use control::Family;
-pub use decoder::{Body, Decoder, Event};
+pub use decoder::{Decoder, Event, EventBody};
 pub use error::DecodeError;
 pub use header::{EventHeader, EventKind};
 pub use position::Position;
 pub use rows::{ChangeKind, Row, Rows};
 pub use table_map::TableMap;
-pub use transaction::{Collector, RowChange, Transaction};
+pub use transaction::{RowChange, Transaction, TransactionCollector};
 pub use value::Value;

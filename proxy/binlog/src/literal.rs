@@ -7,15 +7,15 @@ use std::fmt::Write;
 
 /// Formats a binary string literal.
 pub fn binary(bytes: &[u8]) -> String {
-    introduced("binary", bytes)
+    hex_literal("binary", bytes)
 }
 
 /// Formats a string literal with a `charset` introducer. `bytes` must be in that character set.
 pub fn text(charset: &str, bytes: &[u8]) -> String {
-    introduced(charset, bytes)
+    hex_literal(charset, bytes)
 }
 
-fn introduced(charset: &str, bytes: &[u8]) -> String {
+fn hex_literal(charset: &str, bytes: &[u8]) -> String {
     let mut out = String::with_capacity(charset.len() + 5 + 2 * bytes.len());
     out.push('_');
     out.push_str(charset);
@@ -26,7 +26,7 @@ fn introduced(charset: &str, bytes: &[u8]) -> String {
 }
 
 /// Quotes an identifier with backticks.
-pub fn name(name: &str) -> String {
+pub fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
@@ -123,7 +123,7 @@ mod tests {
     fn strings_names_and_numbers() {
         assert_eq!(binary(b"a\0'"), "_binary x'610027'");
         assert_eq!(text("latin1", &[0xe9]), "_latin1 x'e9'");
-        assert_eq!(name("a`b"), "`a``b`");
+        assert_eq!(quote_identifier("a`b"), "`a``b`");
         assert_eq!(double(f64::from(0.1f32)), "1.0000000149011612e-1");
         assert_eq!(double(-0.0), "-0e0");
     }

@@ -1,15 +1,15 @@
 //! Rows events: the before and after images of inserted, updated or deleted rows of one table.
 
-use std::sync::Arc;
-
+use crate::{
+    compress,
+    error::DecodeError,
+    header::RowsKind,
+    reader::Reader,
+    table_map::{COLUMNS_MAX, TableMap, is_set},
+    value::{self, Value},
+};
 use bytes::Bytes;
-
-use crate::compress;
-use crate::error::DecodeError;
-use crate::header::RowsKind;
-use crate::reader::Reader;
-use crate::table_map::{COLUMNS_MAX, TableMap, is_set};
-use crate::value::{self, Value};
+use std::sync::Arc;
 
 /// The type of a row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -101,8 +101,11 @@ impl RawRows {
             ChangeKind::Update => body.bytes(count.div_ceil(8), field)?.to_vec(),
             ChangeKind::Insert | ChangeKind::Delete => Vec::new(),
         };
-        let data =
-            if kind.compressed { Reader::new(compress::event_rest(&mut body)?) } else { body };
+        let data = if kind.compressed {
+            Reader::new(compress::decompress_event_rest(&mut body)?)
+        } else {
+            body
+        };
         let rows = Rows { table, change: kind.change, flags: self.flags, first, second, data };
         if rows.data.is_empty() {
             // An image with no columns takes no bytes, so the row count cannot be determined.

@@ -3,12 +3,13 @@
 //!
 //! Source: the comment on `Table_map_log_event` in the server sources.
 
+use crate::{
+    column::ColumnType,
+    control::Family,
+    error::DecodeError,
+    reader::{Reader, text},
+};
 use bytes::Bytes;
-
-use crate::column::ColumnType;
-use crate::control::Family;
-use crate::error::DecodeError;
-use crate::reader::{Reader, text};
 
 mod metadata;
 
@@ -50,14 +51,14 @@ pub struct Column {
     /// The number of dimensions of a `VECTOR` column.
     pub dimensions: Option<u64>,
     /// The column's part in the primary key, if any.
-    pub primary: Option<PrimaryPart>,
+    pub primary: Option<PrimaryKeyPart>,
     /// Whether the column is visible to `SELECT *` (MySQL only).
     pub visible: Option<bool>,
 }
 
 /// One key part of a primary key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct PrimaryPart {
+pub struct PrimaryKeyPart {
     /// The zero-based position in the key.
     pub place: usize,
     /// The prefix length in characters or bytes; 0 for the whole column.
@@ -160,7 +161,7 @@ mod tests {
         assert_eq!((map.id, map.full_name().as_str()), (7, "d.t"));
         let [id, name, label] = &map.columns[..] else { panic!("{:?}", map.columns) };
         assert_eq!((id.unsigned, id.nullable), (Some(true), false));
-        assert_eq!(id.primary, Some(PrimaryPart { place: 0, prefix: 0 }));
+        assert_eq!(id.primary, Some(PrimaryKeyPart { place: 0, prefix: 0 }));
         assert_eq!((name.name.as_deref(), name.charset), (Some("name"), Some(45)));
         assert_eq!(label.labels.as_ref().map(Vec::len), Some(2));
         assert_eq!((name.visible, label.visible), (Some(true), Some(false)));

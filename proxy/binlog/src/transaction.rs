@@ -1,16 +1,15 @@
 //! Groups a stream of binlog events into transactions and collects their row changes.
 
+use crate::{
+    control::{Query, Rotate},
+    decoder::{Event, EventBody},
+    error::DecodeError,
+    gtid::{mariadb::MariadbGtidEvent, mysql::MysqlGtidEvent},
+    rows::{ChangeKind, Row, RowImages, Rows},
+    table_map::TableMap,
+};
 use std::sync::Arc;
-
 use thiserror::Error;
-
-use crate::control::{Query, Rotate};
-use crate::decoder::{Body, Event};
-use crate::error::DecodeError;
-use crate::gtid::mariadb::MariadbGtidEvent;
-use crate::gtid::mysql::MysqlGtidEvent;
-use crate::rows::{ChangeKind, Row, RowImages, Rows};
-use crate::table_map::TableMap;
 
 /// A change to one row.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,13 +44,13 @@ pub struct Transaction {
     pub statements: Vec<Query>,
     /// The XID; `None` for DDL and for transactions that end with a COMMIT query event.
     pub xid: Option<u64>,
-    /// The end position of the last event, in the file named by the last [`Progress::File`].
+    /// The end position of the last event, in the file named by the last [`CollectProgress::File`].
     pub end: u32,
 }
 
 /// The result of passing one event to the collector.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Progress {
+pub enum CollectProgress {
     /// No transaction is complete yet.
     None,
     /// The binlog rotated; subsequent events are in this file.
@@ -94,14 +93,14 @@ pub enum CollectError {
 
 /// Size limits for one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct TransactionLimits {
     /// Maximum number of row changes.
     pub rows_max: usize,
     /// Maximum total size of the events, in bytes.
     pub bytes_max: usize,
 }
 
-impl Default for Limits {
+impl Default for TransactionLimits {
     fn default() -> Self {
         Self { rows_max: 10_000_000, bytes_max: 1 << 30 }
     }
@@ -109,14 +108,14 @@ impl Default for Limits {
 
 /// Collects events into transactions. Rows of tables that `wanted` rejects are skipped undecoded.
 #[derive(Debug)]
-pub struct Collector {
-    limits: Limits,
-    open: Option<Open>,
+pub struct TransactionCollector {
+    limits: TransactionLimits,
+    open: Option<OpenTransaction>,
 }
 
 /// The transaction being collected.
 #[derive(Debug, Default)]
-struct Open {
+struct OpenTransaction {
     id: Option<TransactionId>,
     /// A single statement follows, with no commit event.
     standalone: bool,
@@ -125,9 +124,9 @@ struct Open {
     bytes: usize,
 }
 
-impl Collector {
+impl TransactionCollector {
     /// Creates a collector positioned between transactions.
-    pub fn new(limits: Limits) -> Self {
+    pub fn new(limits: TransactionLimits) -> Self {
         Self { limits, open: None }
     }
 
@@ -136,15 +135,15 @@ impl Collector {
         &mut self,
         event: Event,
         wanted: &dyn Fn(&TableMap) -> bool,
-    ) -> Result<Progress, CollectError> {
+    ) -> Result<CollectProgress, CollectError> {
         let bytes = event.header.length as usize;
         let end = event.header.end;
-        if let Body::Payload(events) = event.body {
-            let mut last = Progress::None;
+        if let EventBody::Payload(events) = event.body {
+            let mut last = CollectProgress::None;
             for inner in events {
                 last = self.push(inner, wanted)?;
             }
-            if let Progress::Transaction(transaction) = &mut last {
+            if let CollectProgress::Transaction(transaction) = &mut last {
                 // Inner events have no positions of their own.
                 transaction.end = end;
             }
@@ -157,40 +156,47 @@ impl Collector {
             }
         }
         match event.body {
-            Body::MariadbGtid(gtid) => self.begin(TransactionId::Mariadb(gtid), gtid.standalone),
-            Body::MysqlGtid(gtid) => self.begin(TransactionId::Mysql(gtid), true),
-            Body::Query(query) => self.query(query, end),
-            Body::Rows(rows) => self.rows(rows, wanted),
-            Body::Xid(xid) => Ok(self.commit(Some(xid), end, "XID event")?),
-            Body::Rotate(rotate) => Ok(Progress::File(rotate)),
-            // The server stopped or restarted, so an open transaction was never committed.
-            Body::Format(_) | Body::Stop => {
-                self.open = None;
-                Ok(Progress::None)
+            EventBody::MariadbGtid(gtid) => {
+                self.begin(TransactionId::Mariadb(gtid), gtid.standalone)
             }
-            Body::Heartbeat(_)
-            | Body::MariadbGtidList(_)
-            | Body::PreviousGtids(_)
-            | Body::Statement(_)
-            | Body::TableMap(_)
-            | Body::StatementEnd
-            | Body::Payload(_)
-            | Body::Nothing => Ok(Progress::None),
+            EventBody::MysqlGtid(gtid) => self.begin(TransactionId::Mysql(gtid), true),
+            EventBody::Query(query) => self.query(query, end),
+            EventBody::Rows(rows) => self.rows(rows, wanted),
+            EventBody::Xid(xid) => Ok(self.commit(Some(xid), end, "XID event")?),
+            EventBody::Rotate(rotate) => Ok(CollectProgress::File(rotate)),
+            // The server stopped or restarted, so an open transaction was never committed.
+            EventBody::Format(_) | EventBody::Stop => {
+                self.open = None;
+                Ok(CollectProgress::None)
+            }
+            EventBody::Heartbeat(_)
+            | EventBody::MariadbGtidList(_)
+            | EventBody::PreviousGtids(_)
+            | EventBody::Statement(_)
+            | EventBody::TableMap(_)
+            | EventBody::StatementEnd
+            | EventBody::Payload(_)
+            | EventBody::Ignored => Ok(CollectProgress::None),
         }
     }
 
-    fn begin(&mut self, id: TransactionId, standalone: bool) -> Result<Progress, CollectError> {
+    fn begin(
+        &mut self,
+        id: TransactionId,
+        standalone: bool,
+    ) -> Result<CollectProgress, CollectError> {
         if self.open.is_some() {
             return Err(CollectError::OutOfOrder { event: "GTID event inside a transaction" });
         }
-        self.open = Some(Open { id: Some(id), standalone, ..Open::default() });
-        Ok(Progress::None)
+        self.open =
+            Some(OpenTransaction { id: Some(id), standalone, ..OpenTransaction::default() });
+        Ok(CollectProgress::None)
     }
 
-    fn query(&mut self, query: Query, end: u32) -> Result<Progress, CollectError> {
+    fn query(&mut self, query: Query, end: u32) -> Result<CollectProgress, CollectError> {
         if query.is("BEGIN") {
             self.open.get_or_insert_default().standalone = false;
-            return Ok(Progress::None);
+            return Ok(CollectProgress::None);
         }
         if query.is("COMMIT") {
             return self.commit(None, end, "COMMIT");
@@ -202,21 +208,28 @@ impl Collector {
             return Err(CollectError::RolledBack { statement: "ROLLBACK TO" });
         }
         if query.starts_with("SAVEPOINT") && self.open.is_some() {
-            return Ok(Progress::None);
+            return Ok(CollectProgress::None);
         }
-        let open = self.open.get_or_insert_with(|| Open { standalone: true, ..Open::default() });
+        let open = self.open.get_or_insert_with(|| OpenTransaction {
+            standalone: true,
+            ..OpenTransaction::default()
+        });
         open.statements.push(query);
-        if open.standalone { self.commit(None, end, "query event") } else { Ok(Progress::None) }
+        if open.standalone {
+            self.commit(None, end, "query event")
+        } else {
+            Ok(CollectProgress::None)
+        }
     }
 
     fn rows(
         &mut self,
         rows: Rows,
         wanted: &dyn Fn(&TableMap) -> bool,
-    ) -> Result<Progress, CollectError> {
+    ) -> Result<CollectProgress, CollectError> {
         let open = self.open.as_mut().ok_or(CollectError::OutOfOrder { event: "rows event" })?;
         if !wanted(rows.table()) {
-            return Ok(Progress::None);
+            return Ok(CollectProgress::None);
         }
         let (table, kind) = (Arc::clone(rows.table()), rows.change());
         for images in rows {
@@ -226,7 +239,7 @@ impl Collector {
             }
             open.changes.push(RowChange { table: Arc::clone(&table), kind, before, after });
         }
-        Ok(Progress::None)
+        Ok(CollectProgress::None)
     }
 
     fn commit(
@@ -234,9 +247,9 @@ impl Collector {
         xid: Option<u64>,
         end: u32,
         event: &'static str,
-    ) -> Result<Progress, CollectError> {
+    ) -> Result<CollectProgress, CollectError> {
         let open = self.open.take().ok_or(CollectError::OutOfOrder { event })?;
-        Ok(Progress::Transaction(Transaction {
+        Ok(CollectProgress::Transaction(Transaction {
             id: open.id,
             changes: open.changes,
             statements: open.statements,

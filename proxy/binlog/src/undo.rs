@@ -147,7 +147,7 @@ pub fn plan<'a>(
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
     statement_max: usize,
 ) -> Result<Vec<UndoStatement>, UndoError> {
-    let mut tables = plan::Tables::new(definition);
+    let mut tables = plan::MappedTableCache::new(definition);
     let mut statements = Vec::with_capacity(changes.len());
     for (place, change) in changes.iter().enumerate().rev() {
         let table = tables.of(&change.table)?;
@@ -164,7 +164,7 @@ pub fn plan<'a>(
 
 /// A human-readable description of a changed row, and a query that reads its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub struct RowReport {
     /// The table, as `database.table`.
     pub table: String,
     /// The row's latest primary key, formatted as a condition.
@@ -177,8 +177,8 @@ pub struct Subject {
     pub columns: Vec<String>,
 }
 
-impl Subject {
-    /// Formats a row returned by [`Subject::sql`] in the same way as `expected`.
+impl RowReport {
+    /// Formats a row returned by [`RowReport::sql`] in the same way as `expected`.
     pub fn describe(&self, row: &[Option<bytes::Bytes>]) -> String {
         let text = |value: &Option<bytes::Bytes>| match value {
             Some(value) => String::from_utf8_lossy(value).into_owned(),
@@ -193,11 +193,11 @@ impl Subject {
 ///
 /// # Errors
 /// See [`plan`].
-pub fn subject<'a>(
+pub fn report_row<'a>(
     change: &RowChange,
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
-) -> Result<Subject, UndoError> {
-    plan::Tables::new(definition).of(&change.table)?.subject(change)
+) -> Result<RowReport, UndoError> {
+    plan::MappedTableCache::new(definition).of(&change.table)?.subject(change)
 }
 
 /// Builds statements that restore every row's before image unconditionally. They overwrite later
@@ -211,7 +211,7 @@ pub fn overwrite<'a>(
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
     statement_max: usize,
 ) -> Result<Vec<String>, UndoError> {
-    let mut tables = plan::Tables::new(definition);
+    let mut tables = plan::MappedTableCache::new(definition);
     let mut statements = Vec::with_capacity(2 * changes.len());
     for change in changes.iter().rev() {
         for sql in tables.of(&change.table)?.overwrite(change)? {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::hash::{Hash, Hasher};
 
 pub use decimal::Decimal;
-pub(crate) use decode::{decode, padded};
+pub(crate) use decode::{decode, pad_with_zeros};
 pub use temporal::{Date, DateTime, Time, Timestamp};
 
 /// The value of one column in one row image.

@@ -2,21 +2,23 @@
 //! events, and MySQL 9.7 with tagged GTIDs and with compressed transactions.
 
 use bytes::Bytes;
-use shardline_binlog::control::Checksum;
-use shardline_binlog::find::{Finder, Mark};
-use shardline_binlog::json::Json;
-use shardline_binlog::rows::Row;
-use shardline_binlog::transaction::{Limits, Progress, TransactionId};
-use shardline_binlog::{Collector, Decoder, Family, Transaction, Value};
+use shardline_binlog::{
+    Decoder, Family, Transaction, TransactionCollector, Value,
+    control::Checksum,
+    find::{MarkerRow, TransactionFinder},
+    json::Json,
+    rows::Row,
+    transaction::{CollectProgress, TransactionId, TransactionLimits},
+};
 
 /// Counts the changes of the first transaction that inserts the row `name`; 0 if none does.
 fn find(file: &'static [u8], name: &'static str, bytes_max: usize) -> Result<usize, String> {
     let mut rest = Bytes::from_static(file);
     let mut decoder = Decoder::new(Checksum::None);
     let is_it = |row: &Row| row[1] == Some(Value::Bytes(Bytes::from_static(name.as_bytes())));
-    let mark = Mark { database: "shop", table: "item", is_it: &is_it };
-    let limits = Limits { bytes_max, ..Limits::default() };
-    let mut finder = Finder::new(mark, &|_| true, limits);
+    let mark = MarkerRow { database: "shop", table: "item", is_it: &is_it };
+    let limits = TransactionLimits { bytes_max, ..TransactionLimits::default() };
+    let mut finder = TransactionFinder::new(mark, &|_| true, limits);
     while !rest.is_empty() {
         let length = u32::from_le_bytes(rest[9..13].try_into().expect("four bytes"));
         let event = decoder.decode(rest.split_to(length as usize));
@@ -48,13 +50,13 @@ fn one_transaction_is_found_by_a_row_of_it() {
 fn transactions(file: &'static [u8]) -> Vec<Transaction> {
     let mut rest = Bytes::from_static(file);
     let mut decoder = Decoder::new(Checksum::None);
-    let mut collector = Collector::new(Limits::default());
+    let mut collector = TransactionCollector::new(TransactionLimits::default());
     let mut found = Vec::new();
     while !rest.is_empty() {
         let length = u32::from_le_bytes(rest[9..13].try_into().expect("four bytes"));
         let event = rest.split_to(length as usize);
         let event = decoder.decode(event).expect("an event");
-        if let Progress::Transaction(transaction) =
+        if let CollectProgress::Transaction(transaction) =
             collector.push(event, &|_| true).expect("in order")
         {
             found.push(transaction);

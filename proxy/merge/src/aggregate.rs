@@ -6,7 +6,7 @@ use crate::{
     decimal::{ExactSum, print_average, print_sum},
     distinct::ValueSets,
     double,
-    key::{Comparison, Part, compare_parts, double_of, integer_of_bytes, integer_of_text},
+    key::{Comparison, KeyPart, compare_parts, double_of, integer_of_bytes, integer_of_text},
     layout::{Domain, Layout, RowFormat},
     row::Row,
     variance::Variance,
@@ -60,11 +60,11 @@ enum Function {
 
 /// The accumulator of one aggregate for one group.
 #[derive(Clone, Debug)]
-pub(crate) enum State {
+pub(crate) enum Accumulator {
     Count(i128),
     Sum(Option<Total>),
     Average(Option<Total>, i128),
-    Extreme(Option<Box<(Row, Part)>>),
+    Extreme(Option<Box<(Row, KeyPart)>>),
     Bits(u64),
     Variance(Dispersion, Variance),
     Texts(Texts),
@@ -124,16 +124,18 @@ impl Aggregate {
         Ok(Aggregate { column, function })
     }
 
-    pub(crate) fn start(&self) -> State {
+    pub(crate) fn start(&self) -> Accumulator {
         match self.function {
-            Function::Count | Function::CountDistinct { .. } => State::Count(0),
-            Function::Sum { .. } | Function::SumDistinct { .. } => State::Sum(None),
-            Function::Average { .. } | Function::AverageDistinct { .. } => State::Average(None, 0),
-            Function::Dispersion { kind, .. } => State::Variance(kind, Variance::default()),
-            Function::Concatenation(_) => State::Texts(Texts::new()),
-            Function::Extreme { .. } => State::Extreme(None),
-            Function::Bits(BitFold::And) => State::Bits(u64::MAX),
-            Function::Bits(BitFold::Or | BitFold::Xor) => State::Bits(0),
+            Function::Count | Function::CountDistinct { .. } => Accumulator::Count(0),
+            Function::Sum { .. } | Function::SumDistinct { .. } => Accumulator::Sum(None),
+            Function::Average { .. } | Function::AverageDistinct { .. } => {
+                Accumulator::Average(None, 0)
+            }
+            Function::Dispersion { kind, .. } => Accumulator::Variance(kind, Variance::default()),
+            Function::Concatenation(_) => Accumulator::Texts(Texts::new()),
+            Function::Extreme { .. } => Accumulator::Extreme(None),
+            Function::Bits(BitFold::And) => Accumulator::Bits(u64::MAX),
+            Function::Bits(BitFold::Or | BitFold::Xor) => Accumulator::Bits(0),
         }
     }
 
@@ -142,24 +144,26 @@ impl Aggregate {
     pub(crate) fn add(
         &self,
         layout: &Layout,
-        state: &mut State,
+        state: &mut Accumulator,
         row: &Row,
         new: &[bool],
     ) -> Result<usize, MergeError> {
         let is_new = |set: usize| new.get(set).copied().unwrap_or_default();
         match (&self.function, state) {
-            (Function::Count, State::Count(count)) => {
+            (Function::Count, Accumulator::Count(count)) => {
                 *count += integer(layout, row, self.column)?.unwrap_or(0);
             }
-            (&Function::Sum { value }, State::Sum(total)) => add_to(total, layout, row, value)?,
-            (&Function::Average { sum, count }, State::Average(total, counted)) => {
+            (&Function::Sum { value }, Accumulator::Sum(total)) => {
+                add_to(total, layout, row, value)?
+            }
+            (&Function::Average { sum, count }, Accumulator::Average(total, counted)) => {
                 add_to(total, layout, row, sum)?;
                 *counted += integer(layout, row, count)?.unwrap_or(0);
             }
-            (&Function::Extreme { by, wanted }, State::Extreme(best)) => {
+            (&Function::Extreme { by, wanted }, Accumulator::Extreme(best)) => {
                 let part = by.part(layout, row)?;
                 let better = match (&part, best.as_deref()) {
-                    (Part::Null, _) => false,
+                    (KeyPart::Null, _) => false,
                     (_, None) => true,
                     (_, Some((old, old_part))) => {
                         compare_parts((row, &part), (old, old_part)) == wanted
@@ -171,7 +175,7 @@ impl Aggregate {
                     return Ok(row.memory().saturating_sub(old));
                 }
             }
-            (Function::Bits(fold), State::Bits(bits)) => {
+            (Function::Bits(fold), Accumulator::Bits(bits)) => {
                 let value = integer(layout, row, self.column)?.map(u64::try_from).transpose();
                 let value = value.map_err(|_| MergeError::OutOfRange { column: self.column })?;
                 match (fold, value) {
@@ -181,21 +185,24 @@ impl Aggregate {
                     (_, None) => {}
                 }
             }
-            (&Function::CountDistinct { set }, State::Count(count)) => {
+            (&Function::CountDistinct { set }, Accumulator::Count(count)) => {
                 *count += i128::from(is_new(set));
             }
-            (&Function::SumDistinct { set, value }, State::Sum(total)) => {
+            (&Function::SumDistinct { set, value }, Accumulator::Sum(total)) => {
                 if is_new(set) {
                     add_to(total, layout, row, value)?;
                 }
             }
-            (&Function::AverageDistinct { set, value }, State::Average(total, counted)) => {
+            (&Function::AverageDistinct { set, value }, Accumulator::Average(total, counted)) => {
                 if is_new(set) {
                     add_to(total, layout, row, value)?;
                     *counted += 1;
                 }
             }
-            (&Function::Dispersion { count, mean, variance, .. }, State::Variance(_, whole)) => {
+            (
+                &Function::Dispersion { count, mean, variance, .. },
+                Accumulator::Variance(_, whole),
+            ) => {
                 if let Some(count @ 1..) = integer(layout, row, count)? {
                     whole.add(
                         count as f64,
@@ -204,7 +211,7 @@ impl Aggregate {
                     );
                 }
             }
-            (Function::Concatenation(function), State::Texts(texts)) => {
+            (Function::Concatenation(function), Accumulator::Texts(texts)) => {
                 if row.value(self.column).is_some() {
                     return function.add(layout, texts, row);
                 }
@@ -219,16 +226,16 @@ impl Aggregate {
     pub(crate) fn finish(
         &self,
         layout: &Layout,
-        state: State,
+        state: Accumulator,
     ) -> Result<Option<Vec<u8>>, MergeError> {
         let column = self.column;
         let decimals = layout.columns[column].decimals;
         match state {
-            State::Count(count) => number(layout, column, count).map(Some),
-            State::Bits(bits) => number(layout, column, i128::from(bits)).map(Some),
-            State::Sum(None) | State::Extreme(None) => Ok(None),
-            State::Sum(Some(Total::Double(sum))) => Ok(Some(double(layout, column, sum))),
-            State::Sum(Some(Total::Exact(sum))) => match layout.columns[column].domain {
+            Accumulator::Count(count) => number(layout, column, count).map(Some),
+            Accumulator::Bits(bits) => number(layout, column, i128::from(bits)).map(Some),
+            Accumulator::Sum(None) | Accumulator::Extreme(None) => Ok(None),
+            Accumulator::Sum(Some(Total::Double(sum))) => Ok(Some(double(layout, column, sum))),
+            Accumulator::Sum(Some(Total::Exact(sum))) => match layout.columns[column].domain {
                 Domain::Integer { .. } => {
                     let text = print_sum(&sum.total(), 0, column)?;
                     let sum = text.parse().map_err(|_| MergeError::OutOfRange { column })?;
@@ -236,24 +243,24 @@ impl Aggregate {
                 }
                 _ => print_sum(&sum.total(), decimals, column).map(|text| Some(text.into_bytes())),
             },
-            State::Average(None, _) | State::Average(_, ..=0) => Ok(None),
-            State::Average(Some(Total::Double(sum)), count) => {
+            Accumulator::Average(None, _) | Accumulator::Average(_, ..=0) => Ok(None),
+            Accumulator::Average(Some(Total::Double(sum)), count) => {
                 Ok(Some(double(layout, column, sum / count as f64)))
             }
-            State::Average(Some(Total::Exact(sum)), count) => {
+            Accumulator::Average(Some(Total::Exact(sum)), count) => {
                 let count = u64::try_from(count).map_err(|_| MergeError::OutOfRange { column })?;
                 let text = print_average(&sum.total(), count, decimals, column)?;
                 Ok(text.map(String::into_bytes))
             }
-            State::Variance(kind, whole) => match whole.of(kind) {
+            Accumulator::Variance(kind, whole) => match whole.of(kind) {
                 Some(value) if !value.is_finite() => Err(MergeError::NeedsServer),
                 value => Ok(value.map(|value| double(layout, column, value))),
             },
-            State::Texts(texts) => match &self.function {
+            Accumulator::Texts(texts) => match &self.function {
                 Function::Concatenation(function) => function.finish(layout, texts, column),
                 _ => Err(MergeError::Value { column }),
             },
-            State::Extreme(Some(best)) => Ok(best.0.value(column).map(<[u8]>::to_vec)),
+            Accumulator::Extreme(Some(best)) => Ok(best.0.value(column).map(<[u8]>::to_vec)),
         }
     }
 }

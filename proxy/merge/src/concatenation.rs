@@ -3,7 +3,7 @@
 use crate::{
     MergeError, SORTED_BYTES,
     aggregate::integer,
-    key::{Comparison, Key, Part, compare, key_of},
+    key::{Comparison, Key, KeyPart, compare, key_of},
     layout::Layout,
     row::Row,
 };
@@ -43,7 +43,7 @@ impl Concatenation {
     ) -> Result<usize, MergeError> {
         let key = key_of(&self.order_by, layout, row)?;
         // MariaDB sorts NULL keys among the other values here.
-        if key.iter().any(|part| matches!(part, Part::Null)) {
+        if key.iter().any(|part| matches!(part, KeyPart::Null)) {
             return Err(MergeError::NeedsServer);
         }
         let room = texts.capacity();

@@ -13,7 +13,7 @@ const WORDS_MAX: u64 = 9;
 
 /// A decimal's text split into parts, without insignificant zeros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Parts<'a> {
+pub(crate) struct DecimalParts<'a> {
     /// Below zero; false for zero.
     pub(crate) negative: bool,
     /// Digits left of the point without leading zeros.
@@ -22,7 +22,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) fraction: &'a [u8],
 }
 
-impl<'a> Parts<'a> {
+impl<'a> DecimalParts<'a> {
     /// Splits `text`, or returns `None` if it is not a decimal.
     pub(crate) fn of(text: &'a [u8]) -> Option<Self> {
         let (negative, digits) = match text {
@@ -42,11 +42,11 @@ impl<'a> Parts<'a> {
         let whole = &whole[zeros..];
         let fraction = &fraction[..fraction.len() - trailing];
         let negative = negative && !(whole.is_empty() && fraction.is_empty());
-        Some(Parts { negative, whole, fraction })
+        Some(DecimalParts { negative, whole, fraction })
     }
 }
 
-impl Ord for Parts<'_> {
+impl Ord for DecimalParts<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
         let magnitude = |one: &Self, other: &Self| {
             one.whole
@@ -64,7 +64,7 @@ impl Ord for Parts<'_> {
     }
 }
 
-impl PartialOrd for Parts<'_> {
+impl PartialOrd for DecimalParts<'_> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -73,7 +73,7 @@ impl PartialOrd for Parts<'_> {
 /// Read a decimal in the server's text form.
 pub(crate) fn parse(text: &[u8], column: usize) -> Result<BigDecimal, MergeError> {
     // Parts refuses exponents, which could make a short text a huge number.
-    Parts::of(text)
+    DecimalParts::of(text)
         .and_then(|_| std::str::from_utf8(text).ok())
         .and_then(|text| BigDecimal::from_str(text).ok())
         .ok_or(MergeError::Value { column })
@@ -205,14 +205,15 @@ mod tests {
         ];
         for (left, one) in ascending.iter().enumerate() {
             for (right, other) in ascending.iter().enumerate() {
-                let (one, other) = (Parts::of(one.as_bytes()), Parts::of(other.as_bytes()));
+                let (one, other) =
+                    (DecimalParts::of(one.as_bytes()), DecimalParts::of(other.as_bytes()));
                 assert_eq!(one.cmp(&other), left.cmp(&right), "{one:?} {other:?}");
             }
         }
-        assert_eq!(Parts::of(b"-0.00"), Parts::of(b"0"));
-        assert_eq!(Parts::of(b"007.50"), Parts::of(b"7.5"));
+        assert_eq!(DecimalParts::of(b"-0.00"), DecimalParts::of(b"0"));
+        assert_eq!(DecimalParts::of(b"007.50"), DecimalParts::of(b"7.5"));
         for wrong in ["", "-", ".", "1e5", "1.2.3", "abc"] {
-            assert_eq!(Parts::of(wrong.as_bytes()), None, "{wrong}");
+            assert_eq!(DecimalParts::of(wrong.as_bytes()), None, "{wrong}");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     Budget, MergeError,
-    key::{Comparison, Part, key_of, push_identity},
+    key::{Comparison, KeyPart, key_of, push_identity},
     layout::Layout,
     row::Row,
 };
@@ -106,7 +106,7 @@ impl ValueSets {
         self.new.clear();
         for (number, set) in self.sets.iter().enumerate() {
             let key = key_of(&set.keys, layout, row)?;
-            if key.iter().any(|part| matches!(part, Part::Null)) {
+            if key.iter().any(|part| matches!(part, KeyPart::Null)) {
                 self.new.push(false);
                 continue;
             }

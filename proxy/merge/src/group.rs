@@ -2,7 +2,7 @@
 
 use crate::{
     Budget, MergeError, SORTED_BYTES,
-    aggregate::{Aggregate, State},
+    aggregate::{Accumulator, Aggregate},
     distinct::{ENTRY_BYTES, Identity, ValueSets},
     key::{Comparison, key_of, push_identity},
     layout::Layout,
@@ -33,7 +33,7 @@ pub(crate) struct Groups {
 struct Group {
     /// The row that supplies the non-aggregate columns.
     row: Row,
-    states: Box<[State]>,
+    states: Box<[Accumulator]>,
 }
 
 impl Groups {
@@ -71,7 +71,7 @@ impl Groups {
         let place = match self.places.get(self.scratch.as_slice()) {
             Some(place) => *place,
             None => {
-                let states_bytes = self.aggregates.len() * size_of::<State>();
+                let states_bytes = self.aggregates.len() * size_of::<Accumulator>();
                 let kept = self.scratch.len() + ENTRY_BYTES + row.memory() + states_bytes;
                 budget.keep_row(kept + SORTED_BYTES)?;
                 self.places.insert(Identity::from_slice(&self.scratch), self.groups.len());

@@ -2,7 +2,7 @@
 
 use crate::{
     MergeError,
-    decimal::Parts,
+    decimal::DecimalParts,
     layout::{Domain, Layout, RowFormat},
     row::{Field, Row},
 };
@@ -22,7 +22,7 @@ pub(crate) struct Comparison {
 
 /// One value of a row, ready to be compared.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Part {
+pub(crate) enum KeyPart {
     Null,
     Integer(i128),
     Double(f64),
@@ -32,7 +32,7 @@ pub(crate) enum Part {
 }
 
 /// The values of a row that are compared, in order.
-pub(crate) type Key = SmallVec<[Part; 2]>;
+pub(crate) type Key = SmallVec<[KeyPart; 2]>;
 
 impl Comparison {
     pub(crate) fn of_column(layout: &Layout, column: &SortColumn) -> Result<Self, MergeError> {
@@ -57,30 +57,32 @@ impl Comparison {
     }
 
     /// Extracts the comparable value from `row`.
-    pub(crate) fn part(&self, layout: &Layout, row: &Row) -> Result<Part, MergeError> {
+    pub(crate) fn part(&self, layout: &Layout, row: &Row) -> Result<KeyPart, MergeError> {
         if let Some(weight) = self.weight.and_then(|weight| row.field(weight)) {
             let pad = self.pad.and_then(|pad| row.field(pad));
-            return Ok(Part::Weight { weight, pad });
+            return Ok(KeyPart::Weight { weight, pad });
         }
         let (Some(field), Some(value)) = (row.field(self.value), row.value(self.value)) else {
-            return Ok(Part::Null);
+            return Ok(KeyPart::Null);
         };
         let column = &layout.columns[self.value];
         let part = match (column.domain, layout.format) {
-            (Domain::Bytes, _) => Some(Part::Bytes(field)),
-            (Domain::Decimal, _) => Parts::of(value).map(|_| Part::Decimal(field)),
-            (Domain::Integer { .. }, RowFormat::Text) => integer_of_text(value).map(Part::Integer),
+            (Domain::Bytes, _) => Some(KeyPart::Bytes(field)),
+            (Domain::Decimal, _) => DecimalParts::of(value).map(|_| KeyPart::Decimal(field)),
+            (Domain::Integer { .. }, RowFormat::Text) => {
+                integer_of_text(value).map(KeyPart::Integer)
+            }
             (Domain::Integer { unsigned }, RowFormat::Binary) => {
-                integer_of_bytes(value, unsigned).map(Part::Integer)
+                integer_of_bytes(value, unsigned).map(KeyPart::Integer)
             }
             (Domain::Float | Domain::Double, format) => {
-                double_of(value, column.wire, format).map(Part::Double)
+                double_of(value, column.wire, format).map(KeyPart::Double)
             }
-            (Domain::Bit, _) => bit_of(value).map(Part::Integer),
-            (Domain::Date, RowFormat::Text) => date_of_text(value).map(Part::Integer),
-            (Domain::Date, RowFormat::Binary) => date_of_bytes(value).map(Part::Integer),
-            (Domain::Time, RowFormat::Text) => time_of_text(value).map(Part::Integer),
-            (Domain::Time, RowFormat::Binary) => time_of_bytes(value).map(Part::Integer),
+            (Domain::Bit, _) => bit_of(value).map(KeyPart::Integer),
+            (Domain::Date, RowFormat::Text) => date_of_text(value).map(KeyPart::Integer),
+            (Domain::Date, RowFormat::Binary) => date_of_bytes(value).map(KeyPart::Integer),
+            (Domain::Time, RowFormat::Text) => time_of_text(value).map(KeyPart::Integer),
+            (Domain::Time, RowFormat::Binary) => time_of_bytes(value).map(KeyPart::Integer),
         };
         part.ok_or(MergeError::Value { column: self.value })
     }
@@ -116,18 +118,18 @@ pub(crate) fn compare(
 }
 
 /// Compares two values; NULL sorts first.
-pub(crate) fn compare_parts(one: (&Row, &Part), other: (&Row, &Part)) -> Ordering {
+pub(crate) fn compare_parts(one: (&Row, &KeyPart), other: (&Row, &KeyPart)) -> Ordering {
     match (one.1, other.1) {
-        (Part::Null, Part::Null) => Ordering::Equal,
-        (Part::Integer(left), Part::Integer(right)) => left.cmp(right),
-        (Part::Double(left), Part::Double(right)) => left.total_cmp(right),
-        (Part::Decimal(left), Part::Decimal(right)) => {
-            let left = one.0.at(*left).and_then(Parts::of);
-            let right = other.0.at(*right).and_then(Parts::of);
+        (KeyPart::Null, KeyPart::Null) => Ordering::Equal,
+        (KeyPart::Integer(left), KeyPart::Integer(right)) => left.cmp(right),
+        (KeyPart::Double(left), KeyPart::Double(right)) => left.total_cmp(right),
+        (KeyPart::Decimal(left), KeyPart::Decimal(right)) => {
+            let left = one.0.at(*left).and_then(DecimalParts::of);
+            let right = other.0.at(*right).and_then(DecimalParts::of);
             left.cmp(&right)
         }
-        (Part::Bytes(left), Part::Bytes(right)) => one.0.at(*left).cmp(&other.0.at(*right)),
-        (Part::Weight { weight: left, pad }, Part::Weight { weight: right, .. }) => {
+        (KeyPart::Bytes(left), KeyPart::Bytes(right)) => one.0.at(*left).cmp(&other.0.at(*right)),
+        (KeyPart::Weight { weight: left, pad }, KeyPart::Weight { weight: right, .. }) => {
             let pad = pad.and_then(|pad| one.0.at(pad)).unwrap_or_default();
             compare_padded(
                 one.0.at(*left).unwrap_or_default(),
@@ -141,14 +143,14 @@ pub(crate) fn compare_parts(one: (&Row, &Part), other: (&Row, &Part)) -> Orderin
     }
 }
 
-fn rank(part: &Part) -> u8 {
+fn rank(part: &KeyPart) -> u8 {
     match part {
-        Part::Null => 0,
-        Part::Integer(_) => 1,
-        Part::Double(_) => 2,
-        Part::Decimal(_) => 3,
-        Part::Bytes(_) => 4,
-        Part::Weight { .. } => 5,
+        KeyPart::Null => 0,
+        KeyPart::Integer(_) => 1,
+        KeyPart::Double(_) => 2,
+        KeyPart::Decimal(_) => 3,
+        KeyPart::Bytes(_) => 4,
+        KeyPart::Weight { .. } => 5,
     }
 }
 
@@ -174,21 +176,21 @@ fn compare_padded(left: &[u8], right: &[u8], pad: &[u8]) -> Ordering {
 }
 
 /// Appends bytes that are equal exactly for values that compare equal.
-pub(crate) fn push_identity(out: &mut Vec<u8>, row: &Row, part: &Part) {
+pub(crate) fn push_identity(out: &mut Vec<u8>, row: &Row, part: &KeyPart) {
     out.push(rank(part));
     match part {
-        Part::Null => {}
-        Part::Integer(value) => out.extend_from_slice(&value.to_le_bytes()),
-        Part::Double(value) => out.extend_from_slice(&value.to_bits().to_le_bytes()),
-        Part::Decimal(field) => {
-            if let Some(parts) = row.at(*field).and_then(Parts::of) {
+        KeyPart::Null => {}
+        KeyPart::Integer(value) => out.extend_from_slice(&value.to_le_bytes()),
+        KeyPart::Double(value) => out.extend_from_slice(&value.to_bits().to_le_bytes()),
+        KeyPart::Decimal(field) => {
+            if let Some(parts) = row.at(*field).and_then(DecimalParts::of) {
                 out.push(u8::from(parts.negative));
                 push_counted(out, parts.whole);
                 push_counted(out, parts.fraction);
             }
         }
-        Part::Bytes(field) => push_counted(out, row.at(*field).unwrap_or_default()),
-        Part::Weight { weight, pad } => {
+        KeyPart::Bytes(field) => push_counted(out, row.at(*field).unwrap_or_default()),
+        KeyPart::Weight { weight, pad } => {
             let mut weight = row.at(*weight).unwrap_or_default();
             let pad = pad.and_then(|pad| row.at(pad)).unwrap_or_default();
             if !pad.is_empty() {

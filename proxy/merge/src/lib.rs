@@ -21,7 +21,7 @@ mod variance;
 
 pub use double::DECIMALS_NOT_FIXED;
 pub use layout::RowFormat;
-pub use merger::{Merger, Step, Wanted};
+pub use merger::{Merger, NeededSource, Step};
 
 use shardline_router::plan::ColumnRef;
 use std::sync::Arc;
@@ -44,12 +44,12 @@ const PERMIT_BYTES: usize = 1 << 20;
 
 /// The memory budget shared by all merges. Merges never wait for it, since they could deadlock.
 #[derive(Debug)]
-pub struct Room(Arc<Semaphore>);
+pub struct SharedMergeBudget(Arc<Semaphore>);
 
-impl Room {
+impl SharedMergeBudget {
     /// Creates the budget for merges that may each keep `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        Room(Arc::new(Semaphore::new(bytes_max / PERMIT_BYTES * FULL_MERGES)))
+        SharedMergeBudget(Arc::new(Semaphore::new(bytes_max / PERMIT_BYTES * FULL_MERGES)))
     }
 
     fn share(&self) -> Option<OwnedSemaphorePermit> {
@@ -72,7 +72,7 @@ pub enum MergeError {
         /// `MergeLimits::bytes_max`.
         limit: usize,
     },
-    /// Other statements have exhausted the shared [`Room`].
+    /// Other statements have exhausted the shared [`SharedMergeBudget`].
     #[error(
         "concurrent merges need more than {FULL_MERGES} times the memory limit of one statement"
     )]
@@ -148,7 +148,7 @@ pub(crate) struct Budget {
     limits: MergeLimits,
     rows: usize,
     bytes: usize,
-    /// The permits held from the shared [`Room`].
+    /// The permits held from the shared [`SharedMergeBudget`].
     share: Option<OwnedSemaphorePermit>,
 }
 
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn merges_share_their_room_and_give_it_back() {
         let limits = MergeLimits { rows_max: 1, bytes_max: 8 << 20 };
-        let room = Room::new(limits.bytes_max);
+        let room = SharedMergeBudget::new(limits.bytes_max);
         let keeping = |bytes| {
             let mut budget = Budget { share: room.share(), ..Budget::new(limits) };
             budget.keep_bytes(bytes).map(|()| budget)

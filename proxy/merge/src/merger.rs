@@ -7,7 +7,7 @@ use crate::{
     group::Groups,
     key::{Comparison, Key, compare, key_of},
     layout::{Layout, RowFormat},
-    ordered::Ordered,
+    ordered::OrderedMerge,
     row::Row,
 };
 use bytes::Bytes;
@@ -21,14 +21,14 @@ pub enum Step {
     /// A row for the client: the payload of its packet.
     Row(Bytes),
     /// A row or the end of a shard's result is needed first.
-    Need(Wanted),
+    Need(NeededSource),
     /// There are no more rows. Unfinished shards are not needed.
     Done,
 }
 
 /// Which shard's row is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum NeededSource {
     /// The source with this index. Rows pushed for other sources are buffered until needed.
     Source(usize),
     /// Any source that has not ended.
@@ -51,7 +51,7 @@ enum Stage {
     /// Rows pass through as they arrive, optionally without duplicates.
     Pass(Option<Distinct>),
     /// Sorted rows are merged.
-    Ordered(Ordered),
+    Ordered(OrderedMerge),
     /// All rows must be read before any is returned.
     Collect(Box<Collect>),
     /// The collected rows are being returned.
@@ -98,7 +98,7 @@ impl Merger {
 
     /// Makes the merge draw from the memory budget shared by all merges.
     #[must_use]
-    pub fn within(mut self, room: &crate::Room) -> Self {
+    pub fn within(mut self, room: &crate::SharedMergeBudget) -> Self {
         self.budget.share = room.share();
         self
     }
@@ -205,7 +205,7 @@ impl Merger {
         };
         Ok(match (groups, distinct, order_by.is_empty()) {
             (None, distinct, true) => Stage::Pass(distinct),
-            (None, None, false) => Stage::Ordered(Ordered::new(order_by, self.sources.len())),
+            (None, None, false) => Stage::Ordered(OrderedMerge::new(order_by, self.sources.len())),
             (groups, distinct, _) => {
                 Stage::Collect(Box::new(Collect { groups, distinct, order_by, rows: Vec::new() }))
             }
@@ -238,7 +238,7 @@ impl Merger {
                                 ordered.arrived(layout, Row::parse(payload, layout)?)?
                             }
                             None if place.ended => ordered.source_ended(),
-                            None => return Ok(Step::Need(Wanted::Source(source))),
+                            None => return Ok(Step::Need(NeededSource::Source(source))),
                         }
                     } else {
                         return Ok(ordered.take(layout).map_or(Step::Done, Step::Row));
@@ -251,7 +251,7 @@ impl Merger {
                         let rows = collect.finish(layout, &mut self.budget)?;
                         self.stage = Stage::GiveOut(rows.into_iter());
                     } else {
-                        return Ok(Step::Need(Wanted::Any));
+                        return Ok(Step::Need(NeededSource::Any));
                     }
                 }
                 Stage::GiveOut(rows) => {
@@ -268,7 +268,7 @@ fn next_of_any(sources: &mut [Source]) -> Option<Bytes> {
 
 fn any_or_done(sources: &[Source]) -> Step {
     let all_ended = sources.iter().all(|source| source.ended);
-    if all_ended { Step::Done } else { Step::Need(Wanted::Any) }
+    if all_ended { Step::Done } else { Step::Need(NeededSource::Any) }
 }
 
 impl Collect {

@@ -46,7 +46,7 @@ impl Eq for Head {}
 
 /// The heap, and the sources whose next row is needed.
 #[derive(Debug)]
-pub(crate) struct Ordered {
+pub(crate) struct OrderedMerge {
     comparisons: Arc<[Comparison]>,
     heap: BinaryHeap<Head>,
     /// Sources that are neither in the heap nor ended.
@@ -55,9 +55,9 @@ pub(crate) struct Ordered {
     last: Option<(Row, Key, usize)>,
 }
 
-impl Ordered {
+impl OrderedMerge {
     pub(crate) fn new(comparisons: Vec<Comparison>, sources: usize) -> Self {
-        Ordered {
+        OrderedMerge {
             comparisons: comparisons.into(),
             heap: BinaryHeap::with_capacity(sources),
             missing: (0..sources).rev().collect(),
@@ -70,12 +70,12 @@ impl Ordered {
         self.missing.last().copied()
     }
 
-    /// The source that [`Ordered::missing`] named has no more rows.
+    /// The source that [`OrderedMerge::missing`] named has no more rows.
     pub(crate) fn source_ended(&mut self) {
         self.missing.pop();
     }
 
-    /// Adds the next row of the source that [`Ordered::missing`] named.
+    /// Adds the next row of the source that [`OrderedMerge::missing`] named.
     pub(crate) fn arrived(&mut self, layout: &Layout, row: Row) -> Result<(), MergeError> {
         let Some(source) = self.missing.pop() else { return Ok(()) };
         let key = key_of(&self.comparisons, layout, &row)?;

@@ -6,7 +6,7 @@ use crate::{
     layout::{Layout, RowFormat},
 };
 use bytes::{BufMut, Bytes, BytesMut};
-use shardline_wire::{cursor::Reader, lenenc, row::put_text, value::Layout as ValueLayout};
+use shardline_wire::{lenenc, reader::Reader, row::put_text, value::Layout as ValueLayout};
 use smallvec::SmallVec;
 
 /// Bits before the first column in a binary row's NULL bitmap.

@@ -207,8 +207,8 @@ pub(super) fn run(
                 continue;
             }
             Step::Done => return Ok(out),
-            Step::Need(Wanted::Source(source)) => source,
-            Step::Need(Wanted::Any) => {
+            Step::Need(NeededSource::Source(source)) => source,
+            Step::Need(NeededSource::Any) => {
                 let open: Vec<_> = (0..shards.len())
                     .filter(|shard| next[*shard] <= shards[*shard].len())
                     .collect();

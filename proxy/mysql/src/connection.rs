@@ -33,14 +33,14 @@ pub type Row = Vec<Option<Bytes>>;
 
 /// The result of one statement.
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct QueryResult {
     /// The result set, if the statement returned one.
     pub rows: Vec<Row>,
     /// Rows matched by a write statement (`CLIENT_FOUND_ROWS`).
     pub affected: u64,
 }
 
-impl Answer {
+impl QueryResult {
     /// Returns column `place` of the first row as a string; `None` if NULL or absent.
     pub fn text(&self, place: usize) -> Option<String> {
         text(self.rows.first()?, place)
@@ -54,7 +54,7 @@ pub fn text(row: &Row, place: usize) -> Option<String> {
 
 /// The next item of a result set.
 #[derive(Debug)]
-pub enum Next {
+pub enum NextRow {
     /// A row's payload.
     Row(Bytes),
     /// The end of the result set.
@@ -81,7 +81,7 @@ pub enum Error {
     Binlog(String),
 }
 
-pub(crate) fn lost(error: impl std::error::Error) -> Error {
+pub(crate) fn connection_error(error: impl std::error::Error) -> Error {
     Error::Lost(chain(&error))
 }
 
@@ -100,7 +100,7 @@ impl Connection {
     pub async fn open(endpoint: &Endpoint) -> Result<Self, Error> {
         let mut options = endpoint.options.clone();
         options.capabilities = options.capabilities.union(Capabilities::FOUND_ROWS);
-        Ok(Self { backend: client::connect(&options).await.map_err(lost)? })
+        Ok(Self { backend: client::connect(&options).await.map_err(connection_error)? })
     }
 
     /// Whether the server is MariaDB or MySQL.
@@ -120,17 +120,17 @@ impl Connection {
             out.extend_from_slice(&[3]);
             out.extend_from_slice(sql);
         });
-        connection.flush().await.map_err(lost)
+        connection.flush().await.map_err(connection_error)
     }
 
     async fn packet(&mut self) -> Result<Bytes, Error> {
         let packet = tokio::time::timeout(PACKET_MAX, self.backend.connection.read_packet()).await;
         let silent = || Error::Lost("no response".to_owned());
-        packet.map_err(|_| silent())?.map_err(lost)
+        packet.map_err(|_| silent())?.map_err(connection_error)
     }
 
     /// Runs one or more statements and returns their results. Execution stops at the first error.
-    pub async fn run(&mut self, sql: &[u8]) -> Result<Vec<Answer>, Error> {
+    pub async fn run(&mut self, sql: &[u8]) -> Result<Vec<QueryResult>, Error> {
         self.send(sql).await?;
         let mut answers = Vec::new();
         let mut room = (ROWS_MAX, BYTES_MAX);
@@ -144,21 +144,21 @@ impl Connection {
     }
 
     /// Runs one statement and returns its result.
-    pub async fn one(&mut self, sql: &str) -> Result<Answer, Error> {
+    pub async fn one(&mut self, sql: &str) -> Result<QueryResult, Error> {
         let mut answers = self.run(sql.as_bytes()).await?;
         answers.pop().ok_or(Error::Malformed)
     }
 
-    async fn answer(&mut self, room: &mut (usize, usize)) -> Result<(Answer, Status), Error> {
+    async fn answer(&mut self, room: &mut (usize, usize)) -> Result<(QueryResult, Status), Error> {
         if let Some(ok) = self.head().await? {
-            let answer = Answer { rows: Vec::new(), affected: ok.affected_rows };
+            let answer = QueryResult { rows: Vec::new(), affected: ok.affected_rows };
             return Ok((answer, ok.status));
         }
-        let mut answer = Answer::default();
+        let mut answer = QueryResult::default();
         loop {
             match self.next_row().await? {
-                Next::End(status) => return Ok((answer, status)),
-                Next::Row(payload) => {
+                NextRow::End(status) => return Ok((answer, status)),
+                NextRow::Row(payload) => {
                     let rows = room.0.checked_sub(1);
                     let bytes = room.1.checked_sub(payload.len());
                     let (Some(rows), Some(bytes)) = (rows, bytes) else {
@@ -205,7 +205,7 @@ impl Connection {
     }
 
     /// Reads the next raw row, or the end of the result set.
-    pub async fn next_row(&mut self) -> Result<Next, Error> {
+    pub async fn next_row(&mut self) -> Result<NextRow, Error> {
         let payload = self.packet().await?;
         if payload.first() == Some(&ERR) {
             return Err(refused(&payload));
@@ -214,8 +214,8 @@ impl Connection {
         if response::ends_rows(&payload, capabilities) {
             let end = response::decode_rows_end(&payload, capabilities);
             let end = end.map_err(|_| Error::Malformed)?;
-            return Ok(Next::End(end.status));
+            return Ok(NextRow::End(end.status));
         }
-        Ok(Next::Row(payload))
+        Ok(NextRow::Row(payload))
     }
 }

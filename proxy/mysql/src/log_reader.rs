@@ -7,19 +7,19 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_binlog::{
-    Body, Decoder, EventHeader, EventKind, control::Checksum, header::HEADER_LENGTH,
+    Decoder, EventBody, EventHeader, EventKind, control::Checksum, header::HEADER_LENGTH,
     position::Position, request::DumpFlags,
 };
 
 /// An item read from the binlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Piece {
+pub enum BinlogItem {
     /// The following events belong to this file, starting at this offset.
     File(Position),
     /// An event, exactly as stored in the file.
     Event(Bytes),
     /// A heartbeat: there was no event for 1 s.
-    Quiet,
+    Heartbeat,
 }
 
 /// A raw binlog stream.
@@ -45,21 +45,23 @@ impl LogReader {
     ///
     /// # Errors
     /// The connection is lost, or an event is missing, as happens with encrypted files.
-    pub async fn next(&mut self) -> Result<Piece, Error> {
+    pub async fn next(&mut self) -> Result<BinlogItem, Error> {
         loop {
             let event = self.events.wait().await?;
             let unreadable = |reason: String| Error::Binlog(format!("at {}: {reason}", self.at));
             let header =
                 EventHeader::decode(&event).map_err(|error| unreadable(error.to_string()))?;
             match EventKind::from_byte(header.kind) {
-                Some(EventKind::Heartbeat | EventKind::HeartbeatV2) => return Ok(Piece::Quiet),
+                Some(EventKind::Heartbeat | EventKind::HeartbeatV2) => {
+                    return Ok(BinlogItem::Heartbeat);
+                }
                 Some(EventKind::Rotate) if header.end == 0 || header.flags.is_artificial() => {
                     let event = Decoder::new(Checksum::Crc32).decode(event);
                     let event = event.map_err(|error| unreadable(error.to_string()))?;
-                    if let Body::Rotate(rotate) = event.body {
+                    if let EventBody::Rotate(rotate) = event.body {
                         self.at =
                             Position { file: rotate.file.to_string(), offset: rotate.position };
-                        return Ok(Piece::File(self.at.clone()));
+                        return Ok(BinlogItem::File(self.at.clone()));
                     }
                 }
                 // A dump that starts within a file repeats the file's first events.
@@ -84,7 +86,7 @@ impl LogReader {
                         return Err(unreadable(reason));
                     }
                     self.at.offset = end;
-                    return Ok(Piece::Event(event));
+                    return Ok(BinlogItem::Event(event));
                 }
             }
         }

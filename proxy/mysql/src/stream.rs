@@ -1,6 +1,6 @@
 //! The binlog stream: `COM_BINLOG_DUMP` and the events that follow it.
 
-use crate::connection::{Connection, Error, lost};
+use crate::connection::{Connection, Error, connection_error};
 use bytes::Bytes;
 use shardline_binlog::{
     Family, Position,
@@ -61,7 +61,7 @@ impl<T: Transport> BinlogStream<T> {
         let packets = transport.packets();
         packets.set_sequence(0);
         packets.queue_packet(&request::dump(server_id, flags, &from.file, offset));
-        packets.flush().await.map_err(lost)?;
+        packets.flush().await.map_err(connection_error)?;
         Ok(Self(transport))
     }
 
@@ -69,15 +69,17 @@ impl<T: Transport> BinlogStream<T> {
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let packet = tokio::time::timeout(SILENCE_MAX, self.0.packets().read_packet()).await;
         let packet = packet.map_err(|_| Error::Lost("no binlog event or heartbeat".to_owned()))?;
-        match StreamPacket::from_payload(packet.map_err(lost)?) {
+        match StreamPacket::from_payload(packet.map_err(connection_error)?) {
             StreamPacket::Event(event) => Ok(Some(event)),
             StreamPacket::End => Ok(None),
-            StreamPacket::Error(packet) => Err(match ErrPacket::decode(&packet).map_err(lost)? {
-                error if error.code == FATAL_READ && !is_replaced(&error) => {
-                    Error::Purged(error.to_string())
-                }
-                error => Error::Lost(error.to_string()),
-            }),
+            StreamPacket::Error(packet) => {
+                Err(match ErrPacket::decode(&packet).map_err(connection_error)? {
+                    error if error.code == FATAL_READ && !is_replaced(&error) => {
+                        Error::Purged(error.to_string())
+                    }
+                    error => Error::Lost(error.to_string()),
+                })
+            }
             StreamPacket::Unknown => Err(Error::Lost("a packet is not a binlog event".to_owned())),
         }
     }

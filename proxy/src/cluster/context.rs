@@ -1,7 +1,7 @@
 //! State shared by all sessions of a proxy.
 
 use super::{
-    auto_increment::Sequences, holds::Holds, programs::Programs, registry::Registry,
+    auto_increment::Sequences, holds::Holds, programs::ProcedureCache, registry::Registry,
     schema_change::SchemaChanges, self_checks::SelfChecks, users::CatalogUsers,
 };
 use crate::{
@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     /// Per-statement statistics.
     pub(crate) statistics: Statistics,
     /// The cache of compiled stored procedures.
-    pub(crate) programs: Programs,
+    pub(crate) programs: ProcedureCache,
     /// The self-check ratio and results.
     pub(crate) self_checks: SelfChecks,
     /// Handshake and authentication settings.
@@ -59,7 +59,7 @@ pub(crate) struct Shared {
     /// Limits concurrent compute plans. Each holds a connection on its compute node while it waits
     /// for others, so the limit is below a shard's connection limit.
     pub(crate) computing: tokio::sync::Semaphore,
-    pub(crate) merging: shardline_merge::Room,
+    pub(crate) merging: shardline_merge::SharedMergeBudget,
     /// The schema changes that this proxy drives.
     pub(crate) schema_changes: SchemaChanges,
 }

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use shardline_model::{
     catalog::Catalog,
     definer::Definer,
-    function::{self, Uses},
+    function::{self, FunctionDependencies},
     id::Epoch,
 };
 use std::collections::BTreeMap;
@@ -28,11 +28,13 @@ impl LimitedDefiners {
 fn find(catalog: &Catalog) -> bool {
     let is_limited = |definer: &Option<Definer>| {
         let account = definer.as_ref().and_then(Definer::runs_as);
-        account.is_some_and(|account| !catalog.rights_of(account, &[]).is_all())
+        account.is_some_and(|account| !catalog.effective_privileges(account, &[]).is_all())
     };
     let records = catalog.records.get(function::KIND).into_iter().flat_map(|all| all.values());
     let mut functions = records
-        .filter_map(|record| serde_json::from_str::<BTreeMap<String, Uses>>(&record.text).ok())
+        .filter_map(|record| {
+            serde_json::from_str::<BTreeMap<String, FunctionDependencies>>(&record.text).ok()
+        })
         .flat_map(BTreeMap::into_values);
     catalog.tables().any(|table| is_limited(&table.definer))
         || functions.any(|uses| is_limited(&uses.definer))

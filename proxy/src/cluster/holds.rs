@@ -49,9 +49,9 @@ pub(crate) struct Holds {
 }
 
 /// Counts a statement as waiting until dropped.
-pub(crate) struct Place<'a>(&'a AtomicUsize);
+pub(crate) struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Place<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -59,7 +59,7 @@ impl Drop for Place<'_> {
 
 /// The observed state of a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ObservedHold {
     pub(crate) id: MoveId,
     pub(crate) state: MoveState,
     pub(crate) since: Epoch,
@@ -69,15 +69,15 @@ pub(crate) struct Seen {
     pub(crate) hold_max: Duration,
 }
 
-impl Seen {
+impl ObservedHold {
     pub(crate) fn of(one: &Transfer) -> Self {
         let Transfer { id, state, since, kind, hold_max, .. } = *one;
-        Seen { id, state, since, kind, hold_max }
+        ObservedHold { id, state, since, kind, hold_max }
     }
 
     /// Whether the hold is still in this state in `catalog`.
     pub(crate) fn stands(&self, catalog: &Catalog) -> bool {
-        catalog.transfer(self.id).is_some_and(|one| Seen::of(&one) == *self)
+        catalog.transfer(self.id).is_some_and(|one| ObservedHold::of(&one) == *self)
     }
 }
 
@@ -86,17 +86,17 @@ impl Holds {
     ///
     /// # Errors
     /// `limit` statements are already waiting.
-    pub(crate) fn wait(&self, limit: usize) -> Result<Place<'_>, SqlError> {
-        let place = Place(&self.waiting);
+    pub(crate) fn wait(&self, limit: usize) -> Result<WaiterGuard<'_>, SqlError> {
+        let place = WaiterGuard(&self.waiting);
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);
         if before >= limit { Err(SqlError::too_many_held(limit)) } else { Ok(place) }
     }
 
     /// Releases holds, or returns at once if another task of this proxy is doing so. The result
     /// appears in a later catalog. Cancel-safe.
-    pub(crate) async fn take_back(&self, meta: &MetaClient, holds: &[Seen]) {
+    pub(crate) async fn take_back(&self, meta: &MetaClient, holds: &[ObservedHold]) {
         let Ok(_turn) = self.taking_back.try_lock() else { return };
-        let may_be = |hold: &&Seen| hold.kind != TransferKind::FirmSchema;
+        let may_be = |hold: &&ObservedHold| hold.kind != TransferKind::RunningSchema;
         for hold in holds.iter().filter(may_be).filter(|hold| hold.stands(&meta.catalog())) {
             let to = Some(hold.state.released());
             let change = Change::SetMove { id: hold.id, from: (hold.state, hold.since), to };
@@ -143,7 +143,7 @@ pub(crate) fn forget_sequences(catalog: &Catalog, sequences: &Sequences) {
 pub(crate) fn acknowledgeable(oldest: Epoch, catalog: &Catalog, registry: &Registry) -> Epoch {
     let hindered = catalog
         .held()
-        .filter(|one| one.since <= oldest && is_hindered(one, registry))
+        .filter(|one| one.since <= oldest && is_blocked(one, registry))
         .map(|one| Epoch(one.since.0.saturating_sub(1)));
     let locked = catalog
         .table_locks
@@ -155,7 +155,7 @@ pub(crate) fn acknowledgeable(oldest: Epoch, catalog: &Catalog, registry: &Regis
 
 /// Whether a local transaction has had a branch on an owner shard since before the hold. Schema
 /// changes rely on the servers' table locks instead.
-fn is_hindered(one: &Transfer, registry: &Registry) -> bool {
+fn is_blocked(one: &Transfer, registry: &Registry) -> bool {
     if one.kind != TransferKind::Rows {
         return false;
     }
@@ -165,17 +165,18 @@ fn is_hindered(one: &Transfer, registry: &Registry) -> bool {
 /// Releases overdue holds: those blocked by long local transactions or abandoned by their driver.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     let mut epochs = shared.meta.subscribe();
-    let mut known: HashMap<MoveId, (Seen, Instant)> = HashMap::new();
+    let mut known: HashMap<MoveId, (ObservedHold, Instant)> = HashMap::new();
     loop {
         let now = Instant::now();
         let catalog = shared.meta.catalog();
         let mut overdue = Vec::new();
         known.retain(|_, (seen, _)| seen.stands(&catalog));
         for one in catalog.held() {
-            let (seen, first) = *known.entry(one.id).or_insert_with(|| (Seen::of(&one), now));
+            let (seen, first) =
+                *known.entry(one.id).or_insert_with(|| (ObservedHold::of(&one), now));
             let stands = now.saturating_duration_since(first);
-            let hindered = stands > one.hold_max && is_hindered(&one, &shared.registry);
-            let stale = stands > STALE_AFTER && one.kind != TransferKind::FirmSchema;
+            let hindered = stands > one.hold_max && is_blocked(&one, &shared.registry);
+            let stale = stands > STALE_AFTER && one.kind != TransferKind::RunningSchema;
             if hindered || stale {
                 overdue.push(seen);
             }

@@ -93,11 +93,12 @@ impl Shared {
         sql: &str,
         patience: Duration,
     ) -> Result<Vec<Vec<Option<String>>>, String> {
-        let asked = tokio::time::timeout(patience, self.ask_patiently(address, sql)).await;
+        let asked =
+            tokio::time::timeout(patience, self.query_peer_without_timeout(address, sql)).await;
         asked.unwrap_or_else(|_| Err(format!("no response within {} s", patience.as_secs())))
     }
 
-    async fn ask_patiently(
+    async fn query_peer_without_timeout(
         &self,
         address: &str,
         sql: &str,
@@ -112,7 +113,7 @@ impl Shared {
         let mut config = PoolConfig::new(account.clone());
         if !host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback()) {
             // Login authenticates by challenge-response, which does not reveal the password.
-            let trust = tls::client_config(&ServerTrust::Anyone);
+            let trust = tls::client_config(&ServerTrust::Unverified);
             config.tls = Some(trust.map_err(|error| error.to_string())?);
         }
         let place = ServerAddress { host: host.to_owned(), port, socket: None };

@@ -11,13 +11,13 @@ use std::{collections::HashMap, sync::Arc};
 
 /// The cache of compiled procedures, keyed by source.
 #[derive(Default)]
-pub(crate) struct Programs {
+pub(crate) struct ProcedureCache {
     known: Mutex<HashMap<Source, Arc<Procedure>>>,
     /// The conversion functions created so far, each with the newest shard at that time.
     pub(crate) converting: Mutex<HashMap<String, Option<ShardId>>>,
 }
 
-impl Programs {
+impl ProcedureCache {
     pub(crate) fn of(&self, text: &[u8], mode: SqlMode) -> Result<Arc<Procedure>, SqlError> {
         let key = (mode, text.into());
         if let Some(known) = self.known.lock().get(&key) {
@@ -34,7 +34,7 @@ impl Programs {
     }
 }
 
-/// Maximum number of entries in each cache of [`Programs`].
+/// Maximum number of entries in each cache of [`ProcedureCache`].
 pub(crate) const KNOWN_MAX: usize = 1_000;
 
 /// The SQL mode and the text of a definition.

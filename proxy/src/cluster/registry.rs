@@ -1,14 +1,14 @@
 //! The registry of this proxy's sessions: cluster-unique connection ids, each session's activity,
 //! and the kill switch that lets one session kill another.
 
-mod spread;
+mod multi_shard;
 
 use crate::error::SqlError;
 use atomic_waker::AtomicWaker;
+use multi_shard::MultiShardTxns;
 use parking_lot::Mutex;
 use shardline_model::id::{Epoch, ShardId};
 use smallvec::SmallVec;
-use spread::Spreads;
 use std::{
     borrow::Cow,
     collections::BTreeMap,
@@ -35,7 +35,7 @@ const SLEEP: &str = "Sleep";
 pub struct Registry {
     sessions: Mutex<Sessions>,
     /// Open multi-shard transactions.
-    spreads: Spreads,
+    spreads: MultiShardTxns,
     started: Instant,
     sessions_max: usize,
 }
@@ -112,7 +112,7 @@ pub struct Registration {
 impl Registry {
     /// An empty registry for at most `sessions_max` sessions.
     pub fn new(sessions_max: usize) -> Self {
-        let (sessions, spreads) = (Mutex::default(), Spreads::default());
+        let (sessions, spreads) = (Mutex::default(), MultiShardTxns::default());
         Registry { sessions, spreads, started: Instant::now(), sessions_max }
     }
 

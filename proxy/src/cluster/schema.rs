@@ -5,8 +5,8 @@ use super::schema;
 use shardline_backend::TextResult;
 use shardline_model::{
     catalog::{Column, UniqueKey},
-    declared::TableDefinition,
     sql::{quote_identifier, quote_qualified},
+    table_definition::TableDefinition,
 };
 use shardline_router::{plan::TableName, utf8_literal};
 

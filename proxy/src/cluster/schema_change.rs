@@ -6,20 +6,20 @@ mod settings;
 
 mod shards;
 
+mod backfill;
 mod compare;
-mod fill;
 mod relocate;
 
 mod drive;
 pub(crate) mod takeover;
 
-pub(crate) use drive::has_followed;
+pub(crate) use drive::all_acknowledged;
 pub(crate) use settings::of_state;
 pub(crate) use shards::without_counter;
 
 use super::context::Shared;
 use crate::error::SqlError;
-use drive::Drive;
+use drive::SchemaChangeDriver;
 use shardline_backend::TextResult;
 use shardline_meta_client::job::{JobControl, JobSet, RunningJob};
 use shardline_model::id::{Incarnation, MoveId};
@@ -39,16 +39,16 @@ pub(crate) struct SchemaChanges {
 }
 
 /// The result of a schema change: the first shard's warnings, or the error for the client.
-pub(crate) type Ended = Result<TextResult, SqlError>;
+pub(crate) type SchemaChangeResult = Result<TextResult, SqlError>;
 
 /// The requesting session's handle to a schema change.
-pub(crate) struct Asked {
+pub(crate) struct SchemaChangeHandle {
     /// Receives the result.
-    pub(crate) ended: oneshot::Receiver<Ended>,
+    pub(crate) ended: oneshot::Receiver<SchemaChangeResult>,
     control: Arc<JobControl>,
 }
 
-impl Asked {
+impl SchemaChangeHandle {
     /// Cancels the change if that is still possible.
     pub(crate) fn give_up(&self) {
         self.control.cancel();
@@ -73,26 +73,31 @@ impl SchemaChanges {
 }
 
 /// Starts driving a session's schema change. It waits for open transactions until `deadline`.
-pub(crate) fn begin(shared: &Arc<Shared>, id: MoveId, me: Incarnation, deadline: Instant) -> Asked {
+pub(crate) fn begin(
+    shared: &Arc<Shared>,
+    id: MoveId,
+    me: Incarnation,
+    deadline: Instant,
+) -> SchemaChangeHandle {
     let (told, ended) = oneshot::channel();
     let Some(job) = shared.schema_changes.running.start(id) else {
-        return Asked { ended, control: Arc::default() };
+        return SchemaChangeHandle { ended, control: Arc::default() };
     };
     let control = job.control.clone();
     spawn(
         shared,
         job,
-        Drive::new(shared.clone(), (id, me), Some((deadline, control.clone()))),
+        SchemaChangeDriver::new(shared.clone(), (id, me), Some((deadline, control.clone()))),
         told,
     );
-    Asked { ended, control }
+    SchemaChangeHandle { ended, control }
 }
 
 fn spawn(
     shared: &Arc<Shared>,
     job: RunningJob<MoveId>,
-    drive: Drive,
-    told: oneshot::Sender<Ended>,
+    drive: SchemaChangeDriver,
+    told: oneshot::Sender<SchemaChangeResult>,
 ) {
     shared.schema_changes.background.spawn(async move {
         let ended = drive.run().await;

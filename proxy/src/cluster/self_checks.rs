@@ -8,9 +8,9 @@ pub(crate) const WHOLE: u64 = 1_000_000;
 
 /// A fraction of reads, in millionths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Share(u64);
+pub(crate) struct SampleRatio(u64);
 
-impl Share {
+impl SampleRatio {
     /// Parses a number from 0 to 1, or DEFAULT.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim().trim_matches(['\'', '"']);
@@ -18,11 +18,11 @@ impl Share {
             return Some(Self::default());
         }
         let share: f64 = text.parse().ok()?;
-        (0.0..=1.0).contains(&share).then(|| Share((share * WHOLE as f64).round() as u64))
+        (0.0..=1.0).contains(&share).then(|| SampleRatio((share * WHOLE as f64).round() as u64))
     }
 }
 
-impl std::fmt::Display for Share {
+impl std::fmt::Display for SampleRatio {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.0 as f64 / WHOLE as f64)
     }
@@ -54,16 +54,16 @@ impl Default for SelfChecks {
 }
 
 impl SelfChecks {
-    pub(crate) fn share(&self) -> Share {
-        Share(self.share.load(Ordering::Relaxed))
+    pub(crate) fn share(&self) -> SampleRatio {
+        SampleRatio(self.share.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn set_share(&self, share: Share) {
+    pub(crate) fn set_share(&self, share: SampleRatio) {
         self.share.store(share.0, Ordering::Relaxed);
     }
 
     /// Whether the next read is to be checked.
-    pub(crate) fn is_due(&self, share: Share) -> bool {
+    pub(crate) fn is_due(&self, share: SampleRatio) -> bool {
         share.0 > 0 && {
             let before = self.due.fetch_add(share.0, Ordering::Relaxed);
             (before + share.0) / WHOLE > before / WHOLE
@@ -83,20 +83,20 @@ mod tests {
 
     #[test]
     fn shares_are_numbers_up_to_one() {
-        assert_eq!(Share::parse("0.01"), Some(Share(10_000)));
-        assert_eq!(Share::parse("'1'"), Some(Share(WHOLE)));
-        assert_eq!(Share::parse("DEFAULT"), Some(Share(0)));
-        assert_eq!(Share(10_000).to_string(), "0.01");
+        assert_eq!(SampleRatio::parse("0.01"), Some(SampleRatio(10_000)));
+        assert_eq!(SampleRatio::parse("'1'"), Some(SampleRatio(WHOLE)));
+        assert_eq!(SampleRatio::parse("DEFAULT"), Some(SampleRatio(0)));
+        assert_eq!(SampleRatio(10_000).to_string(), "0.01");
         for text in ["1.1", "-0.1", "often", "NaN", ""] {
-            assert_eq!(Share::parse(text), None, "{text}");
+            assert_eq!(SampleRatio::parse(text), None, "{text}");
         }
     }
 
     #[test]
     fn of_a_hundredth_one_in_a_hundred_is_due() {
         let checks = SelfChecks::default();
-        let due = (0..1_000).filter(|_| checks.is_due(Share(10_000))).count();
+        let due = (0..1_000).filter(|_| checks.is_due(SampleRatio(10_000))).count();
         assert_eq!(due, 10);
-        assert!(checks.is_due(Share(WHOLE)) && !checks.is_due(Share(0)));
+        assert!(checks.is_due(SampleRatio(WHOLE)) && !checks.is_due(SampleRatio(0)));
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The query sent to other proxies; each returns only its own sessions.
 const QUESTION: &str = "SHOW SESSIONS";
 /// Timeout for another proxy's response; short, because a user is waiting.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Shared {
     /// The sessions of this proxy, by id.
@@ -23,7 +23,7 @@ impl Shared {
 
     /// Returns the other proxies' sessions, and notes on those that could not be listed.
     pub(crate) async fn sessions_elsewhere(&self) -> (Vec<SessionView>, Vec<String>) {
-        let answers = match self.ask_others(QUESTION, PATIENCE).await {
+        let answers = match self.ask_others(QUESTION, PEER_TIMEOUT).await {
             Ok(answers) => answers,
             Err(error) => {
                 let missing = format!("cannot list the sessions of other proxies: {error}");
@@ -66,7 +66,7 @@ impl Shared {
         let leases = status.map_err(|error| unreachable(error.to_string()))?.leases;
         let lease = leases.into_iter().find(|lease| lease.proxy == proxy).ok_or_else(unknown)?;
         let address = lease.registration.address;
-        let rows = self.ask(&address, QUESTION, PATIENCE).await.map_err(unreachable)?;
+        let rows = self.ask(&address, QUESTION, PEER_TIMEOUT).await.map_err(unreachable)?;
         let found = rows.into_iter().filter_map(read).find(|one| u64::from(one.id) == id);
         let found = found.ok_or_else(unknown)?;
         if user.is_some_and(|user| user != found.user) {
@@ -76,7 +76,7 @@ impl Shared {
             Kill::Query => format!("KILL QUERY {id}"),
             Kill::Connection => format!("KILL {id}"),
         };
-        self.ask(&address, &sql, PATIENCE).await.map_err(unreachable)?;
+        self.ask(&address, &sql, PEER_TIMEOUT).await.map_err(unreachable)?;
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Identifies an observed lock by its holder and epoch.
-pub(crate) type SeenLock = (LockHolder, Epoch);
+pub(crate) type ObservedLock = (LockHolder, Epoch);
 
 /// Whether a local transaction keeps this proxy from acknowledging a lock.
 pub(crate) fn is_hindered(lock: &TableLock, registry: &Registry) -> bool {
@@ -31,7 +31,7 @@ pub(crate) fn is_hindered(lock: &TableLock, registry: &Registry) -> bool {
 
 /// Waits until no proxy runs a statement or transaction that the lock excludes. Returns false on
 /// timeout. The caller must not hold a catalog. Cancel-safe.
-pub(crate) async fn settled(shared: &Shared, since: Epoch) -> bool {
+pub(crate) async fn await_acknowledged(shared: &Shared, since: Epoch) -> bool {
     let deadline = Instant::now() + SETTLE_MAX;
     let mut pause = PAUSE_MIN;
     loop {
@@ -58,7 +58,11 @@ fn all_keep_to(status: &ClusterStatus, since: Epoch) -> bool {
 
 /// Waits until all `locks` are released; false at `deadline`. The caller must not hold a catalog.
 /// Cancel-safe.
-pub(crate) async fn released(shared: &Shared, locks: &[SeenLock], deadline: Instant) -> bool {
+pub(crate) async fn await_release(
+    shared: &Shared,
+    locks: &[ObservedLock],
+    deadline: Instant,
+) -> bool {
     let mut epochs = shared.meta.subscribe();
     let mut look_at = Instant::now() + LOOK_INTERVAL;
     loop {
@@ -81,12 +85,12 @@ pub(crate) async fn released(shared: &Shared, locks: &[SeenLock], deadline: Inst
     }
 }
 
-fn stands(catalog: &Catalog, (holder, since): &SeenLock) -> bool {
+fn stands(catalog: &Catalog, (holder, since): &ObservedLock) -> bool {
     catalog.table_locks.get(holder).is_some_and(|lock| lock.since == *since)
 }
 
 /// Releases a table lock if its holder's proxy has failed and been fenced.
-async fn free_if_gone(shared: &Shared, (holder, since): &SeenLock) {
+async fn free_if_gone(shared: &Shared, (holder, since): &ObservedLock) {
     let Ok(status) = shared.meta.cluster_status().await else { return };
     if !status.confirmed {
         return;

@@ -33,19 +33,19 @@ struct Worker {
 
 /// Counts a session toward a thread's load until dropped.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct WorkerSlot {
     worker: WorkerId,
     sessions: Arc<AtomicUsize>,
 }
 
-impl Seat {
+impl WorkerSlot {
     /// Returns the thread's id.
     pub(crate) fn worker(&self) -> WorkerId {
         self.worker
     }
 }
 
-impl Drop for Seat {
+impl Drop for WorkerSlot {
     fn drop(&mut self) {
         self.sessions.fetch_sub(1, Ordering::Relaxed);
     }
@@ -66,14 +66,15 @@ impl Workers {
     }
 
     /// Assigns a session to the least loaded thread, and returns that thread's runtime.
-    pub(crate) fn seat(&self) -> (Seat, &Handle) {
+    pub(crate) fn assign_slot(&self) -> (WorkerSlot, &Handle) {
         let load = |number: &usize| self.workers[*number].sessions.load(Ordering::Relaxed);
         // `start` creates at least one worker.
         let number = (0..self.workers.len()).min_by_key(load).unwrap_or(0);
         let worker = &self.workers[number];
         worker.sessions.fetch_add(1, Ordering::Relaxed);
-        let seat = Seat { worker: WorkerId(number as u16), sessions: worker.sessions.clone() };
-        (seat, &worker.handle)
+        let worker_slot =
+            WorkerSlot { worker: WorkerId(number as u16), sessions: worker.sessions.clone() };
+        (worker_slot, &worker.handle)
     }
 
     /// Stops the threads, dropping their remaining tasks, and blocks until they exit.
@@ -119,26 +120,26 @@ mod tests {
     #[test]
     fn sessions_are_spread_and_their_places_come_back() {
         let workers = Workers::start(2).unwrap();
-        let number = |seat: &Seat| seat.worker().0;
-        let (first, _) = workers.seat();
-        let (second, _) = workers.seat();
+        let number = |worker_slot: &WorkerSlot| worker_slot.worker().0;
+        let (first, _) = workers.assign_slot();
+        let (second, _) = workers.assign_slot();
         assert_ne!(number(&first), number(&second));
-        let third = workers.seat().0;
+        let third = workers.assign_slot().0;
         let freed = number(&third);
         drop(third);
         drop(if number(&first) == freed { second } else { first });
-        assert_ne!(number(&workers.seat().0), freed);
+        assert_ne!(number(&workers.assign_slot().0), freed);
         workers.stop();
     }
 
     #[test]
     fn a_task_runs_on_the_thread_of_its_seat() {
         let workers = Workers::start(2).unwrap();
-        let (seat, handle) = workers.seat();
+        let (worker_slot, handle) = workers.assign_slot();
         let (sender, receiver) = std::sync::mpsc::channel();
         handle.spawn(async move { sender.send(thread::current().name().map(str::to_owned)) });
         let name = receiver.recv_timeout(std::time::Duration::from_secs(5)).unwrap();
-        assert_eq!(name, Some(format!("proxy {}", seat.worker().0)));
+        assert_eq!(name, Some(format!("proxy {}", worker_slot.worker().0)));
         workers.stop();
     }
 }

@@ -52,7 +52,7 @@ impl SqlError {
     }
 
     /// A global privilege is missing.
-    pub fn denied_everywhere(privileges: &[&str]) -> Self {
+    pub fn denied_globally(privileges: &[&str]) -> Self {
         let text = format!(
             "Access denied; you need (at least one of) the {} privilege(s) for this operation",
             privileges.join(", ")

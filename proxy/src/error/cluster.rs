@@ -1,7 +1,6 @@
 //! Errors about shards, transactions and the cluster.
 
-use super::number;
-use super::{RetryClass, SqlError};
+use super::{RetryClass, SqlError, number};
 
 impl SqlError {
     /// A shard is unreachable; the statement did not run on it.
@@ -150,7 +149,7 @@ impl SqlError {
     }
 
     /// Whether a conflict or a lost connection rolled the whole transaction back.
-    pub(crate) fn leaves_nothing(&self) -> bool {
+    pub(crate) fn is_retryable_rollback(&self) -> bool {
         ["transaction_aborted", "stands_on_undecided", "transaction_lost"].contains(&self.metric)
     }
 
@@ -194,7 +193,7 @@ impl SqlError {
     }
 
     /// COMMIT found a conflict with an in-doubt transaction; this transaction was rolled back.
-    pub fn stands_on_undecided(shard: &str) -> Self {
+    pub fn conflicts_with_in_doubt(shard: &str) -> Self {
         Self::rolled_back(
             "stands_on_undecided",
             &format!(
@@ -231,7 +230,7 @@ impl SqlError {
     }
 
     /// The proxy's limit on in-doubt distributed transactions is reached.
-    pub fn too_many_undecided() -> Self {
+    pub fn too_many_in_doubt() -> Self {
         Self::rolled_back(
             "too_many_undecided",
             "too many distributed transactions are in doubt (see SHOW TRANSACTIONS)",

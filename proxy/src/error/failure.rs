@@ -12,7 +12,7 @@ pub(crate) enum Failure {
     /// The error is sent to the client, and the session continues.
     Sql(SqlError),
     /// The server's error was already forwarded to the client, and the session continues.
-    Answered,
+    Forwarded,
     /// The session ends.
     Client(ClientLost),
 }

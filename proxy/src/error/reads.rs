@@ -5,7 +5,7 @@ use shardline_wire::spool::SpoolError;
 
 impl SqlError {
     /// A read that must not see in-doubt changes timed out waiting for a decision.
-    pub fn read_undecided(shard: &str) -> Self {
+    pub fn read_in_doubt(shard: &str) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
             b"HY000",
@@ -83,7 +83,7 @@ impl SqlError {
     }
 
     /// A statement was blocked for too long before it started. `by` is a noun phrase.
-    pub fn held_up(by: &str) -> Self {
+    pub fn blocked_by(by: &str) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
             b"HY000",
@@ -94,7 +94,7 @@ impl SqlError {
     }
 
     /// A COMMIT was blocked for too long. `by` is a noun phrase.
-    pub fn commit_held_up(by: &str) -> Self {
+    pub fn commit_blocked_by(by: &str) -> Self {
         Self::rolled_back("commit_held_up", &format!("COMMIT was blocked by {by}"))
     }
 }

@@ -201,7 +201,7 @@ fn typed(value: &Option<Vec<u8>>, column: BinaryColumn) -> Value<'_> {
 
 /// Whether `name` matches a LIKE pattern of SHOW, ignoring case.
 pub(crate) fn like(wanted: &str, name: &str) -> bool {
-    pattern::fits(&wanted.to_lowercase(), &name.to_lowercase())
+    pattern::matches(&wanted.to_lowercase(), &name.to_lowercase())
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ impl Executor {
     }
 
     /// Runs an internal query. The SQL and the result are UTF-8, whatever the session's charsets.
-    pub(crate) async fn ask_shard(
+    pub(crate) async fn query_shard(
         &mut self,
         shard: ShardId,
         sql: &str,
@@ -49,14 +49,14 @@ impl Executor {
         let lifted = self.lift_limits();
         let own = self.state.names().clone();
         self.state.set_names(own.in_utf8());
-        let asked = self.ask_shard_bytes(shard, sql.as_bytes()).await;
+        let asked = self.query_shard_bytes(shard, sql.as_bytes()).await;
         self.state.set_names(own);
         self.restore_limits(lifted);
         asked
     }
 
     /// Runs a query on a shard in the session's character sets.
-    pub(crate) async fn ask_shard_bytes(
+    pub(crate) async fn query_shard_bytes(
         &mut self,
         shard: ShardId,
         sql: &[u8],
@@ -77,7 +77,8 @@ impl Executor {
     /// sticks to one shard, where its state is already applied.
     pub(crate) fn any_shards(&self, catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
         // Joining shards and compute nodes would report non-empty tables as empty.
-        let asked = |shard: &ShardId| !catalog.is_joining(*shard) && !catalog.is_computing(*shard);
+        let asked =
+            |shard: &ShardId| !catalog.is_joining(*shard) && !catalog.is_compute_node(*shard);
         let preferred = self.transaction.preferred().filter(asked);
         if let Some(shard) = preferred {
             return SmallVec::from_slice(&[shard]);

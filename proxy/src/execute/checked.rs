@@ -4,7 +4,7 @@
 
 use super::{
     committed::roll_back,
-    single::{Forwarded, SingleRun},
+    single::{ForwardedResponse, SingleRun},
     transaction::Access,
 };
 use crate::{
@@ -16,12 +16,12 @@ use crate::{
 };
 use shardline_backend::{BackendError, PooledConnection, TextLimits, TextResult};
 use shardline_txn::{
-    commit::Holders,
-    coordinator::{LOCK_PATIENCE, RETRY_PAUSE},
+    commit::HolderState,
+    coordinator::{LOCK_TIMEOUT, RETRY_PAUSE},
     lock_key::LockCheck,
-    sql::{self, OUT_OF_RANGE, Packet, Part},
+    sql::{self, OUT_OF_RANGE, Packet, StatementRole},
 };
-use shardline_txn_driver::holders::Waited;
+use shardline_txn_driver::holders::AwaitedHolders;
 use shardline_wire::relay::EndKind;
 use std::time::Instant;
 
@@ -31,7 +31,7 @@ const READ_COMMITTED: &[u8] = b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 const BEGIN: &[u8] = b"START TRANSACTION";
 
 /// The result of the lock check and COMMIT.
-enum Ended {
+enum CheckedCommit {
     /// The transaction committed.
     Committed,
     /// The check found a lock; the transaction is still open.
@@ -47,7 +47,7 @@ impl Executor {
         run: SingleRun<'_>,
         check: &LockCheck,
     ) -> Result<(), Failure> {
-        let until = Instant::now() + LOCK_PATIENCE;
+        let until = Instant::now() + LOCK_TIMEOUT;
         loop {
             let mut connection = self.connection(run.shard).await?;
             let ending = sql::check_and_commit(check, connection.lock_reads());
@@ -60,7 +60,7 @@ impl Executor {
             let failed = forwarded.end.kind == EndKind::Err;
             match ended {
                 // A failed statement has nothing to commit.
-                Ended::Committed => {
+                CheckedCommit::Committed => {
                     forwarded.warnings = warnings;
                     return self.answered(connection, &run, forwarded).await;
                 }
@@ -68,20 +68,20 @@ impl Executor {
                     roll_back(&mut connection).await;
                     return self.answered(connection, &run, forwarded).await;
                 }
-                Ended::Refused(error) => {
+                CheckedCommit::Refused(error) => {
                     roll_back(&mut connection).await;
                     return Err(error.into());
                 }
-                Ended::Locked => {}
+                CheckedCommit::Locked => {}
             }
             let free = match forwarded.end.kind {
                 // Its rows were already sent, so it cannot be retried.
                 EndKind::RowsEnd => self.is_free(run.shard, check).await,
                 EndKind::Ok | EndKind::Err => {
                     let distributed = self.shared.distributed.clone();
-                    let mut waited = Waited::default();
+                    let mut waited = AwaitedHolders::default();
                     let met = distributed.holders(run.shard, check, None, &mut waited).await;
-                    met.holders == Holders::Free
+                    met.holders == HolderState::Free
                 }
             };
             if free {
@@ -115,10 +115,10 @@ impl Executor {
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
         ending: &Packet,
-    ) -> Result<Forwarded, Failure> {
+    ) -> Result<ForwardedResponse, Failure> {
         let sent = async {
             connection.open_for(ending).await?;
-            let number = self.number_on(connection, run.outgoing).await?;
+            let number = self.prepared_id_on(connection, run.outgoing).await?;
             let text = run.outgoing.text();
             let mut entry = self.queue_entry(connection, Access::WRITE, text).await?;
             let serializable =
@@ -148,13 +148,15 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         ending: &Packet,
-    ) -> Result<(Ended, Option<TextResult>), BackendError> {
-        let mut answer = connection.read_packet_answer(ending, TextLimits::default()).await?;
+    ) -> Result<(CheckedCommit, Option<TextResult>), BackendError> {
+        let mut answer = connection.read_packet_response(ending, TextLimits::default()).await?;
         let warnings = (!answer.results.is_empty()).then(|| answer.results.swap_remove(0).rows);
         let ended = match answer.failed {
-            None => Ended::Committed,
-            Some((Part::Check, error)) if error.code == OUT_OF_RANGE => Ended::Locked,
-            Some((_, error)) => Ended::Refused(server_error(&error)),
+            None => CheckedCommit::Committed,
+            Some((StatementRole::Check, error)) if error.code == OUT_OF_RANGE => {
+                CheckedCommit::Locked
+            }
+            Some((_, error)) => CheckedCommit::Refused(server_error(&error)),
         };
         Ok((ended, warnings))
     }
@@ -164,7 +166,7 @@ impl Executor {
         &mut self,
         mut connection: PooledConnection,
         run: &SingleRun<'_>,
-        forwarded: Forwarded,
+        forwarded: ForwardedResponse,
     ) -> Result<(), Failure> {
         match connection.query_ok(sql::COMMIT.as_bytes()).await {
             Ok(_) => self.answered(connection, run, forwarded).await,

@@ -4,8 +4,8 @@
 
 use super::{
     scatter::drain,
-    single::{Forwarded, SingleRun},
-    transaction::{Access, Chain, Verb, branches::Entry},
+    single::{ForwardedResponse, SingleRun},
+    transaction::{Access, Chain, Verb, branches::QueuedPreamble},
 };
 use crate::{
     error::{
@@ -15,16 +15,16 @@ use crate::{
     execute::Executor,
 };
 use bytes::Bytes;
-use shardline_backend::{BackendConnection, PacketAnswer, PooledConnection, TextLimits};
+use shardline_backend::{BackendConnection, PacketResponse, PooledConnection, TextLimits};
 use shardline_model::id::ShardId;
 use shardline_txn::{
     lock_key::LockCheck,
     outcome::ReadVerdict,
-    sql::{self, HOLDERS_MAX, Packet, Part},
+    sql::{self, HOLDERS_MAX, Packet, StatementRole},
 };
 use shardline_txn_driver::{
     anchor::holder_of,
-    reads::{Met, Patience},
+    reads::{DeadlineBackoff, VisibleTxn},
 };
 use shardline_wire::relay::EndKind;
 
@@ -46,18 +46,19 @@ impl Executor {
         check: &LockCheck,
     ) -> Result<(), Failure> {
         let run = SingleRun { held: true, ..run };
-        let (mut patience, mut lost_before, mut glances) = (Patience::new(), false, true);
+        let (mut patience, mut lost_before, mut glances) = (DeadlineBackoff::new(), false, true);
         loop {
             let mut connection = self.connection(run.shard).await?;
-            let glance = if glances { sql::glance(check, connection.lock_reads()) } else { None };
+            let glance =
+                if glances { sql::probe_locks(check, connection.lock_reads()) } else { None };
             glances = glance.is_some();
-            let look = glance.unwrap_or_else(|| look(check));
+            let look = glance.unwrap_or_else(|| lock_lookup_packet(check));
             let met = match self.send_checked_read(&mut connection, &run, &look).await {
                 Ok(rows) if glances && rows.is_empty() => Some(Vec::new()),
                 Ok(_) if glances => {
                     // Locks exist; finding their holders needs the full lookup.
                     glances = false;
-                    give_up_read(&mut connection).await;
+                    abandon_read(&mut connection).await;
                     continue;
                 }
                 Ok(rows) => holders(&rows),
@@ -83,10 +84,10 @@ impl Executor {
                 let forwarded = self.forward_held(&mut connection, &run).await?;
                 return self.end_checked_read(connection, &run, forwarded).await;
             }
-            give_up_read(&mut connection).await;
+            abandon_read(&mut connection).await;
             drop(connection);
-            if verdict == ReadVerdict::Wait || !self.watched(patience.pause()).await? {
-                return Err(SqlError::read_undecided(&self.shard_name(run.shard)).into());
+            if verdict == ReadVerdict::Wait || !self.await_interruptibly(patience.pause()).await? {
+                return Err(SqlError::read_in_doubt(&self.shard_name(run.shard)).into());
             }
         }
     }
@@ -98,7 +99,7 @@ impl Executor {
         run: &SingleRun<'_>,
         look: &Packet,
     ) -> Result<Rows, BackendFailure> {
-        let number = self.number_on(connection, run.outgoing).await?;
+        let number = self.prepared_id_on(connection, run.outgoing).await?;
         let text = run.outgoing.text();
         let mut entry = self.queue_entry(connection, Access::READ, text).await?;
         self.queue_before(connection, &mut entry, REPEATABLE_READ);
@@ -106,19 +107,19 @@ impl Executor {
         connection.queue_statements(look);
         run.outgoing.queue(connection, number)?;
         connection.flush().await?;
-        let rows = self.read_look(connection, entry, look).await?;
+        let rows = self.read_lock_lookup(connection, entry, look).await?;
         connection.response_resumes();
         Ok(rows)
     }
 
-    async fn read_look(
+    async fn read_lock_lookup(
         &mut self,
         connection: &mut PooledConnection,
-        entry: Entry,
+        entry: QueuedPreamble,
         look: &Packet,
     ) -> Result<Rows, BackendFailure> {
         self.read_entry(connection, entry).await?;
-        shown_rows(connection.read_packet_answer(look, TextLimits::default()).await?)
+        shown_rows(connection.read_packet_response(look, TextLimits::default()).await?)
     }
 
     /// Responds to the client first, then ends the transaction, which changed nothing.
@@ -126,7 +127,7 @@ impl Executor {
         &mut self,
         mut connection: PooledConnection,
         run: &SingleRun<'_>,
-        forwarded: Forwarded,
+        forwarded: ForwardedResponse,
     ) -> Result<(), Failure> {
         let end = forwarded.end;
         let failed = end.kind == EndKind::Err;
@@ -139,7 +140,7 @@ impl Executor {
             self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
         }
         self.leave(connection, Access::READ, false).await?;
-        if failed { Err(Failure::Answered) } else { Ok(()) }
+        if failed { Err(Failure::Forwarded) } else { Ok(()) }
     }
 
     /// Checks, in the open transaction, that no shard's snapshot shows an in-doubt row covered by
@@ -148,7 +149,7 @@ impl Executor {
         &mut self,
         checks: &[(ShardId, LockCheck)],
     ) -> Result<(), Failure> {
-        let mut patience = Patience::new();
+        let mut patience = DeadlineBackoff::new();
         for (shard, check) in checks.iter().filter(|(_, check)| *check != LockCheck::default()) {
             while !self.enter_once(*shard, check, &mut patience).await? {}
         }
@@ -160,10 +161,10 @@ impl Executor {
         &mut self,
         shard: ShardId,
         check: &LockCheck,
-        patience: &mut Patience,
+        patience: &mut DeadlineBackoff,
     ) -> Result<bool, Failure> {
         let mut connection = self.connection(shard).await?;
-        let met = match self.send_look(&mut connection, check).await {
+        let met = match self.send_lock_lookup(&mut connection, check).await {
             Ok(met) => met,
             Err(failure) => {
                 connection.poison();
@@ -181,7 +182,7 @@ impl Executor {
         let name = self.shard_name(shard);
         match verdict {
             ReadVerdict::Valid => Ok(true),
-            ReadVerdict::Wait => Err(SqlError::read_undecided(&name).into()),
+            ReadVerdict::Wait => Err(SqlError::read_in_doubt(&name).into()),
             // Already known when the snapshots were opened; other statements may still succeed.
             ReadVerdict::Reopen if stays && self.transaction.shows_undone() => {
                 Err(SqlError::read_stuck(&name).into())
@@ -193,9 +194,9 @@ impl Executor {
                 let _ = self.finish(finish).await;
                 Err(SqlError::read_undone(&name).into())
             }
-            ReadVerdict::Reopen => match self.watched(patience.pause()).await? {
+            ReadVerdict::Reopen => match self.await_interruptibly(patience.pause()).await? {
                 true => Ok(false),
-                false => Err(SqlError::read_undecided(&name).into()),
+                false => Err(SqlError::read_in_doubt(&name).into()),
             },
         }
     }
@@ -204,30 +205,30 @@ impl Executor {
     /// Waits while they are in doubt, unless the statement is killed or the client disconnects.
     async fn verdict(
         &mut self,
-        met: Option<&[Met]>,
-        patience: &mut Patience,
+        met: Option<&[VisibleTxn]>,
+        patience: &mut DeadlineBackoff,
     ) -> Result<ReadVerdict, Failure> {
         let distributed = self.shared.distributed.clone();
         match met {
             Some([]) => Ok(ReadVerdict::Valid),
-            Some(met) => self.watched(distributed.decided(met, patience)).await,
+            Some(met) => self.await_interruptibly(distributed.decided(met, patience)).await,
             None => Ok(ReadVerdict::Reopen),
         }
     }
 
-    async fn send_look(
+    async fn send_lock_lookup(
         &mut self,
         connection: &mut PooledConnection,
         check: &LockCheck,
-    ) -> Result<Option<Vec<Met>>, BackendFailure> {
+    ) -> Result<Option<Vec<VisibleTxn>>, BackendFailure> {
         let entry = self.queue_entry(connection, Access::READ, b"").await?;
-        let glance = sql::glance(check, connection.lock_reads());
+        let glance = sql::probe_locks(check, connection.lock_reads());
         let glances = glance.is_some();
-        let whole = look(check);
+        let whole = lock_lookup_packet(check);
         let first = glance.as_ref().unwrap_or(&whole);
         connection.queue_statements(first);
         connection.flush().await?;
-        let mut rows = self.read_look(connection, entry, first).await?;
+        let mut rows = self.read_lock_lookup(connection, entry, first).await?;
         if glances && !rows.is_empty() {
             // Run the full lookup in the same snapshot.
             rows = shown_rows(connection.run_packet(&whole, TextLimits::default()).await?)?;
@@ -247,12 +248,12 @@ impl Executor {
 type Rows = Vec<Vec<Option<Bytes>>>;
 
 /// Returns the lock holders, or `None` if the list may be incomplete.
-fn holders(rows: &Rows) -> Option<Vec<Met>> {
+fn holders(rows: &Rows) -> Option<Vec<VisibleTxn>> {
     if rows.len() >= HOLDERS_MAX { None } else { rows.iter().map(|row| holder_of(row)).collect() }
 }
 
 /// Discards the pending response and rolls back its transaction.
-async fn give_up_read(connection: &mut PooledConnection) {
+async fn abandon_read(connection: &mut PooledConnection) {
     let drained = drain(connection, false, DRAIN_BYTES_MAX).await.is_ok();
     if !drained || connection.query_ok(sql::ROLLBACK.as_bytes()).await.is_err() {
         connection.poison();
@@ -267,7 +268,7 @@ pub(super) async fn roll_back(connection: &mut BackendConnection) {
 }
 
 /// Returns a lookup's rows, or no rows if Shardline's tables are missing.
-pub(super) fn shown_rows(answer: PacketAnswer) -> Result<Rows, BackendFailure> {
+pub(super) fn shown_rows(answer: PacketResponse) -> Result<Rows, BackendFailure> {
     match &answer.failed {
         None => Ok(answer.results.into_iter().flat_map(|part| part.rows.rows).collect()),
         Some((_, error)) if NO_TABLE.contains(&error.code) => Ok(Vec::new()),
@@ -275,6 +276,6 @@ pub(super) fn shown_rows(answer: PacketAnswer) -> Result<Rows, BackendFailure> {
     }
 }
 
-fn look(check: &LockCheck) -> Packet {
-    Packet::default().then(Part::Plain, &sql::check_from_aside(check))
+fn lock_lookup_packet(check: &LockCheck) -> Packet {
+    Packet::default().then(StatementRole::Plain, &sql::find_lock_holders(check))
 }

@@ -5,25 +5,25 @@
 //! The compute node is a shard's server. It already has every table definition, the broadcast
 //! tables and the single tables homed there; outside a transaction these need no copy.
 
-mod again;
 pub(super) mod answer;
 mod definition;
 mod fill;
 mod groups;
 mod keys;
 pub(super) mod literal;
+mod recheck;
 mod rows;
 pub(super) mod scratch;
 
 pub(crate) use scratch::expected_rows;
 
 use self::{
-    fill::Filling,
-    keys::{KEYS_MAX, Next, Order},
-    scratch::{MANY_ROWS, Scratch},
+    fill::LoadTarget,
+    keys::{FetchOrder, KEYS_MAX, ScanAction},
+    scratch::{ComputeConnection, MANY_ROWS},
 };
 use super::{
-    relay::ShownAs,
+    relay::ColumnOverrides,
     single::SingleRun,
     transaction::{Chain, Verb},
 };
@@ -33,7 +33,7 @@ use crate::{
     execute::Executor,
 };
 use shardline_model::id::ShardId;
-use shardline_router::plan::{Compute, Fetch, Whole};
+use shardline_router::plan::{Compute, Fetch, FullCopyLocation};
 use std::time::Instant;
 use tokio::sync::SemaphorePermit;
 
@@ -47,7 +47,7 @@ impl Executor {
         mut shards: Vec<ShardId>,
     ) -> Result<(), Failure> {
         let shared = self.shared.clone();
-        let _turn = self.turn_to_compute(&shared).await?;
+        let _turn = self.acquire_compute_permit(&shared).await?;
         if let Some(home) = plan.home.filter(|_| run.traits.locks_names) {
             return Box::pin(self.compute_with_locks(home, plan, run)).await;
         }
@@ -56,7 +56,7 @@ impl Executor {
             let mut scratch = self.open_scratch(plan, shards.clone()).await?;
             let answered = self.compute_on(&mut scratch, plan, run).await;
             match &answered {
-                Ok(()) | Err(Failure::Answered) => scratch.clear().await,
+                Ok(()) | Err(Failure::Forwarded) => scratch.clear().await,
                 // The node held only copies and the plan is still valid: retry on another server.
                 Err(Failure::Sql(error)) if again && scratch.is_lost() && self.in_use.is_some() => {
                     tracing::warn!(%error, "lost the compute node; retrying on another server");
@@ -81,12 +81,12 @@ impl Executor {
     ) -> Result<(), Failure> {
         let had_locks = self.named_locks.is_any();
         let connection = self.connection_of_locks(home).await?;
-        let mut scratch = Scratch::new(connection, &self.shared.config.limits);
+        let mut scratch = ComputeConnection::new(connection, &self.shared.config.limits);
         let mut answered = scratch.prepare_to_fill(plan, &self.state).await;
         if answered.is_ok() {
             answered = self.compute_on(&mut scratch, plan, run).await;
         }
-        if matches!(answered, Ok(()) | Err(Failure::Answered)) {
+        if matches!(answered, Ok(()) | Err(Failure::Forwarded)) {
             self.named_locks.keep_unknown(scratch.into_connection().await);
         } else {
             scratch.give_up();
@@ -99,7 +99,7 @@ impl Executor {
 
     async fn compute_on(
         &mut self,
-        scratch: &mut Scratch,
+        scratch: &mut ComputeConnection,
         plan: &Compute,
         run: SingleRun<'_>,
     ) -> Result<(), Failure> {
@@ -114,13 +114,13 @@ impl Executor {
     }
 
     /// Waits for a permit that limits the number of concurrent compute plans.
-    pub(super) async fn turn_to_compute<'s>(
+    pub(super) async fn acquire_compute_permit<'s>(
         &mut self,
         shared: &'s Shared,
     ) -> Result<SemaphorePermit<'s>, Failure> {
         let patience = shared.config.limits.checkout_timeout;
         let turn = tokio::time::timeout(patience, shared.computing.acquire());
-        match self.watched(turn).await? {
+        match self.await_interruptibly(turn).await? {
             Ok(Ok(turn)) => Ok(turn),
             Ok(Err(_)) | Err(_) => Err(SqlError::shard_busy(
                 "(any)",
@@ -136,7 +136,7 @@ impl Executor {
         &mut self,
         plan: &Compute,
         mut shards: Vec<ShardId>,
-    ) -> Result<Scratch, Failure> {
+    ) -> Result<ComputeConnection, Failure> {
         if !shards.is_empty() {
             let first = self.registration.id as usize % shards.len();
             shards.rotate_left(first);
@@ -145,13 +145,13 @@ impl Executor {
         shards.retain(|shard| {
             !catalog.is_joining(*shard) && (!plan.stays_home || plan.home == Some(*shard))
         });
-        shards.sort_by_key(|shard| (plan.home != Some(*shard), !catalog.is_computing(*shard)));
+        shards.sort_by_key(|shard| (plan.home != Some(*shard), !catalog.is_compute_node(*shard)));
         let mut unreachable = SqlError::no_shards();
         for shard in shards {
-            match self.connection_aside(shard).await {
+            match self.connection_outside_transaction(shard).await {
                 Ok(connection) => {
                     let limits = &self.shared.config.limits;
-                    let mut scratch = Scratch::new(connection, limits);
+                    let mut scratch = ComputeConnection::new(connection, limits);
                     match scratch.prepare_to_fill(plan, &self.state).await {
                         Ok(()) => return Ok(scratch),
                         Err(Failure::Sql(error)) if scratch.is_lost() => unreachable = error,
@@ -171,13 +171,13 @@ impl Executor {
     async fn fill_at_once(
         &mut self,
         plan: &Compute,
-        scratch: &mut Scratch,
-    ) -> Result<ShownAs, Failure> {
+        scratch: &mut ComputeConnection,
+    ) -> Result<ColumnOverrides, Failure> {
         if self.transaction.is_transactional() {
             return self.fill_all(plan, scratch, true).await;
         }
         if plan.fetches.len() + plan.groups.len() < 2
-            && plan.fetches.iter().all(|fetch| fetch.portions.len() < 2)
+            && plan.fetches.iter().all(|fetch| fetch.scans.len() < 2)
         {
             return self.fill_all(plan, scratch, false).await;
         }
@@ -201,15 +201,15 @@ impl Executor {
     async fn fill_all(
         &mut self,
         plan: &Compute,
-        scratch: &mut Scratch,
+        scratch: &mut ComputeConnection,
         transactional: bool,
-    ) -> Result<ShownAs, Failure> {
-        let mut order = Order::new(&plan.fetches, self.keeps_one_snapshot());
+    ) -> Result<ColumnOverrides, Failure> {
+        let mut order = FetchOrder::new(&plan.fetches, self.keeps_one_snapshot());
         // Estimate before the temporary tables shadow the real ones.
         match plan.shards().first() {
             // A dedicated compute node has no rows to estimate from.
-            Some(with_rows) if self.catalog().is_computing(scratch.shard()) => {
-                let mut connection = self.connection_aside(*with_rows).await?;
+            Some(with_rows) if self.catalog().is_compute_node(scratch.shard()) => {
+                let mut connection = self.connection_outside_transaction(*with_rows).await?;
                 scratch.estimate_by(&mut connection, &mut order, &self.state).await?;
             }
             _ => scratch.estimate(&mut order).await?,
@@ -219,27 +219,27 @@ impl Executor {
         // are copied too: semi-join filter values must not change before the statement runs.
         let is_few = |place| order.has(place) && order.expected(place) <= KEYS_MAX as f64;
         let is_there = |(place, fetch): (usize, &Fetch)| match fetch.whole {
-            Whole::Nowhere => false,
-            Whole::On(home) => home == shard && !transactional && !is_few(place),
-            Whole::Everywhere => !transactional,
+            FullCopyLocation::Nowhere => false,
+            FullCopyLocation::On(home) => home == shard && !transactional && !is_few(place),
+            FullCopyLocation::Everywhere => !transactional,
         };
         let there = plan.fetches.iter().enumerate();
         let there = there.map(|one| is_there(one) && !self.is_temporary(&one.1.table));
         let there: Vec<bool> = there.collect();
         let plain: Vec<bool> = (0..there.len()).map(|place| !order.has(place)).collect();
-        for (place, fetch) in in_making_order(plan).filter(|(place, _)| !there[*place]) {
+        for (place, fetch) in in_creation_order(plan).filter(|(place, _)| !there[*place]) {
             let many = order.expected(place) >= MANY_ROWS;
-            self.make_stand_in(fetch, scratch, many).await?;
+            self.create_substitute_table(fetch, scratch, many).await?;
         }
         while let Some((place, expected)) = order.next() {
-            let Next::Bring(parts) = order.take(place) else { continue };
+            let ScanAction::Fetch(parts) = order.take(place) else { continue };
             if there[place.0] {
                 continue;
             }
             let fetch = &plan.fetches[place.0];
             let (begun, before) = (Instant::now(), scratch.rows());
             let mut gathering = order.gathering(place);
-            let filling = Filling { fetch, expected, gathering: &mut gathering };
+            let filling = LoadTarget { fetch, expected, gathering: &mut gathering };
             self.fill_with(&parts, filling, scratch).await?;
             order.done(place, gathering);
             let (came, took) = (scratch.rows() - before, begun.elapsed());
@@ -251,33 +251,33 @@ impl Executor {
                 self.fill(fetch, scratch).await?;
             }
         }
-        let mut shown = ShownAs::Own;
+        let mut shown = ColumnOverrides::Own;
         for groups in &plan.groups {
             self.finish_filling(scratch).await?;
             shown = self.fill_groups(groups, scratch).await?;
         }
         self.finish_filling(scratch).await?;
-        scratch.derive(plan, &self.state_alone()).await?;
+        scratch.derive(plan, &self.state_without_transaction()).await?;
         Ok(shown)
     }
 
     /// Creates an empty temporary table that shadows the real one. `many` omits unused keys.
-    pub(super) async fn make_stand_in(
+    pub(super) async fn create_substitute_table(
         &mut self,
         fetch: &Fetch,
-        scratch: &mut Scratch,
+        scratch: &mut ComputeConnection,
         many: bool,
     ) -> Result<(), Failure> {
         match self.copy_of_temporary(&fetch.table).await? {
             Some(make) => scratch.make_as(fetch, &make).await,
-            None => scratch.make_table(fetch, many).await,
+            None => scratch.create_table(fetch, many).await,
         }
     }
 }
 
 /// Returns the indexed fetches, starting with those modeled on a table that another will shadow.
-pub(super) fn in_making_order(plan: &Compute) -> impl Iterator<Item = (usize, &Fetch)> {
+pub(super) fn in_creation_order(plan: &Compute) -> impl Iterator<Item = (usize, &Fetch)> {
     let mut fetches: Vec<_> = plan.fetches.iter().enumerate().collect();
-    fetches.sort_by_key(|(_, fetch)| fetch.stand_in.of.is_none());
+    fetches.sort_by_key(|(_, fetch)| fetch.temp_table.of.is_none());
     fetches.into_iter()
 }

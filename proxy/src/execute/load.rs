@@ -1,6 +1,6 @@
 //! Distributes a client's LOAD DATA file: each shard requests a file and receives its own lines.
 
-use super::write::{Answered, Running};
+use super::write::{AnsweredPart, SentPart};
 use crate::{
     error::failure::{BackendFailure, ClientLost, server_error},
     execute::Executor,
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use shardline_backend::{BackendError, PooledConnection};
 use shardline_model::id::ShardId;
-use shardline_txn_driver::open::Place;
+use shardline_txn_driver::open::BackendThread;
 use shardline_wire::{
     ErrPacket,
     response::{ERR, LOCAL_INFILE},
@@ -21,7 +21,7 @@ const PACKET_BYTES: usize = 64 * 1024;
 
 /// The lines of a file, split by shard.
 #[derive(Debug, Default)]
-pub(crate) struct Portions(BTreeMap<ShardId, Portion>);
+pub(crate) struct LinesByShard(BTreeMap<ShardId, Portion>);
 
 /// The lines destined for one shard.
 #[derive(Clone, Debug, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct Portion {
     pub(crate) numbers: Arc<[u64]>,
 }
 
-impl Portions {
+impl LinesByShard {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -49,31 +49,30 @@ impl Portions {
 impl Executor {
     /// Waits for each shard's file request, then sends all shards their lines concurrently. Failed
     /// parts move to `answered`; the others are returned with their responses pending.
-    pub(super) async fn hand_out<'a>(
+    pub(super) async fn distribute_lines<'a>(
         &mut self,
-        running: Vec<Running<'a>>,
-        answered: &mut Vec<Answered<'a>>,
-        portions: &Portions,
-    ) -> Result<Vec<Running<'a>>, ClientLost> {
+        running: Vec<SentPart<'a>>,
+        answered: &mut Vec<AnsweredPart<'a>>,
+        scans: &LinesByShard,
+    ) -> Result<Vec<SentPart<'a>>, ClientLost> {
         let mut asking = Vec::with_capacity(running.len());
         for mut part in running {
             match self.read_request(&mut part).await? {
                 Ok(()) => asking.push(part),
                 Err(failure) => {
-                    let Running { sql, connection, .. } = part;
-                    answered.push(Answered { sql, connection, answer: Err(failure) });
+                    let SentPart { sql, connection, .. } = part;
+                    answered.push(AnsweredPart { sql, connection, answer: Err(failure) });
                 }
             }
         }
         // User variables keep the last line's values, so its shard is read back last.
         asking.sort_by_key(|part| {
-            portions
-                .get(part.connection.shard())
-                .and_then(|portion| portion.numbers.last().copied())
+            scans.get(part.connection.shard()).and_then(|portion| portion.numbers.last().copied())
         });
-        let places: Vec<Place> = asking.iter().map(|part| place(&part.connection)).collect();
+        let places: Vec<BackendThread> =
+            asking.iter().map(|part| place(&part.connection)).collect();
         let sent = join_all(asking.iter_mut().map(|part| {
-            let text = portions.get(part.connection.shard()).map(|portion| portion.text.clone());
+            let text = scans.get(part.connection.shard()).map(|portion| portion.text.clone());
             send_lines(&mut part.connection, text.unwrap_or_default())
         }));
         // A killed statement still reads the rest of the file before returning its error.
@@ -83,8 +82,8 @@ impl Executor {
             match sent {
                 Ok(()) => given.push(part),
                 Err(error) => {
-                    let Running { sql, connection, .. } = part;
-                    answered.push(Answered { sql, connection, answer: Err(error.into()) });
+                    let SentPart { sql, connection, .. } = part;
+                    answered.push(AnsweredPart { sql, connection, answer: Err(error.into()) });
                 }
             }
         }
@@ -94,7 +93,7 @@ impl Executor {
     /// Reads the responses to a part's preamble, then the server's file request.
     async fn read_request(
         &mut self,
-        part: &mut Running<'_>,
+        part: &mut SentPart<'_>,
     ) -> Result<Result<(), BackendFailure>, ClientLost> {
         let entry = std::mem::take(&mut part.entry);
         let connection = &mut part.connection;
@@ -113,7 +112,7 @@ impl Executor {
         let (payload, _) = self.working(&[place], connection.wire().read_packet()).await?;
         let payload = match payload {
             Ok(payload) => payload,
-            Err(error) => return Ok(Err(connection.broke(error).into())),
+            Err(error) => return Ok(Err(connection.fail_with_io_error(error).into())),
         };
         Ok(match payload.first() {
             Some(&LOCAL_INFILE) => Ok(()),
@@ -129,8 +128,8 @@ impl Executor {
     }
 }
 
-fn place(connection: &PooledConnection) -> Place {
-    Place { shard: connection.shard(), thread: connection.thread_id() }
+fn place(connection: &PooledConnection) -> BackendThread {
+    BackendThread { shard: connection.shard(), thread: connection.thread_id() }
 }
 
 /// Sends the file, terminated by an empty packet.

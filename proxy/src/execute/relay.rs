@@ -13,7 +13,7 @@ use shardline_wire::{
     column::ColumnDefinition,
     connection::{Connection, ConnectionError},
     packet,
-    relay::{End, EndPacket, Request, ResponseTracker},
+    relay::{EndPacket, RequestKind, ResponseSummary, ResponseTracker},
     response::{ERR, ErrPacket},
 };
 use std::task::{Context, Poll};
@@ -22,7 +22,7 @@ use std::task::{Context, Poll};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Relay {
     /// The kind of request being answered.
-    pub(crate) request: Request,
+    pub(crate) request: RequestKind,
     /// The capabilities negotiated with the backend.
     pub(crate) capabilities: Capabilities,
     /// Whether the last packet is left in the backend's slab.
@@ -37,7 +37,7 @@ pub(crate) enum RelayFailure {
         /// The connection error.
         reason: String,
         /// How much of the response the client received.
-        sent: Sent,
+        sent: RelayProgress,
     },
     /// The client disconnected; the backend is still running the statement.
     Client(ClientLost),
@@ -45,7 +45,7 @@ pub(crate) enum RelayFailure {
 
 /// How much of a response had been sent when it was interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sent {
+pub(crate) enum RelayProgress {
     /// Nothing was sent.
     Nothing,
     /// Complete packets were sent, so an error packet can follow.
@@ -57,31 +57,31 @@ pub(crate) enum Sent {
 /// A response being forwarded. Its packets keep their sequence numbers, so it must be the first
 /// result of the client's command.
 #[derive(Debug)]
-pub(crate) struct Relaying {
+pub(crate) struct ActiveRelay {
     tracker: ResponseTracker,
     end_packet: EndPacket,
-    sent: Sent,
+    sent: RelayProgress,
     /// Bytes at the front of the backend's buffer that are ready to forward.
     due: usize,
     complete: bool,
     error: Option<ErrPacket>,
 }
 
-/// The result of [`Relaying::poll_quick`].
+/// The result of [`ActiveRelay::poll_quick`].
 #[derive(Debug)]
-pub(crate) enum Quick {
-    /// The response was forwarded completely; see [`Relaying::end`].
+pub(crate) enum FastPathResult {
+    /// The response was forwarded completely; see [`ActiveRelay::end`].
     Ended,
-    /// The fast path cannot continue; [`Relaying::run`] takes over.
+    /// The fast path cannot continue; [`ActiveRelay::run`] takes over.
     Stuck,
     /// The response was interrupted.
     Failed(RelayFailure),
 }
 
-impl Relaying {
+impl ActiveRelay {
     /// Whether any part of the response was forwarded.
     pub(crate) fn has_begun(&self) -> bool {
-        self.sent != Sent::Nothing
+        self.sent != RelayProgress::Nothing
     }
 
     /// Fast path: forwards while the client accepts all bytes at once and no kill arrives.
@@ -91,9 +91,9 @@ impl Relaying {
         client: &mut Client,
         kill: &KillSwitch,
         cx: &mut Context<'_>,
-    ) -> Poll<Quick> {
+    ) -> Poll<FastPathResult> {
         if client.connection.unsent() > 0 {
-            return Poll::Ready(Quick::Stuck);
+            return Poll::Ready(FastPathResult::Stuck);
         }
         loop {
             if self.due > 0 {
@@ -102,31 +102,31 @@ impl Relaying {
                     Poll::Ready(Ok(count)) => self.forwarded(count, backend, client),
                     Poll::Ready(Err(error)) => {
                         let lost = RelayFailure::Client(ClientLost::Connection(error));
-                        return Poll::Ready(Quick::Failed(lost));
+                        return Poll::Ready(FastPathResult::Failed(lost));
                     }
-                    Poll::Pending => return Poll::Ready(Quick::Stuck),
+                    Poll::Pending => return Poll::Ready(FastPathResult::Stuck),
                 }
                 if self.due > 0 {
-                    return Poll::Ready(Quick::Stuck);
+                    return Poll::Ready(FastPathResult::Stuck);
                 }
             }
             if self.complete {
-                return Poll::Ready(Quick::Ended);
+                return Poll::Ready(FastPathResult::Ended);
             }
             match backend.poll_read_some(cx) {
                 Poll::Ready(read) => {
                     if let Err(failure) = self.take_read(read, backend) {
-                        return Poll::Ready(Quick::Failed(failure));
+                        return Poll::Ready(FastPathResult::Failed(failure));
                     }
                 }
                 Poll::Pending => {
                     if let Poll::Ready(error) = client.poll_hung_up(cx) {
                         let lost = RelayFailure::Client(ClientLost::Connection(error));
-                        return Poll::Ready(Quick::Failed(lost));
+                        return Poll::Ready(FastPathResult::Failed(lost));
                     }
                     kill.watch(cx);
                     let thrown = kill.state().is_some();
-                    return if thrown { Poll::Ready(Quick::Stuck) } else { Poll::Pending };
+                    return if thrown { Poll::Ready(FastPathResult::Stuck) } else { Poll::Pending };
                 }
             }
         }
@@ -177,7 +177,7 @@ impl Relaying {
     }
 
     /// Returns how the response ended; valid once it is complete.
-    pub(crate) fn followed(&self) -> &End {
+    pub(crate) fn followed(&self) -> &ResponseSummary {
         self.tracker.end()
     }
 
@@ -187,7 +187,7 @@ impl Relaying {
         &mut self,
         backend: &mut Connection,
         client: &mut Client,
-    ) -> (End, Option<ErrPacket>) {
+    ) -> (ResponseSummary, Option<ErrPacket>) {
         let end = *self.tracker.end();
         if self.end_packet == EndPacket::Hold {
             client.connection.set_sequence(end.sequence);
@@ -218,7 +218,7 @@ impl Relaying {
             Err(error) => return Err(backend_failure(&error, self.sent)),
         };
         (self.due, self.complete) = (progress.forward, progress.complete);
-        if self.sent == Sent::Nothing && self.complete && self.due > 0 {
+        if self.sent == RelayProgress::Nothing && self.complete && self.due > 0 {
             self.error = sole_error(&backend.buffered()[..self.due]);
         }
         Ok(())
@@ -228,18 +228,18 @@ impl Relaying {
         backend.consume(count);
         self.due -= count;
         let whole = self.due == 0 && self.tracker.is_between_packets();
-        self.sent = if whole { Sent::Packets } else { Sent::Broken };
+        self.sent = if whole { RelayProgress::Packets } else { RelayProgress::Broken };
         client.connection.set_sequence(self.tracker.end().sequence.wrapping_add(1));
     }
 }
 
 impl Relay {
     /// Starts relaying the response to a statement that was sent.
-    pub(crate) fn begin(self) -> Relaying {
-        Relaying {
+    pub(crate) fn begin(self) -> ActiveRelay {
+        ActiveRelay {
             tracker: ResponseTracker::new(self.request, self.capabilities, self.end_packet),
             end_packet: self.end_packet,
-            sent: Sent::Nothing,
+            sent: RelayProgress::Nothing,
             due: 0,
             complete: false,
             error: None,
@@ -253,11 +253,11 @@ impl Relay {
         backend: &mut Connection,
         client: &mut Client,
         kill: &KillSwitch,
-        shown: &ShownAs,
+        shown: &ColumnOverrides,
         interrupt: impl FnOnce(),
-    ) -> Result<(End, Bytes), RelayFailure> {
+    ) -> Result<(ResponseSummary, Bytes), RelayFailure> {
         let mut tracker = ResponseTracker::new(self.request, self.capabilities, EndPacket::Hold);
-        let mut sent = Sent::Nothing;
+        let mut sent = RelayProgress::Nothing;
         let mut interrupt = Some(interrupt);
         let mut scratch = BytesMut::new();
         // The first packet is the column count.
@@ -297,7 +297,7 @@ impl Relay {
                 }
                 None => client.connection.queue_packet(&payload),
             }
-            sent = Sent::Packets;
+            sent = RelayProgress::Packets;
             if client.connection.unsent() >= FLUSH_BYTES {
                 client.flush(kill).await.map_err(RelayFailure::Client)?;
             }
@@ -312,7 +312,7 @@ const NO_DEFAULT: u16 = 4_096;
 
 /// Column metadata to report when the responding server has only copies of the source tables.
 #[derive(Debug, Default)]
-pub(crate) enum ShownAs {
+pub(crate) enum ColumnOverrides {
     /// The server's own metadata, unchanged.
     #[default]
     Own,
@@ -322,7 +322,7 @@ pub(crate) enum ShownAs {
     Derived { columns: Vec<ColumnDefinition>, reads_through: bool },
 }
 
-impl ShownAs {
+impl ColumnOverrides {
     /// Returns the replacement for a column definition packet; `None` keeps the packet.
     fn column(&self, place: usize, payload: &Bytes) -> Option<ColumnDefinition> {
         match self {
@@ -390,7 +390,7 @@ fn sole_error(packets: &[u8]) -> Option<ErrPacket> {
     (payload.first() == Some(&ERR)).then(|| ErrPacket::decode(payload).ok()).flatten()
 }
 
-fn backend_failure(error: &dyn std::error::Error, sent: Sent) -> RelayFailure {
+fn backend_failure(error: &dyn std::error::Error, sent: RelayProgress) -> RelayFailure {
     let reason = match error.source() {
         Some(source) => format!("{error}: {source}"),
         None => error.to_string(),

@@ -19,13 +19,13 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
-use shardline_merge::{MergeError, MergeLimits, Merger, RowFormat, Step, Wanted};
+use shardline_merge::{MergeError, MergeLimits, Merger, NeededSource, RowFormat, Step};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Scatter, ShardStatement};
 use shardline_wire::{
     ConnectionError, ErrPacket, OkPacket,
     column::{self, ColumnDefinition},
-    relay::{EndKind, EndPacket, Request, ResponseTracker},
+    relay::{EndKind, EndPacket, RequestKind, ResponseTracker},
     response::{self, ERR, OK},
 };
 use std::{future::poll_fn, ops::Range, task::Poll};
@@ -167,8 +167,8 @@ impl Executor {
             self.in_use = None;
         }
         let visible = merger.visible_columns().unwrap_or_default();
-        if let Some(summed) = &mut self.summed {
-            summed.columns(visible);
+        if let Some(result_checksum) = &mut self.result_checksum {
+            result_checksum.columns(visible);
         }
         let header = header_packets(visible, self.client.capabilities, self.status(position));
         let mut rows_sent = 0;
@@ -187,10 +187,10 @@ impl Executor {
             None => self.next_merged(&mut merger, sources).await.map_err(too_late)?,
             row => row,
         } {
-            if let Some(summed) = &mut self.summed {
+            if let Some(result_checksum) = &mut self.result_checksum {
                 match protocol {
-                    Protocol::Text => summed.add(&row),
-                    Protocol::Binary => summed.add_binary(&row),
+                    Protocol::Text => result_checksum.add(&row),
+                    Protocol::Binary => result_checksum.add_binary(&row),
                 }
             }
             self.client.connection.queue_packet(&row);
@@ -290,11 +290,11 @@ impl Executor {
         &mut self,
         sources: &mut Sources,
         merger: &mut Merger,
-        wanted: Wanted,
+        wanted: NeededSource,
     ) -> Result<(), Failure> {
         let parts = match wanted {
-            Wanted::Source(index) => index..index + 1,
-            Wanted::Any => 0..sources.all.len(),
+            NeededSource::Source(index) => index..index + 1,
+            NeededSource::Any => 0..sources.all.len(),
         };
         loop {
             let mut fed = false;
@@ -524,7 +524,7 @@ pub(super) async fn drain(
     bytes_max: usize,
 ) -> Result<bool, ()> {
     let capabilities = connection.capabilities();
-    let request = if head_read { Request::Fetch } else { Request::Query };
+    let request = if head_read { RequestKind::Fetch } else { RequestKind::Query };
     let mut tracker = ResponseTracker::new(request, capabilities, EndPacket::Forward);
     let mut bytes = 0;
     loop {
@@ -551,7 +551,7 @@ pub(super) async fn drain(
 
 fn too_late(failure: Failure) -> Failure {
     match failure {
-        Failure::Sql(error) if error.is_unmerged() => SqlError::internal(format!(
+        Failure::Sql(error) if error.is_merge_fallback() => SqlError::internal(format!(
             "{}. Hint: servers sort long strings by a prefix only; use ORDER BY LEFT(column, 200)",
             error.message_text()
         ))

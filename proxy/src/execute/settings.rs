@@ -1,7 +1,7 @@
 //! The `shardline_*` session variables, and the names of system databases. No I/O.
 
 use crate::{
-    cluster::self_checks::Share,
+    cluster::self_checks::SampleRatio,
     config::{Limits, ProxyConfig},
     error::SqlError,
 };
@@ -42,7 +42,7 @@ pub(crate) struct Settings {
     /// `wait_timeout`, which the proxy enforces itself.
     pub(crate) wait_timeout: Option<Duration>,
     /// `shardline_self_check_ratio`; `None` uses the proxy's global value.
-    pub(crate) self_check: Option<Share>,
+    pub(crate) self_check: Option<SampleRatio>,
 }
 
 impl Settings {
@@ -120,7 +120,7 @@ impl Settings {
             }
             SELF_CHECK => {
                 let share =
-                    Share::parse(value).ok_or_else(|| SqlError::wrong_value(name, value))?;
+                    SampleRatio::parse(value).ok_or_else(|| SqlError::wrong_value(name, value))?;
                 self.self_check = Some(share);
                 Ok(())
             }
@@ -129,7 +129,7 @@ impl Settings {
     }
 
     /// Returns the `shardline_*` variables and their values.
-    pub(crate) fn variables(&self, usual_check: Share) -> [(&'static str, String); 5] {
+    pub(crate) fn variables(&self, usual_check: SampleRatio) -> [(&'static str, String); 5] {
         let explicit_ids = if self.allow_explicit_ids { "ON" } else { "OFF" };
         [
             ("shardline_allow_explicit_ids", explicit_ids.to_owned()),

@@ -3,8 +3,8 @@
 use super::{
     Position,
     outgoing::Outgoing,
-    relay::{Relay, RelayFailure, Relaying, Sent, ShownAs},
-    transaction::{Access, branches::Entry},
+    relay::{ActiveRelay, ColumnOverrides, Relay, RelayFailure, RelayProgress},
+    transaction::{Access, branches::QueuedPreamble},
 };
 use crate::{
     cluster::schema::WARNINGS_SQL,
@@ -18,10 +18,10 @@ use crate::{
 use bytes::Bytes;
 use shardline_backend::{BackendConnection, KillKind, PoolSet, PooledConnection, TextResult};
 use shardline_model::id::ShardId;
-use shardline_router::plan::{InsertId, Traits};
+use shardline_router::plan::{InsertId, StatementTraits};
 use shardline_wire::{
     ErrPacket, OkPacket, Status,
-    relay::{End, EndKind, EndPacket, Request},
+    relay::{EndKind, EndPacket, RequestKind, ResponseSummary},
     response,
 };
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(crate) struct SingleRun<'a> {
     pub(crate) shard: ShardId,
     pub(crate) outgoing: Outgoing<'a>,
     /// The statement's properties, such as whether it writes or locks.
-    pub(crate) traits: Traits,
+    pub(crate) traits: StatementTraits,
     /// How the insert id is determined.
     pub(crate) insert_id: InsertId,
     /// The position of its result among the command's results.
@@ -40,7 +40,7 @@ pub(crate) struct SingleRun<'a> {
     /// Whether the last packet is held back until a commit.
     pub(crate) held: bool,
     /// Overrides for the column metadata that the server returns.
-    pub(crate) shown: &'a ShownAs,
+    pub(crate) shown: &'a ColumnOverrides,
 }
 
 impl SingleRun<'_> {
@@ -52,7 +52,7 @@ impl SingleRun<'_> {
     /// Returns the settings for forwarding the response.
     pub(crate) fn relay(&self, connection: &BackendConnection) -> Relay {
         Relay {
-            request: Request::Query,
+            request: RequestKind::Query,
             capabilities: connection.capabilities(),
             end_packet: self.end_packet(),
         }
@@ -73,9 +73,9 @@ impl SingleRun<'_> {
 }
 
 /// A response that was read to its end.
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedResponse {
     /// How the response ended.
-    pub(crate) end: End,
+    pub(crate) end: ResponseSummary,
     /// The last packet, if it has not been sent yet.
     pub(crate) held: Option<Bytes>,
     /// The error, if it was the whole response.
@@ -87,11 +87,11 @@ pub(crate) struct Forwarded {
 /// How one attempt ended.
 pub(crate) enum Attempt {
     /// The response was forwarded, or its end packet is still to be sent.
-    Answered(Forwarded),
+    Answered(ForwardedResponse),
     /// The backend rejected a command sent before the statement.
-    Told(crate::error::SqlError),
+    ServerError(crate::error::SqlError),
     /// The backend connection was lost.
-    Lost(String, Sent),
+    Lost(String, RelayProgress),
     /// The client disconnected.
     Client(ClientLost),
 }
@@ -117,7 +117,8 @@ impl Executor {
             attempts_left -= 1;
             let mut connection = self.connection(run.shard).await?;
             let attempt = self.attempt(&mut connection, run).await;
-            if let Some(outcome) = self.attempted(connection, run, attempt, attempts_left > 0).await
+            if let Some(outcome) =
+                self.handle_attempt(connection, run, attempt, attempts_left > 0).await
             {
                 return outcome;
             }
@@ -125,7 +126,7 @@ impl Executor {
     }
 
     /// Handles the result of an attempt. Returns `None` if the statement should be retried.
-    pub(crate) async fn attempted(
+    pub(crate) async fn handle_attempt(
         &mut self,
         mut connection: PooledConnection,
         run: &SingleRun<'_>,
@@ -135,15 +136,16 @@ impl Executor {
         let access = run.access();
         match attempt {
             Attempt::Answered(forwarded) => Some(self.answered(connection, run, forwarded).await),
-            Attempt::Told(error) => {
+            Attempt::ServerError(error) => {
                 let left = Box::pin(self.leave(connection, access, true)).await;
                 Some(left.and(Err(error.into())))
             }
             Attempt::Lost(reason, sent) => {
                 connection.poison();
                 drop(connection);
-                let retry =
-                    sent == Sent::Nothing && others_left && !self.transaction.is_transactional();
+                let retry = sent == RelayProgress::Nothing
+                    && others_left
+                    && !self.transaction.is_transactional();
                 if retry {
                     return None;
                 }
@@ -158,8 +160,10 @@ impl Executor {
     async fn attempt(&mut self, connection: &mut PooledConnection, run: &SingleRun<'_>) -> Attempt {
         match self.send_statement(connection, run.access(), run.outgoing).await {
             Ok(()) => {}
-            Err(BackendFailure::Told(error)) => return Attempt::Told(error),
-            Err(BackendFailure::Lost(reason)) => return Attempt::Lost(reason, Sent::Nothing),
+            Err(BackendFailure::Told(error)) => return Attempt::ServerError(error),
+            Err(BackendFailure::Lost(reason)) => {
+                return Attempt::Lost(reason, RelayProgress::Nothing);
+            }
         }
         self.forward_answer(connection, run).await
     }
@@ -170,12 +174,12 @@ impl Executor {
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
     ) -> Attempt {
-        if run.position == Position::Only && matches!(run.shown, ShownAs::Own) {
+        if run.position == Position::Only && matches!(run.shown, ColumnOverrides::Own) {
             let mut relaying = run.relay(connection).begin();
             return self.follow(connection, run, &mut relaying).await;
         }
         let forwarded = Box::pin(self.forward_numbered(connection, run)).await;
-        concluded(connection, forwarded)
+        conclude_attempt(connection, forwarded)
     }
 
     /// Forwards the rest of a response, which may already have started.
@@ -183,14 +187,14 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
-        relaying: &mut Relaying,
+        relaying: &mut ActiveRelay,
     ) -> Attempt {
         let forwarded = self.forward(connection, run, relaying).await;
-        concluded(connection, forwarded)
+        conclude_attempt(connection, forwarded)
     }
 
     /// Returns the backend's statement id, preparing the statement if needed; 0 for a text query.
-    pub(crate) async fn number_on(
+    pub(crate) async fn prepared_id_on(
         &self,
         connection: &mut BackendConnection,
         outgoing: Outgoing<'_>,
@@ -212,7 +216,7 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
-    ) -> Result<Forwarded, Failure> {
+    ) -> Result<ForwardedResponse, Failure> {
         let forwarded = if run.position == Position::Only {
             let mut relaying = run.relay(connection).begin();
             self.forward(connection, run, &mut relaying).await
@@ -251,8 +255,8 @@ impl Executor {
         connection: &mut BackendConnection,
         access: Access,
         outgoing: Outgoing<'_>,
-    ) -> Result<Entry, BackendFailure> {
-        let number = self.number_on(connection, outgoing).await?;
+    ) -> Result<QueuedPreamble, BackendFailure> {
+        let number = self.prepared_id_on(connection, outgoing).await?;
         let entry = self.queue_entry(connection, access, outgoing.text()).await?;
         outgoing.queue(connection, number)?;
         connection.flush().await?;
@@ -263,27 +267,27 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
-        relaying: &mut Relaying,
-    ) -> Result<Forwarded, RelayFailure> {
+        relaying: &mut ActiveRelay,
+    ) -> Result<ForwardedResponse, RelayFailure> {
         let (pools, shard) = (self.shared.pools.clone(), connection.shard());
         let thread = connection.thread_id();
         let mut killing = None;
         let interrupt = || killing = Some(spawn_kill(pools, shard, thread));
         let (client, kill) = (&mut self.client, &self.registration.kill);
         let relayed = relaying.run(connection.wire(), client, kill, interrupt).await;
-        self.killed(connection, killing, run.traits.locks_names).await;
+        self.await_kill(connection, killing, run.traits.locks_names).await;
         relayed?;
         let (end, error) = relaying.end(connection.wire(), &mut self.client);
         if !relaying.holds_end() {
-            return Ok(Forwarded { end, held: None, error, warnings: None });
+            return Ok(ForwardedResponse { end, held: None, error, warnings: None });
         }
         let held = connection.wire().read_packet().await;
         let held = held.map_err(|error| RelayFailure::Backend {
             reason: error.to_string(),
-            sent: Sent::Packets,
+            sent: RelayProgress::Packets,
         })?;
         let error = ErrPacket::decode(&held).ok().filter(|_| end.kind == EndKind::Err);
-        Ok(Forwarded { end, held: Some(held), error, warnings: None })
+        Ok(ForwardedResponse { end, held: Some(held), error, warnings: None })
     }
 
     /// Forwards one of several results, renumbering its packets.
@@ -291,7 +295,7 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
-    ) -> Result<Forwarded, RelayFailure> {
+    ) -> Result<ForwardedResponse, RelayFailure> {
         let relay = run.relay(connection);
         let (pools, shard) = (self.shared.pools.clone(), connection.shard());
         let thread = connection.thread_id();
@@ -300,14 +304,14 @@ impl Executor {
         let (client, kill) = (&mut self.client, &self.registration.kill);
         let relayed =
             relay.run_numbered(connection.wire(), client, kill, run.shown, interrupt).await;
-        self.killed(connection, killing, run.traits.locks_names).await;
+        self.await_kill(connection, killing, run.traits.locks_names).await;
         let (end, payload) = relayed?;
         let error = ErrPacket::decode(&payload).ok().filter(|_| end.kind == EndKind::Err);
-        Ok(Forwarded { end, held: Some(payload), error, warnings: None })
+        Ok(ForwardedResponse { end, held: Some(payload), error, warnings: None })
     }
 
     /// Waits for a kill in flight, so that it cannot hit the connection's next statement.
-    async fn killed(
+    async fn await_kill(
         &self,
         connection: &mut PooledConnection,
         killing: Option<tokio::task::JoinHandle<()>>,
@@ -326,7 +330,7 @@ impl Executor {
         &mut self,
         mut connection: PooledConnection,
         run: &SingleRun<'_>,
-        forwarded: Forwarded,
+        forwarded: ForwardedResponse,
     ) -> Result<(), Failure> {
         let failed = forwarded.end.kind == EndKind::Err;
         let end = forwarded.end;
@@ -345,7 +349,7 @@ impl Executor {
         }
         match failed {
             true if deadlocked => Err(SqlError::interrupted().into()),
-            true => Err(Failure::Answered),
+            true => Err(Failure::Forwarded),
             false => Ok(()),
         }
     }
@@ -356,7 +360,7 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
-        forwarded: Forwarded,
+        forwarded: ForwardedResponse,
     ) -> Result<bool, Failure> {
         let end = forwarded.end;
         let failed = end.kind == EndKind::Err;
@@ -381,7 +385,7 @@ impl Executor {
         &mut self,
         connection: &BackendConnection,
         run: &SingleRun<'_>,
-        end: &End,
+        end: &ResponseSummary,
         payload: &Bytes,
     ) -> Result<(), Failure> {
         let capabilities = connection.capabilities();
@@ -425,7 +429,7 @@ impl Executor {
     }
 
     /// Records the values of FOUND_ROWS(), ROW_COUNT() and LAST_INSERT_ID() after a statement.
-    pub(crate) fn note_result(&mut self, insert_id: InsertId, offset: u32, end: &End) {
+    pub(crate) fn note_result(&mut self, insert_id: InsertId, offset: u32, end: &ResponseSummary) {
         match end.kind {
             EndKind::Err => self.values.row_count = -1,
             EndKind::RowsEnd => {
@@ -472,8 +476,8 @@ impl Executor {
     pub(crate) async fn count_passed(
         &mut self,
         connection: &mut BackendConnection,
-        traits: Traits,
-        end: &End,
+        traits: StatementTraits,
+        end: &ResponseSummary,
     ) {
         // With SQL_CALC_FOUND_ROWS it is fetched anyway, and it can be read only once.
         if is_beyond_rows(traits.offset, end)
@@ -503,22 +507,22 @@ impl Executor {
 }
 
 /// Whether a query returned no rows but may have skipped some with OFFSET.
-pub(crate) fn is_beyond_rows(offset: u32, end: &End) -> bool {
+pub(crate) fn is_beyond_rows(offset: u32, end: &ResponseSummary) -> bool {
     offset > 0 && end.rows == 0 && end.kind == EndKind::RowsEnd
 }
 
 /// Returns the failure for an interrupted response: `failure`, unless a partial packet was sent.
-pub(crate) fn broken_off(sent: Sent, failure: Failure) -> Failure {
+pub(crate) fn broken_off(sent: RelayProgress, failure: Failure) -> Failure {
     match sent {
-        Sent::Nothing | Sent::Packets => failure,
-        Sent::Broken => Failure::Client(crate::error::failure::ClientLost::ResultBroken),
+        RelayProgress::Nothing | RelayProgress::Packets => failure,
+        RelayProgress::Broken => Failure::Client(crate::error::failure::ClientLost::ResultBroken),
     }
 }
 
 /// Converts a relay result to an [`Attempt`], marking the connection idle on success.
-fn concluded(
+fn conclude_attempt(
     connection: &mut BackendConnection,
-    forwarded: Result<Forwarded, RelayFailure>,
+    forwarded: Result<ForwardedResponse, RelayFailure>,
 ) -> Attempt {
     match forwarded {
         Ok(forwarded) => {

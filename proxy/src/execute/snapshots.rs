@@ -5,7 +5,7 @@
 use super::{
     committed::{roll_back, shown_rows},
     settings::ReadConsistency,
-    transaction::{Access, branches::Entry},
+    transaction::{Access, branches::QueuedPreamble},
 };
 use crate::{
     error::{
@@ -18,14 +18,14 @@ use bytes::Bytes;
 use shardline_backend::{PooledConnection, TextLimits};
 use shardline_model::id::ShardId;
 use shardline_txn::{
-    snapshots::{Branches, Picture, Shown, judge},
-    sql::{self, Packet, Part, SHOWN_MAX},
+    snapshots::{Branches, ClusterTxnRows, ShardTxnRows, judge},
+    sql::{self, Packet, SHOWN_MAX, StatementRole},
     xid::Xid,
 };
 use shardline_txn_driver::{
     anchor::{number, xid_of},
     fault,
-    reads::Patience,
+    reads::DeadlineBackoff,
 };
 use std::{
     collections::BTreeSet,
@@ -33,11 +33,11 @@ use std::{
 };
 
 /// How long to wait for the compensation of aborted transactions not known to be stuck.
-const UNDONE_PATIENCE: Duration = Duration::from_secs(1);
+const COMPENSATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// When the shards' transaction state is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Moment {
+enum StateReadPoint {
     /// Before any snapshot is opened.
     Before,
     /// Inside a newly opened snapshot.
@@ -68,7 +68,7 @@ impl Executor {
         if opened.is_ok() {
             opened = match self.reads_strictly() {
                 true => self.open_behind_barrier(&mut connections).await,
-                false => self.open_until_whole(&mut connections, Patience::new()).await,
+                false => self.open_until_atomic(&mut connections, DeadlineBackoff::new()).await,
             };
         }
         for connection in connections {
@@ -83,38 +83,38 @@ impl Executor {
         opened
     }
 
-    pub(super) async fn open_until_whole(
+    pub(super) async fn open_until_atomic(
         &mut self,
         connections: &mut [PooledConnection],
-        mut patience: Patience,
+        mut patience: DeadlineBackoff,
     ) -> Result<(), Failure> {
         let distributed = self.shared.distributed.clone();
         let (mut settled, mut attempts) = (BTreeSet::new(), 0_u32);
         let mut undone = BTreeSet::new();
         let begun = Instant::now();
-        let mut before = self.look_around(connections, Moment::Before).await?;
+        let mut before = self.read_transaction_state(connections, StateReadPoint::Before).await?;
         loop {
-            let now = self.look_around(connections, Moment::InSnapshot).await?;
+            let now = self.read_transaction_state(connections, StateReadPoint::InSnapshot).await?;
             attempts += 1;
-            undone.extend(distributed.recovery.settler.stuck.xids());
+            undone.extend(distributed.recovery.branch_resolver.stuck.xids());
             let judgement = judge(&before, &now, &settled, &undone);
             if judgement.ask.is_empty() && !judgement.torn {
                 self.transaction.note_undone(shows(&now, &undone));
                 return Ok(());
             }
-            let committed = self.watched(distributed.committed(&judgement.ask)).await?;
+            let committed = self.await_interruptibly(distributed.committed(&judgement.ask)).await?;
             if committed.len() == judgement.ask.len() && !judgement.torn {
                 self.transaction.note_undone(shows(&now, &undone));
                 return Ok(());
             }
             // A transaction not compensated by now may be stuck. Its keys stay locked, so
             // statements that do not conflict with them need not wait.
-            if begun.elapsed() > UNDONE_PATIENCE {
+            if begun.elapsed() > COMPENSATION_TIMEOUT {
                 let doubted: Vec<_> = judgement.ask.iter().chain(&judgement.doubted).collect();
                 let aborted = distributed.aborted(&doubted);
-                undone.extend(self.watched(aborted).await?);
+                undone.extend(self.await_interruptibly(aborted).await?);
             }
-            if !self.watched(patience.pause()).await? {
+            if !self.await_interruptibly(patience.pause()).await? {
                 return Err(SqlError::snapshots_torn(attempts).into());
             }
             // These snapshots are the "before" picture for the next attempt.
@@ -124,12 +124,12 @@ impl Executor {
     }
 
     /// Reads the distributed transaction state of all shards concurrently.
-    async fn look_around(
+    async fn read_transaction_state(
         &mut self,
         connections: &mut [PooledConnection],
-        moment: Moment,
-    ) -> Result<Picture, Failure> {
-        let look = Packet::default().then(Part::Plain, &sql::show());
+        moment: StateReadPoint,
+    ) -> Result<ClusterTxnRows, Failure> {
+        let look = Packet::default().then(StatementRole::Plain, &sql::show());
         let mut entries = Vec::with_capacity(connections.len());
         let mut outcome = Ok(());
         for connection in connections.iter_mut() {
@@ -142,7 +142,7 @@ impl Executor {
                 }
             }
         }
-        let mut picture = Picture::new();
+        let mut picture = ClusterTxnRows::new();
         for (connection, entry) in connections.iter_mut().zip(entries) {
             // Read every pending response, even if another shard failed.
             match self.read_show(connection, entry, &look).await {
@@ -162,14 +162,14 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         look: &Packet,
-        moment: Moment,
-    ) -> Result<Option<Entry>, BackendFailure> {
+        moment: StateReadPoint,
+    ) -> Result<Option<QueuedPreamble>, BackendFailure> {
         if connection.in_transaction() {
             roll_back(connection).await;
         }
         let entry = match moment {
-            Moment::Before => None,
-            Moment::InSnapshot => {
+            StateReadPoint::Before => None,
+            StateReadPoint::InSnapshot => {
                 let reached = fault::point("read.before_snapshot", connection.shard()).await;
                 reached.map_err(|fault| BackendFailure::Lost(fault.to_string()))?;
                 Some(self.queue_entry(connection, Access::READ, b"").await?)
@@ -183,14 +183,14 @@ impl Executor {
     async fn read_show(
         &mut self,
         connection: &mut PooledConnection,
-        entry: Option<Entry>,
+        entry: Option<QueuedPreamble>,
         look: &Packet,
-    ) -> Result<Shown, BackendFailure> {
+    ) -> Result<ShardTxnRows, BackendFailure> {
         if let Some(entry) = entry {
             self.read_entry(connection, entry).await?;
         }
         let limits = TextLimits { rows_max: SHOWN_MAX, ..TextLimits::default() };
-        let answer = connection.read_packet_answer(look, limits).await?;
+        let answer = connection.read_packet_response(look, limits).await?;
         let rows = shown_rows(answer)?;
         let told = |text: &str| BackendFailure::Told(SqlError::internal(text));
         if rows.len() >= SHOWN_MAX {
@@ -200,13 +200,13 @@ impl Executor {
     }
 }
 
-fn shows(picture: &Picture, xids: &BTreeSet<Xid>) -> bool {
+fn shows(picture: &ClusterTxnRows, xids: &BTreeSet<Xid>) -> bool {
     picture.values().any(|shown| shown.prepared.keys().any(|xid| xids.contains(xid)))
 }
 
 /// Decodes the rows of [`sql::show`].
-fn shown(rows: &[Vec<Option<Bytes>>]) -> Option<Shown> {
-    let mut shown = Shown::default();
+fn shown(rows: &[Vec<Option<Bytes>>]) -> Option<ShardTxnRows> {
+    let mut shown = ShardTxnRows::default();
     for row in rows {
         let [Some(kind), xid, first, second, participants] = row.as_slice() else { return None };
         let branches = || {

@@ -4,7 +4,7 @@ use super::{
     Position,
     answer::Protocol,
     outgoing::{Outgoing, Parameters},
-    relay::ShownAs,
+    relay::ColumnOverrides,
     single::SingleRun,
 };
 use shardline_model::{id::ShardId, key::Literal};
@@ -52,7 +52,7 @@ pub(crate) fn single_run<'a>(
         insert_id: single.insert_id,
         position: statement.position,
         held: false,
-        shown: &ShownAs::Own,
+        shown: &ColumnOverrides::Own,
     }
 }
 

@@ -7,8 +7,8 @@ use crate::{
 };
 use shardline_backend::PooledConnection;
 use shardline_txn_driver::{
-    barrier::{NoBarrier, TURN_PATIENCE},
-    reads::Patience,
+    barrier::{NoBarrier, TURN_TIMEOUT},
+    reads::DeadlineBackoff,
 };
 use std::time::Instant;
 
@@ -24,18 +24,18 @@ impl Executor {
         connections: &mut [PooledConnection],
     ) -> Result<(), Failure> {
         let distributed = self.shared.distributed.clone();
-        let until = Instant::now() + TURN_PATIENCE;
+        let until = Instant::now() + TURN_TIMEOUT;
         let mut torn = None;
         for _ in 0..TURNS_MAX {
             if torn.is_some() {
                 // A transaction that stays partially visible must not block commits repeatedly.
-                self.open_until_whole(connections, Patience::until(until)).await?;
+                self.open_until_atomic(connections, DeadlineBackoff::until(until)).await?;
             }
-            let turn = self.watched(distributed.barrier_turn()).await?;
+            let turn = self.await_interruptibly(distributed.barrier_turn()).await?;
             let turn = turn.map_err(|why| SqlError::no_barrier(&text(why)))?;
-            match self.open_until_whole(connections, Patience::until(turn.until)).await {
+            match self.open_until_atomic(connections, DeadlineBackoff::until(turn.until)).await {
                 Ok(()) => {
-                    if self.watched(turn.opened()).await? {
+                    if self.await_interruptibly(turn.opened()).await? {
                         return Ok(());
                     }
                 }

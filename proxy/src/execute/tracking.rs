@@ -50,7 +50,7 @@ impl Executor {
 
 impl Executor {
     /// Adds a note as a server would, unless `sql_notes` is off.
-    pub(crate) fn tell_note(&mut self, number: u16, text: impl Into<Vec<u8>>) {
+    pub(crate) fn push_note(&mut self, number: u16, text: impl Into<Vec<u8>>) {
         if self.state.variable("sql_notes").and_then(|one| boolean(one.as_str())) != Some(false) {
             self.diagnostics.push(Level::Note, number, text);
         }

@@ -5,20 +5,20 @@
 //! savepoints set so far are pipelined ahead of that statement. A transaction that has written to
 //! several shards is committed by the distributed commit protocol.
 
-mod admit;
+mod barrier_wait;
 pub(crate) mod branches;
 pub(crate) mod commit;
 pub(super) mod freshness;
-pub(crate) mod moment;
+pub(crate) mod multi_shard;
 pub(super) mod named_lock;
 mod snapshots;
-pub(crate) mod spread;
+pub(crate) mod statement_timestamp;
 pub(crate) mod temporary;
-pub(crate) mod written;
+pub(crate) mod write_set;
 
 use crate::error::SqlError;
 use shardline_model::id::ShardId;
-use shardline_router::plan::Traits;
+use shardline_router::plan::StatementTraits;
 use smallvec::SmallVec;
 
 /// Maximum number of savepoints in one transaction.
@@ -29,7 +29,7 @@ pub(crate) const SAVEPOINTS_MAX: usize = 1_024;
 pub(crate) struct Transaction {
     autocommit: bool,
     next: Characteristics,
-    open: Option<Open>,
+    open: Option<OpenTransaction>,
 }
 
 /// Isolation level and access mode, as SQL text.
@@ -40,7 +40,7 @@ struct Characteristics {
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct OpenTransaction {
     /// Opened by BEGIN; otherwise by the first statement under autocommit = 0.
     explicit: bool,
     consistent_snapshot: bool,
@@ -81,14 +81,14 @@ impl Access {
     pub(crate) const WRITE: Access = Access { writes: true, opens_snapshot: true };
 
     /// Derives the access from a statement's traits.
-    pub(crate) fn of(traits: Traits) -> Self {
+    pub(crate) fn of(traits: StatementTraits) -> Self {
         Access { writes: traits.writes, opens_snapshot: !traits.opens_no_snapshot }
     }
 }
 
 /// A shard's status at the end of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct BranchStatus {
     /// The server's IN_TRANS flag afterwards.
     pub in_transaction: bool,
     /// Whether the statement failed.
@@ -97,19 +97,19 @@ pub(crate) struct Answer {
 
 /// What to do with the connection and the other branches after a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum BranchAction {
     /// The connection is not part of a transaction.
     Release,
     /// The connection is a branch of the open transaction.
     Hold,
     /// The server ended the transaction by itself (an implicit commit, or a rollback
     /// such as after a deadlock): the same is done on the other branches.
-    Ended(Finish),
+    Ended(TransactionEnd),
 }
 
 /// The instructions for ending a transaction on its branches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finish {
+pub(crate) struct TransactionEnd {
     /// COMMIT or ROLLBACK.
     pub verb: Verb,
     /// Branches that were only read.
@@ -193,13 +193,13 @@ impl Transaction {
     }
 
     /// Whether a write on this shard would add a second or later written shard.
-    pub(crate) fn spreads_to(&self, shard: ShardId) -> bool {
+    pub(crate) fn would_add_writer(&self, shard: ShardId) -> bool {
         let writers = self.open.as_ref().map(|open| &open.writers);
         writers.is_some_and(|writers| !writers.is_empty() && !writers.contains(&shard))
     }
 
     /// Whether the transaction has written to several shards.
-    pub(crate) fn is_spread(&self) -> bool {
+    pub(crate) fn has_multiple_writers(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.writers.len() > 1)
     }
 
@@ -225,7 +225,12 @@ impl Transaction {
     /// Begins an implicit transaction for one statement that writes to several shards.
     pub(crate) fn begin_statement(&mut self) {
         let characteristics = std::mem::take(&mut self.next);
-        let open = Open { explicit: true, of_statement: true, characteristics, ..Open::default() };
+        let open = OpenTransaction {
+            explicit: true,
+            of_statement: true,
+            characteristics,
+            ..OpenTransaction::default()
+        };
         self.open = Some(open);
     }
 
@@ -258,15 +263,20 @@ impl Transaction {
     }
 
     /// Records a shard's response to a statement. A successful write marks the shard as written.
-    pub(crate) fn answered(&mut self, shard: ShardId, access: Access, answer: Answer) -> Next {
+    pub(crate) fn answered(
+        &mut self,
+        shard: ShardId,
+        access: Access,
+        answer: BranchStatus,
+    ) -> BranchAction {
         if self.open.is_none() {
             let characteristics = std::mem::take(&mut self.next);
             if !answer.in_transaction {
-                return Next::Release;
+                return BranchAction::Release;
             }
-            self.open = Some(Open { characteristics, ..Open::default() });
+            self.open = Some(OpenTransaction { characteristics, ..OpenTransaction::default() });
         }
-        let Some(open) = &mut self.open else { return Next::Release };
+        let Some(open) = &mut self.open else { return BranchAction::Release };
         if answer.in_transaction {
             if !open.branches.contains(&shard) {
                 open.branches.push(shard);
@@ -278,20 +288,20 @@ impl Transaction {
             if access.writes && !answer.failed && !open.writers.contains(&shard) {
                 open.writers.push(shard);
             }
-            return Next::Hold;
+            return BranchAction::Hold;
         }
         if !open.explicit && !open.branches.contains(&shard) {
-            return Next::Release;
+            return BranchAction::Release;
         }
         open.branches.retain(|branch| *branch != shard);
         open.writers.retain(|writer| *writer != shard);
         let verb = if answer.failed { Verb::Rollback } else { Verb::Commit };
-        Next::Ended(self.finish(verb, Chain::No))
+        BranchAction::Ended(self.finish(verb, Chain::No))
     }
 
     /// Handles a lost connection. If the shard was a branch, the transaction ends, and the result
     /// says how to roll back the other branches.
-    pub(crate) fn lost(&mut self, shard: ShardId) -> Option<Finish> {
+    pub(crate) fn lost(&mut self, shard: ShardId) -> Option<TransactionEnd> {
         if !self.is_branch(shard) {
             return None;
         }
@@ -302,35 +312,43 @@ impl Transaction {
     }
 
     /// BEGIN or START TRANSACTION. The caller must first run the returned implicit commit.
-    pub(crate) fn begin(&mut self, read_only: bool, consistent_snapshot: bool) -> Finish {
+    pub(crate) fn begin(&mut self, read_only: bool, consistent_snapshot: bool) -> TransactionEnd {
         let finish = self.finish(Verb::Commit, Chain::No);
         let mut characteristics = std::mem::take(&mut self.next);
         if read_only {
             characteristics.access = Some("READ ONLY".into());
         }
-        self.open =
-            Some(Open { explicit: true, consistent_snapshot, characteristics, ..Open::default() });
+        self.open = Some(OpenTransaction {
+            explicit: true,
+            consistent_snapshot,
+            characteristics,
+            ..OpenTransaction::default()
+        });
         finish
     }
 
     /// Ends the transaction in this state machine, and returns what to run on the branches.
-    pub(crate) fn finish(&mut self, verb: Verb, chain: Chain) -> Finish {
+    pub(crate) fn finish(&mut self, verb: Verb, chain: Chain) -> TransactionEnd {
         let open = self.open.take().unwrap_or_default();
         let all = open.consistent_snapshot
             || open.has_snapshots
             || open.characteristics.isolation.is_some();
         if chain == Chain::Yes {
             let characteristics = open.characteristics;
-            self.open = Some(Open { explicit: true, characteristics, ..Open::default() });
+            self.open = Some(OpenTransaction {
+                explicit: true,
+                characteristics,
+                ..OpenTransaction::default()
+            });
         }
-        let Open { branches, writers, read, .. } = open;
+        let OpenTransaction { branches, writers, read, .. } = open;
         let stale = if all { branches.clone() } else { read };
         let readers = branches.into_iter().filter(|shard| !writers.contains(shard)).collect();
-        Finish { verb, readers, writers, stale }
+        TransactionEnd { verb, readers, writers, stale }
     }
 
     /// `SET autocommit`. Turning it on commits the open transaction.
-    pub(crate) fn set_autocommit(&mut self, on: bool) -> Option<Finish> {
+    pub(crate) fn set_autocommit(&mut self, on: bool) -> Option<TransactionEnd> {
         let turned_on = on && !self.autocommit;
         self.autocommit = on;
         turned_on.then(|| self.finish(Verb::Commit, Chain::No))
@@ -365,7 +383,7 @@ impl Transaction {
                 return Ok(false);
             }
             let characteristics = std::mem::take(&mut self.next);
-            self.open = Some(Open { characteristics, ..Open::default() });
+            self.open = Some(OpenTransaction { characteristics, ..OpenTransaction::default() });
         }
         let Some(open) = &mut self.open else { return Ok(false) };
         open.savepoints.retain(|point| !same_name(&point.name, name));
@@ -400,7 +418,7 @@ impl Transaction {
         Ok(())
     }
 
-    fn find_savepoint(&mut self, name: &str) -> Result<(&mut Open, usize), SqlError> {
+    fn find_savepoint(&mut self, name: &str) -> Result<(&mut OpenTransaction, usize), SqlError> {
         let missing = || SqlError::no_such_savepoint(name);
         let open = self.open.as_mut().ok_or_else(missing)?;
         let at = open.savepoints.iter().position(|point| same_name(&point.name, name));
@@ -418,7 +436,7 @@ pub(crate) enum Chain {
     No,
 }
 
-impl Open {
+impl OpenTransaction {
     fn start_transaction(&self) -> Vec<u8> {
         let mut sql = b"START TRANSACTION".to_vec();
         let mut separator = " ";

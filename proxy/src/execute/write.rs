@@ -4,10 +4,10 @@
 use super::{
     Position,
     diagnostics::{add_infos, renumber},
-    load::Portions,
+    load::LinesByShard,
     transaction::{
         Access, Chain, Verb,
-        branches::{Entry, WatchFailure},
+        branches::{QueuedPreamble, WatchFailure},
         rollback_to_sql, savepoint_sql,
     },
 };
@@ -18,7 +18,7 @@ use crate::{
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
 use shardline_model::{catalog::Catalog, id::ShardId};
-use shardline_router::plan::{Affected, InsertId, Write};
+use shardline_router::plan::{AffectedRows, InsertId, Write};
 use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::{OkPacket, Status, command::Command};
 use std::{collections::BTreeSet, sync::Arc};
@@ -28,7 +28,7 @@ const SAVEPOINT: &str = "_shardline_statement";
 
 /// How a part of a write is rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Undone {
+pub(crate) enum RollbackMethod {
     /// By rolling back the statement's implicit transaction.
     Rollback,
     /// To a savepoint set just before the part.
@@ -39,25 +39,25 @@ pub(crate) enum Undone {
 
 /// The shards that one statement has written so far.
 #[derive(Debug)]
-pub(crate) struct Steps {
+pub(crate) struct WriteSteps {
     /// Whether the statement runs in its own implicit transaction.
     own: bool,
     written: BTreeSet<ShardId>,
 }
 
-impl Steps {
+impl WriteSteps {
     pub(crate) fn new(own: bool) -> Self {
-        Steps { own, written: BTreeSet::new() }
+        WriteSteps { own, written: BTreeSet::new() }
     }
 
     /// Returns how the next part on a shard would be rolled back.
-    pub(super) fn undone(&self, shard: ShardId) -> Undone {
+    pub(super) fn undone(&self, shard: ShardId) -> RollbackMethod {
         if self.own {
-            Undone::Rollback
+            RollbackMethod::Rollback
         } else if self.written.contains(&shard) {
-            Undone::LastSavepoint
+            RollbackMethod::LastSavepoint
         } else {
-            Undone::Savepoint
+            RollbackMethod::Savepoint
         }
     }
 
@@ -73,14 +73,14 @@ impl Steps {
 }
 
 /// A part that was sent.
-pub(super) struct Running<'a> {
+pub(super) struct SentPart<'a> {
     pub(crate) sql: &'a [u8],
     pub(super) connection: PooledConnection,
-    pub(super) entry: Entry,
+    pub(super) entry: QueuedPreamble,
 }
 
 /// A part that got its response or could not be sent.
-pub(super) struct Answered<'a> {
+pub(super) struct AnsweredPart<'a> {
     pub(crate) sql: &'a [u8],
     pub(super) connection: PooledConnection,
     pub(super) answer: Result<OkPacket, BackendFailure>,
@@ -99,7 +99,7 @@ impl Executor {
         if own {
             self.transaction.begin_statement();
         }
-        let written = self.write_with_indexes(plan, Steps::new(own), &catalog).await;
+        let written = self.write_with_indexes(plan, WriteSteps::new(own), &catalog).await;
         drop(catalog);
         let (done, insert_id) = if own { self.end_statement(written).await? } else { written? };
         self.answer_write(plan, &done, insert_id, position)
@@ -109,10 +109,10 @@ impl Executor {
     async fn write_with_indexes(
         &mut self,
         plan: &Write,
-        mut steps: Steps,
+        mut steps: WriteSteps,
         catalog: &Catalog,
     ) -> Result<(Vec<OkPacket>, InsertId), Failure> {
-        let found = self.found_before(plan).await?;
+        let found = self.read_index_entries_before(plan).await?;
         let done = self.write_parts(plan, |shard| steps.undone(shard), true).await?;
         steps.wrote(plan);
         let rest = async {
@@ -139,7 +139,7 @@ impl Executor {
         let InsertId::Offered { first, count, .. } = plan.insert_id else {
             return Ok(plan.insert_id);
         };
-        let copies = if plan.affected == Affected::Copies { 1 } else { done.len() };
+        let copies = if plan.affected == AffectedRows::Copies { 1 } else { done.len() };
         let is_new = |ok: &OkPacket| {
             (first..first + count).contains(&ok.last_insert_id)
                 && (ok.info.is_empty()
@@ -155,7 +155,7 @@ impl Executor {
         let mut ids = Vec::new();
         for part in plan.parts.iter().take(copies) {
             let values = self
-                .ask_branch(part.shard, taken.as_bytes())
+                .query_branch(part.shard, taken.as_bytes())
                 .await?
                 .into_iter()
                 .flatten()
@@ -180,7 +180,7 @@ impl Executor {
     }
 
     /// Rolls back the completed steps of a failed statement inside the client's transaction.
-    pub(crate) async fn undo_steps(&mut self, steps: &Steps) {
+    pub(crate) async fn undo_steps(&mut self, steps: &WriteSteps) {
         for shard in steps.saved() {
             if !self.transaction.is_branch(shard) {
                 continue;
@@ -202,18 +202,18 @@ impl Executor {
     pub(super) async fn write_parts(
         &mut self,
         plan: &Write,
-        undone: impl Fn(ShardId) -> Undone,
+        undone: impl Fn(ShardId) -> RollbackMethod,
         warns: bool,
     ) -> Result<Vec<OkPacket>, Failure> {
-        self.write_portions(plan, &Portions::default(), undone, warns).await
+        self.write_portions(plan, &LinesByShard::default(), undone, warns).await
     }
 
     /// Like [`Session::write_parts`], but each part may also read lines of a LOAD DATA file.
     pub(super) async fn write_portions(
         &mut self,
         plan: &Write,
-        portions: &Portions,
-        undone: impl Fn(ShardId) -> Undone,
+        scans: &LinesByShard,
+        undone: impl Fn(ShardId) -> RollbackMethod,
         warns: bool,
     ) -> Result<Vec<OkPacket>, Failure> {
         let mut parts: Vec<_> = plan.parts.iter().collect();
@@ -232,21 +232,25 @@ impl Executor {
         let (mut running, mut answered) = (Vec::new(), Vec::new());
         for (part, mut connection) in parts.iter().zip(connections) {
             match self.send_write(&mut connection, &part.sql, undone(part.shard)).await {
-                Ok(entry) => running.push(Running { sql: &part.sql, connection, entry }),
+                Ok(entry) => running.push(SentPart { sql: &part.sql, connection, entry }),
                 Err(failure) => {
-                    answered.push(Answered { sql: &part.sql, connection, answer: Err(failure) });
+                    answered.push(AnsweredPart {
+                        sql: &part.sql,
+                        connection,
+                        answer: Err(failure),
+                    });
                 }
             }
         }
-        if !portions.is_empty() {
-            running = self.hand_out(running, &mut answered, portions).await?;
+        if !scans.is_empty() {
+            running = self.distribute_lines(running, &mut answered, scans).await?;
         }
-        let numbers = |shard: ShardId| match portions.get(shard) {
+        let numbers = |shard: ShardId| match scans.get(shard) {
             Some(portion) => &portion.numbers[..],
             None => plan.rows.get(&shard).map(Vec::as_slice).unwrap_or_default(),
         };
         let (mut noted, first) = (false, self.diagnostics.len());
-        for Running { sql, mut connection, entry } in running {
+        for SentPart { sql, mut connection, entry } in running {
             let answer = match self.read_entry(&mut connection, entry).await {
                 Err(failure) => Err(failure),
                 Ok(()) => match self.read_next_ok_watched(&mut connection).await {
@@ -260,7 +264,7 @@ impl Executor {
                 && warns
                 && ok.warnings > 0
                 // All copies of a broadcast table give the same warnings.
-                && (!noted || plan.affected == Affected::Sum)
+                && (!noted || plan.affected == AffectedRows::Sum)
             {
                 noted = true;
                 let before = self.diagnostics.len();
@@ -270,7 +274,7 @@ impl Executor {
             if answer.is_ok() && plan.load.as_ref().is_some_and(|load| load.assigns_variables) {
                 self.read_back_variables(&mut connection, sql).await?;
             }
-            answered.push(Answered { sql, connection, answer });
+            answered.push(AnsweredPart { sql, connection, answer });
         }
         self.diagnostics.order_by_rows(first);
         earliest_error_first(&mut answered, numbers);
@@ -281,10 +285,10 @@ impl Executor {
     pub(crate) async fn write_step(
         &mut self,
         plan: &Write,
-        portions: &Portions,
-        steps: &mut Steps,
+        scans: &LinesByShard,
+        steps: &mut WriteSteps,
     ) -> Result<Vec<OkPacket>, Failure> {
-        let done = self.write_portions(plan, portions, |shard| steps.undone(shard), true).await?;
+        let done = self.write_portions(plan, scans, |shard| steps.undone(shard), true).await?;
         steps.wrote(plan);
         Ok(done)
     }
@@ -293,10 +297,10 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         sql: &[u8],
-        undone: Undone,
-    ) -> Result<Entry, BackendFailure> {
+        undone: RollbackMethod,
+    ) -> Result<QueuedPreamble, BackendFailure> {
         let mut entry = self.queue_entry(connection, Access::WRITE, sql).await?;
-        if undone == Undone::Savepoint {
+        if undone == RollbackMethod::Savepoint {
             self.queue_before(connection, &mut entry, &savepoint_sql(SAVEPOINT));
         }
         connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
@@ -309,8 +313,8 @@ impl Executor {
     async fn settle_parts(
         &mut self,
         plan: &Write,
-        mut answered: Vec<Answered<'_>>,
-        undone: impl Fn(ShardId) -> Undone,
+        mut answered: Vec<AnsweredPart<'_>>,
+        undone: impl Fn(ShardId) -> RollbackMethod,
     ) -> Result<Vec<OkPacket>, Failure> {
         answered.sort_by_key(|part| match part.answer {
             Ok(_) => 0,
@@ -319,10 +323,10 @@ impl Executor {
         });
         let failed = answered.iter().any(|part| part.answer.is_err());
         let (mut done, mut outcome) = (Vec::with_capacity(answered.len()), Ok(()));
-        for Answered { sql, mut connection, answer } in answered {
+        for AnsweredPart { sql, mut connection, answer } in answered {
             let shard = connection.shard();
             let left = match answer {
-                Ok(_) if failed && undone(shard) != Undone::Rollback => {
+                Ok(_) if failed && undone(shard) != RollbackMethod::Rollback => {
                     match connection.query_ok(&rollback_to_sql(SAVEPOINT)).await {
                         Ok(_) => self.leave(connection, Access::READ, false).await,
                         Err(error) => {
@@ -362,8 +366,8 @@ impl Executor {
     ) -> Result<(), Failure> {
         let packets = || done.iter();
         let affected_rows = match plan.affected {
-            Affected::Sum => packets().map(|ok| ok.affected_rows).sum(),
-            Affected::Copies => packets().map(|ok| ok.affected_rows).max().unwrap_or(0),
+            AffectedRows::Sum => packets().map(|ok| ok.affected_rows).sum(),
+            AffectedRows::Copies => packets().map(|ok| ok.affected_rows).max().unwrap_or(0),
         };
         let inserts = plan.parts.iter().any(|part| inserts(&part.sql));
         // All parts end with the same clauses.
@@ -374,11 +378,11 @@ impl Executor {
             });
         let infos: Vec<_> = match plan.affected {
             // A server omits the info string for a single row.
-            Affected::Sum if inserts && done.len() > 1 => {
+            AffectedRows::Sum if inserts && done.len() > 1 => {
                 packets().map(|ok| info_of_rows(ok, updates)).collect()
             }
-            Affected::Sum => packets().map(|ok| ok.info.clone()).collect(),
-            Affected::Copies => packets().map(|ok| ok.info.clone()).take(1).collect(),
+            AffectedRows::Sum => packets().map(|ok| ok.info.clone()).collect(),
+            AffectedRows::Copies => packets().map(|ok| ok.info.clone()).take(1).collect(),
         };
         let last_insert_id = match insert_id {
             InsertId::None => 0,
@@ -431,7 +435,10 @@ impl Executor {
 
 /// Moves the error of the earliest row first, numbered within the whole statement, as on one
 /// server.
-fn earliest_error_first<'n>(answered: &mut [Answered<'_>], numbers: impl Fn(ShardId) -> &'n [u64]) {
+fn earliest_error_first<'n>(
+    answered: &mut [AnsweredPart<'_>],
+    numbers: impl Fn(ShardId) -> &'n [u64],
+) {
     let rows = answered.iter_mut().enumerate().filter_map(|(place, part)| {
         let Err(BackendFailure::Told(error)) = &mut part.answer else { return None };
         let numbers = numbers(part.connection.shard());

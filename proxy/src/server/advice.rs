@@ -3,20 +3,20 @@
 
 use crate::{
     error::SqlError,
-    session::statements::{ddl::outside::check_spread, show::plan_alone},
+    session::statements::{ddl::admin::check_reshard, show::plan_alone},
     telemetry::stats::DigestStat,
 };
 use shardline_model::{
     catalog::{Catalog, Table},
     change::{Change, ChangeError},
-    declared::{ColocateWith, ShardingFunction, TableDefinition, TableSharding},
     key::KeyType,
     placement::Placement,
+    table_definition::{ColocateWith, ShardingFunction, TableDefinition, TableSharding},
 };
 use shardline_router::{
     clause::{self, of_table::clause_of},
     plan::{Plan, TableName},
-    rights::Need,
+    privileges::PrivilegeRequirement,
     router::{Router, RouterConfig, Scratch},
     view::SessionView,
 };
@@ -31,7 +31,7 @@ const NEIGHBOURS_MAX: usize = 8;
 
 /// The evaluation of one column as a candidate shard key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyTrial {
+pub struct ShardKeyCandidate {
     /// The column name.
     pub column: String,
     /// The sharding clause.
@@ -45,7 +45,7 @@ pub struct KeyTrial {
 }
 
 /// An observed statement, with a sample value in place of each placeholder.
-struct Seen<'a> {
+struct SampleStatement<'a> {
     database: Option<&'a str>,
     sql: String,
     calls: u64,
@@ -65,7 +65,7 @@ impl Planner {
     }
 
     /// Returns a statement's plan and the privileges it needs.
-    fn plan(&mut self, seen: &Seen<'_>) -> Option<(Plan, Vec<Need>)> {
+    fn plan(&mut self, seen: &SampleStatement<'_>) -> Option<(Plan, Vec<PrivilegeRequirement>)> {
         let view = SessionView { database: seen.database, ..SessionView::default() };
         let sql = seen.sql.as_bytes();
         let template = self.router.prepare(sql, &view, &self.catalog, &mut self.scratch).ok();
@@ -76,9 +76,9 @@ impl Planner {
     }
 
     /// Whether a statement reads or writes rows of a table.
-    fn is_about(&mut self, seen: &Seen<'_>, table: &Table) -> bool {
-        let is_it = |need: &Need| {
-            matches!(need, Need::Table { name, .. }
+    fn is_about(&mut self, seen: &SampleStatement<'_>, table: &Table) -> bool {
+        let is_it = |need: &PrivilegeRequirement| {
+            matches!(need, PrivilegeRequirement::Table { name, .. }
                 if name.database == table.database && name.table == table.name)
         };
         self.plan(seen).is_some_and(|(plan, needs)| {
@@ -86,7 +86,7 @@ impl Planner {
         })
     }
 
-    fn is_on_one_shard(&mut self, seen: &Seen<'_>) -> bool {
+    fn is_on_one_shard(&mut self, seen: &SampleStatement<'_>) -> bool {
         match self.plan(seen) {
             Some((Plan::Single(_), _)) => true,
             Some((Plan::Write(write), _)) => write.alone().is_some(),
@@ -127,7 +127,7 @@ fn with_values(digest: &str, text: &str) -> String {
 }
 
 /// Returns the hypothetical catalog, its sharding clause, and any obstacle to resharding.
-fn spread(
+fn trial_catalog(
     catalog: &Catalog,
     table: &Table,
     column: &str,
@@ -157,13 +157,17 @@ fn spread(
         return Ok((trial, String::new(), None));
     };
     let name = TableName { database: table.database.clone(), table: table.name.clone() };
-    let refused = check_spread(catalog, &name, &made).err();
+    let refused = check_reshard(catalog, &name, &made).err();
     let problem = refused.map(|error| String::from_utf8_lossy(&error.message).into_owned());
     Ok((trial, clause::render(&made, &table.database), problem))
 }
 
 /// Returns one table from each hash colocation group whose key is compatible with `key_type`.
-fn neighbours<'a>(catalog: &'a Catalog, table: &Table, key_type: &KeyType) -> Vec<&'a Arc<Table>> {
+fn colocation_partners<'a>(
+    catalog: &'a Catalog,
+    table: &Table,
+    key_type: &KeyType,
+) -> Vec<&'a Arc<Table>> {
     let groups = catalog.groups.values().filter(|group| {
         matches!(group.placement, Placement::Hash(_))
             && matches!(&group.key_types[..], [one] if one.colocates_with(key_type))
@@ -179,11 +183,11 @@ fn neighbours<'a>(catalog: &'a Catalog, table: &Table, key_type: &KeyType) -> Ve
 }
 
 /// Returns the best result for each eligible column, standalone or colocated with another table.
-pub(crate) fn keys(
+pub(crate) fn evaluate_shard_keys(
     catalog: &Catalog,
     table: &Table,
     mut digests: Vec<DigestStat>,
-) -> Result<Vec<KeyTrial>, SqlError> {
+) -> Result<Vec<ShardKeyCandidate>, SqlError> {
     if table.is_view() {
         return Err(SqlError::is_a_view(&table.database, &table.name));
     }
@@ -192,7 +196,7 @@ pub(crate) fn keys(
     let seen_as = |digest: &'_ DigestStat, text: &str| with_values(&digest.text, text);
     let is_about = |digest: &DigestStat| {
         let (database, sql) = (digest.database.as_deref(), seen_as(digest, "1"));
-        now.is_about(&Seen { database, sql, calls: digest.calls }, table)
+        now.is_about(&SampleStatement { database, sql, calls: digest.calls }, table)
     };
     digests.retain(is_about);
     digests.truncate(DIGESTS_MAX);
@@ -206,22 +210,23 @@ pub(crate) fn keys(
         } else {
             "1"
         };
-        let seen: Vec<Seen<'_>> = digests
+        let seen: Vec<SampleStatement<'_>> = digests
             .iter()
             .map(|digest| {
                 let (database, sql) = (digest.database.as_deref(), seen_as(digest, text));
-                Seen { database, sql, calls: digest.calls }
+                SampleStatement { database, sql, calls: digest.calls }
             })
             .collect();
-        let others = neighbours(catalog, table, &key_type);
+        let others = colocation_partners(catalog, table, &key_type);
         let alone_first = std::iter::once(None).chain(others.into_iter().map(|one| Some(&**one)));
-        let mut best: Option<KeyTrial> = None;
+        let mut best: Option<ShardKeyCandidate> = None;
         for beside in alone_first {
             if best.as_ref().is_some_and(|best| best.on_one_shard == calls) {
                 break;
             }
             // Fails if, for example, a unique key does not include the column.
-            let Ok((trial, clause, problem)) = spread(catalog, table, &column.name, beside) else {
+            let Ok((trial, clause, problem)) = trial_catalog(catalog, table, &column.name, beside)
+            else {
                 continue;
             };
             let mut planner = Planner::new(trial);
@@ -229,7 +234,7 @@ pub(crate) fn keys(
             let on_one_shard = on_one.map(|seen| seen.calls).sum();
             if best.as_ref().is_none_or(|best| on_one_shard > best.on_one_shard) {
                 let column = column.name.clone();
-                best = Some(KeyTrial { column, clause, calls, on_one_shard, problem });
+                best = Some(ShardKeyCandidate { column, clause, calls, on_one_shard, problem });
             }
         }
         trials.extend(best);

@@ -4,11 +4,11 @@ use crate::{
     cluster::{
         context::Shared,
         registry::Registration,
-        worker::{Seat, Workers},
+        worker::{WorkerSlot, Workers},
     },
     error::SqlError,
     execute::client::Client,
-    session::{Admitted, Session},
+    session::{AuthenticatedClient, Session},
 };
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_wire::{
@@ -20,33 +20,33 @@ use shardline_wire::{
 use std::{io, sync::Arc, time::Duration};
 
 /// A client socket registered with the listener's event loop.
-pub(super) enum Accepted {
+pub(super) enum AcceptedSocket {
     Tcp(tokio::net::TcpStream),
     Unix(tokio::net::UnixStream),
 }
 
-impl Accepted {
+impl AcceptedSocket {
     /// Deregisters the socket from the listener's event loop.
-    fn detach(self) -> io::Result<Detached> {
+    fn detach(self) -> io::Result<DetachedSocket> {
         match self {
-            Accepted::Tcp(stream) => stream.into_std().map(Detached::Tcp),
-            Accepted::Unix(stream) => stream.into_std().map(Detached::Unix),
+            AcceptedSocket::Tcp(stream) => stream.into_std().map(DetachedSocket::Tcp),
+            AcceptedSocket::Unix(stream) => stream.into_std().map(DetachedSocket::Unix),
         }
     }
 }
 
 /// A client socket being handed to its session's thread.
-enum Detached {
+enum DetachedSocket {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
-impl Detached {
+impl DetachedSocket {
     /// Registers the socket with the current thread's event loop.
     fn attach(self) -> io::Result<Stream> {
         Ok(match self {
-            Detached::Tcp(stream) => tokio::net::TcpStream::from_std(stream)?.into(),
-            Detached::Unix(stream) => tokio::net::UnixStream::from_std(stream)?.into(),
+            DetachedSocket::Tcp(stream) => tokio::net::TcpStream::from_std(stream)?.into(),
+            DetachedSocket::Unix(stream) => tokio::net::UnixStream::from_std(stream)?.into(),
         })
     }
 }
@@ -56,7 +56,7 @@ pub(super) fn admit(
     shared: &Arc<Shared>,
     sessions: &Tasks,
     workers: &Workers,
-    socket: Accepted,
+    socket: AcceptedSocket,
     peer: String,
 ) {
     // The lease's proxy id makes the connection id unique in the cluster.
@@ -71,12 +71,12 @@ pub(super) fn admit(
             return;
         }
     };
-    let (seat, runtime) = workers.seat();
+    let (worker_slot, runtime) = workers.assign_slot();
     match place {
         Ok(registration) => {
             let shutdown = sessions.shutdown().child();
             let name = format!("session {}", registration.id);
-            let serve = serve(shared.clone(), socket, registration, seat, shutdown);
+            let serve = serve(shared.clone(), socket, registration, worker_slot, shutdown);
             sessions.spawn_on(runtime, name, Policy::Isolated, serve);
         }
         Err(error) => {
@@ -88,7 +88,7 @@ pub(super) fn admit(
 }
 
 /// Sends an error instead of the initial handshake, and closes the connection.
-async fn turn_away(socket: Detached, error: SqlError) {
+async fn turn_away(socket: DetachedSocket, error: SqlError) {
     let Ok(stream) = socket.attach() else { return };
     let mut connection = Connection::new(stream, 0);
     let packet = packet_of(&error);
@@ -106,13 +106,13 @@ fn packet_of(error: &SqlError) -> ErrPacket {
 /// Serves one client from login to disconnect.
 async fn serve(
     shared: Arc<Shared>,
-    socket: Detached,
+    socket: DetachedSocket,
     registration: Registration,
-    seat: Seat,
+    worker_slot: WorkerSlot,
     shutdown: Shutdown,
 ) {
     // Boxed separately, so that the session does not retain the login future's memory.
-    let login = Box::pin(log_in(&shared, socket, registration, seat, shutdown));
+    let login = Box::pin(log_in(&shared, socket, registration, worker_slot, shutdown));
     let Some(mut session) = login.await else { return };
     shared.metrics.sessions.increment(1.0);
     if session.welcome().await.is_ok() {
@@ -125,9 +125,9 @@ async fn serve(
 /// Authenticates a client and returns its session; `None` if the login fails.
 async fn log_in(
     shared: &Arc<Shared>,
-    socket: Detached,
+    socket: DetachedSocket,
     registration: Registration,
-    seat: Seat,
+    worker_slot: WorkerSlot,
     shutdown: Shutdown,
 ) -> Option<Box<Session>> {
     let id = registration.id;
@@ -148,10 +148,10 @@ async fn log_in(
     }
     let capabilities = accepted.login.capabilities;
     let client = Client { connection: accepted.connection, capabilities };
-    let admitted = Admitted {
+    let admitted = AuthenticatedClient {
         client,
         registration,
-        seat,
+        worker_slot,
         login: accepted.login,
         host: accepted.host,
         scramble: accepted.scramble,

@@ -2,10 +2,10 @@
 //! proxy writes its points to the first shard that accepts them, including the unfinished point, so
 //! a crash loses little. Readers query all shards and sum the points.
 
-use super::inside::Inside;
+use super::handle::ProxyHandle;
 use crate::{
     cluster::context::Shared,
-    telemetry::stats::{Known, Point, spans, step_of},
+    telemetry::stats::{PersistedMarks, Point, spans, step_of},
 };
 use futures_util::future::join_all;
 use shardline_base::{Shutdown, unix_s};
@@ -30,7 +30,7 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS _shardline.history (\
 
 /// Writes this proxy's points periodically until stopped.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
-    let mut known = Known::default();
+    let mut known = PersistedMarks::default();
     let mut ticks = tokio::time::interval(PAUSE);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.or(ticks.tick()).await.is_some() {
@@ -93,7 +93,7 @@ async fn write_on(
     Ok(())
 }
 
-impl Inside {
+impl ProxyHandle {
     /// Returns the rates of all proxies, past and present: seconds per point, the points, and a
     /// note for each shard that failed. Spans of 10 minutes or less have no stored points.
     pub async fn history(&self, span: Duration) -> (u64, Vec<Point>, Vec<String>) {

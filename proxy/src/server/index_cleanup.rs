@@ -22,11 +22,11 @@ const DROP_MAX: Duration = Duration::from_secs(50);
 
 /// Tracks global indexes that still need a backfill but have no schema change running.
 #[derive(Default)]
-struct Left {
+struct AbandonedIndexes {
     seen: HashMap<TableId, Instant>,
 }
 
-impl Left {
+impl AbandonedIndexes {
     /// Returns an index that has been abandoned for longer than [`LEFT_MIN`].
     fn look(&mut self, catalog: &Catalog) -> Option<Arc<GlobalIndex>> {
         let is_left = |index: &&Arc<GlobalIndex>| {
@@ -43,7 +43,7 @@ impl Left {
 
 /// Drops an abandoned global index.
 async fn drop_left(shared: &Arc<Shared>, index: &GlobalIndex, me: Incarnation) {
-    let Some(new) = ddl::global::abandoned(&shared.meta.catalog(), index, me) else { return };
+    let Some(new) = ddl::global_index::abandoned(&shared.meta.catalog(), index, me) else { return };
     if let Ok(applied) = shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await
         && let Some(id) = applied.first_move
     {
@@ -57,7 +57,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs until `stop`.
 pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
-    let mut left = Left::default();
+    let mut left = AbandonedIndexes::default();
     while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
         let Some(lease) = shared.lease.load_full().filter(|one| one.valid()) else { continue };
         let abandoned = left.look(&shared.meta.catalog());

@@ -1,12 +1,12 @@
 //! Collects the shards' own EXPLAIN output for the parts of a statement.
 
-use super::inside::{Inside, SeenTable};
+use super::handle::{ProxyHandle, StringTable};
 use crate::cluster::context::Shared;
 use futures_util::future::join_all;
 use shardline_backend::TextResult;
 use shardline_model::{id::ShardId, sql::quote_identifier};
 use shardline_router::plan::ShardStatement;
-use shardline_txn_driver::{control::ControlError, steps::texts};
+use shardline_txn_driver::{control::ControlError, setup_steps::texts};
 use std::collections::BTreeMap;
 
 /// Maximum number of parts to explain; the rest are similar.
@@ -23,10 +23,10 @@ pub struct ServerPlan {
     /// The SQL that the shard would receive.
     pub statement: String,
     /// The EXPLAIN output, or the reason that it failed.
-    pub plan: Result<SeenTable, String>,
+    pub plan: Result<StringTable, String>,
 }
 
-impl Inside {
+impl ProxyHandle {
     pub(crate) async fn server_plans(
         &self,
         database: Option<&str>,
@@ -38,7 +38,7 @@ impl Inside {
             let name = names.get(&part.shard).cloned().unwrap_or_default();
             let part = part.clone();
             async move {
-                let plan = asked(self.shared(), database, &part).await;
+                let plan = explain_on_shard(self.shared(), database, &part).await;
                 let plan = plan.map(table).map_err(|error| error.to_string());
                 ServerPlan { shard: name, statement, plan }
             }
@@ -48,7 +48,7 @@ impl Inside {
 }
 
 /// Runs EXPLAIN on a new connection, which is closed afterwards because its settings change.
-async fn asked(
+async fn explain_on_shard(
     shared: &Shared,
     database: Option<&str>,
     part: &ShardStatement,
@@ -68,9 +68,9 @@ async fn asked(
     connection.query(&format!("EXPLAIN {}", String::from_utf8_lossy(&part.sql))).await
 }
 
-fn table(result: TextResult) -> SeenTable {
+fn table(result: TextResult) -> StringTable {
     let name = |column: &shardline_wire::column::ColumnDefinition| {
         String::from_utf8_lossy(&column.name).into_owned()
     };
-    SeenTable { columns: result.columns.iter().map(name).collect(), rows: texts(result) }
+    StringTable { columns: result.columns.iter().map(name).collect(), rows: texts(result) }
 }

@@ -5,7 +5,7 @@ use crate::error::SqlError;
 use bytes::Bytes;
 use shardline_wire::{
     DecodeError,
-    attributes::{Attributes, of_execute},
+    attributes::{QueryAttributes, split_execute},
     command::Command,
     connection::Payload,
 };
@@ -28,18 +28,22 @@ impl Session {
         let attributes = attributes.map_err(|_| SqlError::malformed_packet("query attributes"))?;
         for (name, value) in attributes {
             if &*name == TRACE {
-                self.exec.shared.statistics.belongs_to(&mut self.exec.observed, &value);
+                self.exec.shared.statistics.set_trace(&mut self.exec.observed, &value);
             }
         }
         Ok(())
     }
 
-    fn executed_with(&mut self, id: u32, command: &mut Payload) -> Result<Attributes, DecodeError> {
+    fn executed_with(
+        &mut self,
+        id: u32,
+        command: &mut Payload,
+    ) -> Result<QueryAttributes, DecodeError> {
         // An unknown statement id is reported at execution.
         let Ok(prepared) = self.statements.get_mut(id, "") else { return Ok(Vec::new()) };
         let parameters = prepared.parameters;
         let (plain, attributes) =
-            of_execute(command, parameters, &mut prepared.sent, &prepared.long)?;
+            split_execute(command, parameters, &mut prepared.sent, &prepared.long)?;
         *command = Payload::from(Bytes::from(plain));
         Ok(attributes)
     }

@@ -3,9 +3,9 @@
 
 use super::{
     Session,
-    characters::{texts_in_utf8, with_texts},
+    client_charset::{texts_in_utf8, with_texts},
     parameters,
-    prepared::Prepared,
+    prepared::SessionPreparedStatement,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -13,7 +13,7 @@ use crate::{
 };
 use shardline_router::{
     lexer::{Lexer, TokenKind, Tokens},
-    template::written,
+    template::literal_sql,
 };
 use shardline_wire::{
     OkPacket,
@@ -47,7 +47,7 @@ impl Session {
 
     async fn execute_rows(
         &mut self,
-        prepared: &mut Prepared,
+        prepared: &mut SessionPreparedStatement,
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
@@ -64,7 +64,7 @@ impl Session {
             return Err(SqlError::not_preparable().into());
         }
         let Some(row) = only_row(&tokens) else {
-            let form = Form::of(&tokens, 0..tokens.sql.len());
+            let form = SplitSql::of(&tokens, 0..tokens.sql.len());
             let mut sum = OkPacket::default();
             while let Some(values) = rows.next_row(types).map_err(|_| wrong())? {
                 let mut text = Vec::with_capacity(prepared.sql.len());
@@ -77,7 +77,7 @@ impl Session {
             self.exec.client.queue_ok(&sum);
             return Ok(());
         };
-        let form = Form::of(&tokens, row.clone());
+        let form = SplitSql::of(&tokens, row.clone());
         let mut text = prepared.sql[..row.start].to_vec();
         let (first, max) = (text.len(), self.exec.shared.config.limits.packet_bytes_max);
         while let Some(values) = rows.next_row(types).map_err(|_| wrong())? {
@@ -102,7 +102,7 @@ impl Session {
     /// Runs one DML statement and adds its counts to `sum`.
     async fn add_one(&mut self, sql: &[u8], sum: &mut OkPacket) -> Result<(), Failure> {
         // Discard any returned rows: the client did not request them.
-        if let Some(ok) = self.unseen(sql).await? {
+        if let Some(ok) = self.run_silently(sql).await? {
             sum.affected_rows += ok.affected_rows;
             if sum.last_insert_id == 0 {
                 sum.last_insert_id = ok.last_insert_id;
@@ -112,7 +112,7 @@ impl Session {
     }
 
     /// Runs a statement, hiding its response from the client. `None` if it is not an OK packet.
-    pub(super) async fn unseen(&mut self, sql: &[u8]) -> Result<Option<OkPacket>, Failure> {
+    pub(super) async fn run_silently(&mut self, sql: &[u8]) -> Result<Option<OkPacket>, Failure> {
         let held = self.held(sql, Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop).await;
         let held = held.map_err(Failure::from)?;
         let answer = held.packets.get(HEADER_LENGTH..).unwrap_or_default();
@@ -121,7 +121,7 @@ impl Session {
 
     fn write_row(
         &self,
-        form: &Form<'_>,
+        form: &SplitSql<'_>,
         types: &[ParameterType],
         row: &[BulkParameter<'_>],
         text: &mut Vec<u8>,
@@ -141,7 +141,7 @@ impl Session {
             text.extend_from_slice(before);
             match parameter {
                 BulkParameter::Value(_) => {
-                    text.extend_from_slice(&written(literal, self.exec.mode))
+                    text.extend_from_slice(&literal_sql(literal, self.exec.mode))
                 }
                 BulkParameter::Ignore if !form.is_row => {
                     return Err(SqlError::not_supported(
@@ -160,14 +160,14 @@ impl Session {
 }
 
 /// SQL text split at its parameter markers.
-struct Form<'a> {
+struct SplitSql<'a> {
     /// The fragments between markers: one more than there are parameters.
     pieces: Vec<&'a [u8]>,
     /// Whether the text is the VALUES row of an INSERT.
     is_row: bool,
 }
 
-impl<'a> Form<'a> {
+impl<'a> SplitSql<'a> {
     fn of(tokens: &Tokens<'a>, range: Range<usize>) -> Self {
         let (mut pieces, mut from) = (Vec::new(), range.start);
         let spans = tokens.iter().filter(|token| token.kind == TokenKind::Parameter);

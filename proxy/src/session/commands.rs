@@ -243,10 +243,10 @@ impl Session {
     }
 
     fn lend_connection(&mut self) -> Result<Connection, Failure> {
-        let (stand_in, _) = tokio::net::UnixStream::pair()
+        let (temp_table, _) = tokio::net::UnixStream::pair()
             .map_err(|error| SqlError::internal(format!("cannot create a socket pair: {error}")))?;
-        let stand_in = Connection::new(Stream::from(stand_in), 0);
-        Ok(std::mem::replace(&mut self.exec.client.connection, stand_in))
+        let temp_table = Connection::new(Stream::from(temp_table), 0);
+        Ok(std::mem::replace(&mut self.exec.client.connection, temp_table))
     }
 
     /// Sets the default database.

@@ -1,7 +1,7 @@
 //! Server-side cursors: the client fetches a prepared query's rows in batches and may run other
 //! statements in between. As on a server, the whole result is materialized when the cursor opens.
 
-use super::{Session, prepared::Prepared};
+use super::{Session, prepared::SessionPreparedStatement};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{Position, relay::FLUSH_BYTES},
@@ -54,7 +54,7 @@ impl Session {
     /// Runs a query and spools its rows. The client receives only the column definitions.
     pub(super) async fn open_cursor(
         &mut self,
-        prepared: &mut Prepared,
+        prepared: &mut SessionPreparedStatement,
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
@@ -67,7 +67,7 @@ impl Session {
         self.exec.client.connection.hold_all(MEMORY_MAX, spool);
         let outcome = self.execute_prepared(prepared, payload, now).await;
         let mut held = self.exec.client.connection.take_held();
-        if !matches!(outcome, Ok(()) | Err(Failure::Answered)) {
+        if !matches!(outcome, Ok(()) | Err(Failure::Forwarded)) {
             return outcome;
         }
         let mut rows = held.spool;

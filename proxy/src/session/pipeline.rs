@@ -1,18 +1,18 @@
 //! The way of a statement: plan it, wait for holds and locks, rewrite it, dispatch it, retry it.
 
-pub(crate) mod computed;
-pub(super) mod held;
-mod indexed;
-mod large;
-mod noting;
+mod annotate;
+pub(crate) mod compute_plan;
+pub(super) mod cutover_wait;
+mod fast_path;
+mod index_lookup;
+mod large_statement;
 pub(super) mod planned;
+pub(super) mod privileges;
 mod query;
-mod reads;
-mod repeat;
+mod read_consistency;
 mod replicas;
-mod rewritten;
-pub(super) mod rights;
+mod retry;
+mod rewrite;
 pub(super) mod row_counts;
 mod sample;
 pub(crate) mod self_check;
-mod short;

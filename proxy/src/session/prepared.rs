@@ -11,8 +11,8 @@ use shardline_router::{
     view::SessionView,
 };
 use shardline_wire::{
-    attributes::Sent,
-    cursor::DecodeError,
+    attributes::NamedParameterType,
+    reader::DecodeError,
     statement::{LongData, ParameterTypes},
 };
 use std::{collections::HashMap, sync::Arc};
@@ -22,7 +22,7 @@ const LATEST: u32 = u32::MAX;
 
 /// One prepared statement.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct SessionPreparedStatement {
     /// The client's SQL text.
     pub(crate) sql: Bytes,
     /// The database that it was prepared in, and runs in.
@@ -34,7 +34,7 @@ pub(crate) struct Prepared {
     /// The parameter types of the last execution.
     pub(crate) types: Option<ParameterTypes>,
     /// The parameters that the last execution sent, if it had query attributes.
-    pub(super) sent: Option<Vec<Sent>>,
+    pub(super) sent: Option<Vec<NamedParameterType>>,
     /// Long data for the next execution.
     pub(crate) long: LongData,
     /// Long data was rejected; the next execution reports the error.
@@ -42,14 +42,14 @@ pub(crate) struct Prepared {
     /// The last execution had long data.
     pub(super) had_long: bool,
     /// The template cached by the last execution.
-    pub(crate) known: Option<Known>,
+    pub(crate) known: Option<CachedTemplate>,
     /// The open cursor of the last execution.
     pub(super) cursor: Option<Box<Cursor>>,
 }
 
 /// A cached template, valid while the epoch and the session's parsing context are unchanged.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct CachedTemplate {
     epoch: Epoch,
     database: Option<Box<str>>,
     mode: SqlMode,
@@ -60,7 +60,7 @@ pub(crate) struct Known {
     pub(crate) literals: Box<[LiteralSpan]>,
 }
 
-impl Known {
+impl CachedTemplate {
     /// Caches a template that was just prepared with `scratch`.
     pub(crate) fn new(
         view: &SessionView<'_>,
@@ -68,7 +68,7 @@ impl Known {
         template: Arc<Template>,
         scratch: &Scratch,
     ) -> Self {
-        Known {
+        CachedTemplate {
             epoch,
             database: view.database.map(Into::into),
             mode: view.sql_mode,
@@ -91,7 +91,7 @@ impl Known {
 #[derive(Debug)]
 pub(crate) struct Statements {
     /// A value is `None` while its statement is executing.
-    by_id: HashMap<u32, Option<Box<Prepared>>, foldhash::fast::RandomState>,
+    by_id: HashMap<u32, Option<Box<SessionPreparedStatement>>, foldhash::fast::RandomState>,
     /// Statements from SQL-level PREPARE, by lowercase name.
     named: HashMap<String, u32>,
     last_id: u32,
@@ -138,7 +138,7 @@ impl Statements {
                 break;
             }
         }
-        let prepared = Prepared {
+        let prepared = SessionPreparedStatement {
             row_counts: None,
             sql,
             database: database.map(Into::into),
@@ -169,13 +169,17 @@ impl Statements {
     ///
     /// # Errors
     /// The id is unknown.
-    pub(crate) fn get_mut(&mut self, id: u32, operation: &str) -> Result<&mut Prepared, SqlError> {
+    pub(crate) fn get_mut(
+        &mut self,
+        id: u32,
+        operation: &str,
+    ) -> Result<&mut SessionPreparedStatement, SqlError> {
         let prepared = self.by_id.get_mut(&self.meant(id)).and_then(Option::as_deref_mut);
         prepared.ok_or_else(|| SqlError::unknown_statement(id, operation))
     }
 
     /// Returns the statement with this id, if any.
-    pub(crate) fn get(&self, id: u32) -> Option<&Prepared> {
+    pub(crate) fn get(&self, id: u32) -> Option<&SessionPreparedStatement> {
         self.by_id.get(&self.meant(id))?.as_deref()
     }
 
@@ -183,13 +187,13 @@ impl Statements {
     ///
     /// # Errors
     /// The id is unknown.
-    pub(crate) fn lend(&mut self, id: u32) -> Result<Box<Prepared>, SqlError> {
+    pub(crate) fn lend(&mut self, id: u32) -> Result<Box<SessionPreparedStatement>, SqlError> {
         let prepared = self.by_id.get_mut(&self.meant(id)).and_then(Option::take);
         prepared.ok_or_else(|| SqlError::unknown_statement(id, "mysqld_stmt_execute"))
     }
 
     /// Puts a statement back, without the long data of its execution.
-    pub(crate) fn put_back(&mut self, id: u32, mut prepared: Box<Prepared>) {
+    pub(crate) fn put_back(&mut self, id: u32, mut prepared: Box<SessionPreparedStatement>) {
         prepared.had_long = !prepared.long.is_empty();
         prepared.long.clear();
         prepared.long_error = false;
@@ -226,7 +230,7 @@ impl Statements {
     }
 
     /// Returns the statement with this name, if any.
-    pub(crate) fn named(&self, name: &str) -> Option<&Prepared> {
+    pub(crate) fn named(&self, name: &str) -> Option<&SessionPreparedStatement> {
         self.get(*self.named.get(name)?)
     }
 

@@ -1,13 +1,12 @@
 //! Statements that the proxy implements itself instead of forwarding them, one module per family.
 
 mod accounts;
-mod audited;
+mod audit_log;
 pub(crate) mod ddl;
 mod explain;
 mod load;
-pub(super) mod locked;
+pub(super) mod lock_tables;
 mod maintain;
-pub(super) mod named;
 mod operations;
 pub(crate) mod procedure;
 mod routine;
@@ -15,7 +14,8 @@ mod session_statement;
 mod set;
 mod set_values;
 pub(crate) mod show;
-mod shown;
+mod show_schema;
+pub(super) mod sql_prepare;
 mod system_tables;
 mod table_status;
 mod temporary;

@@ -70,7 +70,7 @@ impl Metrics {
             Plan::Single(_) => self.single.increment(1),
             Plan::Scatter(_) => self.scatter.increment(1),
             Plan::Compute(_) => self.compute.increment(1),
-            Plan::Write(_) | Plan::Rehearse(_) => self.write.increment(1),
+            Plan::Write(_) | Plan::StagedWrite(_) => self.write.increment(1),
             Plan::Ddl(_) => self.ddl.increment(1),
             Plan::Session(_) => self.session.increment(1),
             Plan::Rewrite(..) | Plan::Refuse(_) => self.refused.increment(1),
@@ -84,7 +84,7 @@ impl Metrics {
     }
 
     /// Counts a statement that is retried after a conflict with another transaction.
-    pub fn repeated(&self) {
+    pub fn count_retry(&self) {
         self.repeats.increment(1);
     }
 

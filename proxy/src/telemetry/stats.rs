@@ -12,7 +12,7 @@ mod traces;
 pub use digests::{DigestStat, DigestTotals};
 pub use histogram::Histogram;
 pub use keys::{SAMPLED_MINUTES, SampledMinute};
-pub(crate) use series::{Known, spans, step_of};
+pub(crate) use series::{PersistedMarks, spans, step_of};
 pub use series::{Point, SERIES_SPAN};
 pub use slow::{ShardTime, SlowStatement};
 pub use traces::{TraceParent, TracedStatement};
@@ -37,7 +37,7 @@ use std::{
 use traces::Traces;
 
 /// The default slow statement threshold.
-pub const SLOW_USUAL: Duration = Duration::from_millis(200);
+pub const DEFAULT_SLOW_THRESHOLD: Duration = Duration::from_millis(200);
 /// Interval between points of the time series.
 pub(crate) const POINT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -67,7 +67,7 @@ struct Worker {
 
 /// Statistics collected for a session's current statement.
 #[derive(Clone, Debug, Default)]
-pub struct Observed {
+pub struct StatementObservation {
     slot: Option<Slot>,
     shards: SmallVec<[ShardId; 4]>,
     times: SmallVec<[(ShardId, Duration); 4]>,
@@ -77,7 +77,7 @@ pub struct Observed {
     trace: Option<TraceParent>,
 }
 
-impl Observed {
+impl StatementObservation {
     /// Resets the state for a new statement.
     pub(crate) fn begin(&mut self, since: Instant) {
         self.slot = None;
@@ -88,7 +88,7 @@ impl Observed {
     }
 
     /// Restores the digest of `before`, after other statements ran on its behalf.
-    pub(crate) fn counts_as(&mut self, before: &Observed) {
+    pub(crate) fn counts_as(&mut self, before: &StatementObservation) {
         self.slot.clone_from(&before.slot);
     }
 
@@ -99,7 +99,7 @@ impl Observed {
             Plan::Scatter(scatter) => self.on_shards(scatter.parts.iter().map(|part| part.shard)),
             Plan::Write(write) => self.on_shards(write.shards()),
             Plan::Compute(compute) => self.on_shards(compute.shards()),
-            Plan::Rehearse(rehearsal) => self.on_shards(rehearsal.shards()),
+            Plan::StagedWrite(rehearsal) => self.on_shards(rehearsal.shards()),
             Plan::Single(Single { target: Target::Any, .. })
             | Plan::Ddl(_)
             | Plan::Session(_)
@@ -112,7 +112,7 @@ impl Observed {
     pub(crate) fn reaches(&mut self, template: &Template, input: &BindInput<'_>, plan: &Plan) {
         let traits = template.traits();
         self.sampling.add(|| {
-            let mut observed = Observed::default();
+            let mut observed = StatementObservation::default();
             observed.planned(plan);
             SampledStatement {
                 digest: template.digest().key,
@@ -137,7 +137,7 @@ impl Observed {
 }
 
 /// The outcome and context of a finished statement.
-pub struct Ended<'a> {
+pub struct StatementEnd<'a> {
     pub(crate) started: Instant,
     pub(crate) ended: Instant,
     /// The error number, if the statement failed.
@@ -172,7 +172,7 @@ impl Statistics {
     }
 
     /// Whether a statement ran on shards and reached the slow threshold.
-    pub(crate) fn was_slow(&self, observed: &Observed, took: Duration) -> bool {
+    pub(crate) fn was_slow(&self, observed: &StatementObservation, took: Duration) -> bool {
         took >= self.slow_from && !observed.shards.is_empty()
     }
 
@@ -193,7 +193,7 @@ impl Statistics {
     pub(crate) fn is(
         &self,
         worker: WorkerId,
-        observed: &mut Observed,
+        observed: &mut StatementObservation,
         digest: &StatementDigest,
         of_rows: bool,
     ) {
@@ -207,14 +207,14 @@ impl Statistics {
 
     /// Takes the trace context from a comment in `sql`, if there is one.
     #[inline]
-    pub(crate) fn is_traced(&self, observed: &mut Observed, sql: &[u8]) {
+    pub(crate) fn read_trace_comment(&self, observed: &mut StatementObservation, sql: &[u8]) {
         if self.traces.is_some() && observed.trace.is_none() {
             observed.trace = TraceParent::of(sql);
         }
     }
 
     /// Sets the trace context that the client sent separately from the SQL text.
-    pub(crate) fn belongs_to(&self, observed: &mut Observed, trace: &str) {
+    pub(crate) fn set_trace(&self, observed: &mut StatementObservation, trace: &str) {
         if self.traces.is_some() {
             observed.trace = TraceParent::read(trace);
         }
@@ -226,7 +226,12 @@ impl Statistics {
     }
 
     /// Records a finished command.
-    pub(crate) fn ended(&self, worker: WorkerId, observed: &mut Observed, end: &Ended<'_>) {
+    pub(crate) fn ended(
+        &self,
+        worker: WorkerId,
+        observed: &mut StatementObservation,
+        end: &StatementEnd<'_>,
+    ) {
         let Some(worker) = self.worker(worker) else { return };
         let took = end.ended.saturating_duration_since(end.started);
         let failed = end.error.is_some();
@@ -317,7 +322,7 @@ impl Statistics {
     }
 
     /// Returns the points that `known` does not mark as persisted.
-    pub(crate) fn points_after(&self, known: &Known, points_max: usize) -> Vec<Point> {
+    pub(crate) fn points_after(&self, known: &PersistedMarks, points_max: usize) -> Vec<Point> {
         self.series.lock().after(known, points_max)
     }
 
@@ -368,7 +373,7 @@ mod tests {
         let begin = Instant::now();
         for (worker, millis) in [(0, 1), (0, 2), (1, 30)] {
             let worker = WorkerId(worker);
-            let mut observed = Observed::default();
+            let mut observed = StatementObservation::default();
             observed.begin(begin);
             statistics.is(worker, &mut observed, &digest("SELECT ?"), true);
             observed.on_shards([ShardId(7)]);
@@ -376,7 +381,8 @@ mod tests {
             let ended = begin + Duration::from_millis(millis);
             let (user, host, session, outside) = ("u", "h", 9, true);
             let sample = Some("SELECT 1".into());
-            let end = Ended { started: begin, ended, error, user, host, session, outside, sample };
+            let end =
+                StatementEnd { started: begin, ended, error, user, host, session, outside, sample };
             statistics.ended(worker, &mut observed, &end);
         }
         let totals = statistics.digests();

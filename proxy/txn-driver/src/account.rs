@@ -59,7 +59,7 @@ impl Account {
 
 /// The clauses of the configured account's SHOW CREATE USER that an incarnation's account copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Login {
+pub(crate) struct AccountClauses {
     /// `REQUIRE ..`, or empty.
     require: String,
     /// The authentication plugin, if one is named (MySQL).
@@ -68,11 +68,11 @@ pub(crate) struct Login {
     roles: String,
 }
 
-impl Login {
+impl AccountClauses {
     /// Parses the output of SHOW CREATE USER.
     pub(crate) fn parse(statement: &str) -> Self {
         let Ok(tokens) = Lexer::tokenize(statement.as_bytes(), SqlMode::default()) else {
-            return Login::default();
+            return AccountClauses::default();
         };
         let found = |words: &[&str]| (0..tokens.len()).find(|at| are(&tokens, *at, words));
         let ends = [
@@ -96,7 +96,7 @@ impl Login {
             let name = text.trim_matches(['\'', '`', '"']).to_owned();
             PLUGINS.into_iter().find(|plugin| *plugin == name)
         });
-        Login {
+        AccountClauses {
             require: clause(found(&["REQUIRE"])).unwrap_or_default(),
             plugin,
             roles: clause(found(&["DEFAULT", "ROLE"])).unwrap_or_default(),
@@ -288,7 +288,7 @@ mod tests {
     #[test]
     fn logins_keep_what_they_require() {
         let account = Account::of(Incarnation(7), "%");
-        let login = Login::parse(
+        let login = AccountClauses::parse(
             "CREATE USER `app`@`%` IDENTIFIED BY PASSWORD '*A' REQUIRE ISSUER '/C=X' SUBJECT \
              '/C=WITH' WITH MAX_USER_CONNECTIONS 4",
         );
@@ -296,7 +296,7 @@ mod tests {
             login.sql("CREATE", &account, "p'w"),
             "CREATE USER 'shardline-7'@'%' IDENTIFIED BY 'p''w' REQUIRE ISSUER '/C=X' SUBJECT '/C=WITH'"
         );
-        let login = Login::parse(
+        let login = AccountClauses::parse(
             "CREATE USER `app`@`%` IDENTIFIED WITH 'caching_sha2_password' AS '$A$\\' REQUIRE X' \
              DEFAULT ROLE `r`@`%`,`s`@`%` REQUIRE NONE PASSWORD EXPIRE DEFAULT ACCOUNT UNLOCK",
         );

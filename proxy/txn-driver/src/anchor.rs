@@ -9,8 +9,8 @@ use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::id::ShardId;
 use shardline_txn::{
-    outcome::{AbortAnswer, Reading, Standing, standing},
-    sql::{self, Names},
+    outcome::{AbortResult, DecisionRead, DecisionState, decision_state},
+    sql::{self, TxnParticipants},
     xid::Xid,
 };
 
@@ -19,23 +19,26 @@ const WAITING_FOR_REPLICA: &str = "semi-sync";
 
 impl Control {
     /// Inserts `gtx(xid, ABORTED)` on the anchor. On a conflict, returns the existing decision.
-    pub(crate) async fn insert_aborted(&self, names: Names<'_>) -> AbortAnswer {
+    pub(crate) async fn insert_aborted(&self, names: TxnParticipants<'_>) -> AbortResult {
         match self.try_insert_aborted(names).await {
             Ok(answer) => answer,
-            Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => AbortAnswer::Waiting,
+            Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => AbortResult::Waiting,
             Err(error) => {
                 tracing::debug!(xid = %names.xid, anchor = %names.anchor, %error, "cannot record an abort on the anchor yet");
-                AbortAnswer::Unreachable
+                AbortResult::Unreachable
             }
         }
     }
 
-    async fn try_insert_aborted(&self, names: Names<'_>) -> Result<AbortAnswer, ControlError> {
+    async fn try_insert_aborted(
+        &self,
+        names: TxnParticipants<'_>,
+    ) -> Result<AbortResult, ControlError> {
         let mut connection = self.connection(names.anchor).await?;
         match connection.run(&sql::abort(names)).await?.failed {
             None => {
                 connection.release();
-                return Ok(AbortAnswer::Inserted);
+                return Ok(AbortResult::Inserted);
             }
             Some((_, error)) if error.code == DUPLICATE => {}
             Some((_, error)) => {
@@ -44,13 +47,13 @@ impl Control {
             }
         }
         // The existing row may be trusted only once a later commit proves it durable.
-        let mut answer = connection.run(&sql::truth(names.xid)).await?;
+        let mut answer = connection.run(&sql::confirm_decision(names.xid)).await?;
         connection.release();
         if let Some((_, error)) = answer.failed {
             return Err(ControlError::Refused(error));
         }
         let read = reading(&answer.last_rows());
-        Ok(read.map_or(AbortAnswer::Unreachable, |read| AbortAnswer::of_duplicate(names.xid, read)))
+        Ok(read.map_or(AbortResult::Unreachable, |read| AbortResult::of_duplicate(names.xid, read)))
     }
 
     /// Kills the connection that holds an uncommitted decision, but only if it belongs to the
@@ -85,37 +88,41 @@ impl Control {
     }
 
     /// Reads a transaction's state from its anchor; `None` if the anchor does not respond.
-    pub(crate) async fn standing(&self, xid: Xid, anchor: ShardId) -> Option<Standing> {
+    pub(crate) async fn standing(&self, xid: Xid, anchor: ShardId) -> Option<DecisionState> {
         let rows = self.query(anchor, &sql::read_decision(xid)).await.ok()?;
-        reading(&rows).map(|reading| standing(xid, reading))
+        reading(&rows).map(|reading| decision_state(xid, reading))
     }
 
     /// Reads the states of `xids`, in order, from their common anchor; `None` if it does not
     /// respond.
-    pub(super) async fn standings(&self, xids: &[Xid], anchor: ShardId) -> Option<Vec<Standing>> {
+    pub(super) async fn standings(
+        &self,
+        xids: &[Xid],
+        anchor: ShardId,
+    ) -> Option<Vec<DecisionState>> {
         let answer = self.query(anchor, &sql::read_decisions(xids)).await.ok()?;
         let readings = answer.rows.iter().map(|row| reading_of(row));
         let standings: Option<Vec<_>> = xids
             .iter()
             .zip(readings)
-            .map(|(xid, reading)| reading.map(|reading| standing(*xid, reading)))
+            .map(|(xid, reading)| reading.map(|reading| decision_state(*xid, reading)))
             .collect();
         standings.filter(|found| found.len() == xids.len())
     }
 }
 
 /// Parses the result of [`sql::read_decision`].
-fn reading(result: &TextResult) -> Option<Reading> {
+fn reading(result: &TextResult) -> Option<DecisionRead> {
     reading_of(result.rows.first()?)
 }
 
-fn reading_of(row: &[Option<Bytes>]) -> Option<Reading> {
+fn reading_of(row: &[Option<Bytes>]) -> Option<DecisionRead> {
     let [state, below] = row else { return None };
     match state {
-        Some(state) => sql::decision_of(number(state)?.try_into().ok()?).map(Reading::Row),
+        Some(state) => sql::decision_of(number(state)?.try_into().ok()?).map(DecisionRead::Row),
         None => {
             let below = below.as_ref().map_or(Some(0), number)?;
-            Some(Reading::Absent { below })
+            Some(DecisionRead::Absent { below })
         }
     }
 }

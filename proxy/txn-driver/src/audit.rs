@@ -31,7 +31,7 @@ const ROUNDS_MAX: u64 = 3_600;
 /// A local transaction's changes as a checksum: after images minus before images. The sums of two
 /// exactly inverse transactions add up to 0; those of others almost never do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Changes {
+pub(crate) struct ChangeChecksum {
     /// The wrapping sum of the row image hashes.
     pub sum: u128,
     /// The first few changes, as text.
@@ -44,7 +44,7 @@ pub(crate) struct Changes {
 
 /// A commit protocol step that a local transaction performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Note {
+pub(crate) enum ProtocolStep {
     /// A branch committed locally.
     Prepared { xid: Xid, anchor: ShardId, branches: Vec<ShardId> },
     /// A branch was fenced and can never commit.
@@ -61,9 +61,9 @@ pub(crate) enum Note {
 
 /// A local transaction that performs at least one protocol step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Local {
-    pub(crate) notes: Vec<Note>,
-    pub changes: Changes,
+pub(crate) struct AuditedLocalTxn {
+    pub(crate) notes: Vec<ProtocolStep>,
+    pub changes: ChangeChecksum,
 }
 
 /// The audit result of a transaction; reported once.
@@ -101,29 +101,29 @@ pub struct Violation {
 pub(crate) struct Auditor {
     /// The number of completed rounds.
     rounds: u64,
-    open: BTreeMap<Xid, Record>,
+    open: BTreeMap<Xid, AuditedTxn>,
     done: BTreeMap<Xid, Decision>,
     done_order: VecDeque<Xid>,
     dropped: usize,
 }
 
 #[derive(Debug, Default)]
-struct Record {
+struct AuditedTxn {
     first_round: u64,
     anchor: Option<ShardId>,
     branches: BTreeSet<ShardId>,
     decided: Option<(Decision, u64)>,
-    parts: BTreeMap<ShardId, Part>,
+    parts: BTreeMap<ShardId, BranchRecord>,
     /// One of the transaction's rows existed before the audit started.
     began_earlier: bool,
     wrong: Option<String>,
 }
 
 #[derive(Debug, Default)]
-struct Part {
-    prepared: Option<Changes>,
+struct BranchRecord {
+    prepared: Option<ChangeChecksum>,
     fenced: bool,
-    removed: Option<(Changes, u64)>,
+    removed: Option<(ChangeChecksum, u64)>,
     resolved: bool,
 }
 
@@ -134,7 +134,7 @@ impl Auditor {
     }
 
     /// Records the next local transaction of a shard.
-    pub(crate) fn observe(&mut self, shard: ShardId, local: &Local) {
+    pub(crate) fn observe(&mut self, shard: ShardId, local: &AuditedLocalTxn) {
         for note in &local.notes {
             self.note(shard, note, &local.changes);
         }
@@ -146,17 +146,17 @@ impl Auditor {
         }
     }
 
-    fn note(&mut self, shard: ShardId, note: &Note, changes: &Changes) {
+    fn note(&mut self, shard: ShardId, note: &ProtocolStep, changes: &ChangeChecksum) {
         let round = self.rounds;
         match note {
-            Note::Prepared { xid, anchor, branches } => {
+            ProtocolStep::Prepared { xid, anchor, branches } => {
                 let record = self.record(*xid);
                 record.anchor = Some(*anchor);
                 record.branches.extend(branches.iter().copied());
                 record.part(shard).prepared = Some(changes.clone());
             }
-            Note::Fenced { xid } => self.record(*xid).part(shard).fenced = true,
-            Note::Removed { xid } => {
+            ProtocolStep::Fenced { xid } => self.record(*xid).part(shard).fenced = true,
+            ProtocolStep::Removed { xid } => {
                 if !self.open.contains_key(xid) && self.done.contains_key(xid) {
                     // A swept fence row, or a branch of a transaction that already has a verdict.
                     return;
@@ -169,12 +169,12 @@ impl Auditor {
                     part.removed = Some((changes.clone(), round));
                 }
             }
-            Note::Resolved { xid } => {
+            ProtocolStep::Resolved { xid } => {
                 let part = self.record(*xid).part(shard);
                 part.resolved = true;
                 part.removed = Some((changes.clone(), round));
             }
-            Note::Decided { xid, decision, branches } => {
+            ProtocolStep::Decided { xid, decision, branches } => {
                 let record = self.record(*xid);
                 record.branches.extend(branches.iter().copied());
                 match (record.anchor, record.decided) {
@@ -191,18 +191,18 @@ impl Auditor {
                 record.anchor.get_or_insert(shard);
                 record.decided.get_or_insert((*decision, round));
             }
-            Note::Turned { xid } => {
+            ProtocolStep::Turned { xid } => {
                 self.record(*xid).wrong = Some("the recorded decision was changed".into());
             }
         }
     }
 
-    fn record(&mut self, xid: Xid) -> &mut Record {
+    fn record(&mut self, xid: Xid) -> &mut AuditedTxn {
         let (rounds, done) = (self.rounds, &self.done);
-        self.open.entry(xid).or_insert_with(|| Record {
+        self.open.entry(xid).or_insert_with(|| AuditedTxn {
             first_round: rounds,
             decided: done.get(&xid).map(|decision| (*decision, rounds)),
-            ..Record::default()
+            ..AuditedTxn::default()
         })
     }
 
@@ -244,9 +244,9 @@ impl Auditor {
     }
 }
 
-impl Changes {
+impl ChangeChecksum {
     /// Finds a table whose definition differs in `later`.
-    fn altered(&self, later: &Changes) -> Option<&String> {
+    fn altered(&self, later: &ChangeChecksum) -> Option<&String> {
         let other = |(table, shape): &(&String, &u64)| {
             later.shapes.get(*table).is_some_and(|now| now != *shape)
         };
@@ -254,8 +254,8 @@ impl Changes {
     }
 }
 
-impl Record {
-    fn part(&mut self, shard: ShardId) -> &mut Part {
+impl AuditedTxn {
+    fn part(&mut self, shard: ShardId) -> &mut BranchRecord {
         self.parts.entry(shard).or_default()
     }
 
@@ -348,7 +348,7 @@ impl Record {
         if self.began_earlier {
             return Some(Verdict::Unseen);
         }
-        let none = Part::default();
+        let none = BranchRecord::default();
         let mut resolved = false;
         for branch in &self.branches {
             let part = self.parts.get(branch).unwrap_or(&none);

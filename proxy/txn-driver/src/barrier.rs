@@ -13,7 +13,10 @@ use shardline_model::{
     id::{Epoch, ShardId},
 };
 use shardline_txn::{
-    barrier::{CLOSE_WITHIN, Next, OPEN_WITHIN, OWN_REST, Observation, REST, counts, next},
+    barrier::{
+        BarrierObservation, BarrierStep, CLOSE_WITHIN, OPEN_WITHIN, OWN_REST, REST, next,
+        snapshots_are_valid,
+    },
     rules::Rules,
 };
 use std::{
@@ -31,7 +34,7 @@ const SHARED_MAX: usize = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Timeout for getting a turn.
-pub const TURN_PATIENCE: Duration = Duration::from_secs(3);
+pub const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a read got no barrier. The read may be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,11 +47,11 @@ pub enum NoBarrier {
 
 /// The reads that wait for a barrier, and whether a task is serving them.
 #[derive(Debug, Default)]
-pub(crate) struct Barriers(Mutex<Queue>);
+pub(crate) struct Barriers(Mutex<BarrierQueue>);
 
 #[derive(Debug, Default)]
-struct Queue {
-    waiting: VecDeque<oneshot::Sender<Turn>>,
+struct BarrierQueue {
+    waiting: VecDeque<oneshot::Sender<BarrierTurn>>,
     served: bool,
     /// What is blocking the head of the queue.
     hindrance: String,
@@ -58,24 +61,24 @@ struct Queue {
 
 /// A turn under a barrier that blocks commits on all proxies, unless it has just been released.
 #[derive(Debug)]
-pub struct Turn {
+pub struct BarrierTurn {
     /// The latest time at which the barrier starts to end.
     pub until: Instant,
-    window: Arc<Window>,
+    window: Arc<BarrierWindow>,
     busy: mpsc::Sender<()>,
     verdict: watch::Receiver<Option<bool>>,
 }
 
 /// Tracks whether snapshots that are opened now are still in time.
 #[derive(Debug, Default)]
-struct Window {
+struct BarrierWindow {
     ending: Mutex<bool>,
 }
 
-impl Turn {
+impl BarrierTurn {
     /// Reports that all snapshots are open. Returns whether the barrier held. Cancel-safe.
     pub async fn opened(self) -> bool {
-        let Turn { window, busy, mut verdict, .. } = self;
+        let BarrierTurn { window, busy, mut verdict, .. } = self;
         let in_time = !*window.ending.lock();
         // The barrier can end once the last sender is dropped.
         drop(busy);
@@ -84,7 +87,7 @@ impl Turn {
             // The proxy is shutting down.
             Err(_) => false,
         };
-        counts(in_time, ended, Rules::default())
+        snapshots_are_valid(in_time, ended, Rules::default())
     }
 }
 
@@ -92,7 +95,7 @@ impl Distributed {
     /// Waits for a turn under a barrier that is requested after this call. The caller must not hold
     /// a catalog for long, and must already have its connections for the snapshots, because commits
     /// on all proxies wait during the turn. Cancel-safe; dropping the turn releases it.
-    pub async fn barrier_turn(self: &Arc<Self>) -> Result<Turn, NoBarrier> {
+    pub async fn barrier_turn(self: &Arc<Self>) -> Result<BarrierTurn, NoBarrier> {
         let (sender, turn) = oneshot::channel();
         {
             let mut queue = self.barriers.0.lock();
@@ -107,7 +110,7 @@ impl Distributed {
                 self.background.spawn(async move { distributed.serve_turns().await });
             }
         }
-        match tokio::time::timeout(TURN_PATIENCE, turn).await {
+        match tokio::time::timeout(TURN_TIMEOUT, turn).await {
             Ok(Ok(turn)) => Ok(turn),
             Ok(Err(_)) => Err(NoBarrier::Hindered("this proxy is shutting down".to_owned())),
             Err(_) => Err(NoBarrier::Hindered(self.barriers.0.lock().hindrance.clone())),
@@ -141,7 +144,7 @@ impl Distributed {
         };
         // The only faults injected here are crashes and pauses.
         let _ = fault::point("barrier.after_raise", ShardId(0)).await;
-        let closed = tokio::time::timeout(CLOSE_WITHIN, self.closed(since)).await;
+        let closed = tokio::time::timeout(CLOSE_WITHIN, self.wait_until_enforced(since)).await;
         if !matches!(closed, Ok(true)) {
             // These reads keep their place for the next barrier.
             self.put_back(turns);
@@ -150,13 +153,13 @@ impl Distributed {
             return;
         }
         let until = Instant::now() + OPEN_WITHIN;
-        let window = Arc::new(Window::default());
+        let window = Arc::new(BarrierWindow::default());
         let (busy, mut idle) = mpsc::channel(1);
         let (tell, verdict) = watch::channel(None);
         for waiting in turns {
             let (window, busy, verdict) = (window.clone(), busy.clone(), verdict.clone());
             // If the read was cancelled, the turn is dropped.
-            let _ = waiting.send(Turn { until, window, busy, verdict });
+            let _ = waiting.send(BarrierTurn { until, window, busy, verdict });
         }
         drop(busy);
         // Nothing is ever sent: `recv` returns when all turns are dropped.
@@ -169,22 +172,22 @@ impl Distributed {
 
     /// Requests a barrier once none is up and no proxy lags behind the catalog. Returns its epoch
     /// and the reads that share it; `None` means try again.
-    async fn raise_barrier(&self) -> Option<(Epoch, Vec<oneshot::Sender<Turn>>)> {
+    async fn raise_barrier(&self) -> Option<(Epoch, Vec<oneshot::Sender<BarrierTurn>>)> {
         let stood = self.meta.catalog().barrier.is_some();
         match self.wait_while(barrier).await {
             Ok(()) if stood => tokio::time::sleep(REST).await,
             Ok(()) => {}
             Err(HeldTooLong::Still | HeldTooLong::TooMany) => {
-                self.hindered("another proxy's barrier has not ended".to_owned());
+                self.set_blocker("another proxy's barrier has not ended".to_owned());
                 return None;
             }
         }
-        match self.look_at_barrier(None).await {
-            Ok(Next::Raise) => {}
-            Ok(Next::Queue) => return None,
-            Ok(Next::Wait(_) | Next::Open | Next::Lost) => return None,
+        match self.poll_barrier(None).await {
+            Ok(BarrierStep::Raise) => {}
+            Ok(BarrierStep::Queue) => return None,
+            Ok(BarrierStep::Wait(_) | BarrierStep::Open | BarrierStep::Lost) => return None,
             Err(hindrance) => {
-                self.hindered(hindrance);
+                self.set_blocker(hindrance);
                 tokio::time::sleep(PAUSE_MAX).await;
                 return None;
             }
@@ -202,7 +205,7 @@ impl Distributed {
                     if why.kind == RejectionKind::Moved);
                 self.put_back(turns);
                 if !moved {
-                    self.hindered(error.to_string());
+                    self.set_blocker(error.to_string());
                 }
                 None
             }
@@ -210,14 +213,14 @@ impl Distributed {
     }
 
     /// Waits until every proxy enforces the barrier on commits. Returns false if it was released.
-    async fn closed(&self, since: Epoch) -> bool {
+    async fn wait_until_enforced(&self, since: Epoch) -> bool {
         let mut pause = PAUSE_MIN;
         loop {
-            match self.look_at_barrier(Some(since)).await {
-                Ok(Next::Open) => return true,
-                Ok(Next::Lost | Next::Queue | Next::Raise) => return false,
-                Ok(Next::Wait(_)) => {}
-                Err(hindrance) => self.hindered(hindrance),
+            match self.poll_barrier(Some(since)).await {
+                Ok(BarrierStep::Open) => return true,
+                Ok(BarrierStep::Lost | BarrierStep::Queue | BarrierStep::Raise) => return false,
+                Ok(BarrierStep::Wait(_)) => {}
+                Err(hindrance) => self.set_blocker(hindrance),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -225,8 +228,8 @@ impl Distributed {
     }
 
     /// Reads the current state and decides the next step. An error describes what blocks progress.
-    async fn look_at_barrier(&self, mine: Option<Epoch>) -> Result<Next, String> {
-        // The barrier must be read before the leases; see [`Observation`].
+    async fn poll_barrier(&self, mine: Option<Epoch>) -> Result<BarrierStep, String> {
+        // The barrier must be read before the leases; see [`BarrierObservation`].
         let catalog = self.meta.catalog();
         let (epoch, standing) = (catalog.epoch, catalog.barrier);
         drop(catalog);
@@ -238,14 +241,14 @@ impl Distributed {
             return Err("the metadata service has no confirmed leader".to_owned());
         }
         let leases = Leases::admitting(status);
-        let seen = Observation {
+        let seen = BarrierObservation {
             in_vain,
             barrier: standing,
             holders: &leases.holders,
             unfenced: leases.unfenced,
         };
         match next(&seen, mine, Rules::default()) {
-            Next::Wait(lagging) => Err(leases.name(lagging, mine.unwrap_or(in_vain))),
+            BarrierStep::Wait(lagging) => Err(leases.name(lagging, mine.unwrap_or(in_vain))),
             step => Ok(step),
         }
     }
@@ -256,7 +259,7 @@ impl Distributed {
             Ok(_) => true,
             Err(error) => {
                 tracing::debug!(%error, "a commit barrier was released early or cannot be ended");
-                self.hindered(format!(
+                self.set_blocker(format!(
                     "the barrier was released early or could not be ended: {error}"
                 ));
                 false
@@ -264,12 +267,12 @@ impl Distributed {
         }
     }
 
-    fn put_back(&self, turns: Vec<oneshot::Sender<Turn>>) {
+    fn put_back(&self, turns: Vec<oneshot::Sender<BarrierTurn>>) {
         let mut queue = self.barriers.0.lock();
         turns.into_iter().rev().for_each(|turn| queue.waiting.push_front(turn));
     }
 
-    fn hindered(&self, hindrance: String) {
+    fn set_blocker(&self, hindrance: String) {
         self.barriers.0.lock().hindrance = hindrance;
     }
 }

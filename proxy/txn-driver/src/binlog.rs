@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use shardline_backend::{BackendConnection, PoolSet, TextResult};
 use shardline_base::chain;
 use shardline_binlog::{
-    Body, Decoder, Family, Position, Row, TableMap, Transaction, Value,
+    Decoder, EventBody, Family, Position, Row, TableMap, Transaction, Value,
     control::Checksum,
-    find::{Finder, Mark},
+    find::{MarkerRow, TransactionFinder},
     request::DumpFlags,
-    transaction::{CollectError, Limits},
+    transaction::{CollectError, TransactionLimits},
 };
 use shardline_model::id::ShardId;
 use shardline_mysql::{
@@ -25,7 +25,7 @@ use shardline_mysql::{
     version::{family, status_statement},
 };
 use shardline_txn::{
-    sql::{PREPARED, Packet, Part},
+    sql::{PREPARED, Packet, StatementRole},
     xid::Xid,
 };
 use std::{
@@ -47,7 +47,7 @@ const AGES_MAX: usize = 64;
 /// The position of a file's first event.
 const FILE_START: u64 = 4;
 /// Size limits of a branch's changes; a larger branch cannot be compensated.
-const LIMITS: Limits = Limits { rows_max: 1_000_000, bytes_max: 256 << 20 };
+const LIMITS: TransactionLimits = TransactionLimits { rows_max: 1_000_000, bytes_max: 256 << 20 };
 
 /// The end of a binlog at a time on its server's clock, in microseconds.
 #[derive(Clone, Debug)]
@@ -87,14 +87,14 @@ impl From<ControlError> for SearchError {
 }
 
 /// Searches the binlogs of all shards.
-pub(crate) struct Logs {
+pub(crate) struct BinlogSearcher {
     control: Arc<Control>,
     pools: Arc<PoolSet>,
     samples: Mutex<HashMap<ShardId, Samples>>,
 }
 
 /// The result of reading one range of a binlog.
-enum Stretch {
+enum RangeSearchResult {
     Found(Box<Transaction>),
     /// The range was read to its end without a match.
     Read,
@@ -102,9 +102,9 @@ enum Stretch {
     Gone(String),
 }
 
-impl Logs {
+impl BinlogSearcher {
     pub(crate) fn new(control: Arc<Control>, pools: Arc<PoolSet>) -> Self {
-        Logs { control, pools, samples: Mutex::default() }
+        BinlogSearcher { control, pools, samples: Mutex::default() }
     }
 
     /// Records the binlog's current end, at most once per second.
@@ -121,10 +121,10 @@ impl Logs {
         // Read the time first: a sample's time must not be later than its position.
         let packet = Packet::default()
             .then(
-                Part::Plain,
+                StatementRole::Plain,
                 "SELECT CAST(UNIX_TIMESTAMP(UTC_TIMESTAMP(6)) * 1000000 AS UNSIGNED)",
             )
-            .then(Part::Plain, status_statement(connection.server_version()));
+            .then(StatementRole::Plain, status_statement(connection.server_version()));
         let answer = connection.run(&packet).await?;
         connection.release();
         let [time, end] = &answer.results[..] else { return Ok(()) };
@@ -163,9 +163,10 @@ impl Logs {
         let hint = prepared_us.and_then(|at| self.samples.lock().get(&shard)?.before(at));
         if let Some(from) = hint {
             match self.read(shard, xid, &from, false).await {
-                Ok(Stretch::Found(found)) => return Ok(*found),
+                Ok(RangeSearchResult::Found(found)) => return Ok(*found),
                 // After a failover the position may be another server's, so search by file.
-                Ok(Stretch::Read | Stretch::Gone(_)) | Err(SearchError::Never(_)) => {
+                Ok(RangeSearchResult::Read | RangeSearchResult::Gone(_))
+                | Err(SearchError::Never(_)) => {
                     tracing::debug!(%shard, %xid, ?from, "branch not found at the expected binlog position");
                 }
                 Err(error @ SearchError::Later(_)) => return Err(error),
@@ -175,9 +176,9 @@ impl Logs {
         for file in self.files_by_likelihood(shard, prepared_us).await? {
             let from = Position { file, offset: FILE_START };
             match self.read(shard, xid, &from, true).await {
-                Ok(Stretch::Found(found)) => return Ok(*found),
-                Ok(Stretch::Read) => {}
-                Ok(Stretch::Gone(reason)) => trouble = format!(" ({reason})"),
+                Ok(RangeSearchResult::Found(found)) => return Ok(*found),
+                Ok(RangeSearchResult::Read) => {}
+                Ok(RangeSearchResult::Gone(reason)) => trouble = format!(" ({reason})"),
                 Err(error) => return Err(error),
             }
         }
@@ -225,7 +226,7 @@ impl Logs {
                 Err(error) => return Err(error.into()),
             };
             if let Ok(event) = decoder.decode(event)
-                && matches!(event.body, Body::Format(_))
+                && matches!(event.body, EventBody::Format(_))
             {
                 return Ok(Some(u64::from(event.header.timestamp) * 1_000_000));
             }
@@ -239,29 +240,29 @@ impl Logs {
         xid: Xid,
         from: &Position,
         one_file: bool,
-    ) -> Result<Stretch, SearchError> {
+    ) -> Result<RangeSearchResult, SearchError> {
         let is_it = |row: &Row| is_branch(row, xid);
-        let mark = Mark { database: "_shardline", table: "branch", is_it: &is_it };
+        let mark = MarkerRow { database: "_shardline", table: "branch", is_it: &is_it };
         let wanted = |table: &TableMap| &*table.database != "_shardline";
-        let mut finder = Finder::new(mark, &wanted, LIMITS);
+        let mut finder = TransactionFinder::new(mark, &wanted, LIMITS);
         let mut decoder = Decoder::new(Checksum::Crc32);
         let mut stream = stream(&self.pools, shard, from).await?;
         loop {
             let event = match stream.next().await {
                 Ok(Some(event)) => decoder.decode(event),
-                Ok(None) => return Ok(Stretch::Read),
-                Err(Error::Purged(reason)) => return Ok(Stretch::Gone(reason)),
+                Ok(None) => return Ok(RangeSearchResult::Read),
+                Err(Error::Purged(reason)) => return Ok(RangeSearchResult::Gone(reason)),
                 Err(error) => return Err(error.into()),
             };
             if let Ok(event) = &event
-                && let Body::Rotate(next) = &event.body
+                && let EventBody::Rotate(next) = &event.body
                 && one_file
                 && *next.file != *from.file
             {
-                return Ok(Stretch::Read);
+                return Ok(RangeSearchResult::Read);
             }
             match finder.push(event) {
-                Ok(Some(found)) => return Ok(Stretch::Found(Box::new(found))),
+                Ok(Some(found)) => return Ok(RangeSearchResult::Found(Box::new(found))),
                 Ok(None) => {}
                 Err(error) => return Err(unreadable(&error)),
             }

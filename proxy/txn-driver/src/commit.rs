@@ -4,22 +4,24 @@
 //! The commit runs as a separate task, so a client disconnect cannot leave it half done. Anything
 //! that it cannot finish is handed over to a resolver.
 
-use crate::{Distributed, fault, holders::Waited};
+use crate::{Distributed, fault, holders::AwaitedHolders};
 use futures_util::{
     StreamExt,
     future::{AbortHandle, BoxFuture, abortable},
     stream::FuturesUnordered,
 };
-use shardline_backend::{BackendError, PacketAnswer, PooledConnection, TextLimits};
+use shardline_backend::{BackendError, PacketResponse, PooledConnection, TextLimits};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_txn::{
-    commit::{Alarm, BranchFate, Command, DecideFailure, Ending, Event, Holders, Participants},
+    commit::{
+        Alarm, BranchFate, Command, CommitEnding, DecideFailure, Event, HolderState, Participants,
+    },
     coordinator::Coordinator,
-    forget::Committed,
+    forget::CommittedTxn,
     lock_key::{LockCheck, LockSet},
-    outcome::{Outcome, Settlement},
+    outcome::{BranchResolution, Outcome},
     rules::Rules,
-    sql::{self, LockReads, Names, OUT_OF_RANGE, Part},
+    sql::{self, LockReads, OUT_OF_RANGE, StatementRole, TxnParticipants},
     xid::Xid,
 };
 use smallvec::SmallVec;
@@ -33,7 +35,7 @@ use std::{
 const LIMITS: TextLimits = TextLimits { rows_max: 16, bytes_max: 64 << 10 };
 
 /// A shard that was written, with the connection that holds its transaction.
-pub struct Writer {
+pub struct WrittenShard {
     /// The branch's backend connection.
     pub connection: PooledConnection,
     /// The keys that the branch locks until the decision.
@@ -45,11 +47,11 @@ pub struct Writer {
 }
 
 /// A transaction to commit on several shards.
-pub struct Commit {
+pub struct CommitRequest {
     /// The shard that records the decision.
-    pub anchor: Writer,
+    pub anchor: WrittenShard,
     /// The other written shards, at least one.
-    pub branches: Vec<Writer>,
+    pub branches: Vec<WrittenShard>,
     /// Shards that were only read.
     pub readers: Vec<PooledConnection>,
     /// The read-only shards with locking reads, and the lock check for each.
@@ -60,7 +62,7 @@ pub struct Commit {
 }
 
 /// The result of a distributed commit.
-pub struct Committing {
+pub struct CommitResult {
     /// The outcome to report to the client.
     pub outcome: Outcome,
     /// The error of the first server that refused to prepare.
@@ -71,14 +73,14 @@ pub struct Committing {
 
 /// A connection with an open transaction. Dropping it closes the connection without KILL: killing
 /// one that waits for a semi-sync acknowledgement would expose data that a failover can lose.
-struct Own(Option<PooledConnection>);
+struct OwnedTxnConnection(Option<PooledConnection>);
 
-impl Own {
+impl OwnedTxnConnection {
     fn take(mut self) -> Option<PooledConnection> {
         self.0.take()
     }
 
-    async fn run(&mut self, packet: &sql::Packet) -> Option<Result<PacketAnswer, BackendError>> {
+    async fn run(&mut self, packet: &sql::Packet) -> Option<Result<PacketResponse, BackendError>> {
         match &mut self.0 {
             Some(connection) => Some(connection.run_packet(packet, LIMITS).await),
             None => None,
@@ -86,7 +88,7 @@ impl Own {
     }
 }
 
-impl Drop for Own {
+impl Drop for OwnedTxnConnection {
     fn drop(&mut self) {
         if let Some(connection) = &mut self.0 {
             connection.poison();
@@ -95,20 +97,20 @@ impl Drop for Own {
 }
 
 /// The result of an executed command.
-struct Report {
+struct CommandResult {
     event: Option<Event>,
-    own: Option<(ShardId, Own)>,
-    looked: Option<(ShardId, Vec<Xid>, Waited)>,
+    own: Option<(ShardId, OwnedTxnConnection)>,
+    looked: Option<(ShardId, Vec<Xid>, AwaitedHolders)>,
 }
 
-impl Report {
+impl CommandResult {
     fn of(event: Event) -> Self {
-        Report { event: Some(event), own: None, looked: None }
+        CommandResult { event: Some(event), own: None, looked: None }
     }
 }
 
 /// A commit in progress.
-struct Drive {
+struct CommitDriver {
     distributed: Arc<Distributed>,
     machine: Coordinator,
     anchor: ShardId,
@@ -119,11 +121,11 @@ struct Drive {
     /// The checks to run inside each shard's packet; removed once run on a control connection.
     own_checks: HashMap<ShardId, LockCheck>,
     freed: HashMap<ShardId, Vec<Xid>>,
-    waited: HashMap<ShardId, Waited>,
-    own: HashMap<ShardId, Own>,
+    waited: HashMap<ShardId, AwaitedHolders>,
+    own: HashMap<ShardId, OwnedTxnConnection>,
     /// Abort handles for the commands that are running on the transaction's own connections.
     busy: HashMap<ShardId, AbortHandle>,
-    running: FuturesUnordered<BoxFuture<'static, Option<Report>>>,
+    running: FuturesUnordered<BoxFuture<'static, Option<CommandResult>>>,
     outcome: Option<Outcome>,
     /// The first error with which a server refused to prepare.
     refusal: Arc<OnceLock<String>>,
@@ -132,21 +134,21 @@ struct Drive {
 
 impl Distributed {
     /// Commits a transaction atomically on all its shards.
-    pub async fn commit(self: &Arc<Self>, xid: Xid, commit: Commit) -> Committing {
-        let drive = Drive::new(self.clone(), xid, commit);
+    pub async fn commit(self: &Arc<Self>, xid: Xid, commit: CommitRequest) -> CommitResult {
+        let drive = CommitDriver::new(self.clone(), xid, commit);
         match tokio::spawn(drive.run()).await {
             Ok(done) => done,
             // The task ended with the proxy; other proxies resolve what it left behind.
             Err(_) => {
                 let (outcome, connections) = (Outcome::Unknown, Vec::new());
-                Committing { outcome, refusal: None, connections }
+                CommitResult { outcome, refusal: None, connections }
             }
         }
     }
 }
 
-impl Drive {
-    fn new(distributed: Arc<Distributed>, xid: Xid, commit: Commit) -> Self {
+impl CommitDriver {
+    fn new(distributed: Arc<Distributed>, xid: Xid, commit: CommitRequest) -> Self {
         let anchor = commit.anchor.connection.shard();
         let anchor_thread = u64::from(commit.anchor.connection.thread_id());
         let branches: SmallVec<[ShardId; 4]> =
@@ -155,11 +157,11 @@ impl Drive {
             commit.readers.iter().map(|reader| reader.shard()).collect();
         let (mut own, mut locks, mut checks) = (HashMap::new(), HashMap::new(), HashMap::new());
         let (mut own_checks, mut aside) = (HashMap::new(), SmallVec::new());
-        for Writer { connection, locks: its_locks, check, is_stale } in
+        for WrittenShard { connection, locks: its_locks, check, is_stale } in
             [commit.anchor].into_iter().chain(commit.branches)
         {
             let shard = connection.shard();
-            own.insert(shard, Own(Some(connection)));
+            own.insert(shard, OwnedTxnConnection(Some(connection)));
             // Also check the keys to be locked: an INSERT that hits an existing lock row keeps a
             // row lock on it, which would block forgetting that row.
             let check = check.and(&its_locks);
@@ -174,13 +176,13 @@ impl Drive {
         }
         aside.extend(commit.locked.iter().map(|(shard, _)| *shard));
         for connection in commit.readers {
-            own.insert(connection.shard(), Own(Some(connection)));
+            own.insert(connection.shard(), OwnedTxnConnection(Some(connection)));
         }
         checks.extend(commit.locked);
         let participants =
             Participants { anchor, branches: branches.clone(), readers, checks: aside };
         let machine = Coordinator::new(xid, participants, Rules::default());
-        Drive {
+        CommitDriver {
             distributed,
             machine,
             anchor,
@@ -200,9 +202,9 @@ impl Drive {
         }
     }
 
-    async fn run(mut self) -> Committing {
+    async fn run(mut self) -> CommitResult {
         let fenced = self.distributed.clone();
-        let fenced = fenced.fenced(self.machine.xid().incarnation);
+        let fenced = fenced.wait_until_fenced(self.machine.xid().incarnation);
         tokio::pin!(fenced);
         let mut is_fenced = false;
         let mut wake: Option<Instant> = None;
@@ -234,7 +236,7 @@ impl Drive {
     }
 
     /// Stores a finished command's connection and check results, and returns its event.
-    fn take(&mut self, report: Report) -> Option<Event> {
+    fn take(&mut self, report: CommandResult) -> Option<Event> {
         if let Some((shard, own)) = report.own {
             self.busy.remove(&shard);
             self.own.insert(shard, own);
@@ -250,8 +252,8 @@ impl Drive {
         report.event
     }
 
-    fn names(&self) -> Names<'_> {
-        Names { xid: self.machine.xid(), anchor: self.anchor, branches: &self.branches }
+    fn names(&self) -> TxnParticipants<'_> {
+        TxnParticipants { xid: self.machine.xid(), anchor: self.anchor, branches: &self.branches }
     }
 
     /// Starts a command; its event is delivered through `running`.
@@ -268,24 +270,24 @@ impl Drive {
             }),
             Command::Decide => self.decide(),
             Command::Rollback(shard) => self.roll_back(shard),
-            Command::InsertAborted => self.aside(|distributed, names| async move {
+            Command::InsertAborted => self.run_on_control(|distributed, names| async move {
                 // An injected fault here simulates a missing response.
                 let _ = fault::point("commit.insert_aborted", names.anchor).await;
                 Event::Abort(distributed.control.insert_aborted(names.of()).await)
             }),
             Command::KillAnchor => {
                 let thread = self.anchor_thread;
-                self.aside(move |distributed, names| async move {
+                self.run_on_control(move |distributed, names| async move {
                     distributed.control.kill_anchor(names.xid, names.anchor, thread).await;
                     Event::Killed
                 });
             }
-            Command::Settle(shard) => self.aside(move |distributed, names| async move {
+            Command::ResolveBranch(shard) => self.run_on_control(move |distributed, names| async move {
                 let settled = match fault::point("commit.settle", shard).await {
-                    Ok(()) => distributed.recovery.settler.settle(names.of(), shard).await,
-                    Err(_) => Settlement::Failed,
+                    Ok(()) => distributed.recovery.branch_resolver.settle(names.of(), shard).await,
+                    Err(_) => BranchResolution::Failed,
                 };
-                Event::Settled(shard, settled)
+                Event::BranchResolved(shard, settled)
             }),
             Command::Answer(outcome) => self.outcome = Some(outcome),
             Command::Alarm(alarm) => self.alarm(alarm),
@@ -297,7 +299,7 @@ impl Drive {
     fn ask(
         &mut self,
         shard: ShardId,
-        event: impl FnOnce(ShardId, Holders) -> Event + Send + 'static,
+        event: impl FnOnce(ShardId, HolderState) -> Event + Send + 'static,
     ) {
         self.own_checks.remove(&shard);
         let check = self.checks.get(&shard).cloned().unwrap_or_default();
@@ -305,11 +307,11 @@ impl Drive {
         let (distributed, xid) = (self.distributed.clone(), self.machine.xid());
         self.running.push(Box::pin(async move {
             if fault::point("commit.check", shard).await.is_err() {
-                return Some(Report::of(event(shard, Holders::Held)));
+                return Some(CommandResult::of(event(shard, HolderState::Held)));
             }
             let met = distributed.holders(shard, &check, Some(xid), &mut waited).await;
             let looked = Some((shard, met.freed, waited));
-            Some(Report { event: Some(event(shard, met.holders)), own: None, looked })
+            Some(CommandResult { event: Some(event(shard, met.holders)), own: None, looked })
         }));
     }
 
@@ -337,7 +339,7 @@ impl Drive {
                 None => Event::PrepareFailed(shard, BranchFate::Uncommitted),
                 Some(Err(_)) => Event::PrepareFailed(shard, BranchFate::Unknown),
                 Some(Ok(_)) if lost => Event::PrepareFailed(shard, BranchFate::Unknown),
-                Some(Ok(answer)) => prepared(shard, &answer, &refusal),
+                Some(Ok(answer)) => prepare_event(shard, &answer, &refusal),
             };
             (event, own)
         });
@@ -356,23 +358,23 @@ impl Drive {
                 None => Event::DecideFailed(DecideFailure::Uncommitted),
                 Some(Err(_)) => Event::DecideFailed(DecideFailure::Unknown),
                 Some(Ok(_)) if lost => Event::DecideFailed(DecideFailure::Unknown),
-                Some(Ok(answer)) => decided(&answer),
+                Some(Ok(answer)) => decide_event(&answer),
             };
             (event, own)
         });
     }
 
     /// Runs `work` on a participant's own connection, which is returned with the event.
-    fn on_own<F>(&mut self, shard: ShardId, work: impl FnOnce(Own) -> F)
+    fn on_own<F>(&mut self, shard: ShardId, work: impl FnOnce(OwnedTxnConnection) -> F)
     where
-        F: Future<Output = (Event, Own)> + Send + 'static,
+        F: Future<Output = (Event, OwnedTxnConnection)> + Send + 'static,
     {
-        let own = self.own.remove(&shard).unwrap_or(Own(None));
+        let own = self.own.remove(&shard).unwrap_or(OwnedTxnConnection(None));
         let (work, handle) = abortable(work(own));
         self.busy.insert(shard, handle);
         self.running.push(Box::pin(async move {
             let (event, own) = work.await.ok()?;
-            Some(Report { event: Some(event), own: Some((shard, own)), looked: None })
+            Some(CommandResult { event: Some(event), own: Some((shard, own)), looked: None })
         }));
     }
 
@@ -387,11 +389,11 @@ impl Drive {
             let rolled_back = own.run(&sql::roll_back()).await;
             let clean = matches!(rolled_back, Some(Ok(answer)) if answer.failed.is_none());
             // If the rollback fails, dropping the connection closes it.
-            clean.then(|| Report { event: None, own: Some((shard, own)), looked: None })
+            clean.then(|| CommandResult { event: None, own: Some((shard, own)), looked: None })
         }));
     }
 
-    fn aside<F>(&mut self, work: impl FnOnce(Arc<Distributed>, OwnedNames) -> F)
+    fn run_on_control<F>(&mut self, work: impl FnOnce(Arc<Distributed>, OwnedNames) -> F)
     where
         F: Future<Output = Event> + Send + 'static,
     {
@@ -401,7 +403,7 @@ impl Drive {
             branches: self.branches.clone(),
         };
         let work = work(self.distributed.clone(), names);
-        self.running.push(Box::pin(async move { Some(Report::of(work.await)) }));
+        self.running.push(Box::pin(async move { Some(CommandResult::of(work.await)) }));
     }
 
     fn alarm(&self, alarm: Alarm) {
@@ -418,22 +420,24 @@ impl Drive {
         }
     }
 
-    fn committed(&mut self) -> Committed {
+    fn committed(&mut self) -> CommittedTxn {
         let mut locks = std::mem::take(&mut self.locks);
         let mut with_locks = |shard| (shard, locks.remove(&shard).unwrap_or_default());
         let branches = self.branches.iter().map(|shard| with_locks(*shard)).collect();
-        Committed { xid: self.machine.xid(), anchor: self.anchor, branches }
+        CommittedTxn { xid: self.machine.xid(), anchor: self.anchor, branches }
     }
 
-    fn finish(mut self, ending: Ending) -> Committing {
+    fn finish(mut self, ending: CommitEnding) -> CommitResult {
         let xid = self.machine.xid();
         match ending {
-            Ending::Committed => {
+            CommitEnding::Committed => {
                 let committed = self.committed();
                 self.distributed.ledgers.committed(committed);
             }
-            Ending::Aborted | Ending::NeverPrepared => self.distributed.ledgers.aborted(xid),
-            Ending::HandedOver => {
+            CommitEnding::Aborted | CommitEnding::NeverPrepared => {
+                self.distributed.ledgers.aborted(xid)
+            }
+            CommitEnding::HandedOver => {
                 let (committed, catalog) = (self.committed(), self.catalog.clone());
                 self.distributed.hand_over(committed, self.anchor_thread, catalog);
             }
@@ -441,15 +445,15 @@ impl Drive {
         for busy in self.busy.values() {
             busy.abort();
         }
-        let connections = self.own.into_values().filter_map(Own::take);
+        let connections = self.own.into_values().filter_map(OwnedTxnConnection::take);
         let connections = connections.filter(|connection| connection.is_clean()).collect();
         let outcome = self.outcome.unwrap_or(Outcome::Unknown);
-        self.distributed.recovery.settler.telemetry.answered(&outcome);
-        Committing { outcome, refusal: self.refusal.get().cloned(), connections }
+        self.distributed.recovery.branch_resolver.telemetry.answered(&outcome);
+        CommitResult { outcome, refusal: self.refusal.get().cloned(), connections }
     }
 }
 
-/// An owned [`Names`] that can move into a task.
+/// An owned [`TxnParticipants`] that can move into a task.
 struct OwnedNames {
     xid: Xid,
     anchor: ShardId,
@@ -457,23 +461,29 @@ struct OwnedNames {
 }
 
 impl OwnedNames {
-    fn of(&self) -> Names<'_> {
-        Names { xid: self.xid, anchor: self.anchor, branches: &self.branches }
+    fn of(&self) -> TxnParticipants<'_> {
+        TxnParticipants { xid: self.xid, anchor: self.anchor, branches: &self.branches }
     }
 }
 
 /// Converts the response to a prepare packet to an event.
-fn prepared(shard: ShardId, answer: &PacketAnswer, refusal: &OnceLock<String>) -> Event {
+fn prepare_event(shard: ShardId, answer: &PacketResponse, refusal: &OnceLock<String>) -> Event {
     const DUPLICATE: u16 = crate::control::DUPLICATE;
     match &answer.failed {
         None => Event::Prepared(shard),
-        Some((Part::Lock | Part::Check, error))
+        Some((StatementRole::Lock | StatementRole::Check, error))
             if matches!(error.code, DUPLICATE | OUT_OF_RANGE) =>
         {
             Event::PrepareLocked(shard)
         }
-        Some((Part::Commit, _)) => Event::PrepareFailed(shard, BranchFate::Unknown),
-        Some((Part::Lock | Part::Decisive | Part::Plain | Part::Check, error)) => {
+        Some((StatementRole::Commit, _)) => Event::PrepareFailed(shard, BranchFate::Unknown),
+        Some((
+            StatementRole::Lock
+            | StatementRole::Decisive
+            | StatementRole::Plain
+            | StatementRole::Check,
+            error,
+        )) => {
             tracing::debug!(%shard, %error, "a shard refused to prepare");
             // Only the first error is kept.
             let _ = refusal.set(error.to_string());
@@ -483,12 +493,18 @@ fn prepared(shard: ShardId, answer: &PacketAnswer, refusal: &OnceLock<String>) -
 }
 
 /// Converts the response to a decide packet to an event.
-fn decided(answer: &PacketAnswer) -> Event {
+fn decide_event(answer: &PacketResponse) -> Event {
     match &answer.failed {
         None => Event::Decided,
-        Some((Part::Check, error)) if error.code == OUT_OF_RANGE => Event::DecideLocked,
-        Some((Part::Commit, _)) => Event::DecideFailed(DecideFailure::Unknown),
-        Some((Part::Lock | Part::Decisive | Part::Plain | Part::Check, error)) => {
+        Some((StatementRole::Check, error)) if error.code == OUT_OF_RANGE => Event::DecideLocked,
+        Some((StatementRole::Commit, _)) => Event::DecideFailed(DecideFailure::Unknown),
+        Some((
+            StatementRole::Lock
+            | StatementRole::Decisive
+            | StatementRole::Plain
+            | StatementRole::Check,
+            error,
+        )) => {
             tracing::debug!(%error, "the anchor refused the commit decision");
             Event::DecideFailed(DecideFailure::Uncommitted)
         }

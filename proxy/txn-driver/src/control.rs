@@ -1,10 +1,10 @@
 //! Control connections: the proxy's own, logged in with the configured account, for work that must
 //! run outside a client's transaction. A few idle ones are kept per shard.
 
-use crate::{fault::Fault, lock_waits::Looks};
+use crate::{fault::Fault, lock_waits::LockWaitSamples};
 use parking_lot::Mutex;
 use shardline_backend::{
-    BackendConnection, BackendError, PacketAnswer, PoolSet, TextLimits, TextResult,
+    BackendConnection, BackendError, PacketResponse, PoolSet, TextLimits, TextResult,
 };
 use shardline_base::chain;
 use shardline_model::{id::ShardId, server_collation::WeightSource};
@@ -18,7 +18,7 @@ const CONNECTIONS_MAX: usize = 32;
 /// Maximum idle control connections per shard.
 const IDLE_MAX: usize = 8;
 /// Timeout for getting a connection, and for one statement or packet.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(4);
+pub(crate) const CONTROL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Result limits for control queries.
 const LIMITS: TextLimits = TextLimits { rows_max: 100_000, bytes_max: 64 << 20 };
 
@@ -57,14 +57,14 @@ impl From<Fault> for ControlError {
 #[derive(Debug)]
 pub struct Control {
     pub(super) pools: Arc<PoolSet>,
-    shards: Mutex<HashMap<ShardId, Arc<Lane>>>,
+    shards: Mutex<HashMap<ShardId, Arc<ControlPool>>>,
     /// The most recently observed lock waits.
-    pub(super) looks: Looks,
+    pub(super) looks: LockWaitSamples,
 }
 
 /// The control connections of one shard.
 #[derive(Debug)]
-struct Lane {
+struct ControlPool {
     /// Idle connections, each with its server's address.
     idle: Mutex<Vec<(String, BackendConnection)>>,
     places: Arc<Semaphore>,
@@ -83,14 +83,14 @@ enum Freshness {
 pub struct ControlConnection {
     connection: BackendConnection,
     address: String,
-    lane: Arc<Lane>,
+    lane: Arc<ControlPool>,
     _place: OwnedSemaphorePermit,
 }
 
 impl Control {
     /// Opens no connection until one is needed.
     pub fn new(pools: Arc<PoolSet>) -> Self {
-        Control { pools, shards: Mutex::default(), looks: Looks::default() }
+        Control { pools, shards: Mutex::default(), looks: LockWaitSamples::default() }
     }
 
     /// Returns a connection to a shard's primary, in autocommit mode and READ COMMITTED.
@@ -108,7 +108,7 @@ impl Control {
         shard: ShardId,
         freshness: Freshness,
     ) -> Result<ControlConnection, ControlError> {
-        match tokio::time::timeout(PATIENCE, self.open(shard, freshness)).await {
+        match tokio::time::timeout(CONTROL_TIMEOUT, self.open(shard, freshness)).await {
             Ok(opened) => opened,
             Err(_) => {
                 Err(ControlError::Unreachable(format!("timed out connecting to shard {shard}")))
@@ -137,10 +137,10 @@ impl Control {
         Ok(ControlConnection { connection, address, lane, _place: place })
     }
 
-    fn lane(&self, shard: ShardId) -> Arc<Lane> {
+    fn lane(&self, shard: ShardId) -> Arc<ControlPool> {
         let lane = || {
             let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-            Arc::new(Lane { idle: Mutex::default(), places })
+            Arc::new(ControlPool { idle: Mutex::default(), places })
         };
         self.shards.lock().entry(shard).or_insert_with(lane).clone()
     }
@@ -154,7 +154,11 @@ impl Control {
     }
 
     /// Runs one packet on a control connection.
-    pub async fn run(&self, shard: ShardId, packet: &Packet) -> Result<PacketAnswer, ControlError> {
+    pub async fn run(
+        &self,
+        shard: ShardId,
+        packet: &Packet,
+    ) -> Result<PacketResponse, ControlError> {
         let mut connection = self.connection(shard).await?;
         let answer = connection.run(packet).await;
         connection.release();
@@ -172,7 +176,7 @@ impl Control {
     }
 }
 
-impl Lane {
+impl ControlPool {
     /// Takes an idle connection to `address`, and closes any to the shard's former servers.
     fn take(&self, address: &str, freshness: Freshness) -> Option<BackendConnection> {
         let mut idle = self.idle.lock();
@@ -188,14 +192,14 @@ impl ControlConnection {
     /// Runs one statement and returns its rows, if any.
     pub async fn query(&mut self, sql: &str) -> Result<TextResult, ControlError> {
         let rows = self.connection.query_rows(sql.as_bytes(), LIMITS);
-        let rows = tokio::time::timeout(PATIENCE, rows).await;
+        let rows = tokio::time::timeout(CONTROL_TIMEOUT, rows).await;
         self.done(rows)
     }
 
     /// Runs one packet.
-    pub async fn run(&mut self, packet: &Packet) -> Result<PacketAnswer, ControlError> {
+    pub async fn run(&mut self, packet: &Packet) -> Result<PacketResponse, ControlError> {
         let answer = self.connection.run_packet(packet, LIMITS);
-        let answer = tokio::time::timeout(PATIENCE, answer).await;
+        let answer = tokio::time::timeout(CONTROL_TIMEOUT, answer).await;
         self.done(answer)
     }
 
@@ -224,7 +228,7 @@ impl ControlConnection {
             Ok(Err(error)) => Err(ControlError::Lost(chain(&error))),
             Err(_) => {
                 self.connection.poison();
-                Err(ControlError::Lost(format!("no response within {PATIENCE:?}")))
+                Err(ControlError::Lost(format!("no response within {CONTROL_TIMEOUT:?}")))
             }
         }
     }

@@ -12,49 +12,49 @@ pub(crate) mod board;
 pub mod watch;
 
 use crate::{
-    lock_waits::Local,
-    open::{Place, Places},
+    lock_waits::InnodbTxn,
+    open::{BackendThread, BackendThreads},
 };
 use shardline_model::id::{Incarnation, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A cluster-wide transaction id; each proxy numbers its own transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Name {
+pub(crate) struct ProxyTxnId {
     pub incarnation: Incarnation,
     pub number: u64,
 }
 
 /// A multi-shard transaction whose statement has been waiting for a long time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Waiting {
-    pub name: Name,
+pub(crate) struct WaitingTxn {
+    pub name: ProxyTxnId,
     /// Distinguishes the running statement from the transaction's other statements.
     pub wait: u64,
     /// The start time in microseconds, on a clock that all compared transactions share.
     pub(crate) begun_us: i64,
     /// The transaction's backend connections.
-    pub places: Places,
+    pub places: BackendThreads,
 }
 
 /// A wait-for edge: on `shard`, `waiter` waits for a lock that `blocker` holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Edge {
     pub shard: ShardId,
-    pub(crate) waiter: Local,
-    pub(crate) blocker: Local,
+    pub(crate) waiter: InnodbTxn,
+    pub(crate) blocker: InnodbTxn,
 }
 
 /// A transaction to roll back, provided that the statement `wait` is still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Victim {
-    pub name: Name,
+    pub name: ProxyTxnId,
     pub wait: u64,
 }
 
 /// Returns the shards used by two or more of `waiting`; a cross-shard cycle spans only these.
-pub(crate) fn shards_to_ask(waiting: &[Waiting]) -> BTreeSet<ShardId> {
-    let mut seen: BTreeMap<ShardId, BTreeSet<Name>> = BTreeMap::new();
+pub(crate) fn shards_to_ask(waiting: &[WaitingTxn]) -> BTreeSet<ShardId> {
+    let mut seen: BTreeMap<ShardId, BTreeSet<ProxyTxnId>> = BTreeMap::new();
     for transaction in waiting {
         for place in &transaction.places {
             seen.entry(place.shard).or_default().insert(transaction.name);
@@ -67,7 +67,7 @@ pub(crate) fn shards_to_ask(waiting: &[Waiting]) -> BTreeSet<ShardId> {
 #[derive(Debug, Default)]
 pub(crate) struct Detector {
     edges: BTreeSet<Edge>,
-    waits: BTreeMap<Name, u64>,
+    waits: BTreeMap<ProxyTxnId, u64>,
 }
 
 impl Detector {
@@ -78,7 +78,7 @@ impl Detector {
 
     /// Returns the youngest transaction of each cycle that the previous sample also had. On equal
     /// ages the larger name is younger, so that all proxies choose the same victim.
-    pub(crate) fn look(&mut self, waiting: &[Waiting], edges: &[Edge]) -> Vec<Victim> {
+    pub(crate) fn look(&mut self, waiting: &[WaitingTxn], edges: &[Edge]) -> Vec<Victim> {
         let mut victims = Vec::new();
         let mut graph = Graph::new(waiting, edges);
         for at in 0..waiting.len() {
@@ -87,11 +87,11 @@ impl Detector {
                 graph.removed.insert(Node::Transaction(youngest));
                 let was_there = cycle.edges.iter().all(|edge| self.edges.contains(edge))
                     && cycle.transactions().all(|one| {
-                        let Waiting { name, wait, .. } = &waiting[one];
+                        let WaitingTxn { name, wait, .. } = &waiting[one];
                         self.waits.get(name) == Some(wait)
                     });
                 if was_there {
-                    let Waiting { name, wait, .. } = waiting[youngest];
+                    let WaitingTxn { name, wait, .. } = waiting[youngest];
                     victims.push(Victim { name, wait });
                 }
             }
@@ -107,7 +107,7 @@ enum Node {
     /// A multi-shard transaction, by its index in `waiting`.
     Transaction(usize),
     /// Any other connection.
-    Other(Place),
+    Other(BackendThread),
 }
 
 struct Graph {
@@ -121,9 +121,9 @@ struct Cycle {
 }
 
 impl Graph {
-    fn new(waiting: &[Waiting], edges: &[Edge]) -> Self {
+    fn new(waiting: &[WaitingTxn], edges: &[Edge]) -> Self {
         // If two transactions list a connection, one of the entries is stale; trust neither.
-        let mut owners: BTreeMap<Place, Option<usize>> = BTreeMap::new();
+        let mut owners: BTreeMap<BackendThread, Option<usize>> = BTreeMap::new();
         for (at, transaction) in waiting.iter().enumerate() {
             for place in &transaction.places {
                 let owner = owners.entry(*place).or_insert(Some(at));
@@ -132,8 +132,8 @@ impl Graph {
                 }
             }
         }
-        let node = |shard, local: Local| {
-            let place = Place { shard, thread: local.thread };
+        let node = |shard, local: InnodbTxn| {
+            let place = BackendThread { shard, thread: local.thread };
             match owners.get(&place) {
                 Some(Some(at)) => Node::Transaction(*at),
                 Some(None) | None => Node::Other(place),
@@ -195,7 +195,7 @@ impl Cycle {
     }
 
     /// Returns the youngest transaction; `None` if the cycle lies on one shard.
-    fn youngest(&self, waiting: &[Waiting]) -> Option<usize> {
+    fn youngest(&self, waiting: &[WaitingTxn]) -> Option<usize> {
         let shards: BTreeSet<_> = self.edges.iter().map(|edge| edge.shard).collect();
         if shards.len() < 2 {
             return None;
@@ -210,26 +210,27 @@ mod tests {
 
     /// Transaction `number` of proxy `number % 2`, begun at `number`; threads: 100 * shard +
     /// number.
-    fn waiting(number: u64, shards: &[u32]) -> Waiting {
+    fn waiting(number: u64, shards: &[u32]) -> WaitingTxn {
         let thread = |shard: u32| 100 * shard + u32::try_from(number).unwrap();
-        Waiting {
-            name: Name { incarnation: Incarnation(number % 2), number },
+        WaitingTxn {
+            name: ProxyTxnId { incarnation: Incarnation(number % 2), number },
             wait: 5,
             begun_us: i64::try_from(number).unwrap(),
             places: shards
                 .iter()
-                .map(|shard| Place { shard: ShardId(*shard), thread: thread(*shard) })
+                .map(|shard| BackendThread { shard: ShardId(*shard), thread: thread(*shard) })
                 .collect(),
         }
     }
 
     /// On `shard`, `waiter` waits for `blocker`; each is a transaction or another connection.
     fn edge(shard: u32, waiter: u32, blocker: u32) -> Edge {
-        let local = |number| Local { thread: 100 * shard + number, transaction: u64::from(number) };
+        let local =
+            |number| InnodbTxn { thread: 100 * shard + number, transaction: u64::from(number) };
         Edge { shard: ShardId(shard), waiter: local(waiter), blocker: local(blocker) }
     }
 
-    fn victims(waiting: &[Waiting], edges: &[Edge]) -> Vec<u64> {
+    fn victims(waiting: &[WaitingTxn], edges: &[Edge]) -> Vec<u64> {
         let mut detector = Detector::default();
         assert!(detector.look(waiting, edges).is_empty(), "one look proves nothing");
         detector.look(waiting, edges).iter().map(|victim| victim.name.number).collect()

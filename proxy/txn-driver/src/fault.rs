@@ -34,6 +34,6 @@ pub async fn point(name: &'static str, shard: ShardId) -> Result<(), Fault> {
     use shardline_base::FaultPlan;
     use std::sync::LazyLock;
     static PLAN: LazyLock<FaultPlan> =
-        LazyLock::new(|| FaultPlan::of_environment("SHARDLINE_FAULTS"));
+        LazyLock::new(|| FaultPlan::from_environment("SHARDLINE_FAULTS"));
     if PLAN.arrive(name, shard.0).await { Ok(()) } else { Err(Fault::At(name)) }
 }

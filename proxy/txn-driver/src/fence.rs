@@ -16,7 +16,7 @@ use shardline_txn::{
     fencing::{self, Fencing},
     rules::Rules,
     sql,
-    sweep::{self, Sweep, Swept},
+    sweep::{self, Sweep, SweepResult},
 };
 use std::{
     collections::{BTreeSet, HashMap},
@@ -147,7 +147,7 @@ impl Distributed {
         shard: ShardId,
         of: Incarnation,
         logging_in: &LoggingIn,
-    ) -> Result<Found, ControlError> {
+    ) -> Result<IncarnationConnections, ControlError> {
         let user = account_name(of);
         let sql = format!(
             "SELECT id, user, COALESCE(state, '') FROM information_schema.processlist \
@@ -162,7 +162,7 @@ impl Distributed {
         // Killing a semi-sync waiter would expose data that a failover can lose.
         let to_kill = own().filter(|one| !one.state.contains(WAITING_FOR_REPLICA));
         let left = own().count() + first.len();
-        Ok(Found {
+        Ok(IncarnationConnections {
             to_kill: to_kill.map(|one| one.id).collect(),
             left: u32::try_from(left).unwrap_or(u32::MAX),
         })
@@ -187,8 +187,8 @@ impl Distributed {
                     }
                 }
                 sweep::Command::Sweep { shard, .. } => self.sweep_shard(shard, incarnation).await,
-                sweep::Command::Finish(Swept::NotYet) => return false,
-                sweep::Command::Finish(Swept::Clean) => {
+                sweep::Command::Finish(SweepResult::NotYet) => return false,
+                sweep::Command::Finish(SweepResult::Clean) => {
                     return self.drop_accounts(&shards, incarnation).await;
                 }
             };
@@ -237,7 +237,7 @@ enum Step {
 }
 
 /// An incarnation's connections on one shard.
-struct Found {
+struct IncarnationConnections {
     to_kill: Vec<u64>,
     left: u32,
 }

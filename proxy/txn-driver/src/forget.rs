@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use shardline_base::Shutdown;
 use shardline_model::id::{Incarnation, ShardId};
 use shardline_txn::{
-    forget::{Command, Committed, Event, Ledger},
+    forget::{Command, CommittedTxn, Event, Ledger},
     outcome::Decision,
     rules::Rules,
     sql::{self, Packet},
@@ -26,15 +26,15 @@ use tokio::{sync::Notify, task::JoinSet};
 const REMEMBERED_MAX: usize = 65_536;
 
 /// The current incarnation's ledger and its pending commands.
-pub struct Ledgers {
+pub struct LedgerDriver {
     control: Arc<Control>,
-    state: Mutex<State>,
-    remembered: Mutex<Remembered>,
+    state: Mutex<LedgerDriverState>,
+    remembered: Mutex<RecentCommits>,
     wanted: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct LedgerDriverState {
     ledger: Option<(Incarnation, Ledger)>,
     /// Packets to send. At most one batch is in flight, so there is at most one per shard.
     packets: Vec<(Incarnation, Forget)>,
@@ -49,15 +49,15 @@ enum Forget {
 }
 
 #[derive(Default)]
-struct Remembered {
+struct RecentCommits {
     known: HashSet<Xid>,
     order: VecDeque<Xid>,
 }
 
-impl Ledgers {
+impl LedgerDriver {
     /// Starts without an incarnation, so no commit can begin yet.
     pub fn new(control: Arc<Control>) -> Self {
-        Ledgers {
+        LedgerDriver {
             control,
             state: Mutex::default(),
             remembered: Mutex::default(),
@@ -71,9 +71,9 @@ impl Ledgers {
         if state.ledger.as_ref().map(|(current, _)| *current) == incarnation {
             return;
         }
-        *state = State {
+        *state = LedgerDriverState {
             ledger: incarnation.map(|new| (new, Ledger::new(new, Rules::default()))),
-            ..State::default()
+            ..LedgerDriverState::default()
         };
     }
 
@@ -83,13 +83,13 @@ impl Ledgers {
     }
 
     /// Allocates the xid of a new commit; `None` if there is no incarnation or too many commits are
-    /// in doubt. End it with [`Ledgers::committed`] or [`Ledgers::aborted`].
+    /// in doubt. End it with [`LedgerDriver::committed`] or [`LedgerDriver::aborted`].
     pub fn begin(&self) -> Option<Xid> {
         self.state.lock().ledger.as_mut()?.1.begin()
     }
 
     /// Records that a transaction's `gtx` row says COMMITTED.
-    pub fn committed(&self, committed: Committed) {
+    pub fn committed(&self, committed: CommittedTxn) {
         let xid = committed.xid;
         self.remembered.lock().add(xid);
         self.step(xid.incarnation, Event::Committed(committed));
@@ -202,12 +202,12 @@ impl Ledgers {
         packet: &Packet,
     ) -> Result<(), ControlError> {
         fault::point(name, shard).await?;
-        run_whole(&self.control, shard, packet).await
+        run_atomically(&self.control, shard, packet).await
     }
 }
 
 /// Runs a packet that forms one local transaction, atomically.
-pub(super) async fn run_whole(
+pub(super) async fn run_atomically(
     control: &Control,
     shard: ShardId,
     packet: &Packet,
@@ -224,7 +224,7 @@ pub(super) async fn run_whole(
     }
 }
 
-impl Remembered {
+impl RecentCommits {
     fn add(&mut self, xid: Xid) {
         if !self.known.insert(xid) {
             return;
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn only_so_many_are_remembered() {
-        let mut remembered = Remembered::default();
+        let mut remembered = RecentCommits::default();
         let xid = |counter| Xid { incarnation: Incarnation(1), counter };
         for counter in 0..=REMEMBERED_MAX as u64 {
             remembered.add(xid(counter));

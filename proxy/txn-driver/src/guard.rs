@@ -12,7 +12,7 @@ use shardline_model::{
     id::{Epoch, Incarnation, ProxyId},
 };
 use shardline_txn::{
-    guard::{Holder, Lagging, Next, Observation, WANT_PATIENCE, next},
+    guard::{GUARD_WAIT_TIMEOUT, GuardObservation, GuardStep, Lagging, LeaseHolder, next},
     rules::Rules,
     sql,
 };
@@ -26,26 +26,26 @@ use std::{
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A human-readable reason why a guard cannot advance.
-type Hindrance = String;
+type BlockReason = String;
 
 /// The guards that this proxy is raising. Per database, one waiting session does the work and the
 /// others observe the result.
 #[derive(Debug, Default)]
-pub(crate) struct Raising(Mutex<HashMap<String, Arc<Lane>>>);
+pub(crate) struct GuardRaises(Mutex<HashMap<String, Arc<GuardRaiseState>>>);
 
 #[derive(Debug, Default)]
-struct Lane {
+struct GuardRaiseState {
     turn: tokio::sync::Mutex<()>,
-    hindrance: Mutex<Hindrance>,
+    hindrance: Mutex<BlockReason>,
 }
 
-impl Raising {
+impl GuardRaises {
     /// Returns a database's entry, which exists only while a session waits for its guard.
-    fn lane(&self, database: &str) -> Arc<Lane> {
+    fn lane(&self, database: &str) -> Arc<GuardRaiseState> {
         self.0.lock().entry(database.to_owned()).or_default().clone()
     }
 
-    fn leave(&self, database: &str, lane: Arc<Lane>) {
+    fn leave(&self, database: &str, lane: Arc<GuardRaiseState>) {
         let mut lanes = self.0.lock();
         drop(lane);
         if lanes.get(database).is_some_and(|lane| Arc::strong_count(lane) == 1) {
@@ -62,9 +62,9 @@ impl Distributed {
     /// older one is in use, so the caller would wait for itself. Cancel-safe.
     ///
     /// # Errors
-    /// 1213, naming the blocker, at the deadline, which is capped at [`WANT_PATIENCE`] from now.
+    /// 1213, naming the blocker, at the deadline, which is capped at [`GUARD_WAIT_TIMEOUT`] from now.
     pub async fn raise(&self, databases: &[&str], deadline: Instant) -> Result<(), TxnError> {
-        let deadline = deadline.min(Instant::now() + WANT_PATIENCE);
+        let deadline = deadline.min(Instant::now() + GUARD_WAIT_TIMEOUT);
         for database in databases {
             if self.meta.catalog().guard(database).allows_distributed() {
                 continue;
@@ -84,15 +84,15 @@ impl Distributed {
     }
 
     /// Advances a guard until it is on. Returns false if the database does not exist.
-    async fn raise_one(&self, database: &str, lane: &Lane) -> bool {
+    async fn raise_one(&self, database: &str, lane: &GuardRaiseState) -> bool {
         let _turn = lane.turn.lock().await;
         loop {
             match self.move_guard(database, true, false).await {
-                Ok(Next::Stay) => return true,
-                Ok(Next::Change(_) | Next::Count) => {}
-                Ok(Next::Wait(_)) => tokio::time::sleep(PAUSE).await,
-                Err(Stuck::NoDatabase) => return false,
-                Err(Stuck::Hindered(hindrance)) => {
+                Ok(GuardStep::Stay) => return true,
+                Ok(GuardStep::Change(_) | GuardStep::Count) => {}
+                Ok(GuardStep::Wait(_)) => tokio::time::sleep(PAUSE).await,
+                Err(GuardBlocked::NoDatabase) => return false,
+                Err(GuardBlocked::Hindered(hindrance)) => {
                     *lane.hindrance.lock() = hindrance;
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -106,11 +106,11 @@ impl Distributed {
         database: &str,
         wanted: bool,
         idle: bool,
-    ) -> Result<Next, Stuck> {
-        // The guard must be read before the leases; see [`Observation`].
+    ) -> Result<GuardStep, GuardBlocked> {
+        // The guard must be read before the leases; see [`GuardObservation`].
         let guard = self.meta.catalog().guards.get(database).copied();
         let leases = self.leases(guard).await?;
-        let mut seen = Observation {
+        let mut seen = GuardObservation {
             guard,
             holders: &leases.holders,
             unfenced: leases.unfenced,
@@ -120,33 +120,35 @@ impl Distributed {
         };
         let rules = Rules::default();
         let mut step = next(&seen, rules);
-        if step == Next::Count {
+        if step == GuardStep::Count {
             seen.left = Some(self.count_left().await?);
             step = next(&seen, rules);
         }
         match step {
-            Next::Change(to) => self.change_guard(database, guard, to).await?,
-            Next::Wait(lagging) => {
+            GuardStep::Change(to) => self.change_guard(database, guard, to).await?,
+            GuardStep::Wait(lagging) => {
                 let since = guard.map(|guard| guard.since).unwrap_or_default();
-                return Err(Stuck::Hindered(leases.name(lagging, since)));
+                return Err(GuardBlocked::Hindered(leases.name(lagging, since)));
             }
-            Next::Stay | Next::Count => {}
+            GuardStep::Stay | GuardStep::Count => {}
         }
         Ok(step)
     }
 
     /// Fetches the leases if the next transition depends on them.
-    async fn leases(&self, guard: Option<Guard>) -> Result<Leases, Stuck> {
+    async fn leases(&self, guard: Option<Guard>) -> Result<Leases, GuardBlocked> {
         let Some(guard) = guard else { return Ok(Leases::default()) };
         match guard.state {
             GuardState::Off | GuardState::On => return Ok(Leases::default()),
             GuardState::Raising | GuardState::Lowering => {}
         }
         let status = self.meta.cluster_status().await;
-        let status = status.map_err(|error| Stuck::Hindered(error.to_string()))?;
+        let status = status.map_err(|error| GuardBlocked::Hindered(error.to_string()))?;
         // An unconfirmed status may lack a lease that was granted after the guard changed.
         if !status.confirmed || status.epoch < guard.since {
-            return Err(Stuck::Hindered("the metadata service has no confirmed leader".into()));
+            return Err(GuardBlocked::Hindered(
+                "the metadata service has no confirmed leader".into(),
+            ));
         }
         Ok(Leases::of(status))
     }
@@ -156,7 +158,7 @@ impl Distributed {
         database: &str,
         from: Option<Guard>,
         to: GuardState,
-    ) -> Result<(), Stuck> {
+    ) -> Result<(), GuardBlocked> {
         let mut epochs = self.meta.subscribe();
         let change = Change::SetGuard { database: database.to_owned(), from, to };
         match self.meta.propose(change).await {
@@ -170,19 +172,21 @@ impl Distributed {
                 Ok(())
             }
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Unknown => {
-                Err(Stuck::NoDatabase)
+                Err(GuardBlocked::NoDatabase)
             }
-            Err(error) => Err(Stuck::Hindered(error.to_string())),
+            Err(error) => Err(GuardBlocked::Hindered(error.to_string())),
         }
     }
 
     /// Counts the lock rows and prepared branches on all shards.
-    async fn count_left(&self) -> Result<u64, Stuck> {
+    async fn count_left(&self) -> Result<u64, GuardBlocked> {
         let mut left = 0_u64;
         for shard in self.meta.catalog().shard_ids() {
             let counted = self.count(shard, &sql::count_left()).await;
             left = left.saturating_add(counted.map_err(|error| {
-                Stuck::Hindered(format!("cannot count the lock rows on shard {shard}: {error}"))
+                GuardBlocked::Hindered(format!(
+                    "cannot count the lock rows on shard {shard}: {error}"
+                ))
             })?);
         }
         Ok(left)
@@ -191,17 +195,17 @@ impl Distributed {
 
 /// Why a guard cannot advance.
 #[derive(Debug)]
-pub(super) enum Stuck {
+pub(super) enum GuardBlocked {
     /// The database is not in the catalog.
     NoDatabase,
     /// The transition is blocked for this reason.
-    Hindered(Hindrance),
+    Hindered(BlockReason),
 }
 
 /// The parts of the cluster status that the next transition depends on.
 #[derive(Default)]
 pub(super) struct Leases {
-    pub(super) holders: Vec<Holder>,
+    pub(super) holders: Vec<LeaseHolder>,
     pub(super) unfenced: Option<Incarnation>,
     addresses: HashMap<ProxyId, String>,
 }
@@ -222,14 +226,14 @@ impl Leases {
         let holders = status
             .leases
             .iter()
-            .map(|lease| Holder { proxy: lease.proxy, acknowledged: epoch(lease) });
+            .map(|lease| LeaseHolder { proxy: lease.proxy, acknowledged: epoch(lease) });
         let holders = holders.collect();
         let addresses = status.leases.into_iter();
         let addresses = addresses.map(|lease| (lease.proxy, lease.registration.address));
         Leases { holders, unfenced, addresses: addresses.collect() }
     }
 
-    pub(super) fn name(&self, lagging: Lagging, since: Epoch) -> Hindrance {
+    pub(super) fn name(&self, lagging: Lagging, since: Epoch) -> BlockReason {
         match lagging {
             Lagging::Proxy(proxy) => {
                 let address = self.addresses.get(&proxy).map(String::as_str).unwrap_or_default();

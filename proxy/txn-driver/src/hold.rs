@@ -5,7 +5,7 @@
 use crate::Distributed;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
-use shardline_txn::barrier::{Held, held};
+use shardline_txn::barrier::{BlockedAction, blocked_action};
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
     time::{Duration, Instant},
@@ -19,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A catalog entry that blocks statements.
 #[derive(Debug)]
-pub struct Standing {
+pub struct CatalogBlock {
     /// The epoch that created the entry, which identifies it uniquely.
     pub since: Epoch,
     /// The catalog change that releases the entry.
@@ -27,9 +27,9 @@ pub struct Standing {
 }
 
 /// Returns the commit barrier, if one is up.
-pub fn barrier(catalog: &Catalog) -> Option<Standing> {
+pub fn barrier(catalog: &Catalog) -> Option<CatalogBlock> {
     let since = catalog.barrier?.since;
-    Some(Standing { since, release: Change::EndBarrier { since } })
+    Some(CatalogBlock { since, release: Change::EndBarrier { since } })
 }
 
 /// Why a wait failed.
@@ -43,24 +43,24 @@ pub enum HeldTooLong {
 
 /// The statements that the catalog blocks.
 #[derive(Debug, Default)]
-pub(crate) struct Holds {
+pub(crate) struct BlockedStatements {
     waiting: AtomicUsize,
     /// Held by the one waiter that releases the block; the others observe the result.
     releasing: tokio::sync::Mutex<()>,
 }
 
 /// Counts a statement as waiting, until dropped.
-struct Place<'a>(&'a AtomicUsize);
+struct BlockedStatementGuard<'a>(&'a AtomicUsize);
 
-impl Holds {
-    fn enter(&self) -> Option<Place<'_>> {
+impl BlockedStatements {
+    fn enter(&self) -> Option<BlockedStatementGuard<'_>> {
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);
-        let place = Place(&self.waiting);
+        let place = BlockedStatementGuard(&self.waiting);
         (before < HELD_AT_ONCE).then_some(place)
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for BlockedStatementGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -71,7 +71,7 @@ impl Distributed {
     /// The caller should not hold a catalog meanwhile. Cancel-safe.
     pub async fn wait_while(
         &self,
-        standing: impl Fn(&Catalog) -> Option<Standing>,
+        standing: impl Fn(&Catalog) -> Option<CatalogBlock>,
     ) -> Result<(), HeldTooLong> {
         let mut epochs = self.meta.subscribe();
         let Some(_place) = self.holds.enter() else { return Err(HeldTooLong::TooMany) };
@@ -83,10 +83,10 @@ impl Distributed {
             if behind.0 != now_standing.since {
                 behind = (now_standing.since, Instant::now());
             }
-            let pause = match held(behind.1.elapsed(), begun.elapsed()) {
-                Held::Wait(pause) => pause,
-                Held::GiveUp => return Err(HeldTooLong::Still),
-                Held::Release => {
+            let pause = match blocked_action(behind.1.elapsed(), begun.elapsed()) {
+                BlockedAction::Wait(pause) => pause,
+                BlockedAction::GiveUp => return Err(HeldTooLong::Still),
+                BlockedAction::Release => {
                     self.release(now_standing).await;
                     RETRY_PAUSE
                 }
@@ -97,7 +97,7 @@ impl Distributed {
     }
 
     /// Releases a block, unless another waiter is already doing so.
-    async fn release(&self, standing: Standing) {
+    async fn release(&self, standing: CatalogBlock) {
         let Ok(_turn) = self.holds.releasing.try_lock() else { return };
         let released = self.meta.propose(standing.release);
         match tokio::time::timeout(RELEASE_LIMIT, released).await {

@@ -4,7 +4,7 @@
 use crate::{Distributed, anchor::holder_of};
 use shardline_model::id::ShardId;
 use shardline_txn::{
-    commit::Holders,
+    commit::HolderState,
     lock_key::LockCheck,
     outcome::Decision,
     sql::{self, HOLDERS_MAX},
@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 
 /// The holders of the conflicting locks on a shard.
 #[derive(Debug)]
-pub struct Met {
+pub struct LockConflicts {
     /// Whether any of the locks is still held.
-    pub holders: Holders,
+    pub holders: HolderState,
     /// The holders that have committed; a prepare takes over their locks.
     pub(crate) freed: Vec<Xid>,
 }
@@ -24,9 +24,9 @@ pub struct Met {
 /// The holders that a writer, which already has its row locks, waits for: those found by its first
 /// check. A later holder did not write the same rows, since writes precede their lock rows.
 #[derive(Debug, Default)]
-pub struct Waited(Option<BTreeSet<Xid>>);
+pub struct AwaitedHolders(Option<BTreeSet<Xid>>);
 
-impl Waited {
+impl AwaitedHolders {
     fn counts(&self, xid: Xid) -> bool {
         self.0.as_ref().is_none_or(|waited| waited.contains(&xid))
     }
@@ -40,10 +40,10 @@ impl Distributed {
         shard: ShardId,
         check: &LockCheck,
         own: Option<Xid>,
-        waited: &mut Waited,
-    ) -> Met {
-        let mut met = Met { holders: Holders::Held, freed: Vec::new() };
-        let rows = match self.control.query(shard, &sql::check_from_aside(check)).await {
+        waited: &mut AwaitedHolders,
+    ) -> LockConflicts {
+        let mut met = LockConflicts { holders: HolderState::Held, freed: Vec::new() };
+        let rows = match self.control.query(shard, &sql::find_lock_holders(check)).await {
             Ok(result) => result.rows,
             Err(error) => {
                 tracing::debug!(%shard, %error, "cannot check for conflicting locks");
@@ -74,7 +74,7 @@ impl Distributed {
             met.freed.push(xid);
         }
         if left.is_empty() {
-            met.holders = Holders::Free;
+            met.holders = HolderState::Free;
         }
         waited.0 = Some(left);
         met

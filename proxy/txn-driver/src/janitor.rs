@@ -40,7 +40,7 @@ pub async fn run(
         tasks: Tasks::new("janitor", &stop),
         busy: Arc::default(),
         attempts: BTreeMap::new(),
-        idleness: Idleness::default(),
+        idleness: IdleTracker::default(),
         gauges: ClusterGauges::default(),
     };
     while stop.or(tokio::time::sleep(PERIOD)).await.is_some() {
@@ -52,7 +52,7 @@ pub async fn run(
         let acts = status.leases.iter().map(|lease| lease.proxy).min() == Some(own);
         distributed.acts.store(acts, Ordering::Relaxed);
         if !acts {
-            janitor.idleness = Idleness::default();
+            janitor.idleness = IdleTracker::default();
             janitor.attempts.clear();
             continue;
         }
@@ -71,13 +71,13 @@ struct Janitor {
     busy: Arc<Mutex<BTreeSet<Incarnation>>>,
     /// Each incarnation's last attempt and attempt count. The least recently tried goes first.
     attempts: BTreeMap<Incarnation, (Instant, u32)>,
-    idleness: Idleness,
+    idleness: IdleTracker,
     gauges: ClusterGauges,
 }
 
 /// The cleanup that an incarnation needs.
 #[derive(Clone, Copy)]
-enum Work {
+enum JanitorTask {
     Fence,
     Sweep { fenced_for: Duration },
 }
@@ -131,10 +131,10 @@ impl Janitor {
             let (distributed, busy) = (self.distributed.clone(), self.busy.clone());
             let name = format!("janitor of {incarnation}");
             self.tasks.spawn(name, Policy::Isolated, async move {
-                let _busy = Busy { busy, incarnation };
+                let _busy = BusyIncarnationGuard { busy, incarnation };
                 match work {
-                    Work::Fence => fence(&distributed, incarnation, tried).await,
-                    Work::Sweep { fenced_for } => {
+                    JanitorTask::Fence => fence(&distributed, incarnation, tried).await,
+                    JanitorTask::Sweep { fenced_for } => {
                         sweep(&distributed, incarnation, fenced_for).await;
                     }
                 }
@@ -142,13 +142,13 @@ impl Janitor {
         }
     }
 
-    fn is_due(&self, incarnation: Incarnation, work: Work, now: Instant) -> bool {
+    fn is_due(&self, incarnation: Incarnation, work: JanitorTask, now: Instant) -> bool {
         if self.busy.lock().contains(&incarnation) {
             return false;
         }
         let pause = match work {
-            Work::Fence => Duration::ZERO,
-            Work::Sweep { .. } => SWEEP_PAUSE,
+            JanitorTask::Fence => Duration::ZERO,
+            JanitorTask::Sweep { .. } => SWEEP_PAUSE,
         };
         self.attempts.get(&incarnation).is_none_or(|(at, _)| now >= *at + pause)
     }
@@ -182,24 +182,24 @@ impl Janitor {
 }
 
 /// Returns the cleanup that an incarnation in this state needs, if any.
-fn work(state: IncarnationState, now_unix_s: u64) -> Option<Work> {
+fn work(state: IncarnationState, now_unix_s: u64) -> Option<JanitorTask> {
     match state {
         IncarnationState::Live(_) => None,
-        IncarnationState::Ended => Some(Work::Fence),
+        IncarnationState::Ended => Some(JanitorTask::Fence),
         IncarnationState::Fenced { at_unix_s } => {
             let fenced_for = Duration::from_secs(now_unix_s.saturating_sub(at_unix_s));
-            (fenced_for >= OUTCOMES_KEPT).then_some(Work::Sweep { fenced_for })
+            (fenced_for >= OUTCOMES_KEPT).then_some(JanitorTask::Sweep { fenced_for })
         }
     }
 }
 
 /// Removes an incarnation from the busy set on drop, however the work ends.
-struct Busy {
+struct BusyIncarnationGuard {
     busy: Arc<Mutex<BTreeSet<Incarnation>>>,
     incarnation: Incarnation,
 }
 
-impl Drop for Busy {
+impl Drop for BusyIncarnationGuard {
     fn drop(&mut self) {
         self.busy.lock().remove(&self.incarnation);
     }
@@ -235,19 +235,19 @@ async fn sweep(distributed: &Distributed, incarnation: Incarnation, fenced_for: 
 }
 
 /// A shard's activity fingerprint: a row of counters that distributed commits change.
-type Trace = Vec<Vec<Option<Bytes>>>;
+type ActivityFingerprint = Vec<Vec<Option<Bytes>>>;
 
 /// Tracks how long this proxy has observed no distributed commit and no guard change.
 #[derive(Debug, Default)]
-struct Idleness {
+struct IdleTracker {
     looked: Option<Instant>,
     since: Option<Instant>,
     guards: BTreeMap<String, Guard>,
-    traces: BTreeMap<ShardId, Trace>,
+    traces: BTreeMap<ShardId, ActivityFingerprint>,
     is_idle: bool,
 }
 
-impl Idleness {
+impl IdleTracker {
     async fn look(&mut self, distributed: &Distributed, guards: &BTreeMap<String, Guard>) -> bool {
         let now = Instant::now();
         let same = self.guards == *guards;
@@ -266,7 +266,7 @@ impl Idleness {
         &mut self,
         now: Instant,
         guards: &BTreeMap<String, Guard>,
-        traces: BTreeMap<ShardId, Trace>,
+        traces: BTreeMap<ShardId, ActivityFingerprint>,
     ) -> bool {
         // Lowering a guard does not count as activity.
         let moved = guards.iter().any(|(database, guard)| {
@@ -282,14 +282,14 @@ impl Idleness {
 }
 
 /// Reads the fingerprints of all shards; `None` if a shard does not respond.
-async fn traces(distributed: &Distributed) -> Option<BTreeMap<ShardId, Trace>> {
+async fn traces(distributed: &Distributed) -> Option<BTreeMap<ShardId, ActivityFingerprint>> {
     const TRACE: &str = "SELECT (SELECT COALESCE(SUM(below), 0) FROM _shardline.forgotten), \
                          (SELECT COUNT(*) FROM _shardline.gtx)";
     let mut traces = BTreeMap::new();
     for shard in distributed.meta.catalog().shard_ids() {
         let trace = match distributed.control.query(shard, TRACE).await {
             Ok(result) => result.rows,
-            Err(error) if has_no_tables(&error) => Trace::new(),
+            Err(error) if has_no_tables(&error) => ActivityFingerprint::new(),
             Err(error) => {
                 tracing::debug!(%shard, %error, "cannot check for distributed commit activity");
                 return None;
@@ -308,14 +308,14 @@ mod tests {
     #[test]
     fn the_ended_are_fenced_and_the_old_are_swept() {
         assert!(work(IncarnationState::Live(ProxyId(1)), 5).is_none());
-        assert!(matches!(work(IncarnationState::Ended, 5), Some(Work::Fence)));
+        assert!(matches!(work(IncarnationState::Ended, 5), Some(JanitorTask::Fence)));
         let fenced = IncarnationState::Fenced { at_unix_s: 100 };
         let kept = OUTCOMES_KEPT.as_secs();
         // If the clock goes backwards, the sweep waits.
         for now in [0, 100, 99 + kept] {
             assert!(work(fenced, now).is_none());
         }
-        assert!(matches!(work(fenced, 100 + kept), Some(Work::Sweep { .. })));
+        assert!(matches!(work(fenced, 100 + kept), Some(JanitorTask::Sweep { .. })));
     }
 
     #[test]
@@ -328,7 +328,7 @@ mod tests {
             let row = vec![Some(Bytes::from_static(count.as_bytes()))];
             BTreeMap::from([(ShardId(1), vec![row])])
         };
-        let mut idleness = Idleness::default();
+        let mut idleness = IdleTracker::default();
         let on = guards(GuardState::On, 5);
         assert!(!idleness.saw(minutes(0), &on, traces("1")));
         assert!(!idleness.saw(minutes(59), &on, traces("1")));

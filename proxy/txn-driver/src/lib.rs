@@ -8,7 +8,7 @@ pub mod account;
 mod ready;
 pub mod restricted;
 pub mod setup;
-pub mod steps;
+pub mod setup_steps;
 
 pub mod anchor;
 
@@ -26,13 +26,13 @@ pub mod holders;
 pub mod reads;
 
 pub(crate) mod resolve;
-pub(crate) mod settle;
+pub(crate) mod resolve_branch;
 
 pub mod deadlock;
 
 mod binlog;
-mod definitions;
 pub mod stuck;
+mod table_definitions;
 mod undo;
 
 pub mod audit;
@@ -45,15 +45,15 @@ pub(crate) mod telemetry;
 #[cfg(feature = "fault-points")]
 pub mod testing;
 
-use audit::follow::Findings;
+use audit::follow::AuditFindings;
 use barrier::Barriers;
 use control::Control;
 use error::TxnError;
-use forget::Ledgers;
-use guard::Raising;
-use hold::Holds;
+use forget::LedgerDriver;
+use guard::GuardRaises;
+use hold::BlockedStatements;
 use resolve::Recovery;
-use settle::Settler;
+use resolve_branch::BranchResolver;
 use setup::{Readiness, Setup, SetupError};
 use shardline_backend::PoolSet;
 use shardline_base::Shutdown;
@@ -63,7 +63,7 @@ use shardline_model::{
     id::{Incarnation, ShardId},
 };
 use shardline_router::plan::TableName;
-use shardline_txn::{forget::Committed, lock_key::LockSpace};
+use shardline_txn::{forget::CommittedTxn, lock_key::LockSpace};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -86,13 +86,13 @@ pub struct Distributed {
     /// Sets up each shard before it is written.
     pub setup: Arc<Setup>,
     /// Guards that sessions are waiting for.
-    raising: Raising,
+    raising: GuardRaises,
     /// Statements that the catalog blocks.
-    holds: Holds,
+    holds: BlockedStatements,
     /// Reads that wait for a commit barrier.
     barriers: Barriers,
     /// Allocates xids and forgets committed transactions.
-    pub ledgers: Arc<Ledgers>,
+    pub ledgers: Arc<LedgerDriver>,
     /// Resolves abandoned transactions and tracks stuck branches.
     pub recovery: Arc<Recovery>,
     /// The runtime for work that outlives a session.
@@ -101,7 +101,7 @@ pub struct Distributed {
     /// Whether this proxy's janitor is the active one.
     acts: AtomicBool,
     /// The auditor's results.
-    pub findings: Findings,
+    pub findings: AuditFindings,
 }
 
 impl Distributed {
@@ -109,17 +109,18 @@ impl Distributed {
     pub fn new(meta: Arc<MetaClient>, pools: Arc<PoolSet>) -> Self {
         let control = Arc::new(Control::new(pools.clone()));
         let setup = Setup::over(control.clone(), pools.clone());
-        let ledgers = Arc::new(Ledgers::new(control.clone()));
-        let settler = Arc::new(Settler::new(control.clone(), pools.clone()));
-        let recovery = Recovery::new(control.clone(), pools, ledgers.clone(), settler);
-        let (raising, background, stop) = (Raising::default(), Handle::current(), Shutdown::new());
-        let (acts, findings) = (AtomicBool::new(false), Findings::default());
+        let ledgers = Arc::new(LedgerDriver::new(control.clone()));
+        let branch_resolver = Arc::new(BranchResolver::new(control.clone(), pools.clone()));
+        let recovery = Recovery::new(control.clone(), pools, ledgers.clone(), branch_resolver);
+        let (raising, background, stop) =
+            (GuardRaises::default(), Handle::current(), Shutdown::new());
+        let (acts, findings) = (AtomicBool::new(false), AuditFindings::default());
         Distributed {
             meta,
             control,
             setup,
             raising,
-            holds: Holds::default(),
+            holds: BlockedStatements::default(),
             barriers: Barriers::default(),
             ledgers,
             recovery,
@@ -182,7 +183,7 @@ impl Distributed {
         shard: ShardId,
         tables: &[Arc<TableName>],
     ) -> Result<BTreeSet<LockSpace>, TxnError> {
-        let checked = &self.recovery.settler.checked;
+        let checked = &self.recovery.branch_resolver.checked;
         checked.undoable(&self.control, catalog, shard, tables).await
     }
 
@@ -194,7 +195,7 @@ impl Distributed {
         table: &Arc<TableName>,
     ) -> bool {
         self.recovery
-            .settler
+            .branch_resolver
             .checked
             .is_nontransactional(&self.control, catalog, shard, table)
             .await
@@ -202,7 +203,7 @@ impl Distributed {
 
     /// Starts a resolver for a commit that its coordinator could not finish, and holds `catalog`
     /// until it ends. `thread` is the backend connection that had the anchor's transaction.
-    pub(crate) fn hand_over(&self, committed: Committed, thread: u64, catalog: Arc<Catalog>) {
+    pub(crate) fn hand_over(&self, committed: CommittedTxn, thread: u64, catalog: Arc<Catalog>) {
         let resolving = self.recovery.clone().resolve_now(committed, thread, self.stop.clone());
         self.background.spawn(async move {
             resolving.await;
@@ -211,7 +212,7 @@ impl Distributed {
     }
 
     /// Waits until the incarnation has ended.
-    pub(crate) async fn fenced(&self, incarnation: Incarnation) {
+    pub(crate) async fn wait_until_fenced(&self, incarnation: Incarnation) {
         while self.ledgers.incarnation() == Some(incarnation) {
             tokio::time::sleep(FENCED_PAUSE).await;
         }

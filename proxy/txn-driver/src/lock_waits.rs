@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use shardline_backend::TextResult;
 use shardline_model::id::ShardId;
-use shardline_txn::sql::{Packet, Part};
+use shardline_txn::sql::{Packet, StatementRole};
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
 /// Takes the named lock. On a timeout the read proceeds anyway, and may see an earlier state.
@@ -37,7 +37,7 @@ const WAITS_MYSQL: &str = "SELECT r.trx_mysql_thread_id, r.trx_id, b.trx_mysql_t
 
 /// A local transaction on its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Local {
+pub(crate) struct InnodbTxn {
     /// The server's connection id.
     pub thread: u32,
     /// InnoDB's transaction id.
@@ -47,16 +47,16 @@ pub(crate) struct Local {
 /// `waiter` waits for a lock that `blocker` holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LockWait {
-    pub(crate) waiter: Local,
-    pub(crate) blocker: Local,
+    pub(crate) waiter: InnodbTxn,
+    pub(crate) blocker: InnodbTxn,
 }
 
 /// The latest sample of each shard's lock waits.
 #[derive(Debug, Default)]
-pub(super) struct Looks(Mutex<HashMap<ShardId, Arc<tokio::sync::Mutex<Look>>>>);
+pub(super) struct LockWaitSamples(Mutex<HashMap<ShardId, Arc<tokio::sync::Mutex<LockWaitSample>>>>);
 
 #[derive(Debug, Default)]
-struct Look {
+struct LockWaitSample {
     begun: Option<Instant>,
     waits: Arc<[LockWait]>,
 }
@@ -80,10 +80,10 @@ impl Control {
         let mariadb = connection.server_version().contains("MariaDB");
         let view = if mariadb { WAITS_MARIADB } else { WAITS_MYSQL };
         let packet = Packet::default()
-            .then(Part::Plain, TAKE_TURN)
-            .then(Part::Plain, LET_IT_AGE)
-            .then(Part::Plain, &format!("{view} LIMIT {WAITS_MAX}"))
-            .then(Part::Plain, END_TURN);
+            .then(StatementRole::Plain, TAKE_TURN)
+            .then(StatementRole::Plain, LET_IT_AGE)
+            .then(StatementRole::Plain, &format!("{view} LIMIT {WAITS_MAX}"))
+            .then(StatementRole::Plain, END_TURN);
         let mut answer = connection.run(&packet).await?;
         if let Some((_, error)) = answer.failed {
             // Dropping the connection releases the named lock.
@@ -99,7 +99,7 @@ fn read(result: &TextResult) -> Arc<[LockWait]> {
     let local = |row: &[Option<Bytes>], at: usize| {
         let value = |at: usize| number(row.get(at)?.as_ref()?);
         let thread = u32::try_from(value(at)?).ok().filter(|thread| *thread > 0)?;
-        Some(Local { thread, transaction: value(at + 1)? })
+        Some(InnodbTxn { thread, transaction: value(at + 1)? })
     };
     let wait = |row: &Vec<_>| Some(LockWait { waiter: local(row, 0)?, blocker: local(row, 2)? });
     result.rows.iter().filter_map(wait).collect()
@@ -116,7 +116,7 @@ mod tests {
         };
         let rows = vec![row(["7", "100", "8", "101"]), row(["7", "100", "0", "102"])];
         let found = read(&TextResult { rows, ..TextResult::default() });
-        let local = |thread, transaction| Local { thread, transaction };
+        let local = |thread, transaction| InnodbTxn { thread, transaction };
         assert_eq!(found[..], [LockWait { waiter: local(7, 100), blocker: local(8, 101) }]);
     }
 }

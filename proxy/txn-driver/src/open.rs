@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Identifies a backend connection by shard and server thread id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct BackendThread {
     /// The shard.
     pub shard: ShardId,
     /// The connection's thread id on the server.
@@ -15,7 +15,7 @@ pub struct Place {
 }
 
 /// Backend connections of one transaction.
-pub type Places = SmallVec<[Place; 2]>;
+pub type BackendThreads = SmallVec<[BackendThread; 2]>;
 
 /// The phase of a multi-shard transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Phase {
 
 /// A transaction's running statement, which is waiting for a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wait {
+pub struct RunningStatement {
     /// Distinguishes the statement from the session's others; never 0.
     pub number: u64,
     /// How long the statement has been running.
@@ -37,7 +37,7 @@ pub struct Wait {
 
 /// A snapshot of one multi-shard transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpreadView {
+pub struct MultiShardTxnView {
     /// The session's connection id.
     pub session: u32,
     /// A transaction number that is unique within this process.
@@ -45,21 +45,21 @@ pub struct SpreadView {
     /// Whether the transaction is open or committing.
     pub phase: Phase,
     /// The transaction's backend connections.
-    pub places: Places,
+    pub places: BackendThreads,
     /// Time since the transaction's first statement.
     pub age: Duration,
     /// Number of statements started so far.
     pub statements: u32,
     /// The running statement; `None` if the session is idle.
-    pub wait: Option<Wait>,
+    pub wait: Option<RunningStatement>,
 }
 
 /// The open multi-shard transactions of this proxy's sessions.
 pub trait OpenTransactions: Send + Sync {
     /// Lists them.
-    fn spread(&self) -> Vec<SpreadView>;
+    fn multi_shard(&self) -> Vec<MultiShardTxnView>;
     /// Waits until there is at least one.
-    fn any_spread(&self) -> impl Future<Output = ()> + Send;
+    fn any_open(&self) -> impl Future<Output = ()> + Send;
     /// Aborts transaction `number` as a deadlock victim, if it is still in the lock wait `wait`.
     fn break_deadlock(&self, number: u64, wait: u64) -> bool;
 }

@@ -4,7 +4,7 @@
 use crate::{Distributed, anchor::number};
 use shardline_model::id::ShardId;
 use shardline_txn::{
-    outcome::{Decision, Standing},
+    outcome::{Decision, DecisionState},
     sql,
     xid::Xid,
 };
@@ -59,15 +59,15 @@ pub enum TransactionStatus {
 impl Distributed {
     /// Lists the in-doubt and stuck transactions that this proxy knows of.
     pub fn overview(&self) -> Vec<TransactionView> {
-        let stuck = self.recovery.settler.stuck.all();
-        let undecided = self.recovery.undecided().into_iter();
-        let undecided = undecided
-            .filter(|seen| stuck.iter().all(|branch| branch.xid != seen.undecided.xid))
+        let stuck = self.recovery.branch_resolver.stuck.all();
+        let in_doubt = self.recovery.in_doubt().into_iter();
+        let in_doubt = in_doubt
+            .filter(|seen| stuck.iter().all(|branch| branch.xid != seen.in_doubt.xid))
             .map(|seen| TransactionView {
-                xid: seen.undecided.xid,
+                xid: seen.in_doubt.xid,
                 state: TransactionState::Undecided,
-                anchor: seen.undecided.anchor,
-                branches: seen.undecided.branches.to_vec(),
+                anchor: seen.in_doubt.anchor,
+                branches: seen.in_doubt.branches.to_vec(),
                 age: seen.since.elapsed(),
                 waits_for: match seen.resolving {
                     true => "recovery in progress".to_owned(),
@@ -83,7 +83,7 @@ impl Distributed {
             age: age(branch.since),
             waits_for: format!("txn_resolve on {}: {}", branch.shard, branch.reason),
         });
-        undecided.chain(views).collect()
+        in_doubt.chain(views).collect()
     }
 
     /// Looks up a transaction's outcome on all `shards`, since an xid does not name its anchor.
@@ -96,7 +96,7 @@ impl Distributed {
         let (mut silent, mut standings) = (Vec::new(), Vec::new());
         for shard in shards {
             match self.control.standing(xid, *shard).await {
-                Some(Standing::Aborted) => return TransactionStatus::Aborted,
+                Some(DecisionState::Aborted) => return TransactionStatus::Aborted,
                 Some(standing) => standings.push((*shard, standing)),
                 None => silent.push(*shard),
             }
@@ -106,21 +106,21 @@ impl Distributed {
             let anchor = rows.rows.first().and_then(|row| number(row.first()?.as_ref()?));
             if let Some(anchor) = anchor.and_then(|anchor| anchor.try_into().ok()) {
                 return match self.control.standing(xid, ShardId(anchor)).await {
-                    Some(Standing::Committed) => TransactionStatus::Committed,
-                    Some(Standing::Aborted) => TransactionStatus::Aborted,
-                    Some(Standing::Undecided) => TransactionStatus::Undecided,
-                    Some(Standing::Finished) => TransactionStatus::Finished,
+                    Some(DecisionState::Committed) => TransactionStatus::Committed,
+                    Some(DecisionState::Aborted) => TransactionStatus::Aborted,
+                    Some(DecisionState::InDoubt) => TransactionStatus::Undecided,
+                    Some(DecisionState::Finished) => TransactionStatus::Finished,
                     None => TransactionStatus::Unreachable(vec![ShardId(anchor)]),
                 };
             }
         }
         // With the anchor unknown, a state may be derived from a watermark alone.
         let any = |wanted| standings.iter().any(|(_, standing)| *standing == wanted);
-        if any(Standing::Finished) {
+        if any(DecisionState::Finished) {
             TransactionStatus::Finished
         } else if !silent.is_empty() {
             TransactionStatus::Unreachable(silent)
-        } else if any(Standing::Committed) {
+        } else if any(DecisionState::Committed) {
             TransactionStatus::Forgotten
         } else {
             TransactionStatus::Unknown

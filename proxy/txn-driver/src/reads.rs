@@ -3,7 +3,7 @@
 use crate::Distributed;
 use shardline_model::id::ShardId;
 use shardline_txn::{
-    outcome::{Decision, ReadVerdict, Standing, read_verdict},
+    outcome::{Decision, DecisionState, ReadVerdict, read_verdict},
     xid::Xid,
 };
 use std::{
@@ -12,7 +12,7 @@ use std::{
 };
 
 /// How long a read waits for decisions and for consistent snapshots.
-pub(crate) const READ_PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Backoff bounds for polling.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
@@ -21,20 +21,20 @@ const AT_ONCE: usize = 32;
 
 /// Exponential backoff with a deadline.
 #[derive(Debug)]
-pub struct Patience {
+pub struct DeadlineBackoff {
     until: Instant,
     pause: Duration,
 }
 
-impl Patience {
-    /// Starts a backoff that ends [`READ_PATIENCE`] from now.
+impl DeadlineBackoff {
+    /// Starts a backoff that ends [`READ_TIMEOUT`] from now.
     pub fn new() -> Self {
-        Self::until(Instant::now() + READ_PATIENCE)
+        Self::until(Instant::now() + READ_TIMEOUT)
     }
 
     /// Starts a backoff that ends at `until`.
     pub fn until(until: Instant) -> Self {
-        Patience { until, pause: PAUSE_MIN }
+        DeadlineBackoff { until, pause: PAUSE_MIN }
     }
 
     /// Sleeps for the next interval. Returns false if the deadline has passed.
@@ -49,11 +49,11 @@ impl Patience {
 }
 
 /// A transaction that is visible in a snapshot, and its anchor if that is visible too.
-pub type Met = (Xid, Option<ShardId>);
+pub type VisibleTxn = (Xid, Option<ShardId>);
 
 impl Distributed {
     /// Decides whether a snapshot that contains rows of these transactions may be read.
-    pub(crate) async fn read_verdict(&self, met: &[Met]) -> ReadVerdict {
+    pub(crate) async fn read_verdict(&self, met: &[VisibleTxn]) -> ReadVerdict {
         let mut asked = Vec::with_capacity(met.len());
         for (xid, anchor) in met {
             match (self.ledgers.decision(*xid), anchor) {
@@ -77,7 +77,7 @@ impl Distributed {
     }
 
     /// Waits for the decisions. Returns [`ReadVerdict::Wait`] only on timeout.
-    pub async fn decided(&self, met: &[Met], patience: &mut Patience) -> ReadVerdict {
+    pub async fn decided(&self, met: &[VisibleTxn], patience: &mut DeadlineBackoff) -> ReadVerdict {
         loop {
             match self.read_verdict(met).await {
                 ReadVerdict::Wait if patience.pause().await => {}
@@ -88,28 +88,28 @@ impl Distributed {
 
     /// Returns those of `asked` that have committed.
     pub async fn committed(&self, asked: &[(Xid, ShardId)]) -> Vec<Xid> {
-        self.that_stand(asked, Standing::Committed).await
+        self.filter_by_state(asked, DecisionState::Committed).await
     }
 
     /// Returns those of `asked` that have aborted.
     pub async fn aborted(&self, asked: &[&(Xid, ShardId)]) -> Vec<Xid> {
         let asked: Vec<_> = asked.iter().map(|one| **one).collect();
-        self.that_stand(&asked, Standing::Aborted).await
+        self.filter_by_state(&asked, DecisionState::Aborted).await
     }
 
-    async fn that_stand(&self, asked: &[(Xid, ShardId)], as_this: Standing) -> Vec<Xid> {
+    async fn filter_by_state(&self, asked: &[(Xid, ShardId)], as_this: DecisionState) -> Vec<Xid> {
         let standings = self.standings(asked).await.into_iter();
         let these = standings.zip(asked).filter(|(standing, _)| *standing == Some(as_this));
         these.map(|(_, (xid, _))| *xid).collect()
     }
 
     /// Reads each transaction's state from its anchor, in order; `None` if the anchor fails.
-    async fn standings(&self, asked: &[(Xid, ShardId)]) -> Vec<Option<Standing>> {
+    async fn standings(&self, asked: &[(Xid, ShardId)]) -> Vec<Option<DecisionState>> {
         let mut by_anchor: BTreeMap<ShardId, Vec<Xid>> = BTreeMap::new();
         for (xid, anchor) in asked {
             by_anchor.entry(*anchor).or_default().push(*xid);
         }
-        let mut found: BTreeMap<Xid, Standing> = BTreeMap::new();
+        let mut found: BTreeMap<Xid, DecisionState> = BTreeMap::new();
         for (anchor, xids) in by_anchor {
             for some in xids.chunks(AT_ONCE) {
                 let standings = self.control.standings(some, anchor).await.unwrap_or_default();

@@ -23,7 +23,7 @@ pub(crate) const SEMI_SYNC_TIMEOUT_MS: u64 = 3_600_000;
 
 /// A server's settings.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct ServerTxnSettings {
     /// Global variables, keyed by lowercase name.
     pub variables: HashMap<String, String>,
     /// `Binlog_Do_DB` and `Binlog_Ignore_DB`.
@@ -33,7 +33,7 @@ pub(crate) struct Answers {
 }
 
 /// Returns the setting that disqualifies the server and its required value; `None` if it is ready.
-pub(crate) fn obstacle(answers: &Answers) -> Option<String> {
+pub(crate) fn unmet_requirement(answers: &ServerTxnSettings) -> Option<String> {
     let value = |name: &str| answers.variables.get(name).map(String::as_str);
     let version = value("version").unwrap_or_default();
     if let Some(reason) = unsupported_server(version, value("binlog_storage_engine")) {
@@ -76,7 +76,7 @@ fn is_on(value: &str) -> bool {
     value.eq_ignore_ascii_case("ON") || value == "1"
 }
 
-fn without_semi_sync(answers: &Answers) -> Option<String> {
+fn without_semi_sync(answers: &ServerTxnSettings) -> Option<String> {
     let known = |prefix: &&&str| answers.variables.contains_key(&format!("{prefix}_enabled"));
     let Some(prefix) = ["rpl_semi_sync_source", "rpl_semi_sync_master"].iter().find(known) else {
         return Some(
@@ -127,14 +127,14 @@ mod tests {
         ("rpl_semi_sync_master_wait_no_slave", "ON"),
     ];
 
-    fn answers(changes: &[(&str, &str)]) -> Answers {
+    fn answers(changes: &[(&str, &str)]) -> ServerTxnSettings {
         let all = GOOD.iter().chain(changes);
         let variables = all.map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        Answers { variables, ..Answers::default() }
+        ServerTxnSettings { variables, ..ServerTxnSettings::default() }
     }
 
-    fn check(answers: &Answers, expected: Option<&str>) {
-        let found = obstacle(answers);
+    fn check(answers: &ServerTxnSettings, expected: Option<&str>) {
+        let found = unmet_requirement(answers);
         match (&found, expected) {
             (None, None) => {}
             (Some(found), Some(expected)) if found.contains(expected) => {}
@@ -159,7 +159,8 @@ mod tests {
         check(&answers(&[("log_bin", "OFF")]), Some("log_bin"));
         check(&answers(&[("version", "10.5.26-MariaDB")]), Some("MariaDB 10.6"));
         check(&answers(&[("version", "5.7.44-log")]), Some("MySQL 8.0"));
-        let filtered = Answers { binlog_filter: ["d".into(), String::new()], ..answers(&[]) };
+        let filtered =
+            ServerTxnSettings { binlog_filter: ["d".into(), String::new()], ..answers(&[]) };
         check(&filtered, Some("binlog_do_db"));
     }
 
@@ -168,11 +169,11 @@ mod tests {
         let with = |change: (&str, &str)| {
             let mut answers = answers(&SEMI_SYNC);
             answers.variables.insert(change.0.into(), change.1.into());
-            Answers { has_replicas: true, ..answers }
+            ServerTxnSettings { has_replicas: true, ..answers }
         };
         check(&with(("x", "y")), None);
         check(&answers(&[]), None);
-        check(&Answers { has_replicas: true, ..answers(&[]) }, Some("_enabled"));
+        check(&ServerTxnSettings { has_replicas: true, ..answers(&[]) }, Some("_enabled"));
         for (name, value) in [
             ("rpl_semi_sync_master_wait_point", "AFTER_COMMIT"),
             ("rpl_semi_sync_master_timeout", "10000"),
@@ -180,7 +181,7 @@ mod tests {
         ] {
             check(&with((name, value)), Some(name));
         }
-        let mut none = Answers { has_replicas: true, ..answers(&[]) };
+        let mut none = ServerTxnSettings { has_replicas: true, ..answers(&[]) };
         none.variables.remove("rpl_semi_sync_master_enabled");
         check(&none, Some("install"));
     }

@@ -5,8 +5,8 @@ use crate::{
     anchor::{number, xid_of},
     control::{Control, ControlError},
     fault,
-    forget::{Ledgers, run_whole},
-    settle::Settler,
+    forget::{LedgerDriver, run_atomically},
+    resolve_branch::BranchResolver,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,12 +14,12 @@ use shardline_backend::PoolSet;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_model::id::ShardId;
 use shardline_txn::{
-    forget::Committed,
+    forget::CommittedTxn,
     lock_key::LockSet,
-    outcome::{AbortAnswer, Settlement},
-    recovery::{Command, Event, Resolution, Resolver, SCAN_PERIOD, SCAN_ROWS_MAX, Undecided},
+    outcome::{AbortResult, BranchResolution},
+    recovery::{Command, Event, InDoubtTxn, Resolution, Resolver, SCAN_PERIOD, SCAN_ROWS_MAX},
     rules::Rules,
-    sql::{self, Names, PREPARED},
+    sql::{self, PREPARED, TxnParticipants},
     xid::Xid,
 };
 use std::{
@@ -41,18 +41,18 @@ const NO_TABLES: [u16; 2] = [1146, 1049];
 pub struct Recovery {
     control: Arc<Control>,
     pools: Arc<PoolSet>,
-    ledgers: Arc<Ledgers>,
-    pub settler: Arc<Settler>,
+    ledgers: Arc<LedgerDriver>,
+    pub branch_resolver: Arc<BranchResolver>,
     places: Arc<Semaphore>,
     /// In-doubt transactions that scans found and that are not resolved yet.
-    seen: Mutex<BTreeMap<Xid, Seen>>,
+    seen: Mutex<BTreeMap<Xid, DiscoveredTxn>>,
 }
 
 /// A transaction that a scan has found.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct DiscoveredTxn {
     /// The contents of its branch rows.
-    pub(crate) undecided: Undecided,
+    pub(crate) in_doubt: InDoubtTxn,
     /// The id of the connection that may hold the decision uncommitted; 0 if unknown.
     pub(crate) anchor_thread: u64,
     /// When this proxy discovered the transaction.
@@ -67,12 +67,12 @@ impl Recovery {
     pub fn new(
         control: Arc<Control>,
         pools: Arc<PoolSet>,
-        ledgers: Arc<Ledgers>,
-        settler: Arc<Settler>,
+        ledgers: Arc<LedgerDriver>,
+        branch_resolver: Arc<BranchResolver>,
     ) -> Arc<Self> {
         let places = Arc::new(Semaphore::new(RESOLVERS_MAX));
         let seen = Mutex::default();
-        Arc::new(Recovery { control, pools, ledgers, settler, places, seen })
+        Arc::new(Recovery { control, pools, ledgers, branch_resolver, places, seen })
     }
 
     /// Scans all shards, until shutdown.
@@ -133,23 +133,23 @@ impl Recovery {
     async fn scan(&self, shard: ShardId) -> Result<Vec<Xid>, ControlError> {
         fault::point("resolve.scan", shard).await?;
         let rows = self.control.query(shard, &sql::scan()).await?.rows;
-        self.settler.logs.sample(shard).await?;
+        self.branch_resolver.logs.sample(shard).await?;
         let all = rows.len() < SCAN_ROWS_MAX;
-        let found: Vec<(Undecided, u64)> = rows.iter().filter_map(|row| undecided(row)).collect();
-        let there: BTreeSet<Xid> = found.iter().map(|(undecided, _)| undecided.xid).collect();
+        let found: Vec<(InDoubtTxn, u64)> = rows.iter().filter_map(|row| in_doubt(row)).collect();
+        let there: BTreeSet<Xid> = found.iter().map(|(in_doubt, _)| in_doubt.xid).collect();
         if all {
-            self.settler.stuck.retain(shard, &there);
+            self.branch_resolver.stuck.retain(shard, &there);
         }
         let mut seen = self.seen.lock();
-        for (undecided, anchor_thread) in found {
-            let fresh = Seen {
-                undecided,
+        for (in_doubt, anchor_thread) in found {
+            let fresh = DiscoveredTxn {
+                in_doubt,
                 anchor_thread,
                 since: Instant::now(),
                 on: BTreeSet::new(),
                 resolving: false,
             };
-            seen.entry(fresh.undecided.xid).or_insert(fresh).on.insert(shard);
+            seen.entry(fresh.in_doubt.xid).or_insert(fresh).on.insert(shard);
         }
         seen.retain(|xid, one| {
             if all && !there.contains(xid) {
@@ -157,28 +157,29 @@ impl Recovery {
             }
             !one.on.is_empty() || one.resolving
         });
-        let wanted = |one: &&Seen| {
+        let wanted = |one: &&DiscoveredTxn| {
             // A stuck transaction waits for an operator or for its next retry.
-            let is_stuck = |shard: &ShardId| self.settler.stuck.is_fresh(one.undecided.xid, *shard);
+            let is_stuck =
+                |shard: &ShardId| self.branch_resolver.stuck.is_fresh(one.in_doubt.xid, *shard);
             !one.resolving && one.on.contains(&shard) && !one.on.iter().all(is_stuck)
         };
-        Ok(seen.values().filter(wanted).map(|one| one.undecided.xid).collect())
+        Ok(seen.values().filter(wanted).map(|one| one.in_doubt.xid).collect())
     }
 
     /// Starts a resolver, unless one is running or the limit is reached; the next scan retries.
     fn start(self: &Arc<Self>, xid: Xid, tasks: &Tasks) {
         let Ok(place) = self.places.clone().try_acquire_owned() else { return };
-        let (undecided, anchor_thread) = {
+        let (in_doubt, anchor_thread) = {
             let mut seen = self.seen.lock();
             let Some(one) = seen.get_mut(&xid).filter(|one| !one.resolving) else { return };
             one.resolving = true;
-            (one.undecided.clone(), one.anchor_thread)
+            (one.in_doubt.clone(), one.anchor_thread)
         };
         let recovery = self.clone();
         tasks.spawn("resolve", Policy::Isolated, async move {
             // The guard also runs if the task is aborted.
-            let _ending = Ending { recovery: recovery.clone(), xid };
-            recovery.resolve(undecided, anchor_thread).await;
+            let _ending = ResolverGuard { recovery: recovery.clone(), xid };
+            recovery.resolve(in_doubt, anchor_thread).await;
             drop(place);
         });
     }
@@ -186,20 +187,20 @@ impl Recovery {
     /// Makes one attempt to resolve a transaction.
     pub(crate) async fn resolve(
         self: &Arc<Self>,
-        undecided: Undecided,
+        in_doubt: InDoubtTxn,
         anchor_thread: u64,
     ) -> Resolution {
-        let mut resolver = Resolver::new(undecided.clone(), Rules::default());
+        let mut resolver = Resolver::new(in_doubt.clone(), Rules::default());
         let mut commands = resolver.step(Event::Begin);
         let mut work = JoinSet::new();
         let resolution = loop {
             for command in commands.drain(..) {
                 if let Command::Finish(resolution) = command {
-                    return self.finished(&undecided, resolution).await;
+                    return self.finished(&in_doubt, resolution).await;
                 }
-                let (recovery, undecided) = (self.clone(), undecided.clone());
+                let (recovery, in_doubt) = (self.clone(), in_doubt.clone());
                 work.spawn(
-                    async move { recovery.carry_out(&undecided, anchor_thread, command).await },
+                    async move { recovery.carry_out(&in_doubt, anchor_thread, command).await },
                 );
             }
             match work.join_next().await {
@@ -209,23 +210,23 @@ impl Recovery {
                 Some(Err(_)) | None => break Resolution::Later,
             }
         };
-        self.settler.telemetry.resolved(resolution);
+        self.branch_resolver.telemetry.resolved(resolution);
         resolution
     }
 
     async fn carry_out(
         &self,
-        undecided: &Undecided,
+        in_doubt: &InDoubtTxn,
         anchor_thread: u64,
         command: Command,
     ) -> Option<Event> {
-        let Undecided { xid, anchor, branches } = undecided;
-        let names = Names { xid: *xid, anchor: *anchor, branches };
+        let InDoubtTxn { xid, anchor, branches } = in_doubt;
+        let names = TxnParticipants { xid: *xid, anchor: *anchor, branches };
         Some(match command {
             Command::InsertAborted => {
                 let answer = match fault::point("resolve.before_abort", *anchor).await {
                     Ok(()) => self.control.insert_aborted(names).await,
-                    Err(_) => AbortAnswer::Unreachable,
+                    Err(_) => AbortResult::Unreachable,
                 };
                 Event::Abort(answer)
             }
@@ -237,23 +238,23 @@ impl Recovery {
                 }
                 Event::Killed
             }
-            Command::Settle(shard) => {
+            Command::ResolveBranch(shard) => {
                 let settled = match fault::point("resolve.before_settle", shard).await {
-                    Ok(()) => self.settler.settle(names, shard).await,
-                    Err(_) => Settlement::Failed,
+                    Ok(()) => self.branch_resolver.settle(names, shard).await,
+                    Err(_) => BranchResolution::Failed,
                 };
-                Event::Settled(shard, settled)
+                Event::BranchResolved(shard, settled)
             }
             Command::Finish(_) => return None,
         })
     }
 
-    async fn finished(&self, undecided: &Undecided, resolution: Resolution) -> Resolution {
-        self.settler.telemetry.resolved(resolution);
-        let xid = undecided.xid;
+    async fn finished(&self, in_doubt: &InDoubtTxn, resolution: Resolution) -> Resolution {
+        self.branch_resolver.telemetry.resolved(resolution);
+        let xid = in_doubt.xid;
         match resolution {
             Resolution::Committed => {
-                for shard in &undecided.branches {
+                for shard in &in_doubt.branches {
                     if let Err(error) = self.forget_branch(xid, *shard).await {
                         tracing::debug!(%xid, %shard, %error, "cannot forget a committed branch yet");
                     }
@@ -274,7 +275,7 @@ impl Recovery {
         let locks = rows.first().and_then(|row| LockSet::from_bytes(row.first()?.as_ref()?));
         let Some(locks) = locks else { return Ok(()) };
         fault::point("resolve.before_forget", shard).await?;
-        run_whole(&self.control, shard, &sql::forget_branches(&[(xid, locks)])).await
+        run_atomically(&self.control, shard, &sql::forget_branches(&[(xid, locks)])).await
     }
 
     /// Resolves a commit that this proxy's coordinator handed over, retrying until it is decided
@@ -282,15 +283,15 @@ impl Recovery {
     /// connection that had the anchor's transaction.
     pub(crate) async fn resolve_now(
         self: Arc<Self>,
-        committed: Committed,
+        committed: CommittedTxn,
         thread: u64,
         shutdown: Shutdown,
     ) {
         let xid = committed.xid;
         let branches = committed.branches.iter().map(|(shard, _)| *shard).collect();
-        let undecided = Undecided { xid, anchor: committed.anchor, branches };
+        let in_doubt = InDoubtTxn { xid, anchor: committed.anchor, branches };
         loop {
-            match self.resolve(undecided.clone(), thread).await {
+            match self.resolve(in_doubt.clone(), thread).await {
                 Resolution::Committed => return self.ledgers.committed(committed),
                 Resolution::Aborted | Resolution::Stuck(_) | Resolution::Forgotten => {
                     return self.ledgers.aborted(xid);
@@ -305,26 +306,26 @@ impl Recovery {
     }
 
     /// Lists the in-doubt transactions that scans found and that are not resolved yet.
-    pub(crate) fn undecided(&self) -> Vec<Seen> {
+    pub(crate) fn in_doubt(&self) -> Vec<DiscoveredTxn> {
         self.seen.lock().values().cloned().collect()
     }
 
     fn report(&self) {
         let seen = self.seen.lock();
         let oldest = seen.values().map(|one| one.since.elapsed()).max().unwrap_or_default();
-        self.settler.telemetry.undecided(seen.len(), oldest);
+        self.branch_resolver.telemetry.in_doubt(seen.len(), oldest);
         let (committing, unforgotten) = self.ledgers.sizes();
-        self.settler.telemetry.ledger(committing, unforgotten);
+        self.branch_resolver.telemetry.ledger(committing, unforgotten);
     }
 }
 
 /// On drop, makes a transaction available to the next resolver.
-struct Ending {
+struct ResolverGuard {
     recovery: Arc<Recovery>,
     xid: Xid,
 }
 
-impl Drop for Ending {
+impl Drop for ResolverGuard {
     fn drop(&mut self) {
         if let Some(one) = self.recovery.seen.lock().get_mut(&self.xid) {
             one.resolving = false;
@@ -333,11 +334,11 @@ impl Drop for Ending {
 }
 
 /// Parses a row of [`sql::scan`].
-fn undecided(row: &[Option<Bytes>]) -> Option<(Undecided, u64)> {
+fn in_doubt(row: &[Option<Bytes>]) -> Option<(InDoubtTxn, u64)> {
     let [Some(xid), Some(anchor), Some(participants), Some(thread), Some(_locks)] = row else {
         return None;
     };
     let anchor = ShardId(number(anchor)?.try_into().ok()?);
     let branches = sql::participants_of(participants)?.into();
-    Some((Undecided { xid: xid_of(xid)?, anchor, branches }, number(thread)?))
+    Some((InDoubtTxn { xid: xid_of(xid)?, anchor, branches }, number(thread)?))
 }

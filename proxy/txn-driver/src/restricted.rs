@@ -6,7 +6,7 @@
 //! activates it for a statement only after it has found that the client holds such a privilege.
 
 use crate::account::{Account, grant_for};
-use shardline_model::rights::{Privileges, Scope};
+use shardline_model::privileges::{Privileges, Scope};
 
 /// The name prefix of the privileged role.
 pub const ROLE_PREFIX: &str = "shardline_privileged_";

@@ -12,12 +12,14 @@
 use crate::{
     account::{self, account_name},
     control::{Control, ControlError},
-    ready::{self, Answers},
-    steps::{StepError, Steps, accounts, make_tables, on_accounts, one_of, texts},
+    ready::{self, ServerTxnSettings},
+    setup_steps::{
+        SetupSteps, StepError, accounts, create_tables, one_of, run_account_statement, texts,
+    },
 };
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
-use shardline_backend::{Login, LoginAnswer, Logins, PoolSet, config::BackendAccount};
+use shardline_backend::{Login, LoginFuture, LoginProvider, PoolSet, config::BackendAccount};
 use shardline_model::id::{Incarnation, ShardId};
 use shardline_txn::sql;
 use std::{
@@ -27,7 +29,7 @@ use std::{
 };
 
 /// Timeout for the whole setup of a shard.
-const SETUP_PATIENCE: Duration = Duration::from_secs(8);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a failure is cached before a retry.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
 /// How long a problem that needs a change on the server is cached.
@@ -66,43 +68,43 @@ pub enum Readiness {
 
 /// The result of setting up a shard.
 #[derive(Clone, Debug)]
-struct Prepared {
+struct ShardSetupResult {
     login: Login,
     /// Why the shard cannot take part in distributed transactions; `None` if it can.
     obstacle: Option<Arc<str>>,
 }
 
 /// The current incarnation and its password.
-pub(super) struct Mine {
+pub(super) struct IncarnationCredentials {
     pub(super) incarnation: Incarnation,
     pub(super) password: String,
 }
 
 /// The setup state of one shard.
 #[derive(Debug, Default)]
-struct Entry {
-    known: Mutex<Known>,
+struct ShardSetupEntry {
+    known: Mutex<ShardSetupCache>,
     /// Held by the task that is running the setup or the readiness check.
     working: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    prepared: Option<Kept<Result<Prepared, SetupError>>>,
-    readiness: Option<Kept<Readiness>>,
+struct ShardSetupCache {
+    prepared: Option<CachedPerServer<Result<ShardSetupResult, SetupError>>>,
+    readiness: Option<CachedPerServer<Readiness>>,
 }
 
 /// A cached value that is valid for one incarnation on one server.
 #[derive(Debug)]
-struct Kept<T> {
+struct CachedPerServer<T> {
     incarnation: Incarnation,
     server: String,
     at: Instant,
     value: T,
 }
 
-impl<T> Kept<T> {
-    fn get(&self, mine: &Mine, server: &str) -> Option<(&T, Duration)> {
+impl<T> CachedPerServer<T> {
+    fn get(&self, mine: &IncarnationCredentials, server: &str) -> Option<(&T, Duration)> {
         let same = self.incarnation == mine.incarnation && self.server == server;
         same.then(|| (&self.value, self.at.elapsed()))
     }
@@ -112,8 +114,8 @@ impl<T> Kept<T> {
 pub struct Setup {
     control: Arc<Control>,
     pools: Arc<PoolSet>,
-    mine: ArcSwapOption<Mine>,
-    shards: Mutex<HashMap<ShardId, Arc<Entry>>>,
+    mine: ArcSwapOption<IncarnationCredentials>,
+    shards: Mutex<HashMap<ShardId, Arc<ShardSetupEntry>>>,
 }
 
 impl std::fmt::Debug for Setup {
@@ -145,9 +147,9 @@ impl Setup {
                 "cannot generate a password: the system's random source failed".into(),
             )
         })?;
-        let logins: Arc<dyn Logins> = self.clone();
+        let logins: Arc<dyn LoginProvider> = self.clone();
         self.pools.set_logins(Arc::downgrade(&logins));
-        self.change(Some(Arc::new(Mine { incarnation, password })));
+        self.change(Some(Arc::new(IncarnationCredentials { incarnation, password })));
         Ok(())
     }
 
@@ -156,7 +158,7 @@ impl Setup {
         self.change(None);
     }
 
-    fn change(&self, mine: Option<Arc<Mine>>) {
+    fn change(&self, mine: Option<Arc<IncarnationCredentials>>) {
         self.mine.store(mine);
         self.shards.lock().clear();
         self.pools.retire_connections(None);
@@ -175,7 +177,7 @@ impl Setup {
         }
     }
 
-    async fn ensure(&self, shard: ShardId) -> Result<Prepared, SetupError> {
+    async fn ensure(&self, shard: ShardId) -> Result<ShardSetupResult, SetupError> {
         let mine = self.mine.load_full().ok_or(SetupError::NoLease)?;
         let failed = |error: &dyn std::error::Error| SetupError::Failed(error.to_string());
         let server = self.pools.address(shard).map_err(|error| failed(&error))?;
@@ -187,22 +189,22 @@ impl Setup {
         if let Some(known) = entry.prepared(&mine, &server) {
             return known;
         }
-        let done = tokio::time::timeout(SETUP_PATIENCE, self.prepare(shard, &mine)).await;
-        let late = || Err(SetupError::Failed(format!("timed out after {SETUP_PATIENCE:?}")));
+        let done = tokio::time::timeout(SETUP_TIMEOUT, self.prepare(shard, &mine)).await;
+        let late = || Err(SetupError::Failed(format!("timed out after {SETUP_TIMEOUT:?}")));
         let done = done.unwrap_or_else(|_| late());
         let incarnation = mine.incarnation;
         match &done {
-            Ok(Prepared { obstacle: Some(reason), .. }) => {
+            Ok(ShardSetupResult { obstacle: Some(reason), .. }) => {
                 tracing::warn!(%shard, %incarnation, %reason, "shard cannot take part in distributed transactions");
             }
             Ok(_) => tracing::debug!(%shard, %incarnation, "shard is set up"),
             Err(error) => tracing::warn!(%shard, %incarnation, %error, "cannot set up a shard"),
         }
-        let kept = Kept { incarnation, server, at: Instant::now(), value: done.clone() };
+        let kept = CachedPerServer { incarnation, server, at: Instant::now(), value: done.clone() };
         let before = entry.known.lock().prepared.replace(kept);
         let changed = matches!(
             (before, &done),
-            (Some(Kept { value: Ok(before), .. }), Ok(now))
+            (Some(CachedPerServer { value: Ok(before), .. }), Ok(now))
                 if before.login.incarnation != now.login.incarnation
         );
         if changed {
@@ -211,13 +213,17 @@ impl Setup {
         done
     }
 
-    fn entry(&self, shard: ShardId) -> Arc<Entry> {
+    fn entry(&self, shard: ShardId) -> Arc<ShardSetupEntry> {
         self.shards.lock().entry(shard).or_default().clone()
     }
 
-    async fn prepare(&self, shard: ShardId, mine: &Mine) -> Result<Prepared, SetupError> {
+    async fn prepare(
+        &self,
+        shard: ShardId,
+        mine: &IncarnationCredentials,
+    ) -> Result<ShardSetupResult, SetupError> {
         let mut connection = self.control.new_connection(shard).await?;
-        let steps = Steps { connection: &mut connection, mine };
+        let steps = SetupSteps { connection: &mut connection, mine };
         let prepared = match steps.run().await {
             Ok((role, obstacle)) => {
                 let account = BackendAccount {
@@ -227,11 +233,11 @@ impl Setup {
                 let incarnation = Some(mine.incarnation);
                 let login =
                     Login { account: Arc::new(account), incarnation, role: role.map(Arc::from) };
-                Prepared { login, obstacle: obstacle.map(Arc::from) }
+                ShardSetupResult { login, obstacle: obstacle.map(Arc::from) }
             }
             Err(StepError::Refused(reason)) => {
                 let login = Login { account: self.pools.account(), incarnation: None, role: None };
-                Prepared { login, obstacle: Some(reason.into()) }
+                ShardSetupResult { login, obstacle: Some(reason.into()) }
             }
             Err(StepError::Ended(error)) => return Err(error),
         };
@@ -262,7 +268,7 @@ impl Setup {
             return known;
         }
         let value = match self.inspect(shard, has_replicas).await {
-            Ok(answers) => match ready::obstacle(&answers) {
+            Ok(answers) => match ready::unmet_requirement(&answers) {
                 None => Readiness::Ready,
                 Some(reason) => Readiness::NotReady(reason.into()),
             },
@@ -271,12 +277,17 @@ impl Setup {
             }
         };
         let incarnation = mine.incarnation;
-        let kept = Kept { incarnation, server, at: Instant::now(), value: value.clone() };
+        let kept =
+            CachedPerServer { incarnation, server, at: Instant::now(), value: value.clone() };
         entry.known.lock().readiness = Some(kept);
         value
     }
 
-    async fn inspect(&self, shard: ShardId, has_replicas: bool) -> Result<Answers, ControlError> {
+    async fn inspect(
+        &self,
+        shard: ShardId,
+        has_replicas: bool,
+    ) -> Result<ServerTxnSettings, ControlError> {
         let mut connection = self.control.connection(shard).await?;
         let variables = connection.query(ready::VARIABLES).await?;
         let variables = texts(variables).into_iter().filter_map(|row| {
@@ -291,7 +302,7 @@ impl Setup {
         let replicas = one_of(&mut connection, &ready::REPLICAS).await?;
         connection.release();
         let has_replicas = has_replicas || !replicas.is_empty();
-        Ok(Answers { variables, binlog_filter, has_replicas })
+        Ok(ServerTxnSettings { variables, binlog_filter, has_replicas })
     }
 }
 
@@ -309,11 +320,11 @@ impl Setup {
         incarnation: Incarnation,
     ) -> Result<(), SetupError> {
         let mut connection = self.control.connection(shard).await?;
-        make_tables(&mut connection).await?;
+        create_tables(&mut connection).await?;
         connection.query(&sql::mark_dead(incarnation)).await?;
         for account in accounts(&mut connection, incarnation).await? {
             let sql = format!("ALTER USER {} ACCOUNT LOCK", account.quoted());
-            on_accounts(&mut connection, &sql).await?;
+            run_account_statement(&mut connection, &sql).await?;
         }
         connection.release();
         Ok(())
@@ -331,15 +342,15 @@ impl Setup {
         let mut connection = self.control.connection(shard).await?;
         for account in accounts(&mut connection, incarnation).await? {
             let drop = format!("DROP USER IF EXISTS {}", account.quoted());
-            on_accounts(&mut connection, &drop).await?;
+            run_account_statement(&mut connection, &drop).await?;
         }
         connection.release();
         Ok(())
     }
 }
 
-impl Logins for Setup {
-    fn login(&self, shard: ShardId) -> LoginAnswer<'_> {
+impl LoginProvider for Setup {
+    fn login(&self, shard: ShardId) -> LoginFuture<'_> {
         Box::pin(async move {
             let prepared = self.ensure(shard).await.map_err(|error| error.to_string())?;
             Ok(prepared.login)
@@ -349,7 +360,8 @@ impl Logins for Setup {
     fn refused(&self, shard: ShardId, login: &Login) {
         let entry = self.entry(shard);
         let mut known = entry.known.lock();
-        let same = |kept: &Kept<Result<Prepared, SetupError>>| match &kept.value {
+        let same = |kept: &CachedPerServer<Result<ShardSetupResult, SetupError>>| match &kept.value
+        {
             Ok(prepared) => Arc::ptr_eq(&prepared.login.account, &login.account),
             Err(_) => false,
         };
@@ -364,19 +376,23 @@ impl Logins for Setup {
     }
 }
 
-impl Entry {
-    fn prepared(&self, mine: &Mine, server: &str) -> Option<Result<Prepared, SetupError>> {
+impl ShardSetupEntry {
+    fn prepared(
+        &self,
+        mine: &IncarnationCredentials,
+        server: &str,
+    ) -> Option<Result<ShardSetupResult, SetupError>> {
         let known = self.known.lock();
         let (value, age) = known.prepared.as_ref()?.get(mine, server)?;
         let fresh = match value {
-            Ok(Prepared { obstacle: None, .. }) | Err(SetupError::Fenced(_)) => true,
-            Ok(Prepared { obstacle: Some(_), .. }) => age < OBSTACLE_KEPT,
+            Ok(ShardSetupResult { obstacle: None, .. }) | Err(SetupError::Fenced(_)) => true,
+            Ok(ShardSetupResult { obstacle: Some(_), .. }) => age < OBSTACLE_KEPT,
             Err(SetupError::NoLease | SetupError::Failed(_)) => age < FAILURE_KEPT,
         };
         fresh.then(|| value.clone())
     }
 
-    fn readiness(&self, mine: &Mine, server: &str) -> Option<Readiness> {
+    fn readiness(&self, mine: &IncarnationCredentials, server: &str) -> Option<Readiness> {
         let known = self.known.lock();
         let (value, age) = known.readiness.as_ref()?.get(mine, server)?;
         let limit = match value {

@@ -4,9 +4,9 @@
 //! Their keys stay locked. Each proxy finds them independently, so any can list and resolve them.
 
 use parking_lot::Mutex;
-use shardline_binlog::undo::Subject;
+use shardline_binlog::undo::RowReport;
 use shardline_model::id::ShardId;
-use shardline_txn::{sql::Names, xid::Xid};
+use shardline_txn::{sql::TxnParticipants, xid::Xid};
 use std::{
     collections::{BTreeMap, BTreeSet},
     str::FromStr,
@@ -69,7 +69,7 @@ pub enum Choice {
 
 /// The result of resolving a stuck branch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unstuck {
+pub struct StuckResolution {
     /// The number of changes that were undone or overwritten.
     pub undone: usize,
     /// The number of changes that were left in place.
@@ -95,7 +95,7 @@ impl FromStr for Choice {
 }
 
 impl StuckRow {
-    pub(super) fn new(subject: &Subject, found: Option<String>, reason: String) -> Self {
+    pub(super) fn new(subject: &RowReport, found: Option<String>, reason: String) -> Self {
         StuckRow {
             table: subject.table.clone(),
             key: shortened(subject.key.clone()),
@@ -131,7 +131,7 @@ impl StuckBranches {
     /// Records a stuck branch. Returns true if it was not tracked before.
     pub(super) fn add(
         &self,
-        names: Names<'_>,
+        names: TxnParticipants<'_>,
         shard: ShardId,
         reason: String,
         differing: usize,
@@ -199,7 +199,8 @@ mod tests {
         let xid = |counter| Xid { incarnation: Incarnation(1), counter };
         let add = |counter| {
             let branches = [ShardId(2)];
-            let names = Names { xid: xid(counter), anchor: ShardId(1), branches: &branches };
+            let names =
+                TxnParticipants { xid: xid(counter), anchor: ShardId(1), branches: &branches };
             stuck.add(names, ShardId(2), "a reason".into(), 3, Vec::new())
         };
         assert!(add(1) && add(2) && !add(1));

@@ -3,14 +3,14 @@
 use metrics::{Counter, Gauge, counter, gauge};
 use shardline_model::guard::GuardState;
 use shardline_txn::{
-    outcome::{Outcome, Settlement},
+    outcome::{BranchResolution, Outcome},
     recovery::Resolution,
 };
 use std::time::Duration;
 
 /// Metric handles, created once.
 pub(crate) struct Telemetry {
-    undecided: Gauge,
+    in_doubt: Gauge,
     oldest: Gauge,
     stuck_rows: Gauge,
     undone: Counter,
@@ -35,7 +35,7 @@ impl Default for Telemetry {
             unknown: commits("unknown"),
             committing: gauge!("shardline_proxy_committing_transactions"),
             unforgotten: gauge!("shardline_proxy_unforgotten_transactions"),
-            undecided: gauge!("shardline_proxy_undecided_transactions"),
+            in_doubt: gauge!("shardline_proxy_undecided_transactions"),
             oldest: gauge!("shardline_proxy_undecided_oldest_seconds"),
             stuck_rows: gauge!("shardline_proxy_stuck_rows"),
             undone: counter!("shardline_proxy_compensated_rows_total"),
@@ -48,11 +48,11 @@ impl Default for Telemetry {
 
 impl Telemetry {
     /// Counts an attempt to resolve a branch.
-    pub(super) fn settled(&self, settlement: Settlement) {
+    pub(super) fn settled(&self, settlement: BranchResolution) {
         match settlement {
-            Settlement::Done => self.settled_done.increment(1),
-            Settlement::Stuck => self.settled_stuck.increment(1),
-            Settlement::Failed => self.settled_failed.increment(1),
+            BranchResolution::Done => self.settled_done.increment(1),
+            BranchResolution::Stuck => self.settled_stuck.increment(1),
+            BranchResolution::Failed => self.settled_failed.increment(1),
         }
     }
 
@@ -82,8 +82,8 @@ impl Telemetry {
     }
 
     /// Sets the number of in-doubt transactions and the age of the oldest.
-    pub(super) fn undecided(&self, count: usize, oldest: Duration) {
-        self.undecided.set(count as f64);
+    pub(super) fn in_doubt(&self, count: usize, oldest: Duration) {
+        self.in_doubt.set(count as f64);
         self.oldest.set(oldest.as_secs_f64());
     }
 

@@ -1,7 +1,9 @@
 //! Exposes recovery, compensation and the resolution of stuck branches to tests on real servers.
 //! Built only with the `fault-points` feature.
 
-use crate::{control::Control, forget::Ledgers, resolve::Recovery, settle::Settler};
+use crate::{
+    control::Control, forget::LedgerDriver, resolve::Recovery, resolve_branch::BranchResolver,
+};
 use shardline_backend::PoolSet;
 use shardline_base::Shutdown;
 use shardline_model::{
@@ -10,10 +12,10 @@ use shardline_model::{
 };
 use shardline_router::plan::TableName;
 use shardline_txn::{
-    forget::Committed,
-    outcome::Settlement,
-    recovery::{Resolution, Undecided},
-    sql::Names,
+    forget::CommittedTxn,
+    outcome::BranchResolution,
+    recovery::{InDoubtTxn, Resolution},
+    sql::TxnParticipants,
     xid::Xid,
 };
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 /// One proxy's recovery and compensation components.
 pub struct Compensation {
     control: Arc<Control>,
-    ledgers: Arc<Ledgers>,
+    ledgers: Arc<LedgerDriver>,
     recovery: Arc<Recovery>,
 }
 
@@ -44,9 +46,10 @@ impl Compensation {
     /// Creates the components for the shards of `pools`.
     pub fn new(pools: &Arc<PoolSet>) -> Self {
         let control = Arc::new(Control::new(pools.clone()));
-        let ledgers = Arc::new(Ledgers::new(control.clone()));
-        let settler = Arc::new(Settler::new(control.clone(), pools.clone()));
-        let recovery = Recovery::new(control.clone(), pools.clone(), ledgers.clone(), settler);
+        let ledgers = Arc::new(LedgerDriver::new(control.clone()));
+        let branch_resolver = Arc::new(BranchResolver::new(control.clone(), pools.clone()));
+        let recovery =
+            Recovery::new(control.clone(), pools.clone(), ledgers.clone(), branch_resolver);
         Compensation { control, ledgers, recovery }
     }
 
@@ -57,13 +60,13 @@ impl Compensation {
     }
 
     /// Fences or compensates one branch.
-    pub async fn settle(&self, names: Names<'_>, shard: ShardId) -> Settlement {
-        self.recovery.settler.settle(names, shard).await
+    pub async fn settle(&self, names: TxnParticipants<'_>, shard: ShardId) -> BranchResolution {
+        self.recovery.branch_resolver.settle(names, shard).await
     }
 
     /// Resolves one transaction.
-    pub async fn resolve(&self, undecided: Undecided, anchor_thread: u64) -> Resolution {
-        self.recovery.resolve(undecided, anchor_thread).await
+    pub async fn resolve(&self, in_doubt: InDoubtTxn, anchor_thread: u64) -> Resolution {
+        self.recovery.resolve(in_doubt, anchor_thread).await
     }
 
     /// Allocates an xid under `incarnation`.
@@ -73,7 +76,7 @@ impl Compensation {
     }
 
     /// Records a commit decision.
-    pub fn committed(&self, committed: Committed) {
+    pub fn committed(&self, committed: CommittedTxn) {
         self.ledgers.committed(committed);
     }
 
@@ -83,14 +86,14 @@ impl Compensation {
     }
 
     /// The transactions that scans have found and that are not resolved.
-    pub fn undecided(&self) -> Vec<Xid> {
-        self.recovery.undecided().into_iter().map(|seen| seen.undecided.xid).collect()
+    pub fn in_doubt(&self) -> Vec<Xid> {
+        self.recovery.in_doubt().into_iter().map(|seen| seen.in_doubt.xid).collect()
     }
 
     /// The stuck branches.
     pub fn stuck(&self) -> Vec<Stuck> {
         let text = |text: &Option<String>| text.clone().unwrap_or_else(|| "no row".to_owned());
-        let all = self.recovery.settler.stuck.all().into_iter();
+        let all = self.recovery.branch_resolver.stuck.all().into_iter();
         all.map(|branch| Stuck {
             xid: branch.xid,
             shard: branch.shard,
@@ -118,7 +121,7 @@ impl Compensation {
         choice: &str,
     ) -> Result<(usize, usize), String> {
         let choice = choice.parse().map_err(|error| format!("{error}"))?;
-        let done = self.recovery.settler.unstick(xid, shard, choice).await;
+        let done = self.recovery.branch_resolver.unstick(xid, shard, choice).await;
         done.map(|done| (done.undone, done.kept)).map_err(|error| error.to_string())
     }
 
@@ -133,7 +136,7 @@ impl Compensation {
         database: &str,
         table: &str,
     ) -> Result<(), String> {
-        let checked = &self.recovery.settler.checked;
+        let checked = &self.recovery.branch_resolver.checked;
         let name = TableName { database: database.to_owned(), table: table.to_owned() };
         let found = checked.undoable(&self.control, catalog, shard, &[Arc::new(name)]).await;
         found.map(drop).map_err(|error| error.to_string())

@@ -7,16 +7,16 @@
 use crate::{
     anchor::number,
     control::{Control, ControlConnection, ControlError},
-    definitions::Definitions,
     stuck::StuckRow,
+    table_definitions::TableDefinitions,
 };
-use shardline_backend::PacketAnswer;
+use shardline_backend::PacketResponse;
 use shardline_binlog::{
     ChangeKind, RowChange,
-    undo::{self, Subject, TableDefinition, UndoError, UndoStatement},
+    undo::{self, RowReport, TableDefinition, UndoError, UndoStatement},
 };
 use shardline_model::id::ShardId;
-use shardline_txn::sql::{Packet, Part};
+use shardline_txn::sql::{Packet, StatementRole};
 use std::{
     collections::{BTreeSet, HashSet},
     future::Future,
@@ -43,7 +43,7 @@ const PASSING: [u16; 20] = [
 
 /// Why an undo did not complete.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Trouble {
+pub(super) enum CompensationError {
     /// A transient failure.
     #[error(transparent)]
     Later(#[from] ControlError),
@@ -52,9 +52,9 @@ pub(super) enum Trouble {
     Never(String),
 }
 
-impl From<UndoError> for Trouble {
+impl From<UndoError> for CompensationError {
     fn from(error: UndoError) -> Self {
-        Trouble::Never(error.to_string())
+        CompensationError::Never(error.to_string())
     }
 }
 
@@ -63,14 +63,14 @@ pub(super) struct Undo<'a> {
     pub(super) control: &'a Control,
     pub(super) shard: ShardId,
     pub(super) changes: &'a [RowChange],
-    pub(super) definitions: &'a Definitions,
+    pub(super) definitions: &'a TableDefinitions,
     /// The server's `max_allowed_packet`.
     pub(super) packet_max: usize,
 }
 
 /// The result of undoing only the rows that still match.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct PartialUndo {
     pub(super) undone: usize,
     /// The number of changes whose rows differ from what the branch wrote.
     pub(super) differing: usize,
@@ -80,7 +80,10 @@ pub(super) struct Survey {
 
 impl<'u> Undo<'u> {
     /// Undoes all changes. Returns false if a row differs; the caller must then roll back.
-    pub(super) async fn all(&self, connection: &mut ControlConnection) -> Result<bool, Trouble> {
+    pub(super) async fn all(
+        &self,
+        connection: &mut ControlConnection,
+    ) -> Result<bool, CompensationError> {
         let mut end = self.changes.len();
         while end > 0 {
             let start = end.saturating_sub(PLANNED_MAX);
@@ -100,14 +103,14 @@ impl<'u> Undo<'u> {
 
     /// Undoes the changes whose rows still match what the branch wrote. A row that differs is left
     /// as it is, including the branch's earlier changes to it.
-    pub(super) async fn matching(
+    pub(super) async fn undo_matching(
         &self,
         connection: &mut ControlConnection,
-    ) -> Result<Survey, Trouble> {
-        let mut survey = Survey::default();
+    ) -> Result<PartialUndo, CompensationError> {
+        let mut survey = PartialUndo::default();
         let mut left: HashSet<(String, String)> = HashSet::new();
         for change in self.changes.iter().rev() {
-            let subject = undo::subject(change, &self.lookup())?;
+            let subject = undo::report_row(change, &self.lookup())?;
             let key = (subject.table.clone(), subject.key.clone());
             let reason = if left.contains(&key) {
                 "a later change to the same row cannot be undone".to_owned()
@@ -129,7 +132,7 @@ impl<'u> Undo<'u> {
             left.insert(key);
             if change.kind == ChangeKind::Update {
                 let before = RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
-                let before = undo::subject(&before, &self.lookup())?;
+                let before = undo::report_row(&before, &self.lookup())?;
                 left.insert((before.table, before.key));
             }
         }
@@ -140,18 +143,18 @@ impl<'u> Undo<'u> {
     pub(super) async fn overwrite(
         &self,
         connection: &mut ControlConnection,
-    ) -> Result<usize, Trouble> {
+    ) -> Result<usize, CompensationError> {
         let mut end = self.changes.len();
         while end > 0 {
             let start = end.saturating_sub(PLANNED_MAX);
             let changes = &self.changes[start..end];
             for sql in undo::overwrite(changes, &self.lookup(), self.statement_max())? {
-                let packet = Packet::default().then(Part::Plain, &sql);
-                let answer = self.patiently(connection, &packet).await?;
+                let packet = Packet::default().then(StatementRole::Plain, &sql);
+                let answer = self.run_killing_blockers(connection, &packet).await?;
                 if let Some((_, error)) = answer.failed {
-                    return Err(match is_passing(error.code) {
-                        true => Trouble::Later(ControlError::Refused(error)),
-                        false => Trouble::Never(error.to_string()),
+                    return Err(match is_transient(error.code) {
+                        true => CompensationError::Later(ControlError::Refused(error)),
+                        false => CompensationError::Never(error.to_string()),
                     });
                 }
             }
@@ -160,7 +163,7 @@ impl<'u> Undo<'u> {
         Ok(self.changes.len())
     }
 
-    fn plan(&self, changes: &[RowChange]) -> Result<Vec<UndoStatement>, Trouble> {
+    fn plan(&self, changes: &[RowChange]) -> Result<Vec<UndoStatement>, CompensationError> {
         Ok(undo::plan(changes, &self.lookup(), self.statement_max())?)
     }
 
@@ -178,21 +181,21 @@ impl<'u> Undo<'u> {
         &self,
         connection: &mut ControlConnection,
         statements: &[UndoStatement],
-    ) -> Result<(bool, String), Trouble> {
+    ) -> Result<(bool, String), CompensationError> {
         if statements.is_empty() {
             return Ok((true, String::new()));
         }
         let mut packet = Packet::default();
         for statement in statements {
-            packet = packet.then(Part::Plain, &statement.sql);
+            packet = packet.then(StatementRole::Plain, &statement.sql);
             if let Some(verify) = &statement.verify {
-                packet = packet.then(Part::Check, verify);
+                packet = packet.then(StatementRole::Check, verify);
             }
         }
-        let answer = self.patiently(connection, &packet).await?;
+        let answer = self.run_killing_blockers(connection, &packet).await?;
         if let Some((_, error)) = answer.failed {
-            if is_passing(error.code) {
-                return Err(Trouble::Later(ControlError::Refused(error)));
+            if is_transient(error.code) {
+                return Err(CompensationError::Later(ControlError::Refused(error)));
             }
             return Ok((false, error.to_string()));
         }
@@ -200,8 +203,11 @@ impl<'u> Undo<'u> {
         for (result, part) in results {
             let first = result.rows.rows.first().and_then(|row| row.first()?.as_ref());
             let fits = match part {
-                Part::Check => first.and_then(number) == Some(1),
-                Part::Plain | Part::Lock | Part::Decisive | Part::Commit => result.affected == 1,
+                StatementRole::Check => first.and_then(number) == Some(1),
+                StatementRole::Plain
+                | StatementRole::Lock
+                | StatementRole::Decisive
+                | StatementRole::Commit => result.affected == 1,
             };
             if !fits {
                 return Ok((false, "the row differs from what the transaction wrote".to_owned()));
@@ -211,11 +217,11 @@ impl<'u> Undo<'u> {
     }
 
     /// Runs a packet, killing any proxy connections that block it.
-    async fn patiently(
+    async fn run_killing_blockers(
         &self,
         connection: &mut ControlConnection,
         packet: &Packet,
-    ) -> Result<PacketAnswer, ControlError> {
+    ) -> Result<PacketResponse, ControlError> {
         let thread = connection.thread_id();
         let mut work = std::pin::pin!(connection.run(packet));
         loop {
@@ -262,7 +268,7 @@ async fn until<T>(work: impl Future<Output = T>, other: impl Future<Output = ()>
     }
 }
 
-fn is_passing(number: u16) -> bool {
+fn is_transient(number: u16) -> bool {
     PASSING.contains(&number)
 }
 
@@ -284,9 +290,9 @@ fn batch_length(statements: &[UndoStatement]) -> usize {
 
 async fn describe(
     connection: &mut ControlConnection,
-    subject: &Subject,
+    subject: &RowReport,
     reason: String,
-) -> Result<StuckRow, Trouble> {
+) -> Result<StuckRow, CompensationError> {
     let found = connection.query(&subject.sql).await?.rows;
     Ok(StuckRow::new(subject, found.first().map(|row| subject.describe(row)), reason))
 }

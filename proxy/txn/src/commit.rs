@@ -1,6 +1,6 @@
 //! The commands and events exchanged between a commit's coordinator and its driver.
 
-use crate::outcome::{AbortAnswer, Outcome, Settlement};
+use crate::outcome::{AbortResult, BranchResolution, Outcome};
 use shardline_model::id::ShardId;
 use smallvec::SmallVec;
 use std::time::Instant;
@@ -46,7 +46,7 @@ pub enum Command {
     /// for a replica's acknowledgement -> [`Event::Killed`].
     KillAnchor,
     /// Fence or compensate a branch, on a control connection -> [`Event::Settled`].
-    Settle(ShardId),
+    ResolveBranch(ShardId),
     /// Deliver [`Event::Time`] at or after this time. The next `WakeAt` replaces this one.
     WakeAt(Instant),
     /// Report the outcome to the client. Issued once.
@@ -54,7 +54,7 @@ pub enum Command {
     /// Raise an alarm for a condition that should never occur.
     Alarm(Alarm),
     /// The commit is finished; later events are ignored.
-    Finish(Ending),
+    Finish(CommitEnding),
 }
 
 /// A condition that should never occur.
@@ -68,7 +68,7 @@ pub enum Alarm {
 
 /// The state in which the coordinator leaves the transaction's protocol rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum CommitEnding {
     /// Committed; the rows can be forgotten.
     Committed,
     /// Aborted, with every branch resolved. The tombstone (the ABORTED `gtx` row) remains.
@@ -99,7 +99,7 @@ pub enum DecideFailure {
 
 /// The state of the transactions that hold conflicting locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holders {
+pub enum HolderState {
     /// All committed, or their locks are gone.
     Free,
     /// A holder is in doubt, is aborted but not yet compensated, or could not be looked up.
@@ -112,7 +112,7 @@ pub enum Event {
     /// The client sent COMMIT. The first event, delivered once.
     Begin,
     /// The result of [`Command::Check`].
-    Checked(ShardId, Holders),
+    Checked(ShardId, HolderState),
     /// The branch has committed locally.
     Prepared(ShardId),
     /// The prepare packet did not return OK.
@@ -120,7 +120,7 @@ pub enum Event {
     /// A lock of another transaction stopped the prepare packet before its COMMIT.
     PrepareLocked(ShardId),
     /// The result of [`Command::AskHolders`].
-    HoldersAsked(ShardId, Holders),
+    HoldersAsked(ShardId, HolderState),
     /// A read-only participant's COMMIT returned OK (true) or failed (false).
     ReaderEnded(ShardId, bool),
     /// The decision is durable.
@@ -130,11 +130,11 @@ pub enum Event {
     /// The decide packet did not return OK.
     DecideFailed(DecideFailure),
     /// The result of [`Command::InsertAborted`].
-    Abort(AbortAnswer),
+    Abort(AbortResult),
     /// The connection was killed, was already gone, or could not be killed.
     Killed,
     /// The result of [`Command::Settle`].
-    Settled(ShardId, Settlement),
+    BranchResolved(ShardId, BranchResolution),
     /// Time has passed.
     Time,
     /// This proxy's lease has ended; other proxies resolve what it leaves behind.

@@ -14,9 +14,10 @@
 
 use crate::{
     commit::{
-        Alarm, BranchFate, Command, Commands, DecideFailure, Ending, Event, Holders, Participants,
+        Alarm, BranchFate, Command, Commands, CommitEnding, DecideFailure, Event, HolderState,
+        Participants,
     },
-    outcome::{AbortAnswer, Decision, Outcome, Settlement, Why},
+    outcome::{AbortReason, AbortResult, BranchResolution, Decision, Outcome},
     rules::{Rule, Rules},
     xid::Xid,
 };
@@ -25,15 +26,15 @@ use smallvec::{SmallVec, smallvec};
 use std::time::{Duration, Instant};
 
 /// Timeout for all branches to prepare.
-pub const PREPARE_PATIENCE: Duration = Duration::from_secs(5);
+pub const PREPARE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the decide packet, after which the anchor is queried on another connection.
-pub const DECIDE_PATIENCE: Duration = Duration::from_secs(5);
+pub const DECIDE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a branch waits for another transaction's lock on one of its keys.
-pub const LOCK_PATIENCE: Duration = Duration::from_millis(500);
+pub const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to query for the decision before reporting an unknown outcome to the client.
 pub const UNKNOWN_AFTER: Duration = Duration::from_secs(5);
 /// How long the response to the client waits for an aborted transaction to be compensated.
-pub const SETTLE_PATIENCE: Duration = Duration::from_secs(1);
+pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a retry.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -78,7 +79,7 @@ pub(crate) enum Phase {
     },
     /// The transaction is certain to abort; ABORTED is being recorded on the anchor.
     Aborting {
-        why: Why,
+        why: AbortReason,
         until: Instant,
         again: Option<Instant>,
     },
@@ -89,7 +90,7 @@ pub(crate) enum Phase {
     },
     /// ABORTED is durable.
     Settling {
-        why: Why,
+        why: AbortReason,
         until: Instant,
     },
     Done,
@@ -159,7 +160,7 @@ impl Coordinator {
             Event::Abort(answer) => self.abort_answered(now, answer),
             Event::Killed if self.is_asking() => smallvec![Command::InsertAborted],
             Event::Killed => Commands::new(),
-            Event::Settled(shard, settlement) => self.settled(shard, settlement),
+            Event::BranchResolved(shard, settlement) => self.settled(shard, settlement),
             Event::Time => self.time(now),
             Event::Fenced => self.fenced(),
         }
@@ -169,10 +170,10 @@ impl Coordinator {
         if self.phase != Phase::Idle {
             return Commands::new();
         }
-        let until = now + PREPARE_PATIENCE;
+        let until = now + PREPARE_TIMEOUT;
         self.phase = Phase::Preparing { until };
         let mut commands: Commands = smallvec![Command::WakeAt(until)];
-        let patience = now + LOCK_PATIENCE;
+        let patience = now + LOCK_TIMEOUT;
         let asked: SmallVec<[ShardId; 4]> = self.checks.iter().map(|(shard, _)| *shard).collect();
         for (shard, state) in &mut self.branches {
             if asked.contains(shard) {
@@ -194,14 +195,14 @@ impl Coordinator {
     }
 
     /// Handles a check result. The row locks are still held, so keys found free stay free.
-    fn checked(&mut self, now: Instant, shard: ShardId, holders: Holders) -> Commands {
+    fn checked(&mut self, now: Instant, shard: ShardId, holders: HolderState) -> Commands {
         let Phase::Preparing { .. } = self.phase else { return Commands::new() };
         let Some((_, state)) = self.checks.iter_mut().find(|(checked, _)| *checked == shard) else {
             return Commands::new();
         };
         let CheckState::Looking { again, until } = state else { return Commands::new() };
         match holders {
-            Holders::Free => {
+            HolderState::Free => {
                 *state = CheckState::Free;
                 let mut commands = Commands::new();
                 if self.readers.iter().any(|(reader, _)| *reader == shard) {
@@ -210,8 +211,8 @@ impl Coordinator {
                 commands.extend(self.decide_if_ready(now));
                 commands
             }
-            Holders::Held if now >= *until => self.abort(now, Why::Locked(shard)),
-            Holders::Held => {
+            HolderState::Held if now >= *until => self.abort(now, AbortReason::Locked(shard)),
+            HolderState::Held => {
                 *again = Some(now + RETRY_PAUSE);
                 self.wake()
             }
@@ -258,7 +259,7 @@ impl Coordinator {
 
     fn reader_lost(&mut self, now: Instant, shard: ShardId) -> Commands {
         match self.phase {
-            Phase::Preparing { .. } => self.abort(now, Why::Lost(shard)),
+            Phase::Preparing { .. } => self.abort(now, AbortReason::Lost(shard)),
             Phase::Idle
             | Phase::Deciding { .. }
             | Phase::Aborting { .. }
@@ -280,15 +281,15 @@ impl Coordinator {
         if !(branches && readers && checks) {
             return Commands::new();
         }
-        let until = now + DECIDE_PATIENCE;
+        let until = now + DECIDE_TIMEOUT;
         self.phase = Phase::Deciding { until };
         smallvec![Command::WakeAt(until), Command::Decide]
     }
 
     fn prepare_failed(&mut self, now: Instant, shard: ShardId, fate: BranchFate) -> Commands {
         let (state, why) = match fate {
-            BranchFate::Uncommitted => (BranchState::Uncommitted, Why::Refused(shard)),
-            BranchFate::Unknown => (BranchState::Unknown, Why::Lost(shard)),
+            BranchFate::Uncommitted => (BranchState::Uncommitted, AbortReason::Refused(shard)),
+            BranchFate::Unknown => (BranchState::Unknown, AbortReason::Lost(shard)),
         };
         match self.phase {
             Phase::Preparing { .. } => {
@@ -311,28 +312,28 @@ impl Coordinator {
         let Phase::Preparing { until } = self.phase else {
             return self.prepare_failed(now, shard, BranchFate::Uncommitted);
         };
-        let until = until.min(now + LOCK_PATIENCE);
+        let until = until.min(now + LOCK_TIMEOUT);
         self.turn(shard, BranchState::Preparing, BranchState::Locked { again: None, until });
         smallvec![Command::AskHolders(shard)]
     }
 
-    fn holders_asked(&mut self, now: Instant, shard: ShardId, holders: Holders) -> Commands {
+    fn holders_asked(&mut self, now: Instant, shard: ShardId, holders: HolderState) -> Commands {
         let Phase::Preparing { .. } = self.phase else { return Commands::new() };
         let Some((_, state)) = self.branches.iter_mut().find(|(branch, _)| *branch == shard) else {
             return Commands::new();
         };
         let BranchState::Locked { until, .. } = *state else { return Commands::new() };
         match holders {
-            Holders::Free => {
+            HolderState::Free => {
                 // Another holder may come first; drop `until` and rely on the phase's deadline.
                 *state = BranchState::Preparing;
                 smallvec![Command::Prepare(shard)]
             }
-            Holders::Held if now >= until => {
+            HolderState::Held if now >= until => {
                 *state = BranchState::Uncommitted;
-                self.abort(now, Why::Locked(shard))
+                self.abort(now, AbortReason::Locked(shard))
             }
-            Holders::Held => {
+            HolderState::Held => {
                 *state = BranchState::Locked { again: Some(now + RETRY_PAUSE), until };
                 self.wake()
             }
@@ -341,7 +342,7 @@ impl Coordinator {
 
     /// Aborts. The outcome is certain: only this coordinator can decide COMMITTED, and it has
     /// either not tried or definitely failed.
-    fn abort(&mut self, now: Instant, why: Why) -> Commands {
+    fn abort(&mut self, now: Instant, why: AbortReason) -> Commands {
         let mut commands = Commands::new();
         commands.push(Command::Rollback(self.anchor));
         for (shard, state) in &mut self.branches {
@@ -357,10 +358,10 @@ impl Coordinator {
         if self.branches.iter().all(|(_, state)| *state == BranchState::Uncommitted) {
             self.phase = Phase::Done;
             commands.push(Command::Answer(Outcome::Aborted(why)));
-            commands.push(Command::Finish(Ending::NeverPrepared));
+            commands.push(Command::Finish(CommitEnding::NeverPrepared));
             return commands;
         }
-        let until = now + SETTLE_PATIENCE;
+        let until = now + RESOLVE_TIMEOUT;
         self.phase = Phase::Aborting { why, until, again: None };
         commands.push(Command::WakeAt(until));
         commands.push(Command::InsertAborted);
@@ -380,15 +381,15 @@ impl Coordinator {
 
     fn committed(&mut self) -> Commands {
         self.phase = Phase::Done;
-        smallvec![Command::Answer(Outcome::Committed), Command::Finish(Ending::Committed)]
+        smallvec![Command::Answer(Outcome::Committed), Command::Finish(CommitEnding::Committed)]
     }
 
     /// Handles a lock conflict in the decide packet by polling on a control connection.
     fn decide_locked(&mut self, now: Instant) -> Commands {
         let Phase::Deciding { .. } = self.phase else { return Commands::new() };
-        let until = now + PREPARE_PATIENCE;
+        let until = now + PREPARE_TIMEOUT;
         self.phase = Phase::Preparing { until };
-        let looking = CheckState::Looking { again: None, until: now + LOCK_PATIENCE };
+        let looking = CheckState::Looking { again: None, until: now + LOCK_TIMEOUT };
         self.checks.retain(|(shard, _)| *shard != self.anchor);
         self.checks.push((self.anchor, looking));
         smallvec![Command::WakeAt(until), Command::Check(self.anchor)]
@@ -397,7 +398,7 @@ impl Coordinator {
     fn decide_failed(&mut self, now: Instant, failure: DecideFailure) -> Commands {
         let Phase::Deciding { .. } = self.phase else { return Commands::new() };
         match failure {
-            DecideFailure::Uncommitted => self.abort(now, Why::Overruled),
+            DecideFailure::Uncommitted => self.abort(now, AbortReason::Overruled),
             DecideFailure::Unknown => self.ask(now),
         }
     }
@@ -407,7 +408,7 @@ impl Coordinator {
     fn ask(&mut self, now: Instant) -> Commands {
         let close = Command::Rollback(self.anchor);
         if !self.rules.keeps(Rule::LostDecisionIsUnknown) {
-            let mut commands = self.hand_over(Outcome::Aborted(Why::Lost(self.anchor)));
+            let mut commands = self.hand_over(Outcome::Aborted(AbortReason::Lost(self.anchor)));
             commands.insert(0, close);
             return commands;
         }
@@ -416,32 +417,32 @@ impl Coordinator {
         smallvec![close, Command::WakeAt(until), Command::InsertAborted]
     }
 
-    fn abort_answered(&mut self, now: Instant, answer: AbortAnswer) -> Commands {
+    fn abort_answered(&mut self, now: Instant, answer: AbortResult) -> Commands {
         match self.phase {
             Phase::Aborting { why, until, .. } => match answer {
-                AbortAnswer::Inserted | AbortAnswer::Found(Decision::Aborted) => {
+                AbortResult::Inserted | AbortResult::Found(Decision::Aborted) => {
                     self.settle(now, why)
                 }
                 // A dead incarnation's rows are swept when no branch is left.
-                AbortAnswer::Forgotten => self.finish(Outcome::Aborted(why), Ending::Aborted),
-                AbortAnswer::Found(Decision::Committed) => {
+                AbortResult::Forgotten => self.finish(Outcome::Aborted(why), CommitEnding::Aborted),
+                AbortResult::Found(Decision::Committed) => {
                     let mut commands = self.hand_over(Outcome::Unknown);
                     commands.insert(0, Command::Alarm(Alarm::CommittedByAnother));
                     commands
                 }
-                AbortAnswer::Waiting | AbortAnswer::Unreachable => {
+                AbortResult::Waiting | AbortResult::Unreachable => {
                     self.phase = Phase::Aborting { why, until, again: Some(now + RETRY_PAUSE) };
                     self.wake()
                 }
             },
             Phase::Asking { until, .. } => match answer {
-                AbortAnswer::Inserted | AbortAnswer::Found(Decision::Aborted) => {
-                    self.settle(now, Why::Lost(self.anchor))
+                AbortResult::Inserted | AbortResult::Found(Decision::Aborted) => {
+                    self.settle(now, AbortReason::Lost(self.anchor))
                 }
-                AbortAnswer::Found(Decision::Committed) => self.committed(),
-                AbortAnswer::Forgotten => self.hand_over(Outcome::Unknown),
-                AbortAnswer::Waiting => smallvec![Command::KillAnchor],
-                AbortAnswer::Unreachable => {
+                AbortResult::Found(Decision::Committed) => self.committed(),
+                AbortResult::Forgotten => self.hand_over(Outcome::Unknown),
+                AbortResult::Waiting => smallvec![Command::KillAnchor],
+                AbortResult::Unreachable => {
                     self.phase = Phase::Asking { until, again: Some(now + RETRY_PAUSE) };
                     self.wake()
                 }
@@ -460,27 +461,27 @@ impl Coordinator {
 
     /// Once ABORTED is durable, resolves every branch that is not certainly uncommitted: it is
     /// compensated, or fenced so that it cannot commit later.
-    fn settle(&mut self, now: Instant, why: Why) -> Commands {
-        let until = now + SETTLE_PATIENCE;
+    fn settle(&mut self, now: Instant, why: AbortReason) -> Commands {
+        let until = now + RESOLVE_TIMEOUT;
         self.phase = Phase::Settling { why, until };
         let mut commands: Commands = smallvec![Command::WakeAt(until)];
         for (shard, state) in &mut self.branches {
             if *state != BranchState::Uncommitted {
                 *state = BranchState::Settling;
-                commands.push(Command::Settle(*shard));
+                commands.push(Command::ResolveBranch(*shard));
             }
         }
         commands.extend(self.end_when_settled());
         commands
     }
 
-    fn settled(&mut self, shard: ShardId, settlement: Settlement) -> Commands {
+    fn settled(&mut self, shard: ShardId, settlement: BranchResolution) -> Commands {
         let Phase::Settling { .. } = self.phase else { return Commands::new() };
         let mut commands = Commands::new();
         let state = match settlement {
-            Settlement::Done => BranchState::Settled,
-            Settlement::Failed => BranchState::Unsettled,
-            Settlement::Stuck => {
+            BranchResolution::Done => BranchState::Settled,
+            BranchResolution::Failed => BranchState::Unsettled,
+            BranchResolution::Stuck => {
                 commands.push(Command::Alarm(Alarm::Stuck(shard)));
                 BranchState::Unsettled
             }
@@ -497,13 +498,13 @@ impl Coordinator {
             return Commands::new();
         }
         let unsettled = any(BranchState::Unsettled);
-        let ending = if unsettled { Ending::HandedOver } else { Ending::Aborted };
+        let ending = if unsettled { CommitEnding::HandedOver } else { CommitEnding::Aborted };
         self.finish(Outcome::Aborted(why), ending)
     }
 
     fn time(&mut self, now: Instant) -> Commands {
         match self.phase {
-            Phase::Preparing { until } if now >= until => self.abort(now, Why::Slow),
+            Phase::Preparing { until } if now >= until => self.abort(now, AbortReason::Slow),
             Phase::Preparing { .. } => self.look_again(now),
             Phase::Deciding { until } if now >= until => self.ask(now),
             // The outcome is certain, so the client need not wait for the anchor.
@@ -532,7 +533,7 @@ impl Coordinator {
         match self.phase {
             Phase::Idle | Phase::Preparing { .. } => {
                 let mut commands = self.roll_all_back();
-                commands.extend(self.hand_over(Outcome::Aborted(Why::Fenced)));
+                commands.extend(self.hand_over(Outcome::Aborted(AbortReason::Fenced)));
                 commands
             }
             Phase::Aborting { why, .. } | Phase::Settling { why, .. } => {
@@ -544,10 +545,10 @@ impl Coordinator {
     }
 
     fn hand_over(&mut self, outcome: Outcome) -> Commands {
-        self.finish(outcome, Ending::HandedOver)
+        self.finish(outcome, CommitEnding::HandedOver)
     }
 
-    fn finish(&mut self, outcome: Outcome, ending: Ending) -> Commands {
+    fn finish(&mut self, outcome: Outcome, ending: CommitEnding) -> Commands {
         self.phase = Phase::Done;
         smallvec![Command::Answer(outcome), Command::Finish(ending)]
     }

@@ -29,13 +29,13 @@ pub const BATCH_MAX: usize = 500;
 /// A smaller batch starts once a transaction has waited this long.
 pub const BATCH_AGE: Duration = Duration::from_millis(500);
 /// Maximum number of in-doubt transactions. At the limit, no distributed commit begins.
-pub const UNDECIDED_MAX: usize = 65_536;
+pub const IN_DOUBT_MAX: usize = 65_536;
 /// Maximum backlog to forget. Further transactions keep their rows until a scan finds them.
 pub const WAITING_MAX: usize = 65_536;
 
 /// A committed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedTxn {
     /// The transaction's id.
     pub xid: Xid,
     /// The shard that has its `gtx` row.
@@ -71,7 +71,7 @@ pub enum Command {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The transaction's `gtx` row says COMMITTED.
-    Committed(Committed),
+    Committed(CommittedTxn),
     /// The transaction's `gtx` row says ABORTED, or none of its branches ever committed.
     Aborted(Xid),
     /// The result of [`Command::ForgetBranches`]: whether it succeeded.
@@ -83,10 +83,10 @@ pub enum Event {
 }
 
 #[derive(Debug)]
-pub(crate) enum Flight {
+pub(crate) enum BatchInFlight {
     None,
-    Branches { batch: Vec<Committed>, unanswered: BTreeSet<ShardId>, failed: BTreeSet<ShardId> },
-    Decisions { batch: Vec<Committed>, unanswered: BTreeSet<ShardId> },
+    Branches { batch: Vec<CommittedTxn>, unanswered: BTreeSet<ShardId>, failed: BTreeSet<ShardId> },
+    Decisions { batch: Vec<CommittedTxn>, unanswered: BTreeSet<ShardId> },
 }
 
 /// The state machine that tracks one incarnation's transactions until they are forgotten.
@@ -94,15 +94,15 @@ pub(crate) enum Flight {
 pub struct Ledger {
     incarnation: Incarnation,
     next: u64,
-    undecided: BTreeSet<u64>,
-    waiting: VecDeque<(Instant, Committed)>,
+    in_doubt: BTreeSet<u64>,
+    waiting: VecDeque<(Instant, CommittedTxn)>,
     /// Transactions that could not be forgotten. One batch of them is retried at `again`, so that
     /// an unavailable shard is not retried in a tight loop.
-    failed: VecDeque<Committed>,
+    failed: VecDeque<CommittedTxn>,
     again: Option<Instant>,
     /// Transactions whose branches are forgotten and whose `gtx` rows wait for the watermark.
-    kept: BTreeMap<u64, Committed>,
-    flight: Flight,
+    kept: BTreeMap<u64, CommittedTxn>,
+    flight: BatchInFlight,
     rules: Rules,
 }
 
@@ -112,46 +112,46 @@ impl Ledger {
         Self {
             incarnation,
             next: 1,
-            undecided: BTreeSet::new(),
+            in_doubt: BTreeSet::new(),
             waiting: VecDeque::new(),
             failed: VecDeque::new(),
             again: None,
             kept: BTreeMap::new(),
-            flight: Flight::None,
+            flight: BatchInFlight::None,
             rules,
         }
     }
 
-    /// Allocates the xid of a new commit; `None` if [`UNDECIDED_MAX`] are in doubt. Each commit
+    /// Allocates the xid of a new commit; `None` if [`IN_DOUBT_MAX`] are in doubt. Each commit
     /// must end with [`Event::Committed`] or [`Event::Aborted`], from its coordinator or, after a
     /// handover, from the resolver that this process starts for it.
     pub fn begin(&mut self) -> Option<Xid> {
-        if self.undecided.len() >= UNDECIDED_MAX {
+        if self.in_doubt.len() >= IN_DOUBT_MAX {
             return None;
         }
         let counter = self.next;
         self.next += 1;
-        self.undecided.insert(counter);
+        self.in_doubt.insert(counter);
         Some(Xid { incarnation: self.incarnation, counter })
     }
 
     /// Returns the numbers of in-doubt transactions and of committed ones not yet forgotten.
     pub fn sizes(&self) -> (usize, usize) {
-        (self.undecided.len(), self.unforgotten())
+        (self.in_doubt.len(), self.unforgotten())
     }
 
     /// Handles one event.
     pub fn step(&mut self, now: Instant, event: Event) -> Vec<Command> {
         match event {
             Event::Committed(one) => {
-                self.undecided.remove(&one.xid.counter);
+                self.in_doubt.remove(&one.xid.counter);
                 if self.unforgotten() < WAITING_MAX {
                     self.waiting.push_back((now, one));
                 }
                 self.start(now)
             }
             Event::Aborted(xid) => {
-                self.undecided.remove(&xid.counter);
+                self.in_doubt.remove(&xid.counter);
                 Vec::new()
             }
             Event::Branches(shard, done) => self.branches_answered(now, shard, done),
@@ -165,7 +165,7 @@ impl Ledger {
         if !self.rules.keeps(Rule::WatermarkGuardsForgotten) {
             return 0;
         }
-        self.undecided.first().copied().unwrap_or(self.next)
+        self.in_doubt.first().copied().unwrap_or(self.next)
     }
 
     fn unforgotten(&self) -> usize {
@@ -173,7 +173,7 @@ impl Ledger {
     }
 
     fn start(&mut self, now: Instant) -> Vec<Command> {
-        if !matches!(self.flight, Flight::None) {
+        if !matches!(self.flight, BatchInFlight::None) {
             return Vec::new();
         }
         let due = self.waiting.front().map(|(since, _)| *since + BATCH_AGE);
@@ -204,12 +204,12 @@ impl Ledger {
     }
 
     /// Takes up to one batch of transactions whose `gtx` rows may be deleted.
-    fn take_kept(&mut self, below: u64) -> Vec<Committed> {
+    fn take_kept(&mut self, below: u64) -> Vec<CommittedTxn> {
         let ripe: Vec<_> = self.kept.range(..below).map(|(at, _)| *at).take(BATCH_MAX).collect();
         ripe.into_iter().filter_map(|counter| self.kept.remove(&counter)).collect()
     }
 
-    fn forget_branches(&mut self, batch: Vec<Committed>) -> Vec<Command> {
+    fn forget_branches(&mut self, batch: Vec<CommittedTxn>) -> Vec<Command> {
         let mut by_shard: BTreeMap<ShardId, Vec<(Xid, LockSet)>> = BTreeMap::new();
         for one in &batch {
             for (shard, locks) in &one.branches {
@@ -217,25 +217,25 @@ impl Ledger {
             }
         }
         let unanswered = by_shard.keys().copied().collect();
-        self.flight = Flight::Branches { batch, unanswered, failed: BTreeSet::new() };
+        self.flight = BatchInFlight::Branches { batch, unanswered, failed: BTreeSet::new() };
         let command = |(shard, branches)| Command::ForgetBranches { shard, branches };
         by_shard.into_iter().map(command).collect()
     }
 
-    fn forget_decisions(&mut self, batch: Vec<Committed>) -> Vec<Command> {
+    fn forget_decisions(&mut self, batch: Vec<CommittedTxn>) -> Vec<Command> {
         let mut by_anchor: BTreeMap<ShardId, Vec<Xid>> = BTreeMap::new();
         for one in &batch {
             by_anchor.entry(one.anchor).or_default().push(one.xid);
         }
         let unanswered = by_anchor.keys().copied().collect();
-        self.flight = Flight::Decisions { batch, unanswered };
+        self.flight = BatchInFlight::Decisions { batch, unanswered };
         let below = self.watermark();
         let command = |(anchor, xids)| Command::ForgetDecisions { anchor, xids, below };
         by_anchor.into_iter().map(command).collect()
     }
 
     fn branches_answered(&mut self, now: Instant, shard: ShardId, done: bool) -> Vec<Command> {
-        let Flight::Branches { batch, unanswered, failed } = &mut self.flight else {
+        let BatchInFlight::Branches { batch, unanswered, failed } = &mut self.flight else {
             return Vec::new();
         };
         if unanswered.remove(&shard) && !done {
@@ -245,13 +245,14 @@ impl Ledger {
             return Vec::new();
         }
         let (batch, failed) = (std::mem::take(batch), std::mem::take(failed));
-        self.flight = Flight::None;
-        let again = |one: &Committed| one.branches.iter().any(|(shard, _)| failed.contains(shard));
+        self.flight = BatchInFlight::None;
+        let again =
+            |one: &CommittedTxn| one.branches.iter().any(|(shard, _)| failed.contains(shard));
         let (again, gone): (Vec<_>, Vec<_>) = batch.into_iter().partition(again);
         self.try_again(now, again);
         // A row at or above the watermark must stay: nothing else would reject a late abort.
         let below = self.watermark();
-        let guarded = |one: &Committed| {
+        let guarded = |one: &CommittedTxn| {
             one.xid.counter < below || !self.rules.keeps(Rule::WatermarkGuardsForgotten)
         };
         let (mut gone, kept): (Vec<_>, Vec<_>) = gone.into_iter().partition(guarded);
@@ -265,7 +266,9 @@ impl Ledger {
     }
 
     fn decisions_answered(&mut self, now: Instant, anchor: ShardId, done: bool) -> Vec<Command> {
-        let Flight::Decisions { batch, unanswered } = &mut self.flight else { return Vec::new() };
+        let BatchInFlight::Decisions { batch, unanswered } = &mut self.flight else {
+            return Vec::new();
+        };
         let mut again = Vec::new();
         if unanswered.remove(&anchor) && !done {
             // The branch rows are already gone, but a full retry is safe: the packet is idempotent.
@@ -276,15 +279,19 @@ impl Ledger {
         if !ended {
             return Vec::new();
         }
-        match std::mem::replace(&mut self.flight, Flight::None) {
-            Flight::Decisions { batch, .. } if !self.rules.keeps(Rule::ForgetDecisionLast) => {
+        match std::mem::replace(&mut self.flight, BatchInFlight::None) {
+            BatchInFlight::Decisions { batch, .. }
+                if !self.rules.keeps(Rule::ForgetDecisionLast) =>
+            {
                 self.forget_branches(batch)
             }
-            Flight::None | Flight::Branches { .. } | Flight::Decisions { .. } => self.start(now),
+            BatchInFlight::None
+            | BatchInFlight::Branches { .. }
+            | BatchInFlight::Decisions { .. } => self.start(now),
         }
     }
 
-    fn try_again(&mut self, now: Instant, ones: Vec<Committed>) {
+    fn try_again(&mut self, now: Instant, ones: Vec<CommittedTxn>) {
         if ones.is_empty() {
             return;
         }

@@ -19,11 +19,11 @@ use std::time::Duration;
 pub const IDLE_AFTER: Duration = Duration::from_secs(3_600);
 /// How long a distributed write waits for the guard before it fails. A longer wait would not help:
 /// a proxy that cannot acknowledge may be waiting for this transaction's row locks.
-pub const WANT_PATIENCE: Duration = Duration::from_secs(2);
+pub const GUARD_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A live lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct LeaseHolder {
     /// The proxy that holds the lease.
     pub proxy: ProxyId,
     /// The oldest catalog that the proxy may still use; `None` if unknown.
@@ -34,25 +34,25 @@ pub struct Holder {
 /// reached the guard's epoch. A lease missing here therefore began after that epoch, and no lease
 /// begins with an older catalog.
 #[derive(Clone, Copy, Debug)]
-pub struct Observation<'a> {
+pub struct GuardObservation<'a> {
     /// The guard's catalog entry; `None` if the guard is off.
     pub guard: Option<Guard>,
     /// Every live lease.
-    pub holders: &'a [Holder],
+    pub holders: &'a [LeaseHolder],
     /// An incarnation whose lease has ended and that is not yet fenced on every shard, if any.
     pub unfenced: Option<Incarnation>,
     /// Whether a session is waiting to run a distributed write.
     pub wanted: bool,
     /// Whether there was no distributed commit for [`IDLE_AFTER`].
     pub idle: bool,
-    /// The number of lock rows and prepared branches on all shards, counted after [`Next::Count`]
+    /// The number of lock rows and prepared branches on all shards, counted after [`GuardStep::Count`]
     /// for this same guard entry; `None` if unknown.
     pub left: Option<u64>,
 }
 
 /// The next step for a guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum GuardStep {
     /// Do nothing.
     Stay,
     /// Propose this state, conditional on the observed entry; then observe again.
@@ -73,27 +73,29 @@ pub enum Lagging {
 }
 
 /// Decides the next step for a guard.
-pub fn next(seen: &Observation<'_>, rules: Rules) -> Next {
+pub fn next(seen: &GuardObservation<'_>, rules: Rules) -> GuardStep {
     let Some(guard) = seen.guard else {
-        return if seen.wanted { Next::Change(GuardState::Raising) } else { Next::Stay };
+        return if seen.wanted { GuardStep::Change(GuardState::Raising) } else { GuardStep::Stay };
     };
     match guard.state {
-        GuardState::Off => Next::Stay,
+        GuardState::Off => GuardStep::Stay,
         // Proceed even if unwanted: locks may already exist, so Off must come after On.
         GuardState::Raising => match lagging(seen.holders, seen.unfenced, guard.since) {
-            Some(lagging) if rules.keeps(Rule::GuardAfterAcknowledgement) => Next::Wait(lagging),
-            Some(_) | None => Next::Change(GuardState::On),
+            Some(lagging) if rules.keeps(Rule::GuardAfterAcknowledgement) => {
+                GuardStep::Wait(lagging)
+            }
+            Some(_) | None => GuardStep::Change(GuardState::On),
         },
-        GuardState::On if seen.idle && !seen.wanted => Next::Change(GuardState::Lowering),
-        GuardState::On => Next::Stay,
+        GuardState::On if seen.idle && !seen.wanted => GuardStep::Change(GuardState::Lowering),
+        GuardState::On => GuardStep::Stay,
         // Writers are still checking, so returning to On is always safe.
-        GuardState::Lowering if seen.wanted => Next::Change(GuardState::On),
+        GuardState::Lowering if seen.wanted => GuardStep::Change(GuardState::On),
         GuardState::Lowering => {
             match (lagging(seen.holders, seen.unfenced, guard.since), seen.left) {
-                (Some(lagging), _) => Next::Wait(lagging),
-                (None, None) => Next::Count,
-                (None, Some(0)) => Next::Change(GuardState::Off),
-                (None, Some(_)) => Next::Change(GuardState::On),
+                (Some(lagging), _) => GuardStep::Wait(lagging),
+                (None, None) => GuardStep::Count,
+                (None, Some(0)) => GuardStep::Change(GuardState::Off),
+                (None, Some(_)) => GuardStep::Change(GuardState::On),
             }
         }
     }
@@ -101,11 +103,11 @@ pub fn next(seen: &Observation<'_>, rules: Rules) -> Next {
 
 /// Finds a proxy or incarnation that may still be using a catalog older than `since`.
 pub(super) fn lagging(
-    holders: &[Holder],
+    holders: &[LeaseHolder],
     unfenced: Option<Incarnation>,
     since: Epoch,
 ) -> Option<Lagging> {
-    let behind = |holder: &&Holder| holder.acknowledged.is_none_or(|epoch| epoch < since);
+    let behind = |holder: &&LeaseHolder| holder.acknowledged.is_none_or(|epoch| epoch < since);
     let holder = holders.iter().find(behind).map(|holder| Lagging::Proxy(holder.proxy));
     holder.or(unfenced.map(Lagging::Incarnation))
 }
@@ -116,15 +118,15 @@ mod tests {
 
     const SINCE: Epoch = Epoch(7);
 
-    fn holder(proxy: u32, acknowledged: Option<u64>) -> Holder {
-        Holder { proxy: ProxyId(proxy), acknowledged: acknowledged.map(Epoch) }
+    fn holder(proxy: u32, acknowledged: Option<u64>) -> LeaseHolder {
+        LeaseHolder { proxy: ProxyId(proxy), acknowledged: acknowledged.map(Epoch) }
     }
 
     /// All proxies have acknowledged, none is dead, and no session wants the guard.
-    fn quiet(state: Option<GuardState>) -> Observation<'static> {
-        Observation {
+    fn quiet(state: Option<GuardState>) -> GuardObservation<'static> {
+        GuardObservation {
             guard: state.map(|state| Guard { state, since: SINCE }),
-            holders: &[Holder { proxy: ProxyId(1), acknowledged: Some(SINCE) }],
+            holders: &[LeaseHolder { proxy: ProxyId(1), acknowledged: Some(SINCE) }],
             unfenced: None,
             wanted: false,
             idle: false,
@@ -132,20 +134,26 @@ mod tests {
         }
     }
 
-    fn check(seen: Observation<'_>, expected: Next) {
+    fn check(seen: GuardObservation<'_>, expected: GuardStep) {
         assert_eq!(next(&seen, Rules::default()), expected, "{seen:?}");
     }
 
     #[test]
     fn it_rises_for_who_wants_it_and_stays_while_it_is_used() {
-        check(quiet(None), Next::Stay);
-        check(Observation { wanted: true, ..quiet(None) }, Next::Change(GuardState::Raising));
+        check(quiet(None), GuardStep::Stay);
+        check(
+            GuardObservation { wanted: true, ..quiet(None) },
+            GuardStep::Change(GuardState::Raising),
+        );
         for wanted in [false, true] {
-            let raising = Observation { wanted, ..quiet(Some(GuardState::Raising)) };
-            check(raising, Next::Change(GuardState::On));
-            check(Observation { wanted, ..quiet(Some(GuardState::On)) }, Next::Stay);
+            let raising = GuardObservation { wanted, ..quiet(Some(GuardState::Raising)) };
+            check(raising, GuardStep::Change(GuardState::On));
+            check(GuardObservation { wanted, ..quiet(Some(GuardState::On)) }, GuardStep::Stay);
         }
-        check(Observation { wanted: true, idle: true, ..quiet(Some(GuardState::On)) }, Next::Stay);
+        check(
+            GuardObservation { wanted: true, idle: true, ..quiet(Some(GuardState::On)) },
+            GuardStep::Stay,
+        );
     }
 
     #[test]
@@ -155,25 +163,25 @@ mod tests {
             for late in [holder(2, None), holder(2, Some(6))] {
                 let holders = [holder(1, Some(8)), late];
                 let lagging = Lagging::Proxy(ProxyId(2));
-                let seen = Observation { holders: &holders, left: Some(0), ..quiet };
-                check(seen, Next::Wait(lagging));
+                let seen = GuardObservation { holders: &holders, left: Some(0), ..quiet };
+                check(seen, GuardStep::Wait(lagging));
             }
             let dead = Incarnation(4);
-            let seen = Observation { unfenced: Some(dead), left: Some(0), ..quiet };
-            check(seen, Next::Wait(Lagging::Incarnation(dead)));
+            let seen = GuardObservation { unfenced: Some(dead), left: Some(0), ..quiet };
+            check(seen, GuardStep::Wait(Lagging::Incarnation(dead)));
         }
     }
 
     #[test]
     fn it_goes_off_when_it_is_idle_and_nothing_is_left() {
-        let idle = Observation { idle: true, ..quiet(Some(GuardState::On)) };
-        check(idle, Next::Change(GuardState::Lowering));
+        let idle = GuardObservation { idle: true, ..quiet(Some(GuardState::On)) };
+        check(idle, GuardStep::Change(GuardState::Lowering));
         let lowering = quiet(Some(GuardState::Lowering));
-        check(lowering, Next::Count);
-        check(Observation { left: Some(0), ..lowering }, Next::Change(GuardState::Off));
-        check(Observation { left: Some(1), ..lowering }, Next::Change(GuardState::On));
-        let wanted = Observation { wanted: true, left: Some(0), ..lowering };
-        check(wanted, Next::Change(GuardState::On));
+        check(lowering, GuardStep::Count);
+        check(GuardObservation { left: Some(0), ..lowering }, GuardStep::Change(GuardState::Off));
+        check(GuardObservation { left: Some(1), ..lowering }, GuardStep::Change(GuardState::On));
+        let wanted = GuardObservation { wanted: true, left: Some(0), ..lowering };
+        check(wanted, GuardStep::Change(GuardState::On));
     }
 
     #[test]
@@ -181,13 +189,13 @@ mod tests {
         let states = [GuardState::Raising, GuardState::On, GuardState::Lowering];
         for state in [None].into_iter().chain(states.map(Some)) {
             for bits in 0..16_u8 {
-                let seen = Observation {
+                let seen = GuardObservation {
                     wanted: bits & 1 != 0,
                     idle: bits & 2 != 0,
                     left: (bits & 4 != 0).then_some(u64::from(bits & 8)),
                     ..quiet(state)
                 };
-                if let Next::Change(to) = next(&seen, Rules::default()) {
+                if let GuardStep::Change(to) = next(&seen, Rules::default()) {
                     assert!(to.may_follow(state.unwrap_or_default()), "{seen:?} -> {to}");
                 }
             }

@@ -78,7 +78,7 @@ impl fmt::Debug for LockKey {
 
 /// The rows of a space that a statement writes, or locks by `FOR UPDATE` or `FOR SHARE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Touched {
+pub enum AffectedKeys {
     /// The rows with these keys, given as canonical texts.
     Keys(Vec<Vec<u8>>),
     /// Rows that the statement does not identify by key.
@@ -102,16 +102,16 @@ impl LockSet {
     ///
     /// # Errors
     /// The set has more than [`LOCKS_PER_BRANCH_MAX`] locks even after escalation.
-    pub fn add(&mut self, space: LockSpace, touched: &Touched) -> Result<(), TooManyLocks> {
+    pub fn add(&mut self, space: LockSpace, touched: &AffectedKeys) -> Result<(), TooManyLocks> {
         let whole = LockKey::of_space(space);
         if self.keys.contains(&whole) {
             return Ok(());
         }
         match touched {
-            Touched::Keys(texts) => {
+            AffectedKeys::Keys(texts) => {
                 self.keys.extend(texts.iter().map(|text| LockKey::of_key(space, text)));
             }
-            Touched::Unpinned => {
+            AffectedKeys::Unpinned => {
                 self.keys.insert(whole);
             }
         }
@@ -164,20 +164,20 @@ pub struct LockCheck {
 
 impl LockCheck {
     /// Creates the check for a statement on one table.
-    pub fn of(space: LockSpace, touched: &Touched) -> Self {
+    pub fn of(space: LockSpace, touched: &AffectedKeys) -> Self {
         let mut check = Self::default();
         check.add(space, touched);
         check
     }
 
     /// Adds another table of the same statement.
-    pub fn add(&mut self, space: LockSpace, touched: &Touched) {
+    pub fn add(&mut self, space: LockSpace, touched: &AffectedKeys) {
         let bounds = (LockKey::of_space(space), LockKey::last_of(space));
         let keys: BTreeSet<LockKey> = match touched {
-            Touched::Keys(texts) if texts.len() <= KEYS_PER_SPACE_MAX => {
+            AffectedKeys::Keys(texts) if texts.len() <= KEYS_PER_SPACE_MAX => {
                 texts.iter().map(|text| LockKey::of_key(space, text)).chain([bounds.0]).collect()
             }
-            Touched::Keys(_) | Touched::Unpinned => {
+            AffectedKeys::Keys(_) | AffectedKeys::Unpinned => {
                 if !self.spaces.contains(&bounds) {
                     self.spaces.push(bounds);
                 }
@@ -239,8 +239,8 @@ mod tests {
     const GROUP: LockSpace = LockSpace::Group(GroupId(7));
     const TABLE: LockSpace = LockSpace::Table(TableId(7));
 
-    fn keys(texts: &[&str]) -> Touched {
-        Touched::Keys(texts.iter().map(|text| text.as_bytes().to_vec()).collect())
+    fn keys(texts: &[&str]) -> AffectedKeys {
+        AffectedKeys::Keys(texts.iter().map(|text| text.as_bytes().to_vec()).collect())
     }
 
     #[test]
@@ -250,9 +250,9 @@ mod tests {
         let met = |check: LockCheck, locks: &LockSet| locks.keys().any(|key| check.meets(key));
         assert!(met(LockCheck::of(GROUP, &keys(&["4", "5"])), &locks));
         assert!(!met(LockCheck::of(GROUP, &keys(&["4"])), &locks));
-        assert!(met(LockCheck::of(GROUP, &Touched::Unpinned), &locks));
-        assert!(!met(LockCheck::of(TABLE, &Touched::Unpinned), &locks));
-        locks.add(GROUP, &Touched::Unpinned).expect("few locks");
+        assert!(met(LockCheck::of(GROUP, &AffectedKeys::Unpinned), &locks));
+        assert!(!met(LockCheck::of(TABLE, &AffectedKeys::Unpinned), &locks));
+        locks.add(GROUP, &AffectedKeys::Unpinned).expect("few locks");
         assert_eq!(locks.keys().collect::<Vec<_>>(), [LockKey::of_space(GROUP)]);
         assert!(met(LockCheck::of(GROUP, &keys(&["4"])), &locks));
     }
@@ -273,7 +273,7 @@ mod tests {
     fn the_number_of_locks_is_bounded() {
         let mut locks = LockSet::default();
         let full = (0..).find(|number| {
-            locks.add(LockSpace::Table(TableId(*number)), &Touched::Unpinned).is_err()
+            locks.add(LockSpace::Table(TableId(*number)), &AffectedKeys::Unpinned).is_err()
         });
         assert_eq!(full, Some(LOCKS_PER_BRANCH_MAX as u64));
     }

@@ -18,14 +18,14 @@ pub enum Outcome {
     /// OK: durable on all shards.
     Committed,
     /// Error 1213 / 40001: no changes remain, or none will shortly.
-    Aborted(Why),
+    Aborted(AbortReason),
     /// SQLSTATE 08007 with the xid; `SHOW TRANSACTION STATUS` reports the eventual decision.
     Unknown,
 }
 
 /// Why a transaction was aborted, for the error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum AbortReason {
     /// A shard refused to commit its branch.
     Refused(ShardId),
     /// A key that was written on this shard is locked by another transaction.
@@ -41,30 +41,32 @@ pub enum Why {
     Fenced,
 }
 
-impl Why {
+impl AbortReason {
     /// Describes the reason for an error message; `name` returns a shard's name.
     pub fn text(self, name: impl Fn(ShardId) -> String) -> String {
         match self {
-            Why::Refused(shard) => format!("shard {} refused to prepare its branch", name(shard)),
-            Why::Locked(shard) => format!(
+            AbortReason::Refused(shard) => {
+                format!("shard {} refused to prepare its branch", name(shard))
+            }
+            AbortReason::Locked(shard) => format!(
                 "a row that it wrote on shard {} is locked by an in-doubt transaction",
                 name(shard)
             ),
-            Why::Lost(shard) => format!("lost connection to shard {}", name(shard)),
-            Why::Slow => "timed out waiting for the shards to prepare".into(),
-            Why::Overruled => {
+            AbortReason::Lost(shard) => format!("lost connection to shard {}", name(shard)),
+            AbortReason::Slow => "timed out waiting for the shards to prepare".into(),
+            AbortReason::Overruled => {
                 "the anchor shard refused to record the commit (recovery may have aborted the \
                  transaction first)"
                     .into()
             }
-            Why::Fenced => "this proxy has lost its lease".into(),
+            AbortReason::Fenced => "this proxy has lost its lease".into(),
         }
     }
 }
 
 /// The result of inserting `gtx(xid, ABORTED)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AbortAnswer {
+pub enum AbortResult {
     /// The row was inserted and is durable.
     Inserted,
     /// The transaction was already decided, according to its row or the watermark.
@@ -77,23 +79,23 @@ pub enum AbortAnswer {
     Unreachable,
 }
 
-impl AbortAnswer {
+impl AbortResult {
     /// Interprets the read that follows a duplicate key error on the insert.
-    pub fn of_duplicate(xid: Xid, reading: Reading) -> Self {
-        match standing(xid, reading) {
+    pub fn of_duplicate(xid: Xid, reading: DecisionRead) -> Self {
+        match decision_state(xid, reading) {
             // Even if forgotten: a shard that lost its latest commits has the branch row again.
-            Standing::Committed => Self::Found(Decision::Committed),
-            Standing::Aborted => Self::Found(Decision::Aborted),
-            Standing::Finished => Self::Forgotten,
+            DecisionState::Committed => Self::Found(Decision::Committed),
+            DecisionState::Aborted => Self::Found(Decision::Aborted),
+            DecisionState::Finished => Self::Forgotten,
             // The row is gone: it was rolled back, or the watermark will cover it shortly.
-            Standing::Undecided => Self::Unreachable,
+            DecisionState::InDoubt => Self::Unreachable,
         }
     }
 }
 
 /// The result of resolving one branch of an aborted transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Settlement {
+pub enum BranchResolution {
     /// The branch was compensated, or it had not committed and a fence row ensures it never will.
     Done,
     /// A row differs from what the branch wrote. Nothing was changed; its keys stay locked.
@@ -104,7 +106,7 @@ pub enum Settlement {
 
 /// A transaction's `gtx` row, as found by a nonlocking read of current data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
+pub enum DecisionRead {
     /// The row exists, with this decision.
     Row(Decision),
     /// No row. All of the incarnation's transactions with this anchor and a counter below `below`
@@ -118,15 +120,15 @@ pub enum Reading {
 /// The watermark of a swept incarnation.
 pub const ALL: u64 = u64::MAX;
 
-/// What a [`Reading`] means to a process that has observed the transaction's rows or locks.
+/// What a [`DecisionRead`] means to a process that has observed the transaction's rows or locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum DecisionState {
     /// Committed; its row may already be forgotten.
     Committed,
     /// Aborted; compensation has undone it or is about to.
     Aborted,
     /// In doubt: insert ABORTED to force a decision, or wait.
-    Undecided,
+    InDoubt,
     /// Decided, but the outcome is no longer recorded.
     Finished,
 }
@@ -134,13 +136,13 @@ pub enum Standing {
 /// Interprets a reading. A missing row alone proves nothing: it may be unwritten or deleted. A live
 /// incarnation's tombstones remain, so a missing row below the watermark was COMMITTED, provided
 /// that the transaction prepared a branch, which its locks or SQLSTATE 08007 prove.
-pub fn standing(xid: Xid, reading: Reading) -> Standing {
+pub fn decision_state(xid: Xid, reading: DecisionRead) -> DecisionState {
     match reading {
-        Reading::Row(Decision::Committed) => Standing::Committed,
-        Reading::Row(Decision::Aborted) => Standing::Aborted,
-        Reading::Absent { below: ALL } => Standing::Finished,
-        Reading::Absent { below } if xid.counter < below => Standing::Committed,
-        Reading::Absent { .. } => Standing::Undecided,
+        DecisionRead::Row(Decision::Committed) => DecisionState::Committed,
+        DecisionRead::Row(Decision::Aborted) => DecisionState::Aborted,
+        DecisionRead::Absent { below: ALL } => DecisionState::Finished,
+        DecisionRead::Absent { below } if xid.counter < below => DecisionState::Committed,
+        DecisionRead::Absent { .. } => DecisionState::InDoubt,
     }
 }
 
@@ -157,11 +159,11 @@ pub enum ReadVerdict {
 }
 
 /// Decides a read's action from the state of the lock holder.
-pub fn read_verdict(standing: Standing) -> ReadVerdict {
+pub fn read_verdict(standing: DecisionState) -> ReadVerdict {
     match standing {
-        Standing::Committed => ReadVerdict::Valid,
-        Standing::Undecided => ReadVerdict::Wait,
-        Standing::Aborted | Standing::Finished => ReadVerdict::Reopen,
+        DecisionState::Committed => ReadVerdict::Valid,
+        DecisionState::InDoubt => ReadVerdict::Wait,
+        DecisionState::Aborted | DecisionState::Finished => ReadVerdict::Reopen,
     }
 }
 
@@ -178,12 +180,12 @@ pub enum WriteVerdict {
 }
 
 /// Decides a write's action from the state of the lock holder.
-pub fn write_verdict(standing: Standing) -> WriteVerdict {
+pub fn write_verdict(standing: DecisionState) -> WriteVerdict {
     match standing {
-        Standing::Committed => WriteVerdict::Free,
-        Standing::Undecided | Standing::Aborted => WriteVerdict::Wait,
+        DecisionState::Committed => WriteVerdict::Free,
+        DecisionState::InDoubt | DecisionState::Aborted => WriteVerdict::Wait,
         // Lock rows are deleted before the decision row.
-        Standing::Finished => WriteVerdict::CheckAgain,
+        DecisionState::Finished => WriteVerdict::CheckAgain,
     }
 }
 
@@ -196,15 +198,15 @@ mod tests {
     fn absence_alone_decides_nothing() {
         let xid = Xid { incarnation: Incarnation(3), counter: 10 };
         let cases = [
-            (Reading::Row(Decision::Committed), Standing::Committed),
-            (Reading::Row(Decision::Aborted), Standing::Aborted),
-            (Reading::Absent { below: 0 }, Standing::Undecided),
-            (Reading::Absent { below: 10 }, Standing::Undecided),
-            (Reading::Absent { below: 11 }, Standing::Committed),
-            (Reading::Absent { below: ALL }, Standing::Finished),
+            (DecisionRead::Row(Decision::Committed), DecisionState::Committed),
+            (DecisionRead::Row(Decision::Aborted), DecisionState::Aborted),
+            (DecisionRead::Absent { below: 0 }, DecisionState::InDoubt),
+            (DecisionRead::Absent { below: 10 }, DecisionState::InDoubt),
+            (DecisionRead::Absent { below: 11 }, DecisionState::Committed),
+            (DecisionRead::Absent { below: ALL }, DecisionState::Finished),
         ];
         for (reading, expected) in cases {
-            assert_eq!(standing(xid, reading), expected, "{reading:?}");
+            assert_eq!(decision_state(xid, reading), expected, "{reading:?}");
         }
     }
 }

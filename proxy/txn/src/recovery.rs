@@ -5,7 +5,7 @@
 //! A resolver does not retry failures; the next scan finds whatever it left unfinished.
 
 use crate::{
-    outcome::{AbortAnswer, Decision, Reading, Settlement},
+    outcome::{AbortResult, BranchResolution, Decision, DecisionRead},
     rules::{Rule, Rules},
     xid::Xid,
 };
@@ -24,7 +24,7 @@ const KILLS_MAX: u8 = 3;
 
 /// An in-doubt transaction, as its `branch` row describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Undecided {
+pub struct InDoubtTxn {
     /// The transaction.
     pub xid: Xid,
     /// The shard that records the decision.
@@ -44,7 +44,7 @@ pub enum Command {
     /// incarnation's account and is not waiting for a replica -> [`Event::Killed`].
     KillAnchor,
     /// Fence or compensate a branch -> [`Event::Settled`].
-    Settle(ShardId),
+    ResolveBranch(ShardId),
     /// The resolver is finished.
     Finish(Resolution),
 }
@@ -55,13 +55,13 @@ pub enum Event {
     /// The first event, delivered once.
     Begin,
     /// The result of [`Command::InsertAborted`].
-    Abort(AbortAnswer),
+    Abort(AbortResult),
     /// The result of [`Command::ReadDecision`]; `None` if the anchor did not respond.
-    Read(Option<Reading>),
+    Read(Option<DecisionRead>),
     /// The connection was killed, or could not be killed.
     Killed,
     /// The result of [`Command::Settle`].
-    Settled(ShardId, Settlement),
+    BranchResolved(ShardId, BranchResolution),
 }
 
 /// The result of a resolver run.
@@ -93,20 +93,20 @@ enum Phase {
 /// The state machine that resolves one in-doubt transaction.
 #[derive(Debug)]
 pub struct Resolver {
-    seen: Undecided,
+    seen: InDoubtTxn,
     phase: Phase,
-    settled: SmallVec<[(ShardId, Settlement); 4]>,
+    settled: SmallVec<[(ShardId, BranchResolution); 4]>,
     rules: Rules,
 }
 
 impl Resolver {
     /// Creates a resolver that waits for [`Event::Begin`].
-    pub fn new(seen: Undecided, rules: Rules) -> Self {
+    pub fn new(seen: InDoubtTxn, rules: Rules) -> Self {
         Self { seen, phase: Phase::Idle, settled: SmallVec::new(), rules }
     }
 
     /// The transaction that is being resolved.
-    pub fn seen(&self) -> &Undecided {
+    pub fn seen(&self) -> &InDoubtTxn {
         &self.seen
     }
 
@@ -123,12 +123,14 @@ impl Resolver {
             }
             (Phase::Asking { kills }, Event::Abort(answer)) => self.answered(kills, answer),
             (Phase::Asking { .. }, Event::Read(reading)) => match reading {
-                Some(Reading::Row(Decision::Committed)) => self.finish(Resolution::Committed),
-                Some(Reading::Row(Decision::Aborted) | Reading::Absent { .. }) => self.settle(),
+                Some(DecisionRead::Row(Decision::Committed)) => self.finish(Resolution::Committed),
+                Some(DecisionRead::Row(Decision::Aborted) | DecisionRead::Absent { .. }) => {
+                    self.resolve_branches()
+                }
                 None => self.finish(Resolution::Later),
             },
             (Phase::Asking { .. }, Event::Killed) => smallvec![Command::InsertAborted],
-            (Phase::Settling, Event::Settled(shard, settlement)) => {
+            (Phase::Settling, Event::BranchResolved(shard, settlement)) => {
                 self.settled.push((shard, settlement));
                 self.end_when_settled()
             }
@@ -138,29 +140,31 @@ impl Resolver {
                 | Event::Abort(_)
                 | Event::Read(_)
                 | Event::Killed
-                | Event::Settled(..),
+                | Event::BranchResolved(..),
             ) => Commands::new(),
         }
     }
 
-    fn answered(&mut self, kills: u8, answer: AbortAnswer) -> Commands {
+    fn answered(&mut self, kills: u8, answer: AbortResult) -> Commands {
         match answer {
-            AbortAnswer::Inserted | AbortAnswer::Found(Decision::Aborted) => self.settle(),
-            AbortAnswer::Found(Decision::Committed) => self.finish(Resolution::Committed),
-            AbortAnswer::Forgotten => self.finish(Resolution::Forgotten),
-            AbortAnswer::Waiting if kills < KILLS_MAX => {
+            AbortResult::Inserted | AbortResult::Found(Decision::Aborted) => {
+                self.resolve_branches()
+            }
+            AbortResult::Found(Decision::Committed) => self.finish(Resolution::Committed),
+            AbortResult::Forgotten => self.finish(Resolution::Forgotten),
+            AbortResult::Waiting if kills < KILLS_MAX => {
                 self.phase = Phase::Asking { kills: kills + 1 };
                 smallvec![Command::KillAnchor]
             }
-            AbortAnswer::Waiting | AbortAnswer::Unreachable => self.finish(Resolution::Later),
+            AbortResult::Waiting | AbortResult::Unreachable => self.finish(Resolution::Later),
         }
     }
 
     /// Resolves all branches, including those without a row: their prepare may still be in flight,
     /// and the fence row blocks it.
-    fn settle(&mut self) -> Commands {
+    fn resolve_branches(&mut self) -> Commands {
         self.phase = Phase::Settling;
-        self.seen.branches.iter().map(|shard| Command::Settle(*shard)).collect()
+        self.seen.branches.iter().map(|shard| Command::ResolveBranch(*shard)).collect()
     }
 
     fn end_when_settled(&mut self) -> Commands {
@@ -169,7 +173,7 @@ impl Resolver {
             return Commands::new();
         }
         let with = |wanted| self.settled.iter().find(|(_, settlement)| *settlement == wanted);
-        let resolution = match (with(Settlement::Stuck), with(Settlement::Failed)) {
+        let resolution = match (with(BranchResolution::Stuck), with(BranchResolution::Failed)) {
             (Some((shard, _)), _) => Resolution::Stuck(*shard),
             (None, Some(_)) => Resolution::Later,
             (None, None) => Resolution::Aborted,
@@ -192,19 +196,21 @@ mod tests {
         let xid = Xid { incarnation: Incarnation(1), counter: 1 };
         let branches = smallvec![ShardId(2), ShardId(3)];
         let mut resolver =
-            Resolver::new(Undecided { xid, anchor: ShardId(1), branches }, Rules::default());
+            Resolver::new(InDoubtTxn { xid, anchor: ShardId(1), branches }, Rules::default());
         assert_eq!(resolver.step(Event::Begin)[..], [Command::InsertAborted]);
         resolver
     }
 
     #[test]
     fn an_aborted_one_is_settled_on_every_branch() {
-        for answer in [AbortAnswer::Inserted, AbortAnswer::Found(Decision::Aborted)] {
+        for answer in [AbortResult::Inserted, AbortResult::Found(Decision::Aborted)] {
             let mut resolver = resolver();
-            let settle = [Command::Settle(ShardId(2)), Command::Settle(ShardId(3))];
+            let settle = [Command::ResolveBranch(ShardId(2)), Command::ResolveBranch(ShardId(3))];
             assert_eq!(resolver.step(Event::Abort(answer))[..], settle);
-            assert!(resolver.step(Event::Settled(ShardId(3), Settlement::Done)).is_empty());
-            let end = resolver.step(Event::Settled(ShardId(2), Settlement::Done));
+            assert!(
+                resolver.step(Event::BranchResolved(ShardId(3), BranchResolution::Done)).is_empty()
+            );
+            let end = resolver.step(Event::BranchResolved(ShardId(2), BranchResolution::Done));
             assert_eq!(end[..], [Command::Finish(Resolution::Aborted)]);
         }
     }
@@ -212,14 +218,14 @@ mod tests {
     #[test]
     fn what_cannot_be_finished_says_so() {
         let cases = [
-            (Settlement::Failed, Settlement::Done, Resolution::Later),
-            (Settlement::Failed, Settlement::Stuck, Resolution::Stuck(ShardId(3))),
+            (BranchResolution::Failed, BranchResolution::Done, Resolution::Later),
+            (BranchResolution::Failed, BranchResolution::Stuck, Resolution::Stuck(ShardId(3))),
         ];
         for (second, third, expected) in cases {
             let mut resolver = resolver();
-            resolver.step(Event::Abort(AbortAnswer::Inserted));
-            resolver.step(Event::Settled(ShardId(2), second));
-            let end = resolver.step(Event::Settled(ShardId(3), third));
+            resolver.step(Event::Abort(AbortResult::Inserted));
+            resolver.step(Event::BranchResolved(ShardId(2), second));
+            let end = resolver.step(Event::BranchResolved(ShardId(3), third));
             assert_eq!(end[..], [Command::Finish(expected)]);
         }
     }
@@ -227,9 +233,9 @@ mod tests {
     #[test]
     fn the_row_decides_and_a_waiting_one_is_killed_so_often() {
         let ends = [
-            (AbortAnswer::Found(Decision::Committed), Resolution::Committed),
-            (AbortAnswer::Forgotten, Resolution::Forgotten),
-            (AbortAnswer::Unreachable, Resolution::Later),
+            (AbortResult::Found(Decision::Committed), Resolution::Committed),
+            (AbortResult::Forgotten, Resolution::Forgotten),
+            (AbortResult::Unreachable, Resolution::Later),
         ];
         for (answer, resolution) in ends {
             let end = resolver().step(Event::Abort(answer));
@@ -238,12 +244,12 @@ mod tests {
         let mut resolver = resolver();
         for _ in 0..KILLS_MAX {
             assert_eq!(
-                resolver.step(Event::Abort(AbortAnswer::Waiting))[..],
+                resolver.step(Event::Abort(AbortResult::Waiting))[..],
                 [Command::KillAnchor]
             );
             assert_eq!(resolver.step(Event::Killed)[..], [Command::InsertAborted]);
         }
-        let end = resolver.step(Event::Abort(AbortAnswer::Waiting));
+        let end = resolver.step(Event::Abort(AbortResult::Waiting));
         assert_eq!(end[..], [Command::Finish(Resolution::Later)]);
     }
 }

@@ -16,7 +16,7 @@ pub type Branches = SmallVec<[ShardId; 4]>;
 
 /// The commit protocol rows that one shard shows at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shown {
+pub struct ShardTxnRows {
     /// Branch rows: transactions that committed locally and are in doubt or not yet forgotten, each
     /// with its anchor and all its branches.
     pub prepared: BTreeMap<Xid, (ShardId, Branches)>,
@@ -27,11 +27,11 @@ pub struct Shown {
 }
 
 /// The commit protocol rows of all shards that a read uses.
-pub type Picture = BTreeMap<ShardId, Shown>;
+pub type ClusterTxnRows = BTreeMap<ShardId, ShardTxnRows>;
 
 /// The result of validating a set of snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Judgement {
+pub struct SnapshotValidation {
     /// A transaction is, or may be, partially visible: the snapshots must be reopened.
     pub torn: bool,
     /// Transactions whose anchor is not among these shards. Even if no transaction is torn, the
@@ -45,13 +45,14 @@ pub struct Judgement {
 /// before the first snapshot was opened. The transactions in `undone` are aborted, and the caller
 /// ensures that none of their rows is read: each such row is locked wherever it is visible.
 pub fn judge(
-    before: &Picture,
-    snapshots: &Picture,
+    before: &ClusterTxnRows,
+    snapshots: &ClusterTxnRows,
     settled: &BTreeSet<Xid>,
     undone: &BTreeSet<Xid>,
-) -> Judgement {
-    let mut judgement = Judgement::default();
-    let marks = |picture: &Picture, shard| picture.get(shard).map(|shown| shown.marks.clone());
+) -> SnapshotValidation {
+    let mut judgement = SnapshotValidation::default();
+    let marks =
+        |picture: &ClusterTxnRows, shard| picture.get(shard).map(|shown| shown.marks.clone());
     // Changed marks mean that rows were forgotten meanwhile, which could hide a transaction.
     judgement.torn = snapshots.keys().any(|shard| marks(before, shard) != marks(snapshots, shard));
     // A transaction that committed before the first snapshot was opened is visible in all.

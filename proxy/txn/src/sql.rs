@@ -15,7 +15,7 @@ mod tables;
 pub use tables::{READ_VERSION, SCHEMA_VERSION, SETUP};
 
 use crate::{
-    forget::{BATCH_MAX, Committed},
+    forget::{BATCH_MAX, CommittedTxn},
     lock_key::{LockCheck, LockKey, LockSet},
     outcome::{ALL, Decision},
     recovery::SCAN_ROWS_MAX,
@@ -107,13 +107,13 @@ fn has_snapshot_isolation(server_version: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packet {
     sql: String,
-    kinds: Vec<Part>,
+    kinds: Vec<StatementRole>,
     uses_handle: bool,
 }
 
 /// The role of a statement in a packet, which determines what its error means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum StatementRole {
     /// BEGIN and other bookkeeping.
     Plain,
     /// Inserts lock rows. Error 1062 means that another transaction holds one of them.
@@ -130,7 +130,7 @@ pub enum Part {
 impl Packet {
     /// Appends a statement.
     #[must_use]
-    pub fn then(mut self, part: Part, sql: &str) -> Self {
+    pub fn then(mut self, part: StatementRole, sql: &str) -> Self {
         if !self.sql.is_empty() {
             self.sql.push_str("; ");
         }
@@ -149,14 +149,14 @@ impl Packet {
         match handle_reads(check, reads) {
             Some(reads) => {
                 let looked = reads.fold(self, |packet, read| {
-                    packet.then(Part::Check, &format!("{read} WHERE {fails} LIMIT 1"))
+                    packet.then(StatementRole::Check, &format!("{read} WHERE {fails} LIMIT 1"))
                 });
                 Self { uses_handle: true, ..looked }
             }
             None => {
                 let condition = condition(check);
                 let sql = format!("SELECT {fails} FROM _shardline.rlock WHERE {condition} LIMIT 1");
-                self.then(Part::Check, &sql)
+                self.then(StatementRole::Check, &sql)
             }
         }
     }
@@ -184,14 +184,14 @@ impl Packet {
     }
 
     /// The role of each statement, in the order of their results.
-    pub fn parts(&self) -> &[Part] {
+    pub fn parts(&self) -> &[StatementRole] {
         &self.kinds
     }
 }
 
 /// Identifies a packet's transaction and its participants.
 #[derive(Clone, Copy, Debug)]
-pub struct Names<'a> {
+pub struct TxnParticipants<'a> {
     /// The transaction.
     pub xid: Xid,
     /// Its anchor.
@@ -216,13 +216,13 @@ pub fn mark_dead(incarnation: Incarnation) -> String {
 /// Builds the prepare packet for the branch's own connection: check for conflicting locks, take
 /// over those of the committed `freed`, insert the lock rows and branch row, commit with the data.
 pub fn prepare(
-    names: Names<'_>,
+    names: TxnParticipants<'_>,
     anchor_thread: u64,
     check: Option<(&LockCheck, LockReads)>,
     locks: &LockSet,
     freed: &[Xid],
 ) -> Packet {
-    let mut packet = looking(check);
+    let mut packet = start_with_check(check);
     if !locks.is_empty() {
         let xid = hex(&names.xid.to_bytes());
         let mut sql = INSERT_LOCKS.to_owned();
@@ -239,7 +239,7 @@ pub fn prepare(
                  IF(xid IN ({xids}), {xid}, 18446744073709551615 + LENGTH(xid))"
             );
         }
-        packet = packet.then(Part::Lock, &sql);
+        packet = packet.then(StatementRole::Lock, &sql);
     }
     let row = format!(
         "{}, {PREPARED}, {}, {}, {anchor_thread}, {}, UTC_TIMESTAMP(6)",
@@ -250,23 +250,23 @@ pub fn prepare(
     );
     let columns = "xid, state, anchor, participants, anchor_thread, locks, prepared_at";
     let sql = format!("INSERT INTO _shardline.branch ({columns}) VALUES ({row})");
-    packet.then(Part::Decisive, &sql).then(Part::Commit, COMMIT)
+    packet.then(StatementRole::Decisive, &sql).then(StatementRole::Commit, COMMIT)
 }
 
 /// Builds the decide packet for the anchor's own connection. It fails on a lock conflict.
-pub fn decide(names: Names<'_>, check: Option<(&LockCheck, LockReads)>) -> Packet {
+pub fn decide(names: TxnParticipants<'_>, check: Option<(&LockCheck, LockReads)>) -> Packet {
     let row = gtx_row(names, Decision::Committed);
     let sql = format!("INSERT INTO _shardline.gtx ({GTX_COLUMNS}) VALUES ({row})");
-    looking(check).then(Part::Decisive, &sql).then(Part::Commit, COMMIT)
+    start_with_check(check).then(StatementRole::Decisive, &sql).then(StatementRole::Commit, COMMIT)
 }
 
 /// Builds the commit of a transaction that wrote on one shard. It fails on a lock conflict.
 pub fn commit_unless_locked(check: &LockCheck, reads: LockReads) -> Packet {
-    looking(Some((check, reads))).then(Part::Commit, COMMIT)
+    start_with_check(Some((check, reads))).then(StatementRole::Commit, COMMIT)
 }
 
 /// Starts a packet with a lock check, if there is anything to check.
-fn looking(check: Option<(&LockCheck, LockReads)>) -> Packet {
+fn start_with_check(check: Option<(&LockCheck, LockReads)>) -> Packet {
     match check {
         Some((check, reads)) if !check.is_empty() => Packet::default().then_check(check, reads),
         Some(_) | None => Packet::default(),
@@ -275,18 +275,18 @@ fn looking(check: Option<(&LockCheck, LockReads)>) -> Packet {
 
 /// Builds the commit of a read-only participant.
 pub fn end_reader() -> Packet {
-    Packet::default().then(Part::Commit, COMMIT)
+    Packet::default().then(StatementRole::Commit, COMMIT)
 }
 
 /// Builds the rollback of a participant.
 pub fn roll_back() -> Packet {
-    Packet::default().then(Part::Plain, ROLLBACK)
+    Packet::default().then(StatementRole::Plain, ROLLBACK)
 }
 
 /// Builds the abort packet, for a control connection to the anchor. OK: inserted. Error 1062: run
-/// [`truth`]. Error 1205: another connection holds the row uncommitted. The insert is rejected
+/// [`confirm_decision`]. Error 1205: another connection holds the row uncommitted. The insert is rejected
 /// below the watermark, so a forgotten transaction is never decided again.
-pub fn abort(names: Names<'_>) -> Packet {
+pub fn abort(names: TxnParticipants<'_>) -> Packet {
     let row = gtx_row(names, Decision::Aborted);
     let Xid { incarnation, counter } = names.xid;
     let sql = format!(
@@ -294,15 +294,17 @@ pub fn abort(names: Names<'_>) -> Packet {
          FROM _shardline.forgotten WHERE incarnation = {} AND below > {counter} LOCK IN SHARE MODE",
         incarnation.0
     );
-    Packet::default().then(Part::Decisive, &sql)
+    Packet::default().then(StatementRole::Decisive, &sql)
 }
 
 /// Builds the follow-up to error 1062 from [`abort`], for the same connection: ensures that the row
 /// is durable, then reads it as [`read_decision`] does.
-pub fn truth(xid: Xid) -> Packet {
+pub fn confirm_decision(xid: Xid) -> Packet {
     let key = hex(&xid.to_bytes());
     let confirm = format!("UPDATE _shardline.gtx SET confirmed = confirmed + 1 WHERE xid = {key}");
-    Packet::default().then(Part::Commit, &confirm).then(Part::Plain, &read_decision(xid))
+    Packet::default()
+        .then(StatementRole::Commit, &confirm)
+        .then(StatementRole::Plain, &read_decision(xid))
 }
 
 /// Selects one row, from one snapshot: `gtx.state` or NULL, and `forgotten.below` or NULL.
@@ -325,8 +327,8 @@ fn decision_row(xid: Xid) -> String {
 }
 
 /// Step 1 of resolving a branch, on a control connection. OK: it had not committed and now never
-/// will. Error 1062: continue with [`settle_read`]. Error 1205: the branch is committing.
-pub fn fence_branch(names: Names<'_>) -> String {
+/// will. Error 1062: continue with [`lock_branch_row`]. Error 1205: the branch is committing.
+pub fn fence_branch(names: TxnParticipants<'_>) -> String {
     format!(
         "INSERT INTO _shardline.branch \
          (xid, state, anchor, participants, anchor_thread, locks, prepared_at) \
@@ -338,27 +340,27 @@ pub fn fence_branch(names: Names<'_>) -> String {
 }
 
 /// Step 2: locks the branch row and returns (state, locks), or no row if another process undid it.
-/// If PREPARED, undo its changes and run [`settle_end`]; otherwise roll back.
-pub fn settle_read(xid: Xid) -> Packet {
+/// If PREPARED, undo its changes and run [`finish_compensation`]; otherwise roll back.
+pub fn lock_branch_row(xid: Xid) -> Packet {
     let key = hex(&xid.to_bytes());
     let sql = format!("SELECT state, locks FROM _shardline.branch WHERE xid = {key} FOR UPDATE");
-    Packet::default().then(Part::Plain, "BEGIN").then(Part::Plain, &sql)
+    Packet::default().then(StatementRole::Plain, "BEGIN").then(StatementRole::Plain, &sql)
 }
 
-/// Marks a branch as resolved by an operator. Runs before [`settle_end`].
+/// Marks a branch as resolved by an operator. Runs before [`finish_compensation`].
 pub fn note_resolved(xid: Xid) -> String {
     let key = hex(&xid.to_bytes());
     format!("UPDATE _shardline.branch SET state = {RESOLVED} WHERE xid = {key}")
 }
 
 /// Step 3: deletes the locks that the branch still owns and its row, and commits with the undo.
-pub fn settle_end(xid: Xid, locks: &LockSet) -> Packet {
+pub fn finish_compensation(xid: Xid, locks: &LockSet) -> Packet {
     let mut packet = Packet::default();
     if !locks.is_empty() {
-        packet = packet.then(Part::Plain, &delete_locks(locks.keys(), [xid]));
+        packet = packet.then(StatementRole::Plain, &delete_locks(locks.keys(), [xid]));
     }
     let sql = format!("DELETE FROM _shardline.branch WHERE xid = {}", hex(&xid.to_bytes()));
-    packet.then(Part::Plain, &sql).then(Part::Commit, "COMMIT")
+    packet.then(StatementRole::Plain, &sql).then(StatementRole::Commit, "COMMIT")
 }
 
 /// Forgets up to [`BATCH_MAX`] committed branches of one shard. Deletes only the locks that still
@@ -366,16 +368,19 @@ pub fn settle_end(xid: Xid, locks: &LockSet) -> Packet {
 pub fn forget_branches(branches: &[(Xid, LockSet)]) -> Packet {
     debug_assert!(branches.len() <= BATCH_MAX);
     let xids = || branches.iter().map(|(xid, _)| *xid);
-    let mut packet = Packet::default().then(Part::Plain, "BEGIN");
+    let mut packet = Packet::default().then(StatementRole::Plain, "BEGIN");
     if branches.iter().any(|(_, locks)| !locks.is_empty()) {
         let keys = branches.iter().flat_map(|(_, locks)| locks.keys());
-        packet = packet.then(Part::Plain, &delete_locks(keys, xids()));
+        packet = packet.then(StatementRole::Plain, &delete_locks(keys, xids()));
     }
     let sql = format!(
         "DELETE FROM _shardline.branch WHERE xid IN ({}) AND state = {PREPARED}",
         list(xids().map(Xid::to_bytes))
     );
-    packet.then(Part::Plain, &sql).then(Part::Plain, COUNT_FORGETTING).then(Part::Commit, "COMMIT")
+    packet
+        .then(StatementRole::Plain, &sql)
+        .then(StatementRole::Plain, COUNT_FORGETTING)
+        .then(StatementRole::Commit, "COMMIT")
 }
 
 /// Counts a [`forget_branches`] batch, so that snapshots before and after it can be distinguished.
@@ -408,24 +413,24 @@ pub fn forget_decisions(incarnation: Incarnation, xids: &[Xid], below: u64) -> P
         state_number(Decision::Committed)
     );
     Packet::default()
-        .then(Part::Plain, "BEGIN")
-        .then(Part::Plain, &raise_watermark(incarnation, below))
-        .then(Part::Plain, &sql)
-        .then(Part::Commit, "COMMIT")
+        .then(StatementRole::Plain, "BEGIN")
+        .then(StatementRole::Plain, &raise_watermark(incarnation, below))
+        .then(StatementRole::Plain, &sql)
+        .then(StatementRole::Commit, "COMMIT")
 }
 
 /// Deletes a dead incarnation's remaining rows: tombstones, decisions and fence rows.
 pub fn sweep(incarnation: Incarnation) -> Packet {
     let range = range_of(incarnation);
     Packet::default()
-        .then(Part::Plain, "BEGIN")
-        .then(Part::Plain, &raise_watermark(incarnation, ALL))
-        .then(Part::Plain, &format!("DELETE FROM _shardline.gtx WHERE {range}"))
+        .then(StatementRole::Plain, "BEGIN")
+        .then(StatementRole::Plain, &raise_watermark(incarnation, ALL))
+        .then(StatementRole::Plain, &format!("DELETE FROM _shardline.gtx WHERE {range}"))
         .then(
-            Part::Plain,
+            StatementRole::Plain,
             &format!("DELETE FROM _shardline.branch WHERE {range} AND state = {FENCED}"),
         )
-        .then(Part::Commit, "COMMIT")
+        .then(StatementRole::Commit, "COMMIT")
 }
 
 /// Counts an incarnation's unresolved branches.
@@ -455,11 +460,11 @@ pub fn scan() -> String {
 }
 
 /// Builds a cheap probe for locks in the transaction's snapshot. Rows only show that locks exist;
-/// [`check_from_aside`] finds their holders. `None` if no probe is cheaper than that query.
-pub fn glance(check: &LockCheck, reads: LockReads) -> Option<Packet> {
+/// [`find_lock_holders`] finds their holders. `None` if no probe is cheaper than that query.
+pub fn probe_locks(check: &LockCheck, reads: LockReads) -> Option<Packet> {
     let reads = handle_reads(check, reads)?;
     let looked = reads.fold(Packet::default(), |packet, read| {
-        packet.then(Part::Plain, &format!("{read} LIMIT 1"))
+        packet.then(StatementRole::Plain, &format!("{read} LIMIT 1"))
     });
     Some(Packet { uses_handle: true, ..looked })
 }
@@ -476,7 +481,7 @@ fn handle_reads(check: &LockCheck, reads: LockReads) -> Option<impl Iterator<Ite
 
 /// Builds the lock check for a control connection, to run while the writer holds its row locks.
 /// Selects each holder's xid and anchor; the anchor is NULL if the holder has just ended.
-pub fn check_from_aside(check: &LockCheck) -> String {
+pub fn find_lock_holders(check: &LockCheck) -> String {
     let condition = condition(check);
     format!(
         "SELECT held.xid, branch.anchor FROM (SELECT DISTINCT xid FROM _shardline.rlock \
@@ -485,7 +490,7 @@ pub fn check_from_aside(check: &LockCheck) -> String {
     )
 }
 
-/// The row limit of [`check_from_aside`]. A result of this size may be truncated.
+/// The row limit of [`find_lock_holders`]. A result of this size may be truncated.
 pub const HOLDERS_MAX: usize = 256;
 
 /// The server's "BIGINT value is out of range": a lock check found a conflict.
@@ -496,13 +501,13 @@ pub const OUT_OF_RANGE: u16 = 1690;
 /// send [`ROLLBACK`].
 pub fn check_and_commit(check: &LockCheck, reads: LockReads) -> Packet {
     Packet::default()
-        .then(Part::Plain, "SHOW WARNINGS LIMIT 64")
+        .then(StatementRole::Plain, "SHOW WARNINGS LIMIT 64")
         .then_check(check, reads)
-        .then(Part::Commit, COMMIT)
+        .then(StatementRole::Commit, COMMIT)
 }
 
 /// Extracts one shard's branches from a forget batch, for [`forget_branches`].
-pub fn branches_on(shard: ShardId, batch: &[Committed]) -> Vec<(Xid, LockSet)> {
+pub fn branches_on(shard: ShardId, batch: &[CommittedTxn]) -> Vec<(Xid, LockSet)> {
     let all = batch.iter().flat_map(|one| one.branches.iter().map(move |branch| (one.xid, branch)));
     all.filter(|(_, (on, _))| *on == shard).map(|(xid, (_, locks))| (xid, locks.clone())).collect()
 }
@@ -515,7 +520,7 @@ pub fn participants_of(bytes: &[u8]) -> Option<Vec<ShardId>> {
 
 const GTX_COLUMNS: &str = "xid, state, participants, decided_at";
 
-fn gtx_row(names: Names<'_>, decision: Decision) -> String {
+fn gtx_row(names: TxnParticipants<'_>, decision: Decision) -> String {
     let (xid, state) = (hex(&names.xid.to_bytes()), state_number(decision));
     format!("{xid}, {state}, {}, UTC_TIMESTAMP(6)", participants(names.branches))
 }

@@ -1,5 +1,5 @@
 //! The sweep of a dead incarnation: deletes its tombstones (ABORTED `gtx` rows), committed `gtx`
-//! rows and fence rows. No I/O. One attempt; retry later if it ends with [`Swept::NotYet`].
+//! rows and fence rows. No I/O. One attempt; retry later if it ends with [`SweepResult::NotYet`].
 //!
 //! A tombstone blocks a late decision, so it is deleted only after the incarnation is fenced on
 //! *every* shard, when none of its packets can still arrive. No new `branch` row can appear then
@@ -33,7 +33,7 @@ pub enum Command {
         below: u64,
     },
     /// This attempt is finished.
-    Finish(Swept),
+    Finish(SweepResult),
 }
 
 /// An input to the sweep, usually the result of a command.
@@ -51,7 +51,7 @@ pub enum Event {
 
 /// The result of a sweep attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Swept {
+pub enum SweepResult {
     /// Only the incarnation's `incarnation` rows and watermarks remain.
     Clean,
     /// It is too early, a shard did not respond, or branches must be resolved first.
@@ -102,7 +102,7 @@ impl Sweep {
             (Phase::Idle, Event::Begin) => {
                 let kept = self.fenced.is_some_and(|at| now >= at + OUTCOMES_KEPT);
                 if !kept && self.rules.keeps(Rule::SweepAfterFencing) {
-                    return self.finish(Swept::NotYet);
+                    return self.finish(SweepResult::NotYet);
                 }
                 self.phase = Phase::Counting;
                 self.shards.iter().map(|shard| Command::CountBranches(*shard)).collect()
@@ -118,10 +118,16 @@ impl Sweep {
             }
             (Phase::Sweeping, Event::Swept(shard)) => {
                 self.unanswered.remove(&shard);
-                if self.unanswered.is_empty() { self.finish(Swept::Clean) } else { Vec::new() }
+                if self.unanswered.is_empty() {
+                    self.finish(SweepResult::Clean)
+                } else {
+                    Vec::new()
+                }
             }
             (Phase::Counting, Event::Branches(..))
-            | (Phase::Counting | Phase::Sweeping, Event::Failed(_)) => self.finish(Swept::NotYet),
+            | (Phase::Counting | Phase::Sweeping, Event::Failed(_)) => {
+                self.finish(SweepResult::NotYet)
+            }
             (
                 Phase::Idle | Phase::Counting | Phase::Sweeping | Phase::Done,
                 Event::Begin | Event::Branches(..) | Event::Swept(_) | Event::Failed(_),
@@ -129,7 +135,7 @@ impl Sweep {
         }
     }
 
-    fn finish(&mut self, swept: Swept) -> Vec<Command> {
+    fn finish(&mut self, swept: SweepResult) -> Vec<Command> {
         self.phase = Phase::Done;
         vec![Command::Finish(swept)]
     }
@@ -143,7 +149,7 @@ mod tests {
     fn rows_go_after_fencing_the_time_and_a_clean_count_of_every_shard() {
         let (fenced, shards) = (Instant::now(), [ShardId(1), ShardId(2)]);
         let sweep = |fenced| Sweep::new(Incarnation(4), shards, fenced, Rules::default());
-        let not_yet = [Command::Finish(Swept::NotYet)];
+        let not_yet = [Command::Finish(SweepResult::NotYet)];
         let late = fenced + OUTCOMES_KEPT;
         assert_eq!(sweep(None).step(late, Event::Begin), not_yet);
         assert_eq!(sweep(Some(fenced)).step(fenced, Event::Begin), not_yet);
@@ -157,6 +163,6 @@ mod tests {
         assert_eq!(clean.step(late, Event::Branches(ShardId(2), 0)), swept);
         assert!(clean.step(late, Event::Swept(ShardId(1))).is_empty());
         let end = clean.step(late, Event::Swept(ShardId(2)));
-        assert_eq!(end, [Command::Finish(Swept::Clean)]);
+        assert_eq!(end, [Command::Finish(SweepResult::Clean)]);
     }
 }

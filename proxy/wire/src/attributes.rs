@@ -6,7 +6,7 @@
 use crate::{
     command::code,
     connection::Payload,
-    cursor::{DecodeError, Reader},
+    reader::{DecodeError, Reader},
     statement::{LongData, ParameterType},
     value::{ColumnType, Value},
 };
@@ -22,13 +22,13 @@ const EXECUTE_HEAD: usize = 10;
 
 /// The type and name of one value in a command. Only attributes have a non-empty name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct NamedParameterType {
     kind: ParameterType,
     name: Box<str>,
 }
 
 /// Query attributes as (name, value) pairs. Values that are not UTF-8 strings are omitted.
-pub type Attributes = Vec<(Box<str>, Box<str>)>;
+pub type QueryAttributes = Vec<(Box<str>, Box<str>)>;
 
 fn count(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
     let field = "attribute count";
@@ -38,14 +38,17 @@ fn count(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
     }
 }
 
-fn sent(reader: &mut Reader<'_>, count: usize) -> Result<Vec<Sent>, DecodeError> {
+fn read_named_types(
+    reader: &mut Reader<'_>,
+    count: usize,
+) -> Result<Vec<NamedParameterType>, DecodeError> {
     let mut all = Vec::new();
     for _ in 0..count {
         let [kind, flags] = reader.array("attribute type")?;
         let kind =
             ParameterType { kind: ColumnType::from_byte(kind)?, unsigned: flags & 0x80 != 0 };
         let name = reader.lenenc_bytes("attribute name")?;
-        all.push(Sent { kind, name: String::from_utf8_lossy(name).into() });
+        all.push(NamedParameterType { kind, name: String::from_utf8_lossy(name).into() });
     }
     Ok(all)
 }
@@ -63,7 +66,7 @@ fn text(value: Value<'_>) -> Option<Box<str>> {
 ///
 /// # Errors
 /// The packet is malformed.
-pub fn of_query(payload: &[u8]) -> Result<(usize, Attributes), DecodeError> {
+pub fn split_query(payload: &[u8]) -> Result<(usize, QueryAttributes), DecodeError> {
     let mut reader = Reader::new(payload);
     reader.u8("command")?;
     let count = count(&mut reader)?;
@@ -76,7 +79,9 @@ pub fn of_query(payload: &[u8]) -> Result<(usize, Attributes), DecodeError> {
         if reader.u8("new parameters bound flag")? != 1 {
             return Err(DecodeError::Invalid { field: "new parameters bound flag" });
         }
-        for (index, Sent { kind, name }) in sent(&mut reader, count)?.into_iter().enumerate() {
+        for (index, NamedParameterType { kind, name }) in
+            read_named_types(&mut reader, count)?.into_iter().enumerate()
+        {
             if is_null(nulls, index) {
                 continue;
             }
@@ -92,12 +97,12 @@ pub fn of_query(payload: &[u8]) -> Result<(usize, Attributes), DecodeError> {
 ///
 /// # Errors
 /// The packet is malformed, or has fewer unnamed values than the statement has `parameters`.
-pub fn of_execute(
+pub fn split_execute(
     payload: &[u8],
     parameters: usize,
-    known: &mut Option<Vec<Sent>>,
+    known: &mut Option<Vec<NamedParameterType>>,
     long: &LongData,
-) -> Result<(BytesMut, Attributes), DecodeError> {
+) -> Result<(BytesMut, QueryAttributes), DecodeError> {
     let mut reader = Reader::new(payload);
     let mut plain = BytesMut::with_capacity(payload.len());
     plain.put_slice(reader.bytes(EXECUTE_HEAD, "head")?);
@@ -111,10 +116,10 @@ pub fn of_execute(
     let nulls = reader.bytes(count.div_ceil(8), "null bitmap")?;
     let is_new = reader.u8("new parameters bound flag")? == 1;
     if is_new {
-        let sent = sent(&mut reader, count)?;
+        let sent = read_named_types(&mut reader, count)?;
         *known = Some(sent);
     }
-    let none_named = |all: &Vec<Sent>| all.iter().all(|one| one.name.is_empty());
+    let none_named = |all: &Vec<NamedParameterType>| all.iter().all(|one| one.name.is_empty());
     if count == parameters && known.as_ref().is_none_or(none_named) {
         // No attributes: only the empty names must be removed.
         plain.put_slice(nulls);
@@ -151,14 +156,14 @@ pub fn of_execute(
 /// Reads all values. Collects attributes and passes raw parameters to `parameter` (`None`: NULL).
 fn read_all(
     reader: &mut Reader<'_>,
-    all: &[Sent],
+    all: &[NamedParameterType],
     nulls: &[u8],
     long: &LongData,
-    attributes: &mut Attributes,
+    attributes: &mut QueryAttributes,
     mut parameter: impl FnMut(usize, Option<&[u8]>),
 ) -> Result<(), DecodeError> {
     let mut own = 0;
-    for (index, Sent { kind, name }) in all.iter().enumerate() {
+    for (index, NamedParameterType { kind, name }) in all.iter().enumerate() {
         let is_own = name.is_empty();
         let before = *reader;
         let value = if is_own && long.get(own).is_some() {
@@ -189,9 +194,9 @@ impl Payload {
     /// Removes the attributes from a COM_QUERY payload and returns them.
     ///
     /// # Errors
-    /// See [`of_query`].
-    pub fn take_query_attributes(&mut self) -> Result<Attributes, DecodeError> {
-        let (start, attributes) = of_query(self)?;
+    /// See [`split_query`].
+    pub fn take_query_attributes(&mut self) -> Result<QueryAttributes, DecodeError> {
+        let (start, attributes) = split_query(self)?;
         // The byte before the SQL text becomes the command byte.
         self.skip(start - 1);
         if let Some(first) = self.first_mut() {
@@ -213,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_query_begins_behind_its_attributes() {
-        assert_eq!(of_query(b"\x03\x00\x01SELECT 1").unwrap(), (3, Vec::new()));
+        assert_eq!(split_query(b"\x03\x00\x01SELECT 1").unwrap(), (3, Vec::new()));
         let mut payload = BytesMut::from(&b"\x03\x02\x01\x02\x01"[..]);
         for name in ["traceparent", "nothing"] {
             payload.put_slice(&TEXT);
@@ -221,11 +226,11 @@ mod tests {
         }
         put_bytes(&mut payload, b"00-a");
         payload.put_slice(b"SELECT 2");
-        let (start, attributes) = of_query(&payload).unwrap();
+        let (start, attributes) = split_query(&payload).unwrap();
         assert_eq!(&payload[start..], b"SELECT 2");
         assert_eq!(attributes, [("traceparent".into(), "00-a".into())]);
         for cut in 0..start {
-            assert!(of_query(&payload[..cut]).is_err(), "{cut}");
+            assert!(split_query(&payload[..cut]).is_err(), "{cut}");
         }
     }
 
@@ -261,22 +266,22 @@ mod tests {
         encode_execute(5, 0, &[number, text], &values, &mut expected).unwrap();
 
         let mut known = None;
-        let (plain, none) = of_execute(&execution(true, None), 2, &mut known, &long).unwrap();
+        let (plain, none) = split_execute(&execution(true, None), 2, &mut known, &long).unwrap();
         assert_eq!((&plain, none.len(), &known), (&expected, 0, &None));
-        let (plain, _) = of_execute(&execution(false, None), 2, &mut known, &long).unwrap();
+        let (plain, _) = split_execute(&execution(false, None), 2, &mut known, &long).unwrap();
         let execute = Execute::decode(&plain, 2, Some(&[number, text]), &long).unwrap();
         assert_eq!(execute.values.as_slice(), values);
 
         // With an attribute, including when its type was sent in an earlier execution.
         for with_types in [true, false] {
             let payload = execution(with_types, Some("name"));
-            let (plain, attributes) = of_execute(&payload, 2, &mut known, &long).unwrap();
+            let (plain, attributes) = split_execute(&payload, 2, &mut known, &long).unwrap();
             assert_eq!(plain, expected);
             assert_eq!(attributes, [("name".into(), "value".into())]);
             for cut in 0..payload.len() {
-                let _ = of_execute(&payload[..cut], 2, &mut known.clone(), &long);
+                let _ = split_execute(&payload[..cut], 2, &mut known.clone(), &long);
             }
         }
-        assert!(of_execute(&execution(true, Some("name")), 3, &mut known, &long).is_err());
+        assert!(split_execute(&execution(true, Some("name")), 3, &mut known, &long).is_err());
     }
 }

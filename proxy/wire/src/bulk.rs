@@ -1,11 +1,12 @@
 //! MariaDB's COM_STMT_BULK_EXECUTE, which runs a prepared statement with many parameter rows.
 
+use crate::{
+    command::code,
+    reader::{DecodeError, Reader},
+    statement::{ParameterType, ParameterTypes, decode_types},
+    value::Value,
+};
 use smallvec::SmallVec;
-
-use crate::command::code;
-use crate::cursor::{DecodeError, Reader};
-use crate::statement::{ParameterType, ParameterTypes, decode_types};
-use crate::value::Value;
 
 /// `SEND_TYPES_TO_SERVER`: the packet contains the parameter types.
 const TYPES: u16 = 128;

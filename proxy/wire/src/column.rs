@@ -1,11 +1,12 @@
 //! Column definitions (ColumnDefinition41), as sent in result sets and prepare responses.
 
+use crate::{
+    capability::Capabilities,
+    lenenc,
+    reader::{DecodeError, Reader},
+    value::ColumnType,
+};
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::capability::Capabilities;
-use crate::cursor::{DecodeError, Reader};
-use crate::lenenc;
-use crate::value::ColumnType;
 
 /// Column flag: NULL is not allowed.
 pub const NOT_NULL: u16 = 0x0001;

@@ -1,8 +1,7 @@
 //! Command phase packets: zero-copy decoding of client commands, and encoding for servers.
 
+use crate::reader::{DecodeError, Reader};
 use bytes::{BufMut, BytesMut};
-
-use crate::cursor::{DecodeError, Reader};
 
 /// Command codes: the first byte of a command packet.
 #[expect(missing_docs, reason = "the names are the protocol's own")]

@@ -26,7 +26,7 @@ const READ_BYTES: usize = 16 * 1024;
 
 /// The compression algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Method {
+pub enum CompressionAlgorithm {
     /// CLIENT_COMPRESS.
     Zlib,
     /// CLIENT_ZSTD_COMPRESSION_ALGORITHM, with the compression level.
@@ -35,9 +35,9 @@ pub enum Method {
 
 /// A stream that uses the compressed protocol.
 #[derive(Debug)]
-pub struct Compressed {
+pub struct CompressedStream {
     inner: Stream,
-    method: Method,
+    method: CompressionAlgorithm,
     /// Received bytes that do not form a complete frame yet.
     received: BytesMut,
     /// Decompressed bytes not read yet.
@@ -54,16 +54,16 @@ fn damaged(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-impl Compressed {
+impl CompressedStream {
     /// Wraps a stream. Compression starts immediately.
-    pub fn new(inner: Stream, method: Method) -> Self {
+    pub fn new(inner: Stream, method: CompressionAlgorithm) -> Self {
         let empty = BytesMut::new;
         let (received, plain, unsent) = (empty(), empty(), empty());
         Self { inner, method, received, plain, unsent, sequence: 0, begun: true }
     }
 
     /// Wraps a stream. Writes are compressed only after the next flush, which ends the handshake.
-    pub fn after_flush(inner: Stream, method: Method) -> Self {
+    pub fn after_flush(inner: Stream, method: CompressionAlgorithm) -> Self {
         Self { begun: false, ..Self::new(inner, method) }
     }
 
@@ -92,9 +92,11 @@ impl Compressed {
         let start = self.plain.len();
         self.plain.resize(start + before, 0);
         let filled = match self.method {
-            Method::Zlib => inflate(&body, &mut self.plain[start..])?,
-            Method::Zstd(_) => zstd::bulk::decompress_to_buffer(&body, &mut self.plain[start..])
-                .map_err(|_| damaged("invalid zstd data"))?,
+            CompressionAlgorithm::Zlib => inflate(&body, &mut self.plain[start..])?,
+            CompressionAlgorithm::Zstd(_) => {
+                zstd::bulk::decompress_to_buffer(&body, &mut self.plain[start..])
+                    .map_err(|_| damaged("invalid zstd data"))?
+            }
         };
         if filled != before {
             return Err(damaged("compressed packet is shorter than its declared length"));
@@ -123,8 +125,8 @@ impl Compressed {
 
     fn pack(&self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         match self.method {
-            Method::Zlib => deflate(bytes),
-            Method::Zstd(level) => zstd::bulk::compress(bytes, i32::from(level)),
+            CompressionAlgorithm::Zlib => deflate(bytes),
+            CompressionAlgorithm::Zstd(level) => zstd::bulk::compress(bytes, i32::from(level)),
         }
     }
 
@@ -159,7 +161,7 @@ fn deflate(bytes: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-impl AsyncRead for Compressed {
+impl AsyncRead for CompressedStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -185,7 +187,7 @@ impl AsyncRead for Compressed {
     }
 }
 
-impl AsyncWrite for Compressed {
+impl AsyncWrite for CompressedStream {
     /// Accepts bytes only after all earlier frames have been sent.
     fn poll_write(
         self: Pin<&mut Self>,
@@ -227,10 +229,10 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_written_is_read_whatever_its_size() {
-        for method in [Method::Zlib, Method::Zstd(3)] {
+        for method in [CompressionAlgorithm::Zlib, CompressionAlgorithm::Zstd(3)] {
             let (one, other) = UnixStream::pair().expect("sockets");
-            let mut one = Compressed::new(one.into(), method);
-            let mut other = Compressed::new(other.into(), method);
+            let mut one = CompressedStream::new(one.into(), method);
+            let mut other = CompressedStream::new(other.into(), method);
             let noise: Vec<u8> =
                 (0..200_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
             let texts = [b"x".repeat(10), b"select ".repeat(40_000), noise, b"y".repeat(60)];
@@ -256,7 +258,7 @@ mod tests {
         for frame in [bytes(3, 9, b"abc"), bytes(1, 200, b"x")] {
             let (mut one, other) = UnixStream::pair().expect("sockets");
             one.write_all(&frame).await.expect("written");
-            let mut other = Compressed::new(other.into(), Method::Zlib);
+            let mut other = CompressedStream::new(other.into(), CompressionAlgorithm::Zlib);
             let mut byte = [0];
             assert!(other.read_exact(&mut byte).await.is_err(), "{frame:?}");
         }

@@ -1,20 +1,22 @@
 //! A packet connection: a stream with a receive buffer, a send buffer and a sequence id. It
 //! transfers packets without interpreting them.
 
-use std::future::{Future, poll_fn};
-use std::io;
-use std::ops::{Deref, DerefMut};
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
-
+use crate::{
+    packet::{self, Deframer, FrameError, HEADER_LENGTH, Header, PAYLOAD_MAX},
+    slab::{self, SLAB_LENGTH},
+    spool::Spool,
+    stream::Stream,
+};
 use bytes::{Buf, Bytes, BytesMut};
+use std::{
+    future::{Future, poll_fn},
+    io,
+    ops::{Deref, DerefMut},
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-
-use crate::packet::{self, Deframer, FrameError, HEADER_LENGTH, Header, PAYLOAD_MAX};
-use crate::slab::{self, SLAB_LENGTH};
-use crate::spool::Spool;
-use crate::stream::Stream;
 
 /// Maximum size of one read, in bytes, while a large packet or a long result set arrives.
 const READ_MAX: usize = 256 * 1024;
@@ -29,7 +31,7 @@ pub enum ConnectionError {
     Closed,
     /// The peer closed the connection in the middle of a packet.
     #[error("the peer closed the connection in the middle of a packet")]
-    ClosedInside,
+    ClosedMidPacket,
     /// An I/O or TLS error.
     #[error("cannot {operation}")]
     Io {
@@ -56,7 +58,7 @@ pub struct Connection {
     /// Size of the next read, in bytes. It grows while reads fill the buffer.
     read_length: usize,
     /// The stack of active output holds; see [`Connection::hold`].
-    holds: Vec<Hold>,
+    holds: Vec<OutputHold>,
 }
 
 /// What to do with held output that exceeds the hold's limit.
@@ -71,7 +73,7 @@ pub enum Overflow {
 }
 
 #[derive(Debug)]
-struct Hold {
+struct OutputHold {
     /// Offset in the send buffer at which the held output starts.
     from: usize,
     sequence: u8,
@@ -83,7 +85,7 @@ struct Hold {
 
 /// Output that was held back instead of being sent.
 #[derive(Debug, Default)]
-pub struct Held {
+pub struct HeldOutput {
     /// The held packets that are in memory.
     pub packets: BytesMut,
     /// The sequence id that follows the last held packet.
@@ -143,7 +145,7 @@ impl Connection {
             let inside = !self.received.is_empty() || self.deframer.is_gathering();
             if self.read_some().await? == 0 {
                 return Err(if inside {
-                    ConnectionError::ClosedInside
+                    ConnectionError::ClosedMidPacket
                 } else {
                     ConnectionError::Closed
                 });
@@ -164,7 +166,7 @@ impl Connection {
             if ready!(self.poll_read_some(cx))? == 0 {
                 let inside = !self.received.is_empty() || self.deframer.is_gathering();
                 let closed =
-                    if inside { ConnectionError::ClosedInside } else { ConnectionError::Closed };
+                    if inside { ConnectionError::ClosedMidPacket } else { ConnectionError::Closed };
                 return Poll::Ready(Err(closed));
             }
         }
@@ -353,7 +355,7 @@ impl Connection {
     pub fn hold(&mut self, max: usize, overflow: Overflow) {
         let (from, sequence) = (self.unsent.len(), self.sequence);
         let spool = Spool::default();
-        self.holds.push(Hold { from, sequence, max, overflow, overflown: false, spool });
+        self.holds.push(OutputHold { from, sequence, max, overflow, overflown: false, spool });
     }
 
     /// Like [`Self::hold`], but output beyond `max` bytes spills to `spool`.
@@ -365,15 +367,15 @@ impl Connection {
     }
 
     /// Ends the innermost hold and returns its output. The sequence id is rewound to its start.
-    pub fn take_held(&mut self) -> Held {
-        let Some(hold) = self.holds.pop() else { return Held::default() };
+    pub fn take_held(&mut self) -> HeldOutput {
+        let Some(hold) = self.holds.pop() else { return HeldOutput::default() };
         let sequence = self.sequence;
         if hold.overflown && hold.overflow == Overflow::Send {
-            return Held { sequence, overflown: true, ..Held::default() };
+            return HeldOutput { sequence, overflown: true, ..HeldOutput::default() };
         }
         self.sequence = hold.sequence;
         let packets = self.unsent.split_off(hold.from.min(self.unsent.len()));
-        Held { packets, sequence, overflown: hold.overflown, spool: hold.spool }
+        HeldOutput { packets, sequence, overflown: hold.overflown, spool: hold.spool }
     }
 
     /// Whether a hold suppresses the flush. Pending while output is being written to the spool.
@@ -472,7 +474,7 @@ impl Connection {
     }
 
     /// Wraps the underlying stream with `wrap`, keeping all queued bytes.
-    pub(crate) fn wrapped(self, wrap: impl FnOnce(Stream) -> Stream) -> Self {
+    pub(crate) fn wrap_stream(self, wrap: impl FnOnce(Stream) -> Stream) -> Self {
         let Self { stream, .. } = self;
         Self { stream: wrap(stream), ..self }
     }

@@ -9,10 +9,10 @@ use crate::{
     command::Command,
     handshake::{
         self, AuthSwitch, ChangeUser, ClientHandshake, ClientStep, Greeting, HandshakeResponse,
-        ServerHandshake, ServerStep, client_side::Credentials, server_side::Terms,
+        ServerHandshake, ServerStep, client_side::Credentials, server_side::HandshakeSettings,
     },
     packet::Deframer,
-    relay::{EndPacket, Request, ResponseTracker},
+    relay::{EndPacket, RequestKind, ResponseTracker},
     response::{self, EofPacket, ErrPacket, OkPacket},
     row::{BinaryColumn, BinaryRow, TextRow},
     statement::{Execute, LongData, PrepareOk},
@@ -84,7 +84,7 @@ pub fn server_login(bytes: &[u8]) {
     let text = [b"$A$005$".as_slice(), &[b'x'; 63]].concat();
     let Ok(sha2) = Sha2Verifier::parse(&text) else { return };
     let decoy = Verifiers::Password { native: [7; 20], sha2 };
-    let terms = Terms {
+    let terms = HandshakeSettings {
         offered: Capabilities::SERVER.union(Capabilities::SSL),
         default_plugin: crate::auth::Plugin::CachingSha2,
         confidential: false,
@@ -145,11 +145,11 @@ pub fn command(bytes: &[u8]) {
         }
     }
     let long = LongData::new();
-    if let Ok((start, _)) = attributes::of_query(bytes) {
+    if let Ok((start, _)) = attributes::split_query(bytes) {
         assert!(start <= bytes.len());
     }
     for parameters in [0, 1, 3, 9, 65_535] {
-        let _ = attributes::of_execute(bytes, parameters, &mut None, &long);
+        let _ = attributes::split_execute(bytes, parameters, &mut None, &long);
         let Ok(execute) = Execute::decode(bytes, parameters, None, &long) else { continue };
         let Some(types) = execute.new_types else { continue };
         let again = Execute::decode(bytes, parameters, Some(&types), &long);
@@ -202,12 +202,12 @@ pub fn rows(bytes: &[u8]) {
 pub fn relay(bytes: &[u8]) {
     let Some((&shape, bytes)) = bytes.split_first() else { return };
     let request = match shape % 6 {
-        0 => Request::Query,
-        1 => Request::Prepare,
-        2 => Request::FieldList,
-        3 => Request::Fetch,
-        4 => Request::Statistics,
-        _ => Request::Simple,
+        0 => RequestKind::Query,
+        1 => RequestKind::Prepare,
+        2 => RequestKind::FieldList,
+        3 => RequestKind::Fetch,
+        4 => RequestKind::Statistics,
+        _ => RequestKind::Simple,
     };
     let capabilities = CAPABILITIES[usize::from(shape / 6) % 3];
     let hold = if shape & 0x80 == 0 { EndPacket::Forward } else { EndPacket::Hold };

@@ -1,4 +1,4 @@
-//! Writes length-encoded integers and strings. [`crate::cursor::Reader`] reads them.
+//! Writes length-encoded integers and strings. [`crate::reader::Reader`] reads them.
 
 use bytes::{BufMut, BytesMut};
 
@@ -40,7 +40,7 @@ pub fn integer_length(value: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cursor::Reader;
+    use crate::reader::Reader;
     use proptest::prelude::*;
 
     proptest! {

@@ -2,18 +2,18 @@
 //! write runs the kernel's network stack and often yields the CPU to the peer that it wakes, which
 //! evicts session code from the CPU caches. There is no timer: a batch never waits for future work.
 
-use std::cell::RefCell;
-use std::future::poll_fn;
-use std::sync::Arc;
-use std::task::{Poll, Waker};
-use std::time::Duration;
-
+use crate::socket::SocketWriter;
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    sync::Arc,
+    task::{Poll, Waker},
+    time::Duration,
+};
 use tokio::task::JoinSet;
 
-use crate::socket::Outlet;
-
 /// After this many consecutive single-write batches, the load is too low for batching to help.
-const LONELY_BATCHES: u32 = 8;
+const SINGLE_WRITE_BATCHES_MAX: u32 = 8;
 /// Number of writes that then bypass the outbox before batching is tried again.
 const DIRECT_WRITES: u32 = 32;
 /// How long a dropped socket's pending bytes wait for a peer that is not reading.
@@ -22,7 +22,7 @@ const LINGER: Duration = Duration::from_secs(10);
 #[derive(Default)]
 struct Outbox {
     /// The sockets with pending bytes, each listed at most once.
-    posted: Vec<Arc<Outlet>>,
+    posted: Vec<Arc<SocketWriter>>,
     /// Wakes the [`run`] task. `None` on threads without that task, which write immediately.
     sender: Option<Waker>,
     direct_left: u32,
@@ -33,7 +33,7 @@ thread_local! {
 }
 
 /// Schedules a socket for the next batch. Returns false if the caller must write immediately.
-pub(crate) fn post(outlet: &Arc<Outlet>) -> bool {
+pub(crate) fn post(outlet: &Arc<SocketWriter>) -> bool {
     OUTBOX.with_borrow_mut(|outbox| {
         let Some(sender) = &outbox.sender else { return false };
         if outbox.direct_left > 0 {
@@ -56,8 +56,8 @@ pub async fn run() {
         OUTBOX.with_borrow_mut(|outbox| {
             outbox.sender.get_or_insert_with(|| cx.waker().clone());
             std::mem::swap(&mut outbox.posted, &mut batch);
-            lonely = if batch.len() == 1 { LONELY_BATCHES.min(lonely + 1) } else { 0 };
-            if lonely == LONELY_BATCHES {
+            lonely = if batch.len() == 1 { SINGLE_WRITE_BATCHES_MAX.min(lonely + 1) } else { 0 };
+            if lonely == SINGLE_WRITE_BATCHES_MAX {
                 outbox.direct_left = DIRECT_WRITES;
             }
         });
@@ -71,7 +71,7 @@ pub async fn run() {
 }
 
 /// Finishes sending to a peer that has not read its earlier data yet.
-async fn deliver_slowly(outlet: Arc<Outlet>) {
+async fn deliver_slowly(outlet: Arc<SocketWriter>) {
     while !outlet.deliver() {
         match tokio::time::timeout(LINGER, outlet.room()).await {
             Ok(Ok(())) => {}

@@ -8,8 +8,8 @@
 use crate::{
     capability::Capabilities,
     column,
-    cursor::{DecodeError, Reader},
     packet::{HEADER_LENGTH, Header, PAYLOAD_MAX},
+    reader::{DecodeError, Reader},
     response::{EOF, ERR, LOCAL_INFILE, OK},
     statement::PrepareOk,
     status::Status,
@@ -18,7 +18,7 @@ use thiserror::Error;
 
 /// The class of a command, which determines the structure of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Request {
+pub enum RequestKind {
     /// COM_QUERY, COM_STMT_EXECUTE, COM_PROCESS_INFO: OK, ERR or result sets.
     Query,
     /// COM_STMT_PREPARE.
@@ -40,7 +40,7 @@ pub enum EndPacket {
     /// Forward the final packet with the rest of the response.
     Forward,
     /// Leave the complete final packet, of at most `HELD_MAX` payload bytes, in the buffer for the
-    /// caller to modify and send. Ignored for `Request::Prepare`, whose last packet is not needed.
+    /// caller to modify and send. Ignored for `RequestKind::Prepare`, whose last packet is not needed.
     Hold,
 }
 
@@ -50,7 +50,7 @@ pub const HELD_MAX: usize = 1 << 20;
 
 /// A summary of a completed response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct End {
+pub struct ResponseSummary {
     /// How the last result ended.
     pub kind: EndKind,
     /// Status flags of the last OK or EOF packet; empty if the response had neither.
@@ -85,7 +85,7 @@ pub enum EndKind {
 
 /// The result of one call to `feed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct RelayProgress {
     /// Number of leading bytes that can be forwarded. Pass the rest again once more bytes arrive.
     pub forward: usize,
     /// Whether the response is complete. Bytes after `forward` are then the held final packet or
@@ -117,7 +117,7 @@ impl From<DecodeError> for RelayError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Due {
+enum ExpectedPacket {
     /// The first packet of a result.
     Head,
     /// The first packet of a prepare response.
@@ -145,7 +145,7 @@ enum Due {
 /// A state machine that tracks the packets of one response to find its end.
 #[derive(Clone, Debug)]
 pub struct ResponseTracker {
-    due: Due,
+    due: ExpectedPacket,
     /// Remaining bytes of the current packet, which are forwarded without inspection.
     passing: usize,
     /// The next packet continues the current payload.
@@ -153,39 +153,43 @@ pub struct ResponseTracker {
     deprecate_eof: bool,
     simple: bool,
     end_packet: EndPacket,
-    end: End,
+    end: ResponseSummary,
 }
 
 impl ResponseTracker {
     /// Creates a tracker for the response to `request` on a connection with `capabilities`.
     // The quick release profile does not inline a function with a frame this large by itself.
     #[inline(always)]
-    pub fn new(request: Request, capabilities: Capabilities, end_packet: EndPacket) -> Self {
+    pub fn new(request: RequestKind, capabilities: Capabilities, end_packet: EndPacket) -> Self {
         let due = match request {
-            Request::Query | Request::Simple => Due::Head,
-            Request::Prepare => Due::PrepareHead,
-            Request::FieldList | Request::Fetch => Due::Row,
-            Request::Statistics => Due::Text,
+            RequestKind::Query | RequestKind::Simple => ExpectedPacket::Head,
+            RequestKind::Prepare => ExpectedPacket::PrepareHead,
+            RequestKind::FieldList | RequestKind::Fetch => ExpectedPacket::Row,
+            RequestKind::Statistics => ExpectedPacket::Text,
         };
         Self {
             due,
             passing: 0,
             continues: false,
             deprecate_eof: capabilities.deprecate_eof(),
-            simple: request == Request::Simple,
-            end_packet: if request == Request::Prepare { EndPacket::Forward } else { end_packet },
-            end: End::default(),
+            simple: request == RequestKind::Simple,
+            end_packet: if request == RequestKind::Prepare {
+                EndPacket::Forward
+            } else {
+                end_packet
+            },
+            end: ResponseSummary::default(),
         }
     }
 
     /// Returns the response summary. Valid once `feed` has reported completion.
-    pub fn end(&self) -> &End {
+    pub fn end(&self) -> &ResponseSummary {
         &self.end
     }
 
     /// Switches to holding the final packet. Returns false if it is already being forwarded.
     pub fn hold_end(&mut self) -> bool {
-        if self.due != Due::Nothing {
+        if self.due != ExpectedPacket::Nothing {
             self.end_packet = EndPacket::Hold;
         }
         self.end_packet == EndPacket::Hold
@@ -193,7 +197,7 @@ impl ResponseTracker {
 
     /// Whether the response is complete, apart from a held final packet.
     pub fn is_complete(&self) -> bool {
-        self.due == Due::Nothing && self.passing == 0 && !self.continues
+        self.due == ExpectedPacket::Nothing && self.passing == 0 && !self.continues
     }
 
     /// Whether the bytes forwarded so far end on a payload boundary.
@@ -202,7 +206,7 @@ impl ResponseTracker {
     }
 
     /// Scans the bytes that have been received but not forwarded yet.
-    pub fn feed(&mut self, bytes: &[u8]) -> Result<Progress, RelayError> {
+    pub fn feed(&mut self, bytes: &[u8]) -> Result<RelayProgress, RelayError> {
         let mut position = 0;
         loop {
             if self.passing > 0 {
@@ -213,8 +217,8 @@ impl ResponseTracker {
                     break;
                 }
             }
-            if self.due == Due::Nothing && !self.continues {
-                return Ok(Progress { forward: position, complete: true });
+            if self.due == ExpectedPacket::Nothing && !self.continues {
+                return Ok(RelayProgress { forward: position, complete: true });
             }
             let rest = &bytes[position..];
             let Some(header) = Header::peek(rest) else { break };
@@ -223,7 +227,7 @@ impl ResponseTracker {
                 continue;
             }
             let body = &rest[HEADER_LENGTH..];
-            if self.due == Due::Row && header.length > 0 {
+            if self.due == ExpectedPacket::Row && header.length > 0 {
                 // Hot path: recognize a row by its first byte and skip it.
                 let Some(&lead) = body.first() else { break };
                 if lead < EOF || (lead == EOF && !self.is_end(header)) {
@@ -233,26 +237,27 @@ impl ResponseTracker {
                 }
             }
             // Column definitions are only counted.
-            if let Due::Columns(count) = self.due {
-                self.due = self.definitions(count, Due::Columns, Due::ColumnsEnd);
+            if let ExpectedPacket::Columns(count) = self.due {
+                self.due =
+                    self.definitions(count, ExpectedPacket::Columns, ExpectedPacket::ColumnsEnd);
                 self.pass(header, &mut position);
                 continue;
             }
-            let wanted = self.wanted(header);
+            let wanted = self.bytes_needed(header);
             if body.len() < wanted {
                 break;
             }
             self.step(header, &body[..wanted])?;
             self.end.sequence = header.sequence;
-            if self.due == Due::Nothing && self.end_packet == EndPacket::Hold {
+            if self.due == ExpectedPacket::Nothing && self.end_packet == EndPacket::Hold {
                 if header.length > HELD_MAX {
                     return Err(RelayError::EndTooLarge { length: header.length });
                 }
-                return Ok(Progress { forward: position, complete: true });
+                return Ok(RelayProgress { forward: position, complete: true });
             }
             self.pass(header, &mut position);
         }
-        Ok(Progress { forward: position, complete: false })
+        Ok(RelayProgress { forward: position, complete: false })
     }
 
     fn pass(&mut self, header: Header, position: &mut usize) {
@@ -267,49 +272,63 @@ impl ResponseTracker {
     }
 
     /// Returns the number of payload bytes that `step` needs.
-    fn wanted(&self, header: Header) -> usize {
+    fn bytes_needed(&self, header: Header) -> usize {
         // Enough for every inspected field of OK, EOF, ERR and prepare packets.
         const FIELDS: usize = 1 + 9 + 9 + 2 + 2;
         let hold = self.end_packet == EndPacket::Hold
-            && matches!(self.due, Due::Head | Due::ColumnsEnd | Due::Row | Due::Text);
+            && matches!(
+                self.due,
+                ExpectedPacket::Head
+                    | ExpectedPacket::ColumnsEnd
+                    | ExpectedPacket::Row
+                    | ExpectedPacket::Text
+            );
         let seen = if hold { HELD_MAX } else { FIELDS };
         match self.due {
-            Due::Columns(_) | Due::PrepareColumns(_) | Due::PrepareParameters(_) => 0,
+            ExpectedPacket::Columns(_)
+            | ExpectedPacket::PrepareColumns(_)
+            | ExpectedPacket::PrepareParameters(_) => 0,
             _ => header.length.min(seen),
         }
     }
 
     fn step(&mut self, header: Header, payload: &[u8]) -> Result<(), RelayError> {
         self.due = match self.due {
-            Due::Head => self.head(header, payload)?,
-            Due::PrepareHead => self.prepare_head(payload)?,
-            Due::Columns(count) => self.definitions(count, Due::Columns, Due::ColumnsEnd),
-            Due::PrepareParameters(count) => {
-                self.definitions(count, Due::PrepareParameters, Due::PrepareParametersEnd)
+            ExpectedPacket::Head => self.head(header, payload)?,
+            ExpectedPacket::PrepareHead => self.prepare_head(payload)?,
+            ExpectedPacket::Columns(count) => {
+                self.definitions(count, ExpectedPacket::Columns, ExpectedPacket::ColumnsEnd)
             }
-            Due::PrepareColumns(count) => {
-                self.definitions(count, Due::PrepareColumns, Due::PrepareColumnsEnd)
-            }
-            Due::ColumnsEnd => self.columns_end(payload)?,
-            Due::PrepareParametersEnd => {
+            ExpectedPacket::PrepareParameters(count) => self.definitions(
+                count,
+                ExpectedPacket::PrepareParameters,
+                ExpectedPacket::PrepareParametersEnd,
+            ),
+            ExpectedPacket::PrepareColumns(count) => self.definitions(
+                count,
+                ExpectedPacket::PrepareColumns,
+                ExpectedPacket::PrepareColumnsEnd,
+            ),
+            ExpectedPacket::ColumnsEnd => self.columns_end(payload)?,
+            ExpectedPacket::PrepareParametersEnd => {
                 self.eof(payload)?;
                 self.prepare_columns()
             }
-            Due::PrepareColumnsEnd => {
+            ExpectedPacket::PrepareColumnsEnd => {
                 self.eof(payload)?;
-                Due::Nothing
+                ExpectedPacket::Nothing
             }
-            Due::Row => self.rows_end(payload)?,
-            Due::Text => match payload.first() {
+            ExpectedPacket::Row => self.rows_end(payload)?,
+            ExpectedPacket::Text => match payload.first() {
                 Some(&ERR) => self.error(payload)?,
-                _ => Due::Nothing,
+                _ => ExpectedPacket::Nothing,
             },
-            Due::Nothing => Due::Nothing,
+            ExpectedPacket::Nothing => ExpectedPacket::Nothing,
         };
         Ok(())
     }
 
-    fn head(&mut self, header: Header, payload: &[u8]) -> Result<Due, RelayError> {
+    fn head(&mut self, header: Header, payload: &[u8]) -> Result<ExpectedPacket, RelayError> {
         match payload.first() {
             Some(&OK) => {
                 self.end.kind = EndKind::Ok;
@@ -325,16 +344,16 @@ impl ResponseTracker {
                 } else {
                     self.eof(payload)?;
                 }
-                Ok(Due::Nothing)
+                Ok(ExpectedPacket::Nothing)
             }
             _ => {
                 let count = column::decode_count(payload)?;
-                Ok(Due::Columns(count))
+                Ok(ExpectedPacket::Columns(count))
             }
         }
     }
 
-    fn prepare_head(&mut self, payload: &[u8]) -> Result<Due, RelayError> {
+    fn prepare_head(&mut self, payload: &[u8]) -> Result<ExpectedPacket, RelayError> {
         if payload.first() == Some(&ERR) {
             return self.error(payload);
         }
@@ -344,28 +363,33 @@ impl ResponseTracker {
         self.end.prepared = Some(prepared);
         Ok(match prepared.parameters {
             0 => self.prepare_columns(),
-            count => Due::PrepareParameters(usize::from(count)),
+            count => ExpectedPacket::PrepareParameters(usize::from(count)),
         })
     }
 
-    fn prepare_columns(&self) -> Due {
+    fn prepare_columns(&self) -> ExpectedPacket {
         match self.end.prepared.map_or(0, |prepared| prepared.columns) {
-            0 => Due::Nothing,
-            count => Due::PrepareColumns(usize::from(count)),
+            0 => ExpectedPacket::Nothing,
+            count => ExpectedPacket::PrepareColumns(usize::from(count)),
         }
     }
 
-    fn definitions(&self, count: usize, more: fn(usize) -> Due, end: Due) -> Due {
+    fn definitions(
+        &self,
+        count: usize,
+        more: fn(usize) -> ExpectedPacket,
+        end: ExpectedPacket,
+    ) -> ExpectedPacket {
         match (count, self.deprecate_eof, end) {
             (2.., _, _) => more(count - 1),
             (_, false, _) => end,
-            (_, true, Due::ColumnsEnd) => Due::Row,
-            (_, true, Due::PrepareParametersEnd) => self.prepare_columns(),
-            (_, true, _) => Due::Nothing,
+            (_, true, ExpectedPacket::ColumnsEnd) => ExpectedPacket::Row,
+            (_, true, ExpectedPacket::PrepareParametersEnd) => self.prepare_columns(),
+            (_, true, _) => ExpectedPacket::Nothing,
         }
     }
 
-    fn columns_end(&mut self, payload: &[u8]) -> Result<Due, RelayError> {
+    fn columns_end(&mut self, payload: &[u8]) -> Result<ExpectedPacket, RelayError> {
         if payload.first() == Some(&ERR) {
             return self.error(payload);
         }
@@ -374,10 +398,10 @@ impl ResponseTracker {
             self.end.kind = EndKind::RowsEnd;
             return Ok(self.after_result());
         }
-        Ok(Due::Row)
+        Ok(ExpectedPacket::Row)
     }
 
-    fn rows_end(&mut self, payload: &[u8]) -> Result<Due, RelayError> {
+    fn rows_end(&mut self, payload: &[u8]) -> Result<ExpectedPacket, RelayError> {
         if payload.first() == Some(&ERR) {
             return self.error(payload);
         }
@@ -390,8 +414,12 @@ impl ResponseTracker {
         Ok(self.after_result())
     }
 
-    fn after_result(&self) -> Due {
-        if self.end.status.contains(Status::MORE_RESULTS) { Due::Head } else { Due::Nothing }
+    fn after_result(&self) -> ExpectedPacket {
+        if self.end.status.contains(Status::MORE_RESULTS) {
+            ExpectedPacket::Head
+        } else {
+            ExpectedPacket::Nothing
+        }
     }
 
     fn ok(&mut self, payload: &[u8]) -> Result<(), RelayError> {
@@ -414,7 +442,7 @@ impl ResponseTracker {
         Ok(())
     }
 
-    fn error(&mut self, payload: &[u8]) -> Result<Due, RelayError> {
+    fn error(&mut self, payload: &[u8]) -> Result<ExpectedPacket, RelayError> {
         let mut reader = Reader::new(payload);
         reader.u8("ERR packet header")?;
         let code = reader.u16("error number")?;
@@ -426,6 +454,6 @@ impl ResponseTracker {
         self.end.kind = EndKind::Err;
         self.end.status = self.end.status.difference(Status::MORE_RESULTS);
         self.end.error = Some((code, state));
-        Ok(Due::Nothing)
+        Ok(ExpectedPacket::Nothing)
     }
 }

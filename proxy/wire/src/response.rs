@@ -2,8 +2,8 @@
 
 use crate::{
     capability::Capabilities,
-    cursor::{DecodeError, Reader},
     lenenc,
+    reader::{DecodeError, Reader},
     session_track::{self, SessionChange},
     status::Status,
 };

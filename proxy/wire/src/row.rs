@@ -1,10 +1,11 @@
 //! Zero-copy readers, and writers, for result set rows in the text and binary protocols.
 
+use crate::{
+    lenenc,
+    reader::{DecodeError, Reader},
+    value::{ColumnType, Value},
+};
 use bytes::{BufMut, BytesMut};
-
-use crate::cursor::{DecodeError, Reader};
-use crate::lenenc;
-use crate::value::{ColumnType, Value};
 
 /// Iterates over the values of a text protocol row; `None` is NULL. Stops after an error.
 #[derive(Clone, Debug)]

@@ -6,12 +6,14 @@ use crate::{
         scramble::{self, RandomError},
     },
     capability::Capabilities,
-    compressed::{Compressed, Method},
+    compressed::{CompressedStream, CompressionAlgorithm},
     connection::{Connection, ConnectionError},
-    cursor::DecodeError,
-    forwarded::{self, Forwarded, Network},
-    handshake::{self, ChangeUser, Login, ServerHandshake, ServerStep, server_side::Terms},
+    handshake::{
+        self, ChangeUser, Login, ServerHandshake, ServerStep, server_side::HandshakeSettings,
+    },
     packet::FrameError,
+    proxy_protocol::{self, Network, ProxyHeader},
+    reader::DecodeError,
     response::ErrPacket,
     stream::Stream,
 };
@@ -88,12 +90,12 @@ impl ServerConfig {
         })
     }
 
-    fn terms(&self, stream: &Stream, scramble: Scramble) -> Result<Terms, RandomError> {
+    fn terms(&self, stream: &Stream, scramble: Scramble) -> Result<HandshakeSettings, RandomError> {
         let offered = match self.tls {
             Some(_) => self.capabilities.union(Capabilities::SSL),
             None => self.capabilities.difference(Capabilities::SSL),
         };
-        Ok(Terms {
+        Ok(HandshakeSettings {
             offered,
             default_plugin: self.default_plugin,
             confidential: stream.is_confidential(),
@@ -114,7 +116,7 @@ const ZSTD_LEVEL: u8 = 3;
 /// An authenticated client that awaits the final reply. The caller sends an OK packet, or sends an
 /// ERR packet (unknown database, too many connections) and closes the connection.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedClient {
     /// The connection, ready for the OK packet.
     pub connection: Connection,
     /// The client's login details and the negotiated capabilities.
@@ -159,7 +161,7 @@ pub async fn accept(
     connection_id: u32,
     config: &ServerConfig,
     authenticator: &impl Authenticator,
-) -> Result<Accepted, AcceptError> {
+) -> Result<AcceptedClient, AcceptError> {
     let stream = stream.into();
     let scramble = Scramble::random()?;
     let mut host = stream.peer_host();
@@ -174,7 +176,7 @@ pub async fn accept(
         first.queue_with(|out| greeting.encode(out));
         first.flush().await?;
         if forwards {
-            forwarded = client_of(first).await?;
+            forwarded = read_forwarded_address(first).await?;
         }
         if let Some(client) = forwarded {
             host = client.ip().to_canonical().to_string();
@@ -188,29 +190,32 @@ pub async fn accept(
     let limit = config.max_allowed_packet;
     let mut accepted = finish(outcome, connection, handshake, host, scramble, limit)?;
     accepted.forwarded = forwarded;
-    accepted.connection = compressing(accepted.connection, accepted.login.capabilities);
+    accepted.connection = enable_compression(accepted.connection, accepted.login.capabilities);
     Ok(accepted)
 }
 
 /// Enables compression, if negotiated, for everything after the OK packet.
-fn compressing(connection: Connection, agreed: Capabilities) -> Connection {
+fn enable_compression(connection: Connection, agreed: Capabilities) -> Connection {
     let method = if agreed.contains(Capabilities::COMPRESS) {
-        Method::Zlib
+        CompressionAlgorithm::Zlib
     } else if agreed.contains(Capabilities::ZSTD_COMPRESSION) {
-        Method::Zstd(ZSTD_LEVEL)
+        CompressionAlgorithm::Zstd(ZSTD_LEVEL)
     } else {
         return connection;
     };
-    connection
-        .wrapped(|stream| Stream::Compressed(Box::new(Compressed::after_flush(stream, method))))
+    connection.wrap_stream(|stream| {
+        Stream::Compressed(Box::new(CompressedStream::after_flush(stream, method)))
+    })
 }
 
 /// Reads the client's address from a PROXY header; `None` if no client is being forwarded.
-async fn client_of(connection: &mut Connection) -> Result<Option<SocketAddr>, AcceptError> {
-    match forwarded::read(connection).await? {
-        Forwarded::Itself => Ok(None),
-        Forwarded::For(client) => Ok(Some(client)),
-        Forwarded::Malformed => {
+async fn read_forwarded_address(
+    connection: &mut Connection,
+) -> Result<Option<SocketAddr>, AcceptError> {
+    match proxy_protocol::read(connection).await? {
+        ProxyHeader::Local => Ok(None),
+        ProxyHeader::Client(client) => Ok(Some(client)),
+        ProxyHeader::Malformed => {
             let error =
                 ErrPacket::new(1043, b"08S01", "Bad handshake: malformed PROXY protocol header");
             Err(refuse(connection, error).await)
@@ -225,12 +230,12 @@ fn finish(
     host: String,
     scramble: Scramble,
     max_allowed_packet: usize,
-) -> Result<Accepted, AcceptError> {
+) -> Result<AcceptedClient, AcceptError> {
     outcome?;
     let mut connection = connection.ok_or(ConnectionError::Closed)?;
     connection.set_max_allowed_packet(max_allowed_packet);
     let login = handshake.login().clone();
-    Ok(Accepted { connection, login, host, forwarded: None, scramble })
+    Ok(AcceptedClient { connection, login, host, forwarded: None, scramble })
 }
 
 /// Reauthenticates a connection for COM_CHANGE_USER. `rest` is the payload after the command byte.
@@ -242,7 +247,7 @@ pub async fn change_user(
     scramble: Scramble,
     config: &ServerConfig,
     authenticator: &impl Authenticator,
-) -> Result<Accepted, AcceptError> {
+) -> Result<AcceptedClient, AcceptError> {
     let change = ChangeUser::decode(rest, capabilities)?;
     let host = connection.stream().peer_host();
     let max_allowed_packet = connection.max_allowed_packet();

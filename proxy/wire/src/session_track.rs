@@ -1,9 +1,10 @@
 //! Changes of session state that a server reports in OK packets (CLIENT_SESSION_TRACK).
 
+use crate::{
+    lenenc,
+    reader::{DecodeError, Reader},
+};
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::cursor::{DecodeError, Reader};
-use crate::lenenc;
 
 /// One change of session state.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use std::cell::RefCell;
 /// Size of a slab in bytes.
 pub(crate) const SLAB_LENGTH: usize = 16 * 1024;
 /// A buffer that has grown beyond this many bytes is freed instead of pooled.
-const KEPT_BYTES_MAX: usize = 64 * 1024;
+const POOLED_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of pooled slabs per thread.
-const KEPT_MAX: usize = 64;
+const POOLED_MAX: usize = 64;
 
 thread_local! {
     static KEPT: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
@@ -27,11 +27,11 @@ pub(crate) fn give_back(mut slab: BytesMut) {
         return;
     }
     slab.clear();
-    if !slab.try_reclaim(SLAB_LENGTH) || slab.capacity() > KEPT_BYTES_MAX {
+    if !slab.try_reclaim(SLAB_LENGTH) || slab.capacity() > POOLED_BYTES_MAX {
         return;
     }
     KEPT.with_borrow_mut(|kept| {
-        if kept.len() < KEPT_MAX {
+        if kept.len() < POOLED_MAX {
             kept.push(slab);
         }
     });
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_large_buffer_is_not_kept() {
-        give_back(BytesMut::with_capacity(KEPT_BYTES_MAX + 1));
-        assert!(take().capacity() <= KEPT_BYTES_MAX);
+        give_back(BytesMut::with_capacity(POOLED_BYTES_MAX + 1));
+        assert!(take().capacity() <= POOLED_BYTES_MAX);
     }
 }

@@ -2,17 +2,19 @@
 //! the outbox acts like a kernel buffer: bytes are sent in order without a flush, even after the
 //! socket is dropped, and a failure surfaces at the next read or write.
 
-use std::io::{self, ErrorKind, IoSlice};
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-
+use crate::outbox;
 use parking_lot::Mutex;
 use rustix::net::{Shutdown, shutdown};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream, tcp, unix};
-
-use crate::outbox;
+use std::{
+    io::{self, ErrorKind, IoSlice},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpStream, UnixStream, tcp, unix},
+};
 
 /// Maximum number of pending bytes per socket. Larger writes are sent directly, without a copy.
 const WAITING_MAX: usize = 2 * 1024;
@@ -20,13 +22,13 @@ const WAITING_MAX: usize = 2 * 1024;
 /// A connected socket.
 #[derive(Debug)]
 pub struct Socket {
-    inlet: Inlet,
-    outlet: Arc<Outlet>,
+    inlet: ReadHalf,
+    outlet: Arc<SocketWriter>,
 }
 
 /// A reference to the underlying Tokio socket.
 #[derive(Clone, Copy, Debug)]
-pub enum Kind<'a> {
+pub enum SocketRef<'a> {
     /// A TCP socket.
     Tcp(&'a TcpStream),
     /// A Unix socket.
@@ -34,26 +36,26 @@ pub enum Kind<'a> {
 }
 
 #[derive(Debug)]
-enum Inlet {
+enum ReadHalf {
     Tcp(tcp::OwnedReadHalf),
     Unix(unix::OwnedReadHalf),
 }
 
 #[derive(Debug)]
-enum Half {
+enum WriteHalf {
     Tcp(tcp::OwnedWriteHalf),
     Unix(unix::OwnedWriteHalf),
 }
 
 /// The write half, which the outbox keeps open while bytes are pending.
 #[derive(Debug)]
-pub(crate) struct Outlet {
-    half: Half,
-    waiting: Mutex<Waiting>,
+pub(crate) struct SocketWriter {
+    half: WriteHalf,
+    waiting: Mutex<PendingWrites>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingWrites {
     bytes: Vec<u8>,
     /// Whether the socket is scheduled in the outbox.
     posted: bool,
@@ -64,28 +66,28 @@ struct Waiting {
 impl From<TcpStream> for Socket {
     fn from(stream: TcpStream) -> Self {
         let (inlet, half) = stream.into_split();
-        Self::new(Inlet::Tcp(inlet), Half::Tcp(half))
+        Self::new(ReadHalf::Tcp(inlet), WriteHalf::Tcp(half))
     }
 }
 
 impl From<UnixStream> for Socket {
     fn from(stream: UnixStream) -> Self {
         let (inlet, half) = stream.into_split();
-        Self::new(Inlet::Unix(inlet), Half::Unix(half))
+        Self::new(ReadHalf::Unix(inlet), WriteHalf::Unix(half))
     }
 }
 
 impl Socket {
-    fn new(inlet: Inlet, half: Half) -> Self {
-        Self { inlet, outlet: Arc::new(Outlet { half, waiting: Mutex::default() }) }
+    fn new(inlet: ReadHalf, half: WriteHalf) -> Self {
+        Self { inlet, outlet: Arc::new(SocketWriter { half, waiting: Mutex::default() }) }
     }
 
     /// Returns the underlying socket. Writing to it directly overtakes any pending bytes.
     #[inline]
-    pub fn kind(&self) -> Kind<'_> {
+    pub fn kind(&self) -> SocketRef<'_> {
         match &self.inlet {
-            Inlet::Tcp(half) => Kind::Tcp(half.as_ref()),
-            Inlet::Unix(half) => Kind::Unix(half.as_ref()),
+            ReadHalf::Tcp(half) => SocketRef::Tcp(half.as_ref()),
+            ReadHalf::Unix(half) => SocketRef::Unix(half.as_ref()),
         }
     }
 
@@ -98,8 +100,8 @@ impl Socket {
         loop {
             match write() {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => match self.kind() {
-                    Kind::Tcp(stream) => ready!(stream.poll_write_ready(cx))?,
-                    Kind::Unix(stream) => ready!(stream.poll_write_ready(cx))?,
+                    SocketRef::Tcp(stream) => ready!(stream.poll_write_ready(cx))?,
+                    SocketRef::Unix(stream) => ready!(stream.poll_write_ready(cx))?,
                 },
                 done => return Poll::Ready(done),
             }
@@ -107,7 +109,7 @@ impl Socket {
     }
 }
 
-impl Half {
+impl WriteHalf {
     fn shut_down(&self, sides: Shutdown) -> io::Result<()> {
         Ok(match self {
             Self::Tcp(half) => shutdown(half.as_ref(), sides),
@@ -125,9 +127,9 @@ impl Half {
     }
 }
 
-impl Waiting {
+impl PendingWrites {
     /// Writes all pending bytes. Returns `WouldBlock` if the socket's send buffer fills up.
-    fn send(&mut self, half: &Half) -> io::Result<()> {
+    fn send(&mut self, half: &WriteHalf) -> io::Result<()> {
         while !self.bytes.is_empty() && self.failed.is_none() {
             match half.try_write(&[IoSlice::new(&self.bytes)]) {
                 Ok(0) => self.failed = Some(ErrorKind::WriteZero),
@@ -144,8 +146,8 @@ impl Waiting {
     }
 }
 
-impl Outlet {
-    /// Sends the pending bytes. Returns false if the outbox must retry after [`Outlet::room`].
+impl SocketWriter {
+    /// Sends the pending bytes. Returns false if the outbox must retry after [`SocketWriter::room`].
     pub(crate) fn deliver(&self) -> bool {
         let mut waiting = self.waiting.lock();
         waiting.posted =
@@ -156,8 +158,8 @@ impl Outlet {
     /// Waits until the socket is writable.
     pub(crate) async fn room(&self) -> io::Result<()> {
         match &self.half {
-            Half::Tcp(half) => half.writable().await,
-            Half::Unix(half) => half.writable().await,
+            WriteHalf::Tcp(half) => half.writable().await,
+            WriteHalf::Unix(half) => half.writable().await,
         }
     }
 }
@@ -169,8 +171,8 @@ impl AsyncRead for Socket {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().inlet {
-            Inlet::Tcp(half) => Pin::new(half).poll_read(cx, buf),
-            Inlet::Unix(half) => Pin::new(half).poll_read(cx, buf),
+            ReadHalf::Tcp(half) => Pin::new(half).poll_read(cx, buf),
+            ReadHalf::Unix(half) => Pin::new(half).poll_read(cx, buf),
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Prepared statements: the COM_STMT_PREPARE response, and COM_STMT_EXECUTE with its parameters.
 
-use std::collections::BTreeMap;
-
+use crate::{
+    command::code,
+    reader::{DecodeError, Reader},
+    value::{ColumnType, Value},
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
-
-use crate::command::code;
-use crate::cursor::{DecodeError, Reader};
-use crate::value::{ColumnType, Value};
+use std::collections::BTreeMap;
 
 /// COM_STMT_PREPARE_OK, which precedes the parameter and column definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,13 +1,18 @@
 //! The transport of a connection: a TCP or Unix socket, with optional TLS and compression.
 
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
-use crate::compressed::Compressed;
-use crate::socket::{Kind, Socket};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use crate::{
+    compressed::CompressedStream,
+    socket::{Socket, SocketRef},
+};
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpStream, UnixStream},
+};
 use tokio_rustls::TlsStream;
 
 /// A socket, optionally wrapped in TLS or compression.
@@ -18,7 +23,7 @@ pub enum Stream {
     /// A client-side or server-side TLS stream.
     Tls(Box<TlsStream<Socket>>),
     /// The compressed protocol over another stream.
-    Compressed(Box<Compressed>),
+    Compressed(Box<CompressedStream>),
 }
 
 impl From<TcpStream> for Stream {
@@ -65,8 +70,8 @@ impl Stream {
     pub(crate) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(socket) => match socket.kind() {
-                Kind::Tcp(stream) => stream.poll_read_ready(cx),
-                Kind::Unix(stream) => stream.poll_read_ready(cx),
+                SocketRef::Tcp(stream) => stream.poll_read_ready(cx),
+                SocketRef::Unix(stream) => stream.poll_read_ready(cx),
             },
             Self::Tls(_) | Self::Compressed(_) => Poll::Ready(Ok(())),
         }
@@ -74,14 +79,14 @@ impl Stream {
 
     /// Whether the transport is secure: TLS or a Unix socket.
     pub fn is_confidential(&self) -> bool {
-        self.is_tls() || matches!(self.socket().kind(), Kind::Unix(_))
+        self.is_tls() || matches!(self.socket().kind(), SocketRef::Unix(_))
     }
 
     /// Returns the peer's host as MySQL shows it: an IP address, or `localhost` for a Unix socket.
     pub fn peer_host(&self) -> String {
         match self.socket().kind() {
-            Kind::Unix(_) => "localhost".to_owned(),
-            Kind::Tcp(stream) => match stream.peer_addr() {
+            SocketRef::Unix(_) => "localhost".to_owned(),
+            SocketRef::Tcp(stream) => match stream.peer_addr() {
                 Ok(address) => address.ip().to_canonical().to_string(),
                 Err(_) => "unknown".to_owned(),
             },

@@ -1,10 +1,8 @@
 //! Temporal values of the binary protocol: their wire encoding and their text format.
 
-use std::fmt;
-
+use crate::reader::{DecodeError, Reader};
 use bytes::{BufMut, BytesMut};
-
-use crate::cursor::{DecodeError, Reader};
+use std::fmt;
 
 /// A DATE, DATETIME or TIMESTAMP. Fields are not validated, and zero dates are preserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -1,14 +1,14 @@
 //! Builds rustls configurations from existing PEM certificates and keys. The aws-lc-rs provider is
 //! selected explicitly, so nothing depends on a process-wide default.
 
+use rustls::{
+    ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
+    server::WebPkiClientVerifier,
+};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject};
 use std::sync::Arc;
-
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use thiserror::Error;
 
 /// Why a TLS configuration cannot be built.
@@ -89,7 +89,7 @@ pub enum ServerTrust {
         pem: Vec<u8>,
     },
     /// Encrypt without verifying the server, like `--ssl-verify-server-cert=0`.
-    Anyone,
+    Unverified,
 }
 
 /// Builds a client configuration.
@@ -101,7 +101,7 @@ pub fn client_config(trust: &ServerTrust) -> Result<Arc<ClientConfig>, TlsError>
         ServerTrust::Roots { pem } => {
             builder.with_root_certificates(roots(pem)?).with_no_client_auth()
         }
-        ServerTrust::Anyone => builder
+        ServerTrust::Unverified => builder
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyServer(provider())))
             .with_no_client_auth(),

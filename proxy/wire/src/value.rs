@@ -1,10 +1,11 @@
 //! Typed values of the binary protocol: column types, parameters and binary rows.
 
+use crate::{
+    lenenc,
+    reader::{DecodeError, Reader},
+    temporal::{DateTime, Time},
+};
 use bytes::{BufMut, BytesMut};
-
-use crate::cursor::{DecodeError, Reader};
-use crate::lenenc;
-use crate::temporal::{DateTime, Time};
 
 /// The type code of a column or parameter (`MYSQL_TYPE_*`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

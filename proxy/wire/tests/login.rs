@@ -2,18 +2,23 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
-
-use shardline_wire::auth::{Plugin, Verifiers};
-use shardline_wire::client::{Address, Backend, ClientTls, ConnectError, ConnectOptions, log_in};
-use shardline_wire::handshake::{ChangeUser, ClientError};
-use shardline_wire::server::{AcceptError, Accepted, Authenticator, ServerConfig, accept};
-use shardline_wire::stream::Stream;
-use shardline_wire::tls::{self, ServerTrust};
-use shardline_wire::{Capabilities, Connection, OkPacket, Status, server};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UnixStream};
+use shardline_wire::{
+    Capabilities, Connection, OkPacket, Status,
+    auth::{Plugin, Verifiers},
+    client::{Address, Backend, ClientTls, ConnectError, ConnectOptions, log_in},
+    handshake::{ChangeUser, ClientError},
+    server::{self, AcceptError, AcceptedClient, Authenticator, ServerConfig, accept},
+    stream::Stream,
+    tls::{self, ServerTrust},
+};
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream, UnixStream},
+};
 
 struct Accounts;
 
@@ -45,7 +50,7 @@ fn options(user: &str, password: &str) -> ConnectOptions {
 }
 
 /// Runs the server side: accepts the client and sends OK.
-async fn serve(stream: Stream, config: &ServerConfig) -> Result<Accepted, AcceptError> {
+async fn serve(stream: Stream, config: &ServerConfig) -> Result<AcceptedClient, AcceptError> {
     let mut accepted = accept(stream, 77, config, &Accounts).await?;
     let capabilities = accepted.login.capabilities;
     let ok = OkPacket::with_status(Status::AUTOCOMMIT);
@@ -58,7 +63,7 @@ async fn meet(
     (client, server): (Stream, Stream),
     config: &ServerConfig,
     options: &ConnectOptions,
-) -> (Result<Backend, ConnectError>, Result<Accepted, AcceptError>) {
+) -> (Result<Backend, ConnectError>, Result<AcceptedClient, AcceptError>) {
     tokio::join!(log_in(client, options), serve(server, config))
 }
 
@@ -144,7 +149,7 @@ async fn the_password_is_not_sent_in_the_open() {
     config.default_plugin = Plugin::CachingSha2;
     config.cache = Arc::default();
     let (backend, _) = meet(tcp().await, &config, &options("alice", "se cret")).await;
-    assert!(matches!(backend, Err(ConnectError::Login(ClientError::Exposed))));
+    assert!(matches!(backend, Err(ConnectError::Login(ClientError::InsecureTransport))));
 }
 
 #[tokio::test]
@@ -155,7 +160,7 @@ async fn tls_can_be_demanded_by_either_side() {
     assert!(denied(&backend).contains("ERROR 3159"));
     let mut wanted = options("alice", "se cret");
     wanted.tls = Some(ClientTls {
-        config: tls::client_config(&ServerTrust::Anyone).unwrap(),
+        config: tls::client_config(&ServerTrust::Unverified).unwrap(),
         server_name: "localhost".to_owned(),
     });
     let (backend, _) = meet(tcp().await, &CONFIG, &wanted).await;
@@ -199,7 +204,8 @@ async fn a_client_can_change_its_user() {
     let (backend, accepted) = meet(tcp().await, &CONFIG, &options("open", "")).await;
     let (mut client, mut accepted) = (backend.unwrap().connection, accepted.unwrap());
     let capabilities = accepted.login.capabilities;
-    let answer = shardline_wire::auth::scramble::native_answer(b"se cret", &accepted.scramble);
+    let answer =
+        shardline_wire::auth::scramble::native_auth_response(b"se cret", &accepted.scramble);
     let change = ChangeUser {
         user: b"alice".to_vec(),
         auth: answer,

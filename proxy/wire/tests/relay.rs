@@ -7,7 +7,7 @@ use shardline_wire::{
     column::ColumnDefinition,
     lenenc,
     packet::{self, PAYLOAD_MAX},
-    relay::{End, EndKind, EndPacket, RelayError, Request, ResponseTracker},
+    relay::{EndKind, EndPacket, RelayError, RequestKind, ResponseSummary, ResponseTracker},
     response::encode_rows_end,
     row,
     statement::PrepareOk,
@@ -88,11 +88,11 @@ impl Writer {
 /// Feeds `bytes` in chunks of `step`, and returns the forwarded length and the summary.
 fn follow(
     bytes: &[u8],
-    request: Request,
+    request: RequestKind,
     capabilities: Capabilities,
     end_packet: EndPacket,
     step: usize,
-) -> Result<(usize, End), RelayError> {
+) -> Result<(usize, ResponseSummary), RelayError> {
     let mut tracker = ResponseTracker::new(request, capabilities, end_packet);
     let (mut start, mut end) = (0, 0);
     loop {
@@ -144,7 +144,7 @@ proptest! {
         bytes.extend(behind);
         let end_packet = if hold { EndPacket::Hold } else { EndPacket::Forward };
         let capabilities = writer.capabilities;
-        let (length, end) = follow(&bytes, Request::Query, capabilities, end_packet, step).unwrap();
+        let (length, end) = follow(&bytes, RequestKind::Query, capabilities, end_packet, step).unwrap();
         prop_assert_eq!(length, if hold { writer.last } else { whole });
         prop_assert_eq!(end.rows, rows_expected);
         prop_assert_eq!(end.kind == EndKind::Err, failed);
@@ -155,7 +155,7 @@ proptest! {
             prop_assert_eq!(end.warnings, 3);
             prop_assert_eq!(end.status, Status::AUTOCOMMIT);
         }
-        let at_once = follow(&bytes, Request::Query, capabilities, end_packet, bytes.len());
+        let at_once = follow(&bytes, RequestKind::Query, capabilities, end_packet, bytes.len());
         prop_assert_eq!(at_once, Ok((length, end)));
     }
 
@@ -171,7 +171,7 @@ proptest! {
         let whole = writer.out.len();
         let mut bytes = writer.out.to_vec();
         bytes.extend([1, 0, 0, 1, 0]);
-        let found = follow(&bytes, Request::Prepare, writer.capabilities, EndPacket::Hold, step);
+        let found = follow(&bytes, RequestKind::Prepare, writer.capabilities, EndPacket::Hold, step);
         let (length, end) = found.unwrap();
         prop_assert_eq!((length, end.prepared), (whole, Some(prepared)));
     }
@@ -191,7 +191,7 @@ fn a_row_led_by_fe_is_no_end() {
             let whole = writer.out.len();
             for step in [whole, 1 << 20, 77_777] {
                 let (found, end) =
-                    follow(&writer.out, Request::Query, capabilities, EndPacket::Forward, step)
+                    follow(&writer.out, RequestKind::Query, capabilities, EndPacket::Forward, step)
                         .unwrap();
                 assert_eq!((found, end.rows, end.kind), (whole, 2, EndKind::RowsEnd));
             }
@@ -213,31 +213,31 @@ fn other_shapes() {
         fields.put(|out| ColumnDefinition::integer("a", true).encode(out));
         fields.put(|out| ColumnDefinition::integer("b", true).encode(out));
         fields.put(|out| encode_rows_end(&ok, capabilities, out));
-        assert_eq!(check(&fields.out, Request::FieldList).rows, 2);
+        assert_eq!(check(&fields.out, RequestKind::FieldList).rows, 2);
 
         let mut text = Writer::new(capabilities);
         text.put(|out| out.extend_from_slice(b"Uptime: 5  Threads: 1"));
-        check(&text.out, Request::Statistics);
+        check(&text.out, RequestKind::Statistics);
 
         let mut set_option = Writer::new(capabilities);
         set_option.put(|out| encode_rows_end(&ok, capabilities, out));
-        assert_eq!(check(&set_option.out, Request::Simple).status, Status::AUTOCOMMIT);
+        assert_eq!(check(&set_option.out, RequestKind::Simple).status, Status::AUTOCOMMIT);
 
         let mut failed = Writer::new(capabilities);
         failed.err();
         for request in [
-            Request::Query,
-            Request::Prepare,
-            Request::FieldList,
-            Request::Fetch,
-            Request::Statistics,
-            Request::Simple,
+            RequestKind::Query,
+            RequestKind::Prepare,
+            RequestKind::FieldList,
+            RequestKind::Fetch,
+            RequestKind::Statistics,
+            RequestKind::Simple,
         ] {
             assert_eq!(check(&failed.out, request).error, Some((1317, *b"70100")));
         }
         let mut infile = Writer::new(capabilities);
         infile.put(|out| out.extend_from_slice(b"\xfb/etc/passwd"));
-        let found = follow(&infile.out, Request::Query, capabilities, EndPacket::Forward, 1);
+        let found = follow(&infile.out, RequestKind::Query, capabilities, EndPacket::Forward, 1);
         assert_eq!(found, Err(RelayError::LocalInfile));
     }
 }
@@ -249,6 +249,6 @@ fn an_open_cursor_ends_the_response() {
     writer.put(|out| lenenc::put_integer(out, 1));
     writer.definitions(1, status);
     let whole = writer.out.len();
-    let found = follow(&writer.out, Request::Query, OLD, EndPacket::Forward, 1).unwrap();
+    let found = follow(&writer.out, RequestKind::Query, OLD, EndPacket::Forward, 1).unwrap();
     assert_eq!((found.0, found.1.status), (whole, status));
 }

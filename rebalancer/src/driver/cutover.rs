@@ -3,7 +3,7 @@
 //! out.
 
 use super::{sequence, transfer::TransferRun};
-use crate::{MoveError, fault::point, state::Direction, turn::Turn};
+use crate::{MoveError, cutover_preparation::CutoverPreparation, fault::point, state::Direction};
 use futures_util::future::try_join_all;
 use shardline_model::{change::Change, id::Epoch, moves::MoveState, reshard::Transfer};
 use std::{
@@ -15,7 +15,7 @@ use std::{
 /// The driver releases a hold this long before the proxies would time out.
 const MARGIN: Duration = Duration::from_millis(100);
 /// Polling interval for proxy acknowledgements and in-doubt transactions.
-const LOOK_PAUSE: Duration = Duration::from_millis(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 impl TransferRun {
     /// Makes one cutover attempt.
@@ -34,7 +34,7 @@ impl TransferRun {
         };
         let turns = self.pairs.iter().map(|pair| pair.mover.turn(self.driver.shards()));
         let mut turns = try_join_all(turns).await.map_err(text)?;
-        let (mut laps, begun) = (Laps::default(), Instant::now());
+        let (mut laps, begun) = (CutoverTimings::default(), Instant::now());
         let hold_max = one.hold_max.saturating_sub(MARGIN);
         let hold = Change::SetMove { id: self.id, from: (one.state, one.since), to: Some(held) };
         let since = match self.driver.change(hold).await {
@@ -45,7 +45,7 @@ impl TransferRun {
         laps.held = begun.elapsed();
         point("cutover.held").await.map_err(text)?;
         let budget = hold_max.saturating_sub(begun.elapsed());
-        let ready = self.while_held(direction, &mut turns, (since, hold_max), &mut laps);
+        let ready = self.run_held_steps(direction, &mut turns, (since, hold_max), &mut laps);
         let ready = tokio::time::timeout(budget, ready).await;
         let (to, why) = match ready {
             Ok(Ok(())) => (moved, None),
@@ -75,16 +75,16 @@ impl TransferRun {
 
     /// Runs the steps between the hold and the catalog update. On success, no statement can reach
     /// the old owners, and the new owners have all rows and have recorded the cutover.
-    async fn while_held(
+    async fn run_held_steps(
         &mut self,
         direction: Direction,
-        turns: &mut [Turn],
+        turns: &mut [CutoverPreparation],
         (since, hold_max): (Epoch, Duration),
-        laps: &mut Laps,
+        laps: &mut CutoverTimings,
     ) -> Result<(), String> {
         let mut lap = Instant::now();
         while !self.driver.is_acknowledged(since).await {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         laps.acknowledged = Some(lap.elapsed());
         point("cutover.acknowledged").await.map_err(text)?;
@@ -97,7 +97,7 @@ impl TransferRun {
                 Direction::Reverse => pair.target,
             })
         });
-        try_join_all(senders.map(|(_, turn)| settle(turn))).await.map_err(text)?;
+        try_join_all(senders.map(|(_, turn)| wait_for_in_doubt(turn))).await.map_err(text)?;
         let catalog = self.driver.meta.catalog();
         sequence::advance(&self.driver, &catalog, self.id, direction).await?;
         drop(catalog);
@@ -105,9 +105,9 @@ impl TransferRun {
         lap = Instant::now();
         let recorded = self.pairs.iter_mut().zip(turns.iter_mut());
         let recorded =
-            recorded.map(|(pair, turn)| pair.mover.record_switch(turn, since.0, hold_max));
+            recorded.map(|(pair, turn)| pair.mover.record_cutover(turn, since.0, hold_max));
         try_join_all(recorded).await.map_err(text)?;
-        let drained = turns.iter().map(Turn::drained).max().unwrap_or_default();
+        let drained = turns.iter().map(CutoverPreparation::drained).max().unwrap_or_default();
         laps.drained = Some(drained);
         laps.recorded = Some(lap.elapsed().saturating_sub(drained));
         Ok(())
@@ -115,10 +115,10 @@ impl TransferRun {
 }
 
 /// Waits until the transactions that are currently in doubt on a shard are resolved.
-async fn settle(turn: &mut Turn) -> Result<(), MoveError> {
+async fn wait_for_in_doubt(turn: &mut CutoverPreparation) -> Result<(), MoveError> {
     let undecided = turn.undecided().await?;
     while !undecided.is_empty() && !undecided.is_disjoint(&turn.undecided().await?) {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -129,7 +129,7 @@ fn text(error: impl fmt::Display) -> String {
 
 /// The duration of each cutover phase; `None` if the phase did not complete.
 #[derive(Debug, Default)]
-struct Laps {
+struct CutoverTimings {
     held: Duration,
     acknowledged: Option<Duration>,
     settled: Option<Duration>,
@@ -137,7 +137,7 @@ struct Laps {
     recorded: Option<Duration>,
 }
 
-impl fmt::Display for Laps {
+impl fmt::Display for CutoverTimings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "held in {} ms", self.held.as_millis())?;
         let laps = [

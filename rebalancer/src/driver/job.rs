@@ -1,7 +1,7 @@
 //! Runs one job: spawns a task for each move, and updates the job's phase in the catalog.
 
-use super::{Driver, replicas::Replicas, transfer::TransferRun};
-use crate::{Clients, Load, Pace, fault::point, pace, workflow};
+use super::{Driver, replicas::ReplicaLagMonitor, transfer::TransferRun};
+use crate::{ClientLatency, JobThrottle, LoadReport, fault::point, pace, workflow};
 use shardline_model::{
     change::{Change, JOB_TEXT_BYTES_MAX},
     id::{Incarnation, JobId, MoveId},
@@ -14,19 +14,19 @@ use tokio::task::JoinHandle;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Polling interval for client latency, which proxies report every second.
-const HEAR_PAUSE: Duration = Duration::from_secs(1);
+const LOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Feeds client latency and replica lag to a job's throttle until the task is aborted.
-async fn hear(driver: Arc<Driver>, job: JobId, pace: Arc<Pace>) {
-    let mut replicas = Replicas::default();
-    let mut ticks = tokio::time::interval(HEAR_PAUSE);
+async fn monitor_load(driver: Arc<Driver>, job: JobId, pace: Arc<JobThrottle>) {
+    let mut replicas = ReplicaLagMonitor::default();
+    let mut ticks = tokio::time::interval(LOAD_POLL_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         // No load reports are available while the catalog has no leader.
         let Ok(status) = driver.meta.cluster_status().await else { continue };
-        let clients = Clients::of(status.leases.iter().filter_map(|lease| lease.load));
-        pace.set_load(Load { replica_lag_ms: replicas.lag_ms(&driver, job).await, clients });
+        let clients = ClientLatency::of(status.leases.iter().filter_map(|lease| lease.load));
+        pace.set_load(LoadReport { replica_lag_ms: replicas.lag_ms(&driver, job).await, clients });
     }
 }
 
@@ -35,9 +35,9 @@ pub(super) struct JobRun {
     driver: Arc<Driver>,
     id: JobId,
     me: Incarnation,
-    moves: BTreeMap<MoveId, Task>,
+    moves: BTreeMap<MoveId, MoveTask>,
     /// The throttle shared by all copies of the job.
-    pace: Arc<Pace>,
+    pace: Arc<JobThrottle>,
     /// The task that feeds load reports to `pace`.
     hears: JoinHandle<()>,
 }
@@ -50,9 +50,9 @@ impl Drop for JobRun {
 }
 
 /// A move's task, aborted on drop.
-struct Task(JoinHandle<Result<(), String>>);
+struct MoveTask(JoinHandle<Result<(), String>>);
 
-impl Drop for Task {
+impl Drop for MoveTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -60,9 +60,9 @@ impl Drop for Task {
 
 impl JobRun {
     pub(super) fn new(driver: Arc<Driver>, id: JobId, me: Incarnation) -> Self {
-        let pace: Arc<Pace> = Arc::default();
+        let pace: Arc<JobThrottle> = Arc::default();
         driver.paces.lock().insert(id, pace.clone());
-        let hears = tokio::spawn(hear(driver.clone(), id, pace.clone()));
+        let hears = tokio::spawn(monitor_load(driver.clone(), id, pace.clone()));
         Self { driver, id, me, moves: BTreeMap::new(), pace, hears }
     }
 
@@ -71,14 +71,14 @@ impl JobRun {
         if point("job.adopted").await.is_err() {
             return;
         }
-        while let Some(job) = self.mine() {
+        while let Some(job) = self.owned_job() {
             if job.state.phase == JobPhase::Failed {
                 break;
             }
             self.pace.set_throttle(pace::throttle(&job.state.throttle, pace::minute_of_day()));
             self.begin_moves();
-            let failed = self.failed().await;
-            if !self.tell(&job, failed).await {
+            let failed = self.reap_failed_move().await;
+            if !self.update_phase(&job, failed).await {
                 tokio::time::sleep(PAUSE).await;
             }
             if job.state.phase.is_over() {
@@ -91,7 +91,7 @@ impl JobRun {
     }
 
     /// Returns the job, if this process still owns it and its lease is valid.
-    fn mine(&self) -> Option<Arc<Job>> {
+    fn owned_job(&self) -> Option<Arc<Job>> {
         let job = self.driver.meta.catalog().jobs.get(&self.id).cloned()?;
         let serves = (self.driver.incarnation)() == Some(self.me);
         (serves && job.state.owner == Some(self.me)).then_some(job)
@@ -104,13 +104,13 @@ impl JobRun {
             self.moves.entry(one.id).or_insert_with(|| {
                 let names = (self.id, one.id);
                 let run = TransferRun::drive(driver.clone(), names, self.me, pace.clone());
-                Task(tokio::spawn(run))
+                MoveTask(tokio::spawn(run))
             });
         }
     }
 
     /// Reaps one finished move task, and returns its error if it failed.
-    async fn failed(&mut self) -> Option<String> {
+    async fn reap_failed_move(&mut self) -> Option<String> {
         let ended = self.moves.iter().find(|(_, task)| task.0.is_finished()).map(|(id, _)| *id)?;
         let mut task = self.moves.remove(&ended)?;
         self.driver.status.lock().remove(&ended);
@@ -122,7 +122,7 @@ impl JobRun {
     }
 
     /// Updates the job's phase in the catalog if it changed. Returns whether it was written.
-    async fn tell(&self, job: &Job, failed: Option<String>) -> bool {
+    async fn update_phase(&self, job: &Job, failed: Option<String>) -> bool {
         let catalog = self.driver.meta.catalog();
         let left = catalog.transfers_of(self.id).count();
         let steps: Vec<_> = {

@@ -1,11 +1,11 @@
 //! A source and target shard with their mover: its observed state and its independent steps.
 
 use crate::{
-    FlowState, MoveError, Mover, Side, Switches,
+    CutoverRecords, FlowState, MoveError, Mover, Side,
     fault::point,
     preflight::Severity,
     state::Direction,
-    workflow::{Calm, FlowView, Step, View},
+    workflow::{FlowView, LagRequirement, MoveView, Step},
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
@@ -15,7 +15,7 @@ use shardline_model::{
 };
 use std::time::{Duration, Instant};
 
-pub(super) struct Pair {
+pub(super) struct ShardPair {
     pub(super) source: ShardId,
     pub(super) target: ShardId,
     pub(super) mover: Mover,
@@ -24,14 +24,14 @@ pub(super) struct Pair {
     checked: bool,
     verified: bool,
     /// The cutover records read from the servers, cached until a step may change them.
-    switches: Option<(Epoch, Switches)>,
+    switches: Option<(Epoch, CutoverRecords)>,
     /// Since when the change stream's lag has been within the cutover limit.
     close_since: Option<Instant>,
 }
 
 /// State shared by all pairs of a transfer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Around {
+pub(super) struct TransferContext {
     /// Every proxy has acknowledged the transfer's current state.
     pub(super) acknowledged: bool,
     /// Cutover attempts are backing off.
@@ -41,16 +41,16 @@ pub(super) struct Around {
 }
 
 /// Returns the view of a transfer in which no row changes shard.
-pub(super) fn nothing_to_carry(one: &Transfer, around: Around) -> View {
+pub(super) fn empty_transfer_view(one: &Transfer, around: TransferContext) -> MoveView {
     let direction = match one.state {
         MoveState::Incoming | MoveState::Held | MoveState::Clearing => Direction::Forward,
         MoveState::Outgoing | MoveState::HeldBack | MoveState::Purging => Direction::Reverse,
     };
-    View {
+    MoveView {
         state: one.state,
         since: one.since,
         acknowledged: around.acknowledged,
-        switches: Switches::default(),
+        switches: CutoverRecords::default(),
         checked: true,
         flow: FlowView::Running { direction, copied: true, calm: true },
         verified: true,
@@ -58,7 +58,7 @@ pub(super) fn nothing_to_carry(one: &Transfer, around: Around) -> View {
     }
 }
 
-impl Pair {
+impl ShardPair {
     pub(super) fn new([source, target]: [&Shard; 2], mover: Mover) -> Self {
         let primaries = [source.primary.clone(), target.primary.clone()];
         let (source, target) = (source.id, target.id);
@@ -73,36 +73,40 @@ impl Pair {
         })
     }
 
-    pub(super) fn forget_what_was_seen(&mut self) {
+    pub(super) fn clear_cached_state(&mut self) {
         self.switches = None;
         self.close_since = None;
     }
 
     /// Requests another verification.
-    pub(super) fn forget_that_it_was_verified(&mut self) {
+    pub(super) fn reset_verified(&mut self) {
         self.verified = false;
     }
 
-    pub(super) async fn view(&mut self, one: &Transfer, around: Around) -> Result<View, MoveError> {
+    pub(super) async fn view(
+        &mut self,
+        one: &Transfer,
+        around: TransferContext,
+    ) -> Result<MoveView, MoveError> {
         let known = self.switches.take().filter(|(since, _)| *since == one.since);
         let switches = match known {
             Some((_, switches)) => switches,
-            None => self.mover.switches().await?,
+            None => self.mover.read_cutover_records().await?,
         };
         self.switches = Some((one.since, switches.clone()));
-        Ok(View {
+        Ok(MoveView {
             state: one.state,
             since: one.since,
             acknowledged: around.acknowledged,
             switches,
             checked: self.checked,
-            flow: self.flow(Calm::after(around.waited))?,
+            flow: self.flow(LagRequirement::after(around.waited))?,
             verified: self.verified,
             backs_off: around.backs_off,
         })
     }
 
-    fn flow(&mut self, asked: Calm) -> Result<FlowView, MoveError> {
+    fn flow(&mut self, asked: LagRequirement) -> Result<FlowView, MoveError> {
         let direction = match (self.mover.direction(), self.mover.state()) {
             // The source has another primary: start again from the check step.
             (_, Some(FlowState::Failed(MoveError::OtherServer { side: Side::Source, .. }))) => {
@@ -137,7 +141,7 @@ impl Pair {
         match step {
             Step::Check => self.check().await,
             Step::Start(direction) => {
-                self.forget_what_was_seen();
+                self.clear_cached_state();
                 self.mover.start(direction).await
             }
             Step::Stop => {
@@ -148,18 +152,18 @@ impl Pair {
                 verified = self.verify() => verified,
                 () = other_wish => Ok(()),
             },
-            Step::Unrecord(direction) => {
-                self.forget_what_was_seen();
-                self.mover.unrecord_switch(direction).await
+            Step::ClearCutoverRecord(direction) => {
+                self.clear_cached_state();
+                self.mover.clear_cutover_record(direction).await
             }
             // The other pairs have not reached this step yet.
-            Step::Wait(_) | Step::Rest | Step::CutOver(_) | Step::Set(_) | Step::Clear(_) => Ok(()),
+            Step::Wait(_) | Step::Idle | Step::CutOver(_) | Step::Set(_) | Step::Clear(_) => Ok(()),
         }
     }
 
     /// Runs preflight checks. Schemas cannot change once every proxy has seen the transfer.
     async fn check(&mut self) -> Result<(), MoveError> {
-        if self.mover.began_elsewhere().await? {
+        if self.mover.has_source_changed().await? {
             tracing::warn!(
                 source = %self.source,
                 "the source shard's primary changed; restarting the copy"

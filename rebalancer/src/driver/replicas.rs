@@ -5,7 +5,7 @@ use super::{Driver, names_on_targets};
 use crate::{
     MoveError, Side,
     session::{READING, Session, WRITING},
-    state::{Direction, Names},
+    state::{Direction, FlowStateSql},
 };
 use shardline_model::{
     catalog::ServerAddress,
@@ -24,13 +24,13 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Replica lag monitor of one job.
 #[derive(Default)]
-pub(super) struct Replicas {
+pub(super) struct ReplicaLagMonitor {
     sessions: HashMap<ServerAddress, Session>,
     /// The first and latest marker written on each primary, in Unix microseconds.
     marks: HashMap<ServerAddress, (u64, u64)>,
 }
 
-impl Replicas {
+impl ReplicaLagMonitor {
     /// Returns the highest replica lag in milliseconds, or `None` if no replica responds. Call it
     /// once per second; that is also its resolution.
     pub(super) async fn lag_ms(&mut self, driver: &Driver, job: JobId) -> Option<u64> {
@@ -43,7 +43,7 @@ impl Replicas {
         drop(catalog);
         let mut worst = None;
         for shard in shards {
-            let looked = self.look(driver, &shard.primary, &shard.replicas);
+            let looked = self.measure_shard(driver, &shard.primary, &shard.replicas);
             match tokio::time::timeout(ANSWER_MAX, looked).await {
                 Ok(lag) => worst = worst.max(lag),
                 // The response to the timed-out query may still arrive.
@@ -53,19 +53,19 @@ impl Replicas {
         worst
     }
 
-    async fn look(
+    async fn measure_shard(
         &mut self,
         driver: &Driver,
         primary: &ServerAddress,
         replicas: &[ServerAddress],
     ) -> Option<u64> {
         let names =
-            Names { id: ID.to_owned(), owner: String::new(), direction: Direction::Forward };
+            FlowStateSql { id: ID.to_owned(), owner: String::new(), direction: Direction::Forward };
         let mut worst = None;
         let known = self.marks.get(primary).copied();
         if let Some((first, last)) = known {
             for replica in replicas {
-                let answer = self.ask(driver, replica, READING, &names.read_mark(0)).await;
+                let answer = self.query_value(driver, replica, READING, &names.read_mark(0)).await;
                 let Ok(seen) = answer else { continue };
                 // A replica without a marker may have been lagging since the first one.
                 let seen = seen.and_then(|text| text.parse().ok()).unwrap_or(first).max(first);
@@ -74,14 +74,14 @@ impl Replicas {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        if self.ask(driver, primary, WRITING, &names.mark(0, now)).await.is_ok() {
+        if self.query_value(driver, primary, WRITING, &names.mark(0, now)).await.is_ok() {
             self.marks.insert(primary.clone(), (known.map_or(now, |(first, _)| first), now));
         }
         worst
     }
 
     /// Runs a statement on a cached connection, and returns the first value of its result.
-    async fn ask(
+    async fn query_value(
         &mut self,
         driver: &Driver,
         server: &ServerAddress,

@@ -7,7 +7,7 @@ use crate::{
     session::{READING, Session},
     state::Direction,
 };
-use shardline_binlog::literal::name as quoted;
+use shardline_binlog::literal::quote_identifier as quoted;
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::MoveId,

@@ -4,21 +4,21 @@
 
 use super::{
     Driver, MoveStatus,
-    pair::{self, Around, Pair},
-    rows,
-    together::{self, Together},
+    combine::{self, CombinedStep},
+    movers,
+    pair::{self, ShardPair, TransferContext},
 };
 use crate::{
-    MoveError, Pace, Progress, Side,
+    JobThrottle, MoveError, Progress, Side,
     state::Direction,
-    workflow::{self, Step, Waits},
+    workflow::{self, Step, WaitReason},
 };
 use futures_util::future::{join_all, try_join_all};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
     id::{Epoch, Incarnation, JobId, MoveId},
-    moves::{MoveState, Wish},
+    moves::{DesiredState, MoveState},
     reshard::Transfer,
 };
 use std::{
@@ -33,7 +33,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const BACK_OFF: Duration = Duration::from_millis(500);
 const BACK_OFF_MAX: Duration = Duration::from_secs(30);
 /// Change stream lag is logged after this wait, and again each time the wait doubles.
-const TELLS_AFTER: Duration = Duration::from_secs(10);
+const LAG_LOG_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of consecutive retryable errors, and the delay after each.
 const ERRORS_MAX: u32 = 60;
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
@@ -44,8 +44,8 @@ pub(super) struct TransferRun {
     job: JobId,
     pub(super) id: MoveId,
     me: Incarnation,
-    pace: Arc<Pace>,
-    pub(super) pairs: Vec<Pair>,
+    pace: Arc<JobThrottle>,
+    pub(super) pairs: Vec<ShardPair>,
     acknowledged: Option<Epoch>,
     /// Earliest time of the next cutover attempt.
     not_before: Instant,
@@ -68,10 +68,10 @@ impl TransferRun {
         driver: Arc<Driver>,
         (job, id): (JobId, MoveId),
         me: Incarnation,
-        pace: Arc<Pace>,
+        pace: Arc<JobThrottle>,
     ) -> Result<(), String> {
-        let Some(catalog) = begun(&driver, id).await else { return Ok(()) };
-        let pairs = rows::pairs(&driver, &catalog, id, me, &pace)?;
+        let Some(catalog) = wait_for_schema_changes(&driver, id).await else { return Ok(()) };
+        let pairs = movers::build_pairs(&driver, &catalog, id, me, &pace)?;
         drop(catalog);
         let run = TransferRun {
             driver,
@@ -83,7 +83,7 @@ impl TransferRun {
             acknowledged: None,
             not_before: Instant::now(),
             waits_since: None,
-            tells_after: TELLS_AFTER,
+            tells_after: LAG_LOG_AFTER,
             attempts: 0,
             pause: None,
             last_error: None,
@@ -93,19 +93,19 @@ impl TransferRun {
     }
 
     async fn run(mut self) -> Result<(), String> {
-        while let Some((one, wish)) = self.found() {
+        while let Some((one, wish)) = self.load_transfer() {
             self.follow_primaries().await?;
-            let (steps, together) = match self.look(&one, wish).await {
+            let (steps, together) = match self.next_steps(&one, wish).await {
                 Ok(found) => found,
                 Err(error) => {
-                    self.bear(error).await?;
+                    self.retry_or_fail(error).await?;
                     continue;
                 }
             };
-            self.publish(one.state, together.shown(&steps));
+            self.publish(one.state, together.displayed_step(&steps));
             match self.perform(&one, wish, &steps, together).await {
                 Ok(()) => self.errors = 0,
-                Err(error) => self.bear(error).await?,
+                Err(error) => self.retry_or_fail(error).await?,
             }
         }
         for pair in &mut self.pairs {
@@ -115,7 +115,7 @@ impl TransferRun {
     }
 
     /// Returns the transfer and its job's desired state, if both still exist.
-    fn found(&self) -> Option<(Transfer, Wish)> {
+    fn load_transfer(&self) -> Option<(Transfer, DesiredState)> {
         let catalog = self.driver.meta.catalog();
         let one = catalog.transfer(self.id)?;
         Some((one, catalog.jobs.get(&self.job)?.state.wish))
@@ -132,12 +132,12 @@ impl TransferRun {
         for pair in &mut self.pairs {
             pair.mover.stop().await;
         }
-        self.pairs = rows::pairs(&self.driver, &catalog, self.id, self.me, &self.pace)?;
+        self.pairs = movers::build_pairs(&self.driver, &catalog, self.id, self.me, &self.pace)?;
         Ok(())
     }
 
     /// Waits before a retry, or fails the job if the error is permanent or persists.
-    async fn bear(&mut self, error: MoveError) -> Result<(), String> {
+    async fn retry_or_fail(&mut self, error: MoveError) -> Result<(), String> {
         self.errors += 1;
         if !error.is_retryable() || self.errors > ERRORS_MAX {
             return Err(error.to_string());
@@ -165,18 +165,18 @@ impl TransferRun {
     }
 
     /// Returns each pair's next step and their combination.
-    async fn look(
+    async fn next_steps(
         &mut self,
         one: &Transfer,
-        wish: Wish,
-    ) -> Result<(Vec<Step>, Together), MoveError> {
+        wish: DesiredState,
+    ) -> Result<(Vec<Step>, CombinedStep), MoveError> {
         if self.acknowledged < Some(one.since) && self.driver.is_acknowledged(one.since).await {
             self.acknowledged = Some(one.since);
         }
         if self.driver.to_verify.lock().remove(&self.id) {
-            self.pairs.iter_mut().for_each(Pair::forget_that_it_was_verified);
+            self.pairs.iter_mut().for_each(ShardPair::reset_verified);
         }
-        let around = Around {
+        let around = TransferContext {
             acknowledged: self.acknowledged >= Some(one.since),
             backs_off: Instant::now() < self.not_before,
             waited: self.waits_since.map(|since| since.elapsed()).unwrap_or_default(),
@@ -184,11 +184,11 @@ impl TransferRun {
         let looks = self.pairs.iter_mut().map(|pair| pair.view(one, around));
         let mut views = try_join_all(looks).await?;
         if views.is_empty() {
-            views.push(pair::nothing_to_carry(one, around));
+            views.push(pair::empty_transfer_view(one, around));
         }
         let steps: Vec<Step> = views.iter().map(|view| workflow::next(wish, view)).collect();
-        let together = together::of(one.state, &steps);
-        self.wait_for_streams(together == Together::All(Step::Wait(Waits::Lag)));
+        let together = combine::combine_steps(one.state, &steps);
+        self.wait_for_streams(together == CombinedStep::All(Step::Wait(WaitReason::Lag)));
         Ok((steps, together))
     }
 
@@ -197,7 +197,7 @@ impl TransferRun {
         self.waits_since = waits.then(|| self.waits_since.unwrap_or_else(Instant::now));
         let waited = self.waits_since.map(|since| since.elapsed()).unwrap_or_default();
         if !waits {
-            self.tells_after = TELLS_AFTER;
+            self.tells_after = LAG_LOG_AFTER;
         } else if waited >= self.tells_after {
             self.tells_after *= 2;
             let lag_ms = self.pairs.iter().filter_map(|pair| pair.mover.progress().lag_ms).max();
@@ -208,26 +208,34 @@ impl TransferRun {
     async fn perform(
         &mut self,
         one: &Transfer,
-        wish: Wish,
+        wish: DesiredState,
         steps: &[Step],
-        together: Together,
+        together: CombinedStep,
     ) -> Result<(), MoveError> {
         let all = match together {
-            Together::Apart => return self.apart(wish, steps).await,
-            Together::All(step) => step,
+            CombinedStep::PerPair => return self.run_pair_steps(wish, steps).await,
+            CombinedStep::All(step) => step,
         };
         match all {
-            Step::Wait(_) | Step::Rest => self.rest(PAUSE).await,
+            Step::Wait(_) | Step::Idle => self.rest(PAUSE).await,
             Step::CutOver(direction) => self.attempt(one, direction).await,
             Step::Set(to) => self.set(one, to).await,
             Step::Clear(side) => self.clear(one, side).await?,
             // These run independently per pair.
-            Step::Check | Step::Start(_) | Step::Stop | Step::Verify | Step::Unrecord(_) => {}
+            Step::Check
+            | Step::Start(_)
+            | Step::Stop
+            | Step::Verify
+            | Step::ClearCutoverRecord(_) => {}
         }
         Ok(())
     }
 
-    async fn apart(&mut self, wish: Wish, steps: &[Step]) -> Result<(), MoveError> {
+    async fn run_pair_steps(
+        &mut self,
+        wish: DesiredState,
+        steps: &[Step],
+    ) -> Result<(), MoveError> {
         let (driver, id, job) = (&self.driver, self.id, self.job);
         let other_wish = || async move {
             let mut epochs = driver.meta.subscribe();
@@ -252,7 +260,7 @@ impl TransferRun {
 
     async fn attempt(&mut self, one: &Transfer, direction: Direction) {
         let cut = self.cut_over(one, direction).await;
-        self.pairs.iter_mut().for_each(Pair::forget_what_was_seen);
+        self.pairs.iter_mut().for_each(ShardPair::clear_cached_state);
         match cut {
             Ok(()) => {
                 self.attempts = 0;
@@ -291,7 +299,7 @@ impl TransferRun {
             for pair in &self.pairs {
                 for (side, shard) in [(Side::Source, pair.source), (Side::Target, pair.target)] {
                     if one.owners.contains(&shard) && seen.insert(shard) {
-                        pair.mover.outlived(side).await?;
+                        pair.mover.wait_for_open_transactions(side).await?;
                     }
                 }
             }
@@ -304,7 +312,7 @@ impl TransferRun {
 
 /// Waits until no schema change that started before the transfer can still alter its tables.
 /// Returns the catalog, or `None` if the transfer was removed.
-async fn begun(driver: &Driver, id: MoveId) -> Option<Arc<Catalog>> {
+async fn wait_for_schema_changes(driver: &Driver, id: MoveId) -> Option<Arc<Catalog>> {
     loop {
         let catalog = driver.meta.catalog();
         let one = catalog.transfer(id)?;

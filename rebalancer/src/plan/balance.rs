@@ -1,7 +1,7 @@
 //! Balances key space segments across shards by weight, with little movement: overloaded shards
 //! give segments to underloaded ones, and everything else stays.
 
-use super::sizes::Piece;
+use super::sizes::KeySegment;
 use shardline_model::id::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ const NEAR: u64 = 20;
 
 /// Returns the new owner of each segment. Shards that are not in `shards` are drained. Each shard
 /// ends up within the weight of the heaviest segment of the even share.
-pub(super) fn even(
-    pieces: &[Piece],
+pub(super) fn balance(
+    pieces: &[KeySegment],
     shards: &BTreeSet<ShardId>,
-    weigh: impl Fn(&Piece) -> u64,
+    weigh: impl Fn(&KeySegment) -> u64,
 ) -> Vec<ShardId> {
     let mut owners: Vec<ShardId> = pieces.iter().map(|piece| piece.owner).collect();
     let total: u64 = pieces.iter().map(&weigh).sum();
@@ -36,16 +36,16 @@ pub(super) fn even(
             Some(_) => {}
         }
     }
-    settle(pieces, &mut owners, homeless, has, &weigh);
+    assign_segments(pieces, &mut owners, homeless, has, &weigh);
     owners
 }
 
 /// Whether every segment is on an allowed shard and no imbalance is worth a move.
 fn is_even_enough(
-    pieces: &[Piece],
+    pieces: &[KeySegment],
     has: &BTreeMap<ShardId, u64>,
     share: u64,
-    weigh: impl Fn(&Piece) -> u64,
+    weigh: impl Fn(&KeySegment) -> u64,
 ) -> bool {
     let heaviest = pieces.iter().map(weigh).max().unwrap_or(0);
     let near = (share / NEAR).max(heaviest.min(share / 4));
@@ -54,24 +54,24 @@ fn is_even_enough(
 }
 
 /// Returns the new owners when `shard` is drained to `others` and nothing else moves.
-pub(super) fn drained(
-    pieces: &[Piece],
+pub(super) fn drain(
+    pieces: &[KeySegment],
     shard: ShardId,
     others: &BTreeSet<ShardId>,
-    weigh: impl Fn(&Piece) -> u64,
+    weigh: impl Fn(&KeySegment) -> u64,
 ) -> Vec<ShardId> {
     let mut owners: Vec<ShardId> = pieces.iter().map(|piece| piece.owner).collect();
-    let leaves = |(_, piece): &(usize, &Piece)| piece.owner == shard;
+    let leaves = |(_, piece): &(usize, &KeySegment)| piece.owner == shard;
     let homeless = pieces.iter().enumerate().filter(leaves).map(|(place, _)| place).collect();
     let has = weights(pieces, others, &weigh);
-    settle(pieces, &mut owners, homeless, has, &weigh);
+    assign_segments(pieces, &mut owners, homeless, has, &weigh);
     owners
 }
 
 fn weights(
-    pieces: &[Piece],
+    pieces: &[KeySegment],
     shards: &BTreeSet<ShardId>,
-    weigh: impl Fn(&Piece) -> u64,
+    weigh: impl Fn(&KeySegment) -> u64,
 ) -> BTreeMap<ShardId, u64> {
     let mut has: BTreeMap<ShardId, u64> = shards.iter().map(|shard| (*shard, 0)).collect();
     for piece in pieces {
@@ -83,12 +83,12 @@ fn weights(
 }
 
 /// Assigns the `homeless` segments in contiguous runs, filling each shard up to its share.
-fn settle(
-    pieces: &[Piece],
+fn assign_segments(
+    pieces: &[KeySegment],
     owners: &mut [ShardId],
     mut homeless: Vec<usize>,
     mut has: BTreeMap<ShardId, u64>,
-    weigh: impl Fn(&Piece) -> u64,
+    weigh: impl Fn(&KeySegment) -> u64,
 ) {
     homeless.sort_unstable();
     let left: u64 = homeless.iter().map(|place| weigh(&pieces[*place])).sum();

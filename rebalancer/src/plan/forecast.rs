@@ -17,7 +17,7 @@ const DIGESTS_MAX: usize = 10;
 
 /// A sampled transaction.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sample {
+pub struct WeightedSample {
     /// The minute in which it was sampled, in Unix seconds.
     pub unix_s: u64,
     /// Number of transactions that the sample represents.
@@ -38,9 +38,9 @@ pub struct Forecast {
     /// The minute of the last sample, in Unix seconds.
     pub until_unix_s: u64,
     /// The distribution with the current placements.
-    pub now: Spread,
+    pub now: LoadDistribution,
     /// The distribution after the plan.
-    pub then: Spread,
+    pub then: LoadDistribution,
     /// The load of each shard.
     pub shards: Vec<ShardLoad>,
     /// Statements that would access more shards, in descending order of calls.
@@ -49,7 +49,8 @@ pub struct Forecast {
 
 /// How load is distributed across shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Spread {
+#[serde(rename = "Spread")]
+pub struct LoadDistribution {
     /// Fraction of statements that access only one shard.
     pub single_shard_statements: f64,
     /// Fraction of transactions that write to more than one shard.
@@ -86,7 +87,7 @@ type Groups = BTreeMap<GroupId, (Placement, Vec<KeyType>)>;
 
 /// Weighted totals of the samples under one set of placements.
 #[derive(Default)]
-struct Sum {
+struct LoadTotals {
     statements: f64,
     single: f64,
     transactions: f64,
@@ -94,11 +95,11 @@ struct Sum {
     by_shard: BTreeMap<ShardId, f64>,
 }
 
-impl Sum {
-    fn spread(&self, shards: usize) -> Spread {
+impl LoadTotals {
+    fn spread(&self, shards: usize) -> LoadDistribution {
         let part = |of: f64, all: f64| if all > 0.0 { of / all } else { 0.0 };
         let busiest = self.by_shard.values().copied().fold(0.0, f64::max);
-        Spread {
+        LoadDistribution {
             single_shard_statements: part(self.single, self.statements),
             distributed_transactions: part(self.distributed, self.transactions),
             busiest_by_mean: part(busiest * shards as f64, self.by_shard.values().sum()),
@@ -106,7 +107,7 @@ impl Sum {
     }
 
     /// Adds a sample, and returns the shards that each of its statements accesses.
-    fn add(&mut self, sample: &Sample, groups: &Groups) -> Vec<BTreeSet<ShardId>> {
+    fn add(&mut self, sample: &WeightedSample, groups: &Groups) -> Vec<BTreeSet<ShardId>> {
         let of = |statement: &SampledStatement| statement.shards(groups);
         let all: Vec<BTreeSet<ShardId>> = sample.transaction.statements.iter().map(of).collect();
         let mut written = BTreeSet::new();
@@ -135,7 +136,11 @@ impl RebalancePlan {
     ///
     /// # Errors
     /// The plan does not match the catalog.
-    pub fn forecast(&self, catalog: &Catalog, samples: &[Sample]) -> Result<Forecast, PlanError> {
+    pub fn forecast(
+        &self,
+        catalog: &Catalog,
+        samples: &[WeightedSample],
+    ) -> Result<Forecast, PlanError> {
         let of = |(id, group): (
             &GroupId,
             &std::sync::Arc<shardline_model::catalog::ColocationGroup>,
@@ -147,7 +152,7 @@ impl RebalancePlan {
                 placement.assign(&one.units, types, one.to)?;
             }
         }
-        let (mut now, mut then) = (Sum::default(), Sum::default());
+        let (mut now, mut then) = (LoadTotals::default(), LoadTotals::default());
         let mut wider: BTreeMap<u64, (f64, f64, f64)> = BTreeMap::new();
         for sample in samples {
             let old = now.add(sample, &before);
@@ -173,7 +178,7 @@ impl RebalancePlan {
             .collect();
         wider.sort_by_key(|one| std::cmp::Reverse(one.calls));
         wider.truncate(DIGESTS_MAX);
-        let part = |sum: &Sum, shard: &ShardId| {
+        let part = |sum: &LoadTotals, shard: &ShardId| {
             let all: f64 = sum.by_shard.values().sum();
             sum.by_shard.get(shard).map_or(0.0, |load| load / all)
         };

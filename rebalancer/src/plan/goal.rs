@@ -1,8 +1,8 @@
 //! Rebalance goals, and the placement that meets each with the least data movement.
 
 use super::{
-    PlanError, balance, even_slots,
-    sizes::{GroupSizes, Piece},
+    PlanError, balance, balance_slots,
+    sizes::{GroupSizes, KeySegment},
 };
 use serde::{Deserialize, Serialize};
 use shardline_model::{
@@ -35,7 +35,7 @@ pub enum Measure {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
     /// Balance the data across some shards, and drain all others.
-    Even {
+    Balance {
         /// The shards that hold the data afterwards.
         onto: BTreeSet<ShardId>,
         /// The measure to balance by.
@@ -85,37 +85,37 @@ impl Goal {
     pub fn placement(&self, sizes: &GroupSizes) -> Result<Placement, PlanError> {
         let mut placement = sizes.placement.clone();
         match self {
-            Goal::Even { onto, .. } | Goal::Drain { onto, .. } if onto.is_empty() => {
+            Goal::Balance { onto, .. } | Goal::Drain { onto, .. } if onto.is_empty() => {
                 return Err(PlanError::NoShards);
             }
-            Goal::Even { onto, by } => match (&sizes.placement, by) {
+            Goal::Balance { onto, by } => match (&sizes.placement, by) {
                 (Placement::Hash(map), Measure::Slots) => {
-                    return Ok(Placement::Hash(even_slots(map, onto)?));
+                    return Ok(Placement::Hash(balance_slots(map, onto)?));
                 }
                 (Placement::Hash(_) | Placement::Range(_) | Placement::List(_), _) => {
-                    let owners = balance::even(&sizes.pieces, onto, |piece| weight(piece, *by));
-                    give(&mut placement, sizes, &owners)?;
+                    let owners = balance::balance(&sizes.pieces, onto, |piece| weight(piece, *by));
+                    assign_owners(&mut placement, sizes, &owners)?;
                 }
             },
             Goal::Drain { shard, onto } => {
-                let owners = balance::drained(&sizes.pieces, *shard, onto, |piece| {
+                let owners = balance::drain(&sizes.pieces, *shard, onto, |piece| {
                     // Distribute empty segments too.
                     weight(piece, Measure::Slots).max(1)
                 });
-                give(&mut placement, sizes, &owners)?;
+                assign_owners(&mut placement, sizes, &owners)?;
             }
             Goal::Move { units, to } => placement.assign(units, &sizes.key_types, *to)?,
             Goal::Isolate { key, to } => {
-                let units = alone(key, sizes)?;
+                let units = smallest_units(key, sizes)?;
                 placement.assign(&units, &sizes.key_types, *to)?;
             }
             Goal::Split { at, to } => {
-                let Around { end, .. } = interval(sizes, at, "splitting")?;
+                let IntervalBounds { end, .. } = interval(sizes, at, "splitting")?;
                 let units = Units::Interval { start: Some(at.clone()), end };
                 placement.assign(&units, &sizes.key_types, *to)?;
             }
             Goal::Merge { at } => {
-                let Around { start, end, below } = interval(sizes, at, "merging")?;
+                let IntervalBounds { start, end, below } = interval(sizes, at, "merging")?;
                 let units = Units::Interval { start, end };
                 let below = below.ok_or(PlanError::NothingBelow)?;
                 placement.assign(&units, &sizes.key_types, below)?;
@@ -125,7 +125,7 @@ impl Goal {
     }
 }
 
-fn weight(piece: &Piece, by: Measure) -> u64 {
+fn weight(piece: &KeySegment, by: Measure) -> u64 {
     match (by, &piece.units) {
         (Measure::Slots, Units::Slots(runs)) => runs.iter().map(|run| run.len() as u64).sum(),
         (
@@ -137,7 +137,7 @@ fn weight(piece: &Piece, by: Measure) -> u64 {
     }
 }
 
-fn give(
+fn assign_owners(
     placement: &mut Placement,
     sizes: &GroupSizes,
     owners: &[ShardId],
@@ -154,13 +154,13 @@ fn give(
         }
     }
     for (owner, runs) in slots {
-        placement.assign(&Units::Slots(joined(runs)), &sizes.key_types, owner)?;
+        placement.assign(&Units::Slots(merge_runs(runs)), &sizes.key_types, owner)?;
     }
     Ok(())
 }
 
 /// Sorts slot ranges and merges those that are adjacent or overlap.
-fn joined(mut runs: Vec<std::ops::Range<u16>>) -> Vec<std::ops::Range<u16>> {
+fn merge_runs(mut runs: Vec<std::ops::Range<u16>>) -> Vec<std::ops::Range<u16>> {
     runs.sort_unstable_by_key(|run| run.start);
     let mut all: Vec<std::ops::Range<u16>> = Vec::new();
     for run in runs {
@@ -173,7 +173,7 @@ fn joined(mut runs: Vec<std::ops::Range<u16>>) -> Vec<std::ops::Range<u16>> {
 }
 
 /// Returns the smallest units that contain `key`.
-fn alone(key: &Key, sizes: &GroupSizes) -> Result<Units, PlanError> {
+fn smallest_units(key: &Key, sizes: &GroupSizes) -> Result<Units, PlanError> {
     let types = &sizes.key_types;
     match &sizes.placement {
         Placement::Hash(_) => {
@@ -212,14 +212,18 @@ fn next(key_type: &KeyType, part: &KeyPart) -> Option<KeyPart> {
 }
 
 /// An interval, and the owner of the one below.
-struct Around {
+struct IntervalBounds {
     start: Option<Key>,
     end: Option<Key>,
     below: Option<ShardId>,
 }
 
 /// Returns the interval that contains `key`.
-fn interval(sizes: &GroupSizes, key: &Key, wanted: &'static str) -> Result<Around, PlanError> {
+fn interval(
+    sizes: &GroupSizes,
+    key: &Key,
+    wanted: &'static str,
+) -> Result<IntervalBounds, PlanError> {
     let Placement::Range(intervals) = &sizes.placement else {
         return Err(PlanError::OtherFunction { wanted, function: "RANGE" });
     };
@@ -230,7 +234,7 @@ fn interval(sizes: &GroupSizes, key: &Key, wanted: &'static str) -> Result<Aroun
             .as_ref()
             .is_none_or(|end| compare_keys(key, end, &sizes.key_types) == Ordering::Less);
         if ends_above {
-            return Ok(Around { start, end: one.less_than.clone(), below });
+            return Ok(IntervalBounds { start, end: one.less_than.clone(), below });
         }
         start.clone_from(&one.less_than);
         below = Some(one.shard);

@@ -1,7 +1,7 @@
 //! The rebalance plan that is shown to operators and saved to files: moves with size estimates,
 //! valid for one state of the catalog. A plan is immutable.
 
-use super::{Forecast, Goal, GroupSizes, Move, PlanError, Weight, moves};
+use super::{Forecast, Goal, GroupSizes, Move, PlanError, Weight, compute_moves};
 use serde::{Deserialize, Serialize};
 use shardline_model::{
     catalog::Catalog,
@@ -87,7 +87,7 @@ impl RebalancePlan {
         let mut plan = Self {
             goal: goal_text,
             epoch: catalog.epoch,
-            state: state_of(catalog),
+            state: catalog_hash(catalog),
             moves: Vec::new(),
             rows: 0,
             bytes: 0,
@@ -97,9 +97,10 @@ impl RebalancePlan {
         };
         for (sizes, goal) in groups {
             let to = goal.placement(sizes)?;
-            for one in moves(&sizes.placement, &to, &sizes.key_types)? {
-                plan.moves
-                    .extend(in_parts(one).into_iter().map(|one| planned(catalog, sizes, one)));
+            for one in compute_moves(&sizes.placement, &to, &sizes.key_types)? {
+                plan.moves.extend(
+                    split_move(one).into_iter().map(|one| to_planned_move(catalog, sizes, one)),
+                );
             }
         }
         for one in &plan.moves {
@@ -107,7 +108,7 @@ impl RebalancePlan {
             plan.bytes += one.bytes;
         }
         if !plan.moves.is_empty() {
-            plan.minutes = minutes(plan.rows, plan.bytes, max_mbps);
+            plan.minutes = estimate_minutes(plan.rows, plan.bytes, max_mbps);
         }
         Ok(plan)
     }
@@ -125,11 +126,11 @@ impl RebalancePlan {
 
     /// Whether the parts of the catalog that the plan depends on are unchanged.
     pub fn is_current(&self, catalog: &Catalog) -> bool {
-        self.state == state_of(catalog)
+        self.state == catalog_hash(catalog)
     }
 }
 
-fn planned(catalog: &Catalog, sizes: &GroupSizes, one: Move) -> PlannedMove {
+fn to_planned_move(catalog: &Catalog, sizes: &GroupSizes, one: Move) -> PlannedMove {
     let name = |id: ShardId| {
         catalog.shards.get(&id).map_or_else(|| id.to_string(), |shard| shard.name.clone())
     };
@@ -137,7 +138,7 @@ fn planned(catalog: &Catalog, sizes: &GroupSizes, one: Move) -> PlannedMove {
     PlannedMove {
         group: sizes.group,
         tables: sizes.tables.clone(),
-        what: described(&one.units, &sizes.key_types),
+        what: describe_units(&one.units, &sizes.key_types),
         from: one.from,
         from_name: name(one.from),
         to: one.to,
@@ -149,7 +150,7 @@ fn planned(catalog: &Catalog, sizes: &GroupSizes, one: Move) -> PlannedMove {
 }
 
 /// Describes units for display, listing their keys if there are few.
-pub fn described(units: &Units, types: &[KeyType]) -> String {
+pub fn describe_units(units: &Units, types: &[KeyType]) -> String {
     let key = |key: &Key| {
         let parts = key.iter().zip(types).map(|(part, key_type)| shown(part, key_type));
         parts.collect::<Vec<_>>().join(",")
@@ -178,7 +179,7 @@ fn shown(part: &KeyPart, key_type: &KeyType) -> String {
 }
 
 /// Splits a move into moves of at most `PARTS_MAX` slot ranges or values.
-fn in_parts(one: Move) -> Vec<Move> {
+fn split_move(one: Move) -> Vec<Move> {
     let (from, to) = (one.from, one.to);
     let move_of = |units| Move { units, from, to };
     match one.units {
@@ -196,7 +197,7 @@ fn in_parts(one: Move) -> Vec<Move> {
 }
 
 /// Estimates the duration of a copy, in minutes.
-pub fn minutes(rows: u64, bytes: u64, max_mbps: Option<u32>) -> f64 {
+pub fn estimate_minutes(rows: u64, bytes: u64, max_mbps: Option<u32>) -> f64 {
     let limit = max_mbps.map_or(BYTES_PER_SECOND, |limit| u64::from(limit) * 1_000_000);
     let by_bytes = bytes as f64 / limit.clamp(1, BYTES_PER_SECOND) as f64;
     let by_rows = rows as f64 / ROWS_PER_SECOND as f64;
@@ -205,7 +206,7 @@ pub fn minutes(rows: u64, bytes: u64, max_mbps: Option<u32>) -> f64 {
 
 /// Hashes the catalog state that moves depend on. Plan files store the hash, so a build that
 /// computes it differently rejects the previous build's plans as stale.
-fn state_of(catalog: &Catalog) -> u64 {
+fn catalog_hash(catalog: &Catalog) -> u64 {
     let mut hasher = DefaultHasher::new();
     for (id, shard) in &catalog.shards {
         (id, &shard.name, &shard.primary.host, shard.primary.port).hash(&mut hasher);

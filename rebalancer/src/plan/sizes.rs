@@ -1,7 +1,7 @@
 //! Measured data sizes: the segments of a colocation group's key space, each with its owner and
 //! weight. A segment moves as a whole; the caller chooses the granularity.
 
-use super::Sample;
+use super::WeightedSample;
 use crate::key;
 use serde::{Deserialize, Serialize};
 use shardline_model::{
@@ -47,7 +47,7 @@ impl Weight {
 
 /// A segment of the key space that one shard owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct KeySegment {
     /// The units in the segment.
     pub units: Units,
     /// The shard that owns the segment.
@@ -68,12 +68,12 @@ pub struct GroupSizes {
     /// The current placement.
     pub placement: Placement,
     /// The segments, in key order.
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<KeySegment>,
 }
 
 impl GroupSizes {
     /// Sets each segment's load from the sampled statements that accessed its keys.
-    pub fn add_load(&mut self, samples: &[Sample]) {
+    pub fn add_load(&mut self, samples: &[WeightedSample]) {
         let mut load = vec![0.0_f64; self.pieces.len()];
         let mut of_slot: HashMap<u16, usize> = HashMap::new();
         for (place, piece) in self.pieces.iter().enumerate() {
@@ -144,5 +144,5 @@ pub fn key_of_texts(types: &[KeyType], texts: &[&[u8]]) -> Option<Key> {
     if types.len() != texts.len() {
         return None;
     }
-    types.iter().zip(texts).map(|(key_type, text)| key::part(key_type, text)).collect()
+    types.iter().zip(texts).map(|(key_type, text)| key::canonical_part(key_type, text)).collect()
 }

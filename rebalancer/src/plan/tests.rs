@@ -78,7 +78,7 @@ proptest! {
 
     #[test]
     fn moves_lead_to_the_target((from, to) in pair()) {
-        let moves = moves(&from, &to, &[INT]).unwrap();
+        let moves = compute_moves(&from, &to, &[INT]).unwrap();
         let mut assigned = from.clone();
         for one in &moves {
             prop_assert!(from.owns_all(&one.units, &[INT], one.from));
@@ -101,7 +101,7 @@ proptest! {
     #[test]
     fn even_slots_is_even_and_moves_the_least(from in slot_map(), ids in proptest::collection::btree_set(1_u32..9, 1..8)) {
         let shards = shards(ids);
-        let to = even_slots(&from, &shards).unwrap();
+        let to = balance_slots(&from, &shards).unwrap();
         let (old, new) = (from.owners(), to.owners());
         let share = usize::from(SLOTS) / shards.len();
         let mut surplus = 0;
@@ -127,8 +127,8 @@ proptest! {
 fn growing_moves_one_share() {
     for count in 1..20_u32 {
         let from = even(count);
-        let to = even_slots(&from, &shards(1..=count + 1)).unwrap();
-        let plan = moves(&Placement::Hash(from), &Placement::Hash(to), &[INT]).unwrap();
+        let to = balance_slots(&from, &shards(1..=count + 1)).unwrap();
+        let plan = compute_moves(&Placement::Hash(from), &Placement::Hash(to), &[INT]).unwrap();
         assert!(plan.iter().all(|one| one.to == ShardId(count + 1)));
         let moved: usize = plan
             .iter()
@@ -143,21 +143,21 @@ fn growing_moves_one_share() {
 
 #[test]
 fn draining_empties_the_shard_and_moves_nothing_else() {
-    let to = even_slots(&even(3), &shards([1, 3])).unwrap();
-    let plan = moves(&Placement::Hash(even(3)), &Placement::Hash(to), &[INT]).unwrap();
+    let to = balance_slots(&even(3), &shards([1, 3])).unwrap();
+    let plan = compute_moves(&Placement::Hash(even(3)), &Placement::Hash(to), &[INT]).unwrap();
     assert!(plan.iter().all(|one| one.from == ShardId(2)));
     assert_eq!(plan.len(), 2);
-    assert_eq!(even_slots(&even(3), &BTreeSet::new()), Err(PlanError::NoShards));
+    assert_eq!(balance_slots(&even(3), &BTreeSet::new()), Err(PlanError::NoShards));
 }
 
 #[test]
 fn a_lost_owner_is_refused() {
     let range = |end| Placement::Range(vec![RangeUnit { less_than: end, shard: ShardId(1) }]);
     let lost = Err(PlanError::OwnerLost { from: ShardId(1) });
-    assert_eq!(moves(&range(None), &range(Some(key(5))), &[INT]), lost);
-    assert_eq!(moves(&range(Some(key(5))), &range(None), &[INT]), Ok(Vec::new()));
+    assert_eq!(compute_moves(&range(None), &range(Some(key(5))), &[INT]), lost);
+    assert_eq!(compute_moves(&range(Some(key(5))), &range(None), &[INT]), Ok(Vec::new()));
     assert_eq!(
-        moves(&range(None), &Placement::Hash(even(1)), &[INT]),
+        compute_moves(&range(None), &Placement::Hash(even(1)), &[INT]),
         Err(PlanError::FunctionChanges)
     );
 }

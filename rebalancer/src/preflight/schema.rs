@@ -12,7 +12,7 @@ use shardline_mysql::connection::text;
 use std::sync::Arc;
 
 /// Checks that a table's definition allows its rows to be moved.
-pub(super) fn table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
+pub(super) fn check_table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
     let mut findings = Vec::new();
     let definition = &table.definition;
     let place = full(spec, Side::Source);
@@ -80,7 +80,7 @@ pub(super) fn table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
 }
 
 /// Checks that both servers have the same table definition.
-pub(super) async fn equal(
+pub(super) async fn check_same_definition(
     source: &mut Session,
     target: &mut Session,
     spec: &TableSpec,
@@ -123,17 +123,18 @@ pub(super) async fn equal(
 }
 
 async fn definition(session: &mut Session, spec: &TableSpec) -> Result<Option<String>, MoveError> {
-    let (database, table) = (literal::name(&spec.database), literal::name(&spec.table));
+    let (database, table) =
+        (literal::quote_identifier(&spec.database), literal::quote_identifier(&spec.table));
     let sql = format!("SHOW CREATE TABLE {database}.{table}");
     match session.one("reading a table definition", &sql).await {
-        Ok(answer) => Ok(answer.text(1).map(|text| normal(&text))),
+        Ok(answer) => Ok(answer.text(1).map(|text| strip_auto_increment(&text))),
         Err(MoveError::Refused { error, .. }) if matches!(error.code, 1146 | 1049) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
 /// Strips the AUTO_INCREMENT counter, which may differ between servers.
-fn normal(create: &str) -> String {
+fn strip_auto_increment(create: &str) -> String {
     let Some((before, after)) = create.rsplit_once(" AUTO_INCREMENT=") else {
         return create.to_owned();
     };
@@ -142,7 +143,7 @@ fn normal(create: &str) -> String {
 }
 
 /// Reports foreign keys that cross the boundary of `group`, and cascading foreign keys.
-pub(super) async fn children(
+pub(super) async fn check_foreign_keys(
     source: &mut Session,
     spec: &TableSpec,
     group: &[Arc<Table>],
@@ -202,8 +203,14 @@ mod tests {
         let create = |rest: &str| {
             format!("CREATE TABLE `t` (\n  `a` int\n) ENGINE=InnoDB{rest} DEFAULT CHARSET=utf8mb4")
         };
-        assert_eq!(normal(&create(" AUTO_INCREMENT=17")), normal(&create("")));
-        assert_ne!(normal(&create("")), normal("CREATE TABLE `t` (\n  `b` int\n)"));
+        assert_eq!(
+            strip_auto_increment(&create(" AUTO_INCREMENT=17")),
+            strip_auto_increment(&create(""))
+        );
+        assert_ne!(
+            strip_auto_increment(&create("")),
+            strip_auto_increment("CREATE TABLE `t` (\n  `b` int\n)")
+        );
     }
 
     #[test]
@@ -211,7 +218,7 @@ mod tests {
         let spec =
             TableSpec { database: "d".into(), table: "t".into(), key_columns: vec!["k".into()] };
         let codes = |keys: &[&[&str]]| {
-            let found = table(&table_of(&["k"], keys), &spec);
+            let found = check_table(&table_of(&["k"], keys), &spec);
             found.into_iter().map(|finding| finding.code).collect::<Vec<_>>()
         };
         assert_eq!(codes(&[&["k", "id"], &["id"]]), Vec::<&str>::new());

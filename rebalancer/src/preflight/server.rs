@@ -37,7 +37,7 @@ impl ServerFacts {
         let rows = session.one(WHAT, &sql).await?.rows;
         let pair = |row| Some((text(row, 0)?.to_lowercase(), text(row, 1)?));
         let mut variables: BTreeMap<String, String> = rows.iter().filter_map(pair).collect();
-        let status = crate::source::end_of_log(session, side).await;
+        let status = crate::binlog_stream::end_of_log(session, side).await;
         if matches!(status, Err(MoveError::Answer { .. })) {
             variables.insert("log_bin".into(), "OFF".into());
         }
@@ -189,7 +189,7 @@ pub(super) fn pair(source: &ServerFacts, target: &ServerFacts) -> Vec<Finding> {
 }
 
 /// Checks the account's privileges by running statements that need them.
-pub(super) async fn privileges(
+pub(super) async fn check_privileges(
     session: &mut Session,
     side: Side,
     spec: &MoveSpec,
@@ -203,8 +203,11 @@ pub(super) async fn privileges(
     attempts.push(log.to_owned());
     if side == Side::Target {
         for table in &spec.tables {
-            let name =
-                format!("{}.{}", literal::name(&table.database), literal::name(&table.table));
+            let name = format!(
+                "{}.{}",
+                literal::quote_identifier(&table.database),
+                literal::quote_identifier(&table.table)
+            );
             // Deletes nothing, but fails without the privilege.
             attempts.push(format!("DELETE FROM {name} WHERE 1 = 0"));
         }
@@ -231,7 +234,7 @@ pub(super) async fn privileges(
 }
 
 /// Checks the target's free disk space, if the server reports it.
-pub(super) async fn disk(
+pub(super) async fn check_disk_space(
     source: &mut Session,
     target: &mut Session,
     tables: &[Arc<Table>],

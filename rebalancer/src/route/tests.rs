@@ -11,12 +11,12 @@ use shardline_model::{
 const BIGINT: KeyType = KeyType::Integer { min: i64::MIN as i128, max: i64::MAX as i128 };
 
 /// Units are the keys 0 to 9.
-fn router(unique_keys: &[&[&str]]) -> Router {
+fn router(unique_keys: &[&[&str]]) -> ChangeRouter {
     let key = |value| Some([KeyPart::Integer(value)].into_iter().collect());
     let units = Membership::of(Units::Interval { start: key(0), end: key(10) }, &[BIGINT]);
     let mut table = table_of(&["k"], unique_keys);
     table.number = 0;
-    Router::new(vec![Arc::new(table)], units, 1, "m", "o")
+    ChangeRouter::new(vec![Arc::new(table)], units, 1, "m", "o")
 }
 
 fn query(database: &str, sql: &str) -> Query {
@@ -86,7 +86,10 @@ fn row(id: i64, k: i64) -> Option<Vec<Option<Value>>> {
     Some(vec![int(id), int(k), Some(Value::Null), Some(Value::Null)])
 }
 
-fn routed(router: &mut Router, changes: Vec<(Option<Row>, Option<Row>)>) -> Vec<(String, bool)> {
+fn routed(
+    router: &mut ChangeRouter,
+    changes: Vec<(Option<Row>, Option<Row>)>,
+) -> Vec<(String, bool)> {
     let changes = changes.into_iter().map(|(before, after)| RowChange {
         table: map("d", "t"),
         kind: ChangeKind::Update,
@@ -101,7 +104,7 @@ fn routed(router: &mut Router, changes: Vec<(Option<Row>, Option<Row>)>) -> Vec<
         end: 100,
     };
     let routed = router.route(&transaction, &at()).expect("routed");
-    let shown = |op: &Op| (op.key.join(","), matches!(op.change, Change::Upsert(_)));
+    let shown = |op: &RowOp| (op.key.join(","), matches!(op.change, RowState::Upsert(_)));
     routed.lanes.iter().flatten().map(shown).collect()
 }
 

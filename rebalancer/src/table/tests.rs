@@ -66,21 +66,22 @@ fn both_ways_of_a_row_lead_to_one_lane() {
             let text = number.to_string();
             let text = Some(text.as_bytes());
             let row = vec![text; 7];
-            let lane = table.lane_of_selected(&row, &units(), 7).expect("a lane");
+            let lane = table.worker_of_selected(&row, &units(), 7).expect("a lane");
             let values = [Value::Int(number), Value::Int(number), Value::Null, Value::Null];
-            let key = table.key_of_image(&values, &units(), &Weighed::new()).expect("a key");
-            assert_eq!(table.lane_of_image(&values, &key, &units(), 7), lane, "{keys:?}");
+            let key =
+                table.key_of_image(&values, &units(), &CanonicalValues::new()).expect("a key");
+            assert_eq!(table.worker_of_image(&values, &key, &units(), 7), lane, "{keys:?}");
         }
     }
 }
 
 #[test]
 fn rows_that_may_swap_a_unique_value_share_a_lane() {
-    assert_eq!(table(&[&["k", "id"]]).spread, Spread::PrimaryKey);
-    assert_eq!(table(&[&["id"]]).spread, Spread::PrimaryKey);
-    assert_eq!(table(&[&["k", "note"]]).spread, Spread::ShardKey);
-    assert_eq!(table(&[&["k", "id"], &["k", "note"]]).spread, Spread::ShardKey);
-    assert_eq!(table(&[&["id"], &["k", "note"]]).spread, Spread::OneLane);
+    assert_eq!(table(&[&["k", "id"]]).spread, WorkerPartitioning::PrimaryKey);
+    assert_eq!(table(&[&["id"]]).spread, WorkerPartitioning::PrimaryKey);
+    assert_eq!(table(&[&["k", "note"]]).spread, WorkerPartitioning::ShardKey);
+    assert_eq!(table(&[&["k", "id"], &["k", "note"]]).spread, WorkerPartitioning::ShardKey);
+    assert_eq!(table(&[&["id"], &["k", "note"]]).spread, WorkerPartitioning::SingleWorker);
     assert!(table(&[&["id"]]).guarded && !table(&[&["k", "id"]]).guarded);
 }
 

@@ -9,7 +9,7 @@ struct World {
     state: Option<MoveState>,
     epoch: u64,
     since: u64,
-    switches: Switches,
+    switches: CutoverRecords,
     flow: FlowView,
     checked: bool,
     verified: bool,
@@ -21,15 +21,15 @@ impl World {
             state: Some(MoveState::Incoming),
             epoch: 1,
             since: 1,
-            switches: Switches::default(),
+            switches: CutoverRecords::default(),
             flow: FlowView::Stopped,
             checked: false,
             verified: false,
         }
     }
 
-    fn view(&self, state: MoveState) -> View {
-        View {
+    fn view(&self, state: MoveState) -> MoveView {
+        MoveView {
             state,
             since: Epoch(self.since),
             acknowledged: true,
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// Runs one step. Returns false if there is nothing left to do.
-    fn step(&mut self, wish: Wish, cut_steps: u32) -> bool {
+    fn step(&mut self, wish: DesiredState, cut_steps: u32) -> bool {
         let Some(state) = self.state else { return false };
         let calm = |direction| FlowView::Running { direction, copied: true, calm: true };
         match next(wish, &self.view(state)) {
@@ -98,20 +98,20 @@ impl World {
             Step::Stop => self.flow = FlowView::Stopped,
             Step::Verify => self.verified = true,
             Step::CutOver(direction) => self.cut_over(direction, cut_steps),
-            Step::Unrecord(Direction::Forward) => self.switches.forward = None,
-            Step::Unrecord(Direction::Reverse) => self.switches.reverse = None,
+            Step::ClearCutoverRecord(Direction::Forward) => self.switches.forward = None,
+            Step::ClearCutoverRecord(Direction::Reverse) => self.switches.reverse = None,
             Step::Set(to) => self.set(to),
             Step::Clear(side) => {
                 let owner = self.view(state).state.is_owned_by_source();
                 assert_eq!(side == Side::Target, owner, "the owner's rows are not cleared");
                 self.set(None);
             }
-            Step::Rest => return false,
+            Step::Idle => return false,
         }
         true
     }
 
-    fn run(&mut self, wish: Wish, cut_steps: u32) {
+    fn run(&mut self, wish: DesiredState, cut_steps: u32) {
         for _ in 0..40 {
             if !self.step(wish, cut_steps) {
                 return;
@@ -121,16 +121,16 @@ impl World {
     }
 }
 
-const MOVED: Wish = Wish::GoOn(Until::Moved);
+const MOVED: DesiredState = DesiredState::GoOn(StopPoint::Moved);
 
 #[test]
 fn there_and_finished() {
     let mut world = World::new();
-    world.run(Wish::GoOn(Until::Ready), 4);
+    world.run(DesiredState::GoOn(StopPoint::Ready), 4);
     assert_eq!(world.state, Some(MoveState::Incoming));
     world.run(MOVED, 4);
     assert_eq!(world.state, Some(MoveState::Outgoing));
-    world.run(Wish::Finish, 4);
+    world.run(DesiredState::Finish, 4);
     assert_eq!(world.state, None);
 }
 
@@ -138,11 +138,11 @@ fn there_and_finished() {
 fn there_back_and_there_again() {
     let mut world = World::new();
     world.run(MOVED, 4);
-    world.run(Wish::RollBack, 4);
+    world.run(DesiredState::RollBack, 4);
     assert_eq!(world.state, None);
     let mut cancelled = World::new();
     cancelled.step(MOVED, 4);
-    cancelled.run(Wish::Cancel, 4);
+    cancelled.run(DesiredState::Cancel, 4);
     assert_eq!(cancelled.state, None);
 }
 
@@ -156,9 +156,9 @@ fn a_cutover_that_ends_anywhere_is_gone_on_with() {
         world.run(MOVED, 4);
         assert_eq!(world.state, Some(MoveState::Outgoing), "ended after {ended}");
         for _ in 0..3 {
-            world.step(Wish::RollBack, ended);
+            world.step(DesiredState::RollBack, ended);
         }
-        world.run(Wish::RollBack, 4);
+        world.run(DesiredState::RollBack, 4);
         assert_eq!(world.state, None, "ended after {ended}");
     }
 }
@@ -166,11 +166,11 @@ fn a_cutover_that_ends_anywhere_is_gone_on_with() {
 #[test]
 fn a_pause_stops_what_runs_and_nothing_else() {
     let mut world = World::new();
-    world.run(Wish::GoOn(Until::Ready), 4);
-    world.run(Wish::Pause, 4);
+    world.run(DesiredState::GoOn(StopPoint::Ready), 4);
+    world.run(DesiredState::Pause, 4);
     assert_eq!((world.state, world.flow), (Some(MoveState::Incoming), FlowView::Stopped));
     world.run(MOVED, 4);
-    world.run(Wish::Pause, 4);
+    world.run(DesiredState::Pause, 4);
     assert_eq!((world.state, world.flow), (Some(MoveState::Outgoing), FlowView::Stopped));
 }
 
@@ -181,22 +181,31 @@ fn a_job_says_how_far_it_is() {
     };
     let (incoming, outgoing) = (MoveState::Incoming, MoveState::Outgoing);
     check(MOVED, &[(incoming, Step::Check)], JobPhase::Preparing);
-    let copies = [(outgoing, Step::Rest), (incoming, Step::Wait(Waits::Copy))];
+    let copies = [(outgoing, Step::Idle), (incoming, Step::Wait(WaitReason::Copy))];
     check(MOVED, &copies, JobPhase::Copying);
     check(MOVED, &[(incoming, Step::Verify)], JobPhase::Verifying);
-    check(Wish::GoOn(Until::Ready), &[(incoming, Step::Rest)], JobPhase::Ready);
-    check(MOVED, &[(incoming, Step::Wait(Waits::Lag))], JobPhase::CatchingUp);
+    check(DesiredState::GoOn(StopPoint::Ready), &[(incoming, Step::Idle)], JobPhase::Ready);
+    check(MOVED, &[(incoming, Step::Wait(WaitReason::Lag))], JobPhase::CatchingUp);
     check(MOVED, &[(incoming, Step::CutOver(Direction::Forward))], JobPhase::Cutover);
     check(MOVED, &[(outgoing, Step::Start(Direction::Reverse))], JobPhase::Watching);
-    check(Wish::Pause, &[(incoming, Step::Rest)], JobPhase::Paused);
-    check(Wish::Finish, &[], JobPhase::Finished);
-    check(Wish::RollBack, &[], JobPhase::RolledBack);
+    check(DesiredState::Pause, &[(incoming, Step::Idle)], JobPhase::Paused);
+    check(DesiredState::Finish, &[], JobPhase::Finished);
+    check(DesiredState::RollBack, &[], JobPhase::RolledBack);
 }
 
 #[test]
 fn a_stream_that_is_never_close_is_not_waited_for_for_ever() {
     let (ms, seconds) = (Duration::from_millis, Duration::from_secs);
-    assert_eq!(Calm::after(seconds(0)), Calm { lag_max: ms(50), lasting: seconds(1) });
-    assert_eq!(Calm::after(seconds(5)), Calm { lag_max: ms(150), lasting: ms(500) });
-    assert_eq!(Calm::after(seconds(900)), Calm { lag_max: seconds(1), lasting: seconds(0) });
+    assert_eq!(
+        LagRequirement::after(seconds(0)),
+        LagRequirement { lag_max: ms(50), lasting: seconds(1) }
+    );
+    assert_eq!(
+        LagRequirement::after(seconds(5)),
+        LagRequirement { lag_max: ms(150), lasting: ms(500) }
+    );
+    assert_eq!(
+        LagRequirement::after(seconds(900)),
+        LagRequirement { lag_max: seconds(1), lasting: seconds(0) }
+    );
 }

@@ -1,7 +1,7 @@
 //! Predicate pushdown into derived tables. An outer condition on a column that maps directly to an
 //! inner table's column also holds for that table, so an outer shard key value can route it.
 
-use super::{BoundColumn, Facts, column_parts, same_name};
+use super::{BoundColumn, BoundStatement, column_parts, same_name};
 use crate::{conjunct::Conjuncts, parse::Pieces, planner::scatter::AGGREGATES, walk::Walk};
 use sqlparser::ast::{
     Expr, GroupByExpr, JoinConstraint, JoinOperator, Query, Select, SelectItem, SetExpr,
@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 
 /// A derived table and the base columns that it exposes.
 #[derive(Clone, Debug)]
-pub(crate) struct Derived {
+pub(crate) struct DerivedTable {
     /// The scope that reads it.
     pub(crate) scope: usize,
     name: String,
@@ -19,11 +19,11 @@ pub(crate) struct Derived {
     columns: Vec<(String, Option<BoundColumn>)>,
 }
 
-impl Facts {
+impl BoundStatement {
     /// Resolves a derived table's column to its base column.
     pub(crate) fn derived_column(&self, scope: usize, parts: &[&str]) -> Option<BoundColumn> {
         let (name, qualifier) = parts.split_last()?;
-        let named = |derived: &&Derived| match qualifier {
+        let named = |derived: &&DerivedTable| match qualifier {
             // An unqualified name is safe only if the scope has no other table.
             [] => self.scopes[scope].others == 1 && self.scopes[scope].instances.is_empty(),
             [table] => derived.name.eq_ignore_ascii_case(table),
@@ -40,8 +40,8 @@ impl Facts {
     }
 
     /// Whether a scope reads a table instance, directly or through a derived table.
-    pub(crate) fn is_of(&self, scope: usize, instance: usize) -> bool {
-        let within = |derived: &Derived| {
+    pub(crate) fn reads_instance(&self, scope: usize, instance: usize) -> bool {
+        let within = |derived: &DerivedTable| {
             let mut columns = derived.columns.iter().filter_map(|(_, bound)| *bound);
             derived.scope == scope && columns.any(|bound| bound.instance == instance)
         };
@@ -85,9 +85,9 @@ impl Facts {
             let found = parts.filter(|_| is_key).and_then(|parts| {
                 self.column(within, &parts).or_else(|| self.derived_column(within, &parts))
             });
-            columns.push((name, found.filter(|bound| self.is_of(within, bound.instance))));
+            columns.push((name, found.filter(|bound| self.reads_instance(within, bound.instance))));
         }
-        self.derived.push(Derived { scope: around, name: alias.name.value.clone(), columns });
+        self.derived.push(DerivedTable { scope: around, name: alias.name.value.clone(), columns });
     }
 
     /// Expands `*` in a single-table scope.
@@ -105,7 +105,7 @@ impl Facts {
 
     /// Extracts predicates on derived tables from WHERE and inner joins. This second pass is needed
     /// because derived tables are recorded after the scope's other conditions are read.
-    pub(super) fn learn_of_derived(
+    pub(super) fn collect_derived_predicates(
         &self,
         pieces: &Pieces<'_>,
         scope: usize,
@@ -141,15 +141,15 @@ fn keys(select: &Select) -> Option<&[Expr]> {
         return None;
     }
     let totals = keys.is_empty()
-        && (select.having.walk(&mut Aggregates).is_break()
-            || select.projection.walk(&mut Aggregates).is_break());
+        && (select.having.walk(&mut AggregateFinder).is_break()
+            || select.projection.walk(&mut AggregateFinder).is_break());
     (!totals).then_some(keys.as_slice())
 }
 
 /// Visitor that breaks at the first aggregate call.
-pub(crate) struct Aggregates;
+pub(crate) struct AggregateFinder;
 
-impl Visitor for Aggregates {
+impl Visitor for AggregateFinder {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {

@@ -1,10 +1,10 @@
 //! Helpers for looking up and comparing table and column names.
 
-use super::{Facts, Instance};
+use super::{BoundStatement, TableInstance};
 use crate::{
     lexer::TokenKind,
     parse::{Pieces, piece_of},
-    places,
+    table_refs,
 };
 use shardline_model::catalog::{Catalog, Table, UniqueKey};
 use smallvec::SmallVec;
@@ -70,12 +70,18 @@ pub(crate) fn primary_key(table: &Table) -> Option<&UniqueKey> {
 }
 
 /// Whether every FOR SYSTEM_TIME clause applies to a base table.
-pub(super) fn is_past_of_tables(pieces: &Pieces<'_>, facts: &Facts) -> bool {
-    let is_table =
-        |one: &&Instance| !one.is_hidden && one.table.as_ref().is_none_or(|table| !table.is_view());
-    let choices = || {
-        facts.instances.iter().filter(is_table).map(|one| places::choice(pieces, one.pieces.end))
+pub(super) fn system_time_is_on_base_tables(pieces: &Pieces<'_>, facts: &BoundStatement) -> bool {
+    let is_table = |one: &&TableInstance| {
+        !one.is_hidden && one.table.as_ref().is_none_or(|table| !table.is_view())
     };
-    let mut clauses = (0..pieces.len()).filter(|at| places::reads_past(pieces, *at..at + 1));
+    let choices = || {
+        facts
+            .instances
+            .iter()
+            .filter(is_table)
+            .map(|one| table_refs::table_selector(pieces, one.pieces.end))
+    };
+    let mut clauses =
+        (0..pieces.len()).filter(|at| table_refs::has_system_time(pieces, *at..at + 1));
     clauses.all(|at| choices().any(|choice| choice.contains(&at)))
 }

@@ -15,7 +15,7 @@ const COMMENT_MARK: &str = "shardline:";
 
 /// The sharding clause of a statement and where it was found.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Found {
+pub(crate) struct FoundClause {
     /// The clause; None if the statement has none.
     pub(crate) clause: Option<ShardingClause>,
     /// Byte ranges to remove from the statement: the clause and its adjacent comma.
@@ -24,7 +24,7 @@ pub(crate) struct Found {
     pub(crate) in_comment: bool,
 }
 
-impl Found {
+impl FoundClause {
     fn add(&mut self, clause: ShardingClause, place: &str) -> Result<(), Refusal> {
         match &self.clause {
             Some(other) if *other != clause => Err(Refusal::not_supported(
@@ -44,8 +44,12 @@ impl Found {
 }
 
 /// Searches all comments, and the tokens from `first` (just after the column list) onwards.
-pub(crate) fn find(tokens: &Tokens<'_>, first: usize, database: &str) -> Result<Found, Refusal> {
-    let mut found = Found::default();
+pub(crate) fn find(
+    tokens: &Tokens<'_>,
+    first: usize,
+    database: &str,
+) -> Result<FoundClause, Refusal> {
+    let mut found = FoundClause::default();
     for comment in &tokens.comments {
         let CommentKind::Skipped { version, content } = comment.kind else { continue };
         if version < CARRIER_VERSION_MIN {

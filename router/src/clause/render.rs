@@ -7,7 +7,7 @@ use shardline_model::sql::quote_identifier;
 
 /// Renders a clause as SHOW CREATE TABLE shows it: `/*!999999 SHARD BY ... */`. Tables in
 /// `database` are left unqualified.
-pub fn carrier(clause: &ShardingClause, database: &str) -> String {
+pub fn render_as_comment(clause: &ShardingClause, database: &str) -> String {
     format!("/*!999999 {} */", render(clause, database))
 }
 

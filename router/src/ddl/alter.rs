@@ -28,14 +28,14 @@ pub(super) fn alter_table(
     wait(cursor);
     let table = catalog.databases.get(&name.database).and_then(|db| db.tables.get(&name.table));
     if let Some(table) = table
-        && let Some(anew) = spread_anew(cursor, &name, table, catalog)?
+        && let Some(anew) = parse_reshard(cursor, &name, table, catalog)?
     {
         return Ok(anew);
     }
     let found = clause::find(cursor.tokens, cursor.index, &name.database)?;
     if let (Some(table), Some(clause)) = (table, &found.clause)
         && is_comment_alone(cursor)
-        && !says_what_is(table, clause, catalog)
+        && !matches_current_sharding(table, clause, catalog)
     {
         let (table, sharding) = (name, clause.clone());
         return Ok(DdlKind::Reshard { table, sharding, background: false, commented: true });
@@ -144,7 +144,7 @@ fn is_comment_alone(cursor: &Cursor<'_, '_>) -> bool {
 }
 
 /// Recognizes a reshard: a lone sharding clause that changes the sharding or has ASYNC.
-fn spread_anew(
+fn parse_reshard(
     cursor: &Cursor<'_, '_>,
     name: &TableName,
     table: &Table,
@@ -156,7 +156,7 @@ fn spread_anew(
     let mut at = *cursor;
     let sharding = clause::parse(&mut at, &name.database, false)?;
     let background = at.accept("ASYNC");
-    let is_new = background || !says_what_is(table, &sharding, catalog);
+    let is_new = background || !matches_current_sharding(table, &sharding, catalog);
     let alone = at.at_end() && is_new;
     Ok(alone.then(|| DdlKind::Reshard {
         table: name.clone(),
@@ -167,27 +167,27 @@ fn spread_anew(
 }
 
 /// Whether a clause only restates the table's current sharding.
-fn says_what_is(table: &Table, clause: &ShardingClause, catalog: &Catalog) -> bool {
-    let same = |columns: &[String], colocate: &Option<TableName>, function: Function| {
+fn matches_current_sharding(table: &Table, clause: &ShardingClause, catalog: &Catalog) -> bool {
+    let same = |columns: &[String], colocate: &Option<TableName>, function: ShardingMethod| {
         let TableKind::Sharded(sharding) = &table.kind else { return false };
         let names = sharding.key_columns.iter().filter_map(|&index| table.columns.get(index));
         let group = |sharding: &Sharding| catalog.groups.get(&sharding.group);
         let other = colocate.as_ref().map(|other| catalog.table(&other.database, &other.table));
         sharding.key_columns.len() == columns.len()
             && names.zip(columns).all(|(key, column)| key.name.eq_ignore_ascii_case(column))
-            && group(sharding).is_none_or(|group| Function::of(&group.placement) == function)
+            && group(sharding).is_none_or(|group| ShardingMethod::of(&group.placement) == function)
             && other.is_none_or(|other| {
                 let other = other.and_then(|other| other.sharding());
                 other.is_some_and(|other| other.group == sharding.group)
             })
     };
     match clause {
-        ShardingClause::Hash { columns, colocate } => same(columns, colocate, Function::Hash),
+        ShardingClause::Hash { columns, colocate } => same(columns, colocate, ShardingMethod::Hash),
         ShardingClause::Range { columns, units, colocate } => {
-            units.is_empty() && same(columns, colocate, Function::Range)
+            units.is_empty() && same(columns, colocate, ShardingMethod::Range)
         }
         ShardingClause::List { columns, units, default, colocate } => {
-            units.is_empty() && default.is_none() && same(columns, colocate, Function::List)
+            units.is_empty() && default.is_none() && same(columns, colocate, ShardingMethod::List)
         }
         ShardingClause::Broadcast => table.kind == TableKind::Broadcast,
         ShardingClause::Single { shard } => {
@@ -198,18 +198,18 @@ fn says_what_is(table: &Table, clause: &ShardingClause, catalog: &Catalog) -> bo
 
 /// A sharding method, without its units.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Function {
+enum ShardingMethod {
     Hash,
     Range,
     List,
 }
 
-impl Function {
+impl ShardingMethod {
     fn of(placement: &Placement) -> Self {
         match placement {
-            Placement::Hash(_) => Function::Hash,
-            Placement::Range(_) => Function::Range,
-            Placement::List(_) => Function::List,
+            Placement::Hash(_) => ShardingMethod::Hash,
+            Placement::Range(_) => ShardingMethod::Range,
+            Placement::List(_) => ShardingMethod::List,
         }
     }
 }
@@ -221,7 +221,7 @@ fn check_sharding(
     clause: &ShardingClause,
     catalog: &Catalog,
 ) -> Result<(), Refusal> {
-    if table.is_none_or(|table| says_what_is(table, clause, catalog)) {
+    if table.is_none_or(|table| matches_current_sharding(table, clause, catalog)) {
         return Ok(());
     }
     Err(Refusal::not_supported(

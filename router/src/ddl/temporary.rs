@@ -1,6 +1,6 @@
 //! Parses CREATE TEMPORARY TABLE and DROP TEMPORARY TABLE, which affect one session only.
 
-use super::{dropped, filled};
+use super::{create_select, dropped};
 use crate::{
     cursor::Cursor,
     lexer::Tokens,
@@ -33,11 +33,11 @@ pub(crate) fn recognise(
     let words = if or_replace { 1..4 } else { 1..2 };
     let mut ordinary = tokens.clone();
     ordinary.tokens.drain(words);
-    if let Some(ddl) = filled::recognise(&ordinary, database)?
+    if let Some(ddl) = create_select::recognise(&ordinary, database)?
         && let DdlKind::CreateTableAs { table, if_not_exists, sharding, filling, query } = ddl.kind
     {
         if sharding.is_some() {
-            return Err(not_spread());
+            return Err(refuse_sharded_temporary());
         }
         let filled = Some(Filled { filling, query });
         let sql = ddl.sql;
@@ -47,13 +47,13 @@ pub(crate) fn recognise(
     let if_not_exists = cursor.accept("CREATE TABLE") && cursor.accept("IF NOT EXISTS");
     let table = cursor.table(database)?;
     if crate::clause::find(&ordinary, cursor.index, &table.database)?.clause.is_some() {
-        return Err(not_spread());
+        return Err(refuse_sharded_temporary());
     }
     let sql = tokens.sql.to_vec();
     Ok(TemporaryTable::Create { table, or_replace, if_not_exists, filled: None, sql })
 }
 
-fn not_spread() -> Refusal {
+fn refuse_sharded_temporary() -> Refusal {
     Refusal::not_supported(
         "a temporary table cannot be sharded: it belongs to one session and one shard",
         "remove the sharding clause",

@@ -5,7 +5,7 @@ use crate::{
     cursor::Cursor,
     lexer::TokenKind,
     parse::Pieces,
-    plan::{DdlKind, Refusal, WhereThere},
+    plan::{DdlKind, IfExists, Refusal},
     planner::shape,
     splice::{Edit, Splicer},
     template::alias,
@@ -30,9 +30,9 @@ pub(super) fn recognise(
     }
     let mut at = *cursor;
     at.index += 1;
-    let mut there = if alters { WhereThere::Needed } else { WhereThere::Refused };
+    let mut there = if alters { IfExists::Needed } else { IfExists::Refused };
     if !alters && at.accept("OR REPLACE") {
-        there = WhereThere::Replaced;
+        there = IfExists::Replaced;
     }
     while OPTIONS.iter().any(|option| at.are(option)) {
         at.index += 1;
@@ -44,8 +44,8 @@ pub(super) fn recognise(
     if !at.accept("VIEW") {
         return Ok(None);
     }
-    if there == WhereThere::Refused && at.accept("IF NOT EXISTS") {
-        there = WhereThere::Kept;
+    if there == IfExists::Refused && at.accept("IF NOT EXISTS") {
+        there = IfExists::Kept;
     }
     let view = at.table(database)?;
     if !at.is("AS") && at.kind() != Some(TokenKind::LeftParen) {

@@ -22,8 +22,8 @@ pub fn of_create(create: &str) -> Option<String> {
     if !tokens.is_keyword(at, "AS") {
         return None;
     }
-    let (end, check) = parted(&tokens);
-    let mut text = neutral(&tokens, at + 1, end)?;
+    let (end, check) = find_check_option(&tokens);
+    let mut text = render_mode_independent(&tokens, at + 1, end)?;
     if at > columns {
         // Some servers do not repeat the column names in the SELECT.
         let names = String::from_utf8_lossy(create.as_bytes().get(
@@ -34,7 +34,7 @@ pub fn of_create(create: &str) -> Option<String> {
     }
     if check {
         text.push(' ');
-        text.push_str(&neutral(&tokens, end, tokens.len())?);
+        text.push_str(&render_mode_independent(&tokens, end, tokens.len())?);
     }
     Some(text)
 }
@@ -44,13 +44,13 @@ pub(crate) fn select(definition: &str) -> String {
     let Ok(tokens) = Lexer::tokenize(definition.as_bytes(), SqlMode::default()) else {
         return definition.to_owned();
     };
-    let (end, _) = parted(&tokens);
+    let (end, _) = find_check_option(&tokens);
     let bytes = tokens.get(end).map_or(definition.len(), |token| token.span.start as usize);
     definition.get(..bytes).unwrap_or(definition).trim_end().to_owned()
 }
 
 /// Returns where `WITH [CASCADED | LOCAL] CHECK OPTION` starts (or the end) and whether it exists.
-fn parted(tokens: &Tokens<'_>) -> (usize, bool) {
+fn find_check_option(tokens: &Tokens<'_>) -> (usize, bool) {
     let count = tokens.len();
     let is = |back: usize, word: &str| {
         count.checked_sub(back).is_some_and(|index| tokens.is_keyword(index, word))
@@ -63,7 +63,7 @@ fn parted(tokens: &Tokens<'_>) -> (usize, bool) {
 }
 
 /// Renders tokens with strings that do not depend on the session's `sql_mode` or character set.
-fn neutral(tokens: &Tokens<'_>, from: usize, to: usize) -> Option<String> {
+fn render_mode_independent(tokens: &Tokens<'_>, from: usize, to: usize) -> Option<String> {
     let mut text = Vec::new();
     for index in from..to {
         let token = tokens.get(index)?;

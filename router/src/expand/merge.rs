@@ -2,11 +2,11 @@
 //! WHERE, and their expressions replace column references. Gives up if a name could be rebound.
 
 use super::{
-    Reading,
-    references::{Reference, place},
+    InlineContext,
+    references::{ViewReference, name_pieces},
 };
 use crate::{
-    bind::{self, Facts, column_index, column_parts, same_name},
+    bind::{self, BoundStatement, column_index, column_parts, same_name},
     lexer::SqlMode,
     parse::{self, Pieces, piece_of},
     planner::{
@@ -15,7 +15,7 @@ use crate::{
             has_aggregate,
             item::{Item, ItemKind},
         },
-        shape::{self, Shape},
+        shape::{self, SelectShape},
     },
     splice::{Edit, Splicer},
     template::alias,
@@ -32,16 +32,16 @@ use std::{
 };
 
 /// A single SELECT over tables, without subqueries.
-struct Plain<'a> {
+struct SimpleSelect<'a> {
     pieces: &'a Pieces<'a>,
     query: &'a Query,
     select: &'a Select,
-    shape: Shape,
-    facts: Facts,
+    shape: SelectShape,
+    facts: BoundStatement,
     items: Vec<Item>,
 }
 
-impl<'a> Plain<'a> {
+impl<'a> SimpleSelect<'a> {
     fn of(
         pieces: &'a Pieces<'a>,
         statement: &'a Statement,
@@ -90,7 +90,7 @@ impl<'a> Plain<'a> {
 }
 
 /// The parts of a view's SELECT, rewritten for one reference to the view.
-pub(super) struct Written {
+pub(super) struct MergedView {
     pub(super) from: Vec<u8>,
     pub(super) condition: Option<Vec<u8>>,
     order: Option<Vec<u8>>,
@@ -115,12 +115,12 @@ impl Column {
     }
 }
 
-impl Written {
+impl MergedView {
     /// Rewrites `select`, the view's fully inlined SELECT, for a reference called `name`.
     pub(super) fn of(select: &[u8], view: &Table, name: &str, catalog: &Catalog) -> Option<Self> {
         let pieces = Pieces::of(select, SqlMode::default()).ok()?;
         let parsed = parse::parse(&pieces).ok()?;
-        let plain = Plain::of(&pieces, &parsed.statement, catalog, None)?;
+        let plain = SimpleSelect::of(&pieces, &parsed.statement, catalog, None)?;
         let shape = &plain.shape;
         let windows = (0..pieces.len()).any(|index| pieces.is_word(index, "OVER"));
         let rows = !shape.distinct
@@ -209,16 +209,16 @@ fn named(text: &[u8], name: &str) -> Vec<u8> {
 }
 
 /// Merges the views into the statement; None if that is not safe.
-pub(super) fn merged(
+pub(super) fn merge_views(
     pieces: &Pieces<'_>,
     statement: &Statement,
-    found: &[Reference],
+    found: &[ViewReference],
     selects: &[Vec<u8>],
-    reading: &Reading<'_>,
+    reading: &InlineContext<'_>,
 ) -> Option<Vec<u8>> {
-    let outer = Plain::of(pieces, statement, reading.catalog, reading.database)?;
+    let outer = SimpleSelect::of(pieces, statement, reading.catalog, reading.database)?;
     let mut references = found.iter().zip(selects);
-    let mut views: Vec<Option<Written>> = Vec::with_capacity(outer.facts.instances.len());
+    let mut views: Vec<Option<MergedView>> = Vec::with_capacity(outer.facts.instances.len());
     let mut edits = Vec::new();
     for instance in &outer.facts.instances {
         let table = instance.table.as_ref()?;
@@ -227,7 +227,7 @@ pub(super) fn merged(
             continue;
         }
         let (reference, select) = references.next()?;
-        let written = Written::of(select, table, &instance.name, reading.catalog)?;
+        let written = MergedView::of(select, table, &instance.name, reading.catalog)?;
         if reference.view.id != table.id
             || !(outer.facts.outer_joins.is_empty() || written.may_be_missing())
         {
@@ -248,9 +248,9 @@ pub(super) fn merged(
 }
 
 /// Returns the edits that replace each column reference.
-fn renamed(outer: &Plain<'_>, views: &[Option<Written>]) -> Option<Vec<Edit>> {
+fn renamed(outer: &SimpleSelect<'_>, views: &[Option<MergedView>]) -> Option<Vec<Edit>> {
     let mut edits = Vec::new();
-    for Name { place: found, parts } in names(outer.query, outer.pieces)? {
+    for ColumnReference { place: found, parts } in names(outer.query, outer.pieces)? {
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         let alone = match parts.as_slice() {
             [name] => outer.aliased(name).map(|item| (item, *name)),
@@ -290,7 +290,11 @@ fn renamed(outer: &Plain<'_>, views: &[Option<Written>]) -> Option<Vec<Edit>> {
 }
 
 /// Expands `*` over views, and aliases rewritten items so that they keep their names.
-fn items(outer: &Plain<'_>, views: &[Option<Written>], renamed: &[Edit]) -> Option<Vec<Edit>> {
+fn items(
+    outer: &SimpleSelect<'_>,
+    views: &[Option<MergedView>],
+    renamed: &[Edit],
+) -> Option<Vec<Edit>> {
     let mut edits = Vec::new();
     for (item, range) in outer.items.iter().zip(&outer.shape.items) {
         let changed = renamed
@@ -328,7 +332,7 @@ fn items(outer: &Plain<'_>, views: &[Option<Written>], renamed: &[Edit]) -> Opti
 }
 
 /// Adds the views' conditions to WHERE, and the ORDER BY of a view that is the only table.
-fn conditions(outer: &Plain<'_>, views: &[Option<Written>]) -> Vec<Edit> {
+fn conditions(outer: &SimpleSelect<'_>, views: &[Option<MergedView>]) -> Vec<Edit> {
     let shape = &outer.shape;
     let end = shape.filter_end;
     let insert = |at: usize, text: Vec<u8>| Edit { pieces: at..at, text };
@@ -357,29 +361,29 @@ fn conditions(outer: &Plain<'_>, views: &[Option<Written>]) -> Vec<Edit> {
 }
 
 /// A column reference.
-pub(super) struct Name {
+pub(super) struct ColumnReference {
     pub(super) place: Range<usize>,
     parts: Vec<String>,
 }
 
-impl Name {
+impl ColumnReference {
     pub(super) fn parts(&self) -> Vec<&str> {
         self.parts.iter().map(String::as_str).collect()
     }
 }
 
 /// Collects all column references in expressions.
-pub(super) fn names(statement: &impl Walk, pieces: &Pieces<'_>) -> Option<Vec<Name>> {
-    let mut names = Names { pieces, found: Vec::new() };
+pub(super) fn names(statement: &impl Walk, pieces: &Pieces<'_>) -> Option<Vec<ColumnReference>> {
+    let mut names = ColumnReferenceFinder { pieces, found: Vec::new() };
     statement.walk(&mut names).is_continue().then_some(names.found)
 }
 
-struct Names<'a> {
+struct ColumnReferenceFinder<'a> {
     pieces: &'a Pieces<'a>,
-    found: Vec<Name>,
+    found: Vec<ColumnReference>,
 }
 
-impl Visitor for Names<'_> {
+impl Visitor for ColumnReferenceFinder<'_> {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
@@ -392,7 +396,8 @@ impl Visitor for Names<'_> {
         let place =
             ends.and_then(|(first, last)| Some(piece_of(&first.span)?..piece_of(&last.span)? + 1));
         let Some(place) = place else { return ControlFlow::Break(()) };
-        self.found.push(Name { place, parts: parts.into_iter().map(str::to_owned).collect() });
+        self.found
+            .push(ColumnReference { place, parts: parts.into_iter().map(str::to_owned).collect() });
         ControlFlow::Continue(())
     }
 }
@@ -413,7 +418,7 @@ impl Visitor for Factors {
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
         if let TableFactor::Table { name, alias, .. } = factor {
             let end = alias.as_ref().map(|alias| piece_of(&alias.name.span).map(|at| at + 1));
-            let Some(place) = place(name) else { return ControlFlow::Break(()) };
+            let Some(place) = name_pieces(name) else { return ControlFlow::Break(()) };
             match end {
                 None => self.found.push(place),
                 Some(Some(end)) => self.found.push(place.start..end),

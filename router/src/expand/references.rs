@@ -4,7 +4,7 @@ use crate::{
     bind::find_table,
     lexer::TokenKind,
     parse::{Pieces, piece_of},
-    places,
+    table_refs,
     walk::Walk,
 };
 use shardline_model::catalog::{Catalog, Table};
@@ -17,7 +17,7 @@ use std::{
 
 /// A view in FROM.
 #[derive(Clone, Debug)]
-pub(crate) struct Reference {
+pub(crate) struct ViewReference {
     /// The pieces of the view name.
     pub(crate) name: Range<usize>,
     /// The piece of its alias.
@@ -31,8 +31,9 @@ pub(crate) fn references(
     pieces: &Pieces<'_>,
     database: Option<&str>,
     catalog: &Catalog,
-) -> Vec<Reference> {
-    let mut finder = Finder { pieces, database, catalog, queries: Vec::new(), found: Vec::new() };
+) -> Vec<ViewReference> {
+    let mut finder =
+        ViewFinder { pieces, database, catalog, queries: Vec::new(), found: Vec::new() };
     // This visitor never breaks.
     let _ = statement.walk(&mut finder);
     finder.found.sort_by_key(|reference| reference.name.start);
@@ -40,7 +41,7 @@ pub(crate) fn references(
 }
 
 /// The pieces of a table's name.
-pub(super) fn place(name: &ObjectName) -> Option<Range<usize>> {
+pub(super) fn name_pieces(name: &ObjectName) -> Option<Range<usize>> {
     let piece = |part: &sqlparser::ast::ObjectNamePart| piece_of(&part.as_ident()?.span);
     Some(piece(name.0.first()?)?..piece(name.0.last()?)? + 1)
 }
@@ -61,24 +62,24 @@ pub(super) fn view_named(
     find_table(catalog, database, table).filter(|table| table.is_view())
 }
 
-struct Finder<'a> {
+struct ViewFinder<'a> {
     pieces: &'a Pieces<'a>,
     database: Option<&'a str>,
     catalog: &'a Catalog,
     /// The CTE names of each enclosing query, innermost last.
-    queries: Vec<Names>,
-    found: Vec<Reference>,
+    queries: Vec<CteNames>,
+    found: Vec<ViewReference>,
 }
 
 /// The lowercase CTE names of one query. Each CTE sees earlier ones, or all with RECURSIVE.
 #[derive(Default)]
-struct Names {
+struct CteNames {
     seen: Vec<String>,
     /// CTEs not yet visited; their bodies are the next nested queries.
     coming: VecDeque<String>,
 }
 
-impl Finder<'_> {
+impl ViewFinder<'_> {
     fn table(&mut self, name: &ObjectName, alias: Option<usize>) -> Option<()> {
         if let [table] = name.0.as_slice() {
             let own = table.as_ident()?.value.to_lowercase();
@@ -87,17 +88,17 @@ impl Finder<'_> {
             }
         }
         let view = view_named(name, self.database, self.catalog)?;
-        let name = place(name).filter(|place| place.end <= self.pieces.len())?;
-        self.found.push(Reference { name, alias, view });
+        let name = name_pieces(name).filter(|place| place.end <= self.pieces.len())?;
+        self.found.push(ViewReference { name, alias, view });
         Some(())
     }
 }
 
-impl Visitor for Finder<'_> {
+impl Visitor for ViewFinder<'_> {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
-        let mut names = Names::default();
+        let mut names = CteNames::default();
         if let Some(with) = &query.with {
             let own = with.cte_tables.iter().map(|cte| cte.alias.name.value.to_lowercase());
             match with.recursive {
@@ -131,13 +132,13 @@ pub(crate) fn references_by_words(
     pieces: &Pieces<'_>,
     database: Option<&str>,
     catalog: &Catalog,
-) -> Option<Vec<Reference>> {
-    let common_tables = places::names_where(pieces, |at| {
+) -> Option<Vec<ViewReference>> {
+    let common_tables = table_refs::names_where(pieces, |at| {
         pieces.is(at + 1 + usize::from(pieces.is_word(at + 1, "AS")), TokenKind::LeftParen)
     });
     let mut found = Vec::new();
-    for name in places::tables(pieces) {
-        let named = places::named(pieces, &name, database);
+    for name in table_refs::tables(pieces) {
+        let named = table_refs::named(pieces, &name, database);
         let table = named.and_then(|(database, name)| find_table(catalog, &database, &name));
         let Some(view) = table.filter(|table| table.is_view()) else { continue };
         if pieces.is_word(name.end, "PARTITION")
@@ -146,8 +147,8 @@ pub(crate) fn references_by_words(
         {
             return None;
         }
-        found.push(Reference {
-            alias: places::alias(pieces, places::choice(pieces, name.end).end),
+        found.push(ViewReference {
+            alias: table_refs::alias(pieces, table_refs::table_selector(pieces, name.end).end),
             name,
             view,
         });

@@ -61,9 +61,13 @@ fn with_views() -> Catalog {
 
 fn written(sql: &str) -> String {
     let catalog = with_views();
-    let reading =
-        Reading { database: Some("bank"), mode: SqlMode::default(), utf8: true, catalog: &catalog };
-    match views(sql.as_bytes(), &reading) {
+    let reading = InlineContext {
+        database: Some("bank"),
+        mode: SqlMode::default(),
+        utf8: true,
+        catalog: &catalog,
+    };
+    match inline_views(sql.as_bytes(), &reading) {
         Ok(text) => {
             String::from_utf8(text).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
         }
@@ -209,9 +213,13 @@ fn a_view_reads_no_temporary_table() {
     };
     bank.tables.insert("accounts".into(), Arc::new(hides));
     over.under = Some(under);
-    let reading =
-        Reading { database: Some("bank"), mode: SqlMode::default(), utf8: true, catalog: &over };
-    let refused = views(b"SELECT * FROM sums", &reading).unwrap_err().to_string();
+    let reading = InlineContext {
+        database: Some("bank"),
+        mode: SqlMode::default(),
+        utf8: true,
+        catalog: &over,
+    };
+    let refused = inline_views(b"SELECT * FROM sums", &reading).unwrap_err().to_string();
     assert!(refused.contains("a view reads 'bank.accounts'"), "{refused}");
 }
 

@@ -16,11 +16,11 @@ pub fn is_known(name: &[u8]) -> bool {
 }
 
 /// ASCII-unsafe character sets that are allowed because the proxy converts them to UTF-8.
-const BROUGHT_TO_UTF8: [&str; 3] = ["cp932", "gb18030", "gbk"];
+const CONVERTED_TO_UTF8: [&str; 3] = ["cp932", "gb18030", "gbk"];
 
 /// Whether a client may send statements in this character set.
-pub fn may_write(name: &str) -> bool {
-    is_ascii_safe(name) || BROUGHT_TO_UTF8.iter().any(|known| known.eq_ignore_ascii_case(name))
+pub fn is_allowed_for_clients(name: &str) -> bool {
+    is_ascii_safe(name) || CONVERTED_TO_UTF8.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
 /// Whether no multibyte character contains a byte below 0x80, so text can be scanned bytewise.

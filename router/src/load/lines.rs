@@ -34,7 +34,7 @@ impl Default for Format {
 
 /// Incremental line splitter for a file that is being received.
 #[derive(Debug)]
-pub struct Lines {
+pub struct LineSplitter {
     format: Format,
     bytes: Vec<u8>,
     /// Offset in `bytes` of the first unconsumed byte.
@@ -83,9 +83,9 @@ enum End {
 
 /// More input is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct More;
+struct NeedMoreInput;
 
-impl Lines {
+impl LineSplitter {
     /// Creates a splitter that skips the first `skipped` lines.
     pub fn new(format: Format, skipped: u64) -> Self {
         Self {
@@ -144,7 +144,7 @@ impl Lines {
                 self.taken = self.bytes.len();
                 return None;
             }
-            Err(More) => return None,
+            Err(NeedMoreInput) => return None,
         };
         let line = self.taken + start..self.taken + end;
         self.taken = line.end;
@@ -172,13 +172,13 @@ struct Scan<'a> {
 
 impl Scan<'_> {
     /// Scans one line and returns its start, to which `fields` are relative; None at end of file.
-    fn line(&mut self, fields: &mut Vec<Field>) -> Result<Option<usize>, More> {
+    fn line(&mut self, fields: &mut Vec<Field>) -> Result<Option<usize>, NeedMoreInput> {
         let Some(start) = self.start()? else { return Ok(None) };
         loop {
             if self.at == self.bytes.len() {
                 // A separator at the end of the file does not start a field.
                 return match (self.whole, fields.is_empty()) {
-                    (false, _) => Err(More),
+                    (false, _) => Err(NeedMoreInput),
                     (true, true) => Ok(None),
                     (true, false) => Ok(Some(start)),
                 };
@@ -197,7 +197,7 @@ impl Scan<'_> {
     }
 
     /// Skips past the next `lines_start` and returns its offset.
-    fn start(&mut self) -> Result<Option<usize>, More> {
+    fn start(&mut self) -> Result<Option<usize>, NeedMoreInput> {
         let wanted = &self.format.lines_start;
         if wanted.is_empty() {
             return Ok(Some(self.at));
@@ -209,11 +209,11 @@ impl Scan<'_> {
                 Ok(Some(start))
             }
             None if self.whole => Ok(None),
-            None => Err(More),
+            None => Err(NeedMoreInput),
         }
     }
 
-    fn field(&mut self) -> Result<(Field, End), More> {
+    fn field(&mut self) -> Result<(Field, End), NeedMoreInput> {
         let start = self.at;
         let format = self.format;
         let is_quoted = format.quote.is_some() && self.bytes.get(start).copied() == format.quote;
@@ -255,7 +255,7 @@ impl Scan<'_> {
                         self.at = next;
                         return Ok((field, End::File));
                     }
-                    None => return Err(More),
+                    None => return Err(NeedMoreInput),
                     Some(&doubled) if doubled == byte => {
                         self.at += 2;
                         continue;
@@ -275,21 +275,21 @@ impl Scan<'_> {
         }
     }
 
-    fn ended(&self, field: Field) -> Result<(Field, End), More> {
-        if self.whole { Ok((field, End::File)) } else { Err(More) }
+    fn ended(&self, field: Field) -> Result<(Field, End), NeedMoreInput> {
+        if self.whole { Ok((field, End::File)) } else { Err(NeedMoreInput) }
     }
 
     /// Whether `word` occurs at offset `at`.
-    fn is(&self, at: usize, word: &[u8]) -> Result<bool, More> {
+    fn is(&self, at: usize, word: &[u8]) -> Result<bool, NeedMoreInput> {
         let there = &self.bytes[at..];
         if there.len() < word.len() && !self.whole && word.starts_with(there) {
-            return Err(More);
+            return Err(NeedMoreInput);
         }
         Ok(there.starts_with(word))
     }
 
     /// Skips the rest of the line, including its terminator.
-    fn rest(&mut self) -> Result<(), More> {
+    fn rest(&mut self) -> Result<(), NeedMoreInput> {
         let word = &self.format.lines_end;
         while let Some(&byte) = self.bytes.get(self.at) {
             if Some(byte) == self.format.escape {
@@ -302,7 +302,7 @@ impl Scan<'_> {
             }
         }
         self.at = self.bytes.len();
-        if self.whole { Ok(()) } else { Err(More) }
+        if self.whole { Ok(()) } else { Err(NeedMoreInput) }
     }
 }
 
@@ -398,7 +398,7 @@ mod tests {
 
     /// Every line as its values; None is NULL.
     fn read(format: &Format, skipped: u64, pieces: &[&[u8]]) -> Vec<Vec<Option<String>>> {
-        let mut lines = Lines::new(format.clone(), skipped);
+        let mut lines = LineSplitter::new(format.clone(), skipped);
         let mut found = Vec::new();
         for number in 0..=pieces.len() {
             match pieces.get(number) {
@@ -494,7 +494,7 @@ mod tests {
 
     #[test]
     fn numbers_are_written_into_lines() {
-        let mut lines = Lines::new(Format { lines_start: b">".to_vec(), ..csv(2) }, 0);
+        let mut lines = LineSplitter::new(Format { lines_start: b">".to_vec(), ..csv(2) }, 0);
         lines.add(b"x>\"1\",a\n");
         let line = lines.next_line().unwrap();
         let mut text = Vec::new();

@@ -15,12 +15,12 @@ pub(super) fn left_out(pieces: &Pieces<'_>, index: usize) -> Vec<Range<usize>> {
     }
     // CAST needs a type, so keep the type's first word.
     let kept = if pieces.is_word(index, "CAST") { 2 } else { 0 };
-    let arguments = pieces.split_commas(index + 2..pieces.behind_parenthesis(index + 1) - 1);
+    let arguments = pieces.split_commas(index + 2..pieces.after_parenthesis(index + 1) - 1);
     let more = |argument: Range<usize>| {
         let mut at = argument.start;
         while at < argument.end && !pieces.is_any_word(at, &["AS", "USING"]) {
             let opens = pieces.is(at, TokenKind::LeftParen);
-            at = if opens { pieces.behind_parenthesis(at) } else { at + 1 };
+            at = if opens { pieces.after_parenthesis(at) } else { at + 1 };
         }
         Some(at + kept..argument.end).filter(|more| !more.is_empty())
     };

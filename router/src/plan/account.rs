@@ -1,7 +1,7 @@
 //! Account management statements for the proxy's client accounts.
 
-use super::WhereThere;
-use shardline_model::{rights::Grant, roles::Requirement};
+use super::IfExists;
+use shardline_model::{privileges::Grant, roles::Requirement};
 use std::fmt::{self, Debug, Formatter};
 
 /// A parsed account or role statement.
@@ -9,7 +9,7 @@ use std::fmt::{self, Debug, Formatter};
 #[expect(missing_docs, reason = "fields are named as in the grammar of their variant")]
 pub enum AccountStatement {
     /// `CREATE [OR REPLACE] USER [IF NOT EXISTS]`.
-    Create { accounts: Vec<Login>, options: AccountOptions, there: WhereThere },
+    Create { accounts: Vec<Login>, options: AccountOptions, there: IfExists },
     /// `ALTER USER [IF EXISTS]`, `SET PASSWORD`.
     Alter { accounts: Vec<Login>, options: AccountOptions, if_exists: bool },
     /// `DROP USER [IF EXISTS]`.
@@ -23,7 +23,7 @@ pub enum AccountStatement {
     /// `REVOKE ALL PRIVILEGES, GRANT OPTION FROM`.
     RevokeAll { from: Vec<String> },
     /// `CREATE [OR REPLACE] ROLE [IF NOT EXISTS] .. [WITH ADMIN account]`; default: current user.
-    CreateRoles { roles: Vec<String>, admin: Option<String>, there: WhereThere },
+    CreateRoles { roles: Vec<String>, admin: Option<String>, there: IfExists },
     /// `DROP ROLE [IF EXISTS]`.
     DropRoles { roles: Vec<String>, if_exists: bool },
     /// `GRANT role, .. TO account, .. [WITH ADMIN OPTION]`.

@@ -1,6 +1,8 @@
 //! Compute plans: queries that one server runs on rows fetched from the shards.
 
-use super::{InsertId, Scatter, ShardSql, ShardStatement, Single, TableName, Target, Traits};
+use super::{
+    InsertId, Scatter, ShardSql, ShardStatement, Single, StatementTraits, TableName, Target,
+};
 use shardline_model::{catalog::UniqueKey, id::ShardId};
 use std::ops::Range;
 
@@ -20,16 +22,16 @@ pub struct Compute {
     /// It must run on `home`, which has its sequences or named locks.
     pub stays_home: bool,
     /// Merged groups that the statement reads instead of tables.
-    pub groups: Vec<Groups>,
+    pub groups: Vec<MergedGroupsTable>,
     /// A self-join rewrite for servers that cannot open a temporary table twice in a statement.
-    pub apart: Option<Apart>,
+    pub apart: Option<AliasedCopies>,
     /// Uncorrelated subqueries that can run first; the statement is then replanned.
-    pub first: Vec<First>,
+    pub first: Vec<UncorrelatedSubquery>,
 }
 
 /// An uncorrelated subquery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct First {
+pub struct UncorrelatedSubquery {
     /// Its byte range in the client's SQL text, including the parentheses.
     pub text: Range<usize>,
     /// It is the operand of IN rather than a scalar subquery.
@@ -38,7 +40,7 @@ pub struct First {
 
 /// A statement rewritten so that it references each temporary table only once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Apart {
+pub struct AliasedCopies {
     /// The SQL text, with the same parameters as the client's.
     pub sql: Vec<u8>,
     /// The extra tables, each with the index in [`Compute::fetches`] of the table that it copies.
@@ -47,7 +49,11 @@ pub struct Apart {
 
 impl Compute {
     /// Builds a plan that reads only `groups` and fetches no table.
-    pub(crate) fn of_groups(sql: ShardSql, traits: Traits, groups: Vec<Groups>) -> Self {
+    pub(crate) fn of_groups(
+        sql: ShardSql,
+        traits: StatementTraits,
+        groups: Vec<MergedGroupsTable>,
+    ) -> Self {
         let statement = Single { target: Target::Any, sql, traits, insert_id: InsertId::None };
         Self {
             statement,
@@ -77,7 +83,7 @@ pub const DERIVED_TABLE: &str = "_shardline_derived";
 
 /// A temporary table of merged cross-shard groups, one row each, or of a derived table's rows.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Groups {
+pub struct MergedGroupsTable {
     /// The temporary table's name.
     pub table: TableName,
     /// The statement that creates the empty table, under the session's settings.
@@ -99,9 +105,9 @@ pub struct Fetch {
     /// The table's name.
     pub table: TableName,
     /// How the temporary copy differs from the table.
-    pub stand_in: StandIn,
+    pub temp_table: TempTableSpec,
     /// Which shards hold a full copy of the table.
-    pub whole: Whole,
+    pub whole: FullCopyLocation,
     /// The column names that `*` expands to, in order.
     pub shown: Vec<String>,
     /// The columns that `parts` select, in order.
@@ -116,16 +122,16 @@ pub struct Fetch {
     pub parts: Vec<ShardStatement>,
     /// One scan per reference to the table, used if other tables' rows can narrow it. All scans of
     /// one table read the same snapshot.
-    pub portions: Vec<Portion>,
+    pub scans: Vec<ReferenceScan>,
     /// A write changes the table, so the fetched rows are locked.
     pub locked: bool,
     /// The columns whose indexes may matter to the statement; None means any column.
-    pub sought: Option<Vec<Sought>>,
+    pub keyed_columns: Option<Vec<KeyedColumn>>,
 }
 
 /// How the temporary table of a [`Fetch`] differs from the real table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StandIn {
+pub struct TempTableSpec {
     /// The real table, if its name differs.
     pub of: Option<TableName>,
     /// One of the session's temporary tables hides the real table.
@@ -138,7 +144,7 @@ pub struct StandIn {
 
 /// A column whose indexes may matter to a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sought {
+pub struct KeyedColumn {
     /// The column name.
     pub column: String,
     /// The result returns it unchanged, with its key flags; otherwise it is only compared.
@@ -147,7 +153,7 @@ pub struct Sought {
 
 /// The scan for one reference to a table.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Portion {
+pub struct ReferenceScan {
     /// The query for each shard.
     pub parts: Vec<ShardStatement>,
     /// Length in bytes of each query's text before its conditions.
@@ -155,24 +161,24 @@ pub struct Portion {
     /// Number of the statement's own conditions that filter the scan.
     pub filters: usize,
     /// Semi-join filters from other scans.
-    pub among: Vec<Among>,
+    pub semi_join: Vec<SemiJoinFilter>,
 }
 
 /// A semi-join filter: keeps rows whose integer column matches a value from another scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Among {
+pub struct SemiJoinFilter {
     /// The filtered column's name.
     pub column: String,
     /// The column that supplies the values.
-    pub of: Source,
+    pub of: SemiJoinSource,
 }
 
-/// A column of a [`Portion`].
+/// A column of a [`ReferenceScan`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Source {
+pub struct SemiJoinSource {
     /// Index into [`Compute::fetches`].
     pub fetch: usize,
-    /// Index into [`Fetch::portions`].
+    /// Index into [`Fetch::scans`].
     pub portion: usize,
     /// Index into [`Fetch::columns`].
     pub column: usize,
@@ -180,7 +186,7 @@ pub struct Source {
 
 /// Which shards hold a full copy of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whole {
+pub enum FullCopyLocation {
     /// No shard.
     Nowhere,
     /// Only this shard.
@@ -195,12 +201,12 @@ pub struct FetchColumn {
     /// The column name.
     pub name: String,
     /// How its values are encoded.
-    pub carried: Carried,
+    pub carried: ValueEncoding,
 }
 
 /// How a value is read from a shard and written as a literal for another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Carried {
+pub enum ValueEncoding {
     /// A number, copied verbatim.
     Number,
     /// The numeric value of an ENUM, SET or BIT.

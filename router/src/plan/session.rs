@@ -1,7 +1,7 @@
 //! Components of the statements that a session executes itself.
 
-use super::{Filling, TableName};
-use shardline_model::function::Uses;
+use super::{DuplicateHandling, TableName};
+use shardline_model::function::FunctionDependencies;
 use std::ops::Range;
 
 /// Which session list to show.
@@ -51,7 +51,7 @@ pub enum RoutineStatement {
         /// The byte range of the statement from the keyword FUNCTION or PROCEDURE onwards.
         text: Range<usize>,
         /// A function's dependencies; None for a procedure.
-        uses: Option<Box<Uses>>,
+        uses: Option<Box<FunctionDependencies>>,
     },
     /// DROP FUNCTION or DROP PROCEDURE.
     Drop {
@@ -122,7 +122,7 @@ pub enum TemporaryTable {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filled {
     /// How duplicate keys are handled.
-    pub filling: Filling,
+    pub filling: DuplicateHandling,
     /// The query's byte range in the statement.
     pub query: Range<usize>,
 }

@@ -1,6 +1,6 @@
 //! Pushed-down writes and their global index maintenance.
 
-use super::{InsertId, KeyColumn, Outcome, ShardStatement};
+use super::{InsertId, KeyColumn, RowDelta, ShardStatement};
 use crate::load::Load;
 use shardline_model::{catalog::Table, id::ShardId};
 use std::{
@@ -18,7 +18,7 @@ pub struct Write {
     /// As in [`Traits`].
     pub opens_no_snapshot: bool,
     /// How the affected-row counts are combined.
-    pub affected: Affected,
+    pub affected: AffectedRows,
     /// Where its insert id comes from.
     pub insert_id: InsertId,
     /// Query for the lowest [offered](InsertId::Offered) id that a row on a shard has used.
@@ -30,7 +30,7 @@ pub struct Write {
     /// Global index entries for the inserted rows, written after the parts.
     pub indexes: Vec<IndexRows>,
     /// Global indexes to maintain for the rows that the parts change.
-    pub follows: Vec<Follow>,
+    pub follows: Vec<IndexMaintenance>,
 }
 
 impl Write {
@@ -40,7 +40,7 @@ impl Write {
             parts,
             rows: BTreeMap::new(),
             opens_no_snapshot: false,
-            affected: Affected::Sum,
+            affected: AffectedRows::Sum,
             insert_id: InsertId::None,
             taken: None,
             reason: String::new(),
@@ -80,7 +80,7 @@ pub struct IndexRows {
 
 /// How the shards' affected-row counts are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Affected {
+pub enum AffectedRows {
     /// Each shard changed its own rows.
     Sum,
     /// Every shard changed its copy of the same rows.
@@ -89,9 +89,9 @@ pub enum Affected {
 
 /// Maintenance of one global index during a pushed-down write.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Follow {
+pub struct IndexMaintenance {
     /// How the index rows are written.
-    pub outcome: Outcome,
+    pub outcome: RowDelta,
     /// Locking reads of the entries before the write: the index shard's number, then its columns.
     pub before: Vec<ShardStatement>,
     /// The query for the entries after the write, up to its condition; None for a delete.

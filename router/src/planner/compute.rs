@@ -7,49 +7,48 @@
 //! satisfy the top-level WHERE conjuncts on that reference alone. A table gets the union of the
 //! rows that its references need.
 
-mod apart;
-mod chosen;
+mod aliased_copies;
 pub(crate) mod columns;
 mod fetch;
 mod filter;
-mod find;
-mod first;
+mod local_semi_join;
 mod lock;
-mod near;
+mod predicate_analysis;
 mod render;
 mod search;
+mod table_selector;
+mod uncorrelated;
 
+use super::{ownership_filter, staged_write::WriteTarget};
 use crate::{
-    bind::{BoundColumn, Facts},
-    called::Called,
+    bind::{BoundColumn, BoundStatement},
+    call_dependencies::CallDependencies,
     lexer::TokenKind,
     parse::{self, Pieces, into_variables},
     plan::{
-        self, Compute, FetchColumn, InsertId, Plan, Refusal, Single, TableName, Target, Traits,
+        self, Compute, FetchColumn, InsertId, Plan, Refusal, Single, StatementTraits, TableName,
+        Target,
     },
     planner::{
         Context,
         compute::{
-            apart::Names,
-            chosen::Choice,
-            columns::{Needed, is_integer},
-            fetch::Fetching,
+            columns::{NeededColumns, is_integer},
+            fetch::FetchBuilder,
             filter::Filter,
-            find::{Finder, Found},
-            lock::Lock,
-            near::Near,
-            render::Written,
-            search::Search,
+            lock::FetchLock,
+            render::RenderContext,
+            search::FullTextSearch,
         },
         functions, modify,
-        rehearse::Changed,
         scatter::ScatterForm,
-        strangers,
     },
-    route::{Pins, TableRoute, Values},
+    route::{KeyPredicates, TableRoute, Values},
     splice::Edit,
     template::{BindError, Editor},
 };
+use aliased_copies::TableReferences;
+use local_semi_join::LocalSemiJoin;
+use predicate_analysis::{PredicateAnalysis, PredicateAnalyzer};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind, UniqueKey},
     id::ShardId,
@@ -60,6 +59,7 @@ use std::{
     ops::Range,
     sync::Arc,
 };
+use table_selector::TableSelector;
 
 /// Maximum number of tables materialized for one statement.
 const TABLES_MAX: usize = 1_024;
@@ -69,7 +69,7 @@ const LINKS_MAX: usize = 16;
 /// Template of a statement that runs on one server, on materialized rows.
 #[derive(Debug)]
 pub(crate) struct ComputeForm {
-    tables: Vec<Brought>,
+    tables: Vec<FetchedTable>,
     /// See [`Compute::views`].
     views: Vec<(TableName, String)>,
     /// Token ranges copied into the fetch queries, starting with the subqueries of filters.
@@ -80,62 +80,62 @@ pub(crate) struct ComputeForm {
     /// The only shard whose server can run the statement, if it is so restricted.
     home: Option<ShardId>,
     /// Positions of the table and CTE references.
-    names: Names,
-    traits: Traits,
+    names: TableReferences,
+    traits: StatementTraits,
     /// Uncorrelated subqueries to evaluate before the statement.
-    first: Vec<first::First>,
+    first: Vec<uncorrelated::UncorrelatedSubqueryForm>,
 }
 
 /// A table to materialize on the compute node.
 #[derive(Debug)]
-struct Brought {
+struct FetchedTable {
     table: Arc<Table>,
     columns: Vec<FetchColumn>,
     complete: bool,
     /// Globally unique keys to create on the copy, when the statement must detect duplicates.
     unique: Vec<UniqueKey>,
     /// The routing and filters of each reference to the table.
-    references: Vec<Reference>,
+    references: Vec<TableAccess>,
     /// Whether all rows are needed.
     whole: bool,
     /// How the fetched rows are locked; `None` for a nonlocking read.
-    lock: Option<Lock>,
+    lock: Option<FetchLock>,
     /// The PARTITION or FOR SYSTEM_TIME clause of the table's only reference.
-    choice: Option<Choice>,
+    choice: Option<TableSelector>,
     /// Whether rows are fetched with their system-versioning period columns.
     has_periods: bool,
     /// Full-text searches whose results are fetched with each row.
-    searches: Vec<Search>,
+    searches: Vec<FullTextSearch>,
     /// Whether a stored function reads the table.
     is_called: bool,
     /// For each shard that may hold unowned rows, the SQL condition that matches them.
-    strangers: BTreeMap<ShardId, String>,
+    unowned_filter: BTreeMap<ShardId, String>,
     /// Columns whose indexes may be needed, and whether each is selected; `None` for all.
-    sought: Option<BTreeSet<(usize, bool)>>,
+    keyed_columns: Option<BTreeSet<(usize, bool)>>,
     /// Whether duplicate rows can be dropped (`SELECT DISTINCT`).
     distinct: bool,
 }
 
 /// The rows that one table reference needs.
 #[derive(Debug)]
-struct Reference {
+struct TableAccess {
     /// `None` if the table is not sharded.
     route: Option<TableRoute>,
     filters: Vec<Filter>,
     /// Semi-joins with colocated or broadcast tables, evaluated on the shards.
-    near: Vec<Near>,
-    links: Vec<Link>,
+    near: Vec<LocalSemiJoin>,
+    links: Vec<SemiJoinLink>,
 }
 
 /// A semi-join filter: `column` must equal a value in the rows of another reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Link {
+struct SemiJoinLink {
     column: usize,
     /// Index of the source table in the form; `reference` indexes that table's references.
     table: usize,
     reference: usize,
     /// Index of the source column.
-    among: usize,
+    semi_join: usize,
 }
 
 impl ComputeForm {
@@ -147,39 +147,40 @@ impl ComputeForm {
         pieces: &Pieces<'_>,
         catalog: &Catalog,
         statement: &Statement,
-        facts: &Facts,
-        traits: Traits,
+        facts: &BoundStatement,
+        traits: StatementTraits,
     ) -> Result<Self, Refusal> {
         check(pieces, traits)?;
         let (tables, found) = references(pieces, statement, facts, None)?;
         let mut form = Self::of_tables(pieces, catalog, tables, facts.called.as_deref(), traits)?;
         form.texts = found.subqueries;
-        form.names = Names::of(pieces, statement, facts, &form.tables);
+        form.names = TableReferences::of(pieces, statement, facts, &form.tables);
         if !traits.assigns_variables && !traits.locks && facts.called.is_none() {
-            form.first = first::queries(pieces, facts, catalog);
+            form.first = uncorrelated::queries(pieces, facts, catalog);
         }
-        for brought in &mut form.tables {
-            brought.lock = Lock::of_query(pieces).filter(|_| traits.locks);
-            if brought.is_called || brought.choice.is_some() {
+        for fetched in &mut form.tables {
+            fetched.lock = FetchLock::of_query(pieces).filter(|_| traits.locks);
+            if fetched.is_called || fetched.choice.is_some() {
                 continue;
             }
             let is_it = |instance: usize| {
                 let table = facts.instances[instance].table.as_ref();
-                table.is_some_and(|table| table.id == brought.table.id)
+                table.is_some_and(|table| table.id == fetched.table.id)
             };
             let mut named = (0..facts.instances.len()).filter(|instance| is_it(*instance));
             if !traits.locks
                 && named.next().is_some_and(|instance| found.asked.contains(&instance))
                 && named.next().is_none()
-                && let Some((columns, complete)) = Needed::of(pieces).unkeyed(&brought.table)
+                && let Some((columns, complete)) = NeededColumns::of(pieces).unkeyed(&fetched.table)
             {
-                (brought.columns, brought.complete, brought.distinct) = (columns, complete, true);
+                (fetched.columns, fetched.complete, fetched.distinct) = (columns, complete, true);
             }
-            let sought = found.sought.iter().flatten().filter(|(instance, ..)| is_it(*instance));
-            let sought = sought.map(|(_, column, shown)| (*column, *shown)).collect();
-            brought.sought = found.sought.is_some().then_some(sought);
+            let keyed_columns =
+                found.keyed_columns.iter().flatten().filter(|(instance, ..)| is_it(*instance));
+            let keyed_columns = keyed_columns.map(|(_, column, shown)| (*column, *shown)).collect();
+            fetched.keyed_columns = found.keyed_columns.is_some().then_some(keyed_columns);
         }
-        Ok(form.with_what_shards_do(pieces))
+        Ok(form.with_pushdowns(pieces))
     }
 
     /// Builds the form of a parsed write. Its target tables are fetched with all columns.
@@ -189,9 +190,9 @@ impl ComputeForm {
     pub(crate) fn of_write(
         context: &Context<'_>,
         statement: &Statement,
-        facts: &Facts,
-        traits: Traits,
-        targets: &[Changed],
+        facts: &BoundStatement,
+        traits: StatementTraits,
+        targets: &[WriteTarget],
     ) -> Result<Self, Refusal> {
         let pieces = context.pieces;
         // Naming a table as the INSERT target does not read it.
@@ -206,29 +207,30 @@ impl ComputeForm {
         // Target references keep the table's name, unless one table is a target twice.
         let changed = modify::targets(facts, statement).unwrap_or_else(|| vec![0]);
         if changed.len() == targets.len() {
-            form.names = Names::of(pieces, statement, facts, &form.tables);
+            form.names = TableReferences::of(pieces, statement, facts, &form.tables);
             form.names
                 .put_first(|name| changed.iter().any(|one| facts.instances[*one].pieces == *name));
         }
-        for brought in &mut form.tables {
+        for fetched in &mut form.tables {
             let target = targets
                 .iter()
-                .position(|one| one.table.id == brought.table.id && brought.choice.is_none());
-            brought.lock = Some(if target.is_some() { Lock::Update } else { Lock::Share });
+                .position(|one| one.table.id == fetched.table.id && fetched.choice.is_none());
+            fetched.lock =
+                Some(if target.is_some() { FetchLock::Update } else { FetchLock::Share });
             let Some(number) = target else { continue };
             if targets[number].how.needs_all() {
-                brought.whole = true;
-                let indexes = context.catalog.keys_over_shards(brought.table.id);
-                brought.unique = indexes.map(|index| index.key()).collect();
+                fetched.whole = true;
+                let indexes = context.catalog.unique_global_indexes(fetched.table.id);
+                fetched.unique = indexes.map(|index| index.key()).collect();
             }
-            brought.columns = columns::all(&brought.table)?;
-            brought.complete = true;
+            fetched.columns = columns::all(&fetched.table)?;
+            fetched.complete = true;
         }
-        Ok(form.with_what_shards_do(pieces))
+        Ok(form.with_pushdowns(pieces))
     }
 
     /// Pushes down the clauses that temporary tables do not support.
-    fn with_what_shards_do(mut self, pieces: &Pieces<'_>) -> Self {
+    fn with_pushdowns(mut self, pieces: &Pieces<'_>) -> Self {
         self.choose_on_shards(pieces);
         self.search_on_shards(pieces);
         let mut replaced = self.edits.iter().flat_map(|edit| edit.pieces.clone());
@@ -236,11 +238,11 @@ impl ComputeForm {
         self
     }
 
-    /// Builds the plan for one execution; `met` is as in [`Fetching`].
+    /// Builds the plan for one execution; `met` is as in [`FetchBuilder`].
     ///
     /// # Errors
     /// The SQL text cannot be tokenized.
-    pub(crate) fn bound(
+    pub(crate) fn bind_compute(
         &self,
         values: &Values<'_>,
         catalog: &Catalog,
@@ -248,8 +250,10 @@ impl ComputeForm {
         select_limit: Option<u64>,
         met: Option<String>,
     ) -> Result<Compute, Refusal> {
-        let (sql, apart) =
-            (editor.single(self.edits.clone(), self.replaces_parameter)?, self.apart(editor)?);
+        let (sql, apart) = (
+            editor.single(self.edits.clone(), self.replaces_parameter)?,
+            self.alias_copies(editor)?,
+        );
         let statement = Single {
             target: Target::Any,
             sql,
@@ -264,8 +268,8 @@ impl ComputeForm {
                 ranges.iter().map(|range| splicer.text(range.clone())).collect()
             }
         };
-        let written = Written { values, texts: &texts };
-        let fetches = Fetching { form: self, written, catalog, select_limit, met }.fetches();
+        let written = RenderContext { values, texts: &texts };
+        let fetches = FetchBuilder { form: self, written, catalog, select_limit, met }.fetches();
         let (home, groups, first) = (self.home, Vec::new(), Vec::new());
         Ok(Compute {
             statement,
@@ -282,9 +286,9 @@ impl ComputeForm {
     fn of_tables(
         pieces: &Pieces<'_>,
         catalog: &Catalog,
-        mut tables: Referenced,
-        called: Option<&Called>,
-        traits: Traits,
+        mut tables: ReferencedTables,
+        called: Option<&CallDependencies>,
+        traits: StatementTraits,
     ) -> Result<Self, Refusal> {
         let of_functions = called.map_or(&[][..], |called| &called.tables);
         for table in of_functions {
@@ -299,16 +303,16 @@ impl ComputeForm {
                 "split the query into several statements",
             ));
         }
-        let mut needed = Needed::of(pieces);
+        let mut needed = NeededColumns::of(pieces);
         if let Some(called) = called {
             needed.all |= called.uses.all_columns;
             needed.names.extend(called.uses.columns.iter().cloned());
         }
-        let mut brought = Vec::with_capacity(tables.len());
+        let mut fetched = Vec::with_capacity(tables.len());
         for (table, references, choice) in tables {
             let is_called = choice.is_none() && of_functions.iter().any(|one| one.id == table.id);
-            let strangers = match strangers::of_table(&table, "", catalog) {
-                Some(strangers) => strangers,
+            let unowned_filter = match ownership_filter::of_table(&table, "", catalog) {
+                Some(unowned_filter) => unowned_filter,
                 None if table.sharding().is_none() => BTreeMap::new(),
                 // Without an ownership filter, a row could be counted twice.
                 None => {
@@ -319,7 +323,7 @@ impl ComputeForm {
                 }
             };
             let (columns, complete) = needed.columns(&table)?;
-            brought.push(Brought {
+            fetched.push(FetchedTable {
                 table,
                 columns,
                 complete,
@@ -331,8 +335,8 @@ impl ComputeForm {
                 has_periods: false,
                 searches: Vec::new(),
                 is_called,
-                strangers,
-                sought: None,
+                unowned_filter,
+                keyed_columns: None,
                 distinct: false,
             });
         }
@@ -340,7 +344,7 @@ impl ComputeForm {
         let (texts, edits, replaces_parameter, names, first) = Default::default();
         let views = called.map(|called| called.views.clone()).unwrap_or_default();
         Ok(Self {
-            tables: brought,
+            tables: fetched,
             views,
             texts,
             edits,
@@ -353,23 +357,23 @@ impl ComputeForm {
     }
 }
 
-/// Tables with their references. A reference with a `Choice` gets its own entry.
-type Referenced = Vec<(Arc<Table>, Vec<Reference>, Option<Choice>)>;
+/// Tables with their references. A reference with a `TableSelector` gets its own entry.
+type ReferencedTables = Vec<(Arc<Table>, Vec<TableAccess>, Option<TableSelector>)>;
 
 /// Collects the table references of a parsed statement and analyzes its conditions.
 fn references(
     pieces: &Pieces<'_>,
     statement: &Statement,
-    facts: &Facts,
+    facts: &BoundStatement,
     unread: Option<usize>,
-) -> Result<(Referenced, Found), Refusal> {
+) -> Result<(ReferencedTables, PredicateAnalysis), Refusal> {
     // A variable assignment may depend on every row scanned, so no filter is pushed down.
     let assigns = (0..pieces.len()).any(|at| pieces.is(at, TokenKind::Assign));
     let found = match assigns || functions::sets_insert_id(pieces) {
-        true => Found::nothing(facts),
-        false => Finder::find(statement, facts, pieces),
+        true => PredicateAnalysis::nothing(facts),
+        false => PredicateAnalyzer::find(statement, facts, pieces),
     };
-    let mut tables = Referenced::new();
+    let mut tables = ReferencedTables::new();
     let mut places = Vec::with_capacity(facts.instances.len());
     for (instance, bound) in facts.instances.iter().enumerate() {
         let Some(table) = &bound.table else {
@@ -385,12 +389,13 @@ fn references(
         };
         let route = bound.sharding().map(|sharding| TableRoute {
             group: sharding.group,
-            pins: Pins::of_shard_key(facts, instance, table, sharding),
+            pins: KeyPredicates::of_shard_key(facts, instance, table, sharding),
         });
-        let (filters, near) = (found.filters[instance].clone(), Near::of(facts, &found, instance));
+        let (filters, near) =
+            (found.filters[instance].clone(), LocalSemiJoin::of(facts, &found, instance));
         // A table that a write may modify must keep its own name.
         let is_read_only = matches!(statement, Statement::Query(_)) || bound.scope > 0;
-        let choice = Choice::of(pieces, bound).filter(|_| is_read_only);
+        let choice = TableSelector::of(pieces, bound).filter(|_| is_read_only);
         let shared = tables.iter().position(|one| one.0.id == table.id && one.2.is_none());
         let place = match shared.filter(|_| choice.is_none()) {
             Some(place) => place,
@@ -403,7 +408,7 @@ fn references(
         let is_read = unread != Some(instance);
         places.push(is_read.then_some((place, references.len())));
         if is_read {
-            references.push(Reference { route, filters, near, links: Vec::new() });
+            references.push(TableAccess { route, filters, near, links: Vec::new() });
         }
     }
     for (instance, place) in places.iter().enumerate() {
@@ -415,11 +420,11 @@ fn references(
 
 /// Finds one reference's semi-join filters. `places` has each (table, reference) index.
 fn links(
-    facts: &Facts,
-    found: &Found,
+    facts: &BoundStatement,
+    found: &PredicateAnalysis,
     instance: usize,
     places: &[Option<(usize, usize)>],
-) -> Vec<Link> {
+) -> Vec<SemiJoinLink> {
     let integer = |bound: BoundColumn| facts.definition(bound).is_some_and(is_integer);
     let columns = facts.instances[instance].table.iter().flat_map(|table| 0..table.columns.len());
     let columns = columns.map(|column| BoundColumn { instance, column });
@@ -427,7 +432,7 @@ fn links(
         let sources = found.sources(column).into_iter().filter(|source| integer(*source));
         sources.filter_map(move |source| {
             let (table, reference) = (*places.get(source.instance)?)?;
-            Some(Link { column: column.column, table, reference, among: source.column })
+            Some(SemiJoinLink { column: column.column, table, reference, semi_join: source.column })
         })
     });
     links.take(LINKS_MAX).collect()
@@ -442,7 +447,7 @@ impl ComputeForm {
         pieces: &Pieces<'_>,
         catalog: &Catalog,
         scatter: &ScatterForm,
-        traits: Traits,
+        traits: StatementTraits,
     ) -> Result<Self, Refusal> {
         let parsed = parse::parse(pieces)
             .map_err(|error| Refusal::not_supported(error.reason, "simplify the syntax"))?;
@@ -456,7 +461,7 @@ impl ComputeForm {
     pub(crate) fn of_names(
         context: &Context<'_>,
         tables: Vec<Arc<Table>>,
-        traits: Traits,
+        traits: StatementTraits,
     ) -> Result<Self, Refusal> {
         let pieces = context.pieces;
         check(pieces, traits)?;
@@ -471,16 +476,16 @@ impl ComputeForm {
             // A server that prepared the same SQL against the real view would keep reading it.
             form.edits.push(Edit { pieces: 0..0, text: b"/* copies of views */".to_vec() });
         }
-        for brought in &mut form.tables {
-            brought.whole = true;
-            brought.lock = Lock::of_query(pieces).filter(|_| traits.locks);
+        for fetched in &mut form.tables {
+            fetched.whole = true;
+            fetched.lock = FetchLock::of_query(pieces).filter(|_| traits.locks);
         }
-        Ok(form.with_what_shards_do(pieces))
+        Ok(form.with_pushdowns(pieces))
     }
 }
 
 /// Refuses queries that a compute plan cannot run.
-fn check(pieces: &Pieces<'_>, traits: Traits) -> Result<(), Refusal> {
+fn check(pieces: &Pieces<'_>, traits: StatementTraits) -> Result<(), Refusal> {
     if traits.writes {
         return Err(Refusal::not_supported(
             "a query that modifies rows cannot combine rows from multiple shards",
@@ -506,11 +511,12 @@ pub(crate) fn bind(
     select_limit: Option<u64>,
     editor: &Editor<'_>,
 ) -> Result<Plan, BindError> {
-    let compute =
-        form.bound(values, catalog, editor, select_limit, None).map_err(BindError::Refused)?;
+    let compute = form
+        .bind_compute(values, catalog, editor, select_limit, None)
+        .map_err(BindError::Refused)?;
     let statement = Single { insert_id: InsertId::None, ..compute.statement };
     let home = compute.home.or_else(|| {
-        form.tables.iter().find_map(|brought| match brought.table.kind {
+        form.tables.iter().find_map(|fetched| match fetched.table.kind {
             TableKind::Single { shard } => Some(shard),
             TableKind::Sharded(_) | TableKind::Broadcast => None,
         })
@@ -519,7 +525,7 @@ pub(crate) fn bind(
         [] => Vec::new(),
         first => {
             let pieces = editor.pieces().map_err(BindError::Refused)?;
-            let text = |one: &first::First| plan::First {
+            let text = |one: &uncorrelated::UncorrelatedSubqueryForm| plan::UncorrelatedSubquery {
                 text: pieces.start_of(one.pieces.start)..pieces.end_of(one.pieces.end),
                 is_list: one.is_list,
             };

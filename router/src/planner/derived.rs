@@ -1,17 +1,17 @@
 //! Queries over a single derived table that can run as a scatter. Its rows are merged as for a
 //! separate statement, and one server runs the outer query. Only groups are transferred.
 
+use super::subplan::Subplan;
 use crate::{
     lexer::TokenKind,
     parse::{Pieces, locking_clause},
-    plan::{Compute, DERIVED_TABLE, Groups, TableName},
+    plan::{Compute, DERIVED_TABLE, MergedGroupsTable, TableName},
     planner::{
         functions,
-        grouped::{ALL_ROWS, full_name, is_shown_whole},
-        part::Part,
+        grouped::{ALL_ROWS, full_name, round_trips_as_text},
         scatter::has_aggregate,
         select::ReadForm,
-        shape::{self, Shape},
+        shape::{self, SelectShape},
     },
     splice::Edit,
     template::{BindInput, Editor},
@@ -42,10 +42,10 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
     let rest = if own.limit.is_none() { ALL_ROWS } else { b"" };
     let sql = [make.as_slice(), rest].concat();
     let input = BindInput { sql: &sql, params: None, ids: None, ..*input };
-    let part = Part::of(input, form.database.as_deref(), pieces.mode)?;
+    let part = Subplan::of(input, form.database.as_deref(), pieces.mode)?;
     let (read, scatter) = (part.form()?, part.scatter()?);
     let database = read.facts.instances.first()?.database.clone();
-    let unknown = read.facts.columns().filter(|column| !is_shown_whole(column));
+    let unknown = read.facts.columns().filter(|column| !round_trips_as_text(column));
     let mut unknown = unknown.map(|column| column.name.as_str());
     let named = |name: &str| {
         let mut items = own.items.iter().cloned().flatten();
@@ -63,7 +63,7 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
     let statement = editor.single(vec![edit], replaces).ok()?;
     let head = format!("CREATE TEMPORARY TABLE {} AS (", full_name(&name)).into_bytes();
     let make = [&head, make.as_slice(), b") LIMIT 0"].concat();
-    let groups = Groups {
+    let groups = MergedGroupsTable {
         table: name,
         make,
         scatter,
@@ -75,12 +75,12 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
 }
 
 /// Token range, with parentheses, of the derived table that is the statement's only table.
-fn derived(pieces: &Pieces<'_>, shape: &Shape) -> Option<Range<usize>> {
+fn derived(pieces: &Pieces<'_>, shape: &SelectShape) -> Option<Range<usize>> {
     let start = shape.list_end + 1;
     let opens = pieces.is_word(shape.list_end, "FROM")
         && pieces.is(start, TokenKind::LeftParen)
         && pieces.is_word(start + 1, "SELECT");
-    let end = pieces.behind_parenthesis(start);
+    let end = pieces.after_parenthesis(start);
     let alias = end + usize::from(pieces.is_word(end, "AS"));
     let behind = shape.condition.as_ref().map_or(shape.filter_end, |body| body.start - 1);
     let mut others = (0..start).chain(end..pieces.len());
@@ -90,12 +90,12 @@ fn derived(pieces: &Pieces<'_>, shape: &Shape) -> Option<Range<usize>> {
     (opens && alone).then_some(start..end)
 }
 
-pub(super) fn is_grouped(pieces: &Pieces<'_>, shape: &Shape) -> bool {
+pub(super) fn is_grouped(pieces: &Pieces<'_>, shape: &SelectShape) -> bool {
     !shape.group_by.is_empty() || shape.items.iter().any(|item| has_aggregate(pieces, item.clone()))
 }
 
 /// Whether the query is deterministic and has no locking clause.
 fn is_steady(pieces: &Pieces<'_>) -> bool {
-    functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_none()
+    functions::calls(pieces, 0..pieces.len(), functions::NONDETERMINISTIC).is_none()
         && (0..pieces.len()).all(|at| locking_clause(pieces, at) == 0)
 }

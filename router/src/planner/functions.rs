@@ -7,12 +7,12 @@ use crate::{
     parse::{Pieces, into_variables},
     plan::Refusal,
     planner::sequence,
-    word::Marks,
+    word::WordFlags,
 };
 use std::ops::Range;
 
 /// Nondeterministic or side-effecting functions, which must not be evaluated twice.
-pub(crate) const UNSTEADY: &[&str] = &[
+pub(crate) const NONDETERMINISTIC: &[&str] = &[
     "RAND",
     "UUID",
     "UUID_SHORT",
@@ -44,8 +44,8 @@ pub(crate) fn is_of_session(name: &[u8]) -> bool {
 }
 
 /// Whether a statement has any of [`WORDS`].
-pub(crate) fn are_any(pieces: &Pieces<'_>) -> bool {
-    pieces.has_marked(Marks::CALL)
+pub(crate) fn has_special_words(pieces: &Pieces<'_>) -> bool {
+    pieces.has_marked(WordFlags::CALL)
 }
 
 /// The token index of the first call in `range` to one of `names`.
@@ -206,7 +206,7 @@ pub(crate) fn check(pieces: &Pieces<'_>) -> Result<(), Refusal> {
             "remove the quotes around the function name",
         ));
     }
-    if !pieces.has_marked(Marks::CALL) {
+    if !pieces.has_marked(WordFlags::CALL) {
         return Ok(());
     }
     for index in 0..pieces.len() {
@@ -234,7 +234,8 @@ fn quoted_call(pieces: &Pieces<'_>) -> Option<String> {
     let is_watched = |name: &str| {
         let is_among = |names: &[&str]| names.iter().any(|one| one.eq_ignore_ascii_case(name));
         // USER is a keyword, so its quoted form is a stored function.
-        (is_of_session(name.as_bytes()) && !is_among(&["USER"])) || (writes && is_among(UNSTEADY))
+        (is_of_session(name.as_bytes()) && !is_among(&["USER"]))
+            || (writes && is_among(NONDETERMINISTIC))
     };
     let names = (1..pieces.len()).filter(is_call).filter_map(|at| pieces.identifier(at));
     names.filter(|name| is_watched(name)).map(|name| name.to_uppercase()).next()
@@ -270,12 +271,12 @@ pub(crate) fn insert_ids(pieces: &Pieces<'_>) -> impl Iterator<Item = usize> {
 
 /// Whether a statement calls `LAST_INSERT_ID(expr)`, which sets state on its connection.
 pub(crate) fn sets_insert_id(pieces: &Pieces<'_>) -> bool {
-    pieces.has_marked(Marks::CALL) && insert_ids(pieces).next().is_some()
+    pieces.has_marked(WordFlags::CALL) && insert_ids(pieces).next().is_some()
 }
 
 /// Whether a query has SQL_CALC_FOUND_ROWS, which leaves a row count on its connection.
 pub(crate) fn counts_found_rows(pieces: &Pieces<'_>) -> bool {
-    pieces.has_marked(Marks::CALL)
+    pieces.has_marked(WordFlags::CALL)
         && (0..pieces.len()).any(|index| pieces.is_word(index, "SQL_CALC_FOUND_ROWS"))
 }
 
@@ -289,7 +290,7 @@ pub(crate) fn assigns_variables(pieces: &Pieces<'_>) -> bool {
 }
 
 /// Refuses user variable assignments in a statement that runs on multiple shards.
-pub(crate) fn assigned_once(assigns_variables: bool) -> Result<(), Refusal> {
+pub(crate) fn refuse_variable_assignment(assigns_variables: bool) -> Result<(), Refusal> {
     if !assigns_variables {
         return Ok(());
     }
@@ -364,11 +365,11 @@ pub(crate) fn reads_clock(pieces: &Pieces<'_>) -> bool {
 
 /// Whether a statement calls ROWNUM().
 pub(crate) fn numbers_rows(pieces: &Pieces<'_>) -> bool {
-    are_any(pieces) && calls(pieces, 0..pieces.len(), &["ROWNUM"]).is_some()
+    has_special_words(pieces) && calls(pieces, 0..pieces.len(), &["ROWNUM"]).is_some()
 }
 
 /// Refuses functions with row-to-row state, such as seeded RAND(): each shard would restart it.
-pub(crate) fn begun_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
+pub(crate) fn refuse_stateful_functions(pieces: &Pieces<'_>) -> Result<(), Refusal> {
     if numbers_rows(pieces) || sets_insert_id(pieces) {
         return Err(Refusal::not_supported(
             "ROWNUM() and LAST_INSERT_ID(expr) would be evaluated separately on each shard",
@@ -401,7 +402,7 @@ pub(crate) fn leaves_values(pieces: &Pieces<'_>) -> bool {
 
 /// Whether a query has `INTO @a`.
 pub(crate) fn has_into(pieces: &Pieces<'_>) -> bool {
-    are_any(pieces) && (0..pieces.len()).any(|index| into_variables(pieces, index) > 0)
+    has_special_words(pieces) && (0..pieces.len()).any(|index| into_variables(pieces, index) > 0)
 }
 
 /// Whether `part` calls a function that builds JSON from values.

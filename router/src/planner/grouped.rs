@@ -5,16 +5,16 @@
 //! The statement is split in two. The inner query selects every group key, column and plain
 //! aggregate needed; the outer query reads them as columns `_0`, `_1`, ... of one table.
 
-mod totals;
+mod rollup;
 
+use super::subplan::Subplan;
 use crate::{
-    bind::{BoundColumn, Facts, column_parts, same_name},
+    bind::{BoundColumn, BoundStatement, column_parts, same_name},
     lexer::TokenKind,
     parse::{self, Pieces, piece_of},
-    plan::{Compute, Groups, ShardSql, TableName, Traits},
+    plan::{Compute, MergedGroupsTable, ShardSql, StatementTraits, TableName},
     planner::{
         functions,
-        part::Part,
         scatter::{
             ScatterForm, has_aggregate,
             item::{Aggregate, AggregateFunction, Item, ItemKind, comparison, kind_of, same},
@@ -36,7 +36,11 @@ use std::{
 pub(super) const TABLE: &str = "_shardline_groups";
 
 /// Builds the plan for one execution; `None` if all rows must be materialized instead.
-pub(crate) fn bind(form: &ScatterForm, traits: Traits, editor: &Editor<'_>) -> Option<Compute> {
+pub(crate) fn bind(
+    form: &ScatterForm,
+    traits: StatementTraits,
+    editor: &Editor<'_>,
+) -> Option<Compute> {
     if traits.locks || !is_more_than_plain(form, &editor.pieces().ok()?) {
         return None;
     }
@@ -53,12 +57,12 @@ pub(super) fn split(
     form: &ScatterForm,
     editor: &Editor<'_>,
     table: String,
-) -> Option<(Vec<u8>, Groups)> {
+) -> Option<(Vec<u8>, MergedGroupsTable)> {
     let pieces = editor.pieces().ok()?;
     let has_star = form.items.iter().any(|item| matches!(item.kind, ItemKind::Star(_)));
     if has_star
         || makes_json(form, &pieces)
-        || functions::calls(&pieces, 0..pieces.len(), functions::UNSTEADY).is_some()
+        || functions::calls(&pieces, 0..pieces.len(), functions::NONDETERMINISTIC).is_some()
     {
         return None;
     }
@@ -66,17 +70,17 @@ pub(super) fn split(
     // Drop the inserted select-item aliases; the writer adds its own.
     splicer.edits.take_insertions();
     let table = TableName { database: form.facts.instances.first()?.database.clone(), table };
-    let mut writer = Writer::new(form, &pieces, splicer)?;
+    let mut writer = GroupQueryWriter::new(form, &pieces, splicer)?;
     let statement = writer.statement(&table)?;
     let groups = writer.groups();
     let sql = [&groups, ALL_ROWS].concat();
     let input = BindInput { sql: &sql, params: None, ids: None, ..*editor.input };
-    let scatter = Part::of(input, form.database.as_deref(), pieces.mode)?.scatter()?;
+    let scatter = Subplan::of(input, form.database.as_deref(), pieces.mode)?.scatter()?;
     let make = format!("CREATE TEMPORARY TABLE {} AS ", full_name(&table)).into_bytes();
     let make = [&make, groups.as_slice(), b" LIMIT 0"].concat();
     Some((
         statement,
-        Groups {
+        MergedGroupsTable {
             table,
             make,
             scatter,
@@ -126,7 +130,7 @@ pub(crate) fn full_name(table: &TableName) -> String {
 }
 
 /// Whether the column's values survive a round trip through their text form.
-pub(crate) fn is_shown_whole(column: &Column) -> bool {
+pub(crate) fn round_trips_as_text(column: &Column) -> bool {
     let kind = column.column_type.split(|letter: char| !letter.is_ascii_alphabetic()).next();
     !matches!(kind, Some("float" | "timestamp" | "bit"))
 }
@@ -136,8 +140,8 @@ fn name(number: usize) -> Vec<u8> {
 }
 
 /// Positions of the column references and other identifiers in a statement.
-struct Names<'a> {
-    facts: &'a Facts,
+struct ColumnReferences<'a> {
+    facts: &'a BoundStatement,
     pieces: &'a Pieces<'a>,
     /// Column references by first token: the end token (exclusive) and the column.
     columns: BTreeMap<usize, (usize, BoundColumn)>,
@@ -145,7 +149,7 @@ struct Names<'a> {
     others: BTreeSet<usize>,
 }
 
-impl Visitor for Names<'_> {
+impl Visitor for ColumnReferences<'_> {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
@@ -174,11 +178,11 @@ enum Clause {
     Order,
 }
 
-struct Writer<'a> {
+struct GroupQueryWriter<'a> {
     form: &'a ScatterForm,
     pieces: &'a Pieces<'a>,
     splicer: Splicer<'a>,
-    names: Names<'a>,
+    names: ColumnReferences<'a>,
     /// The GROUP BY expressions.
     keys: Vec<Range<usize>>,
     /// The select list of the inner query.
@@ -187,11 +191,11 @@ struct Writer<'a> {
     shown: Vec<Option<usize>>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> GroupQueryWriter<'a> {
     fn new(form: &'a ScatterForm, pieces: &'a Pieces<'a>, splicer: Splicer<'a>) -> Option<Self> {
         let parsed = parse::parse(pieces).ok()?;
         let (columns, others) = (BTreeMap::new(), BTreeSet::new());
-        let mut names = Names { facts: &form.facts, pieces, columns, others };
+        let mut names = ColumnReferences { facts: &form.facts, pieces, columns, others };
         if parsed.statement.walk(&mut names).is_break() {
             return None;
         }
@@ -349,7 +353,7 @@ impl<'a> Writer<'a> {
             let (end, text) = if let Some(end) = self.key_at(index, range.end)? {
                 (end, self.plain(index..end)?)
             } else if has_aggregate(self.pieces, index..index + 1) {
-                let end = self.pieces.behind_parenthesis(index + 1);
+                let end = self.pieces.after_parenthesis(index + 1);
                 (end, self.aggregate_within(index..end)?)
             } else if let Some((end, bound)) = self.names.columns.get(&index).copied() {
                 self.check_name(index..end, bound, clause)?;
@@ -387,7 +391,7 @@ impl<'a> Writer<'a> {
         // `a * b + 1` does not contain the expression `b + 1`.
         let behind = index + key.len();
         let is_call = self.pieces.is(index + 1, TokenKind::LeftParen)
-            && self.pieces.behind_parenthesis(index + 1) == behind;
+            && self.pieces.after_parenthesis(index + 1) == behind;
         let is_argument = matches!(self.pieces.text(index - 1), b"(" | b",")
             && matches!(self.pieces.text(behind), b")" | b",");
         if !is_call && !is_argument {
@@ -404,7 +408,7 @@ impl<'a> Writer<'a> {
         let range = if self.form.shape.rollup { self.key_like(range)? } else { range };
         if let Some((end, bound)) = self.names.columns.get(&range.start)
             && *end == range.end
-            && !self.form.facts.definition(*bound).is_some_and(is_shown_whole)
+            && !self.form.facts.definition(*bound).is_some_and(round_trips_as_text)
         {
             return None;
         }
@@ -425,7 +429,7 @@ impl<'a> Writer<'a> {
         if matches!(aggregate.function, AggregateFunction::Min | AggregateFunction::Max) {
             let of = self.names.columns.range(aggregate.argument.clone());
             let mut of = of.filter_map(|(_, (_, bound))| self.form.facts.definition(*bound));
-            if !of.all(is_shown_whole) {
+            if !of.all(round_trips_as_text) {
                 return None;
             }
         }

@@ -1,6 +1,7 @@
 //! Determines whether a statement accesses units that are held for cutover and must wait. The check
 //! uses the plan of each execution; the template records if none of its tables is held.
 
+use super::unparsed;
 use crate::{
     plan::{Plan, Single, Target},
     planner::{
@@ -10,10 +11,9 @@ use crate::{
             bind::shard_key,
             ids::{RowId, row_ids},
         },
-        untold,
     },
-    route::{Reach, Route, TableRoute, Values},
-    template::{BindInput, Form},
+    route::{Route, ShardSet, TableRoute, Values},
+    template::{BindInput, PlanForm},
 };
 use shardline_model::{
     catalog::Catalog,
@@ -49,14 +49,14 @@ pub(crate) struct Holds {
 
 impl Holds {
     /// Collects the holds and table locks that may affect a statement.
-    pub(crate) fn of(context: &Context<'_>, form: &Form) -> Self {
+    pub(crate) fn of(context: &Context<'_>, form: &PlanForm) -> Self {
         let mut holds = Self::of_units(context, form);
         holds.find_locked(context);
         let catalog = context.catalog;
         if catalog.reshards.is_empty() && catalog.schema_changes.is_empty() {
             return holds;
         }
-        for table in untold::tables(context) {
+        for table in unparsed::tables(context) {
             holds.held_tables.extend(catalog.schema_hold_of(table.id).map(|one| one.id));
             let Some(one) = context.catalog.reshard_of(table.id) else { continue };
             if one.state.holds() {
@@ -75,10 +75,14 @@ impl Holds {
             return;
         }
         let is_locked = |id: &TableId| locks.values().any(|lock| lock.tables.contains_key(id));
-        let tables = untold::tables(context);
+        let tables = unparsed::tables(context);
         self.locked = tables.iter().map(|table| table.id).filter(is_locked).collect();
         if !self.locked.is_empty() {
-            let needs = crate::rights::needs(context.pieces.sql, context.view, context.catalog);
+            let needs = crate::privileges::required_privileges(
+                context.pieces.sql,
+                context.view,
+                context.catalog,
+            );
             let written = tables.iter().filter(|table| match &needs {
                 Ok(needs) => needs.iter().any(|need| need.writes(table)),
                 Err(_) => true,
@@ -88,7 +92,7 @@ impl Holds {
         self.kept_off = locks.values().any(|lock| lock.everything);
     }
 
-    fn of_units(context: &Context<'_>, form: &Form) -> Self {
+    fn of_units(context: &Context<'_>, form: &PlanForm) -> Self {
         let is_met = |one: &&Arc<UnitMove>| one.state.holds() || one.owned_since > Epoch(0);
         let met = || context.catalog.moves.values().filter(is_met);
         if met().next().is_none() {
@@ -96,22 +100,22 @@ impl Holds {
         }
         let of_route = |route: &Route| route.tables.iter().map(|table| table.group).collect();
         let groups: Vec<GroupId> = match form {
-            Form::Fixed(_) => untold::groups(context),
-            Form::Read(read) => of_route(&read.route),
-            Form::Modify(modify) => {
+            PlanForm::Fixed(_) => unparsed::groups(context),
+            PlanForm::Read(read) => of_route(&read.route),
+            PlanForm::Modify(modify) => {
                 let mut groups: Vec<GroupId> = of_route(&modify.route);
                 groups.extend(modify.index_groups());
                 groups
             }
-            Form::Insert(insert) => {
+            PlanForm::Insert(insert) => {
                 let mut groups: Vec<GroupId> = of_route(&insert.others);
                 let indexes = insert.indexes.iter().map(|index| index.own.as_ref());
                 let written = [insert.table.as_ref()].into_iter().chain(indexes);
                 groups.extend(written.filter_map(|table| Some(table.sharding()?.group)));
                 groups
             }
-            Form::Rehearse(_) | Form::Load(_) => untold::groups(context),
-            Form::Whole(..) => Vec::new(),
+            PlanForm::StagedWrite(_) | PlanForm::Load(_) => unparsed::groups(context),
+            PlanForm::Constant(..) => Vec::new(),
         };
         let met = met().filter(|one| groups.contains(&one.group)).cloned();
         let (moves, arrived) = met.partition(|one| one.state.holds());
@@ -135,7 +139,7 @@ impl Holds {
     /// The moves that this execution must wait for.
     pub(crate) fn waits(
         &self,
-        form: &Form,
+        form: &PlanForm,
         input: &BindInput<'_>,
         values: &Values<'_>,
         plan: &Plan,
@@ -151,7 +155,7 @@ impl Holds {
     /// The moves that have cut over units that this execution reads.
     pub(crate) fn arrived(
         &self,
-        form: &Form,
+        form: &PlanForm,
         input: &BindInput<'_>,
         values: &Values<'_>,
         plan: &Plan,
@@ -164,31 +168,31 @@ impl Holds {
     fn touched(
         &self,
         moves: &[Arc<UnitMove>],
-        form: &Form,
+        form: &PlanForm,
         input: &BindInput<'_>,
         values: &Values<'_>,
         plan: &Plan,
     ) -> Waits {
         // The write set of a staged write is known only after it runs.
-        let anything = matches!(plan, Plan::Rehearse(_));
+        let anything = matches!(plan, Plan::StagedWrite(_));
         let touches = |one: &UnitMove| match form {
             _ if anything => true,
-            Form::Fixed(fixed) => match fixed.target {
+            PlanForm::Fixed(fixed) => match fixed.target {
                 Target::Shard(shard) => shard == one.owner(),
                 Target::Any => false,
             },
-            Form::Read(read) => route_touches(&read.route, one, values, input.catalog),
+            PlanForm::Read(read) => route_touches(&read.route, one, values, input.catalog),
             // The index rows that change are known only after the statement runs.
-            Form::Modify(modify) => {
+            PlanForm::Modify(modify) => {
                 modify.index_groups().any(|group| group == one.group)
                     || route_touches(&modify.route, one, values, input.catalog)
             }
-            Form::Insert(insert) => {
+            PlanForm::Insert(insert) => {
                 route_touches(&insert.others, one, values, input.catalog)
                     || insert_touches(insert, one, input, values, plan)
             }
-            Form::Rehearse(_) | Form::Load(_) => true,
-            Form::Whole(..) => false,
+            PlanForm::StagedWrite(_) | PlanForm::Load(_) => true,
+            PlanForm::Constant(..) => false,
         };
         moves.iter().filter(|one| touches(one)).map(|one| one.id).collect()
     }
@@ -210,9 +214,9 @@ fn table_touches(
         return keys.iter().any(|key| one.units.contains(key, &table.pins.key_types));
     }
     match table.reach(values, catalog) {
-        Reach::Nowhere => false,
-        Reach::One(shard) => shard == one.owner(),
-        Reach::Many(shards) => shards.contains(&one.owner()),
+        ShardSet::Nowhere => false,
+        ShardSet::One(shard) => shard == one.owner(),
+        ShardSet::Many(shards) => shards.contains(&one.owner()),
     }
 }
 
@@ -253,7 +257,7 @@ pub(crate) fn plan_shards(plan: &Plan) -> SmallVec<[ShardId; 4]> {
         Plan::Scatter(scatter) => scatter.parts.iter().map(|part| part.shard).collect(),
         Plan::Write(write) => write.shards().into_iter().collect(),
         Plan::Compute(compute) => compute.shards().into(),
-        Plan::Rehearse(rehearsal) => rehearsal.shards().into(),
+        Plan::StagedWrite(rehearsal) => rehearsal.shards().into(),
         Plan::Single(Single { target: Target::Any, .. })
         | Plan::Ddl(_)
         | Plan::Session(_)

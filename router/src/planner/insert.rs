@@ -2,58 +2,55 @@
 //! sequence. Works on tokens alone, so a bulk INSERT needs no parse tree.
 
 pub(crate) mod bind;
+pub(crate) mod conflicts;
+pub(crate) mod global_index;
 pub(crate) mod ids;
-pub(crate) mod indexed;
-pub(crate) mod met;
-mod pushed;
-pub(crate) mod read;
+mod pushdown;
+pub(crate) mod syntax;
 
+use super::{
+    ownership_filter::OwnershipFilter,
+    staged_write::{StagedWriteForm, WriteKind, WriteTarget},
+    unparsed,
+};
 use crate::{
+    access_set::{
+        AccessSetForm,
+        insert::{PrimaryKeyPositions, reassigns},
+    },
     bind::{column_index, find_table, is_system_schema},
     conjunct::ValueRef,
-    parse::{NotUnderstood, Pieces},
-    plan::{InsertId, Refusal, Target, Traits},
-    planner::{
-        Context, functions,
-        insert::{
-            indexed::IndexedBy,
-            met::Met,
-            read::{Head, Source},
-        },
-        modify,
-        rehearse::{Changed, How, RehearsalForm},
-        strangers::Strangers,
-        untold,
-    },
+    parse::{AnalysisError, Pieces},
+    plan::{InsertId, Refusal, StatementTraits, Target},
+    planner::{Context, functions, modify},
     route::{Route, Values},
-    template::{Fixed, Form},
-    touch::{
-        Touching,
-        insert::{PrimaryPlaces, reassigns},
-    },
+    template::{FixedTargetForm, PlanForm},
 };
+use conflicts::ConflictKeys;
+use global_index::InsertIndex;
 use shardline_model::{
     catalog::{Column, Table, TableKind},
     key::{KeyType, Literal},
 };
 use std::{ops::Range, sync::Arc};
+use syntax::{InsertHead, ValueSource};
 
 /// Template of an INSERT for which Shardline routes the rows or generates the ids.
 #[derive(Debug)]
 pub(crate) struct InsertForm {
     pub(crate) table: Arc<Table>,
-    pub(crate) traits: Traits,
+    pub(crate) traits: StatementTraits,
     pub(crate) layout: Layout,
     pub(crate) rows: Vec<Row>,
     /// The source of each shard key column's value; empty unless the table is sharded.
-    pub(crate) key: Vec<ColumnPlace>,
+    pub(crate) key: Vec<ColumnSource>,
     /// The types of the shard key columns.
     pub(crate) key_types: Vec<KeyType>,
     /// The AUTO_INCREMENT column, where the table has one.
-    pub(crate) auto: Option<ColumnPlace>,
+    pub(crate) auto: Option<ColumnSource>,
     /// The source of the primary key values of a broadcast or single table, when those keys are the
     /// statement's entire write set.
-    pub(crate) primary: Option<PrimaryPlaces>,
+    pub(crate) primary: Option<PrimaryKeyPositions>,
     /// Whether a unique key lacks the shard key and relies on generated ids for uniqueness.
     pub(crate) id_is_uncovered: bool,
     /// ON DUPLICATE KEY UPDATE may assign the AUTO_INCREMENT column.
@@ -65,11 +62,11 @@ pub(crate) struct InsertForm {
     /// Explicit ids are refused.
     pub(crate) ids_only_generated: bool,
     /// The global indexes to maintain.
-    pub(crate) indexes: Vec<IndexedBy>,
+    pub(crate) indexes: Vec<InsertIndex>,
     /// The route of the tables that subqueries read.
     pub(crate) others: Route,
     pub(crate) returning: bool,
-    pub(crate) touching: Touching,
+    pub(crate) access: AccessSetForm,
     /// The session's database, for replanning the statement as a staged write.
     pub(crate) database: Option<Box<str>>,
 }
@@ -94,31 +91,31 @@ pub(crate) struct Row {
     /// The row's tokens, including parentheses; in the SET form, the assignments.
     pub(crate) pieces: Range<usize>,
     /// The value of each listed column.
-    pub(crate) values: Vec<(Range<usize>, Source)>,
+    pub(crate) values: Vec<(Range<usize>, ValueSource)>,
 }
 
 /// A table column and the position of its value in each row.
 #[derive(Clone, Debug)]
-pub(crate) struct ColumnPlace {
+pub(crate) struct ColumnSource {
     pub(crate) column: usize,
     /// Index among the row's values; `None` if the statement omits the column.
     pub(crate) position: Option<usize>,
     /// The column's default, when it is a literal.
-    pub(crate) default: Option<Default>,
+    pub(crate) default: Option<ColumnDefault>,
 }
 
 /// A column's default.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Default {
+pub(crate) struct ColumnDefault {
     /// The default as SQL text.
     pub(crate) text: String,
 }
 
 /// Plans INSERT or REPLACE.
-pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
-    let Some(head) = read::head(context.pieces) else {
-        let error = NotUnderstood { reason: "this form of INSERT cannot be parsed".into() };
-        return untold::plan(context, &error);
+pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
+    let Some(head) = syntax::head(context.pieces) else {
+        let error = AnalysisError { reason: "this form of INSERT cannot be parsed".into() };
+        return unparsed::plan(context, &error);
     };
     let database = match (&head.database, context.view.database) {
         (Some(database), _) => database.clone(),
@@ -128,12 +125,12 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let pieces = context.pieces;
     let returning = (0..pieces.len()).any(|index| pieces.is_word(index, "RETURNING"));
     let assigns_variables = functions::assigns_variables(pieces);
-    let traits = Traits {
+    let traits = StatementTraits {
         writes: true,
         opens_no_snapshot: !head.query && functions::locks_all_it_reads(pieces, head.body),
         returns_rows: returning,
         assigns_variables,
-        ..Traits::default()
+        ..StatementTraits::default()
     };
     let Some(table) = find_table(context.catalog, &database, &head.table) else {
         if is_system_schema(&database) {
@@ -150,11 +147,11 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     context.refuse_index(Some(&table))?;
     let others = others(context, &head)?;
     let only_generated = !context.view.allow_explicit_ids && id_is_uncovered(&table);
-    if context.is_indexed(Some(&table)) && (head.query || meets(pieces)) {
+    if context.is_indexed(Some(&table)) && (head.query || handles_duplicates(pieces)) {
         let reason = "the table's global indexes must be updated";
         let refusal = Refusal::not_supported(reason, "simplify the syntax");
         let form = rehearsed(context, &table, traits, only_generated, &refusal)?;
-        return Ok(Form::Rehearse(Box::new(form)));
+        return Ok(PlanForm::StagedWrite(Box::new(form)));
     }
     if let TableKind::Single { shard } = &table.kind {
         let alone =
@@ -162,29 +159,29 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         if alone {
             let (insert_id, named_id) =
                 of_single(pieces, &head, &table).unwrap_or((InsertId::FromServer, None));
-            return Ok(Form::Fixed(Fixed {
+            return Ok(PlanForm::Fixed(FixedTargetForm {
                 target: Target::Shard(*shard),
                 traits,
                 insert_id,
                 named_id,
-                touching: Touching::in_text(&table),
+                access: AccessSetForm::in_text(&table),
             }));
         }
     }
     if head.query {
         return plan_query(context, &head, &table, others, traits, only_generated);
     }
-    match placed(context, &head, table.clone(), others, traits) {
-        Err(refusal) if refusal.is_of_shards() => {
+    match plan_values(context, &head, table.clone(), others, traits) {
+        Err(refusal) if refusal.is_sharding_limit() => {
             let form = rehearsed(context, &table, traits, only_generated, &refusal)?;
-            Ok(Form::Rehearse(Box::new(form)))
+            Ok(PlanForm::StagedWrite(Box::new(form)))
         }
-        placed => placed.map(|mut form| {
+        plan_values => plan_values.map(|mut form| {
             form.traits.inserts_one_row = form.rows.len() == 1
                 && !returning
-                && !meets(pieces)
+                && !handles_duplicates(pieces)
                 && !functions::sets_insert_id(pieces);
-            Form::Insert(form)
+            PlanForm::Insert(form)
         }),
     }
 }
@@ -192,14 +189,14 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
 /// For a single table: how to interpret the server's insert id, and the last row's id value.
 fn of_single(
     pieces: &Pieces<'_>,
-    head: &Head,
+    head: &InsertHead,
     table: &Table,
 ) -> Option<(InsertId, Option<ValueRef>)> {
     let id = table.auto_increment.filter(|_| !head.query && !functions::sets_insert_id(pieces))?;
     let columns = listed_columns(head, table).ok()?;
-    let (_, rows) = read::body(pieces, head, columns.len())?;
+    let (_, rows) = syntax::body(pieces, head, columns.len())?;
     let position = place_of(table, &columns, &rows, id).position;
-    let named = position.and_then(|position| known(&rows.last()?.values.get(position)?.1));
+    let named = position.and_then(|position| bindable_value(&rows.last()?.values.get(position)?.1));
     let may_update = rows.len() == 1 && !pieces.is_word(0, "REPLACE");
     Some((InsertId::IfGenerated { named: 0, may_update }, named))
 }
@@ -208,35 +205,35 @@ fn of_single(
 pub(crate) fn rehearsed(
     context: &Context<'_>,
     table: &Arc<Table>,
-    traits: Traits,
+    traits: StatementTraits,
     only_generated: bool,
     refusal: &Refusal,
-) -> Result<RehearsalForm, Refusal> {
+) -> Result<StagedWriteForm, Refusal> {
     let pieces = context.pieces;
     let (statement, facts) = context.facts().map_err(|_| refusal.clone())?;
     context.check_tables(&statement, &facts)?;
-    let how = match meets(pieces) {
-        true => How::Meets { only_generated, replaces: pieces.is_word(0, "REPLACE") },
-        false => How::Adds { only_generated },
+    let how = match handles_duplicates(pieces) {
+        true => WriteKind::Upsert { only_generated, replaces: pieces.is_word(0, "REPLACE") },
+        false => WriteKind::Insert { only_generated },
     };
-    let changed = vec![Changed { table: table.clone(), how }];
+    let changed = vec![WriteTarget { table: table.clone(), how }];
     let reason = refusal.reason.clone();
-    let mut form = RehearsalForm::of(context, &statement, &facts, changed, traits, reason)?;
-    if meets(pieces) {
-        form.met = Met::of(pieces, context.catalog, table);
+    let mut form = StagedWriteForm::of(context, &statement, &facts, changed, traits, reason)?;
+    if handles_duplicates(pieces) {
+        form.met = ConflictKeys::of(pieces, context.catalog, table);
     }
     Ok(form)
 }
 
 /// Whether the statement handles duplicate keys: REPLACE, IGNORE or ON DUPLICATE KEY UPDATE.
-fn meets(pieces: &Pieces<'_>) -> bool {
+fn handles_duplicates(pieces: &Pieces<'_>) -> bool {
     pieces.is_word(0, "REPLACE")
         || (1..4).any(|index| pieces.is_word(index, "IGNORE"))
         || (0..pieces.len()).any(|index| pieces.are_words(index, &["ON", "DUPLICATE", "KEY"]))
 }
 
 /// Routes the tables read by subqueries and by INSERT ... SELECT.
-fn others(context: &Context<'_>, head: &Head) -> Result<Route, Refusal> {
+fn others(context: &Context<'_>, head: &InsertHead) -> Result<Route, Refusal> {
     let pieces = context.pieces;
     let reads = (0..pieces.len()).any(|i| pieces.is_any_word(i, &["SELECT", "TABLE", "WITH"]));
     if !reads && !head.query {
@@ -257,12 +254,12 @@ fn others(context: &Context<'_>, head: &Head) -> Result<Route, Refusal> {
 /// Plans INSERT ... SELECT: on one shard, pushed down to each shard, or as a staged write.
 fn plan_query(
     context: &Context<'_>,
-    head: &Head,
+    head: &InsertHead,
     table: &Arc<Table>,
     others: Route,
-    traits: Traits,
+    traits: StatementTraits,
     only_generated: bool,
-) -> Result<Form, Refusal> {
+) -> Result<PlanForm, Refusal> {
     let refusal = Refusal::not_supported(
         format!("INSERT ... SELECT into '{}' reads or writes several shards", table.name),
         "SELECT the rows, then INSERT them with VALUES",
@@ -285,19 +282,19 @@ fn plan_query(
             let shard = context.catalog.shards.keys().next();
             let shard = shard.filter(|_| one_shard && table.auto_increment.is_none());
             return Ok(match shard {
-                None => Form::Rehearse(Box::new(rehearsed()?)),
-                Some(shard) => Form::Fixed(Fixed {
+                None => PlanForm::StagedWrite(Box::new(rehearsed()?)),
+                Some(shard) => PlanForm::Fixed(FixedTargetForm {
                     target: Target::Shard(*shard),
                     traits,
                     insert_id: InsertId::FromServer,
                     named_id: None,
-                    touching: Touching::of_tables([table.as_ref()]),
+                    access: AccessSetForm::of_tables([table.as_ref()]),
                 }),
             });
         }
     };
     let otherwise = several.is_err().then(|| Box::new(rehearsed()));
-    Ok(Form::Modify(modify::ModifyForm {
+    Ok(PlanForm::Modify(modify::ModifyForm {
         route,
         traits,
         insert_id,
@@ -305,36 +302,36 @@ fn plan_query(
         several,
         key_assignments: Vec::new(),
         table: table.name.clone(),
-        touching: Touching::of_tables([table.as_ref()]),
-        strangers: Strangers::default(),
+        access: AccessSetForm::of_tables([table.as_ref()]),
+        unowned_filter: OwnershipFilter::default(),
         otherwise,
         following: None,
     }))
 }
 
-fn is_pushed(context: &Context<'_>, head: &Head, table: &Table) -> bool {
+fn is_pushed(context: &Context<'_>, head: &InsertHead, table: &Table) -> bool {
     let (pieces, catalog) = (context.pieces, context.catalog);
     context.facts().is_ok_and(|(statement, facts)| {
         facts.called.is_none()
-            && pushed::is_pushed(pieces, catalog, head, table, &statement, &facts)
+            && pushdown::is_pushed(pieces, catalog, head, table, &statement, &facts)
     })
 }
 
-fn placed(
+fn plan_values(
     context: &Context<'_>,
-    head: &Head,
+    head: &InsertHead,
     table: Arc<Table>,
     others: Route,
-    traits: Traits,
+    traits: StatementTraits,
 ) -> Result<InsertForm, Refusal> {
     if functions::numbers_rows(context.pieces) {
-        functions::begun_once(context.pieces)?;
+        functions::refuse_stateful_functions(context.pieces)?;
     }
     if context.pieces.are_words(head.body, &["VALUES", "ROW"]) {
         return Err(Refusal::not_supported("VALUES ROW() is used", "remove the ROW keyword"));
     }
     let columns = listed_columns(head, &table)?;
-    let body = read::body(context.pieces, head, columns.len());
+    let body = syntax::body(context.pieces, head, columns.len());
     let Some((layout, rows)) = body else {
         return Err(Refusal::syntax(
             "cannot parse the rows of this INSERT",
@@ -358,7 +355,7 @@ fn placed(
         ));
     }
     let key = table.sharding().map(|s| s.key_columns.iter().copied().map(place).collect());
-    let key: Vec<ColumnPlace> = key.unwrap_or_default();
+    let key: Vec<ColumnSource> = key.unwrap_or_default();
     if table.sharding().is_none() {
         check_copy(context, &table, &columns, empty)?;
     }
@@ -370,10 +367,10 @@ fn placed(
     let primary = match &table.kind {
         TableKind::Sharded(_) => None,
         TableKind::Broadcast | TableKind::Single { .. } => {
-            PrimaryPlaces::of(&table, context.pieces, layout.tail.clone(), place)
+            PrimaryKeyPositions::of(&table, context.pieces, layout.tail.clone(), place)
         }
     };
-    let indexes = IndexedBy::all(context.catalog, &table, place);
+    let indexes = InsertIndex::all(context.catalog, &table, place);
     let indexes = indexes.ok_or_else(|| {
         Refusal::not_supported("cannot resolve a global index of the table", "retry")
     })?;
@@ -392,9 +389,9 @@ fn placed(
         ids_only_generated: !context.view.allow_explicit_ids && id_is_uncovered,
         id_is_uncovered,
         reassigns_id,
-        may_keep_rows: meets(context.pieces) && !context.pieces.is_word(0, "REPLACE"),
+        may_keep_rows: handles_duplicates(context.pieces) && !context.pieces.is_word(0, "REPLACE"),
         sets_id: functions::sets_insert_id(context.pieces),
-        touching: Touching::in_form(
+        access: AccessSetForm::in_form(
             [table.as_ref()].into_iter().chain(indexes.iter().map(|index| index.own.as_ref())),
         ),
         indexes,
@@ -405,29 +402,29 @@ fn placed(
 }
 
 /// Locates `column` in the rows of an INSERT whose column list is `listed`.
-fn place_of(table: &Table, listed: &[usize], rows: &[Row], column: usize) -> ColumnPlace {
+fn place_of(table: &Table, listed: &[usize], rows: &[Row], column: usize) -> ColumnSource {
     let empty = rows.iter().all(|row| row.values.is_empty());
-    ColumnPlace {
+    ColumnSource {
         column,
         position: listed.iter().position(|one| *one == column).filter(|_| !empty),
-        default: table.columns[column].default.clone().map(|text| Default { text }),
+        default: table.columns[column].default.clone().map(|text| ColumnDefault { text }),
     }
 }
 
 /// The value that a row gives a column, or the reason why it is unknown at bind time.
-fn told<'v>(
+fn row_value<'v>(
     table: &Table,
     row: &Row,
-    place: &ColumnPlace,
+    place: &ColumnSource,
     values: &Values<'v>,
 ) -> Result<Literal<'v>, &'static str> {
     let source = place.position.and_then(|position| row.values.get(position));
     match source.map(|(_, source)| source) {
-        Some(source @ (Source::Value(_) | Source::Expression)) => {
-            let literal = known(source).and_then(|value| values.get(value));
+        Some(source @ (ValueSource::Value(_) | ValueSource::Expression)) => {
+            let literal = bindable_value(source).and_then(|value| values.get(value));
             literal.ok_or("a value is an expression")
         }
-        Some(Source::Default) | None => {
+        Some(ValueSource::Default) | None => {
             let default = place.default.as_ref();
             let is_null = default.is_none_or(|one| one.text.eq_ignore_ascii_case("NULL"));
             match is_null && table.columns[place.column].nullable {
@@ -454,7 +451,7 @@ fn check_counts(layout: &Layout, rows: &[Row], columns: usize) -> Result<(), Ref
 }
 
 /// The indexes of the columns that a row's values are assigned to.
-pub(crate) fn listed_columns(head: &Head, table: &Table) -> Result<Vec<usize>, Refusal> {
+pub(crate) fn listed_columns(head: &InsertHead, table: &Table) -> Result<Vec<usize>, Refusal> {
     let Some(names) = head.columns.as_ref().filter(|names| !names.is_empty()) else {
         return Ok((0..table.columns.len()).filter(|i| !table.columns[*i].invisible).collect());
     };
@@ -534,7 +531,7 @@ fn check_duplicate_key(
     };
     let end = tail.clone().find(|i| pieces.is_word(*i, "RETURNING")).unwrap_or(tail.end);
     for assignment in pieces.split_commas(on + 4..end) {
-        let equal = read::equal_sign(pieces, assignment.clone());
+        let equal = syntax::equal_sign(pieces, assignment.clone());
         let name = equal.and_then(|equal| pieces.identifier(equal.checked_sub(1)?));
         let Some(name) = name else { continue };
         let column = column_index(table, &name);
@@ -554,9 +551,9 @@ fn check_duplicate_key(
 }
 
 /// The value of `source`, if it is known at bind time.
-pub(crate) fn known(source: &Source) -> Option<ValueRef> {
+pub(crate) fn bindable_value(source: &ValueSource) -> Option<ValueRef> {
     match source {
-        Source::Value(value) => Some(*value),
-        Source::Default | Source::Expression => None,
+        ValueSource::Value(value) => Some(*value),
+        ValueSource::Default | ValueSource::Expression => None,
     }
 }

@@ -1,11 +1,12 @@
 //! `SELECT COUNT(*) INTO @n FROM ..` and `SET @n = (SELECT COUNT(*) FROM ..)`: the proxy merges the
 //! single group as usual, and one server performs the assignment.
 
+use super::subplan::Subplan;
 use crate::{
     lexer::TokenKind,
     parse::{Pieces, into_variables},
     plan::{Compute, ShardSql},
-    planner::{derived::is_grouped, grouped, part::Part, select::ReadForm, shape},
+    planner::{derived::is_grouped, grouped, select::ReadForm, shape},
     splice::Edit,
     template::{BindInput, Editor},
 };
@@ -36,7 +37,7 @@ pub(crate) fn bind(form: &ReadForm, editor: &Editor<'_>) -> Option<Compute> {
         return None;
     }
     let input = BindInput { sql: &sql, params: None, ids: None, ..*editor.input };
-    let part = Part::of(input, form.database.as_deref(), pieces.mode)?;
+    let part = Subplan::of(input, form.database.as_deref(), pieces.mode)?;
     let editor = Editor { template: &part.template, input: &part.input() };
     let (rest, groups) = grouped::split(part.form()?, &editor, grouped::TABLE.into())?;
     // MariaDB warns about INTO after FROM, so put it there only if the client did.
@@ -58,7 +59,7 @@ fn only_value(pieces: &Pieces<'_>, into: &Range<usize>) -> Option<Range<usize>> 
     let end = into.end + if is_limited { 2 } else { 0 };
     let mut query = 1..into.start;
     while pieces.is(query.start, TokenKind::LeftParen)
-        && pieces.behind_parenthesis(query.start) == query.end
+        && pieces.after_parenthesis(query.start) == query.end
     {
         query = query.start + 1..query.end - 1;
     }

@@ -4,23 +4,23 @@
 mod clauses;
 
 use crate::{
+    access_set::AccessSetForm,
     bind::{column_index, find_table, same_name},
     lexer::SqlMode,
-    load::{Format, Home, Ids, KeyColumn, KeySource, Load, LoadRows},
-    plan::{Affected, InsertId, Plan, Refusal, ShardStatement, Traits, Write},
+    load::{Format, KeyColumn, KeySource, Load, LoadIdColumn, LoadRouting, LoadRows},
+    plan::{AffectedRows, InsertId, Plan, Refusal, ShardStatement, StatementTraits, Write},
     planner::{
         Context, functions,
         insert::{
-            self, ColumnPlace, Default as ColumnDefault,
+            self, ColumnDefault, ColumnSource,
             bind::{default_part, group_of},
         },
         kind_name, modify,
     },
     splice::Edit,
-    template::{BindError, Editor, Form},
-    touch::Touching,
+    template::{BindError, Editor, PlanForm},
 };
-use clauses::{Clauses, Item};
+use clauses::{Clauses, FieldTarget};
 use shardline_model::{
     catalog::{Table, TableKind},
     id::ShardId,
@@ -38,11 +38,11 @@ const NAMED_TWICE: u16 = 1110;
 /// Template of a LOAD DATA statement.
 #[derive(Debug)]
 pub(crate) struct LoadForm {
-    pub(crate) traits: Traits,
-    pub(crate) touching: Touching,
+    pub(crate) traits: StatementTraits,
+    pub(crate) access: AccessSetForm,
     load: Arc<Load>,
     shards: Vec<ShardId>,
-    affected: Affected,
+    affected: AffectedRows,
     insert_id: InsertId,
     /// Edits that turn the client's SQL into the statement sent to the shards.
     edits: Vec<Edit>,
@@ -67,7 +67,7 @@ impl LoadForm {
 }
 
 /// Plans LOAD DATA.
-pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
+pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     let clauses = clauses::read(context.pieces)?;
     let database = match (&clauses.database, context.view.database) {
         (Some(database), _) => database.as_str(),
@@ -88,8 +88,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
             "use INSERT instead",
         ));
     }
-    functions::assigned_once(functions::assigns_variables(context.pieces))?;
-    Ok(Form::Load(Box::new(form(context, clauses, &table)?)))
+    functions::refuse_variable_assignment(functions::assigns_variables(context.pieces))?;
+    Ok(PlanForm::Load(Box::new(form(context, clauses, &table)?)))
 }
 
 fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<LoadForm, Refusal> {
@@ -101,16 +101,16 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
     let by_server = matches!(table.kind, TableKind::Single { .. });
     let ids = table.auto_increment.filter(|_| !by_server).map(|column| fields.ids(context, column));
     let ids = ids.transpose()?;
-    if let Some(Ids { field: None, column, .. }) = &ids {
+    if let Some(LoadIdColumn { field: None, column, .. }) = &ids {
         edits.push(fields.list_with(column, &clauses));
     }
     let mut home = None;
     let (shards, affected) = match &table.kind {
-        TableKind::Single { shard } => (vec![*shard], Affected::Sum),
+        TableKind::Single { shard } => (vec![*shard], AffectedRows::Sum),
         TableKind::Broadcast => {
             let given: Vec<usize> = fields.given().collect();
             insert::check_copy(context, table, &given, false)?;
-            (modify::all_shards(context.catalog), Affected::Copies)
+            (modify::all_shards(context.catalog), AffectedRows::Copies)
         }
         TableKind::Sharded(sharding) => {
             let group = group_of(sharding, context.catalog)?;
@@ -123,25 +123,25 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
                 )
             })?;
             let shards = group.placement.shards().into_iter().collect();
-            home = Some(Home {
+            home = Some(LoadRouting {
                 table: table.clone(),
                 group: group.clone(),
                 key: key.collect::<Result<_, _>>()?,
                 types: types.into_iter().collect(),
                 charset: clauses.charset.as_deref().map(str::to_ascii_lowercase),
             });
-            (shards, Affected::Sum)
+            (shards, AffectedRows::Sum)
         }
     };
     let reason =
         format!("loads the client's file into {} table {}", kind_name(&table.kind), table.name);
-    let assigns_variables = fields.items.contains(&Item::Variable);
+    let assigns_variables = fields.items.contains(&FieldTarget::Variable);
     let rows = context.is_indexed(Some(table)).then(|| fields.rows(&clauses)).transpose()?;
     let format = Format { fields: fields.items.len(), ..clauses.format };
     let skipped = clauses.skipped.map_or(0, |(_, lines)| lines);
     Ok(LoadForm {
-        traits: Traits { writes: true, assigns_variables, ..Traits::default() },
-        touching: Touching::of_tables([table.as_ref()]),
+        traits: StatementTraits { writes: true, assigns_variables, ..StatementTraits::default() },
+        access: AccessSetForm::of_tables([table.as_ref()]),
         load: Arc::new(Load {
             file: clauses.file,
             format,
@@ -162,7 +162,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
 /// The mapping from a line's fields to columns.
 struct Fields<'a> {
     table: &'a Table,
-    items: Vec<Item>,
+    items: Vec<FieldTarget>,
     assigned: &'a [String],
 }
 
@@ -172,12 +172,12 @@ impl<'a> Fields<'a> {
             Some((_, items)) => items.clone(),
             None => {
                 let shown = table.columns.iter().filter(|column| !column.invisible);
-                shown.map(|column| Item::Column(column.name.clone())).collect()
+                shown.map(|column| FieldTarget::Column(column.name.clone())).collect()
             }
         };
         let listed = items.iter().filter_map(|item| match item {
-            Item::Column(name) => Some(name),
-            Item::Variable => None,
+            FieldTarget::Column(name) => Some(name),
+            FieldTarget::Variable => None,
         });
         let mut named = listed.chain(&clauses.assigned);
         if let Some(name) = named.find(|name| column_index(table, name).is_none()) {
@@ -187,11 +187,12 @@ impl<'a> Fields<'a> {
                 format!("SHOW COLUMNS FROM `{}` lists the columns", table.name),
             ));
         }
-        let is =
-            |item: &Item, name: &str| matches!(item, Item::Column(one) if same_name(one, name));
+        let is = |item: &FieldTarget, name: &str| matches!(item, FieldTarget::Column(one) if same_name(one, name));
         let twice = items.iter().enumerate().find_map(|(at, item)| match item {
-            Item::Column(name) => items[..at].iter().any(|item| is(item, name)).then_some(name),
-            Item::Variable => None,
+            FieldTarget::Column(name) => {
+                items[..at].iter().any(|item| is(item, name)).then_some(name)
+            }
+            FieldTarget::Variable => None,
         });
         if let Some(name) = twice {
             return Err(Refusal::new(
@@ -206,8 +207,8 @@ impl<'a> Fields<'a> {
     /// The index of the field assigned to `column`.
     fn field(&self, column: usize) -> Option<usize> {
         self.items.iter().position(|item| match item {
-            Item::Column(name) => column_index(self.table, name) == Some(column),
-            Item::Variable => false,
+            FieldTarget::Column(name) => column_index(self.table, name) == Some(column),
+            FieldTarget::Variable => false,
         })
     }
 
@@ -217,9 +218,9 @@ impl<'a> Fields<'a> {
 
     /// Describes how to convert lines to INSERTs, so that global indexes are maintained.
     fn rows(&self, clauses: &Clauses) -> Result<LoadRows, Refusal> {
-        let column = |item: &Item| match item {
-            Item::Column(name) => Some(quote_identifier(name)),
-            Item::Variable => None,
+        let column = |item: &FieldTarget| match item {
+            FieldTarget::Column(name) => Some(quote_identifier(name)),
+            FieldTarget::Variable => None,
         };
         let names: Option<Vec<String>> = self.items.iter().map(column).collect();
         let Some(names) = names.filter(|_| self.assigned.is_empty()) else {
@@ -267,14 +268,14 @@ impl<'a> Fields<'a> {
     }
 
     /// Describes how the cluster's sequence fills the AUTO_INCREMENT column.
-    fn ids(&self, context: &Context<'_>, column: usize) -> Result<Ids, Refusal> {
+    fn ids(&self, context: &Context<'_>, column: usize) -> Result<LoadIdColumn, Refusal> {
         self.refuse_assigned(column, "AUTO_INCREMENT column")?;
         let field = self.field(column);
         let definition = &self.table.columns[column];
         if field.is_none() && self.items.is_empty() {
             return Err(Refusal::not_supported("no column is loaded", "add a column list"));
         }
-        Ok(Ids {
+        Ok(LoadIdColumn {
             table: self.table.id,
             column: definition.name.clone(),
             field,
@@ -292,7 +293,7 @@ impl<'a> Fields<'a> {
             Some(field) => KeySource::Field(field),
             None => {
                 let default = definition.default.clone().map(|text| ColumnDefault { text });
-                let place = ColumnPlace { column, position: None, default };
+                let place = ColumnSource { column, position: None, default };
                 let key_type = shardline_model::key::KeyType::of_column(definition);
                 let key_type = key_type.map_err(|error| {
                     Refusal::not_supported(error.to_string(), "add the column to the column list")
@@ -312,8 +313,8 @@ impl<'a> Fields<'a> {
             }
             None => {
                 let names = self.items.iter().filter_map(|item| match item {
-                    Item::Column(name) => Some(quote_identifier(name)),
-                    Item::Variable => None,
+                    FieldTarget::Column(name) => Some(quote_identifier(name)),
+                    FieldTarget::Variable => None,
                 });
                 let names: Vec<String> =
                     std::iter::once(quote_identifier(column)).chain(names).collect();

@@ -2,11 +2,11 @@
 //! index rows determine which shards hold the table's rows.
 
 use crate::{
-    bind::{Facts, same_name},
+    bind::{BoundStatement, same_name},
     conjunct::{KeySlot, of_columns},
     parse::Pieces,
-    plan::{Lookup, ShardStatement},
-    route::{Pins, Values},
+    plan::{IndexLookup, ShardStatement},
+    route::{KeyPredicates, Values},
 };
 use shardline_model::{
     catalog::{Catalog, Table},
@@ -26,14 +26,14 @@ pub(crate) struct LookupForm {
     table: Arc<Table>,
     own: Arc<Table>,
     index: Arc<GlobalIndex>,
-    pins: Pins,
+    pins: KeyPredicates,
 }
 
 impl LookupForm {
     /// Picks the first usable index whose columns `condition` all constrains; `None` if none.
     pub(crate) fn of(
         catalog: &Catalog,
-        facts: &Facts,
+        facts: &BoundStatement,
         pieces: &Pieces<'_>,
         condition: Option<&Expr>,
     ) -> Option<Box<Self>> {
@@ -54,14 +54,14 @@ impl LookupForm {
                 (!held.is_empty()).then_some(held)
             };
             let keys = index.columns.iter().map(of).collect::<Option<_>>()?;
-            let pins = Pins { key_types: own.key_types().ok()?.into(), keys };
+            let pins = KeyPredicates { key_types: own.key_types().ok()?.into(), keys };
             let form = Self { table: table.clone(), own, index: index.clone(), pins };
             Some(Box::new(form))
         })
     }
 
     /// Builds the lookup for one execution; `None` if these values cannot be routed.
-    pub(crate) fn bind(&self, values: &Values<'_>, catalog: &Catalog) -> Option<Box<Lookup>> {
+    pub(crate) fn bind(&self, values: &Values<'_>, catalog: &Catalog) -> Option<Box<IndexLookup>> {
         let keys = self.pins.listed(values)?;
         if keys.len() > KEYS_MAX {
             return None;
@@ -102,6 +102,6 @@ impl LookupForm {
             ShardStatement { shard, sql: sql.into_bytes() }
         };
         let index = self.index.name.clone();
-        Some(Box::new(Lookup { index, parts: conditions.into_iter().map(part).collect() }))
+        Some(Box::new(IndexLookup { index, parts: conditions.into_iter().map(part).collect() }))
     }
 }

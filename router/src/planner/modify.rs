@@ -1,21 +1,24 @@
 //! Plans UPDATE and DELETE: on the shard that the key selects, on all shards that may have matching
 //! rows, or on every copy of a broadcast table.
 
-use crate::{
-    bind::{BoundColumn, Facts, column_index, column_parts, same_name},
-    called::Called,
-    conjunct::{KeySlot, Predicate, ValueRef, and_terms, value_ref},
-    parse::{NotUnderstood, Pieces},
-    plan::{InsertId, Refusal, Traits},
-    planner::{
-        Context, functions,
-        rehearse::{Changed, How, Otherwise, RehearsalForm, follow::Following},
-        strangers::{Strangers, WherePlace},
-        untold,
+use super::{
+    ownership_filter::{OwnershipFilter, WherePosition},
+    staged_write::{
+        StagedFallback, StagedWriteForm, WriteKind, WriteTarget,
+        index_maintenance::IndexMaintenanceForm,
     },
+    unparsed,
+};
+use crate::{
+    access_set::{AccessSetForm, Change, RowSelection},
+    bind::{BoundColumn, BoundStatement, column_index, column_parts, same_name},
+    call_dependencies::CallDependencies,
+    conjunct::{KeySlot, Predicate, ValueRef, and_terms, value_ref},
+    parse::{AnalysisError, Pieces},
+    plan::{InsertId, Refusal, StatementTraits},
+    planner::{Context, functions},
     route::{Route, Values},
-    template::Form,
-    touch::{Change, Choice, Touching},
+    template::PlanForm,
 };
 use shardline_model::{
     catalog::{Catalog, TableKind},
@@ -31,7 +34,7 @@ use sqlparser::ast::{
 #[derive(Debug)]
 pub(crate) struct ModifyForm {
     pub(crate) route: Route,
-    pub(crate) traits: Traits,
+    pub(crate) traits: StatementTraits,
     pub(crate) insert_id: InsertId,
     /// Whether it modifies a broadcast table, and so runs on all shards.
     pub(crate) copies: bool,
@@ -40,19 +43,19 @@ pub(crate) struct ModifyForm {
     pub(crate) key_assignments: Vec<KeyAssignment>,
     /// The table's name, for the plan's reason text.
     pub(crate) table: String,
-    pub(crate) touching: Touching,
+    pub(crate) access: AccessSetForm,
     /// The ownership filters, which exclude unowned rows.
-    pub(crate) strangers: Strangers,
+    pub(crate) unowned_filter: OwnershipFilter,
     /// The staged-write fallback; `None` if the statement can always be pushed down.
-    pub(crate) otherwise: Otherwise,
+    pub(crate) otherwise: StagedFallback,
     /// The global indexes to maintain.
-    pub(crate) following: Option<Following>,
+    pub(crate) following: Option<IndexMaintenanceForm>,
 }
 
 impl ModifyForm {
     /// The colocation groups of the global indexes to maintain.
     pub(crate) fn index_groups(&self) -> impl Iterator<Item = GroupId> {
-        let tables = self.following.iter().flat_map(Following::tables);
+        let tables = self.following.iter().flat_map(IndexMaintenanceForm::tables);
         tables.filter_map(|table| Some(table.sharding()?.group))
     }
 }
@@ -92,15 +95,15 @@ impl KeyAssignment {
 }
 
 /// Plans UPDATE or DELETE.
-pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
+pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     let (statement, facts) = match context.facts() {
         Ok(understood) => understood,
-        Err(error) => return untold::plan(context, &error),
+        Err(error) => return unparsed::plan(context, &error),
     };
     context.check_tables(&statement, &facts)?;
     let Some(targets) = targets(&facts, &statement) else {
-        let error = NotUnderstood { reason: "the target table cannot be determined".into() };
-        return untold::plan(context, &error);
+        let error = AnalysisError { reason: "the target table cannot be determined".into() };
+        return unparsed::plan(context, &error);
     };
     for target in &targets {
         context.refuse_index(facts.instances[*target].table.as_deref())?;
@@ -109,38 +112,38 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let pieces = context.pieces;
     let returning = (0..pieces.len()).any(|index| pieces.is_word(index, "RETURNING"));
     let assigns_variables = functions::assigns_variables(pieces);
-    let traits = Traits {
+    let traits = StatementTraits {
         writes: true,
         opens_no_snapshot: facts.instances.len() == 1 && functions::locks_all_it_reads(pieces, 0),
         returns_rows: returning,
         assigns_variables,
-        ..Traits::default()
+        ..StatementTraits::default()
     };
     let rehearsed = |refusal: &Refusal| {
-        let changed = changed(&facts, &statement, &targets, pieces);
+        let changed = write_targets(&facts, &statement, &targets, pieces);
         let reason = refusal.reason.clone();
-        RehearsalForm::of(context, &statement, &facts, changed, traits, reason)
+        StagedWriteForm::of(context, &statement, &facts, changed, traits, reason)
     };
     let mut following = None;
     if targets.iter().any(|target| changes_indexes(context, &facts, &statement, *target)) {
-        let changed = changed(&facts, &statement, &targets, pieces);
+        let changed = write_targets(&facts, &statement, &targets, pieces);
         let plain = facts.called.is_none()
             && !returning
             && !assigns_variables
             && !moves_rows(context, &facts, &statement);
         following = match changed.as_slice() {
-            [one] if plain => Following::of(pieces, context.catalog, &facts, one),
+            [one] if plain => IndexMaintenanceForm::of(pieces, context.catalog, &facts, one),
             _ => None,
         };
         if following.is_none() {
             let reason = "the table's global indexes must be updated";
             let refusal = Refusal::not_supported(reason, "drop the global indexes");
-            return Ok(Form::Rehearse(Box::new(rehearsed(&refusal)?)));
+            return Ok(PlanForm::StagedWrite(Box::new(rehearsed(&refusal)?)));
         }
     }
     let copies = match check_copies(context, &facts, &targets, &route) {
         Ok(copies) => copies,
-        Err(refusal) => return Ok(Form::Rehearse(Box::new(rehearsed(&refusal)?))),
+        Err(refusal) => return Ok(PlanForm::StagedWrite(Box::new(rehearsed(&refusal)?))),
     };
     let key_assignments = match statement.as_ref() {
         Statement::Update(update) => key_assignments(context, &facts, update),
@@ -153,27 +156,29 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     };
     let sets_id = functions::calls(pieces, 0..pieces.len(), &["LAST_INSERT_ID"])
         .is_some_and(|index| !pieces.is(index + 2, crate::lexer::TokenKind::RightParen));
-    let touching = touching(context, &facts, &statement, &targets);
+    let access = write_set(context, &facts, &statement, &targets);
     let table = targets.first().map(|i| facts.instances[*i].name.clone()).unwrap_or_default();
     let several = check_several(&facts, returning, limited)
-        .and_then(|()| functions::assigned_once(assigns_variables))
-        .and_then(|()| Called::on_several(facts.called.as_deref()))
-        .and_then(|()| functions::begun_once(pieces));
-    let (several, strangers) = match several {
-        Ok(()) => match Strangers::of(&facts, context.catalog, WherePlace::of_change(pieces)) {
-            Ok(strangers) => (Ok(()), strangers),
-            Err(refusal) => (Err(refusal), Strangers::default()),
-        },
-        Err(refusal) => (Err(refusal), Strangers::default()),
+        .and_then(|()| functions::refuse_variable_assignment(assigns_variables))
+        .and_then(|()| CallDependencies::check_multi_shard(facts.called.as_deref()))
+        .and_then(|()| functions::refuse_stateful_functions(pieces));
+    let (several, unowned_filter) = match several {
+        Ok(()) => {
+            match OwnershipFilter::of(&facts, context.catalog, WherePosition::of_change(pieces)) {
+                Ok(unowned_filter) => (Ok(()), unowned_filter),
+                Err(refusal) => (Err(refusal), OwnershipFilter::default()),
+            }
+        }
+        Err(refusal) => (Err(refusal), OwnershipFilter::default()),
     };
     let otherwise = match (&several, key_assignments.first()) {
         (Err(refusal), _) => Some(Box::new(rehearsed(refusal))),
         (Ok(()), Some(assignment)) => Some(Box::new(rehearsed(&assignment.refusal()))),
         (Ok(()), None) => None,
     };
-    Ok(Form::Modify(ModifyForm {
+    Ok(PlanForm::Modify(ModifyForm {
         several,
-        strangers,
+        unowned_filter,
         otherwise,
         traits,
         insert_id: if sets_id { InsertId::FromServer } else { InsertId::None },
@@ -181,7 +186,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         copies,
         key_assignments,
         table,
-        touching,
+        access,
         following,
     }))
 }
@@ -189,7 +194,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
 /// Whether the statement may change the global index rows of table reference `instance`.
 fn changes_indexes(
     context: &Context<'_>,
-    facts: &Facts,
+    facts: &BoundStatement,
     statement: &Statement,
     instance: usize,
 ) -> bool {
@@ -211,7 +216,7 @@ fn changes_indexes(
 }
 
 /// Whether an UPDATE may change the keys by which global indexes point to rows.
-fn moves_rows(context: &Context<'_>, facts: &Facts, statement: &Statement) -> bool {
+fn moves_rows(context: &Context<'_>, facts: &BoundStatement, statement: &Statement) -> bool {
     let Statement::Update(update) = statement else { return false };
     update.assignments.iter().any(|one| {
         let Some(bound) = assigned(facts, &one.target) else { return true };
@@ -223,35 +228,35 @@ fn moves_rows(context: &Context<'_>, facts: &Facts, statement: &Statement) -> bo
 }
 
 /// The target tables, and the kind of change made to each.
-fn changed(
-    facts: &Facts,
+fn write_targets(
+    facts: &BoundStatement,
     statement: &Statement,
     targets: &[usize],
     pieces: &Pieces<'_>,
-) -> Vec<Changed> {
+) -> Vec<WriteTarget> {
     let ignores = (1..4).any(|index| pieces.is_word(index, "IGNORE"));
     let how = match statement {
-        Statement::Delete(_) => How::Deletes,
-        _ if ignores => How::UpdatesWhereFree,
-        _ => How::Updates,
+        Statement::Delete(_) => WriteKind::Delete,
+        _ if ignores => WriteKind::UpdateIgnore,
+        _ => WriteKind::Update,
     };
-    let mut changed: Vec<Changed> = Vec::new();
+    let mut changed: Vec<WriteTarget> = Vec::new();
     for target in targets {
         let Some(table) = &facts.instances[*target].table else { continue };
         if !changed.iter().any(|known| known.table.id == table.id) {
-            changed.push(Changed { table: table.clone(), how });
+            changed.push(WriteTarget { table: table.clone(), how });
         }
     }
     changed
 }
 
 /// The statement's write set, as far as it is known at plan time.
-fn touching(
+fn write_set(
     context: &Context<'_>,
-    facts: &Facts,
+    facts: &BoundStatement,
     statement: &Statement,
     targets: &[usize],
-) -> Touching {
+) -> AccessSetForm {
     let (selection, change) = match statement {
         Statement::Update(update) => {
             let columns = update.assignments.iter().map(|a| assigned(facts, &a.target));
@@ -262,16 +267,22 @@ fn touching(
     };
     let condition = selection.filter(|_| own(facts).len() == 1);
     let pieces = context.pieces;
-    Touching::of_choice(&Choice { facts, pieces, instances: targets.to_vec(), condition, change })
+    AccessSetForm::of_choice(&RowSelection {
+        facts,
+        pieces,
+        instances: targets.to_vec(),
+        condition,
+        change,
+    })
 }
 
 /// The table references of the outermost statement.
-fn own(facts: &Facts) -> std::ops::Range<usize> {
+fn own(facts: &BoundStatement) -> std::ops::Range<usize> {
     facts.scopes.first().map(|scope| scope.instances.clone()).unwrap_or_default()
 }
 
 /// The table references that an UPDATE or DELETE modifies; `None` if ambiguous.
-pub(crate) fn targets(facts: &Facts, statement: &Statement) -> Option<Vec<usize>> {
+pub(crate) fn targets(facts: &BoundStatement, statement: &Statement) -> Option<Vec<usize>> {
     match statement {
         Statement::Update(update) => update_targets(facts, update),
         Statement::Delete(delete) => delete_targets(facts, delete),
@@ -279,7 +290,7 @@ pub(crate) fn targets(facts: &Facts, statement: &Statement) -> Option<Vec<usize>
     }
 }
 
-fn update_targets(facts: &Facts, update: &Update) -> Option<Vec<usize>> {
+fn update_targets(facts: &BoundStatement, update: &Update) -> Option<Vec<usize>> {
     let own = own(facts);
     if own.len() == 1 {
         return Some(vec![own.start]);
@@ -290,14 +301,14 @@ fn update_targets(facts: &Facts, update: &Update) -> Option<Vec<usize>> {
     Some(targets)
 }
 
-fn assigned(facts: &Facts, target: &AssignmentTarget) -> Option<BoundColumn> {
+fn assigned(facts: &BoundStatement, target: &AssignmentTarget) -> Option<BoundColumn> {
     let AssignmentTarget::ColumnName(name) = target else { return None };
     let parts: Option<Vec<&str>> =
         name.0.iter().map(|part| Some(part.as_ident()?.value.as_str())).collect();
     facts.column(0, &parts?)
 }
 
-fn delete_targets(facts: &Facts, delete: &Delete) -> Option<Vec<usize>> {
+fn delete_targets(facts: &BoundStatement, delete: &Delete) -> Option<Vec<usize>> {
     let own = own(facts);
     let named = |name: &ObjectName| {
         let last = &name.0.last()?.as_ident()?.value;
@@ -321,7 +332,7 @@ fn delete_targets(facts: &Facts, delete: &Delete) -> Option<Vec<usize>> {
 /// Whether the statement modifies broadcast tables. Refuses it if the copies could diverge.
 fn check_copies(
     context: &Context<'_>,
-    facts: &Facts,
+    facts: &BoundStatement,
     targets: &[usize],
     route: &Route,
 ) -> Result<bool, Refusal> {
@@ -364,7 +375,7 @@ fn check_copies(
             "specify the values and rows explicitly",
         ));
     }
-    functions::assigned_once(functions::assigns_variables(context.pieces))?;
+    functions::refuse_variable_assignment(functions::assigns_variables(context.pieces))?;
     let limited = (0..context.pieces.len()).any(|index| context.pieces.is_word(index, "LIMIT"));
     if limited {
         return Err(Refusal::not_supported(
@@ -378,7 +389,7 @@ fn check_copies(
 /// Refuses functions whose value could differ between the copies of a broadcast table.
 pub(crate) fn refuse_volatile(context: &Context<'_>) -> Result<(), Refusal> {
     if context.catalog.shards.len() > 1 {
-        functions::begun_once(context.pieces)?;
+        functions::refuse_stateful_functions(context.pieces)?;
     }
     let stored = || context.called()?.uses.is_volatile.then(|| "a stored function".to_owned());
     match functions::volatile(context.pieces).or_else(stored) {
@@ -390,7 +401,7 @@ pub(crate) fn refuse_volatile(context: &Context<'_>) -> Result<(), Refusal> {
     }
 }
 
-fn check_several(facts: &Facts, returning: bool, limited: bool) -> Result<(), Refusal> {
+fn check_several(facts: &BoundStatement, returning: bool, limited: bool) -> Result<(), Refusal> {
     let refuse = |reason: &str, hint: &str| Err(Refusal::not_supported(reason, hint));
     if facts.selects > 0 || own(facts).len() != 1 {
         return refuse(
@@ -413,7 +424,11 @@ fn check_several(facts: &Facts, returning: bool, limited: bool) -> Result<(), Re
     Ok(())
 }
 
-fn key_assignments(context: &Context<'_>, facts: &Facts, update: &Update) -> Vec<KeyAssignment> {
+fn key_assignments(
+    context: &Context<'_>,
+    facts: &BoundStatement,
+    update: &Update,
+) -> Vec<KeyAssignment> {
     let mut found = Vec::new();
     for assignment in &update.assignments {
         let Some(bound) = assigned(facts, &assignment.target) else {
@@ -452,7 +467,7 @@ fn key_assignments(context: &Context<'_>, facts: &Facts, update: &Update) -> Vec
 /// The predicates of the `column = value` conjuncts in WHERE.
 fn equal_values(
     pieces: &Pieces<'_>,
-    facts: &Facts,
+    facts: &BoundStatement,
     update: &Update,
     column: BoundColumn,
 ) -> Vec<Predicate> {

@@ -3,20 +3,20 @@
 //! detects deadlocks. A session that has requested a lock keeps its connection to that server.
 
 use crate::{
+    access_set::AccessSetForm,
     lexer::TokenKind,
     parse::Pieces,
-    places,
-    plan::{InsertId, Refusal, Target, Traits},
+    plan::{InsertId, Refusal, StatementTraits, Target},
     planner::{Context, functions},
-    template::{Fixed, Form},
-    touch::Touching,
-    word::Marks,
+    table_refs,
+    template::{FixedTargetForm, PlanForm},
+    word::WordFlags,
 };
 use shardline_model::{catalog::Catalog, id::ShardId};
 
 /// The token index of the first call to a named-lock function.
 pub(crate) fn call(pieces: &Pieces<'_>) -> Option<usize> {
-    let marked = pieces.has_marked(Marks::CALL);
+    let marked = pieces.has_marked(WordFlags::CALL);
     marked.then(|| functions::calls(pieces, 0..pieces.len(), functions::LOCKS)).flatten()
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn home(catalog: &Catalog) -> Option<ShardId> {
 }
 
 /// Plans a statement with a named-lock call; `None` if it reads tables and needs a compute plan.
-pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<Form>, Refusal> {
+pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<PlanForm>, Refusal> {
     let pieces = context.pieces;
     let name = String::from_utf8_lossy(pieces.text(call)).to_uppercase();
     let verb = (0..pieces.len()).find(|&i| !pieces.is(i, TokenKind::LeftParen)).unwrap_or(0);
@@ -36,7 +36,7 @@ pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<Form>, R
             "call it in a SELECT, DO or SET statement",
         ));
     }
-    if !places::tables(pieces).is_empty()
+    if !table_refs::tables(pieces).is_empty()
         || context.called().is_some_and(|called| !called.tables.is_empty())
     {
         return Ok(None);
@@ -47,19 +47,19 @@ pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<Form>, R
             "add a shard",
         ));
     };
-    let traits = Traits {
+    let traits = StatementTraits {
         returns_rows: !pieces.is_word(verb, "DO") && !functions::has_into(pieces),
         assigns_variables: functions::leaves_values(pieces),
         locks_names: true,
-        ..Traits::default()
+        ..StatementTraits::default()
     };
     let (target, insert_id) = (Target::Shard(shard), InsertId::None);
-    Ok(Some(Form::Fixed(Fixed {
+    Ok(Some(PlanForm::Fixed(FixedTargetForm {
         target,
         traits,
         insert_id,
         named_id: None,
-        touching: Touching::default(),
+        access: AccessSetForm::default(),
     })))
 }
 

@@ -5,16 +5,12 @@ pub(crate) mod build;
 pub(crate) mod item;
 pub(crate) mod weight;
 
+use super::ownership_filter::{OwnershipFilter, WherePosition};
 use crate::{
-    bind::Facts,
+    bind::BoundStatement,
     conjunct::KeySlot,
     plan::Refusal,
-    planner::{
-        Context, functions, kind_name,
-        scatter::item::Item,
-        shape::Shape,
-        strangers::{Strangers, WherePlace},
-    },
+    planner::{Context, functions, kind_name, scatter::item::Item, shape::SelectShape},
 };
 use shardline_model::catalog::TableKind;
 use sqlparser::ast::SelectItem;
@@ -22,13 +18,13 @@ use sqlparser::ast::SelectItem;
 /// Template of a SELECT that can run as a scatter.
 #[derive(Debug)]
 pub(crate) struct ScatterForm {
-    pub(crate) shape: Shape,
+    pub(crate) shape: SelectShape,
     pub(crate) items: Vec<Item>,
-    pub(crate) facts: Facts,
+    pub(crate) facts: BoundStatement,
     /// The session's database.
     pub(crate) database: Option<Box<str>>,
     /// The ownership filters, which exclude unowned rows.
-    pub(crate) strangers: Strangers,
+    pub(crate) unowned_filter: OwnershipFilter,
 }
 
 /// The aggregate functions; only some of them can be merged.
@@ -62,13 +58,13 @@ pub(crate) const AGGREGATES: &[&str] = &[
 pub(crate) fn prepare(
     context: &Context<'_>,
     items: &[SelectItem],
-    facts: &Facts,
-    shape: &Shape,
-) -> Result<(Vec<Item>, Strangers), Refusal> {
+    facts: &BoundStatement,
+    shape: &SelectShape,
+) -> Result<(Vec<Item>, OwnershipFilter), Refusal> {
     check_tables(facts)?;
     check_outer_joins(facts)?;
     let pieces = context.pieces;
-    functions::begun_once(pieces)?;
+    functions::refuse_stateful_functions(pieces)?;
     let windows = (0..pieces.len()).any(|index| {
         pieces.is_word(index, "OVER")
             && index > 0
@@ -95,17 +91,17 @@ pub(crate) fn prepare(
     let items = shape.items.iter().zip(items);
     let items = items.map(|(range, item)| Item::of(pieces, range.clone(), item, facts));
     let items = items.collect::<Result<Vec<_>, _>>()?;
-    let place = WherePlace { body: shape.condition.clone(), end: shape.filter_end };
-    let strangers = Strangers::of(facts, context.catalog, place)?;
-    Ok((items, strangers))
+    let place = WherePosition { body: shape.condition.clone(), end: shape.filter_end };
+    let unowned_filter = OwnershipFilter::of(facts, context.catalog, place)?;
+    Ok((items, unowned_filter))
 }
 
 /// Checks that all sharded tables are joined on their full shard key, and that all other tables are
 /// broadcast tables.
-fn check_tables(facts: &Facts) -> Result<(), Refusal> {
+fn check_tables(facts: &BoundStatement) -> Result<(), Refusal> {
     let mut first = None;
     for (instance, bound) in facts.instances.iter().enumerate() {
-        let named_alike = |other: &crate::bind::Instance| {
+        let named_alike = |other: &crate::bind::TableInstance| {
             (other.scope, &other.database) == (bound.scope, &bound.database)
                 && other.name.eq_ignore_ascii_case(&bound.name)
         };
@@ -172,7 +168,7 @@ fn check_tables(facts: &Facts) -> Result<(), Refusal> {
 }
 
 /// A preserved side with no sharded table would return its unmatched rows once per shard.
-fn check_outer_joins(facts: &Facts) -> Result<(), Refusal> {
+fn check_outer_joins(facts: &BoundStatement) -> Result<(), Refusal> {
     let sharded = |instance: usize| facts.instances[instance].sharding().is_some();
     for (preserved, supplied) in &facts.outer_joins {
         if supplied.clone().any(sharded) && !preserved.clone().any(sharded) {

@@ -1,28 +1,25 @@
 //! Plans SELECT: on one shard if that is provably enough, otherwise as a scatter if the rows can be
 //! merged, otherwise as a compute plan.
 
-use super::functions;
+use super::{functions, ownership_filter::OwnershipFilter, subquery_pushdown, unparsed};
 use crate::{
-    bind::Facts,
-    called::Called,
+    access_set::{AccessSetForm, Change, RowSelection},
+    bind::BoundStatement,
+    call_dependencies::CallDependencies,
     conjunct::{ValueRef, piece_value},
     naming,
     parse::{Pieces, locking_clause},
-    plan::{Refusal, Traits},
+    plan::{Refusal, StatementTraits},
     planner::{
         Context,
         compute::ComputeForm,
         lookup::LookupForm,
-        nested,
         scatter::{self, ScatterForm, item::Item},
         shape,
-        strangers::Strangers,
-        untold,
     },
     route::Route,
-    template::Form,
-    touch::{Change, Choice, Touching},
-    word::Marks,
+    template::PlanForm,
+    word::WordFlags,
 };
 use sqlparser::ast::{Query, SelectItem, SetExpr, Statement};
 use std::ops::Range;
@@ -31,14 +28,14 @@ use std::ops::Range;
 #[derive(Debug)]
 pub(crate) struct ReadForm {
     pub(crate) route: Route,
-    pub(crate) traits: Traits,
+    pub(crate) traits: StatementTraits,
     /// The scatter form, or the reason why there is none.
     pub(crate) scatter: Result<Box<ScatterForm>, Refusal>,
     /// The compute fallback; `None` if it is built only when the scatter fails.
     pub(crate) compute: Option<Box<Result<ComputeForm, Refusal>>>,
     /// Select items without an alias, which keep their name when a call in them is replaced.
     pub(crate) nameless: Vec<Range<usize>>,
-    pub(crate) touching: Touching,
+    pub(crate) access: AccessSetForm,
     /// The global index lookup that narrows down the shards to query.
     pub(crate) lookup: Option<Box<LookupForm>>,
     /// The session's database, for planning a derived table separately.
@@ -50,19 +47,19 @@ pub(crate) struct ReadForm {
 }
 
 /// Plans a read statement.
-pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
+pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     let (statement, facts) = match context.facts() {
         Ok(understood) => understood,
-        Err(error) => return untold::plan(context, &error),
+        Err(error) => return unparsed::plan(context, &error),
     };
     context.check_tables(&statement, &facts)?;
     let pieces = context.pieces;
     let mut all = 0..pieces.len();
-    let marked = pieces.has_marked(Marks::SKIPPED);
+    let marked = pieces.has_marked(WordFlags::SKIPPED);
     let called = facts.called.as_deref();
     let is_called = called.is_some();
     let locks = marked && all.any(|index| locking_clause(pieces, index) > 0);
-    let traits = Traits {
+    let traits = StatementTraits {
         writes: false,
         // Sequences cannot be used on replicas.
         locks: locks || called.is_some_and(|called| !called.sequences.is_empty()),
@@ -72,30 +69,32 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         returns_rows: !functions::has_into(pieces),
         assigns_variables: functions::leaves_values(pieces),
         locks_names: called.is_some_and(|called| called.locks_names),
-        ..Traits::default()
+        ..StatementTraits::default()
     };
     let Statement::Query(query) = statement.as_ref() else {
-        return untold::plan(
+        return unparsed::plan(
             context,
-            &crate::parse::NotUnderstood { reason: "this kind of query is not analyzed".into() },
+            &crate::parse::AnalysisError { reason: "this kind of query is not analyzed".into() },
         );
     };
     let shape = shape::of(pieces);
-    let nameless = match facts.selects > 1 && functions::are_any(pieces) {
-        true => naming::nameless(pieces, Some(&statement)),
+    let nameless = match facts.selects > 1 && functions::has_special_words(pieces) {
+        true => naming::unaliased_items(pieces, Some(&statement)),
         false => nameless(pieces, query, shape.as_ref()),
     };
     let offset = shape.as_ref().and_then(|shape| shape.limit.as_ref()?.offset);
     let offset = offset.and_then(|at| piece_value(pieces, at, false));
     let route = Route::of(&facts);
     // A plain read needs its read set whenever a transaction may be in doubt.
-    let touching = match locks || (!traits.locks && context.has_guards()) {
-        true => chosen(context, &facts, query),
-        false => Touching::default(),
+    let access = match locks || (!traits.locks && context.has_guards()) {
+        true => lock_set(context, &facts, query),
+        false => AccessSetForm::default(),
     };
     // If the subqueries are pushed down, plan the rest as if there were none.
     let apart = facts.selects > 1
-        && shape.as_ref().is_some_and(|shape| nested::are_answered_apart(&facts, pieces, shape));
+        && shape
+            .as_ref()
+            .is_some_and(|shape| subquery_pushdown::can_push_down(&facts, pieces, shape));
     let (facts, otherwise) = match apart {
         true => {
             let form = ComputeForm::of_query(pieces, context.catalog, &statement, &facts, traits);
@@ -109,7 +108,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         Ok(_) => None,
         Err(refusal)
             if (context.catalog.shards.len() == 1 && !traits.locks_names)
-                || !refusal.is_of_shards() =>
+                || !refusal.is_sharding_limit() =>
         {
             Some(Box::new(Err(refusal.clone())))
         }
@@ -120,9 +119,9 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         }
     };
     let scatter = match (scatter, shape) {
-        (Ok((items, strangers)), Some(shape)) => {
+        (Ok((items, unowned_filter)), Some(shape)) => {
             let database = context.view.database.map(Box::from);
-            Ok(Box::new(ScatterForm { shape, items, facts, database, strangers }))
+            Ok(Box::new(ScatterForm { shape, items, facts, database, unowned_filter }))
         }
         (Ok(_), None) => Err(no_plain_select()),
         (Err(refusal), _) => Err(refusal),
@@ -134,13 +133,13 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         Ok(_) | Err(_) => None,
     };
     let database = context.view.database.filter(|_| scatter.is_err()).map(Box::from);
-    Ok(Form::Read(ReadForm {
+    Ok(PlanForm::Read(ReadForm {
         route,
         traits,
         scatter,
         compute,
         nameless,
-        touching,
+        access,
         lookup,
         database,
         is_indivisible: is_called,
@@ -148,7 +147,11 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     }))
 }
 
-fn nameless(pieces: &Pieces<'_>, query: &Query, shape: Option<&shape::Shape>) -> Vec<Range<usize>> {
+fn nameless(
+    pieces: &Pieces<'_>,
+    query: &Query,
+    shape: Option<&shape::SelectShape>,
+) -> Vec<Range<usize>> {
     match (shape, top_items(query)) {
         (Some(shape), Some(items)) if items.len() == shape.items.len() => {
             let pairs = shape.items.iter().zip(items);
@@ -160,12 +163,12 @@ fn nameless(pieces: &Pieces<'_>, query: &Query, shape: Option<&shape::Shape>) ->
 }
 
 /// The rows that the query reads or locks in all its tables, as far as known at plan time.
-fn chosen(context: &Context<'_>, facts: &Facts, query: &Query) -> Touching {
+fn lock_set(context: &Context<'_>, facts: &BoundStatement, query: &Query) -> AccessSetForm {
     let condition = match query.body.as_ref() {
         SetExpr::Select(select) if facts.instances.len() == 1 => select.selection.as_ref(),
         _ => None,
     };
-    Touching::of_choice(&Choice {
+    AccessSetForm::of_choice(&RowSelection {
         facts,
         pieces: context.pieces,
         instances: (0..facts.instances.len()).collect(),
@@ -192,11 +195,11 @@ fn top_items(query: &Query) -> Option<&[SelectItem]> {
 fn scatter_form(
     context: &Context<'_>,
     query: &Query,
-    facts: &Facts,
-    shape: Option<&shape::Shape>,
-    traits: Traits,
-) -> Result<(Vec<Item>, Strangers), Refusal> {
-    Called::on_several(facts.called.as_deref())?;
+    facts: &BoundStatement,
+    shape: Option<&shape::SelectShape>,
+    traits: StatementTraits,
+) -> Result<(Vec<Item>, OwnershipFilter), Refusal> {
+    CallDependencies::check_multi_shard(facts.called.as_deref())?;
     if traits.assigns_variables {
         return Err(Refusal::not_supported(
             "a cross-shard statement assigns user variables",

@@ -5,14 +5,14 @@ use crate::{
     bind::find_table,
     lexer::TokenKind,
     parse::Pieces,
-    places,
     planner::{functions, session_call::SessionCall},
+    table_refs,
 };
 use shardline_model::catalog::{Catalog, Table};
 use std::{ops::Range, sync::Arc};
 
 /// One call to a sequence function.
-pub(crate) struct Call {
+pub(crate) struct SequenceCall {
     pub(crate) pieces: Range<usize>,
     name: Range<usize>,
     verb: Verb,
@@ -26,9 +26,9 @@ enum Verb {
 }
 
 /// All sequence calls in a statement.
-pub(crate) fn calls(pieces: &Pieces<'_>) -> impl Iterator<Item = Call> {
-    let end = if functions::are_any(pieces) { pieces.len() } else { 0 };
-    (0..end).filter_map(|index| Call::at(pieces, index))
+pub(crate) fn calls(pieces: &Pieces<'_>) -> impl Iterator<Item = SequenceCall> {
+    let end = if functions::has_special_words(pieces) { pieces.len() } else { 0 };
+    (0..end).filter_map(|index| SequenceCall::at(pieces, index))
 }
 
 /// Whether a statement changes a sequence.
@@ -36,24 +36,24 @@ pub(crate) fn is_changed(pieces: &Pieces<'_>) -> bool {
     calls(pieces).any(|call| call.changes())
 }
 
-impl Call {
+impl SequenceCall {
     /// Parses the call that starts at token `start`.
     pub(crate) fn at(pieces: &Pieces<'_>, start: usize) -> Option<Self> {
-        let among =
+        let semi_join =
             |words: &[(&str, Verb)]| Some(words.iter().find(|one| pieces.is_word(start, one.0))?.1);
         if pieces.are_words(start + 1, &["VALUE", "FOR"]) {
-            let verb = among(&[("NEXT", Verb::Next), ("PREVIOUS", Verb::Last)])?;
-            let name = places::name_at(pieces, start + 3)?;
+            let verb = semi_join(&[("NEXT", Verb::Next), ("PREVIOUS", Verb::Last)])?;
+            let name = table_refs::name_at(pieces, start + 3)?;
             return Some(Self { pieces: start..name.end.min(pieces.len()), name, verb });
         }
         let verb =
-            among(&[("NEXTVAL", Verb::Next), ("LASTVAL", Verb::Last), ("SETVAL", Verb::Set)])?;
+            semi_join(&[("NEXTVAL", Verb::Next), ("LASTVAL", Verb::Last), ("SETVAL", Verb::Set)])?;
         // MySQL has no sequences; there these names are stored functions.
         if !pieces.is(start + 1, TokenKind::LeftParen) || !pieces.mode.is_mariadb() {
             return None;
         }
-        let end = pieces.behind_parenthesis(start + 1).min(pieces.len());
-        Some(Self { pieces: start..end, name: places::name_at(pieces, start + 2)?, verb })
+        let end = pieces.after_parenthesis(start + 1).min(pieces.len());
+        Some(Self { pieces: start..end, name: table_refs::name_at(pieces, start + 2)?, verb })
     }
 
     pub(crate) fn is_next(&self) -> bool {
@@ -70,7 +70,7 @@ impl Call {
         catalog: &Catalog,
         database: Option<&str>,
     ) -> Option<Arc<Table>> {
-        let (database, name) = places::named(pieces, &self.name, database)?;
+        let (database, name) = table_refs::named(pieces, &self.name, database)?;
         find_table(catalog, &database, &name)
     }
 

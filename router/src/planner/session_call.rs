@@ -25,7 +25,7 @@ enum SessionFunction {
     NewInsertId,
     ReleaseAllLocks,
     /// Fixed replacement SQL, the same for all sessions.
-    Written(Box<str>),
+    FixedSql(Box<str>),
     User,
     CurrentUser,
     CurrentRole,
@@ -41,7 +41,7 @@ enum SessionFunction {
 
 impl SessionCall {
     pub(crate) fn written(pieces: Range<usize>, text: impl Into<Box<str>>) -> Self {
-        Self { pieces, function: SessionFunction::Written(text.into()) }
+        Self { pieces, function: SessionFunction::FixedSql(text.into()) }
     }
 
     /// Renders the replacement as SQL.
@@ -54,7 +54,7 @@ impl SessionCall {
         // Yields a signed BIGINT; -1 is 2^64 - 1 before the cast.
         let signed = |number: u64| format!("CAST({number}|0 AS SIGNED)").into_bytes();
         match &self.function {
-            SessionFunction::Written(text) => text.as_bytes().to_vec(),
+            SessionFunction::FixedSql(text) => text.as_bytes().to_vec(),
             SessionFunction::NewInsertId => {
                 format!("(IFNULL({INSERT_ID_VARIABLE}|0, {})|0)", session.last_insert_id)
                     .into_bytes()
@@ -93,7 +93,7 @@ pub(crate) fn all(
     catalog: &Catalog,
     database: Option<&str>,
 ) -> Vec<SessionCall> {
-    if !functions::are_any(pieces) {
+    if !functions::has_special_words(pieces) {
         return Vec::new();
     }
     let mut calls: Vec<_> =
@@ -131,7 +131,7 @@ pub(crate) fn all(
 
 /// Replaces the text before and after a call's arguments.
 fn around(pieces: &Pieces<'_>, start: usize, before: &str, behind: &str) -> Vec<SessionCall> {
-    let end = pieces.behind_parenthesis(start + 1);
+    let end = pieces.after_parenthesis(start + 1);
     if !pieces.is(end - 1, TokenKind::RightParen) {
         return Vec::new();
     }

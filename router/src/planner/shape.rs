@@ -1,7 +1,7 @@
 //! Locates the clauses of a SELECT as token ranges, by their keywords outside parentheses. The
 //! parse tree supplies the meaning; this module supplies the positions.
 
-use crate::{lexer::TokenKind, parse::Pieces, word::Marks};
+use crate::{lexer::TokenKind, parse::Pieces, word::WordFlags};
 use smallvec::SmallVec;
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ pub(crate) struct LimitClause {
 
 /// The token positions of the clauses of one SELECT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct SelectShape {
     pub(crate) distinct: bool,
     pub(crate) items: Vec<Range<usize>>,
     pub(crate) list_end: usize,
@@ -81,12 +81,12 @@ pub(crate) const WORDS: &[&[&str]] = &[
 
 /// The clauses of a statement that starts with SELECT; None when it is not one plain
 /// SELECT (UNION, parentheses, PROCEDURE, FETCH).
-pub(crate) fn of(pieces: &Pieces<'_>) -> Option<Shape> {
+pub(crate) fn of(pieces: &Pieces<'_>) -> Option<SelectShape> {
     if !pieces.is_word(0, "SELECT") {
         return None;
     }
     let mut start = 1;
-    let mut shape = Shape::default();
+    let mut shape = SelectShape::default();
     while pieces.is_any_word(start, QUANTIFIERS) {
         shape.distinct |= pieces.is_any_word(start, &["DISTINCT", "DISTINCTROW"]);
         start += 1;
@@ -95,10 +95,10 @@ pub(crate) fn of(pieces: &Pieces<'_>) -> Option<Shape> {
     let mut index = start;
     while index < pieces.len() {
         if pieces.is(index, TokenKind::LeftParen) {
-            index = pieces.behind_parenthesis(index);
+            index = pieces.after_parenthesis(index);
             continue;
         }
-        if !pieces.is_marked(index, Marks::CLAUSE) {
+        if !pieces.is_marked(index, WordFlags::CLAUSE) {
             index += 1;
             continue;
         }
@@ -181,7 +181,7 @@ pub(crate) fn order_items(pieces: &Pieces<'_>, body: Range<usize>) -> Vec<OrderI
         .collect()
 }
 
-impl Shape {
+impl SelectShape {
     fn add(
         &mut self,
         pieces: &Pieces<'_>,
@@ -285,5 +285,5 @@ pub(crate) fn order_of_union(pieces: &Pieces<'_>) -> Option<usize> {
 
 /// The next token, skipping a parenthesized group that opens at `at`.
 fn behind(pieces: &Pieces<'_>, at: usize) -> usize {
-    if pieces.is(at, TokenKind::LeftParen) { pieces.behind_parenthesis(at) } else { at + 1 }
+    if pieces.is(at, TokenKind::LeftParen) { pieces.after_parenthesis(at) } else { at + 1 }
 }

@@ -8,12 +8,12 @@ mod moves;
 mod properties;
 
 use crate::{
+    access_set::AccessSet,
     digest::Digest,
     lexer::{Lexer, SqlMode},
     plan::{Plan, Refusal},
     planner,
     template::{BindError, BindInput, SessionValues, Waits},
-    touch::Touches,
     view::SessionView,
 };
 use shardline_model::{catalog::Catalog, key::Literal};
@@ -72,7 +72,7 @@ pub(crate) fn planned(
     case: &Case,
     catalog: &Catalog,
     sql: &[u8],
-) -> Result<(Plan, Touches), Refusal> {
+) -> Result<(Plan, AccessSet), Refusal> {
     waiting(case, catalog, sql).map(|(plan, touches, _)| (plan, touches))
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn waiting(
     case: &Case,
     catalog: &Catalog,
     sql: &[u8],
-) -> Result<(Plan, Touches, Waits), Refusal> {
+) -> Result<(Plan, AccessSet, Waits), Refusal> {
     let view = SessionView {
         database: case.database.as_deref(),
         sql_mode: case.mode,

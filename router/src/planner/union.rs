@@ -4,13 +4,12 @@
 
 mod rows;
 
+use super::subplan::Subplan;
 use crate::{
     lexer::TokenKind,
     parse::Pieces,
     plan::{Compute, Plan},
-    planner::{
-        derived::is_grouped, grouped, part::Part, scatter::item::ItemKind, select::ReadForm,
-    },
+    planner::{derived::is_grouped, grouped, scatter::item::ItemKind, select::ReadForm},
     splice::Edit,
     template::{BindInput, Editor},
 };
@@ -26,7 +25,7 @@ struct Union<'a> {
     editor: &'a Editor<'a>,
     pieces: &'a Pieces<'a>,
     /// Each arm's token range, without parentheses, and its plan.
-    arms: Vec<(Range<usize>, Part<'a>)>,
+    arms: Vec<(Range<usize>, Subplan<'a>)>,
     /// Token index of each set operator.
     operators: Vec<usize>,
     /// The ORDER BY and LIMIT of the whole statement.
@@ -56,11 +55,8 @@ fn end_of_arm(pieces: &Pieces<'_>, mut at: usize) -> usize {
         && !pieces.is_any_word(at, OPERATORS)
         && !pieces.is_any_word(at, &["ORDER", "LIMIT"])
     {
-        at = if pieces.is(at, TokenKind::LeftParen) {
-            pieces.behind_parenthesis(at)
-        } else {
-            at + 1
-        };
+        at =
+            if pieces.is(at, TokenKind::LeftParen) { pieces.after_parenthesis(at) } else { at + 1 };
     }
     at
 }
@@ -72,7 +68,7 @@ impl<'a> Union<'a> {
             let end = end_of_arm(pieces, start);
             let goes_on = pieces.is_any_word(end, OPERATORS);
             let enclosed =
-                pieces.is(start, TokenKind::LeftParen) && pieces.behind_parenthesis(start) == end;
+                pieces.is(start, TokenKind::LeftParen) && pieces.after_parenthesis(start) == end;
             let arm = if enclosed { start + 1..end - 1 } else { start..end };
             if !pieces.is_word(arm.start, "SELECT")
                 || arms.len() == ARMS_MAX
@@ -85,7 +81,7 @@ impl<'a> Union<'a> {
                 editor.input.params.and_then(|all| all.get(before(arm.start)..before(arm.end)));
             let sql = pieces.sql.get(pieces.start_of(arm.start)..pieces.end_of(arm.end))?;
             let input = BindInput { sql, params, ids: None, ..*editor.input };
-            let part = Part::of(input, form.database.as_deref(), pieces.mode)?;
+            let part = Subplan::of(input, form.database.as_deref(), pieces.mode)?;
             part.form()?;
             arms.push((arm, part));
             if !goes_on {

@@ -13,7 +13,7 @@ pub fn with_digits(sql: &[u8], mode: SqlMode, wanted: impl Fn(usize) -> bool) ->
     let pieces = Pieces::of(sql, mode).ok()?;
     let divides = |at: usize| pieces.is(at, TokenKind::Slash) || pieces.is_word(at, "AVG");
     (0..pieces.len()).find(|at| divides(*at))?;
-    let nameless = naming::nameless(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
+    let nameless = naming::unaliased_items(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
     let items = shape::of(&pieces)?.items.into_iter().enumerate();
     let items = items.filter(|(place, item)| wanted(*place) && item.clone().any(divides));
     let edits = items.flat_map(|(_, item)| {

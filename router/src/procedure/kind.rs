@@ -4,7 +4,7 @@ use crate::{cursor::Cursor, plan::Refusal};
 
 /// A declared type.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum VariableType {
     /// Untyped: the operand of a CASE statement.
     Any,
     /// An SQL data type.
@@ -12,16 +12,16 @@ pub enum Kind {
         /// The type as written.
         text: String,
         /// The values that need no conversion.
-        plain: Plain,
+        plain: NativeValues,
         /// The source of its character set, if it has one.
         charset: Charset,
     },
 }
 
-impl Kind {
+impl VariableType {
     /// Whether it is a decimal or floating-point type.
     pub fn has_fraction(&self) -> bool {
-        let Kind::Declared { text, .. } = self else { return false };
+        let VariableType::Declared { text, .. } = self else { return false };
         DECIMALS.iter().chain(&["FLOAT", "DOUBLE", "REAL"]).any(|name| {
             text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name))
         })
@@ -30,7 +30,7 @@ impl Kind {
 
 /// The values that fit a type without conversion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Plain {
+pub enum NativeValues {
     /// Integers in this inclusive range.
     Integers(i64, i64),
     /// Decimals with this precision and scale.
@@ -40,7 +40,7 @@ pub enum Plain {
     /// Dates.
     Dates,
     /// Datetimes without fractional seconds.
-    Moments,
+    DateTimes,
     /// No values: a server must convert all of them.
     None,
 }
@@ -89,7 +89,7 @@ const OTHERS: &[&str] = &[
     "LONGBLOB",
 ];
 
-impl Kind {
+impl VariableType {
     /// Reads a type up to one of these words, a comma, a semicolon or a closing parenthesis.
     pub(super) fn read(cursor: &mut Cursor<'_, '_>, ends: &[&str]) -> Result<Self, Refusal> {
         use crate::lexer::TokenKind::{Comma, LeftParen, RightParen, Semicolon};
@@ -127,41 +127,55 @@ impl Kind {
         let size = |index: usize| sizes.get(index).copied();
         let length = |default: u64| usize::try_from(size(0).unwrap_or(default)).unwrap_or(0);
         let is = |words: &[&str]| words.contains(&word.as_str());
-        let (plain, has_charset) =
-            if let Some((_, least, most)) = INTEGERS.iter().find(|(name, ..)| *name == word) {
-                (if unsigned { Plain::None } else { Plain::Integers(*least, *most) }, false)
-            } else if is(DECIMALS) {
-                let digits = u32::try_from(size(0).unwrap_or(10)).unwrap_or(0);
-                let behind = u32::try_from(size(1).unwrap_or(0)).unwrap_or(0);
-                (if unsigned { Plain::None } else { Plain::Decimals(digits, behind) }, false)
-            } else if is(&["VARCHAR"]) {
-                (Plain::Texts(length(0)), true)
-            } else if is(&["CHAR", "CHARACTER"]) {
-                // CHAR strips trailing spaces.
-                (Plain::None, true)
-            } else if let Some((_, length)) = TEXTS.iter().find(|(name, _)| *name == word) {
-                (Plain::Texts(*length), true)
-            } else if is(&["DATE"]) {
-                (Plain::Dates, false)
-            } else if is(&["DATETIME"]) {
-                (if size(0).unwrap_or(0) == 0 { Plain::Moments } else { Plain::None }, false)
-            } else if is(OTHERS) {
-                (Plain::None, false)
-            } else {
-                return Err(refused(&text, cursor));
-            };
+        let (plain, has_charset) = if let Some((_, least, most)) =
+            INTEGERS.iter().find(|(name, ..)| *name == word)
+        {
+            (
+                if unsigned { NativeValues::None } else { NativeValues::Integers(*least, *most) },
+                false,
+            )
+        } else if is(DECIMALS) {
+            let digits = u32::try_from(size(0).unwrap_or(10)).unwrap_or(0);
+            let behind = u32::try_from(size(1).unwrap_or(0)).unwrap_or(0);
+            (
+                if unsigned { NativeValues::None } else { NativeValues::Decimals(digits, behind) },
+                false,
+            )
+        } else if is(&["VARCHAR"]) {
+            (NativeValues::Texts(length(0)), true)
+        } else if is(&["CHAR", "CHARACTER"]) {
+            // CHAR strips trailing spaces.
+            (NativeValues::None, true)
+        } else if let Some((_, length)) = TEXTS.iter().find(|(name, _)| *name == word) {
+            (NativeValues::Texts(*length), true)
+        } else if is(&["DATE"]) {
+            (NativeValues::Dates, false)
+        } else if is(&["DATETIME"]) {
+            (
+                if size(0).unwrap_or(0) == 0 {
+                    NativeValues::DateTimes
+                } else {
+                    NativeValues::None
+                },
+                false,
+            )
+        } else if is(OTHERS) {
+            (NativeValues::None, false)
+        } else {
+            return Err(refused(&text, cursor));
+        };
         let charset = match (has_charset, written) {
             (false, _) => Charset::None,
             (true, false) => Charset::Database,
             (true, true) => Charset::Written { collation },
         };
-        Ok(Kind::Declared { text, plain, charset })
+        Ok(VariableType::Declared { text, plain, charset })
     }
 }
 
 fn refused(text: &str, cursor: &Cursor<'_, '_>) -> Refusal {
     Refusal::not_supported(
-        format!("unsupported procedure variable type {text} (near {})", cursor.shown()),
+        format!("unsupported procedure variable type {text} (near {})", cursor.describe_next()),
         "use a numeric, string, binary, date or time type",
     )
 }

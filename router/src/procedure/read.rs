@@ -5,7 +5,8 @@ mod declare;
 mod plain;
 
 use super::{
-    Caught, Direction, Handler, Instruction, Kind, Procedure, Text, Variable,
+    ConditionValue, Handler, Instruction, ParameterMode, Procedure, SqlTemplate, Variable,
+    VariableType,
     text::{self, expression},
 };
 use crate::{
@@ -27,8 +28,10 @@ const CODE_MAX: usize = 100_000;
 pub fn read(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     let tokens = Lexer::tokenize(sql, mode)?;
     let at = (0..tokens.len()).find(|index| tokens.is_keyword(*index, "PROCEDURE"));
-    let mut reader =
-        Reader::new(Cursor { tokens: &tokens, index: at.map_or(tokens.len(), |at| at + 1) });
+    let mut reader = ProcedureParser::new(Cursor {
+        tokens: &tokens,
+        index: at.map_or(tokens.len(), |at| at + 1),
+    });
     reader.head()?;
     reader.whole()
 }
@@ -39,10 +42,10 @@ pub fn read(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
 /// The statement is invalid.
 pub fn read_call(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     let tokens = Lexer::tokenize(sql, mode)?;
-    Reader::new(Cursor::new(&tokens)).whole()
+    ProcedureParser::new(Cursor::new(&tokens)).whole()
 }
 
-struct Reader<'t, 'a> {
+struct ProcedureParser<'t, 'a> {
     cursor: Cursor<'t, 'a>,
     procedure: Procedure,
     /// The declarations of the enclosing blocks, innermost last.
@@ -58,7 +61,7 @@ struct Reader<'t, 'a> {
 #[derive(Default)]
 struct Scope {
     variables: Vec<(String, usize)>,
-    conditions: Vec<(String, Caught)>,
+    conditions: Vec<(String, ConditionValue)>,
     cursors: Vec<(String, usize)>,
     handlers: Vec<Handler>,
 }
@@ -86,9 +89,9 @@ fn find<'s, T>(
     named.find(|(known, _)| same(known, name)).map(|(_, found)| found)
 }
 
-impl<'t, 'a> Reader<'t, 'a> {
+impl<'t, 'a> ProcedureParser<'t, 'a> {
     fn new(cursor: Cursor<'t, 'a>) -> Self {
-        Reader {
+        ProcedureParser {
             cursor,
             procedure: Procedure::default(),
             scopes: vec![Scope::default()],
@@ -145,7 +148,7 @@ impl<'t, 'a> Reader<'t, 'a> {
         find(&self.scopes, |scope| &scope.variables, name).copied()
     }
 
-    fn declare(&mut self, name: String, kind: Kind) -> usize {
+    fn declare(&mut self, name: String, kind: VariableType) -> usize {
         let variable = self.procedure.variables.len();
         self.procedure.variables.push(Variable { name: name.clone(), kind });
         if let Some(scope) = self.scopes.last_mut() {
@@ -161,15 +164,15 @@ impl<'t, 'a> Reader<'t, 'a> {
         self.kind(TokenKind::LeftParen, "(")?;
         while !self.cursor.accept_kind(TokenKind::RightParen) {
             let direction = if self.cursor.accept("INOUT") {
-                Direction::InOut
+                ParameterMode::InOut
             } else if self.cursor.accept("OUT") {
-                Direction::Out
+                ParameterMode::Out
             } else {
                 self.cursor.accept("IN");
-                Direction::In
+                ParameterMode::In
             };
             let name = self.name("a parameter name")?;
-            let kind = Kind::read(&mut self.cursor, &[])?;
+            let kind = VariableType::read(&mut self.cursor, &[])?;
             self.declare(name, kind);
             self.procedure.parameters.push(direction);
             self.cursor.accept_kind(TokenKind::Comma);
@@ -215,15 +218,15 @@ impl<'t, 'a> Reader<'t, 'a> {
         Cursor { tokens: self.cursor.tokens, index: tokens.end }.source(tokens.start)
     }
 
-    fn expression(&self, tokens: Range<usize>) -> Result<Text, Refusal> {
+    fn expression(&self, tokens: Range<usize>) -> Result<SqlTemplate, Refusal> {
         expression(self.source(tokens), self.cursor.tokens.mode, &|name| self.variable(name))
     }
 
-    fn sql(&self, sql: &[u8]) -> Result<Text, Refusal> {
+    fn sql(&self, sql: &[u8]) -> Result<SqlTemplate, Refusal> {
         text::statement(sql, self.cursor.tokens.mode, &|name| self.variable(name))
     }
 
-    fn query(&self, sql: &[u8]) -> Result<Text, Refusal> {
+    fn query(&self, sql: &[u8]) -> Result<SqlTemplate, Refusal> {
         text::query(sql, self.cursor.tokens.mode, &|name| self.variable(name))
     }
 
@@ -286,7 +289,10 @@ impl<'t, 'a> Reader<'t, 'a> {
         }
         if label.is_some() || self.cursor.is("FOR") {
             return Err(Refusal::not_supported(
-                format!("expected a block or a supported loop near {}", self.cursor.shown()),
+                format!(
+                    "expected a block or a supported loop near {}",
+                    self.cursor.describe_next()
+                ),
                 "write loops with WHILE, REPEAT or LOOP",
             ));
         }

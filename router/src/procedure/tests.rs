@@ -7,13 +7,13 @@ fn program(sql: &str) -> Procedure {
     read(sql.as_bytes(), SqlMode::default()).unwrap_or_else(|refusal| panic!("{sql}: {refusal:?}"))
 }
 
-fn shown(text: &Text) -> String {
+fn shown(text: &SqlTemplate) -> String {
     let part = |part: &Part| match part {
         Part::Sql(sql) => String::from_utf8_lossy(sql).into_owned(),
-        Part::Value(variable, Form::Bare) => format!("<{variable}>"),
-        Part::Value(variable, Form::Typed) => format!("<{variable} typed>"),
-        Part::Value(variable, Form::Shown) => format!("<{variable} shown>"),
-        Part::Value(variable, Form::Sorted) => format!("<{variable} sorted>"),
+        Part::Value(variable, ValueForm::Bare) => format!("<{variable}>"),
+        Part::Value(variable, ValueForm::Typed) => format!("<{variable} typed>"),
+        Part::Value(variable, ValueForm::Shown) => format!("<{variable} shown>"),
+        Part::Value(variable, ValueForm::Sorted) => format!("<{variable} sorted>"),
     };
     text.parts.iter().map(part).collect()
 }
@@ -74,13 +74,13 @@ fn loops_and_blocks_become_jumps() {
             CASE i WHEN 1 THEN SELECT 1; ELSE BEGIN END; END CASE;
         END outer_one";
     let procedure = program(sql);
-    assert_eq!(procedure.parameters, [Direction::InOut, Direction::Out]);
+    assert_eq!(procedure.parameters, [ParameterMode::InOut, ParameterMode::Out]);
     assert_eq!(procedure.variables.len(), 4);
     let Instruction::Enter { handlers, cursors, end } = &procedure.code[0] else {
         panic!("{procedure:?}")
     };
     assert_eq!((cursors.len(), *end), (1, procedure.code.len()));
-    assert_eq!(handlers[0].catches, [Caught::NotFound, Caught::Number(1062)]);
+    assert_eq!(handlers[0].catches, [ConditionValue::NotFound, ConditionValue::Number(1062)]);
     let jumps = |wanted: usize| {
         let is =
             |one: &&Instruction| matches!(one, Instruction::Jump { leave, .. } if *leave == wanted);

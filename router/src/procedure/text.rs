@@ -1,7 +1,7 @@
 //! SQL text with placeholders for procedure variables. As on the servers, a variable shadows a
 //! column wherever a value is expected; table names, aliases and assigned columns are unaffected.
 
-use super::Simple;
+use super::IntegerExpr;
 use crate::{
     lexer::{SqlMode, TokenKind},
     parse::{self, Pieces, piece_of},
@@ -21,25 +21,25 @@ use std::{
 
 /// SQL text with placeholders for variables.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Text {
+pub struct SqlTemplate {
     /// The fragments, in order.
     pub parts: Vec<Part>,
     /// The locally evaluable form, if this is an integer expression.
-    pub simple: Option<Simple>,
+    pub simple: Option<IntegerExpr>,
 }
 
-/// A fragment of a [`Text`].
+/// A fragment of a [`SqlTemplate`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Part {
     /// Verbatim SQL.
     Sql(Vec<u8>),
     /// A variable's value.
-    Value(usize, Form),
+    Value(usize, ValueForm),
 }
 
 /// How a variable's value is rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum ValueForm {
     /// A bare literal, usable for routing; the comparison or assignment determines its type.
     Bare,
     /// Converted to the variable's declared type.
@@ -50,10 +50,10 @@ pub enum Form {
     Shown,
 }
 
-impl Text {
+impl SqlTemplate {
     /// SQL without variables.
     pub(super) fn plain(sql: &[u8]) -> Self {
-        Text { parts: vec![Part::Sql(sql.to_vec())], simple: None }
+        SqlTemplate { parts: vec![Part::Sql(sql.to_vec())], simple: None }
     }
 
     /// Prepends `sql`.
@@ -65,14 +65,14 @@ impl Text {
     /// Builds the comparison `variable = (self)`.
     pub(super) fn equals(self, variable: usize) -> Self {
         let equal = |simple| {
-            let compared = Box::new(Simple::Variable(variable));
-            Simple::Two(compared, super::simple::Operator::Equal, Box::new(simple))
+            let compared = Box::new(IntegerExpr::Variable(variable));
+            IntegerExpr::Two(compared, super::integer_expr::Operator::Equal, Box::new(simple))
         };
         let simple = self.simple.clone().map(equal);
         let mut text = self.behind(b" = (");
-        text.parts.insert(0, Part::Value(variable, Form::Typed));
+        text.parts.insert(0, Part::Value(variable, ValueForm::Typed));
         text.parts.push(Part::Sql(b")".to_vec()));
-        Text { simple, ..text }
+        SqlTemplate { simple, ..text }
     }
 
     /// Returns the variable if the text consists of nothing else.
@@ -93,7 +93,11 @@ pub(super) type Names<'a> = dyn Fn(&str) -> Option<usize> + 'a;
 const BEFORE: &[u8] = b"SELECT ";
 
 /// Finds the variables in an expression.
-pub(super) fn expression(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result<Text, Refusal> {
+pub(super) fn expression(
+    sql: &[u8],
+    mode: SqlMode,
+    names: &Names<'_>,
+) -> Result<SqlTemplate, Refusal> {
     let statement = [BEFORE, sql].concat();
     let pieces = Pieces::of(&statement, mode)?;
     let parsed = parse::parse(&pieces);
@@ -101,39 +105,49 @@ pub(super) fn expression(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result
         let Statement::Query(query) = &*parsed.statement else { return None };
         let SetExpr::Select(select) = &*query.body else { return None };
         match select.projection.as_slice() {
-            [SelectItem::UnnamedExpr(expr)] if select.from.is_empty() => Simple::of(expr, names),
+            [SelectItem::UnnamedExpr(expr)] if select.from.is_empty() => {
+                IntegerExpr::of(expr, names)
+            }
             _ => None,
         }
     });
-    let mut text = with_places(&pieces, names, Named::Inside)?;
+    let mut text = with_places(&pieces, names, AliasScope::Inside)?;
     match text.parts.first_mut() {
         Some(Part::Sql(first)) if first.starts_with(BEFORE) && !sql.trim_ascii().is_empty() => {
             first.drain(..BEFORE.len());
         }
         _ => return Err(Refusal::syntax("missing expression", "add an expression")),
     }
-    Ok(Text { simple, ..text })
+    Ok(SqlTemplate { simple, ..text })
 }
 
 /// Finds the variables in a statement.
-pub(super) fn statement(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result<Text, Refusal> {
-    with_places(&Pieces::of(sql, mode)?, names, Named::All)
+pub(super) fn statement(
+    sql: &[u8],
+    mode: SqlMode,
+    names: &Names<'_>,
+) -> Result<SqlTemplate, Refusal> {
+    with_places(&Pieces::of(sql, mode)?, names, AliasScope::All)
 }
 
 /// Finds the variables in a query whose rows are not sent to the client.
-pub(super) fn query(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result<Text, Refusal> {
-    with_places(&Pieces::of(sql, mode)?, names, Named::Inside)
+pub(super) fn query(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result<SqlTemplate, Refusal> {
+    with_places(&Pieces::of(sql, mode)?, names, AliasScope::Inside)
 }
 
 /// Which select items get an alias to keep their name when a variable is substituted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Named {
+enum AliasScope {
     All,
     /// Only those of subqueries.
     Inside,
 }
 
-fn with_places(pieces: &Pieces<'_>, names: &Names<'_>, which: Named) -> Result<Text, Refusal> {
+fn with_places(
+    pieces: &Pieces<'_>,
+    names: &Names<'_>,
+    which: AliasScope,
+) -> Result<SqlTemplate, Refusal> {
     let named = |index: usize| {
         let around = [index.wrapping_sub(1), index + 1];
         let alone = !around.iter().any(|beside| pieces.is(*beside, TokenKind::Dot))
@@ -141,7 +155,7 @@ fn with_places(pieces: &Pieces<'_>, names: &Names<'_>, which: Named) -> Result<T
         alone && pieces.identifier(index).is_some_and(|name| names(&name).is_some())
     };
     let Some(first) = (0..pieces.len()).find(|index| named(*index)) else {
-        return Ok(Text::plain(pieces.sql));
+        return Ok(SqlTemplate::plain(pieces.sql));
     };
     let parsed = parse::parse(pieces).map_err(|unknown| {
         let name = pieces.identifier(first).unwrap_or_default();
@@ -151,30 +165,32 @@ fn with_places(pieces: &Pieces<'_>, names: &Names<'_>, which: Named) -> Result<T
         )
     })?;
     let mut finder =
-        Finder { names, found: BTreeMap::new(), bare: HashSet::new(), items: Vec::new() };
+        VariableFinder { names, found: BTreeMap::new(), bare: HashSet::new(), items: Vec::new() };
     // This visitor never breaks.
     let _ = parsed.statement.walk(&mut finder);
     let aliases = match which {
-        Named::All => finder.aliases(&parsed.statement, pieces),
+        AliasScope::All => finder.aliases(&parsed.statement, pieces),
         // Skip the expression itself, which directly follows SELECT.
-        Named::Inside => finder.items.iter().filter(|at| **at > 1).map(|at| *at..*at + 1).collect(),
+        AliasScope::Inside => {
+            finder.items.iter().filter(|at| **at > 1).map(|at| *at..*at + 1).collect()
+        }
     };
-    if which == Named::All && matches!(&*parsed.statement, Statement::Query(_)) {
+    if which == AliasScope::All && matches!(&*parsed.statement, Statement::Query(_)) {
         let shown = shape::of(pieces).map_or_else(Vec::new, |shape| shape.items);
         let shown = shown.into_iter().flatten().chain(finder.items.iter().copied());
         for piece in shown.collect::<Vec<_>>() {
-            if let Some((_, form @ Form::Typed)) = finder.found.get_mut(&piece) {
-                *form = Form::Shown;
+            if let Some((_, form @ ValueForm::Typed)) = finder.found.get_mut(&piece) {
+                *form = ValueForm::Shown;
             }
         }
     }
     Ok(finder.written(pieces, aliases))
 }
 
-struct Finder<'a> {
+struct VariableFinder<'a> {
     names: &'a Names<'a>,
     /// The pieces that are variables, each with its variable index and form.
-    found: BTreeMap<usize, (usize, Form)>,
+    found: BTreeMap<usize, (usize, ValueForm)>,
     /// Pieces typed by their context (true), or that are columns and not variables (false).
     bare: HashSet<(usize, bool)>,
     /// Variables that form an unaliased select item.
@@ -189,18 +205,18 @@ fn place(expr: &Expr) -> Option<usize> {
     }
 }
 
-impl Finder<'_> {
+impl VariableFinder<'_> {
     fn bare<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>) {
         self.bare.extend(exprs.into_iter().filter_map(place).map(|piece| (piece, true)));
     }
 
     fn sorted(&mut self, expr: &Expr) {
         if let Expr::Identifier(name) = expr {
-            self.add(name, Form::Sorted);
+            self.add(name, ValueForm::Sorted);
         }
     }
 
-    fn add(&mut self, name: &Ident, form: Form) {
+    fn add(&mut self, name: &Ident, form: ValueForm) {
         if let Some((piece, variable)) = piece_of(&name.span).zip((self.names)(&name.value)) {
             self.found.entry(piece).or_insert((variable, form));
         }
@@ -222,7 +238,7 @@ impl Finder<'_> {
         aliases
     }
 
-    fn written(&self, pieces: &Pieces<'_>, aliases: Vec<Range<usize>>) -> Text {
+    fn written(&self, pieces: &Pieces<'_>, aliases: Vec<Range<usize>>) -> SqlTemplate {
         let aliases: BTreeMap<usize, Range<usize>> =
             aliases.into_iter().map(|item| (item.end, item)).collect();
         let (mut parts, mut sql, mut copied) = (Vec::new(), Vec::new(), 0);
@@ -238,9 +254,9 @@ impl Finder<'_> {
             if self.bare.contains(&(index, false)) {
                 continue;
             }
-            let bare =
-                matches!(form, Form::Typed | Form::Shown) && self.bare.contains(&(index, true));
-            let form = if bare { Form::Bare } else { *form };
+            let bare = matches!(form, ValueForm::Typed | ValueForm::Shown)
+                && self.bare.contains(&(index, true));
+            let form = if bare { ValueForm::Bare } else { *form };
             let start = pieces.start_of(index);
             sql.extend_from_slice(pieces.sql.get(copied..start).unwrap_or_default());
             copied = pieces.end_of(index + 1);
@@ -250,11 +266,11 @@ impl Finder<'_> {
         sql.extend_from_slice(pieces.sql.get(copied..).unwrap_or_default());
         parts.push(Part::Sql(sql));
         parts.retain(|part| !matches!(part, Part::Sql(sql) if sql.is_empty()));
-        Text { parts, simple: None }
+        SqlTemplate { parts, simple: None }
     }
 }
 
-impl Visitor for Finder<'_> {
+impl Visitor for VariableFinder<'_> {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
@@ -298,7 +314,7 @@ impl Visitor for Finder<'_> {
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         match expr {
-            Expr::Identifier(name) => self.add(name, Form::Typed),
+            Expr::Identifier(name) => self.add(name, ValueForm::Typed),
             Expr::BinaryOp { left, op, right } => {
                 use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
                 if matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship) {

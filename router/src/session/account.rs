@@ -7,10 +7,10 @@ use super::end;
 use crate::{
     cursor::Cursor,
     lexer::{Lexer, SqlMode, TokenKind},
-    plan::{AccountOptions, AccountStatement, Login, LoginMethod, Password, Refusal, WhereThere},
+    plan::{AccountOptions, AccountStatement, IfExists, Login, LoginMethod, Password, Refusal},
 };
 use shardline_model::{
-    rights::{Grant, Privileges, Rights, Scope},
+    privileges::{AccountPrivileges, Grant, Privileges, Scope},
     roles::Requirement,
 };
 
@@ -52,9 +52,9 @@ pub(super) fn recognise(
     let replaces = cursor.accept("CREATE OR REPLACE USER");
     let statement = if replaces || cursor.accept("CREATE USER") {
         let there = match (replaces, cursor.accept("IF NOT EXISTS")) {
-            (true, _) => WhereThere::Replaced,
-            (false, true) => WhereThere::Kept,
-            (false, false) => WhereThere::Refused,
+            (true, _) => IfExists::Replaced,
+            (false, true) => IfExists::Kept,
+            (false, false) => IfExists::Refused,
         };
         let (accounts, options) = (list(cursor, login)?, options(cursor)?);
         AccountStatement::Create { accounts, options, there }
@@ -85,8 +85,8 @@ pub(super) fn recognise(
 ///
 /// # Errors
 /// A line is invalid.
-pub(crate) fn rights(lines: &[impl AsRef<str>]) -> Result<Rights, Refusal> {
-    let mut rights = Rights::default();
+pub(crate) fn parse_grant_lines(lines: &[impl AsRef<str>]) -> Result<AccountPrivileges, Refusal> {
+    let mut rights = AccountPrivileges::default();
     for line in lines {
         let tokens = Lexer::tokenize(line.as_ref().as_bytes(), SqlMode::default())?;
         let mut cursor = Cursor::new(&tokens);
@@ -266,7 +266,7 @@ fn options(cursor: &mut Cursor<'_, '_>) -> Result<AccountOptions, Refusal> {
             options.locked = Some(false);
         } else if !cursor.accept_any(USUAL) {
             return Err(Refusal::not_supported(
-                format!("unsupported account option starting at {}", cursor.shown()),
+                format!("unsupported account option starting at {}", cursor.describe_next()),
                 "remove it; only REQUIRE, ACCOUNT LOCK and ACCOUNT UNLOCK are supported",
             ));
         }
@@ -413,7 +413,7 @@ fn privilege(cursor: &mut Cursor<'_, '_>) -> Result<Privileges, Refusal> {
     Privileges::named(&name).ok_or_else(|| {
         cursor.index = first;
         Refusal::syntax(
-            format!("unknown or unsupported privilege {}", cursor.shown()),
+            format!("unknown or unsupported privilege {}", cursor.describe_next()),
             format!("supported privileges: {}", Privileges::ALL.names().join(", ")),
         )
     })

@@ -4,16 +4,15 @@
 use super::trigger;
 use crate::{
     bind::is_system_schema,
-    called,
+    call_dependencies,
     cursor::Cursor,
     lexer::{LexError, Lexer, SqlMode, TokenKind, Tokens},
     parse::Pieces,
-    places,
     plan::{Refusal, Routine, RoutineStatement},
     planner::functions,
-    procedure,
+    procedure, table_refs,
 };
-use shardline_model::function::Uses;
+use shardline_model::function::FunctionDependencies;
 use std::ops::Range;
 
 /// Maximum number of tokens between CREATE and the object type.
@@ -29,7 +28,7 @@ const OUTSIDE: &[&str] = &[
 ];
 
 /// Finds the keyword FUNCTION or PROCEDURE in a CREATE or DROP of a routine.
-fn place(tokens: &Tokens<'_>) -> Option<(usize, Routine)> {
+fn find_routine_keyword(tokens: &Tokens<'_>) -> Option<(usize, Routine)> {
     let starts = tokens.is_keyword(0, "CREATE") || tokens.is_keyword(0, "DROP");
     let others = ["TABLE", "VIEW", "TRIGGER", "EVENT", "INDEX", "DATABASE", "PACKAGE"];
     let mut head = (1..tokens.len().min(HEAD_TOKENS_MAX)).filter(|_| starts);
@@ -44,7 +43,7 @@ fn place(tokens: &Tokens<'_>) -> Option<(usize, Routine)> {
 
 /// Whether the statement creates or drops a routine.
 pub(super) fn is(tokens: &Tokens<'_>) -> bool {
-    place(tokens).is_some()
+    find_routine_keyword(tokens).is_some()
 }
 
 /// Splits a text at semicolons into statements, keeping compound statements whole.
@@ -73,7 +72,7 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
     let kind = |at: usize| tokens.kind(at);
     let compound = COMPOUND.iter().any(|word| is(first, word))
         || (is(first, "BEGIN") && is(first + 1, "NOT"))
-        || (is(first, "CREATE") && makes_program(tokens, first));
+        || (is(first, "CREATE") && creates_program(tokens, first));
     let begins_statement = |at: usize| {
         at == first
             || kind(at - 1) == Some(TokenKind::Semicolon)
@@ -108,7 +107,7 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
 }
 
 /// Whether a CREATE defines a stored program, judged by its first object type keyword.
-fn makes_program(tokens: &Tokens<'_>, first: usize) -> bool {
+fn creates_program(tokens: &Tokens<'_>, first: usize) -> bool {
     let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let of_others = ["TABLE", "VIEW", "INDEX", "DATABASE", "SCHEMA", "USER", "SEQUENCE"];
     let made =
@@ -159,7 +158,7 @@ pub(super) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
 ) -> Result<RoutineStatement, Refusal> {
-    let (at, routine) = place(tokens).unwrap_or((0, Routine::Function));
+    let (at, routine) = find_routine_keyword(tokens).unwrap_or((0, Routine::Function));
     let mut cursor = Cursor { tokens, index: at + 1 };
     if tokens.is_keyword(0, "DROP") {
         let if_exists = cursor.accept("IF EXISTS");
@@ -199,9 +198,13 @@ pub(super) fn recognise(
 }
 
 /// Validates a function whose parameters start at token `from` and returns its dependencies.
-fn uses_of(tokens: &Tokens<'_>, from: usize, database: &str) -> Result<Uses, Refusal> {
-    changes_nothing(tokens, from, "function")?;
-    let uses = called::uses(&Pieces::from_tokens(tokens), database);
+fn uses_of(
+    tokens: &Tokens<'_>,
+    from: usize,
+    database: &str,
+) -> Result<FunctionDependencies, Refusal> {
+    check_no_side_effects(tokens, from, "function")?;
+    let uses = call_dependencies::uses(&Pieces::from_tokens(tokens), database);
     match uses.tables.iter().find(|(database, _)| is_system_schema(database)) {
         Some((database, _)) => Err(Refusal::not_supported(
             format!("a stored function cannot read {database}, which differs on each server"),
@@ -212,9 +215,9 @@ fn uses_of(tokens: &Tokens<'_>, from: usize, database: &str) -> Result<Uses, Ref
 }
 
 /// Refuses a trigger body that accesses anything but its own row.
-pub(super) fn looks_at_nothing(tokens: &Tokens<'_>) -> Result<(), Refusal> {
-    changes_nothing(tokens, 0, "trigger")?;
-    match places::tables(&Pieces::from_tokens(tokens)).is_empty() {
+pub(super) fn check_trigger_body(tokens: &Tokens<'_>) -> Result<(), Refusal> {
+    check_no_side_effects(tokens, 0, "trigger")?;
+    match table_refs::tables(&Pieces::from_tokens(tokens)).is_empty() {
         true => Ok(()),
         false => Err(Refusal::not_supported(
             "a trigger body cannot read tables: it would see only one shard's rows",
@@ -224,7 +227,7 @@ pub(super) fn looks_at_nothing(tokens: &Tokens<'_>) -> Result<(), Refusal> {
 }
 
 /// Refuses a body that changes or locks rows, or reads session state (servers see the proxy's).
-fn changes_nothing(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), Refusal> {
+fn check_no_side_effects(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), Refusal> {
     let outside = (from..tokens.len()).find(|&index| {
         let is = |words: &[&str]| words.iter().any(|word| tokens.is_keyword(index, word));
         match tokens.kind(index + 1) {

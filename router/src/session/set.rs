@@ -226,7 +226,7 @@ fn names(cursor: &mut Cursor<'_, '_>, character_set_only: bool) -> Result<Assign
 /// # Errors
 /// The character set is ASCII-unsafe and the proxy does not convert it.
 pub fn check_charset(name: &str) -> Result<(), Refusal> {
-    if charset::may_write(name) {
+    if charset::is_allowed_for_clients(name) {
         return Ok(());
     }
     Err(Refusal::not_supported(

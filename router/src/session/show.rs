@@ -4,7 +4,7 @@ use crate::{
     cursor::Cursor,
     lexer::{TokenKind, Tokens},
     parse::Pieces,
-    plan::{Plan, Refusal, SessionList, SessionStatement, Shown, TableName},
+    plan::{Plan, Refusal, SessionList, SessionStatement, ShowTarget, TableName},
     session::{Recognised, any_shard, end, transactions},
     splice::{Edits, Splicer},
 };
@@ -81,10 +81,12 @@ pub(super) fn recognise(
         return session(SessionStatement::ShowCreateTable { table });
     }
     if cursor.accept("CREATE VIEW") {
-        return session(SessionStatement::ShowDefinitions(Shown::View(cursor.table(database)?)));
+        return session(SessionStatement::ShowDefinitions(ShowTarget::View(
+            cursor.table(database)?,
+        )));
     }
     if cursor.accept("CREATE FUNCTION") {
-        return session(SessionStatement::ShowDefinitions(Shown::Function(
+        return session(SessionStatement::ShowDefinitions(ShowTarget::Function(
             cursor.table(database)?,
         )));
     }
@@ -92,18 +94,18 @@ pub(super) fn recognise(
         return Ok(Recognised::Plan(any_shard(true)));
     }
     if ["CREATE TRIGGER", "TRIGGERS", "FULL TRIGGERS"].iter().any(|words| cursor.are(words)) {
-        return session(SessionStatement::ShowDefinitions(Shown::Triggers));
+        return session(SessionStatement::ShowDefinitions(ShowTarget::Triggers));
     }
     if ["TABLES", "FULL TABLES"].iter().any(|words| cursor.are(words)) {
-        return session(SessionStatement::ShowDefinitions(Shown::Tables));
+        return session(SessionStatement::ShowDefinitions(ShowTarget::Tables));
     }
     if cursor.accept_any(&["INDEX", "INDEXES", "KEYS"]) {
         let table = table_from(cursor, database)?;
-        return session(SessionStatement::ShowDefinitions(Shown::Indexes(table)));
+        return session(SessionStatement::ShowDefinitions(ShowTarget::Indexes(table)));
     }
     if cursor.accept_any(&["COLUMNS", "FIELDS", "FULL COLUMNS", "FULL FIELDS"]) {
         let table = table_from(cursor, database)?;
-        return session(SessionStatement::ShowDefinitions(Shown::Columns(table)));
+        return session(SessionStatement::ShowDefinitions(ShowTarget::Columns(table)));
     }
     if cursor.accept("TABLE STATUS") {
         return session(table_status(cursor)?);
@@ -172,7 +174,7 @@ pub(super) fn recognise(
         return Ok(Recognised::Plan(any_shard(true)));
     }
     Err(Refusal::not_supported(
-        format!("SHOW {} is not known", cursor.shown().trim_matches('\'')),
+        format!("SHOW {} is not known", cursor.describe_next().trim_matches('\'')),
         "see docs/reference/sql.md for the supported SHOW statements",
     ))
 }

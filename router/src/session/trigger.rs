@@ -22,12 +22,12 @@ const BEHIND: &str = "; END IF; /*:shardline*/ END";
 pub const AROUND: [&str; 2] = [BEFORE, BEHIND];
 
 /// Wraps a body so that it runs only for client statements.
-pub fn guarded(body: &str) -> String {
+pub fn wrap_body(body: &str) -> String {
     format!("{BEFORE}{body}{BEHIND}")
 }
 
-/// Removes the wrapper that [`guarded`] adds from a server's trigger text.
-pub fn plain(text: &str) -> Cow<'_, str> {
+/// Removes the wrapper that [`wrap_body`] adds from a server's trigger text.
+pub fn unwrap_body(text: &str) -> Cow<'_, str> {
     match text.split_once(BEFORE) {
         Some((head, body)) if body.ends_with(BEHIND) => {
             Cow::Owned(format!("{head}{}", &body[..body.len() - BEHIND.len()]))
@@ -37,7 +37,7 @@ pub fn plain(text: &str) -> Cow<'_, str> {
 }
 
 /// Finds the keyword TRIGGER in a CREATE or DROP TRIGGER.
-fn place(tokens: &Tokens<'_>) -> Option<usize> {
+fn find_trigger_keyword(tokens: &Tokens<'_>) -> Option<usize> {
     let starts = tokens.is_keyword(0, "CREATE") || tokens.is_keyword(0, "DROP");
     let others = ["TABLE", "VIEW", "PROCEDURE", "FUNCTION", "EVENT", "INDEX", "DATABASE", "USER"];
     let is_any = |index: usize| others.iter().any(|word| tokens.is_keyword(index, word));
@@ -48,14 +48,14 @@ fn place(tokens: &Tokens<'_>) -> Option<usize> {
 
 /// Whether the statement creates or drops a trigger.
 pub(crate) fn is(tokens: &Tokens<'_>) -> bool {
-    place(tokens).is_some()
+    find_trigger_keyword(tokens).is_some()
 }
 
 pub(super) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
 ) -> Result<TriggerStatement, Refusal> {
-    let at = place(tokens).unwrap_or(1);
+    let at = find_trigger_keyword(tokens).unwrap_or(1);
     let mut cursor = Cursor { tokens, index: at + 1 };
     if tokens.is_keyword(0, "DROP") {
         let if_exists = cursor.accept("IF EXISTS");
@@ -102,9 +102,9 @@ pub(super) fn recognise(
     };
     let body = text(&tokens.sql[first.span.range().start..last.span.range().end])?;
     // A dump taken directly from a shard contains the wrapped body.
-    let body = plain(&body).into_owned();
+    let body = unwrap_body(&body).into_owned();
     let inner = Lexer::tokenize(body.as_bytes(), tokens.mode)?;
-    routine::looks_at_nothing(&inner)?;
+    routine::check_trigger_body(&inner)?;
     let unsteady = functions::volatile(&Pieces::from_tokens(&inner));
     let assigned = assigned(&inner);
     Ok(TriggerStatement::Create { name, table, if_not_exists, event, assigned, unsteady, body })
@@ -149,9 +149,9 @@ mod tests {
         assert_eq!(assigned, ["v", "at"]);
         assert_eq!(unsteady.as_deref(), Some("NOW"));
         assert!(body.starts_with("BEGIN IF") && body.ends_with("END IF; END"));
-        let again = sql.replace(&body, &guarded(&body));
+        let again = sql.replace(&body, &wrap_body(&body));
         assert_eq!(read(&again), read(sql), "a server's own text is taken back");
-        assert_eq!(plain(&again), sql);
+        assert_eq!(unwrap_body(&again), sql);
     }
 
     #[test]

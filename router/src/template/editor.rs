@@ -1,15 +1,14 @@
 //! Builds the SQL sent to the servers for one execution of a template.
 
-use super::{BindError, BindInput, Form, Template};
+use super::{BindError, BindInput, PlanForm, Template};
 use crate::{
     lexer::TokenKind,
     parse::Pieces,
-    plan::{InsertId, Plan, Refusal, ShardSql, Single, Target, Traits},
+    plan::{InsertId, Plan, Refusal, ShardSql, Single, StatementTraits, Target},
     planner::shape,
     splice::{Edit, Splicer},
 };
-use std::collections::BTreeSet;
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 /// Keywords whose clauses are rewritten in a compute plan.
 const REWRITTEN: &[&str] = &["MATCH", "PARTITION", "SYSTEM_TIME"];
@@ -65,7 +64,7 @@ impl<'a> Editor<'a> {
                 edits.push(Edit { pieces: call.pieces.clone(), text });
             }
         }
-        if let Form::Read(form) = &self.template.form {
+        if let PlanForm::Read(form) = &self.template.form {
             edits.extend(self.aliases(&form.nameless, pieces, literal));
         } else if self.template.traits.returns_rows {
             edits.extend(self.aliases(&shape::unnamed(pieces), pieces, literal));
@@ -104,7 +103,7 @@ impl<'a> Editor<'a> {
     pub(super) fn plan_single(
         &self,
         target: Target,
-        traits: Traits,
+        traits: StatementTraits,
         insert_id: InsertId,
     ) -> Result<Plan, BindError> {
         let sql = self.single(Vec::new(), false).map_err(BindError::Refused)?;

@@ -1,6 +1,6 @@
 //! Binds a SELECT to one execution's values, producing a single-shard, scatter or compute plan.
 
-use super::{BindError, BindInput, Editor, Form, Template, parts};
+use super::{BindError, BindInput, Editor, PlanForm, Template, parts};
 use crate::{
     plan::{Compute, InsertId, Plan, Refusal, Scatter, ShardSql, Target},
     planner::{
@@ -16,7 +16,7 @@ impl Template {
     /// Builds an equivalent compute plan to cross-check a scatter's result. None if two executions
     /// may legitimately differ.
     pub fn again(&self, input: &BindInput<'_>, scatter: &Scatter) -> Option<Compute> {
-        let Form::Read(form) = self.form() else { return None };
+        let PlanForm::Read(form) = self.form() else { return None };
         let (values, editor) = (self.values(input), Editor { template: self, input });
         let pieces = editor.pieces().ok()?;
         // How a server rounds sums of quotients depends on its query plan.
@@ -30,7 +30,7 @@ impl Template {
             && !form.traits.locks
             && !form.traits.assigns_variables
             && functions::volatile(&pieces).is_none()
-            && functions::calls(&pieces, 0..pieces.len(), functions::UNSTEADY).is_none();
+            && functions::calls(&pieces, 0..pieces.len(), functions::NONDETERMINISTIC).is_none();
         let again;
         let compute = match (&form.compute, &form.scatter) {
             _ if !steady => return None,
@@ -101,10 +101,10 @@ impl Template {
                 return editor.plan_single(Target::Any, form.traits, InsertId::None);
             }
             Destination::Several(shards) => shards,
-            Destination::Apart => BTreeSet::new(),
+            Destination::DifferentShards => BTreeSet::new(),
         };
         let refusal = match self.bind_scatter(form, input, values, editor, shards) {
-            Err(BindError::Refused(refusal)) if refusal.is_of_shards() => refusal,
+            Err(BindError::Refused(refusal)) if refusal.is_sharding_limit() => refusal,
             bound => return bound,
         };
         let computed = |compute| Plan::Compute(Box::new(compute));
@@ -167,14 +167,14 @@ impl Template {
             .filter(|i| i.sharding().is_some())
             .map(|instance| instance.name.as_str())
             .collect();
-        let strangers = scatter.strangers.reason(shards.iter().copied());
-        let prepared = strangers.is_empty().then(|| built.prepared(&scatter.shape)).flatten();
+        let unowned_filter = scatter.unowned_filter.reason(shards.iter().copied());
+        let prepared = unowned_filter.is_empty().then(|| built.prepared(&scatter.shape)).flatten();
         Ok(Plan::Scatter(Scatter {
             prepared: prepared.map(Box::new),
-            parts: parts(shards, &scatter.strangers, |edits| built.text(edits)),
+            parts: parts(shards, &scatter.unowned_filter, |edits| built.text(edits)),
             merge: built.merge,
             traits: form.traits,
-            reason: format!("rows of {} are on several shards{strangers}", names.join(", ")),
+            reason: format!("rows of {} are on several shards{unowned_filter}", names.join(", ")),
         }))
     }
 }

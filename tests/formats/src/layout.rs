@@ -21,7 +21,7 @@ pub fn check(format: &str, version: u32, layout: &str) {
     if let Some(difference) = first_difference(&recorded, layout) {
         panic!(
             "version {version} of the format `{format}` has changed: {difference}\n\
-             A stored type changes only with a new version: see docs/formats.md."
+             A stored type changes only with a new version: see docs/internals/formats.md."
         );
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     oracle::{BranchTruth, Invariant, Oracle},
 };
 use shardline_txn::{
-    outcome::{Decision, Outcome, Standing, standing},
+    outcome::{Decision, DecisionState, Outcome, decision_state},
     xid::Xid,
 };
 
@@ -32,10 +32,10 @@ pub(crate) fn at_the_end(network: &Network, oracle: &Oracle) {
             Outcome::Unknown => {
                 let names = oracle.truth(|truth| truth.participants.get(&xid).cloned());
                 let reading = names.map(|names| network.server(names.anchor).read_decision(xid));
-                let told = reading.map(|reading| standing(xid, reading));
+                let told = reading.map(|reading| decision_state(xid, reading));
                 match decision {
-                    Some(Decision::Committed) => told == Some(Standing::Committed),
-                    Some(Decision::Aborted) => told == Some(Standing::Aborted),
+                    Some(Decision::Committed) => told == Some(DecisionState::Committed),
+                    Some(Decision::Aborted) => told == Some(DecisionState::Aborted),
                     None => false,
                 }
             }

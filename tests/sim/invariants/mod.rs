@@ -4,12 +4,12 @@
 pub(crate) mod answers;
 pub(crate) mod committed_everywhere;
 pub(crate) mod decision_is_final;
+pub(crate) mod in_doubt;
+pub(crate) mod in_doubt_is_locked;
 pub(crate) mod locked_is_untouched;
 pub(crate) mod money;
 pub(crate) mod strict;
 pub(crate) mod tombstones;
-pub(crate) mod undecided;
-pub(crate) mod undecided_is_locked;
 pub(crate) mod undo_is_atomic;
 
 use crate::{
@@ -44,12 +44,12 @@ pub(crate) fn before_commit(server: &Server, account: Option<Incarnation>, chang
 
 /// Checks invariants just after a local commit.
 pub(crate) fn after_commit(server: &Server, _changes: &[Change]) {
-    undecided_is_locked::after_commit(server);
+    in_doubt_is_locked::after_commit(server);
 }
 
 /// Checks invariants at the end of the run, when nothing is in progress.
 pub(crate) fn at_the_end(network: &Network, oracle: &Oracle) {
-    undecided::at_the_end(network, oracle);
+    in_doubt::at_the_end(network, oracle);
     answers::at_the_end(network, oracle);
     money::at_the_end(network, oracle);
 }

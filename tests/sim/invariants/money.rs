@@ -5,7 +5,7 @@ use crate::{
     network::Network,
     oracle::{Account, Invariant, Oracle},
     packet::shard_of,
-    world::ACCOUNTS,
+    simulation::ACCOUNTS,
 };
 use shardline_txn::outcome::Decision;
 

@@ -5,7 +5,7 @@ use crate::engine::Micros;
 
 /// An operation on a shard, related to the shard's commit counter.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Deed {
+pub(crate) enum ShardAccess {
     /// A write, with its commit number.
     Write(u64),
     /// A read, with the number of commits it saw.
@@ -16,7 +16,7 @@ pub(crate) enum Deed {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Op {
     pub shard: usize,
-    pub deed: Deed,
+    pub deed: ShardAccess,
     pub asked: Micros,
     /// Response time; `None` if no response arrived.
     pub answered: Option<Micros>,
@@ -34,12 +34,12 @@ pub(crate) struct Moment {
 pub(crate) fn disorder(moment: &Moment, ops: &[Op]) -> Option<String> {
     let shown = |op: &Op| moment.shown[op.shard];
     let is_after = |op: &Op| match op.deed {
-        Deed::Write(number) => number > shown(op),
-        Deed::Read(seen) => seen > shown(op),
+        ShardAccess::Write(number) => number > shown(op),
+        ShardAccess::Read(seen) => seen > shown(op),
     };
     let is_before = |op: &Op| match op.deed {
-        Deed::Write(number) => number <= shown(op),
-        Deed::Read(seen) => seen < shown(op),
+        ShardAccess::Write(number) => number <= shown(op),
+        ShardAccess::Read(seen) => seen < shown(op),
     };
     let first = ops.iter().filter(|op| is_after(op) && op.answered.is_some());
     let first = first.min_by_key(|op| op.answered);
@@ -66,7 +66,7 @@ pub(crate) fn disorder(moment: &Moment, ops: &[Op]) -> Option<String> {
 mod tests {
     use super::*;
     use crate::{
-        moment::{Run, run},
+        barrier_simulation::{Run, run},
         seeds::{each, seeds},
     };
     use shardline_txn::rules::{Rule, Rules};

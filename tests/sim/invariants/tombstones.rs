@@ -5,8 +5,8 @@ use crate::{
     network::Network,
     oracle::{Invariant, Oracle},
     server::{Change, Server},
+    simulation::SHARDS,
     supervisor::Leases,
-    world::SHARDS,
 };
 use shardline_model::id::ShardId;
 use shardline_txn::outcome::Decision;

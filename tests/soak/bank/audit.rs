@@ -1,8 +1,8 @@
 //! The final audit: compares the shards' contents with the outcomes reported to clients.
 
 use crate::bank::{
-    deed::{Deed, Fate, Kind, Transfer, Unknown},
     ledger::{BALANCE, Bank, SHARDS, TRIOS},
+    recorded_operation::{Fate, Kind, RecordedOperation, Transfer, Unknown},
     teller,
 };
 use anyhow::{Result, ensure};
@@ -24,7 +24,7 @@ struct Account {
 
 /// Number of operations by outcome, over all clients.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct OutcomeCounts {
     pub(crate) acknowledged: u64,
     pub(crate) refused: u64,
     pub(crate) unknown: u64,
@@ -33,23 +33,27 @@ pub(crate) struct Told {
 }
 
 /// Runs the audit. All processes must be up and the cluster idle.
-pub(crate) async fn audit(cluster: &Cluster, bank: &Bank, deeds: &[Deed]) -> Result<Told> {
+pub(crate) async fn audit(
+    cluster: &Cluster,
+    bank: &Bank,
+    operations: &[RecordedOperation],
+) -> Result<OutcomeCounts> {
     let mut audit = Audit::read(cluster).await?;
     audit.money(bank);
     let mut client = cluster.connect(0).await?;
-    let mut told = Told::default();
-    for deed in deeds {
-        match &deed.fate {
+    let mut told = OutcomeCounts::default();
+    for operation in operations {
+        match &operation.fate {
             Fate::Acknowledged => told.acknowledged += 1,
             Fate::Refused(_) => told.refused += 1,
             Fate::Unknown(_) => told.unknown += 1,
         }
-        if let Kind::Transfer(transfer) = deed.kind {
-            audit.transfer(&mut client, deed, transfer, &mut told).await?;
+        if let Kind::Transfer(transfer) = operation.kind {
+            audit.transfer(&mut client, operation, transfer, &mut told).await?;
         }
     }
-    audit.strangers(deeds);
-    audit.counters(bank, deeds);
+    audit.strangers(operations);
+    audit.counters(bank, operations);
     let count = audit.violations.len();
     audit.violations.truncate(LISTED_MAX);
     ensure!(count == 0, "{count} violations:\n{}", audit.violations.join("\n"));
@@ -108,26 +112,26 @@ impl Audit {
     async fn transfer(
         &mut self,
         client: &mut Conn,
-        deed: &Deed,
+        operation: &RecordedOperation,
         transfer: Transfer,
-        told: &mut Told,
+        told: &mut OutcomeCounts,
     ) -> Result<()> {
         let found = self.journal.get(&transfer.id).copied();
         if let Some(found) = found
             && found != (transfer, 1)
         {
-            self.violations.push(format!("{deed:?} left {found:?}"));
+            self.violations.push(format!("{operation:?} left {found:?}"));
         }
-        match (&deed.fate, found.is_some()) {
+        match (&operation.fate, found.is_some()) {
             (Fate::Acknowledged, true) | (Fate::Refused(_), false) => {}
-            (Fate::Acknowledged, false) => self.violations.push(format!("missing: {deed:?}")),
-            (Fate::Refused(_), true) => self.violations.push(format!("not refused: {deed:?}")),
+            (Fate::Acknowledged, false) => self.violations.push(format!("missing: {operation:?}")),
+            (Fate::Refused(_), true) => self.violations.push(format!("not refused: {operation:?}")),
             (Fate::Unknown(unknown), there) => {
                 told.unknown_done += u64::from(there);
                 if let Some(xid) = &unknown.xid {
                     told.asked += 1;
                     let status = teller::status_of(client, xid).await?;
-                    self.status(deed, unknown, there, &status);
+                    self.status(operation, unknown, there, &status);
                 }
             }
         }
@@ -135,7 +139,7 @@ impl Audit {
     }
 
     /// Checks SHOW TRANSACTION STATUS against the data and against its earlier answer.
-    fn status(&mut self, deed: &Deed, unknown: &Unknown, there: bool, now: &str) {
+    fn status(&mut self, operation: &RecordedOperation, unknown: &Unknown, there: bool, now: &str) {
         let agrees = match now {
             "committed" | "forgotten" => there,
             "aborted" => !there,
@@ -147,15 +151,15 @@ impl Audit {
             _ => true,
         };
         if !agrees || !kept {
-            self.violations.push(format!("there: {there}, status now {now:?}: {deed:?}"));
+            self.violations.push(format!("there: {there}, status now {now:?}: {operation:?}"));
         }
     }
 
     /// Checks that every journal row was written by a recorded operation.
-    fn strangers(&mut self, deeds: &[Deed]) {
-        let known: BTreeSet<u64> = deeds
+    fn strangers(&mut self, operations: &[RecordedOperation]) {
+        let known: BTreeSet<u64> = operations
             .iter()
-            .filter_map(|deed| match deed.kind {
+            .filter_map(|operation| match operation.kind {
                 Kind::Transfer(transfer) => Some(transfer.id),
                 Kind::Move { .. } | Kind::Round { .. } => None,
             })
@@ -166,16 +170,16 @@ impl Audit {
     }
 
     /// Checks operations that have no journal row against the accounts' counters.
-    fn counters(&mut self, bank: &Bank, deeds: &[Deed]) {
+    fn counters(&mut self, bank: &Bank, operations: &[RecordedOperation]) {
         let mut moves: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
         let mut rounds: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
-        for deed in deeds {
-            let entry = match deed.kind {
+        for operation in operations {
+            let entry = match operation.kind {
                 Kind::Transfer(_) => continue,
                 Kind::Move { account } => moves.entry(account).or_default(),
                 Kind::Round { trio } => rounds.entry(trio).or_default(),
             };
-            match deed.fate {
+            match operation.fate {
                 Fate::Acknowledged => entry.0 += 1,
                 Fate::Refused(_) => {}
                 Fate::Unknown(_) => entry.1 += 1,

@@ -6,8 +6,8 @@
 //! - `SHARDLINE_BANK_SEED=17` repeats the choice of operations and faults. Real processes are not
 //!   deterministic, so the seed repeats the schedule but not the outcome.
 
-mod deed;
 mod ledger;
+mod recorded_operation;
 mod steps;
 mod teller;
 

@@ -2,12 +2,12 @@
 
 use crate::bank::{
     audit,
-    deed::{Deed, Fate},
     failures::{self, Done},
     faults::Hits,
     ledger::Bank,
     random::Random,
     reader,
+    recorded_operation::{Fate, RecordedOperation},
     teller::Teller,
     uptime::{self, Uptime},
 };
@@ -90,7 +90,7 @@ struct Day {
     logs: Vec<PathBuf>,
     uptime: Uptime,
     stop: Shutdown,
-    tellers: Vec<JoinHandle<Result<Vec<Deed>>>>,
+    tellers: Vec<JoinHandle<Result<Vec<RecordedOperation>>>>,
     readers: Vec<JoinHandle<Result<u64>>>,
     watch: JoinHandle<()>,
     done: Done,
@@ -249,9 +249,9 @@ impl Day {
     /// Stops the load and audits the data against the reported outcomes.
     async fn end(&mut self) -> Result<()> {
         self.stop.trigger();
-        let mut deeds = Vec::new();
+        let mut operations = Vec::new();
         for teller in self.tellers.drain(..) {
-            deeds.extend(teller.await.context("a client panicked")??);
+            operations.extend(teller.await.context("a client panicked")??);
         }
         let mut reads = 0;
         for reader in self.readers.drain(..) {
@@ -263,9 +263,9 @@ impl Day {
         let times = self.uptime.times();
         let worst: Vec<_> = times.iter().rev().take(3).collect();
         println!("{} unfinished ones seen, the worst of them {worst:?}", times.len());
-        println!("answers but OK: {:#?}", reasons(&deeds));
+        println!("answers but OK: {:#?}", reasons(&operations));
         self.forgotten().await?;
-        let told = audit::audit(&self.cluster, &self.bank, &deeds).await?;
+        let told = audit::audit(&self.cluster, &self.bank, &operations).await?;
         println!("{told:?}");
         self.logs()
     }
@@ -299,10 +299,10 @@ impl Day {
 }
 
 /// Counts the errors returned to clients, with their variable parts removed.
-fn reasons(deeds: &[Deed]) -> BTreeMap<String, u64> {
+fn reasons(operations: &[RecordedOperation]) -> BTreeMap<String, u64> {
     let mut reasons = BTreeMap::new();
-    for deed in deeds {
-        let text = match &deed.fate {
+    for operation in operations {
+        let text = match &operation.fate {
             Fate::Acknowledged => continue,
             Fate::Refused(text) => format!("refused: {text}"),
             Fate::Unknown(unknown) => format!("unknown: {}", unknown.text),

@@ -2,15 +2,15 @@
 //! cases that are hard to compensate.
 
 use crate::bank::{
-    deed::Transfer,
     ledger::{Bank, SHARDS, TRIOS},
     random::Random,
+    recorded_operation::Transfer,
 };
 use anyhow::Result;
 
 /// The expected result of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum ExpectedResult {
     /// This number of affected rows.
     Rows(u64),
     /// Any result.
@@ -24,7 +24,7 @@ pub(crate) struct Steps {
     /// Statements that start the transaction.
     pub(crate) begin: Vec<&'static str>,
     /// The transaction's body, with the expected results.
-    pub(crate) statements: Vec<(String, Wanted)>,
+    pub(crate) statements: Vec<(String, ExpectedResult)>,
     /// A statement that resets the session afterwards.
     pub(crate) after: Option<&'static str>,
     /// The variant's name, for reports.
@@ -97,7 +97,7 @@ impl Steps {
                     "UPDATE bank.account SET balance = balance + IF(id = {source}, -{amount}, \
                      {amount}) WHERE id IN ({source}, {target})"
                 );
-                steps.statements.push((sql, Wanted::Rows(2)));
+                steps.statements.push((sql, ExpectedResult::Rows(2)));
                 steps.add(insert(&[journal(1)]));
             }
             5 => {
@@ -107,7 +107,7 @@ impl Steps {
                 steps.add(one);
                 steps.add(insert(&[journal(1)]));
                 let refused = insert(&[row(transfer, elsewhere, 8), journal(9)]);
-                steps.statements.push((refused, Wanted::Error(DUPLICATE)));
+                steps.statements.push((refused, ExpectedResult::Error(DUPLICATE)));
                 steps.add(other);
             }
             _ => {
@@ -120,11 +120,11 @@ impl Steps {
     }
 
     fn add(&mut self, statement: String) {
-        self.statements.push((statement, Wanted::Rows(1)));
+        self.statements.push((statement, ExpectedResult::Rows(1)));
     }
 
     fn add_any(&mut self, statement: &str) {
-        self.statements.push((statement.to_owned(), Wanted::Any));
+        self.statements.push((statement.to_owned(), ExpectedResult::Any));
     }
 }
 

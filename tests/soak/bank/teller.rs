@@ -1,10 +1,10 @@
 //! A bank client: runs operations one at a time and records each with its outcome.
 
 use crate::bank::{
-    deed::{Deed, Fate, Kind, Transfer, Unknown},
     ledger::{Bank, SHARDS, TRIOS},
     random::Random,
-    steps::{Steps, Wanted},
+    recorded_operation::{Fate, Kind, RecordedOperation, Transfer, Unknown},
+    steps::{ExpectedResult, Steps},
 };
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, Opts, prelude::Queryable};
@@ -36,8 +36,8 @@ pub(crate) struct Teller {
 
 impl Teller {
     /// Runs until stopped and returns the recorded operations.
-    pub(crate) async fn work(mut self) -> Result<Vec<Deed>> {
-        let mut deeds = Vec::new();
+    pub(crate) async fn work(mut self) -> Result<Vec<RecordedOperation>> {
+        let mut operations = Vec::new();
         let (mut connection, mut turn) = (None, 0);
         while !self.stop.is_triggered() {
             let Some(open) = &mut connection else {
@@ -49,20 +49,20 @@ impl Teller {
                 }
                 continue;
             };
-            let (deed, usable) = self.one(open).await?;
-            if !matches!(deed.fate, Fate::Acknowledged) {
+            let (operation, usable) = self.one(open).await?;
+            if !matches!(operation.fate, Fate::Acknowledged) {
                 tokio::time::sleep(PAUSE / 4).await;
             }
-            deeds.push(deed);
+            operations.push(operation);
             if !usable {
                 connection = None;
             }
         }
-        Ok(deeds)
+        Ok(operations)
     }
 
     /// Runs one operation. Also returns whether the connection is still usable.
-    async fn one(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
+    async fn one(&mut self, connection: &mut Conn) -> Result<(RecordedOperation, bool)> {
         match self.random.below(100) {
             0..15 => self.move_pockets(connection).await,
             15..27 => self.round(connection).await,
@@ -71,7 +71,7 @@ impl Teller {
     }
 
     /// Updates one row on one shard in autocommit mode.
-    async fn move_pockets(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
+    async fn move_pockets(&mut self, connection: &mut Conn) -> Result<(RecordedOperation, bool)> {
         let trio = self.random.below(TRIOS as u64) as usize;
         let account = self.bank.account(trio, self.random.below(SHARDS as u64) as usize);
         let statement = format!(
@@ -83,7 +83,7 @@ impl Teller {
     }
 
     /// Updates this client's own trio, one row on each shard, in one statement.
-    async fn round(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
+    async fn round(&mut self, connection: &mut Conn) -> Result<(RecordedOperation, bool)> {
         let trio = self.number;
         let [a, b, c] = self.bank.trio(trio);
         let (way, which) = match self.random.per_mille(850) {
@@ -104,7 +104,7 @@ impl Teller {
         way: &'static str,
         statement: &str,
         rows: u64,
-    ) -> Result<(Deed, bool)> {
+    ) -> Result<(RecordedOperation, bool)> {
         let sent = send(connection, statement, self.random.per_mille(300)).await;
         let (fate, usable) = match sent {
             Ok(()) => {
@@ -114,11 +114,11 @@ impl Teller {
             }
             Err(error) => self.ended(connection, &error).await,
         };
-        Ok((Deed { kind, fate, way }, usable))
+        Ok((RecordedOperation { kind, fate, way }, usable))
     }
 
     /// Transfers money between two accounts, with a journal row on a random shard.
-    async fn transfer(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
+    async fn transfer(&mut self, connection: &mut Conn) -> Result<(RecordedOperation, bool)> {
         let random = &mut self.random;
         let one_shard = random.per_mille(150);
         let from = random.below(SHARDS as u64) as usize;
@@ -145,7 +145,7 @@ impl Teller {
         if matches!(fate, Fate::Acknowledged) && wide && self.random.below(ASKED) == 0 {
             usable = self.check_status(connection).await?;
         }
-        Ok((Deed { kind: Kind::Transfer(transfer), fate, way }, usable))
+        Ok((RecordedOperation { kind: Kind::Transfer(transfer), fate, way }, usable))
     }
 
     /// Runs a transaction. With `hang_up`, the client disconnects that long after sending COMMIT,
@@ -179,18 +179,18 @@ impl Teller {
             }
         }
         for (statement, wanted) in &steps.statements {
-            let binary = binary && *wanted != Wanted::Any;
+            let binary = binary && *wanted != ExpectedResult::Any;
             match send(connection, statement, binary).await {
                 Ok(()) => {
                     let changed = connection.affected_rows();
                     let fine = match wanted {
-                        Wanted::Rows(rows) => *rows == changed,
-                        Wanted::Any => true,
-                        Wanted::Error(_) => false,
+                        ExpectedResult::Rows(rows) => *rows == changed,
+                        ExpectedResult::Any => true,
+                        ExpectedResult::Error(_) => false,
                     };
                     ensure!(fine, "{statement} changed {changed} rows, {}", steps.way);
                 }
-                Err(error) if *wanted == Wanted::Error(error_number(&error)) => {}
+                Err(error) if *wanted == ExpectedResult::Error(error_number(&error)) => {}
                 Err(error) => {
                     let mut open = is_open(&error);
                     if open {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use shardline_tests::{
     random::{Random, number, seed},
     sql, wait,
-    witness::{self, CLIENTS, Clients, Place, Proxies},
+    witness::{self, CLIENTS, Clients, Proxies, WitnessShard},
 };
 use std::{
     collections::BTreeSet,
@@ -103,7 +103,7 @@ async fn under_clients(hosts: &Hosts) -> Result<()> {
         strike(hosts, fault, host, other, true)?;
         let begun = Instant::now();
         let mut back = Vec::new();
-        for place in [Place::One, Place::Two] {
+        for place in [WitnessShard::One, WitnessShard::Two] {
             let after = clients.success_after(place, begun, BACK).await;
             back.push(after.with_context(|| format!("{fault:?} of {host} and {other}"))? - begun);
         }
@@ -136,14 +136,14 @@ async fn without_a_majority(hosts: &Hosts, clients: &Clients) -> Result<()> {
     tell("STOP")?;
     wait::until("no proxy serves", BACK, || async {
         ensure!(
-            clients.success_after(Place::One, Instant::now(), SOON * 2).await.is_err(),
+            clients.success_after(WitnessShard::One, Instant::now(), SOON * 2).await.is_err(),
             "one does"
         );
         Ok(())
     })
     .await?;
     tell("CONT")?;
-    clients.success_after(Place::One, Instant::now(), BACK).await?;
+    clients.success_after(WitnessShard::One, Instant::now(), BACK).await?;
     wait::until("the journal says it", BACK, || async {
         let journal = hosts.said("db1", "shardline shard journal -o json")?;
         ensure!(journal.contains("no majority of the metadata nodes"), "{journal}");

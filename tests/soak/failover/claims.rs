@@ -3,7 +3,7 @@
 
 use crate::failover::{
     faults::signal,
-    world::{Server, World},
+    fixture::{FailoverFixture, Server},
 };
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -18,18 +18,18 @@ use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_mysql::account::Account;
 use shardline_tests::{
     wait,
-    witness::{Clients, Place},
+    witness::{Clients, WitnessShard},
 };
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-async fn premise(world: &World) -> Result<Premise> {
+async fn premise(world: &FailoverFixture) -> Result<Premise> {
     let catalog = world.cluster.catalog().await?;
     Ok(Premise::new(catalog.shard_named("s1").context("the shard")?, None))
 }
 
-async fn claim(world: &World, server: &Server, premise: &Premise) -> Result<Claim> {
+async fn claim(world: &FailoverFixture, server: &Server, premise: &Premise) -> Result<Claim> {
     let password = std::fs::read_to_string(world.cluster.dir().join("backend.password"))?;
     let account =
         Account { user: "shardline".to_owned(), password: password.trim().to_owned(), roots: None };
@@ -42,7 +42,7 @@ async fn claim(world: &World, server: &Server, premise: &Premise) -> Result<Clai
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_supervisor_that_wakes_late_does_no_harm() -> Result<()> {
-    let world = World::start(2).await?;
+    let world = FailoverFixture::start(2).await?;
     let clients = Clients::start(&world.options());
     for is_planned in [false, true] {
         world.settled().await?;
@@ -58,7 +58,7 @@ async fn a_supervisor_that_wakes_late_does_no_harm() -> Result<()> {
         } else {
             let pid = world.pid(old)?;
             signal(pid, Signal::STOP)?;
-            clients.success_after(Place::One, Instant::now(), PATIENCE).await?;
+            clients.success_after(WitnessShard::One, Instant::now(), PATIENCE).await?;
             signal(pid, Signal::CONT)?;
         }
         world.healthy().await?;
@@ -76,7 +76,7 @@ async fn a_supervisor_that_wakes_late_does_no_harm() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_whose_copy_was_broken_off_is_made_anew() -> Result<()> {
-    let world = World::start(2).await?;
+    let world = FailoverFixture::start(2).await?;
     // Nobody writes, so that no replica stumbles over what it lacks.
     wait::until("a replica is emptied", PATIENCE, || async {
         world.settled().await?;
@@ -91,7 +91,7 @@ async fn a_server_whose_copy_was_broken_off_is_made_anew() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_added_during_switchovers_makes_no_second_primary() -> Result<()> {
-    let world = World::start(1).await?;
+    let world = FailoverFixture::start(1).await?;
     world.healthy().await?;
     let clients = Clients::start(&world.options());
     let switched = async {

@@ -1,6 +1,6 @@
 //! Tests an externally managed replica: it joins empty, and is rebuilt if it diverges.
 
-use crate::failover::world::World;
+use crate::failover::fixture::FailoverFixture;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder};
 use shardline_local::settings::ServerTuning;
@@ -27,7 +27,7 @@ async fn has(connection: &mut Conn, clients: &str) -> Result<()> {
 async fn a_server_that_others_run_gets_a_copy() -> Result<()> {
     let named = std::env::var_os("SHARDLINE_MARIADBD");
     ensure!(named.is_none(), "use SHARDLINE_TEST_SERVER: both servers must be of one kind");
-    let world = World::start(0).await?;
+    let world = FailoverFixture::start(0).await?;
     let options = OF_A_GROUP.map(str::to_owned).to_vec();
     let tuning = ServerTuning { buffer_pool_mib: 32, options, ..ServerTuning::default() };
     let server = server::Server::start_with(tuning, 777).await?;

@@ -1,6 +1,6 @@
 //! Tests failover from a primary that still responds but cannot write because its disk is full.
 
-use crate::failover::world::World;
+use crate::failover::fixture::FailoverFixture;
 use anyhow::{Context, Result, ensure};
 use shardline_tests::{folder::Folder, sql, wait};
 use std::{process::Command, time::Duration};
@@ -26,7 +26,7 @@ pub(crate) fn library(folder: &Folder) -> Result<String> {
 async fn a_primary_with_a_full_disk_is_replaced() -> Result<()> {
     let folder = Folder::new()?;
     let library = library(&folder)?;
-    let world = World::start_with(2, &[("LD_PRELOAD", &library)]).await?;
+    let world = FailoverFixture::start_with(2, &[("LD_PRELOAD", &library)]).await?;
     world.healthy().await?;
     let mut client = world.cluster.connect().await?;
     sql::run(&mut client, &["INSERT INTO f.entry VALUES (1, 1, 1)"]).await?;

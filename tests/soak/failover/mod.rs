@@ -8,24 +8,24 @@
 mod claims;
 mod elsewhere;
 mod faults;
+mod fixture;
 mod full_disk;
 mod refusals;
-mod world;
 mod zones;
 
 use anyhow::{Context, Result, ensure};
 use faults::Fault;
+use fixture::FailoverFixture;
 use shardline_tests::{
     folder::Folder,
     random::{Random, number, seed},
     sql, timing, wait,
-    witness::{Clients, Place},
+    witness::{Clients, WitnessShard},
 };
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
 };
-use world::World;
 
 /// Default duration of fault injection, in seconds.
 const SECONDS: u64 = 45;
@@ -41,14 +41,15 @@ const SOON: Duration = Duration::from_secs(5);
 async fn nothing_acknowledged_is_lost() -> Result<()> {
     let mut random = Random::new(seed("SHARDLINE_FAILOVER_SEED"));
     let folder = Folder::new()?;
-    let world = World::start_with(2, &[("LD_PRELOAD", &full_disk::library(&folder)?)]).await?;
+    let world =
+        FailoverFixture::start_with(2, &[("LD_PRELOAD", &full_disk::library(&folder)?)]).await?;
     let clients = Clients::start(&world.options());
     let until = Instant::now() + Duration::from_secs(number("SHARDLINE_FAILOVER_SECONDS", SECONDS));
     let (mut outages, mut faults) = (Vec::new(), 0);
-    let mut healed: BTreeMap<Place, Instant> = BTreeMap::new();
+    let mut healed: BTreeMap<WitnessShard, Instant> = BTreeMap::new();
     while faults == 0 || Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(random.below(700) as u64 + 300)).await;
-        let place = if random.below(2) == 0 { Place::One } else { Place::Two };
+        let place = if random.below(2) == 0 { WitnessShard::One } else { WitnessShard::Two };
         let replaced = world.noted(place, WINDOW, "has taken the place of").await?;
         let fault = match Fault::choose(&mut random) {
             // After eight times within five minutes nobody takes over by itself any more.
@@ -115,7 +116,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_fails_no_statement() -> Result<()> {
-    let world = World::start(2).await?;
+    let world = FailoverFixture::start(2).await?;
     let clients = Clients::start(&world.options());
     let mut pauses = Vec::new();
     for _ in 0..4 {
@@ -147,7 +148,7 @@ async fn a_switchover_fails_no_statement() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_comes_and_goes_while_the_shard_works() -> Result<()> {
-    let world = World::start(0).await?;
+    let world = FailoverFixture::start(0).await?;
     let clients = Clients::start(&world.options());
     for _ in 0..2 {
         world.command(&["add-replica", "s1", "--local"]).await?;
@@ -177,7 +178,7 @@ async fn a_replica_comes_and_goes_while_the_shard_works() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_are_copied_when_the_log_is_gone() -> Result<()> {
-    let world = World::start(1).await?;
+    let world = FailoverFixture::start(1).await?;
     world.healthy().await?;
     let clients = Clients::start(&world.options());
     let primary = world.primary("s1").await?;
@@ -202,7 +203,7 @@ async fn replicas_are_copied_when_the_log_is_gone() -> Result<()> {
     // One that is lost gets a copy too, by itself.
     let replica = world.servers("s1").await?.into_iter().nth(1).context("a replica")?;
     let mut connection = world.connect(&replica).await?;
-    let stop = world::says(&mut connection, "STOP SLAVE").await?;
+    let stop = fixture::says(&mut connection, "STOP SLAVE").await?;
     let open = match stop.contains("REPLICA") {
         true => "SET GLOBAL super_read_only = OFF",
         false => "SET GLOBAL gtid_strict_mode = OFF",

@@ -2,7 +2,7 @@
 
 use crate::failover::{
     faults::signal,
-    world::{Server, World, says},
+    fixture::{FailoverFixture, Server, says},
 };
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -13,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_replica_is_promoted_that_may_lack_something() -> Result<()> {
-    let world = World::start(2).await?;
+    let world = FailoverFixture::start(2).await?;
     world.settled().await?;
     let primary = world.primary("s1").await?;
     let replica = world.pid(&other(&world, 1).await?)?;
@@ -37,7 +37,7 @@ async fn no_replica_is_promoted_that_may_lack_something() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_policy_of_suggest_says_what_could_be_done() -> Result<()> {
-    let world = World::start(1).await?;
+    let world = FailoverFixture::start(1).await?;
     let (primary, pid) = hang_under_suggest(&world).await?;
     ensure!(world.primary("s1").await?.name == primary.name, "it was replaced nevertheless");
     signal(pid, Signal::CONT)?;
@@ -46,7 +46,7 @@ async fn a_policy_of_suggest_says_what_could_be_done() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
-    let world = World::start(2).await?;
+    let world = FailoverFixture::start(2).await?;
     world.healthy().await?;
     let primary = world.primary("s1").await?;
     // A write that no replica acknowledges: nobody is told that it was done.
@@ -96,7 +96,7 @@ async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Result<()> {
-    let world = World::start(2).await?;
+    let world = FailoverFixture::start(2).await?;
     let (primary, pid) = hang_under_suggest(&world).await?;
     for number in [1, 2] {
         let mut connection = world.connect(&other(&world, number).await?).await?;
@@ -119,13 +119,13 @@ async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Re
     world.healthy().await
 }
 
-async fn other(world: &World, number: usize) -> Result<Server> {
+async fn other(world: &FailoverFixture, number: usize) -> Result<Server> {
     let servers = world.servers("s1").await?;
     servers.into_iter().nth(number).context("a replica")
 }
 
 /// Hangs the primary of `s1` and waits until the supervisor defers to the operator.
-async fn hang_under_suggest(world: &World) -> Result<(Server, u32)> {
+async fn hang_under_suggest(world: &FailoverFixture) -> Result<(Server, u32)> {
     world.settled().await?;
     world.command(&["failover", "suggest"]).await?;
     let primary = world.primary("s1").await?;

@@ -1,12 +1,12 @@
 //! Tests the loss of a zone (half of all servers), with and without the primaries in it.
 
-use crate::failover::{BACK, faults::signal, world::World};
+use crate::failover::{BACK, faults::signal, fixture::FailoverFixture};
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use shardline_tests::{
     up::run_shardline,
     wait,
-    witness::{Clients, Place},
+    witness::{Clients, WitnessShard},
 };
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const SETTLED: Duration = Duration::from_secs(60);
 const NORTH: [&str; 4] = ["s1", "s1-r1", "s2", "s2-r1"];
 const SOUTH: [&str; 4] = ["s1-r2", "s1-r3", "s2-r2", "s2-r3"];
 
-async fn zone(world: &World, words: &[&str]) -> Result<()> {
+async fn zone(world: &FailoverFixture, words: &[&str]) -> Result<()> {
     let dir = world.cluster.dir().display().to_string();
     let output = run_shardline(["zone"].iter().chain(words).chain(&["--dir", &dir])).await?;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -23,7 +23,7 @@ async fn zone(world: &World, words: &[&str]) -> Result<()> {
 }
 
 /// Waits until only replicas in the other zone acknowledge the primaries' writes.
-async fn settled(world: &World) -> Result<()> {
+async fn settled(world: &FailoverFixture) -> Result<()> {
     wait::until("the other zone acknowledges", SETTLED, || async {
         let catalog = world.cluster.catalog().await?;
         let said = catalog.records.get("distant-replicas").context("nothing is said")?;
@@ -38,7 +38,11 @@ async fn settled(world: &World) -> Result<()> {
 }
 
 /// Pauses all servers of a zone at once, waits for writes to recover, and resumes them.
-async fn lose(world: &World, clients: &Clients, servers: &[&str]) -> Result<Vec<Duration>> {
+async fn lose(
+    world: &FailoverFixture,
+    clients: &Clients,
+    servers: &[&str],
+) -> Result<Vec<Duration>> {
     let mut processes = Vec::new();
     for shard in ["s1", "s2"] {
         for server in world.servers(shard).await? {
@@ -53,7 +57,7 @@ async fn lose(world: &World, clients: &Clients, servers: &[&str]) -> Result<Vec<
         signal(*pid, Signal::STOP)?;
     }
     let mut back = Vec::new();
-    for place in [Place::One, Place::Two] {
+    for place in [WitnessShard::One, WitnessShard::Two] {
         back.push(clients.success_after(place, at, BACK).await.map(|back| back - at));
     }
     for pid in &processes {
@@ -67,7 +71,7 @@ async fn lose(world: &World, clients: &Clients, servers: &[&str]) -> Result<Vec<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_zone_may_be_lost() -> Result<()> {
-    let world = World::start(3).await?;
+    let world = FailoverFixture::start(3).await?;
     world.healthy().await?;
     zone(&world, &[&["assign", "north"][..], &NORTH].concat()).await?;
     zone(&world, &[&["assign", "south"][..], &SOUTH].concat()).await?;

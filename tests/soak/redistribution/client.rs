@@ -2,7 +2,7 @@
 //! faults a write's outcome may be unknown; the client then reads the rows, which must all have
 //! their old values or all their new ones.
 
-use crate::redistribution::world::{BALANCE, IDS, KEYS};
+use crate::redistribution::fixture::{BALANCE, IDS, KEYS};
 use anyhow::{Context, Result, bail, ensure};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use shardline_base::Shutdown;
@@ -35,7 +35,7 @@ pub(crate) enum Weather {
 
 /// Combined statistics of all clients.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ClientStats {
     pub(crate) statements: u64,
     /// Transactions retried because their snapshot of the new owner predates the cutover. This is
     /// the only case in which a client notices a move.
@@ -46,7 +46,7 @@ pub(crate) struct Seen {
     pub(crate) took_us: Vec<u64>,
 }
 
-impl Seen {
+impl ClientStats {
     /// Formats a one-line summary.
     pub(crate) fn text(&self) -> String {
         let at = |share: f64| {
@@ -69,7 +69,7 @@ impl Seen {
 
 pub(crate) struct Clients {
     stop: Shutdown,
-    running: Vec<JoinHandle<Result<Seen>>>,
+    running: Vec<JoinHandle<Result<ClientStats>>>,
 }
 
 impl Clients {
@@ -93,9 +93,9 @@ impl Clients {
         self.running.iter().any(JoinHandle::is_finished)
     }
 
-    pub(crate) async fn finish(self) -> Result<Seen> {
+    pub(crate) async fn finish(self) -> Result<ClientStats> {
         self.stop.trigger();
-        let mut all = Seen::default();
+        let mut all = ClientStats::default();
         for client in self.running {
             let seen = client.await.context("a client panicked")??;
             all.statements += seen.statements;
@@ -130,18 +130,18 @@ struct Client {
     rows: BTreeMap<RowKey, Values>,
     entries: BTreeSet<RowKey>,
     round: u64,
-    seen: Seen,
+    seen: ClientStats,
 }
 
 impl Client {
     fn new(number: u32, weather: Weather, options: Vec<Opts>, stop: Shutdown) -> Self {
         let own = (0..KEYS).filter(|k| owner(*k) == number);
         let rows = own.flat_map(|k| (0..IDS).map(move |id| ((k, id), (BALANCE, 0)))).collect();
-        let (entries, seen) = (BTreeSet::new(), Seen::default());
+        let (entries, seen) = (BTreeSet::new(), ClientStats::default());
         Self { number, weather, options, stop, rows, entries, round: 0, seen }
     }
 
-    async fn run(mut self) -> Result<Seen> {
+    async fn run(mut self) -> Result<ClientStats> {
         let mut connection = self.connect().await?;
         while !self.stop.is_triggered() {
             self.round += 1;

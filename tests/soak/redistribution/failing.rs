@@ -5,8 +5,8 @@
 
 use crate::redistribution::{
     client::{Clients, Weather},
+    fixture::{Kind, MoveFixture},
     jobs::Jobs,
-    world::{Kind, World},
 };
 use anyhow::{Context, Result, ensure};
 use shardline_model::id::JobId;
@@ -93,7 +93,7 @@ enum Work {
 
 impl Work {
     /// Starts the job of run `number`; runs alternate in direction.
-    async fn begin(self, world: &World, number: usize) -> Result<JobId> {
+    async fn begin(self, world: &MoveFixture, number: usize) -> Result<JobId> {
         let (there, part) = (number.is_multiple_of(2), Kind::Hash.part());
         match self {
             Work::Units if there => world.jobs.begin(world.moves(&part)?).await,
@@ -107,7 +107,7 @@ impl Work {
 }
 
 async fn outlives_every_failure(work: Work, runs: Vec<(&'static str, Failure)>) -> Result<()> {
-    let mut world = World::start(Kind::Hash, ClusterConfig::default()).await?;
+    let mut world = MoveFixture::start(Kind::Hash, ClusterConfig::default()).await?;
     world.jobs.retry = true;
     let clients = Clients::start(&world.cluster, Weather::Rough);
     let mut failed = Ok(());
@@ -151,7 +151,7 @@ struct Run {
 }
 
 impl Run {
-    async fn go(&self, world: &mut World) -> Result<()> {
+    async fn go(&self, world: &mut MoveFixture) -> Result<()> {
         let what = match self.failure {
             Failure::Driver => "crash@1".to_owned(),
             Failure::Step => "error@1".to_owned(),

@@ -6,7 +6,7 @@ use shardline_meta_client::MetaClient;
 use shardline_model::{
     change::Change,
     id::JobId,
-    moves::{JobKind, JobPhase, JobState, NewMove, Throttle, Until, Wish},
+    moves::{DesiredState, JobKind, JobPhase, JobState, NewMove, StopPoint, Throttle},
 };
 use shardline_tests::{Cluster, wait};
 use std::{
@@ -28,10 +28,14 @@ pub(crate) struct Jobs {
 impl Jobs {
     /// Starts a job that runs through the cutover of all its moves.
     pub(crate) async fn begin(&self, moves: Vec<NewMove>) -> Result<JobId> {
-        self.begin_until(moves, Wish::GoOn(Until::Moved)).await
+        self.begin_until(moves, DesiredState::GoOn(StopPoint::Moved)).await
     }
 
-    pub(crate) async fn begin_until(&self, moves: Vec<NewMove>, wish: Wish) -> Result<JobId> {
+    pub(crate) async fn begin_until(
+        &self,
+        moves: Vec<NewMove>,
+        wish: DesiredState,
+    ) -> Result<JobId> {
         let state = JobState {
             phase: JobPhase::Planned,
             wish,
@@ -46,7 +50,7 @@ impl Jobs {
         Ok(job)
     }
 
-    pub(crate) async fn wish(&self, id: JobId, wish: Wish) -> Result<()> {
+    pub(crate) async fn wish(&self, id: JobId, wish: DesiredState) -> Result<()> {
         // The driver writes the job too, and the leader may just have died.
         for _ in 0..100 {
             let job = self.meta.catalog().jobs.get(&id).cloned().context("the job")?;
@@ -108,7 +112,7 @@ impl Jobs {
     pub(crate) async fn there_and_back(&self, job: JobId) -> Result<()> {
         let there = self.reaches(job, JobPhase::Watching).await?;
         tokio::time::sleep(Duration::from_millis(200)).await;
-        self.wish(job, Wish::RollBack).await?;
+        self.wish(job, DesiredState::RollBack).await?;
         let back = self.reaches(job, JobPhase::RolledBack).await?;
         println!("there in {there:?}, back in {back:?}");
         Ok(())
@@ -117,7 +121,7 @@ impl Jobs {
     /// Runs a job through its cutover, then finishes it.
     pub(crate) async fn for_good(&self, job: JobId) -> Result<()> {
         let there = self.reaches(job, JobPhase::Watching).await?;
-        self.wish(job, Wish::Finish).await?;
+        self.wish(job, DesiredState::Finish).await?;
         let finished = self.reaches(job, JobPhase::Finished).await?;
         println!("there in {there:?}, done with in {finished:?}");
         Ok(())

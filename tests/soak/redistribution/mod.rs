@@ -6,10 +6,10 @@
 //! - `SHARDLINE_MOVES_FAULTS=all` injects every failure type at every point instead of one
 //!   (nightly); `few` injects one failure at each of two points.
 
-mod anew;
 mod client;
+mod fixture;
 mod jobs;
-mod world;
+mod reshard;
 
 mod failing;
 mod steady;

@@ -2,12 +2,11 @@
 
 use crate::redistribution::{
     client::{Clients, Weather},
-    world::{Kind, World},
+    fixture::{Kind, MoveFixture},
 };
 use anyhow::{Result, ensure};
-use shardline_model::moves::{JobPhase, Until, Wish};
-use shardline_tests::ClusterConfig;
-use shardline_tests::timing;
+use shardline_model::moves::{DesiredState, JobPhase, StopPoint};
+use shardline_tests::{ClusterConfig, timing};
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -28,7 +27,7 @@ pub(crate) fn nightly() -> Option<Duration> {
 }
 
 async fn nobody_notices(kind: Kind) -> Result<()> {
-    let world = World::start(kind, config()).await?;
+    let world = MoveFixture::start(kind, config()).await?;
     let clients = Clients::start(&world.cluster, Weather::Calm);
     let moved = moves(&world, kind, &clients).await;
     let rows = noticed_nothing(&world, &format!("{kind:?}"), clients, moved).await?;
@@ -38,7 +37,7 @@ async fn nobody_notices(kind: Kind) -> Result<()> {
 
 /// Checks errors, latency and row placement. Returns each shard's number of accounts.
 pub(crate) async fn noticed_nothing(
-    world: &World,
+    world: &MoveFixture,
     what: &str,
     clients: Clients,
     moved: Result<()>,
@@ -57,7 +56,7 @@ pub(crate) async fn noticed_nothing(
     Ok(rows)
 }
 
-async fn moves(world: &World, kind: Kind, clients: &Clients) -> Result<()> {
+async fn moves(world: &MoveFixture, kind: Kind, clients: &Clients) -> Result<()> {
     let part = world.moves(&kind.part())?;
     let until = Instant::now() + nightly().unwrap_or_default();
     loop {
@@ -87,22 +86,22 @@ async fn values_go_there_and_back_and_for_good() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_paused_goes_on_and_is_cancelled() -> Result<()> {
-    let world = World::start(Kind::Hash, config()).await?;
+    let world = MoveFixture::start(Kind::Hash, config()).await?;
     let clients = Clients::start(&world.cluster, Weather::Calm);
     let part = world.moves(&Kind::Hash.part())?;
-    let job = world.jobs.begin_until(part.clone(), Wish::GoOn(Until::Ready)).await?;
+    let job = world.jobs.begin_until(part.clone(), DesiredState::GoOn(StopPoint::Ready)).await?;
     world.jobs.reaches(job, JobPhase::Ready).await?;
-    world.jobs.wish(job, Wish::Pause).await?;
+    world.jobs.wish(job, DesiredState::Pause).await?;
     world.jobs.reaches(job, JobPhase::Paused).await?;
     // What is written meanwhile comes later.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    world.jobs.wish(job, Wish::GoOn(Until::Ready)).await?;
+    world.jobs.wish(job, DesiredState::GoOn(StopPoint::Ready)).await?;
     world.jobs.reaches(job, JobPhase::Ready).await?;
     // Nothing else may move these.
-    let again = world.jobs.begin_until(part.clone(), Wish::GoOn(Until::Ready)).await;
+    let again = world.jobs.begin_until(part.clone(), DesiredState::GoOn(StopPoint::Ready)).await;
     let refused = again.err().map(|error| format!("{error:#}")).unwrap_or_default();
     ensure!(refused.contains("move"), "it says {refused:?}");
-    world.jobs.wish(job, Wish::Cancel).await?;
+    world.jobs.wish(job, DesiredState::Cancel).await?;
     world.jobs.reaches(job, JobPhase::Cancelled).await?;
     let left = world.jobs.meta.catalog().moves.len();
     ensure!(left == 0, "{left} moves are left");
@@ -115,7 +114,7 @@ async fn a_job_is_paused_goes_on_and_is_cancelled() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clients_alone() -> Result<()> {
     for kind in [Kind::Hash, Kind::Range] {
-        let world = World::start(kind, config()).await?;
+        let world = MoveFixture::start(kind, config()).await?;
         let clients = Clients::start(&world.cluster, Weather::Calm);
         tokio::time::sleep(Duration::from_secs(4)).await;
         println!("{kind:?}: {}", clients.finish().await?.text());

@@ -1,24 +1,27 @@
 //! Tests conditions that stop a job. Each error message names a remedy, which the test applies.
 
-use crate::redistribution::world::{KEYS, Kind, World};
+use crate::redistribution::fixture::{KEYS, Kind, MoveFixture};
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use shardline_model::{
     id::JobId,
-    moves::{JobPhase, Until, Wish},
+    moves::{DesiredState, JobPhase, StopPoint},
 };
 use shardline_tests::{ClusterConfig, sql, wait};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
-async fn start() -> Result<World> {
-    World::start(Kind::Hash, ClusterConfig { meta: 1, proxies: 1, ..ClusterConfig::default() })
-        .await
+async fn start() -> Result<MoveFixture> {
+    MoveFixture::start(
+        Kind::Hash,
+        ClusterConfig { meta: 1, proxies: 1, ..ClusterConfig::default() },
+    )
+    .await
 }
 
 /// Returns a failed job's error message.
-async fn failure(world: &World, job: JobId) -> Result<String> {
+async fn failure(world: &MoveFixture, job: JobId) -> Result<String> {
     wait::until("the job fails", PATIENCE, async || {
         let catalog = world.jobs.meta.catalog();
         let state = &catalog.jobs.get(&job).context("the job")?.state;
@@ -29,8 +32,8 @@ async fn failure(world: &World, job: JobId) -> Result<String> {
 }
 
 /// Applies the suggested remedy: cancels the job and starts it again, which must succeed.
-async fn cancel_and_start_again(world: &World, job: JobId) -> Result<()> {
-    world.jobs.wish(job, Wish::Cancel).await?;
+async fn cancel_and_start_again(world: &MoveFixture, job: JobId) -> Result<()> {
+    world.jobs.wish(job, DesiredState::Cancel).await?;
     world.jobs.try_again(job).await?;
     world.jobs.reaches(job, JobPhase::Cancelled).await?;
     world.check().await?;
@@ -44,7 +47,7 @@ async fn definitions_stay_as_they_are_while_rows_move() -> Result<()> {
     let world = start().await?;
     let mut client = world.cluster.connect(0).await?;
     let part = world.moves(&Kind::Hash.part())?;
-    let job = world.jobs.begin_until(part, Wish::GoOn(Until::Ready)).await?;
+    let job = world.jobs.begin_until(part, DesiredState::GoOn(StopPoint::Ready)).await?;
     world.jobs.reaches(job, JobPhase::Ready).await?;
     for ddl in [
         "ALTER TABLE d.entry ADD extra INT",
@@ -69,9 +72,9 @@ async fn definitions_stay_as_they_are_while_rows_move() -> Result<()> {
 async fn a_purged_log_is_told() -> Result<()> {
     let world = start().await?;
     let part = world.moves(&Kind::Hash.part())?;
-    let job = world.jobs.begin_until(part, Wish::GoOn(Until::Ready)).await?;
+    let job = world.jobs.begin_until(part, DesiredState::GoOn(StopPoint::Ready)).await?;
     world.jobs.reaches(job, JobPhase::Ready).await?;
-    world.jobs.wish(job, Wish::Pause).await?;
+    world.jobs.wish(job, DesiredState::Pause).await?;
     world.jobs.reaches(job, JobPhase::Paused).await?;
     let mut client = world.cluster.connect(0).await?;
     client.query_drop("UPDATE d.account SET v = v + 1 WHERE k < 80").await?;
@@ -85,7 +88,7 @@ async fn a_purged_log_is_told() -> Result<()> {
         Ok(())
     })
     .await?;
-    world.jobs.wish(job, Wish::GoOn(Until::Ready)).await?;
+    world.jobs.wish(job, DesiredState::GoOn(StopPoint::Ready)).await?;
     let why = failure(&world, job).await?;
     ensure!(why.contains("purged") && why.contains("binlog_expire_logs_seconds"), "{why}");
     cancel_and_start_again(&world, job).await
@@ -102,7 +105,7 @@ async fn a_full_disk_is_waited_for() -> Result<()> {
     ];
     let mut config = ClusterConfig { meta: 1, proxies: 1, ..ClusterConfig::default() };
     config.tuning.options = options.map(str::to_owned).to_vec();
-    let mut world = World::start(Kind::Hash, config).await?;
+    let mut world = MoveFixture::start(Kind::Hash, config).await?;
     let mut client = world.cluster.connect(0).await?;
     let big = "CREATE TABLE d.big (k INT NOT NULL, n INT NOT NULL, pad VARBINARY(8000) NOT NULL, PRIMARY KEY (k, n)) \
          SHARD BY HASH (k) COLOCATE (account)";
@@ -139,7 +142,7 @@ async fn a_full_disk_is_waited_for() -> Result<()> {
     server.kill().await?;
     server.restart_with("--innodb-data-file-path=ibdata1:12M:autoextend:max:256M").await?;
     world.jobs.reaches(job, JobPhase::Watching).await?;
-    world.jobs.wish(job, Wish::Finish).await?;
+    world.jobs.wish(job, DesiredState::Finish).await?;
     world.jobs.reaches(job, JobPhase::Finished).await?;
     world.check().await?;
     let count = sql::value(&mut client, "SELECT COUNT(*), SUM(LENGTH(pad)) FROM d.big").await?;

@@ -1,9 +1,9 @@
 //! Tests the HTTP API: authentication, role permissions, rejected requests and the audit log.
 
 mod access;
+mod audit_log;
 pub(crate) mod http;
 mod live;
-mod noting;
 mod roles;
-mod strangers;
 mod tls;
+mod unauthenticated;

@@ -3,7 +3,7 @@
 use super::http::Caller;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use shardline_api::{endpoint::Rule, handlers};
+use shardline_api::{endpoint::AccessRule, handlers};
 use shardline_model::access::Role;
 use shardline_tests::UpCluster;
 
@@ -37,8 +37,8 @@ async fn every_role_may_what_the_table_says_and_no_more() -> Result<()> {
             let body = if endpoint.takes.is_some() { r#"{"no such field":1}"# } else { "" };
             let answer = caller.call(port, &request, body).await?;
             let may = match endpoint.rule {
-                Rule::Anyone | Rule::Known => true,
-                Rule::Any(scopes) => scopes.iter().any(|scope| role.scopes().contains(scope)),
+                AccessRule::Anyone | AccessRule::Authenticated => true,
+                AccessRule::Any(scopes) => scopes.iter().any(|scope| role.scopes().contains(scope)),
             };
             let refused = answer.status == 403;
             ensure!(refused != may, "{role} {}: {} {}", endpoint.id, answer.status, answer.body);

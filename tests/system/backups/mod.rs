@@ -1,12 +1,12 @@
 //! Tests backup and restore on `shardline up` clusters: consistency under cross-shard transfers,
 //! different shard counts, damaged files, and overwrite protection.
 
+mod consistency;
 mod damage;
-mod moment;
+mod encrypted;
 mod onto_others;
 mod past;
 mod schedule;
-mod sealed;
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result};

@@ -1,7 +1,7 @@
 //! Tests point-in-time recovery: any second can be restored from the archive with distributed
 //! transactions atomic, whatever happened to the cluster before or after.
 
-use super::{LIMIT_S, moment, restore};
+use super::{LIMIT_S, consistency, restore};
 use crate::{
     accounts::{self, BALANCE},
     operations::{ends_with, json},
@@ -85,7 +85,7 @@ async fn a_cluster_comes_back_as_it_was_at_a_second() -> Result<()> {
     let mut moving = Vec::new();
     for first in [1, 1_000, 2_000] {
         let client = source.connect().await?;
-        moving.push(tokio::spawn(moment::transfer(client, first, stop.clone(), done.clone())));
+        moving.push(tokio::spawn(consistency::transfer(client, first, stop.clone(), done.clone())));
     }
     let begun = now(&mut client).await?;
     archived(&source, &mut client, &begun).await?;

@@ -3,7 +3,7 @@
 use super::stream::{self, Position};
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
-use shardline_binlog::{Body, Family, gtid::GtidSet, transaction::TransactionId};
+use shardline_binlog::{EventBody, Family, gtid::GtidSet, transaction::TransactionId};
 use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, server::mysql_programs, sql, timing, wait};
 use std::time::Duration;
@@ -40,7 +40,7 @@ async fn mariadb_by_position_and_by_transaction_over_files() -> Result<()> {
         stream::read_after(&server, 51, &gtid).await?,
     ] {
         let annotated = events.iter().filter_map(|event| match &event.body {
-            Body::Statement(sql) => Some(String::from_utf8_lossy(sql).into_owned()),
+            EventBody::Statement(sql) => Some(String::from_utf8_lossy(sql).into_owned()),
             _ => None,
         });
         ensure!(annotated.collect::<Vec<_>>() == [changes[0], changes[2], changes[4]]);

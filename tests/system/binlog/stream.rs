@@ -1,13 +1,17 @@
 //! A minimal binlog reader that reads from a position to the current end of the log.
 
 use anyhow::{Context, Result, bail};
-use shardline_binlog::control::{Checksum, Rotate};
-use shardline_binlog::request::{self, DumpFlags, StreamPacket};
-use shardline_binlog::transaction::{Limits, Progress};
-use shardline_binlog::{Body, Collector, Decoder, Event, Family, TableMap, Transaction};
+use shardline_binlog::{
+    Decoder, Event, EventBody, Family, TableMap, Transaction, TransactionCollector,
+    control::{Checksum, Rotate},
+    request::{self, DumpFlags, StreamPacket},
+    transaction::{CollectProgress, TransactionLimits},
+};
 use shardline_tests::{Server, server::account, sql};
-use shardline_wire::client::{self, Address, Backend, ConnectOptions};
-use shardline_wire::{Capabilities, ErrPacket};
+use shardline_wire::{
+    Capabilities, ErrPacket,
+    client::{self, Address, Backend, ConnectOptions},
+};
 use std::time::Duration;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,13 +112,13 @@ pub(crate) fn transactions(
     events: Vec<Event>,
     wanted: &dyn Fn(&TableMap) -> bool,
 ) -> Result<(Vec<Transaction>, Option<Rotate>)> {
-    let mut collector = Collector::new(Limits::default());
+    let mut collector = TransactionCollector::new(TransactionLimits::default());
     let (mut found, mut file) = (Vec::new(), None);
     for event in events {
         match collector.push(event, wanted)? {
-            Progress::None => {}
-            Progress::File(rotate) => file = Some(rotate),
-            Progress::Transaction(transaction) => found.push(transaction),
+            CollectProgress::None => {}
+            CollectProgress::File(rotate) => file = Some(rotate),
+            CollectProgress::Transaction(transaction) => found.push(transaction),
         }
     }
     Ok((found, file))
@@ -125,8 +129,8 @@ pub(crate) fn table_maps(events: &[Event]) -> Vec<&TableMap> {
     let mut maps = Vec::new();
     for event in events {
         match &event.body {
-            Body::TableMap(map) => maps.push(&**map),
-            Body::Payload(inner) => maps.extend(table_maps(inner)),
+            EventBody::TableMap(map) => maps.push(&**map),
+            EventBody::Payload(inner) => maps.extend(table_maps(inner)),
             _ => {}
         }
     }

@@ -12,12 +12,12 @@ use shardline_model::catalog::Catalog;
 use shardline_router::{
     STACK_BYTES,
     definer::Clauses,
-    expand::{self, Reading},
+    expand::{self, InlineContext},
     lexer::SqlMode,
-    numbers::Numbers,
-    procedure, rights,
+    privileges, procedure,
     router::{Router, RouterConfig, Scratch},
     rule,
+    sequence_values::SequenceCalls,
     template::{BindInput, SessionValues},
     view::SessionView,
 };
@@ -105,13 +105,16 @@ fn run(catalog: &Arc<Catalog>) -> Vec<String> {
 fn parse(sql: &[u8], router: &Router, catalog: &Arc<Catalog>) -> bool {
     let mode = SqlMode::default();
     let view = SessionView { database: Some("d"), ..SessionView::default() };
-    _ = rights::needs(sql, &view, catalog);
-    _ = expand::views(sql, &Reading { database: view.database, mode, utf8: true, catalog });
+    _ = privileges::required_privileges(sql, &view, catalog);
+    _ = expand::inline_views(
+        sql,
+        &InlineContext { database: view.database, mode, utf8: true, catalog },
+    );
     _ = procedure::read(sql, mode);
     _ = procedure::read_call(sql, mode);
     _ = rule::parse(&String::from_utf8_lossy(sql));
     _ = Clauses::of(sql, mode);
-    _ = Numbers::of(sql, mode).map(|numbers| numbers.query());
+    _ = SequenceCalls::of(sql, mode).map(|numbers| numbers.query());
     let mut scratch = Scratch::new();
     let Ok(template) = router.prepare(sql, &view, catalog, &mut scratch) else { return false };
     let session = &SessionValues::default();

@@ -6,7 +6,7 @@ use shardline_binlog::Family;
 use shardline_local::settings::ServerTuning;
 use shardline_model::{key::KeyType, placement::Units};
 use shardline_mysql::account::Endpoint;
-use shardline_rebalancer::{MoveSpec, Mover, Settings, TableSpec};
+use shardline_rebalancer::{FlowSettings, MoveSpec, Mover, TableSpec};
 use shardline_tests::{
     Server,
     server::{account, mysql_programs, programs},
@@ -89,7 +89,7 @@ impl Bench {
 
     /// Creates the mover that drives a move.
     pub(crate) fn mover(&self, case: &Case, id: &str, owner: &str) -> Result<Mover> {
-        Ok(Mover::new(self.spec(case, id, owner), Settings::default())?)
+        Ok(Mover::new(self.spec(case, id, owner), FlowSettings::default())?)
     }
 }
 

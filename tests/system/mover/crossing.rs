@@ -12,10 +12,10 @@ use shardline_model::{
     id::ShardId,
     key::{Key, KeyPart},
     placement::{Placement, RangeUnit, even_hash},
-    reshard::{Crossing, RowOwner},
+    reshard::{RowOwner, RowRoute},
 };
 use shardline_rebalancer::{
-    Direction, MoveSpec, Mover, Rows, Settings, Side, TableSpec, preflight::Severity,
+    Direction, FlowSettings, MoveSpec, MovedRows, Mover, Side, TableSpec, preflight::Severity,
 };
 use shardline_tests::sql;
 use std::{
@@ -62,7 +62,7 @@ fn movers(bench: &Bench, driver: &str) -> Result<Vec<Mover>> {
     let servers = [&bench.source, &bench.target];
     let mover = |(from, to): (usize, usize)| {
         let (source, target) = (SHARDS[from], SHARDS[to]);
-        let crossing = Crossing { from: before()?, to: afterwards(), source, target };
+        let crossing = RowRoute { from: before()?, to: afterwards(), source, target };
         let table = |name: &str| TableSpec {
             database: "d".into(),
             table: name.into(),
@@ -75,9 +75,9 @@ fn movers(bench: &Bench, driver: &str) -> Result<Vec<Mover>> {
             key_types: crossing.types(),
             source: endpoint(servers[from]),
             target: endpoint(servers[to]),
-            units: Rows::Crossing(crossing),
+            units: MovedRows::Crossing(crossing),
         };
-        Ok(Mover::new(spec, Settings::default())?)
+        Ok(Mover::new(spec, FlowSettings::default())?)
     };
     [(0, 1), (1, 0)].into_iter().map(mover).collect()
 }
@@ -238,7 +238,7 @@ async fn change_owners(
     writers.stop().await?;
     for mover in movers.iter_mut() {
         let mut turn = mover.turn(std::iter::empty()).await?;
-        mover.record_switch(&mut turn, epoch, PATIENCE).await?;
+        mover.record_cutover(&mut turn, epoch, PATIENCE).await?;
     }
     same_by_both(bench).await
 }

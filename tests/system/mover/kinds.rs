@@ -110,7 +110,7 @@ async fn switch(
     writers.stop().await?;
     let begun = std::time::Instant::now();
     let mut turn = mover.turn([]).await?;
-    mover.record_switch(&mut turn, epoch, PATIENCE).await?;
+    mover.record_cutover(&mut turn, epoch, PATIENCE).await?;
     println!("drained and recorded in {:?}", begun.elapsed());
     let rows = content::same(bench, case).await?;
     ensure!(rows > 1_000, "only {rows} rows moved");
@@ -147,7 +147,7 @@ async fn whole_life(family: Family, kind: (Case, &'static str, KeyLiteral)) -> R
     drop(mover);
     // Another driver moves them again, from where they are.
     let mut mover = bench.mover(&case, "m1", "driver-2")?;
-    ensure!(mover.switches().await?.reverse == Some(12));
+    ensure!(mover.read_cutover_records().await?.reverse == Some(12));
     mover.start(Direction::Forward).await?;
     let writers = Writers::start(bench.source.options(), 3, literal);
     switch(&bench, &case, &mut mover, writers, 13).await.context("there again")?;

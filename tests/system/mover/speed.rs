@@ -6,7 +6,7 @@ use crate::mover::{
 };
 use anyhow::{Context, Result, ensure};
 use shardline_model::placement::Units;
-use shardline_rebalancer::{Direction, Mover, Settings};
+use shardline_rebalancer::{Direction, FlowSettings, Mover};
 use shardline_tests::{Server, server::account, sql};
 use std::{process::Stdio, time::Instant};
 use tokio::process::Command;
@@ -20,8 +20,8 @@ fn rows() -> u64 {
 }
 
 /// Returns the copy settings; environment variables override the parallelism for tuning.
-fn settings() -> Settings {
-    let mut settings = Settings::default();
+fn settings() -> FlowSettings {
+    let mut settings = FlowSettings::default();
     let of = |name, default| number(name).map_or(default, |number| number as usize);
     settings.lanes = of("SHARDLINE_MOVE_LANES", settings.lanes);
     settings.readers = of("SHARDLINE_MOVE_READERS", settings.readers);

@@ -8,7 +8,7 @@ use shardline_base::Shutdown;
 use shardline_model::{
     change::Change,
     id::JobId,
-    moves::{JobPhase, JobState, Wish},
+    moves::{DesiredState, JobPhase, JobState},
 };
 use shardline_tests::{rows, sql, timing};
 use std::{
@@ -209,7 +209,7 @@ async fn begin(bench: &Bench, clause: &str) -> Result<JobId> {
     number.map(JobId).with_context(|| format!("no job in '{text}'"))
 }
 
-async fn wish(bench: &Bench, id: JobId, wish: Wish) -> Result<()> {
+async fn wish(bench: &Bench, id: JobId, wish: DesiredState) -> Result<()> {
     // The driver writes the job too.
     for _ in 0..20 {
         let job = bench.meta.catalog().jobs.get(&id).cloned().context("the job")?;
@@ -261,13 +261,13 @@ async fn cycle(bench: &Bench, clause: &str) -> Result<()> {
     let job = begin(bench, clause).await?;
     reaches(bench, job, JobPhase::Watching).await.context("there")?;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    wish(bench, job, Wish::RollBack).await?;
+    wish(bench, job, DesiredState::RollBack).await?;
     reaches(bench, job, JobPhase::RolledBack).await.context("back")?;
     check_kind(bench, clause, false).await?;
     let again = begin(bench, clause).await?;
     reaches(bench, again, JobPhase::Watching).await.context("there again")?;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    wish(bench, again, Wish::Finish).await?;
+    wish(bench, again, DesiredState::Finish).await?;
     reaches(bench, again, JobPhase::Finished).await.context("for good")?;
     tokio::time::sleep(Duration::from_millis(300)).await;
     let sum = clients.finish().await?;
@@ -416,7 +416,7 @@ async fn what_cannot_be_done_is_refused_and_leaves_nothing() -> Result<()> {
         ensure!(number == 1235 && text.contains(&job.to_string()), "{number} {text}");
     }
     reaches(&bench, job, JobPhase::Watching).await?;
-    wish(&bench, job, Wish::Finish).await?;
+    wish(&bench, job, DesiredState::Finish).await?;
     reaches(&bench, job, JobPhase::Finished).await?;
     sql::run(&mut client, &["ALTER TABLE f ADD c INT", "ALTER TABLE f SHARD BY HASH (b)"]).await?;
     check(&bench, "f", ROWS).await

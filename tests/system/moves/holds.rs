@@ -198,7 +198,7 @@ async fn met(source: &mut Conn) -> Result<Vec<String>> {
 /// which case the caller retries.
 async fn cut_over(bench: &Bench, id: MoveId, source: &mut Conn) -> Result<bool> {
     let found = bench.found(id)?;
-    let (from, to) = (found.owner(), found.stranger());
+    let (from, to) = (found.owner(), found.non_owner());
     let (hold, switch) = match found.state {
         MoveState::Incoming => (MoveState::Held, MoveState::Outgoing),
         MoveState::Outgoing => (MoveState::HeldBack, MoveState::Incoming),
@@ -256,7 +256,7 @@ async fn clients_notice_nothing_of_a_cutover_there_and_back() -> Result<()> {
             ensure!(attempts < 40, "no attempt ends in a switch");
         }
         let found = bench.found(id)?;
-        let mut stranger = bench.shard(found.stranger()).await?;
+        let mut stranger = bench.shard(found.non_owner()).await?;
         let condition = bench.condition("h", &slots())?;
         // Whoever still reads the old copy now is found out.
         stranger.query_drop(format!("UPDATE d.h SET v = 1000000 WHERE {condition}")).await?;

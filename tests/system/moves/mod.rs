@@ -3,7 +3,7 @@
 
 mod full;
 mod holds;
-mod strangers;
+mod unowned_rows;
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -13,7 +13,7 @@ use shardline_model::{
     catalog::{ColocationGroup, Table},
     change::Change,
     id::{Epoch, MoveId, ShardId},
-    moves::{JobKind, JobPhase, JobState, MoveState, NewMove, Throttle, UnitMove, Wish},
+    moves::{DesiredState, JobKind, JobPhase, JobState, MoveState, NewMove, Throttle, UnitMove},
     placement::Units,
     predicate,
 };
@@ -50,7 +50,7 @@ impl Bench {
     async fn begin(&self, table: &str, units: Units, from: u32, to: u32) -> Result<MoveId> {
         let state = JobState {
             phase: JobPhase::Failed,
-            wish: Wish::Pause,
+            wish: DesiredState::Pause,
             owner: None,
             throttle: Throttle::default(),
             last_error: None,

@@ -3,7 +3,7 @@
 
 mod api;
 mod collations;
-mod computing;
+mod compute_nodes;
 mod encrypted;
 mod growing;
 mod load;

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use std::{fmt, fs};
 
 /// The page that publishes the list, as the table below `HEADING`.
-const PAGE: &str = "docs/clients.md";
+const PAGE: &str = "docs/reference/compatibility.md";
 const HEADING: &str = "## Differences";
 /// The wildcard in a listed statement.
 const ANY: char = '…';

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
-use shardline_proxy::session::wide::Wide;
+use shardline_proxy::session::multibyte::AsciiUnsafeCharset;
 use shardline_tests::{Database, sql};
 
 /// 誠 and 中 in GBK; the second byte of the first is a backslash.
@@ -15,7 +15,8 @@ const MIDDLE: &[u8] = b"\xd6\xd0";
 async fn characters_are_those_of_the_servers() -> Result<()> {
     let database = Database::create(&[]).await?;
     let mut server = database.connect_shard(0).await?;
-    for (wide, count_min) in [(Wide::Gbk, 21_000), (Wide::Cp932, 9_000)] {
+    for (wide, count_min) in [(AsciiUnsafeCharset::Gbk, 21_000), (AsciiUnsafeCharset::Cp932, 9_000)]
+    {
         let mut known = 0;
         for lead in 0x80..=0xFF_u8 {
             let trails = 0x30..=0xFF_u8;

@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, ensure};
 use clap::{Command, CommandFactory};
 use serde_json::Value;
-use shardline_admin::exit::Reason;
+use shardline_admin::exit::ExitReason;
 use shardline_api::{handlers, openapi};
 use shardline_console::cli::Cli;
 use shardline_formats::schema;
@@ -84,13 +84,13 @@ fn add_command(lines: &mut Lines, command: &Command, path: &str) {
 
 fn add_exit_codes(lines: &mut Lines) {
     let reasons = [
-        ("failed", Reason::Failed),
-        ("findings", Reason::Findings),
-        ("usage", Reason::Usage),
-        ("unavailable", Reason::Unavailable),
-        ("precondition", Reason::Precondition),
-        ("timed-out", Reason::TimedOut),
-        ("detached", Reason::Detached),
+        ("failed", ExitReason::Failed),
+        ("findings", ExitReason::Findings),
+        ("usage", ExitReason::Usage),
+        ("unavailable", ExitReason::Unavailable),
+        ("precondition", ExitReason::Precondition),
+        ("timed-out", ExitReason::TimedOut),
+        ("detached", ExitReason::Detached),
     ];
     lines.extend(reasons.map(|(name, reason)| format!("exit {name} = {}", reason.code())));
 }

@@ -7,5 +7,5 @@ mod limits;
 mod load_data;
 mod locks_and_ids;
 mod procedures;
-mod rehearsed;
+mod staged_writes;
 mod temporary;

@@ -15,9 +15,9 @@ use shardline_tests::{
     sql as run,
 };
 use shardline_txn::{
-    lock_key::{LockSet, LockSpace, Touched},
-    outcome::Settlement,
-    sql::{self, Names},
+    lock_key::{AffectedKeys, LockSet, LockSpace},
+    outcome::BranchResolution,
+    sql::{self, TxnParticipants},
     xid::Xid,
 };
 use shardline_txn_driver::testing::Compensation;
@@ -41,13 +41,13 @@ pub(crate) fn xid(counter: u64) -> Xid {
     Xid { incarnation: INCARNATION, counter }
 }
 
-pub(crate) fn names(counter: u64) -> Names<'static> {
-    Names { xid: xid(counter), anchor: ANCHOR, branches: &BRANCHES }
+pub(crate) fn names(counter: u64) -> TxnParticipants<'static> {
+    TxnParticipants { xid: xid(counter), anchor: ANCHOR, branches: &BRANCHES }
 }
 
 pub(crate) fn locks(counter: u64) -> LockSet {
     let mut locks = LockSet::default();
-    let key = Touched::Keys(vec![counter.to_string().into_bytes()]);
+    let key = AffectedKeys::Keys(vec![counter.to_string().into_bytes()]);
     locks.add(LockSpace::Group(GroupId(1)), &key).expect("one lock");
     locks
 }
@@ -121,7 +121,7 @@ impl Bench {
     /// Resolves a branch and checks that nothing of it remains.
     pub(crate) async fn settle_whole(&mut self, counter: u64) -> Result<()> {
         let settled = self.proxy.settle(names(counter), BRANCH).await;
-        ensure!(settled == Settlement::Done, "{settled:?}: {:#?}", self.proxy.stuck());
+        ensure!(settled == BranchResolution::Done, "{settled:?}: {:#?}", self.proxy.stuck());
         self.nothing_left().await
     }
 

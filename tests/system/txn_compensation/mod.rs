@@ -2,6 +2,6 @@
 //! unchanged and reported.
 
 mod bench;
+mod branch_resolution;
 mod resolving;
-mod settling;
 mod stuck;

@@ -6,8 +6,8 @@ use mysql_async::prelude::Queryable;
 use shardline_base::Shutdown;
 use shardline_tests::{sql as run, wait};
 use shardline_txn::{
-    forget::Committed,
-    recovery::{Resolution, Undecided},
+    forget::CommittedTxn,
+    recovery::{InDoubtTxn, Resolution},
     sql,
 };
 use std::{sync::Arc, time::Duration};
@@ -49,7 +49,7 @@ async fn abandoned(mut bench: Bench) -> Result<()> {
     let states = "SELECT GROUP_CONCAT(state ORDER BY xid) FROM _shardline.gtx";
     ensure!(run::value(&mut bench.writer, states).await? == "2,1");
     wait::until("no transaction is seen", Duration::from_secs(5), || async {
-        ensure!(bench.proxy.undecided().is_empty(), "{:?}", bench.proxy.undecided());
+        ensure!(bench.proxy.in_doubt().is_empty(), "{:?}", bench.proxy.in_doubt());
         Ok(())
     })
     .await?;
@@ -96,11 +96,11 @@ async fn a_decision_that_hangs_is_killed() -> Result<()> {
         coordinator.query_drop(open).await?;
         let thread = run::value(&mut coordinator, "SELECT CONNECTION_ID()").await?.parse()?;
         let branches = [BRANCH].as_slice().into();
-        let undecided = Undecided { xid: xid(counter), anchor: ANCHOR, branches };
-        let end = bench.proxy.resolve(undecided.clone(), thread).await;
+        let in_doubt = InDoubtTxn { xid: xid(counter), anchor: ANCHOR, branches };
+        let end = bench.proxy.resolve(in_doubt.clone(), thread).await;
         ensure!(end == resolution, "{user}: {end:?}");
         coordinator.query_drop("ROLLBACK").await.ok();
-        ensure!(bench.proxy.resolve(undecided, thread).await == Resolution::Aborted);
+        ensure!(bench.proxy.resolve(in_doubt, thread).await == Resolution::Aborted);
         ensure!(bench.rows("d.t").await? == before);
     }
     bench.nothing_left().await
@@ -118,7 +118,7 @@ async fn committed_ones_are_forgotten_in_batches() -> Result<()> {
         bench.writer.query_drop("BEGIN").await?;
         bench.writer.query_drop(sql::decide(names(xid.counter), None).sql()).await?;
         let branches = [(BRANCH, locks(xid.counter))].into_iter().collect();
-        bench.proxy.committed(Committed { xid, anchor: ANCHOR, branches });
+        bench.proxy.committed(CommittedTxn { xid, anchor: ANCHOR, branches });
     }
     nothing_left(&bench).await?;
     let server = Arc::new(&bench.server);

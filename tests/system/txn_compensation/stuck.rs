@@ -5,7 +5,7 @@ use super::bench::{BRANCH, Bench, names, xid};
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;
 use shardline_tests::sql as run;
-use shardline_txn::{outcome::Settlement, sql};
+use shardline_txn::{outcome::BranchResolution, sql};
 
 /// Creates a branch that changes four rows (one twice), two of which are then changed directly.
 async fn stuck_branch(bench: &mut Bench) -> Result<()> {
@@ -27,7 +27,7 @@ async fn stuck_branch(bench: &mut Bench) -> Result<()> {
         ["UPDATE d.t SET u = 'uno' WHERE id = 1", "INSERT INTO d.t VALUES (9, 'three', 9)"];
     run::run(&mut bench.writer, &others).await?;
     let now = bench.rows("d.t").await?;
-    ensure!(bench.proxy.settle(names(1), BRANCH).await == Settlement::Stuck);
+    ensure!(bench.proxy.settle(names(1), BRANCH).await == BranchResolution::Stuck);
     ensure!(bench.rows("d.t").await? == now, "something was overwritten");
     let left = run::value(&mut bench.writer, &sql::count_left()).await?;
     ensure!(left == "2", "its branch row and its lock must stay: {left}");

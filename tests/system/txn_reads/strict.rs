@@ -5,7 +5,7 @@ use super::{BEGIN_WITH, Bank, SOON, TOTAL, load, number_of, total, value_of};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_base::Shutdown;
-use shardline_local::Programs;
+use shardline_local::ServerBinaries;
 use shardline_tests::{
     server::{mysql_programs, programs},
     sql, timing, wait,
@@ -121,7 +121,7 @@ async fn look_by_key(client: &mut Conn, [first, second]: [i64; 2]) -> Result<(i6
     values
 }
 
-async fn order_and_totals(programs: &Programs) -> Result<()> {
+async fn order_and_totals(programs: &ServerBinaries) -> Result<()> {
     let bank = Bank::start(programs).await?;
     let stop = Shutdown::new();
     let tellers = load(&bank, &stop).await?;

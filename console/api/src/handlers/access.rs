@@ -3,7 +3,7 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
     identity::{LOCAL_USER, SQL_USER},
 };
 use schemars::JsonSchema;
@@ -20,8 +20,8 @@ use shardline_model::{
 use shardline_operations::view::Listing;
 use std::sync::Arc;
 
-const ACCESS: Rule = Rule::Any(&[Scope::Access]);
-const ACCESS_OR_AUDIT: Rule = Rule::Any(&[Scope::Access, Scope::Audit]);
+const ACCESS: AccessRule = AccessRule::Any(&[Scope::Access]);
+const ACCESS_OR_AUDIT: AccessRule = AccessRule::Any(&[Scope::Access, Scope::Audit]);
 /// Maximum token lifetime, in days.
 const TOKEN_DAYS_MAX: u64 = 3_650;
 
@@ -130,19 +130,34 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("user remove")
         .does("Remove a user and the user's tokens"),
-        Endpoint::get::<Listing<RoleView>, _>("listRoles", "/roles", Rule::Known, roles)
-            .cli("role list")
-            .does("List roles and their scopes"),
-        Endpoint::get::<Listing<TokenView>, _>("listTokens", "/tokens", Rule::Known, tokens)
-            .cli("token list")
-            .does("List your tokens, or all tokens if you have the access or audit scope"),
-        Endpoint::post::<TokenRequest, TokenView, _>("addToken", "/tokens", Rule::Known, add_token)
-            .cli("token add")
-            .does("Create a token; its secret is returned only once"),
+        Endpoint::get::<Listing<RoleView>, _>(
+            "listRoles",
+            "/roles",
+            AccessRule::Authenticated,
+            roles,
+        )
+        .cli("role list")
+        .does("List roles and their scopes"),
+        Endpoint::get::<Listing<TokenView>, _>(
+            "listTokens",
+            "/tokens",
+            AccessRule::Authenticated,
+            tokens,
+        )
+        .cli("token list")
+        .does("List your tokens, or all tokens if you have the access or audit scope"),
+        Endpoint::post::<TokenRequest, TokenView, _>(
+            "addToken",
+            "/tokens",
+            AccessRule::Authenticated,
+            add_token,
+        )
+        .cli("token add")
+        .does("Create a token; its secret is returned only once"),
         Endpoint::post::<Empty, Empty, _>(
             "revokeToken",
             "/tokens/{id}:revoke",
-            Rule::Known,
+            AccessRule::Authenticated,
             revoke_token,
         )
         .cli("token revoke")
@@ -188,7 +203,7 @@ fn check_name(name: &str) -> Result<(), OperationError> {
 
 async fn add_user(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: UserRequest = call.body()?;
-    call.note_target(&request.name);
+    call.audit_target(&request.name);
     check_name(&request.name)?;
     let role = role(&request.role)?;
     if call.operations().access.access().users.contains_key(&request.name) {
@@ -212,7 +227,7 @@ fn found(call: &Call) -> Result<Arc<ConsoleUser>, OperationError> {
     let name = call.part("name")?;
     let user = call.operations().access.access().users.get(name).cloned();
     let user = user.ok_or_else(|| OperationError::not_found("user", name))?;
-    call.note_before(&view(&user));
+    call.audit_before(&view(&user));
     Ok(user)
 }
 
@@ -271,7 +286,7 @@ async fn tokens(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: TokenRequest = call.body()?;
     let user = request.user.clone().unwrap_or_else(|| call.identity.user.clone());
-    call.note_target(&user);
+    call.audit_target(&user);
     check_name(&request.name)?;
     if user != call.identity.user && !call.may(Scope::Access) {
         let message = format!("{} may not create tokens for {user}", call.identity.user);
@@ -298,7 +313,7 @@ async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
         return Err(OperationError::usage(format!("days must be from 1 to {TOKEN_DAYS_MAX}")));
     }
     let id = secret::random(4)?;
-    let secret = format!("sl_{id}_{}", secret::fresh()?);
+    let secret = format!("sl_{id}_{}", secret::generate()?);
     let token = ApiToken {
         id,
         name: request.name,
@@ -309,7 +324,7 @@ async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
         expires_unix_s: request.days.map(|days| unix_s() + days * 86_400),
     };
     call.operations().access.put_token(token.clone()).await?;
-    call.note_after(&shown(&token, None));
+    call.audit_after(&shown(&token, None));
     Reply::of(&shown(&token, Some(secret)))
 }
 
@@ -320,7 +335,7 @@ async fn revoke_token(call: Arc<Call>) -> Result<Reply, OperationError> {
     let may = |token: &&Arc<ApiToken>| token.user == call.identity.user || call.may(Scope::Access);
     let token = access.tokens.get(id).filter(may);
     let token = token.ok_or_else(|| OperationError::not_found("token", id))?;
-    call.note_before(&shown(token, None));
+    call.audit_before(&shown(token, None));
     call.operations().access.drop_token(id).await?;
     Reply::of(&Empty {})
 }

@@ -3,13 +3,13 @@
 use super::{Empty, inspections::language};
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, QueryParameter, Rule},
+    endpoint::{AccessRule, Endpoint, QueryParameter},
 };
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_monitor::alarms::{
     Alarm, RuleSetting, Silence,
-    receiver::{Form, Receiver},
+    receiver::{PayloadFormat, Receiver},
 };
 use shardline_operations::{
     monitoring::alarms::{AckRequest, RuleView, SilenceRequest},
@@ -17,9 +17,9 @@ use shardline_operations::{
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const OPERATE: AccessRule = AccessRule::Any(&[Scope::Operate]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     const ALARMS: &[QueryParameter] = &[
@@ -62,9 +62,14 @@ pub(super) fn table() -> Vec<Endpoint> {
 
 fn receivers() -> [Endpoint; 4] {
     [
-        Endpoint::get::<Listing<Receiver>, _>("listReceivers", "/alarm-receivers", READ, told)
-            .cli("alarm receiver list")
-            .does("List alarm receivers"),
+        Endpoint::get::<Listing<Receiver>, _>(
+            "listReceivers",
+            "/alarm-receivers",
+            READ,
+            list_receivers,
+        )
+        .cli("alarm receiver list")
+        .does("List alarm receivers"),
         Endpoint::post::<Receiver, Receiver, _>(
             "setReceiver",
             "/alarm-receivers",
@@ -121,7 +126,7 @@ async fn rules(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn set_rule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: RuleSetting = call.body()?;
     let rule = call.operations().monitoring.set_alarm_rule(call.part("name")?, request).await?;
-    call.note_after(&rule);
+    call.audit_after(&rule);
     Reply::of(&rule)
 }
 
@@ -132,7 +137,7 @@ async fn silences(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn silence(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: SilenceRequest = call.body()?;
     let silence = call.operations().monitoring.add_silence(&call.identity.user, request).await?;
-    call.note_target(&format!("silence {}", silence.id));
+    call.audit_target(&format!("silence {}", silence.id));
     Reply::of(&silence)
 }
 
@@ -144,7 +149,7 @@ async fn end_silence(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 /// Masks the secrets in a receiver's URL: the query, the fragment, the user info and, for a Feishu
 /// bot, the last path segment.
-fn shown(mut receiver: Receiver) -> Receiver {
+fn mask_receiver_url(mut receiver: Receiver) -> Receiver {
     if let Some(at) = receiver.url.find(['?', '#']) {
         receiver.url.truncate(at + 1);
         receiver.url.push_str("...");
@@ -155,7 +160,7 @@ fn shown(mut receiver: Receiver) -> Receiver {
             Some((_, host)) => format!("...@{host}"),
             None => place.to_owned(),
         };
-        let path = match path.rsplit_once('/').filter(|_| receiver.form == Form::Feishu) {
+        let path = match path.rsplit_once('/').filter(|_| receiver.form == PayloadFormat::Feishu) {
             Some((path, _)) => format!("{path}/..."),
             None => path.to_owned(),
         };
@@ -164,16 +169,16 @@ fn shown(mut receiver: Receiver) -> Receiver {
     receiver
 }
 
-async fn told(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let all = call.operations().monitoring.receivers().into_iter().map(shown).collect();
+async fn list_receivers(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let all = call.operations().monitoring.receivers().into_iter().map(mask_receiver_url).collect();
     Reply::of(&Listing::of("ReceiverList", all))
 }
 
 async fn set_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
     let receiver: Receiver = call.body()?;
-    call.note_target(&receiver.name);
+    call.audit_target(&receiver.name);
     call.operations().monitoring.set_receiver(&receiver).await?;
-    Reply::of(&shown(receiver))
+    Reply::of(&mask_receiver_url(receiver))
 }
 
 async fn remove_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -194,11 +199,12 @@ mod tests {
 
     #[test]
     fn secrets_of_addresses_are_not_shown() {
-        let shown =
-            |url: &str, form| shown(Receiver { url: url.into(), form, ..Receiver::default() }).url;
-        assert_eq!(shown("https://a/b@c?key=s3", Form::Wecom), "https://a/b@c?...");
-        assert_eq!(shown("https://a/b#secret=s3", Form::Dingtalk), "https://a/b#...");
-        assert_eq!(shown("smtps://u:s3@mail:465", Form::Json), "smtps://...@mail:465");
-        assert_eq!(shown("https://f.cn/hook/s3", Form::Feishu), "https://f.cn/hook/...");
+        let shown = |url: &str, form| {
+            mask_receiver_url(Receiver { url: url.into(), form, ..Receiver::default() }).url
+        };
+        assert_eq!(shown("https://a/b@c?key=s3", PayloadFormat::Wecom), "https://a/b@c?...");
+        assert_eq!(shown("https://a/b#secret=s3", PayloadFormat::Dingtalk), "https://a/b#...");
+        assert_eq!(shown("smtps://u:s3@mail:465", PayloadFormat::Json), "smtps://...@mail:465");
+        assert_eq!(shown("https://f.cn/hook/s3", PayloadFormat::Feishu), "https://f.cn/hook/...");
     }
 }

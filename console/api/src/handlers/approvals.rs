@@ -3,7 +3,7 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use shardline_admin::error::{OperationError, Problem};
 use shardline_model::access::Scope;
@@ -13,8 +13,8 @@ use shardline_operations::{
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change, Scope::Access]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change, Scope::Access]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
@@ -45,7 +45,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::post::<ApprovalPolicy, ApprovalPolicy, _>(
             "setApprovalPolicy",
             "/approval-policy",
-            Rule::Any(&[Scope::Access]),
+            AccessRule::Any(&[Scope::Access]),
             set_policy,
         )
         .cli("approval policy")
@@ -65,7 +65,7 @@ async fn answer(call: &Call, state: ApprovalState) -> Result<Reply, OperationErr
         let message = format!("{} may not run or approve this operation", call.identity.user);
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
-    call.note_target(&format!("approval {id}"));
+    call.audit_target(&format!("approval {id}"));
     Reply::of(&call.operations().access.answer_approval(id, &call.identity.user, state).await?)
 }
 

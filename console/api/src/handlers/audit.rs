@@ -2,7 +2,7 @@
 
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, QueryParameter, Rule},
+    endpoint::{AccessRule, Endpoint, QueryParameter},
 };
 use data_encoding::HEXLOWER_PERMISSIVE;
 use schemars::JsonSchema;
@@ -12,7 +12,7 @@ use shardline_model::access::{AuditLine, AuditNote, AuditPhase, Scope};
 use shardline_operations::view::Listing;
 use std::sync::Arc;
 
-const AUDIT: Rule = Rule::Any(&[Scope::Audit]);
+const AUDIT: AccessRule = AccessRule::Any(&[Scope::Audit]);
 /// Maximum number of entries per response.
 const LINES_MAX: u64 = 5_000;
 

@@ -3,7 +3,7 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use shardline_admin::error::{OperationError, Problem};
 use shardline_model::access::Scope;
@@ -18,9 +18,9 @@ use shardline_operations::{
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const OPERATE: AccessRule = AccessRule::Any(&[Scope::Operate]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
@@ -30,7 +30,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::post::<BackupRequest, BackupView, _>("createBackup", "/backups", CHANGE, create)
             .cli("backup create")
             .does("Start a consistent backup of all shards")
-            .makes_job(),
+            .starts_job(),
         Endpoint::get::<BackupView, _>("getBackup", "/backups/{id}", READ, show)
             .cli("backup show")
             .does("Show a backup"),
@@ -42,7 +42,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("backup verify")
         .does("Start verifying a backup's files, optionally with a test restore")
-        .makes_job(),
+        .starts_job(),
         Endpoint::post::<Empty, BackupView, _>(
             "deleteBackup",
             "/backups/{id}:delete",
@@ -102,7 +102,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("restore plan")
         .does("Preview a restore without changing anything")
-        .unnoted(),
+        .unaudited(),
         Endpoint::post::<RestoreRequest, RestoreView, _>(
             "startRestore",
             "/restores",
@@ -111,7 +111,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("restore start")
         .does("Start restoring a backup")
-        .makes_job(),
+        .starts_job(),
         Endpoint::get::<Listing<RestoreView>, _>("listRestores", "/restores", READ, restores)
             .cli("restore status")
             .does("List restores, newest first"),
@@ -132,7 +132,7 @@ async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn create(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: BackupRequest = call.body()?;
     let backup = call.operations().recovery.create_backup(request).await?;
-    call.note_target(&format!("backup {}", backup.id));
+    call.audit_target(&format!("backup {}", backup.id));
     Reply::accepted(&backup)
 }
 
@@ -144,7 +144,7 @@ async fn verify(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn delete(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let backup = call.operations().recovery.delete_backup(call.part("id")?).await?;
-    call.note_before(&backup);
+    call.audit_before(&backup);
     Reply::of(&backup)
 }
 
@@ -154,14 +154,14 @@ async fn schedules(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn put_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let schedule: Schedule = call.body()?;
-    call.note_target(&format!("backup schedule {}", schedule.name));
+    call.audit_target(&format!("backup schedule {}", schedule.name));
     Reply::of(&call.operations().recovery.put_schedule(schedule).await?)
 }
 
 async fn remove_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let schedule = call.operations().recovery.drop_schedule(call.part("name")?).await?;
-    call.note_before(&schedule);
+    call.audit_before(&schedule);
     Reply::of(&schedule)
 }
 
@@ -177,7 +177,7 @@ async fn set_archive(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn end_archive(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let archive = call.operations().recovery.end_archive().await?;
-    call.note_before(&archive);
+    call.audit_before(&archive);
     Reply::of(&archive)
 }
 
@@ -193,7 +193,7 @@ async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
     let restore = call.operations().recovery.start_restore(request).await?;
-    call.note_target(&format!("restore {}", restore.id));
+    call.audit_target(&format!("restore {}", restore.id));
     Reply::accepted(&restore)
 }
 

@@ -3,7 +3,7 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, QueryParameter, Rule},
+    endpoint::{AccessRule, Endpoint, QueryParameter},
 };
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
@@ -22,8 +22,8 @@ use shardline_operations::{
 use shardline_proxy::telemetry::stats::SAMPLED_MINUTES;
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![

@@ -2,7 +2,7 @@
 
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use schemars::Schema;
 use serde_json::Value;
@@ -19,8 +19,8 @@ use shardline_operations::{
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
@@ -31,7 +31,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::post::<ConfigRequest, ConfigPlan, _>("planConfig", "/config:plan", CHANGE, plan)
             .cli("plan")
             .does("Preview the steps and cost of applying a cluster.yaml or an earlier version")
-            .unnoted(),
+            .unaudited(),
         Endpoint::post::<ApplyRequest, ApplyView, _>("applyConfig", "/config:apply", CHANGE, apply)
             .cli("apply")
             .does("Apply a cluster.yaml, or revert to an earlier version")
@@ -76,7 +76,7 @@ async fn apply(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: ApplyRequest = call.body()?;
     let made = call.operations().configuring.apply_config(&request, &call.identity.user).await?;
     if let Some(version) = made.version {
-        call.note_target(&format!("version {version}"));
+        call.audit_target(&format!("version {version}"));
     }
     Reply::of(&made)
 }

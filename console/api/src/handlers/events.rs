@@ -2,7 +2,7 @@
 
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use axum::response::{
     IntoResponse,
@@ -15,7 +15,7 @@ use shardline_base::unix_s;
 use shardline_model::access::Scope;
 use shardline_operations::{
     Operations,
-    statistics::live::{PointView, Sight},
+    statistics::live::{PointView, StatementVisibility},
 };
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -36,17 +36,22 @@ const LIFE: Duration = Duration::from_secs(600);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
-        Endpoint::get::<String, _>("streamEvents", "/events", Rule::Any(&[Scope::Read]), events)
-            .cli("cluster watch")
-            .does("Stream live events: metrics, jobs, slow, cluster")
-            .streams(),
+        Endpoint::get::<String, _>(
+            "streamEvents",
+            "/events",
+            AccessRule::Any(&[Scope::Read]),
+            events,
+        )
+        .cli("cluster watch")
+        .does("Stream live events: metrics, jobs, slow, cluster")
+        .streams(),
     ]
 }
 
 /// The state of one event stream.
-struct Watch {
+struct EventStream {
     operations: Arc<Operations>,
-    sight: Sight,
+    sight: StatementVisibility,
     began: Instant,
     waiting: VecDeque<Event>,
     point_unix_s: u64,
@@ -66,9 +71,9 @@ async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
         })?;
     let operations = call.operations();
     operations.statistics.inside()?;
-    let watch = Watch {
+    let watch = EventStream {
         operations,
-        sight: call.sight(),
+        sight: call.statement_visibility(),
         began: Instant::now(),
         waiting: VecDeque::new(),
         point_unix_s: 0,
@@ -90,7 +95,7 @@ async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
     Ok(Reply::Other(Sse::new(events).keep_alive(live).into_response()))
 }
 
-impl Watch {
+impl EventStream {
     /// Returns the next event; `None` once the stream has reached its maximum lifetime.
     async fn next(&mut self) -> Option<Event> {
         loop {

@@ -3,14 +3,14 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, QueryParameter, Rule},
+    endpoint::{AccessRule, Endpoint, QueryParameter},
 };
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_monitor::inspection::{
     Language, Report,
     checks::{self, CheckView},
-    report::Difference,
+    report::ReportDiff,
 };
 use shardline_operations::{
     monitoring::{
@@ -21,8 +21,8 @@ use shardline_operations::{
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const OPERATE: AccessRule = AccessRule::Any(&[Scope::Operate]);
 
 const LANGUAGE: QueryParameter =
     QueryParameter { name: "lang", kind: "string", text: "Report language: en or zh" };
@@ -41,7 +41,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::get::<Listing<ReportLine>, _>("listInspections", "/inspections", READ, list)
             .cli("inspect list")
             .does("List stored inspection reports, newest first"),
-        Endpoint::get::<Difference, _>("diffInspections", "/inspections:diff", READ, compare)
+        Endpoint::get::<ReportDiff, _>("diffInspections", "/inspections:diff", READ, compare)
             .query(COMPARED)
             .cli("inspect diff")
             .does("Compare two inspection reports"),
@@ -97,7 +97,7 @@ pub(super) fn language(call: &Call) -> Result<Language, OperationError> {
 async fn run(call: Arc<Call>) -> Result<Reply, OperationError> {
     let (request, language): (InspectRequest, _) = (call.body()?, language(&call)?);
     let report = call.operations().monitoring.inspect(&request).await?;
-    call.note_target(&format!("inspection {}", report.id));
+    call.audit_target(&format!("inspection {}", report.id));
     Reply::of(&report.told(language))
 }
 

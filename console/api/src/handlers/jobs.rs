@@ -3,33 +3,39 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use serde_json::Value;
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_operations::{
-    EventView, JobVerb, JobView, PlanRequest, StartRequest, Started, ThrottleRequest, view::Listing,
+    EventView, JobVerb, JobView, PlanRequest, StartRequest, StartResult, ThrottleRequest,
+    view::Listing,
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const OPERATE: AccessRule = AccessRule::Any(&[Scope::Operate]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     let mut all = vec![
         Endpoint::post::<PlanRequest, Value, _>("planRebalance", "/rebalances:plan", READ, plan)
             .cli("rebalance plan")
             .does("Plan a rebalance without moving any data")
-            .unnoted(),
+            .unaudited(),
         Endpoint::get::<Listing<JobView>, _>("listRebalances", "/rebalances", READ, list)
             .cli("job list")
             .does("List all jobs"),
-        Endpoint::post::<StartRequest, Started, _>("startRebalance", "/rebalances", CHANGE, start)
-            .cli("rebalance start")
-            .does("Start a rebalance job from a plan or a goal")
-            .makes_job(),
+        Endpoint::post::<StartRequest, StartResult, _>(
+            "startRebalance",
+            "/rebalances",
+            CHANGE,
+            start,
+        )
+        .cli("rebalance start")
+        .does("Start a rebalance job from a plan or a goal")
+        .starts_job(),
         Endpoint::get::<Listing<JobView>, _>("listJobs", "/jobs", READ, list)
             .cli("job list")
             .does("List jobs, newest first"),
@@ -111,10 +117,10 @@ async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: StartRequest = call.body()?;
-    let started: Started = call.operations().rebalancing.start(request).await?;
+    let started: StartResult = call.operations().rebalancing.start(request).await?;
     if let Some(job) = &started.job {
-        call.note_target(&format!("job {}", job.id));
-        call.note_after(&job.summary);
+        call.audit_target(&format!("job {}", job.id));
+        call.audit_after(&job.summary);
     }
     Reply::accepted(&started)
 }
@@ -163,12 +169,12 @@ fn state(job: &JobView) -> Value {
 }
 
 async fn noted_before(call: &Call, id: u64) -> Result<(), OperationError> {
-    call.note_before(&state(&call.operations().rebalancing.job(id).await?));
+    call.audit_before(&state(&call.operations().rebalancing.job(id).await?));
     Ok(())
 }
 
 fn changed(call: &Call, job: &JobView) -> Result<Reply, OperationError> {
-    call.note_target(&format!("job {}", job.id));
-    call.note_after(&state(job));
+    call.audit_target(&format!("job {}", job.id));
+    call.audit_after(&state(job));
     Reply::of(job)
 }

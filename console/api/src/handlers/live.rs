@@ -2,7 +2,7 @@
 
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, QueryParameter, Rule},
+    endpoint::{AccessRule, Endpoint, QueryParameter},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,9 +17,9 @@ use shardline_operations::{
 };
 use std::{sync::Arc, time::Duration};
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
-const STATEMENTS: Rule = Rule::Any(&[Scope::Statements]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const OPERATE: AccessRule = AccessRule::Any(&[Scope::Operate]);
+const STATEMENTS: AccessRule = AccessRule::Any(&[Scope::Statements]);
 
 /// A request to kill a session or its statement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -31,7 +31,8 @@ pub struct KillRequest {
 
 /// The result of a kill request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Killed {
+#[serde(rename = "Killed")]
+pub struct KillResult {
     /// Session id.
     pub id: u64,
 }
@@ -65,7 +66,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::get::<Listing<SessionRow>, _>("listSessions", "/sessions", READ, sessions)
             .cli("session list")
             .does("List the sessions of all proxies"),
-        Endpoint::post::<KillRequest, Killed, _>(
+        Endpoint::post::<KillRequest, KillResult, _>(
             "killSession",
             "/sessions/{id}:kill",
             OPERATE,
@@ -89,7 +90,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("explain")
         .does("Show a statement's plan without running it")
-        .unnoted(),
+        .unaudited(),
         Endpoint::get::<SeriesView, _>("getSeries", "/metrics/series", READ, series)
             .query(MINUTES)
             .cli("cluster rates")
@@ -115,7 +116,7 @@ async fn sessions(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn kill(call: Arc<Call>) -> Result<Reply, OperationError> {
     let (id, request): (_, KillRequest) = (call.number("id")?, call.body()?);
     call.operations().statistics.kill_session(id, request.query_only).await?;
-    Reply::of(&Killed { id })
+    Reply::of(&KillResult { id })
 }
 
 async fn transactions(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -152,5 +153,5 @@ async fn digest(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn slow(call: Arc<Call>) -> Result<Reply, OperationError> {
     let limit = call.query_number("limit", 100, 1_000)? as usize;
-    Reply::of(&call.operations().statistics.slow(limit, call.sight()).await?)
+    Reply::of(&call.operations().statistics.slow(limit, call.statement_visibility()).await?)
 }

@@ -2,26 +2,27 @@
 
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use shardline_admin::error::OperationError;
-use shardline_failover::Switched;
+use shardline_failover::SwitchoverResult;
 use shardline_model::access::Scope;
 use shardline_operations::{
     ShardView,
     topology::replicas::{
-        AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
+        AddReplicaRequest, FailoverRequest, JournalEntryView, RemoveReplicaRequest,
+        SwitchoverRequest,
     },
     view::Listing,
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
-        Endpoint::post::<SwitchoverRequest, Switched, _>(
+        Endpoint::post::<SwitchoverRequest, SwitchoverResult, _>(
             "switchShardOver",
             "/shards/{name}:switchover",
             CHANGE,
@@ -46,9 +47,14 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("shard remove-replica")
         .does("Remove a replica from a shard"),
-        Endpoint::get::<Listing<NoteView>, _>("listNotes", "/supervisor/journal", READ, journal)
-            .cli("shard journal")
-            .does("List the supervisor's observations, decisions and actions"),
+        Endpoint::get::<Listing<JournalEntryView>, _>(
+            "listNotes",
+            "/supervisor/journal",
+            READ,
+            journal,
+        )
+        .cli("shard journal")
+        .does("List the supervisor's observations, decisions and actions"),
         Endpoint::get::<FailoverRequest, _>("getFailover", "/supervisor", READ, failover)
             .cli("shard failover")
             .does("Show the failover policy"),
@@ -65,7 +71,7 @@ pub(super) fn table() -> Vec<Endpoint> {
 
 async fn noted_before(call: &Call) -> Result<String, OperationError> {
     let name = call.part("name")?;
-    call.note_before(&call.operations().topology.shard(name).await?);
+    call.audit_before(&call.operations().topology.shard(name).await?);
     Ok(name.to_owned())
 }
 
@@ -97,6 +103,6 @@ async fn failover(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn set_failover(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: FailoverRequest = call.body()?;
-    call.note_before(&call.operations().topology.failover());
+    call.audit_before(&call.operations().topology.failover());
     Reply::of(&call.operations().topology.set_failover(&request).await?)
 }

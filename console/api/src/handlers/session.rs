@@ -3,9 +3,9 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
     gate,
-    identity::{Identity, LOCAL_USER, SessionInfo, Via},
+    identity::{AuthMethod, Identity, LOCAL_USER, SessionInfo},
     logins::{LINK_LIFE, SESSION_LIFE},
 };
 use axum::{
@@ -56,23 +56,33 @@ pub struct LinkView {
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
-        Endpoint::post::<LoginRequest, SessionInfo, _>("login", "/login", Rule::Anyone, login)
-            .cli("console")
-            .does("Log in; the response sets the session cookie")
-            .unnoted()
-            .early(),
-        Endpoint::get::<Option<SessionInfo>, _>("getSession", "/session", Rule::Anyone, session)
-            .cli("whoami")
-            .does("Show your identity and scopes; null if you are not logged in")
-            .early(),
-        Endpoint::post::<Empty, Empty, _>("logout", "/logout", Rule::Known, logout)
+        Endpoint::post::<LoginRequest, SessionInfo, _>(
+            "login",
+            "/login",
+            AccessRule::Anyone,
+            login,
+        )
+        .cli("console")
+        .does("Log in; the response sets the session cookie")
+        .unaudited()
+        .early(),
+        Endpoint::get::<Option<SessionInfo>, _>(
+            "getSession",
+            "/session",
+            AccessRule::Anyone,
+            session,
+        )
+        .cli("whoami")
+        .does("Show your identity and scopes; null if you are not logged in")
+        .early(),
+        Endpoint::post::<Empty, Empty, _>("logout", "/logout", AccessRule::Authenticated, logout)
             .cli("console")
             .does("Log out")
             .early(),
         Endpoint::post::<PasswordRequest, Empty, _>(
             "changeOwnPassword",
             "/session:password",
-            Rule::Known,
+            AccessRule::Authenticated,
             password,
         )
         .cli("user update")
@@ -80,7 +90,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::post::<Empty, LinkView, _>(
             "createLoginLink",
             "/login-links",
-            Rule::Any(&[Scope::Access]),
+            AccessRule::Any(&[Scope::Access]),
             link,
         )
         .cli("console")
@@ -95,8 +105,8 @@ async fn login(call: Arc<Call>) -> Result<Reply, OperationError> {
     let now = Instant::now();
     let address = gate::source(call.source);
     let (user, via) = match (&request.user, &request.link) {
-        (Some(user), None) => (user.as_str(), Via::Password),
-        (None, Some(_)) => (LOCAL_USER, Via::Link),
+        (Some(user), None) => (user.as_str(), AuthMethod::Password),
+        (None, Some(_)) => (LOCAL_USER, AuthMethod::Link),
         (Some(_), Some(_)) | (None, None) => {
             return Err(OperationError::usage("specify either user and password, or link"));
         }
@@ -108,26 +118,26 @@ async fn login(call: Arc<Call>) -> Result<Reply, OperationError> {
         return Err(OperationError { retry_after_s: Some(wait_s), ..error });
     }
     let known = match (via, request.link) {
-        (Via::Link, Some(link)) => {
+        (AuthMethod::Link, Some(link)) => {
             let used = call.api.logins.lock().use_link(&link, now);
-            used.then(|| (Identity::new(LOCAL_USER, Role::Admin, Via::Link), None))
+            used.then(|| (Identity::new(LOCAL_USER, Role::Admin, AuthMethod::Link), None))
         }
-        (Via::Link | Via::Password | Via::Token | Via::Local, _) => {
+        (AuthMethod::Link | AuthMethod::Password | AuthMethod::Token | AuthMethod::Local, _) => {
             let found = call.operations().access.access().users.get(user).cloned();
             let found = found.filter(|user| !user.disabled);
             let hash = found.as_ref().map(|user| user.password_hash.clone());
             let right = call.api.passwords.verify(request.password.unwrap_or_default(), hash);
             let right = right.await?;
             let identity = |user: &ConsoleUser| {
-                (Identity::new(&user.name, user.role, Via::Password), Some(user.since))
+                (Identity::new(&user.name, user.role, AuthMethod::Password), Some(user.since))
             };
             found.filter(|_| right).map(|user| identity(&user))
         }
     };
     let Some((identity, since)) = known else {
-        call.api.attempts.lock().wrong(user, &address, now);
+        call.api.attempts.lock().record_failure(user, &address, now);
         note(&call, user, via, AuditPhase::Refused).await?;
-        let what = if via == Via::Link {
+        let what = if via == AuthMethod::Link {
             "the login link is invalid, expired or already used"
         } else {
             "incorrect user name or password"
@@ -162,7 +172,12 @@ fn cookie(call: &Call, key: &str, life_s: u64) -> String {
 }
 
 /// Records a successful or failed login in the audit log.
-async fn note(call: &Call, user: &str, via: Via, phase: AuditPhase) -> Result<(), OperationError> {
+async fn note(
+    call: &Call,
+    user: &str,
+    via: AuthMethod,
+    phase: AuditPhase,
+) -> Result<(), OperationError> {
     let cut = user.floor_char_boundary(128);
     let note = AuditNote {
         unix_s: unix_s(),
@@ -198,7 +213,7 @@ async fn logout(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: PasswordRequest = call.body()?;
     let (name, now) = (call.identity.user.clone(), Instant::now());
-    call.note_target(&name);
+    call.audit_target(&name);
     let user = call.operations().access.access().users.get(&name).cloned();
     let user = user.ok_or_else(|| {
         OperationError::precondition("no_password", format!("{name} has no password"))
@@ -214,7 +229,7 @@ async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
     }
     let right = call.api.passwords.verify(request.old, Some(user.password_hash.clone())).await?;
     if !right {
-        call.api.attempts.lock().wrong(&name, &address, now);
+        call.api.attempts.lock().record_failure(&name, &address, now);
         return Err(OperationError::new(
             Problem::Forbidden,
             "wrong_password",
@@ -227,13 +242,13 @@ async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
     if let Some(key) = &call.session_key {
         call.api.logins.lock().renew(key, since);
     }
-    call.note_after(&"password changed");
+    call.audit_after(&"password changed");
     Reply::of(&Empty {})
 }
 
 async fn link(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    if call.identity.via != Via::Local {
+    if call.identity.via != AuthMethod::Local {
         let message = "a login link requires the local token from the cluster directory";
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message)
             .hint("run `shardline console` on the cluster's host"));

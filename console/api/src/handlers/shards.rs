@@ -3,17 +3,17 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_operations::{
-    ShardView, StartRequest, Started, topology::joining::AddRequest, view::Listing,
+    ShardView, StartRequest, StartResult, topology::joining::AddRequest, view::Listing,
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
@@ -27,7 +27,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::get::<ShardView, _>("getShard", "/shards/{name}", READ, show)
             .cli("shard show")
             .does("Show a shard"),
-        Endpoint::post::<StartRequest, Started, _>(
+        Endpoint::post::<StartRequest, StartResult, _>(
             "drainShard",
             "/shards/{name}:drain",
             CHANGE,
@@ -35,7 +35,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("shard drain")
         .does("Move all data off a shard")
-        .makes_job(),
+        .starts_job(),
         Endpoint::post::<Empty, ShardView, _>(
             "undrainShard",
             "/shards/{name}:undrain",
@@ -65,13 +65,13 @@ async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn add(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: AddRequest = call.body()?;
-    call.note_target(&request.name);
+    call.audit_target(&request.name);
     Reply::of(&call.operations().topology.add_shard(&request).await?)
 }
 
 async fn noted_before(call: &Call) -> Result<String, OperationError> {
     let name = call.part("name")?;
-    call.note_before(&call.operations().topology.shard(name).await?);
+    call.audit_before(&call.operations().topology.shard(name).await?);
     Ok(name.to_owned())
 }
 

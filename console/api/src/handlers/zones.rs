@@ -3,7 +3,7 @@
 use super::Empty;
 use crate::{
     call::{Call, Reply},
-    endpoint::{Endpoint, Rule},
+    endpoint::{AccessRule, Endpoint},
 };
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
@@ -13,8 +13,8 @@ use shardline_operations::{
 };
 use std::sync::Arc;
 
-const READ: Rule = Rule::Any(&[Scope::Read]);
-const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
@@ -59,18 +59,18 @@ async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn assign(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: ZoneMembers = call.body()?;
     let name = call.part("name")?;
-    call.note_before(&call.operations().zones().await?);
+    call.audit_before(&call.operations().zones().await?);
     listing(call.operations().assign_zone(name, &request.members).await?)
 }
 
 async fn release(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: ZoneMembers = call.body()?;
-    call.note_before(&call.operations().zones().await?);
+    call.audit_before(&call.operations().zones().await?);
     listing(call.operations().release_zone(&request.members).await?)
 }
 
 async fn switch_over(call: Arc<Call>) -> Result<Reply, OperationError> {
     let name = call.part("name")?;
-    call.note_before(&call.operations().zones().await?);
+    call.audit_before(&call.operations().zones().await?);
     Reply::of(&call.operations().switch_zone_over(name).await?)
 }

@@ -1,14 +1,14 @@
 //! Physical dumps of MySQL: the server clones itself into a directory, which is archived as `tar`.
 
 use super::{
-    dump::{Source, Stood, compressed},
+    directory::ArchiveDir,
+    dump::{DumpPosition, DumpSource, write_compressed},
     files::run,
-    place::Place,
-    record::{Base, Form},
+    record::{BaseDump, DumpFormat},
     tools::{LoginFile, Tool},
 };
 use shardline_admin::error::OperationError;
-use shardline_local::{Account, Programs, account::LOOPBACK, template::running_as_root};
+use shardline_local::{Account, ServerBinaries, account::LOOPBACK, template::running_as_root};
 use shardline_model::{id::ShardId, sql::quote_string};
 use std::{
     fs::{self, DirBuilder, File},
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// System accounts, which the new server keeps.
 const SYSTEM: &str = "'root', 'mysql.sys', 'mysql.session', 'mysql.infoschema'";
 /// The grant tables.
-const RIGHTS: [&str; 8] = [
+const GRANT_TABLES: [&str; 8] = [
     "user",
     "global_grants",
     "default_roles",
@@ -48,14 +48,14 @@ const ALONE: [&str; 8] = [
 ];
 
 /// An owner-only scratch directory that holds a data directory. Removed on drop.
-struct Room(PathBuf);
+struct CloneDir(PathBuf);
 
-impl Room {
+impl CloneDir {
     fn new(path: &Path) -> Result<Self, OperationError> {
         // Remove leftovers of a killed process.
         drop(fs::remove_dir_all(path));
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.and_then(|()| path.canonicalize()).map(Room).map_err(|error| disk(path, &error))
+        made.and_then(|()| path.canonicalize()).map(CloneDir).map_err(|error| disk(path, &error))
     }
 
     fn data(&self) -> PathBuf {
@@ -100,7 +100,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for CloneDir {
     fn drop(&mut self) {
         drop(fs::remove_dir_all(&self.0));
     }
@@ -112,13 +112,13 @@ fn disk(path: &Path, error: &io::Error) -> OperationError {
 
 /// Clones a server that runs on this host as this user into the archive. Blocks the thread.
 pub(super) fn take(
-    place: &Place,
+    place: &ArchiveDir,
     shard: ShardId,
     began_ms: u64,
-    source: &Source<'_>,
-) -> Result<(Base, Stood), OperationError> {
-    let path = place.dump(shard, began_ms, Form::Files);
-    let (kit, room) = (source.kit, Room::new(&path.with_file_name("clone.room"))?);
+    source: &DumpSource<'_>,
+) -> Result<(BaseDump, DumpPosition), OperationError> {
+    let path = place.dump(shard, began_ms, DumpFormat::Files);
+    let (kit, room) = (source.kit, CloneDir::new(&path.with_file_name("clone.room"))?);
     let login = LoginFile::write(&path, source.address, source.account, kit.dialect)?;
     let mut client = kit.command(Tool::Client)?;
     client.arg(login.argument());
@@ -134,29 +134,29 @@ pub(super) fn take(
     let has = has
         .parse()
         .map_err(|_| Tool::MysqlServer.failed("cannot parse the clone's gtid_executed"))?;
-    let packed = compressed(place, &path, began_ms, Form::Files, |out| {
+    let packed = write_compressed(place, &path, began_ms, DumpFormat::Files, |out| {
         let mut files = tar::Builder::new(out);
         files.append_dir_all("data", room.data())?;
         files.finish()
     });
     let (base, ()) = packed.inspect_err(|_| drop(fs::remove_file(&path)))?;
-    Ok((base, Stood::Had(has)))
+    Ok((base, DumpPosition::Had(has)))
 }
 
 /// Unpacks a clone into `data` and replaces its non-system accounts with `account`.
 pub(super) fn unpack(
     copy: &Path,
     data: &Path,
-    programs: &Programs,
+    programs: &ServerBinaries,
     account: &Account,
 ) -> Result<(), OperationError> {
-    let room = Room::new(&data.with_extension("room"))?;
+    let room = CloneDir::new(&data.with_extension("room"))?;
     let files = File::open(copy).and_then(zstd::Decoder::new);
     files
         .and_then(|files| tar::Archive::new(files).unpack(&room.0))
         .map_err(|error| disk(copy, &error))?;
-    let forget =
-        RIGHTS.map(|table| format!("DELETE FROM mysql.{table} WHERE User NOT IN ({SYSTEM});\n"));
+    let forget = GRANT_TABLES
+        .map(|table| format!("DELETE FROM mysql.{table} WHERE User NOT IN ({SYSTEM});\n"));
     room.run(Command::new(&programs.server), &(forget.concat() + &account.create_sql(&LOOPBACK)))?;
     fs::rename(room.data(), data).map_err(|error| disk(data, &error))
 }

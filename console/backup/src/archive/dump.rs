@@ -1,14 +1,14 @@
 //! Dumps one shard directly from its server, including all table types and the proxies' own tables.
 
 use super::{
-    place::Place,
-    record::{Base, Form},
-    tools::{Kit, LoginFile, Tool},
+    directory::ArchiveDir,
+    record::{BaseDump, DumpFormat},
+    tools::{LoginFile, Tool, Toolset},
 };
-use crate::logical::part::digits;
+use crate::logical::part::to_hex;
 use sha2::{Digest, Sha256};
 use shardline_admin::{dialect::Dialect, error::OperationError};
-use shardline_binlog::{Position, gtid::executed::Reach};
+use shardline_binlog::{Position, gtid::executed::ExecutedGtids};
 use shardline_model::{catalog::ServerAddress, id::ShardId};
 use shardline_mysql::account::Account;
 use std::{
@@ -66,16 +66,16 @@ impl<W: Write> Write for Hashed<W> {
 }
 
 /// The binlog position at which a dump was taken.
-pub(super) enum Stood {
+pub(super) enum DumpPosition {
     /// Binlog coordinates, as MariaDB's tools report them.
     At(Position),
     /// The executed GTID set, as MySQL's tools report it.
-    Had(Reach),
+    Had(ExecutedGtids),
 }
 
 /// The server to dump.
-pub(super) struct Source<'a> {
-    pub(super) kit: &'a Kit,
+pub(super) struct DumpSource<'a> {
+    pub(super) kit: &'a Toolset,
     pub(super) address: &'a ServerAddress,
     pub(super) account: &'a Account,
     /// Databases in a logical dump. A physical dump includes all databases.
@@ -85,44 +85,48 @@ pub(super) struct Source<'a> {
 /// Dumps a server into the archive and returns the dump's record and binlog position. Blocks the
 /// thread for as long as it takes to read all rows.
 pub(super) fn dump(
-    place: &Place,
+    place: &ArchiveDir,
     shard: ShardId,
     began_ms: u64,
-    form: Form,
-    source: &Source<'_>,
-) -> Result<(Base, Stood), OperationError> {
-    if (form, source.kit.dialect) == (Form::Files, Dialect::Mysql) {
+    form: DumpFormat,
+    source: &DumpSource<'_>,
+) -> Result<(BaseDump, DumpPosition), OperationError> {
+    if (form, source.kit.dialect) == (DumpFormat::Files, Dialect::Mysql) {
         return super::clone::take(place, shard, began_ms, source);
     }
     let path = place.dump(shard, began_ms, form);
     let (log, scratch) = (path.with_extension("log"), path.with_extension("room"));
     let login = LoginFile::write(&path, source.address, source.account, source.kit.dialect)?;
-    let tool = if form == Form::Files { Tool::Files } else { Tool::Dump };
+    let tool = if form == DumpFormat::Files { Tool::Files } else { Tool::Dump };
     let (mut command, tool) = (source.kit.command(tool)?, source.kit.tool(tool));
     command.arg(login.argument());
     match form {
-        Form::Statements => {
+        DumpFormat::Statements => {
             command.args(match source.kit.dialect {
                 Dialect::Mariadb => ["--master-data=2"],
                 Dialect::Mysql => ["--set-gtid-purged=ON"],
             });
             command.args(STATEMENTS).args(source.databases)
         }
-        Form::Files => command
+        DumpFormat::Files => command
             .args(["--backup", "--stream=mbstream"])
             .arg(format!("--target-dir={}", scratch.display())),
     };
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = tool.start(command.stderr(place.create(&log)?))?;
-    let written = compressed(place, &path, began_ms, form, |out| {
+    let written = write_compressed(place, &path, began_ms, form, |out| {
         let mut said = child
             .stdout
             .take()
             .ok_or_else(|| io::Error::other("cannot capture the tool's output"))?;
         Ok(match (form, source.kit.dialect) {
-            (Form::Statements, Dialect::Mariadb) => copy_from_head(said, out)?.map(Stood::At),
-            (Form::Statements, Dialect::Mysql) => copy_with_set(said, out)?.map(Stood::Had),
-            (Form::Files, _) => io::copy(&mut said, out).map(|_| None)?,
+            (DumpFormat::Statements, Dialect::Mariadb) => {
+                copy_from_head(said, out)?.map(DumpPosition::At)
+            }
+            (DumpFormat::Statements, Dialect::Mysql) => {
+                copy_with_set(said, out)?.map(DumpPosition::Had)
+            }
+            (DumpFormat::Files, _) => io::copy(&mut said, out).map(|_| None)?,
         })
     });
     // Closing the pipe makes the tool exit.
@@ -132,7 +136,7 @@ pub(super) fn dump(
     let told = fs::read_to_string(&log).unwrap_or_default();
     drop((fs::remove_file(&log), fs::remove_dir_all(&scratch)));
     let dumped = ended.and(written).and_then(|(base, at)| {
-        let at = at.or_else(|| told.lines().rev().find_map(copied_place).map(Stood::At));
+        let at = at.or_else(|| told.lines().rev().find_map(copied_place).map(DumpPosition::At));
         let at = at.ok_or_else(|| tool.failed("its output has no binlog position"))?;
         Ok((base, at))
     });
@@ -140,13 +144,13 @@ pub(super) fn dump(
 }
 
 /// Writes a compressed dump file. The returned record has `run` and `has` unset.
-pub(super) fn compressed<T>(
-    place: &Place,
+pub(super) fn write_compressed<T>(
+    place: &ArchiveDir,
     path: &Path,
     began_ms: u64,
-    form: Form,
+    form: DumpFormat,
     write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
-) -> Result<(Base, T), OperationError> {
+) -> Result<(BaseDump, T), OperationError> {
     let disk = |error: io::Error| {
         OperationError::failed("disk", format!("cannot write {}: {error}", path.display()))
     };
@@ -155,8 +159,8 @@ pub(super) fn compressed<T>(
     let written = write(&mut encoder).map_err(disk)?;
     let Hashed { inner, hash, bytes } = encoder.finish().map_err(disk)?;
     inner.sync_all().map_err(disk)?;
-    let (has, sha256) = (Reach::default(), digits(&hash.finalize()));
-    Ok((Base { began_ms, run: 0, form, has, bytes, sha256 }, written))
+    let (has, sha256) = (ExecutedGtids::default(), to_hex(&hash.finalize()));
+    Ok((BaseDump { began_ms, run: 0, form, has, bytes, sha256 }, written))
 }
 
 /// Copies a MariaDB dump and returns the binlog coordinates in its header.
@@ -176,7 +180,7 @@ pub fn copy_from_head(said: impl Read, mut out: impl Write) -> io::Result<Option
 }
 
 /// Copies a MySQL dump and returns the GTID set in its header.
-fn copy_with_set(said: impl Read, mut out: impl Write) -> io::Result<Option<Reach>> {
+fn copy_with_set(said: impl Read, mut out: impl Write) -> io::Result<Option<ExecutedGtids>> {
     let (mut said, mut line) = (BufReader::with_capacity(1 << 20, said), Vec::new());
     let mut set = None::<String>;
     for _ in 0..HEAD_LINES_MAX {
@@ -213,10 +217,10 @@ fn copied_place(line: &str) -> Option<Position> {
 }
 
 /// Verifies the SHA-256 checksum of a dump file.
-pub(super) fn check(file: &mut File, base: &Base) -> Result<(), OperationError> {
+pub(super) fn check(file: &mut File, base: &BaseDump) -> Result<(), OperationError> {
     let mut hashed = Hashed { inner: io::sink(), hash: Sha256::new(), bytes: 0 };
     let read = io::copy(file, &mut hashed);
-    let sound = digits(&hashed.hash.finalize()) == base.sha256;
+    let sound = to_hex(&hashed.hash.finalize()) == base.sha256;
     match read {
         Ok(_) if sound => Ok(()),
         Ok(_) => {

@@ -2,7 +2,7 @@
 
 use super::tools::Tool;
 use shardline_admin::{dialect::Dialect, error::OperationError};
-use shardline_local::{Account, Programs, account::LOOPBACK, template::running_as_root};
+use shardline_local::{Account, ServerBinaries, account::LOOPBACK, template::running_as_root};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -13,7 +13,7 @@ use std::{
 /// System accounts, which the new server keeps.
 const SYSTEM: &str = "'root', 'mysql', 'mariadb.sys', 'PUBLIC'";
 /// The grant tables.
-const RIGHTS: [&str; 7] = [
+const GRANT_TABLES: [&str; 7] = [
     "global_priv",
     "db",
     "tables_priv",
@@ -28,7 +28,7 @@ const RIGHTS: [&str; 7] = [
 pub(super) fn unpack(
     copy: &Path,
     data: &Path,
-    programs: &Programs,
+    programs: &ServerBinaries,
     account: &Account,
 ) -> Result<(), OperationError> {
     if Dialect::of(&programs.version) == Dialect::Mysql {
@@ -64,7 +64,7 @@ pub(super) fn unpack(
     }
     // Clear the replication position.
     let mut sql = "DELETE FROM mysql.gtid_slave_pos;\n".to_owned();
-    for table in RIGHTS {
+    for table in GRANT_TABLES {
         sql.push_str(&format!("DELETE FROM mysql.{table} WHERE User NOT IN ({SYSTEM});\n"));
     }
     sql.push_str(&account.create_sql(&LOOPBACK));

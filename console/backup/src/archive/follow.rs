@@ -1,9 +1,9 @@
 //! Streams the binlog of a shard's primary into the archive as byte-identical files.
 
 use super::{
-    log_file::{MAGIC, extent},
-    place::Place,
-    record::Run,
+    directory::ArchiveDir,
+    log_file::{MAGIC, scan_extent},
+    record::BinlogRun,
 };
 use parking_lot::Mutex;
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
@@ -11,7 +11,7 @@ use shardline_base::Shutdown;
 use shardline_binlog::{
     gtid::{
         GtidPosition,
-        executed::{Gtid, Reach},
+        executed::{ExecutedGtids, Gtid},
     },
     position::Position,
 };
@@ -23,7 +23,7 @@ use shardline_model::{
 };
 use shardline_mysql::{
     account::{Account, endpoint},
-    log_reader::{LogReader, Piece},
+    log_reader::{BinlogItem, LogReader},
 };
 use std::{
     collections::VecDeque,
@@ -43,20 +43,20 @@ const ENDED_MAX: usize = 16;
 
 /// Archiving progress of one shard's binlog.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Copied {
+pub(super) struct FollowerProgress {
     /// The run being copied, if any.
-    pub(super) run: Option<Run>,
+    pub(super) run: Option<BinlogRun>,
     /// The transactions of the current run that are synced to disk.
-    pub(super) reached: Reach,
+    pub(super) reached: ExecutedGtids,
     /// The number and final position of each recently finished run.
-    ended: VecDeque<(u32, Reach)>,
+    ended: VecDeque<(u32, ExecutedGtids)>,
     /// Why copying is currently failing, if it is.
     pub(super) trouble: Option<String>,
 }
 
-impl Copied {
+impl FollowerProgress {
     /// Whether `run` is archived up to `gtid`; `None` while it may still get there.
-    pub(super) fn has(&self, run: u32, gtid: &Reach) -> Option<bool> {
+    pub(super) fn has(&self, run: u32, gtid: &ExecutedGtids) -> Option<bool> {
         if self.run.as_ref().is_some_and(|now| now.number == run) {
             return self.reached.has(gtid).then_some(true);
         }
@@ -78,11 +78,11 @@ impl Copied {
 
 /// Archives the binlog of one shard.
 pub(super) struct Follower {
-    pub(super) place: Place,
+    pub(super) place: ArchiveDir,
     pub(super) shard: ShardId,
     pub(super) meta: Arc<MetaClient>,
     pub(super) account: Account,
-    pub(super) copied: Mutex<Copied>,
+    pub(super) copied: Mutex<FollowerProgress>,
 }
 
 impl Follower {
@@ -119,21 +119,21 @@ impl Follower {
             None => self.begin(&mut server).await?,
         };
         drop(server);
-        let Begin { run, at, reached } = begin;
+        let RunStart { run, at, reached } = begin;
         tracing::info!(shard = shard.name, run = run.number, %at, "archiving binlog");
         let lost = |error: shardline_mysql::connection::Error| {
             OperationError::unavailable("log", shardline_base::chain(&error))
         };
         let reader = LogReader::open(&endpoint(&shard.primary, &self.account), &at).await;
         let mut reader = reader.map_err(lost)?;
-        let mut copy = Copy::new(self, run, reached);
+        let mut copy = BinlogWriter::new(self, run, reached);
         let copied = async {
             let mut replaced = None::<Instant>;
             while let Some(piece) = stop.or(reader.next()).await {
                 match piece.map_err(lost)? {
-                    Piece::File(at) => copy.open(&at)?,
-                    Piece::Event(event) => copy.write(&event)?,
-                    Piece::Quiet => {
+                    BinlogItem::File(at) => copy.open(&at)?,
+                    BinlogItem::Event(event) => copy.write(&event)?,
+                    BinlogItem::Heartbeat => {
                         copy.end_transaction();
                         copy.sync()?;
                         if replaced.is_some() {
@@ -159,11 +159,11 @@ impl Follower {
     }
 
     /// Finds where to resume the last run, if it is this server's and the binlog is not purged.
-    async fn resume(&self, server: &mut Server) -> Result<Option<Begin>, OperationError> {
+    async fn resume(&self, server: &mut Server) -> Result<Option<RunStart>, OperationError> {
         let Some(run) = self.place.runs(self.shard)?.pop() else { return Ok(None) };
         let Some(last) = self.place.logs(self.shard, run.number).pop() else { return Ok(None) };
         let file = last.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let extent = extent(&last, None)?;
+        let extent = scan_extent(&last, None)?;
         if !extent.begun {
             return Ok(None);
         }
@@ -173,7 +173,7 @@ impl Follower {
             Some((_, length)) if run.server_id == server_id(server).await? => match dialect {
                 Dialect::Mariadb => {
                     let theirs = position(server, &file, extent.end).await?;
-                    theirs.map(Reach::Mariadb).as_ref() == Some(&extent.reached)
+                    theirs.map(ExecutedGtids::Mariadb).as_ref() == Some(&extent.reached)
                 }
                 Dialect::Mysql => {
                     let theirs = before(server, dialect, &file).await?;
@@ -191,11 +191,11 @@ impl Follower {
         let cut = opened.and_then(|file| file.set_len(extent.end));
         cut.map_err(|error| OperationError::failed("files", error.to_string()))?;
         let at = Position { file, offset: extent.end };
-        Ok(Some(Begin { run, at, reached: extent.reached }))
+        Ok(Some(RunStart { run, at, reached: extent.reached }))
     }
 
     /// Starts a new run, from a binlog file old enough to continue the previous run if possible.
-    async fn begin(&self, server: &mut Server) -> Result<Begin, OperationError> {
+    async fn begin(&self, server: &mut Server) -> Result<RunStart, OperationError> {
         let server_id = server_id(server).await?;
         let dialect = Dialect::of_server(server).await?;
         let old = self.place.runs(self.shard)?.pop();
@@ -219,22 +219,22 @@ impl Follower {
             return Err(OperationError::precondition("no_log", message));
         };
         let number = old.map_or(0, |old| old.number) + 1;
-        let run = Run { number, server_id, start, joins };
+        let run = BinlogRun { number, server_id, start, joins };
         self.place.add_run(self.shard, &run)?;
         let reached = run.start.clone();
-        Ok(Begin { run, at: Position { file, offset: MAGIC.len() as u64 }, reached })
+        Ok(RunStart { run, at: Position { file, offset: MAGIC.len() as u64 }, reached })
     }
 
     /// Whether `run` contains the exact transactions at `start`. Sequence numbers are not enough: a
     /// failed primary may have used the same ones for transactions that were never replicated.
-    fn has(&self, run: &Run, start: &Reach) -> Result<bool, OperationError> {
+    fn has(&self, run: &BinlogRun, start: &ExecutedGtids) -> Result<bool, OperationError> {
         let files = self.place.logs(self.shard, run.number);
         let wanted = match start {
-            Reach::Mariadb(start) => start,
+            ExecutedGtids::Mariadb(start) => start,
             // MySQL GTIDs are unique across servers.
-            Reach::Mysql(_) => {
+            ExecutedGtids::Mysql(_) => {
                 for file in files.iter().rev() {
-                    let extent = extent(file, None)?;
+                    let extent = scan_extent(file, None)?;
                     if extent.begun {
                         return Ok(extent.reached.has(start));
                     }
@@ -245,16 +245,16 @@ impl Follower {
         for gtid in wanted.iter() {
             let mut found = false;
             for file in files.iter().rev() {
-                let extent = extent(file, Some(gtid))?;
+                let extent = scan_extent(file, Some(gtid))?;
                 if !extent.begun {
                     continue;
                 }
                 found |= extent.found;
                 let older = match &extent.start {
-                    Reach::Mariadb(start) => start
+                    ExecutedGtids::Mariadb(start) => start
                         .iter()
                         .all(|one| one.domain != gtid.domain || one.sequence < gtid.sequence),
-                    Reach::Mysql(_) => true,
+                    ExecutedGtids::Mysql(_) => true,
                 };
                 if found || older {
                     break;
@@ -269,10 +269,10 @@ impl Follower {
 }
 
 /// The position from which a run is copied.
-struct Begin {
-    run: Run,
+struct RunStart {
+    run: BinlogRun,
     at: Position,
-    reached: Reach,
+    reached: ExecutedGtids,
 }
 
 async fn server_id(server: &mut Server) -> Result<u32, OperationError> {
@@ -295,10 +295,10 @@ async fn before(
     server: &mut Server,
     dialect: Dialect,
     file: &str,
-) -> Result<Reach, OperationError> {
+) -> Result<ExecutedGtids, OperationError> {
     if dialect == Dialect::Mariadb {
         let position = position(server, file, MAGIC.len() as u64).await?;
-        return Ok(Reach::Mariadb(position.unwrap_or_default()));
+        return Ok(ExecutedGtids::Mariadb(position.unwrap_or_default()));
     }
     // The second event has the set. Columns: file, position, type, server, end, info.
     let file = quote_string(file);
@@ -329,19 +329,19 @@ pub async fn position(
 }
 
 /// Appends binlog events to the files of a run.
-struct Copy<'a> {
+struct BinlogWriter<'a> {
     follower: &'a Follower,
-    run: Run,
+    run: BinlogRun,
     /// The transactions that have been written completely.
-    reached: Reach,
+    reached: ExecutedGtids,
     /// The transaction that may be incomplete. `Some(None)`: the file's last one, at startup.
     open: Option<Option<Gtid>>,
     file: Option<BufWriter<File>>,
     synced: Instant,
 }
 
-impl<'a> Copy<'a> {
-    fn new(follower: &'a Follower, run: Run, reached: Reach) -> Self {
+impl<'a> BinlogWriter<'a> {
+    fn new(follower: &'a Follower, run: BinlogRun, reached: ExecutedGtids) -> Self {
         let mut copied = follower.copied.lock();
         (copied.run, copied.trouble) = (Some(run.clone()), None);
         drop(copied);

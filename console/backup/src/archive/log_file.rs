@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use shardline_admin::error::OperationError;
 use shardline_binlog::{
-    Body, Decoder, EventHeader, EventKind,
+    Decoder, EventBody, EventHeader, EventKind,
     control::Checksum,
     gtid::{
         GtidSet, MariadbGtid,
-        executed::{Gtid, Reach},
+        executed::{ExecutedGtids, Gtid},
     },
     header::HEADER_LENGTH,
 };
@@ -82,11 +82,11 @@ pub(super) fn broken(path: &Path, why: &str) -> OperationError {
 
 /// The GTID state at the start and at the end of a binlog file.
 #[derive(Debug, Default)]
-pub(super) struct Extent {
+pub(super) struct BinlogExtent {
     /// Whether the header event with the starting GTID state is present.
     pub(super) begun: bool,
-    pub(super) start: Reach,
-    pub(super) reached: Reach,
+    pub(super) start: ExecutedGtids,
+    pub(super) reached: ExecutedGtids,
     /// Offset of the end of the last complete event.
     pub(super) end: u64,
     /// Whether the requested GTID is in the file or in its starting GTID list.
@@ -94,8 +94,11 @@ pub(super) struct Extent {
 }
 
 /// Scans a file for its GTID range, and for `wanted` if given.
-pub(super) fn extent(path: &Path, wanted: Option<MariadbGtid>) -> Result<Extent, OperationError> {
-    let mut extent = Extent::default();
+pub(super) fn scan_extent(
+    path: &Path,
+    wanted: Option<MariadbGtid>,
+) -> Result<BinlogExtent, OperationError> {
+    let mut extent = BinlogExtent::default();
     let Some(mut file) = LogFile::open(path)? else { return Ok(extent) };
     let mut decoder = Decoder::new(Checksum::Crc32);
     while let Some(event) = file.next()? {
@@ -104,19 +107,21 @@ pub(super) fn extent(path: &Path, wanted: Option<MariadbGtid>) -> Result<Extent,
         match EventKind::from_byte(header.kind) {
             Some(EventKind::FormatDescription | EventKind::MariadbGtidList) => {
                 let body = decoder.decode(event).map_err(unreadable)?.body;
-                extent.begun |= matches!(body, Body::MariadbGtidList(_));
-                for gtid in if let Body::MariadbGtidList(list) = body { list } else { Vec::new() } {
+                extent.begun |= matches!(body, EventBody::MariadbGtidList(_));
+                for gtid in
+                    if let EventBody::MariadbGtidList(list) = body { list } else { Vec::new() }
+                {
                     extent.start.reach(Gtid::Mariadb(gtid));
                     extent.found |= Some(gtid) == wanted;
                 }
                 extent.reached = extent.start.clone();
             }
             Some(EventKind::PreviousGtids) => {
-                let Body::PreviousGtids(set) = decoder.decode(event).map_err(unreadable)?.body
+                let EventBody::PreviousGtids(set) = decoder.decode(event).map_err(unreadable)?.body
                 else {
                     continue;
                 };
-                extent.start = Reach::Mysql(GtidSet::decode(set).map_err(unreadable)?);
+                extent.start = ExecutedGtids::Mysql(GtidSet::decode(set).map_err(unreadable)?);
                 (extent.begun, extent.reached) = (true, extent.start.clone());
             }
             Some(EventKind::MariadbGtid | EventKind::MysqlGtid | EventKind::TaggedGtid) => {
@@ -133,7 +138,10 @@ pub(super) fn extent(path: &Path, wanted: Option<MariadbGtid>) -> Result<Extent,
 }
 
 /// Selects the files that hold the transactions after `at`. Skips files without a header yet.
-pub(super) fn behind(files: Vec<PathBuf>, at: &Reach) -> Result<Vec<PathBuf>, OperationError> {
+pub(super) fn files_after(
+    files: Vec<PathBuf>,
+    at: &ExecutedGtids,
+) -> Result<Vec<PathBuf>, OperationError> {
     let mut needed = Vec::new();
     for path in files.into_iter().rev() {
         let Some(start) = start(&path)? else { continue };
@@ -147,19 +155,19 @@ pub(super) fn behind(files: Vec<PathBuf>, at: &Reach) -> Result<Vec<PathBuf>, Op
 }
 
 /// Reads a file's starting GTID state; `None` if its header events are not written yet.
-fn start(path: &Path) -> Result<Option<Reach>, OperationError> {
+fn start(path: &Path) -> Result<Option<ExecutedGtids>, OperationError> {
     let Some(mut file) = LogFile::open(path)? else { return Ok(None) };
     let mut decoder = Decoder::new(Checksum::Crc32);
     for _ in 0..HEAD_EVENTS_MAX {
         let Some(event) = file.next()? else { return Ok(None) };
         let event = decoder.decode(event).map_err(|error| broken(path, &error.to_string()))?;
         match event.body {
-            Body::MariadbGtidList(list) => {
-                return Ok(Some(Reach::Mariadb(list.into_iter().collect())));
+            EventBody::MariadbGtidList(list) => {
+                return Ok(Some(ExecutedGtids::Mariadb(list.into_iter().collect())));
             }
-            Body::PreviousGtids(set) => {
+            EventBody::PreviousGtids(set) => {
                 let set = GtidSet::decode(set).map_err(|error| broken(path, &error.to_string()))?;
-                return Ok(Some(Reach::Mysql(set)));
+                return Ok(Some(ExecutedGtids::Mysql(set)));
             }
             _ => {}
         }

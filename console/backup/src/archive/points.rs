@@ -1,12 +1,12 @@
 //! Samples all shards' GTID positions, and records each sample once its binlogs are archived.
 
 use super::{
+    directory::ArchiveDir,
     follow::Follower,
-    place::Place,
-    record::{Point, Reached},
+    record::{RecoveryPoint, ShardPosition},
 };
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
-use shardline_binlog::gtid::executed::Reach;
+use shardline_binlog::gtid::executed::ExecutedGtids;
 use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
@@ -28,17 +28,17 @@ const STILL_MS: u64 = 5_000;
 
 /// Samples recovery points and queues them until their binlogs are archived.
 #[derive(Default)]
-pub(super) struct Points {
+pub(super) struct PointRecorder {
     servers: BTreeMap<ShardId, (ServerAddress, Server, Dialect)>,
-    waiting: VecDeque<Point>,
-    last: Option<Point>,
+    waiting: VecDeque<RecoveryPoint>,
+    last: Option<RecoveryPoint>,
     /// Unix milliseconds up to which the cluster still matched the last point.
     seen_ms: u64,
-    kept: Option<KeptCatalog>,
+    kept: Option<StoredCatalog>,
 }
 
 /// The last catalog snapshot stored in the archive.
-struct KeptCatalog {
+struct StoredCatalog {
     epoch: Epoch,
     /// The latest epoch whose catalog is equivalent to the snapshot.
     same_until: Epoch,
@@ -61,11 +61,11 @@ fn essence(catalog: &Catalog) -> Catalog {
 }
 
 /// Queries the `server_id` and GTID position of a shard's primary.
-async fn ask(
+async fn query_position(
     shard: Arc<Shard>,
     known: Option<(ServerAddress, Server, Dialect)>,
     account: &Account,
-) -> Result<(ShardId, (ServerAddress, Server, Dialect), u32, Reach), OperationError> {
+) -> Result<(ShardId, (ServerAddress, Server, Dialect), u32, ExecutedGtids), OperationError> {
     let (mut server, dialect) = match known {
         Some((address, server, dialect)) if address == shard.primary => (server, dialect),
         _ => {
@@ -86,46 +86,46 @@ async fn ask(
     Ok((shard.id, (shard.primary.clone(), server, dialect), id, gtid))
 }
 
-impl Points {
+impl PointRecorder {
     /// Takes one sample, and records the queued points that are ready.
     pub(super) async fn look(
         &mut self,
-        place: &Place,
+        place: &ArchiveDir,
         meta: &MetaClient,
         account: &Account,
         followers: &BTreeMap<ShardId, Arc<Follower>>,
     ) -> Result<(), OperationError> {
-        let seen = self.seen(meta, account, followers).await;
+        let seen = self.sample(meta, account, followers).await;
         // Earlier points may be ready even if this sample failed.
-        self.settle(place, followers)?;
+        self.record_ready(place, followers)?;
         let (point, catalog) = seen?;
         point.map_or(Ok(()), |point| self.add(place, point, &catalog))
     }
 
     /// Samples all shards. Yields no point if a binlog is not followed or the catalog changed.
-    async fn seen(
+    async fn sample(
         &mut self,
         meta: &MetaClient,
         account: &Account,
         followers: &BTreeMap<ShardId, Arc<Follower>>,
-    ) -> Result<(Option<Point>, Catalog), OperationError> {
+    ) -> Result<(Option<RecoveryPoint>, Catalog), OperationError> {
         let catalog = Catalog::clone(&meta.catalog());
         let at_ms = now_ms();
         let asked = catalog.shards.values().map(|shard| {
             let known = self.servers.remove(&shard.id);
-            ask(shard.clone(), known, account)
+            query_position(shard.clone(), known, account)
         });
         let asked = tokio::time::timeout(ASK_MAX, futures_util::future::join_all(asked)).await;
         let late =
             |_| OperationError::timed_out("shards", "timed out reading the shards' GTID positions");
-        let (mut point, mut failed) = (Point { at_ms, ..Point::default() }, None);
+        let (mut point, mut failed) = (RecoveryPoint { at_ms, ..RecoveryPoint::default() }, None);
         for one in asked.map_err(late)? {
             match one {
                 Ok((shard, server, id, gtid)) => {
                     self.servers.insert(shard, server);
                     let run = followers.get(&shard).and_then(|one| one.copied.lock().run.clone());
                     if let Some(run) = run.filter(|run| run.server_id == id) {
-                        point.shards.insert(shard, Reached { run: run.number, gtid });
+                        point.shards.insert(shard, ShardPosition { run: run.number, gtid });
                     }
                 }
                 Err(error) => failed = Some(error),
@@ -143,11 +143,11 @@ impl Points {
 
     fn add(
         &mut self,
-        place: &Place,
-        mut point: Point,
+        place: &ArchiveDir,
+        mut point: RecoveryPoint,
         catalog: &Catalog,
     ) -> Result<(), OperationError> {
-        let (now, same) = (catalog.epoch, |kept: &KeptCatalog| {
+        let (now, same) = (catalog.epoch, |kept: &StoredCatalog| {
             kept.same_until == catalog.epoch || kept.essence == essence(catalog)
         });
         let epoch = match &mut self.kept {
@@ -158,7 +158,7 @@ impl Points {
             _ => {
                 place.add_catalog(catalog)?;
                 let essence = essence(catalog);
-                self.kept = Some(KeptCatalog { epoch: now, same_until: now, essence });
+                self.kept = Some(StoredCatalog { epoch: now, same_until: now, essence });
                 now
             }
         };
@@ -180,12 +180,12 @@ impl Points {
     }
 
     /// Records the queued points whose binlogs are archived.
-    fn settle(
+    fn record_ready(
         &mut self,
-        place: &Place,
+        place: &ArchiveDir,
         followers: &BTreeMap<ShardId, Arc<Follower>>,
     ) -> Result<(), OperationError> {
-        let is_there = |one: &Point| {
+        let is_there = |one: &RecoveryPoint| {
             let mut all = one.shards.iter().map(|(shard, reached)| {
                 let copied = followers.get(shard)?.copied.lock().clone();
                 copied.has(reached.run, &reached.gtid)

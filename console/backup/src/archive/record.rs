@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use shardline_binlog::gtid::executed::Reach;
+use shardline_binlog::gtid::executed::ExecutedGtids;
 use shardline_model::id::ShardId;
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ pub const FORMAT: u32 = 1;
 
 /// The archive header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct About {
+#[serde(rename = "About")]
+pub struct ArchiveHeader {
     /// Archive format version.
     pub format: u32,
     /// Cluster name.
@@ -20,14 +21,15 @@ pub struct About {
 
 /// A run: a gap-free copy of one server's binlog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+#[serde(rename = "Run")]
+pub struct BinlogRun {
     /// Sequence number within the shard, starting at 1.
     pub number: u32,
     /// The `server_id` of the source server.
     pub server_id: u32,
     /// The transactions executed before the run's first file.
     #[serde(with = "as_text")]
-    pub start: Reach,
+    pub start: ExecutedGtids,
     /// Whether the previous run contains all of `start`, so there is no gap between them.
     pub joins: bool,
 }
@@ -35,7 +37,8 @@ pub struct Run {
 /// The type of a shard dump.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Form {
+#[serde(rename = "Form")]
+pub enum DumpFormat {
     /// Logical dump: SQL statements, which any server can load.
     #[default]
     Statements,
@@ -45,17 +48,18 @@ pub enum Form {
 
 /// A base dump of one shard, from which binlog replay starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Base {
+#[serde(rename = "Base")]
+pub struct BaseDump {
     /// Start time, in Unix milliseconds. Also identifies the dump.
     pub began_ms: u64,
     /// Number of the run that continues from the dump.
     pub run: u32,
     /// Logical or physical.
     #[serde(default)]
-    pub form: Form,
+    pub form: DumpFormat,
     /// The transactions that the dump contains.
     #[serde(with = "as_text")]
-    pub has: Reach,
+    pub has: ExecutedGtids,
     /// File size, in bytes.
     pub bytes: u64,
     /// SHA-256 of the file, in hexadecimal.
@@ -64,17 +68,19 @@ pub struct Base {
 
 /// One shard's position at a recovery point.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reached {
+#[serde(rename = "Reached")]
+pub struct ShardPosition {
     /// Number of the run that contains the position.
     pub run: u32,
     /// The executed transactions.
     #[serde(with = "as_text")]
-    pub gtid: Reach,
+    pub gtid: ExecutedGtids,
 }
 
 /// A recovery point: a time to which the cluster can be restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Point {
+#[serde(rename = "Point")]
+pub struct RecoveryPoint {
     /// Time of the sample, in Unix milliseconds.
     pub at_ms: u64,
     /// Unix milliseconds up to which the cluster still matched the previous point.
@@ -82,16 +88,16 @@ pub struct Point {
     /// Epoch of the catalog snapshot that applies.
     pub catalog: u64,
     /// Each shard's position.
-    pub shards: BTreeMap<ShardId, Reached>,
+    pub shards: BTreeMap<ShardId, ShardPosition>,
 }
 
 /// Serializes GTID positions in the servers' text format.
 mod as_text {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
-    use shardline_binlog::gtid::executed::Reach;
+    use shardline_binlog::gtid::executed::ExecutedGtids;
 
     pub(super) fn serialize<S: Serializer>(
-        position: &Reach,
+        position: &ExecutedGtids,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.collect_str(position)
@@ -99,7 +105,7 @@ mod as_text {
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
-    ) -> Result<Reach, D::Error> {
+    ) -> Result<ExecutedGtids, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
     }
 }

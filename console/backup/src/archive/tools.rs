@@ -1,7 +1,7 @@
 //! Runs the MariaDB and MySQL tools that dump a server, decode binlogs and load the output.
 
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
-use shardline_local::Programs;
+use shardline_local::ServerBinaries;
 use shardline_model::catalog::ServerAddress;
 use shardline_mysql::account::Account;
 use std::{
@@ -74,7 +74,8 @@ impl Tool {
 
     /// Finds the binary, trying `first` before the default directories, and builds a command.
     fn command_in(self, first: Option<&Path>) -> Result<Command, OperationError> {
-        let folders = first.map(Path::to_owned).into_iter().chain(Programs::default_folders());
+        let folders =
+            first.map(Path::to_owned).into_iter().chain(ServerBinaries::default_folders());
         match folders.map(|one| one.join(self.name())).find(|path| path.is_file()) {
             Some(path) => Ok(Command::new(path)),
             None => {
@@ -108,13 +109,13 @@ impl Tool {
 
 /// The tools that match one server's dialect.
 #[derive(Clone, Debug)]
-pub(crate) struct Kit {
+pub(crate) struct Toolset {
     pub dialect: Dialect,
     /// The server's own `bin` directory, which exists only if the server is on this host.
     folder: PathBuf,
 }
 
-impl Kit {
+impl Toolset {
     /// Detects the dialect and `bin` directory of `server`.
     pub(crate) async fn of(server: &mut Server) -> Result<Self, OperationError> {
         let dialect = Dialect::of_server(server).await?;

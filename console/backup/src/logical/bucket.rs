@@ -20,9 +20,9 @@ use tokio::runtime::Handle;
 /// URL prefix of an object storage location.
 pub const SCHEME: &str = "s3://";
 /// Chunk size. S3 requires parts of at least 5 MiB, and at most 10,000 per object.
-const PIECE_BYTES: usize = 8 << 20;
+const CHUNK_BYTES: usize = 8 << 20;
 /// Number of chunks queued per file for upload or reading.
-const PIECES_AHEAD: usize = 1;
+const CHUNKS_AHEAD: usize = 1;
 
 /// A key prefix in a bucket.
 #[derive(Clone, Debug)]
@@ -35,14 +35,14 @@ pub struct Bucket {
 }
 
 /// A message from a writer to its upload thread.
-enum Piece {
+enum UploadChunk {
     Bytes(Vec<u8>),
     End,
 }
 
 struct Upload {
     full: Vec<u8>,
-    pieces: SyncSender<Piece>,
+    pieces: SyncSender<UploadChunk>,
     ended: Receiver<io::Result<()>>,
 }
 
@@ -90,7 +90,7 @@ impl Bucket {
     }
 
     /// Runs a request on the bucket's runtime, so any thread can call it.
-    async fn ask<T: Send + 'static>(
+    async fn run_request<T: Send + 'static>(
         &self,
         action: &str,
         name: &str,
@@ -123,14 +123,14 @@ impl Bucket {
                 Err(error) => Err(error),
             }
         };
-        self.ask("read", &format!("{id}/{name}"), asked).await
+        self.run_request("read", &format!("{id}/{name}"), asked).await
     }
 
     /// Writes a small object in one request.
     pub async fn write(&self, id: &str, name: &str, bytes: Vec<u8>) -> Result<(), OperationError> {
         let (store, path) = (self.store.clone(), self.path(id, name));
         let asked = async move { store.put(&path, PutPayload::from(bytes)).await.map(|_| ()) };
-        self.ask("write", &format!("{id}/{name}"), asked).await
+        self.run_request("write", &format!("{id}/{name}"), asked).await
     }
 
     /// Lists all object names, relative to the prefix.
@@ -147,7 +147,7 @@ impl Bucket {
             let found: Vec<ObjectPath> = found.try_collect().await?;
             Ok(found.into_iter().map(below).collect())
         };
-        self.ask("list", "", asked).await
+        self.run_request("list", "", asked).await
     }
 
     /// Deletes an object if it exists.
@@ -159,7 +159,7 @@ impl Bucket {
                 deleted => deleted,
             }
         };
-        self.ask("remove", &format!("{id}/{name}"), asked).await
+        self.run_request("remove", &format!("{id}/{name}"), asked).await
     }
 
     /// Deletes a backup, starting with the object `first`. Returns whether anything existed.
@@ -175,7 +175,7 @@ impl Bucket {
             }
             Ok(!all.is_empty())
         };
-        self.ask("remove", id, asked).await
+        self.run_request("remove", id, asked).await
     }
 
     /// Deletes a backup in the background, for callers that cannot await.
@@ -190,7 +190,7 @@ impl Bucket {
 
     /// Starts a multipart upload.
     pub(super) fn create(&self, id: &str, name: &str) -> impl super::store::Output + use<> {
-        let (pieces, waiting) = sync_channel(PIECES_AHEAD);
+        let (pieces, waiting) = sync_channel(CHUNKS_AHEAD);
         let (end, ended) = sync_channel(1);
         let (store, path, runtime) =
             (self.store.clone(), self.path(id, name), self.runtime.clone());
@@ -199,10 +199,12 @@ impl Bucket {
             let sent = sent.and_then(|mut upload| {
                 loop {
                     match waiting.recv() {
-                        Ok(Piece::Bytes(bytes)) => {
+                        Ok(UploadChunk::Bytes(bytes)) => {
                             runtime.block_on(upload.put_part(PutPayload::from(bytes)))?;
                         }
-                        Ok(Piece::End) => break runtime.block_on(upload.complete()).map(|_| ()),
+                        Ok(UploadChunk::End) => {
+                            break runtime.block_on(upload.complete()).map(|_| ());
+                        }
                         // The writer was dropped.
                         Err(_) => break runtime.block_on(upload.abort()),
                     }
@@ -216,7 +218,7 @@ impl Bucket {
 
     /// Opens an object for streaming reads.
     pub(super) fn open(&self, id: &str, name: &str) -> impl Read + Send + use<> {
-        let (piece, pieces) = sync_channel(PIECES_AHEAD);
+        let (piece, pieces) = sync_channel(CHUNKS_AHEAD);
         let (store, path, runtime) =
             (self.store.clone(), self.path(id, name), self.runtime.clone());
         self.runtime.spawn_blocking(move || {
@@ -228,7 +230,7 @@ impl Bucket {
             };
             let mut at = 0;
             while at < size {
-                let until = size.min(at + PIECE_BYTES as u64);
+                let until = size.min(at + CHUNK_BYTES as u64);
                 let read = runtime.block_on(async {
                     match (at, until) {
                         // Not every store returns a partial response for a full range.
@@ -248,7 +250,7 @@ impl Bucket {
 }
 
 impl Upload {
-    fn send(&mut self, piece: Piece) -> io::Result<()> {
+    fn send(&mut self, piece: UploadChunk) -> io::Result<()> {
         if self.pieces.send(piece).is_ok() {
             return Ok(());
         }
@@ -258,13 +260,13 @@ impl Upload {
 
 impl Write for Upload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.full.reserve(PIECE_BYTES.saturating_sub(self.full.len()).min(PIECE_BYTES));
-        let room = PIECE_BYTES - self.full.len();
+        self.full.reserve(CHUNK_BYTES.saturating_sub(self.full.len()).min(CHUNK_BYTES));
+        let room = CHUNK_BYTES - self.full.len();
         let taken = &bytes[..bytes.len().min(room)];
         self.full.extend_from_slice(taken);
-        if self.full.len() == PIECE_BYTES {
+        if self.full.len() == CHUNK_BYTES {
             let full = std::mem::take(&mut self.full);
-            self.send(Piece::Bytes(full))?;
+            self.send(UploadChunk::Bytes(full))?;
         }
         Ok(taken.len())
     }
@@ -278,9 +280,9 @@ impl super::store::Output for Upload {
     fn keep(mut self: Box<Self>) -> io::Result<()> {
         let last = std::mem::take(&mut self.full);
         if !last.is_empty() {
-            self.send(Piece::Bytes(last))?;
+            self.send(UploadChunk::Bytes(last))?;
         }
-        self.send(Piece::End)?;
+        self.send(UploadChunk::End)?;
         self.ended.recv().unwrap_or_else(|_| Err(lost()))
     }
 }

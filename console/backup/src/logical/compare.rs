@@ -1,22 +1,22 @@
 //! Compares a backup's row checksums with the tables in a cluster.
 
 use super::{
-    content::Content,
-    crew::Crew,
+    checksum::RowChecksum,
     progress::Progress,
     restore::Target,
     session::Session,
-    slice::{Reading, Slice},
-    store::Kept,
+    slice::{Slice, TableReader},
+    store::StoredBackup,
+    worker_pool::WorkerPool,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use std::{collections::VecDeque, sync::Arc};
 
 struct Comparison {
-    tables: Vec<Reading>,
+    tables: Vec<TableReader>,
     slices: Mutex<VecDeque<(usize, Slice)>>,
-    found: Mutex<Vec<Content>>,
+    found: Mutex<Vec<RowChecksum>>,
     progress: Arc<Progress>,
 }
 
@@ -25,20 +25,20 @@ struct Comparison {
 /// # Errors
 /// A table does not exist, or a query fails.
 pub async fn compare(
-    kept: &Arc<Kept>,
+    kept: &Arc<StoredBackup>,
     target: &Target,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
     progress.begin("comparing rows", kept.manifest.rows());
-    let crew = Crew::start("backup-compare", workers)?;
+    let crew = WorkerPool::start("backup-compare", workers)?;
     let catalog = shardline_model::catalog::Catalog::clone(&target.meta.catalog());
     let readings = kept.manifest.tables.iter().map(|entry| {
         let table = catalog.table(&entry.database, &entry.name);
         let missing = || OperationError::not_found("table", entry.full_name());
-        table.map(|table| Reading::of(table)).ok_or_else(missing)
+        table.map(|table| TableReader::of(table)).ok_or_else(missing)
     });
-    let tables: Vec<Reading> = readings.collect::<Result<_, _>>()?;
+    let tables: Vec<TableReader> = readings.collect::<Result<_, _>>()?;
     let (login, manifest) = (target.login.clone(), kept.clone());
     let planned = crew.run(async move {
         let mut session = Session::open(&login).await?;
@@ -53,7 +53,7 @@ pub async fn compare(
     });
     let (tables, slices) = planned.await?;
     let comparison = Arc::new(Comparison {
-        found: Mutex::new(vec![Content::default(); tables.len()]),
+        found: Mutex::new(vec![RowChecksum::default(); tables.len()]),
         tables,
         slices: Mutex::new(slices),
         progress: progress.clone(),

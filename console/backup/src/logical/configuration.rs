@@ -4,7 +4,7 @@
 use super::{
     manifest::PartEntry,
     part::PartWriter,
-    store::{Draft, Kept},
+    store::{DraftBackup, StoredBackup},
 };
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ pub(super) fn items(catalog: &Catalog) -> Vec<Item> {
 ///
 /// # Errors
 /// An I/O error occurs.
-pub(super) fn write(draft: &Draft, items: &[Item]) -> Result<PartEntry, OperationError> {
+pub(super) fn write(draft: &DraftBackup, items: &[Item]) -> Result<PartEntry, OperationError> {
     let sealed = if draft.recipients.is_empty() { "" } else { ".age" };
     let name = format!("configuration.sql.zst{sealed}");
     let file = draft.create(&name)?;
@@ -75,7 +75,7 @@ pub(super) fn write(draft: &Draft, items: &[Item]) -> Result<PartEntry, Operatio
 /// Encodes an item as a hex literal, which cannot contain a newline or a quote.
 fn row(item: &Item) -> io::Result<Vec<u8>> {
     let text = serde_json::to_vec(item)?;
-    Ok(format!("(x'{}')", super::part::digits(&text)).into_bytes())
+    Ok(format!("(x'{}')", super::part::to_hex(&text)).into_bytes())
 }
 
 fn item(row: &[u8]) -> io::Result<Item> {
@@ -88,7 +88,7 @@ fn item(row: &[u8]) -> io::Result<Item> {
 ///
 /// # Errors
 /// An I/O error occurs, or no key matches.
-fn read(kept: &Kept, part: &PartEntry) -> io::Result<Vec<Item>> {
+fn read(kept: &StoredBackup, part: &PartEntry) -> io::Result<Vec<Item>> {
     let (mut reader, mut items) = (kept.read(part)?, Vec::new());
     while let Some(row) = reader.next_row()? {
         items.push(item(row)?);
@@ -98,7 +98,7 @@ fn read(kept: &Kept, part: &PartEntry) -> io::Result<Vec<Item>> {
 }
 
 /// The error for a backup that has no configuration file.
-pub fn no_configuration(kept: &Kept) -> OperationError {
+pub fn no_configuration(kept: &StoredBackup) -> OperationError {
     let message = format!("backup {} has no configuration", kept.manifest.id);
     OperationError::precondition("no_configuration", message)
         .hint("backups of selected databases and backups made from an archive do not include it")
@@ -108,7 +108,7 @@ pub fn no_configuration(kept: &Kept) -> OperationError {
 ///
 /// # Errors
 /// The backup has no configuration, or the metadata service is unavailable.
-pub async fn bring(kept: &Kept, meta: &MetaClient) -> Result<Vec<String>, OperationError> {
+pub async fn bring(kept: &StoredBackup, meta: &MetaClient) -> Result<Vec<String>, OperationError> {
     let part = kept.manifest.configuration.as_ref().ok_or_else(|| no_configuration(kept))?;
     let items = read(kept, part).map_err(|error| {
         OperationError::failed("configuration", format!("cannot read {}: {error}", part.file))

@@ -1,8 +1,8 @@
 //! Loads a backup's rows through a proxy, using several sessions that each load one file at a time.
 
 use super::{
-    crew::given_up, manifest::PartEntry, progress::Progress, session::Session, spread::Spread,
-    store::Kept,
+    manifest::PartEntry, progress::Progress, row_router::RowRouter, session::Session,
+    store::StoredBackup, worker_pool::given_up,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
@@ -16,19 +16,19 @@ use std::{
 const STATEMENT_BYTES: usize = 256 << 10;
 
 /// A table being loaded.
-pub(super) struct Loading {
+pub(super) struct TableLoad {
     /// The INSERT prefix, up to `VALUES`.
     pub(super) insert: String,
     /// Predicts each row's shard; `None` if all rows go to the same servers.
-    pub(super) spread: Option<Spread>,
+    pub(super) spread: Option<RowRouter>,
 }
 
 /// State shared by the workers.
-pub(super) struct Load {
+pub(super) struct Loader {
     /// The backup being restored.
-    pub(super) kept: Arc<Kept>,
+    pub(super) kept: Arc<StoredBackup>,
     /// The tables, in manifest order.
-    pub(super) tables: Vec<Loading>,
+    pub(super) tables: Vec<TableLoad>,
     /// The remaining files, each with its index into `tables`.
     pub(super) parts: Mutex<VecDeque<(usize, PartEntry)>>,
     /// Progress counters and the abort flag.
@@ -42,7 +42,7 @@ struct Batch {
     rows: u64,
 }
 
-impl Load {
+impl Loader {
     /// Worker loop: loads files until none are left.
     pub(super) async fn run(self: Arc<Self>, mut session: Session) -> Result<(), OperationError> {
         let written = self.write(&mut session).await;
@@ -65,7 +65,7 @@ impl Load {
     async fn part(
         &self,
         session: &mut Session,
-        table: &Loading,
+        table: &TableLoad,
         part: &PartEntry,
     ) -> Result<(), OperationError> {
         let damaged = |error: std::io::Error| {
@@ -103,7 +103,7 @@ impl Load {
         let (rows, bytes) = (batch.rows, batch.sql.len() as u64);
         let sql = String::from_utf8(batch.sql)
             .map_err(|_| OperationError::precondition("damaged", "a row is not valid UTF-8"))?;
-        session.insist(&sql).await?;
+        session.run_with_retries(&sql).await?;
         self.progress.count(rows, bytes);
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The backup manifest: the snapshot time, the schema, and the expected content of every file.
 
-use super::content::Content;
+use super::checksum::RowChecksum;
 use serde::{Deserialize, Serialize};
 
 /// The current backup format version. Version 2 added encryption.
@@ -68,7 +68,7 @@ pub struct TableEntry {
     /// The table's global indexes.
     pub global_indexes: Vec<GlobalIndexEntry>,
     /// Row count and checksum of the whole table.
-    pub content: Content,
+    pub content: RowChecksum,
     /// The table's data files.
     pub parts: Vec<PartEntry>,
 }
@@ -104,7 +104,7 @@ pub struct PartEntry {
     /// SHA-256 of the file, in hexadecimal.
     pub sha256: String,
     /// Row count and checksum of the file.
-    pub content: Content,
+    pub content: RowChecksum,
 }
 
 /// A view or a stored program.

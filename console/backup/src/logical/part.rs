@@ -3,9 +3,9 @@
 //! streamed in bounded memory.
 
 use super::{
-    content::Content,
+    checksum::RowChecksum,
+    encryption::{EncryptingWriter, Identities, Recipients},
     manifest::PartEntry,
-    seal::{Identities, Recipients, Sealed},
     store::Output,
 };
 use data_encoding::HEXLOWER;
@@ -28,7 +28,7 @@ pub const SETTINGS: &str = "SET NAMES utf8mb4, time_zone = '+00:00', foreign_key
 
 /// Running hash and length of a byte stream.
 #[derive(Default)]
-struct Passed {
+struct StreamDigest {
     hash: Sha256,
     bytes: u64,
 }
@@ -36,7 +36,7 @@ struct Passed {
 /// A reader or writer that hashes the bytes passing through it.
 struct Hashed<T> {
     inner: T,
-    passed: Arc<Mutex<Passed>>,
+    passed: Arc<Mutex<StreamDigest>>,
 }
 
 impl<T> Hashed<T> {
@@ -51,14 +51,14 @@ impl<T> Hashed<T> {
     }
 }
 
-impl Passed {
+impl StreamDigest {
     fn check(&mut self, entry: &PartEntry) -> io::Result<()> {
         if self.bytes != entry.bytes {
             let (now, then) = (self.bytes, entry.bytes);
             let text = format!("file size is {now} bytes, expected {then}");
             return Err(io::Error::other(text));
         }
-        match digits(&self.hash.finalize_reset()) == entry.sha256 {
+        match to_hex(&self.hash.finalize_reset()) == entry.sha256 {
             true => Ok(()),
             false => Err(io::Error::other("file checksum mismatch")),
         }
@@ -98,7 +98,7 @@ impl PartEntry {
 }
 
 /// Encodes bytes as lowercase hexadecimal.
-pub fn digits(hash: &[u8]) -> String {
+pub fn to_hex(hash: &[u8]) -> String {
     HEXLOWER.encode(hash)
 }
 
@@ -107,8 +107,8 @@ pub struct PartWriter {
     name: String,
     /// The INSERT prefix, up to `VALUES`.
     head: String,
-    out: zstd::stream::write::Encoder<'static, Sealed<Hashed<Box<dyn Output>>>>,
-    content: Content,
+    out: zstd::stream::write::Encoder<'static, EncryptingWriter<Hashed<Box<dyn Output>>>>,
+    content: RowChecksum,
     text_bytes: u64,
     /// Text offset after which the open statement ends; `None` before the first row.
     statement_until: Option<u64>,
@@ -125,8 +125,8 @@ impl PartWriter {
         recipients: &Recipients,
         head: String,
     ) -> io::Result<Self> {
-        let out = zstd::stream::write::Encoder::new(recipients.seal(Hashed::new(file))?, LEVEL)?;
-        let (content, text_bytes, statement_until) = (Content::default(), 0, None);
+        let out = zstd::stream::write::Encoder::new(recipients.encrypt(Hashed::new(file))?, LEVEL)?;
+        let (content, text_bytes, statement_until) = (RowChecksum::default(), 0, None);
         let mut part = Self { name, head, out, content, text_bytes, statement_until };
         part.write(SETTINGS.as_bytes())?;
         part.write(b";\n")?;
@@ -180,7 +180,7 @@ impl PartWriter {
             file: self.name,
             bytes: passed.bytes,
             text_bytes: self.text_bytes,
-            sha256: digits(&passed.hash.finalize_reset()),
+            sha256: to_hex(&passed.hash.finalize_reset()),
             content: self.content,
         })
     }
@@ -189,9 +189,9 @@ impl PartWriter {
 /// Reads the rows of a data file.
 pub struct PartReader {
     lines: BufReader<zstd::stream::read::Decoder<'static, BufReader<Box<dyn Read + Send>>>>,
-    passed: Arc<Mutex<Passed>>,
+    passed: Arc<Mutex<StreamDigest>>,
     line: Vec<u8>,
-    content: Content,
+    content: RowChecksum,
 }
 
 impl PartReader {
@@ -209,7 +209,7 @@ impl PartReader {
         let file = BufReader::with_capacity(1 << 18, file);
         let text = zstd::stream::read::Decoder::with_buffer(file)?;
         let lines = BufReader::with_capacity(1 << 18, text);
-        Ok(Self { lines, passed, line: Vec::new(), content: Content::default() })
+        Ok(Self { lines, passed, line: Vec::new(), content: RowChecksum::default() })
     }
 
     /// Reads the next row; `None` at the end of the file.

@@ -2,14 +2,14 @@
 //! through the proxy's routing, verifies row counts, and builds the global indexes.
 
 use super::{
-    crew::Crew,
-    load::{Load, Loading},
+    load::{Loader, TableLoad},
     manifest::{Manifest, TableEntry},
     progress::Progress,
+    row_router::RowRouter,
     session::{Login, Session},
-    slice::Reading,
-    spread::Spread,
-    store::Kept,
+    slice::TableReader,
+    store::StoredBackup,
+    worker_pool::WorkerPool,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
@@ -37,7 +37,7 @@ pub struct Target {
 }
 
 /// The backup's databases that already contain tables in `catalog`.
-pub fn occupied(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
+pub fn nonempty_databases(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
     let has_tables = |name: &&String| {
         catalog.databases.get(*name).is_some_and(|database| !database.tables.is_empty())
     };
@@ -49,13 +49,13 @@ pub fn occupied(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
 /// # Errors
 /// A statement fails, a file is corrupt, or a row count differs. The restore can be rerun.
 pub async fn restore(
-    kept: &Arc<Kept>,
+    kept: &Arc<StoredBackup>,
     target: &Target,
     dropped: &[String],
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
-    let crew = Crew::start("restore", workers)?;
+    let crew = WorkerPool::start("restore", workers)?;
     progress.begin("creating tables", 0);
     let catalog = Catalog::clone(&target.meta.catalog());
     let shards = catalog.open_shards().into_iter().filter_map(|id| catalog.shards.get(&id));
@@ -68,12 +68,12 @@ pub async fn restore(
         Ok(())
     })
     .await?;
-    let tables = loading(target, &kept.manifest).await?;
+    let tables = prepare_tables(target, &kept.manifest).await?;
     progress.begin("loading rows", kept.manifest.rows());
     let parts = kept.manifest.tables.iter().enumerate();
     let parts =
         parts.flat_map(|(place, table)| table.parts.iter().map(move |part| (place, part.clone())));
-    let load = Arc::new(Load {
+    let load = Arc::new(Loader {
         kept: kept.clone(),
         tables,
         parts: Mutex::new(parts.collect()),
@@ -115,7 +115,9 @@ async fn define(
         let (before, mut later, mut last) = (left.len(), Vec::new(), None);
         for table in left {
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
-            if let Err(error) = session.run(&placed(table, &manifest.shards, shards)).await {
+            if let Err(error) =
+                session.run(&adapt_create_table(table, &manifest.shards, shards)).await
+            {
                 later.push(table);
                 last = Some(error);
             }
@@ -130,7 +132,7 @@ async fn define(
 
 /// Adapts a `CREATE TABLE` to the current shards, replacing missing ones round-robin. Unique global
 /// indexes become plain keys until the rows are loaded.
-fn placed(table: &TableEntry, before: &[String], now: &[String]) -> String {
+fn adapt_create_table(table: &TableEntry, before: &[String], now: &[String]) -> String {
     let mut create = table.create.clone();
     for index in &table.global_indexes {
         let name = quote_identifier(&index.name);
@@ -151,7 +153,10 @@ fn placed(table: &TableEntry, before: &[String], now: &[String]) -> String {
 }
 
 /// Waits for the tables to appear in the catalog, and restores their AUTO_INCREMENT counters.
-async fn loading(target: &Target, manifest: &Manifest) -> Result<Vec<Loading>, OperationError> {
+async fn prepare_tables(
+    target: &Target,
+    manifest: &Manifest,
+) -> Result<Vec<TableLoad>, OperationError> {
     let begun = Instant::now();
     let catalog = loop {
         let catalog = Catalog::clone(&target.meta.catalog());
@@ -181,13 +186,13 @@ async fn loading(target: &Target, manifest: &Manifest) -> Result<Vec<Loading>, O
                 OperationError::unavailable("metadata", shardline_base::chain(&error))
             })?;
         }
-        let reading = Reading::of(table);
+        let reading = TableReader::of(table);
         if reading.columns != entry.columns {
             let message = format!("the columns of {} differ from the backup", entry.full_name());
             return Err(OperationError::precondition("columns", message));
         }
-        let spread = Spread::of(&catalog, table, &entry.columns);
-        all.push(Loading { insert: reading.insert(), spread });
+        let spread = RowRouter::of(&catalog, table, &entry.columns);
+        all.push(TableLoad { insert: reading.insert(), spread });
     }
     Ok(all)
 }
@@ -243,10 +248,10 @@ mod tests {
         let names =
             |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let before = names(&["s1", "s2", "s3"]);
-        assert_eq!(placed(&table, &before, &before), table.create);
-        let two = placed(&table, &before, &names(&["s1", "s2"]));
+        assert_eq!(adapt_create_table(&table, &before, &before), table.create);
+        let two = adapt_create_table(&table, &before, &names(&["s1", "s2"]));
         assert!(two.contains("(1) ON `s1`") && two.contains("(MAXVALUE) ON `s1`"), "{two}");
-        let others = placed(&table, &before, &names(&["a", "b"]));
+        let others = adapt_create_table(&table, &before, &names(&["a", "b"]));
         assert!(others.contains("(1) ON `a`") && others.contains("(MAXVALUE) ON `a`"), "{others}");
     }
 }

@@ -6,7 +6,7 @@ use super::{
     progress::Progress,
     restore::{Target, restore},
     session::Login,
-    store::Kept,
+    store::StoredBackup,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use shardline_admin::{error::OperationError, exit::Failure, secret::random};
@@ -14,7 +14,7 @@ use shardline_base::{Shutdown, chain};
 use shardline_local::{
     account::write_secret,
     child::{ChildCommand, Spawner},
-    directory::{Folder, RunState},
+    directory::{ClusterDir, RunState},
 };
 use shardline_meta_client::{ClientConfig, MetaClient};
 use std::{
@@ -43,7 +43,7 @@ const KEPT: [&str; 2] = ["SHARDLINE_MARIADBD", "SHARDLINE_SEARCH_PATH"];
 
 /// The result of a test restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Proof {
+pub struct TestRestoreResult {
     /// Time to start the cluster and restore all rows.
     pub recovery: Duration,
     /// Tables whose rows differ from the backup.
@@ -68,13 +68,13 @@ fn failed(failure: Failure) -> OperationError {
 ///
 /// # Errors
 /// The cluster does not start, or the restore fails.
-pub async fn prove(
-    kept: &Arc<Kept>,
+pub async fn test_restore(
+    kept: &Arc<StoredBackup>,
     shards: u32,
     server: Option<&Path>,
     workers: usize,
     progress: &Arc<Progress>,
-) -> Result<Proof, OperationError> {
+) -> Result<TestRestoreResult, OperationError> {
     progress.begin("starting a temporary cluster", 0);
     let begun = Instant::now();
     let dir = kept.room().join(format!(".{}.sandbox", kept.manifest.id));
@@ -86,7 +86,7 @@ pub async fn prove(
         restore(kept, &target, &[], workers, progress).await?;
         let recovery = begun.elapsed();
         let findings = compare(kept, &target, workers, progress).await?;
-        Ok::<_, OperationError>(Proof { recovery, findings })
+        Ok::<_, OperationError>(TestRestoreResult { recovery, findings })
     };
     let proved = proved.await;
     meta.stop().await;
@@ -102,7 +102,7 @@ fn file_of(dir: &Path) -> PathBuf {
 
 fn remove(dir: &Path) -> Result<(), OperationError> {
     drop(fs::remove_file(file_of(dir)));
-    match Folder::open(dir).map_err(failed)? {
+    match ClusterDir::open(dir).map_err(failed)? {
         Some(folder) => folder.purge().map(drop).map_err(failed),
         // The directory was never initialized as a cluster.
         None => match fs::remove_dir_all(dir) {
@@ -160,7 +160,7 @@ impl Sandbox {
         };
         let program = std::env::current_exe().map_err(|error| broken(&error))?;
         // `up` refuses a directory with logs in it that it has not claimed.
-        Folder::open_or_take(dir).map_err(failed)?;
+        ClusterDir::open_or_take(dir).map_err(failed)?;
         let log = dir.join("logs").join("up.log");
         let made = fs::create_dir_all(dir.join("logs")).and_then(|()| File::create(&log));
         let accounts =
@@ -241,7 +241,7 @@ async fn ready(
 ) -> Result<RunState, OperationError> {
     let begun = Instant::now();
     loop {
-        if let Some(folder) = Folder::open(dir).map_err(failed)?
+        if let Some(folder) = ClusterDir::open(dir).map_err(failed)?
             && let Some(run) = folder.run_state().map_err(failed)?
             && run.ready
         {

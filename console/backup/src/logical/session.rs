@@ -46,12 +46,12 @@ pub(super) struct Session {
 ///
 /// # Errors
 /// No snapshot opens within `patience`.
-pub async fn settled(login: &Login, patience: Duration) -> Result<(), OperationError> {
+pub async fn wait_for_snapshot(login: &Login, patience: Duration) -> Result<(), OperationError> {
     let begun = Instant::now();
     loop {
         let shown = async {
             let mut session = Session::open(login).await?;
-            session.run(super::moment::SNAPSHOT).await?;
+            session.run(super::snapshot::SNAPSHOT).await?;
             session.run("ROLLBACK").await
         };
         match shown.await {
@@ -96,19 +96,19 @@ impl Session {
         Ok(session)
     }
 
-    async fn tried(&mut self, sql: &str) -> Result<(), Error> {
+    async fn run_with_timeout(&mut self, sql: &str) -> Result<(), Error> {
         let ran = tokio::time::timeout(ANSWER_MAX, self.connection.query_drop(sql)).await;
         ran.unwrap_or_else(|_| Err(silent()))
     }
 
     /// Runs a statement.
     pub(super) async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
-        self.tried(sql).await.map_err(|error| failed(sql, &chain(&error)))
+        self.run_with_timeout(sql).await.map_err(|error| failed(sql, &chain(&error)))
     }
 
     /// Runs a statement. Returns false on a lock wait timeout or deadlock.
     pub(super) async fn run_unless_locked(&mut self, sql: &str) -> Result<bool, OperationError> {
-        match self.tried(sql).await {
+        match self.run_with_timeout(sql).await {
             Ok(()) => Ok(true),
             Err(Error::Server(error)) if ROLLED_BACK.contains(&error.code) => Ok(false),
             Err(error) => Err(failed(sql, &chain(&error))),
@@ -116,7 +116,7 @@ impl Session {
     }
 
     /// Runs an autocommit statement, retrying on lock wait timeouts and deadlocks.
-    pub(super) async fn insist(&mut self, sql: &str) -> Result<(), OperationError> {
+    pub(super) async fn run_with_retries(&mut self, sql: &str) -> Result<(), OperationError> {
         for attempt in 1..=ATTEMPTS_MAX {
             if self.run_unless_locked(sql).await? {
                 return Ok(());

@@ -2,9 +2,9 @@
 //! several sessions can share the table and no query runs for long.
 
 use super::{
-    content::Content,
+    checksum::RowChecksum,
     session::{Session, bytes},
-    value::Form,
+    value::ValueFormat,
 };
 use shardline_admin::error::OperationError;
 use shardline_model::{catalog::Table, sql::quote_identifier};
@@ -15,12 +15,12 @@ const SLICES_MAX: u64 = 4_096;
 
 /// The SQL used to dump and load one table.
 #[derive(Clone, Debug)]
-pub(super) struct Reading {
+pub(super) struct TableReader {
     /// The qualified table name, in backticks.
     pub(super) name: String,
     /// Names of the non-generated columns.
     pub(super) columns: Vec<String>,
-    forms: Vec<Form>,
+    forms: Vec<ValueFormat>,
     selected: String,
     /// The first primary key column, if it is an integer.
     key: Option<String>,
@@ -29,17 +29,19 @@ pub(super) struct Reading {
 /// A half-open key range. `None` means unbounded.
 pub(super) type Slice = (Option<i128>, Option<i128>);
 
-impl Reading {
+impl TableReader {
     /// Derives the SQL from a table's definition.
     pub(super) fn of(table: &Table) -> Self {
         let written: Vec<_> = table.columns.iter().filter(|column| !column.generated).collect();
-        let forms: Vec<Form> = written.iter().map(|column| Form::of(&column.column_type)).collect();
+        let forms: Vec<ValueFormat> =
+            written.iter().map(|column| ValueFormat::of(&column.column_type)).collect();
         let selected: Vec<String> =
             forms.iter().zip(&written).map(|(form, column)| form.selected(column)).collect();
         let primary = table.unique_keys.first().filter(|key| key.name == "PRIMARY");
         let first = primary.and_then(|key| table.column(key.columns.first()?));
         let whole = first.filter(|column| column.column_type.to_ascii_lowercase().contains("int"));
-        let whole = whole.filter(|column| Form::of(&column.column_type) == Form::Number);
+        let whole =
+            whole.filter(|column| ValueFormat::of(&column.column_type) == ValueFormat::Number);
         Self {
             name: format!(
                 "{}.{}",
@@ -113,8 +115,8 @@ impl Reading {
         &self,
         session: &mut Session,
         slice: Slice,
-    ) -> Result<Content, OperationError> {
-        let mut content = Content::default();
+    ) -> Result<RowChecksum, OperationError> {
+        let mut content = RowChecksum::default();
         self.rows(session, slice, |row| {
             content.add(row);
             Ok(())

@@ -3,9 +3,9 @@
 
 use super::{
     bucket::{Bucket, SCHEME},
+    encryption::{Identities, Recipients},
     manifest::{FORMAT, Manifest, PartEntry},
-    part::{PartReader, digits},
-    seal::{Identities, Recipients},
+    part::{PartReader, to_hex},
 };
 use sha2::{Digest, Sha256};
 use shardline_admin::error::OperationError;
@@ -18,20 +18,20 @@ use std::{
 
 const MANIFEST: &str = "manifest.json";
 /// File name of the manifest's checksum.
-const SEAL: &str = "manifest.sha256";
+const MANIFEST_CHECKSUM: &str = "manifest.sha256";
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 const BUFFER_BYTES: usize = 1 << 18;
 
 /// A location that holds backups.
 #[derive(Clone, Debug)]
 pub struct Store {
-    place: Place,
+    place: StorageLocation,
     /// Local directory for the temporary clusters of test restores.
     room: PathBuf,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum StorageLocation {
     Folder(PathBuf),
     Bucket(Bucket),
 }
@@ -53,8 +53,8 @@ impl Output for BufWriter<File> {
 
 /// A backup being written. Dropping it before it is finished removes its files.
 #[derive(Debug)]
-pub struct Draft {
-    place: Place,
+pub struct DraftBackup {
+    place: StorageLocation,
     id: String,
     /// Public keys that the rows are encrypted to.
     pub recipients: Recipients,
@@ -63,8 +63,8 @@ pub struct Draft {
 
 /// A complete, stored backup.
 #[derive(Debug)]
-pub struct Kept {
-    place: Place,
+pub struct StoredBackup {
+    place: StorageLocation,
     room: PathBuf,
     /// The backup's manifest.
     pub manifest: Manifest,
@@ -104,12 +104,12 @@ fn create(path: &Path) -> Result<File, OperationError> {
     made.map_err(|error| failed("create", path, &error))
 }
 
-impl Place {
+impl StorageLocation {
     /// Reads a small file of a backup; `None` if it does not exist.
     async fn read(&self, id: &str, name: &str) -> Result<Option<Vec<u8>>, OperationError> {
         match self {
-            Place::Bucket(bucket) => bucket.read(id, name, MANIFEST_BYTES_MAX).await,
-            Place::Folder(root) => {
+            StorageLocation::Bucket(bucket) => bucket.read(id, name, MANIFEST_BYTES_MAX).await,
+            StorageLocation::Folder(root) => {
                 let path = root.join(id).join(name);
                 if path.is_file() { read_small(&path).map(Some) } else { Ok(None) }
             }
@@ -118,8 +118,8 @@ impl Place {
 
     fn text(&self) -> String {
         match self {
-            Place::Folder(root) => root.display().to_string(),
-            Place::Bucket(bucket) => bucket.url().to_owned(),
+            StorageLocation::Folder(root) => root.display().to_string(),
+            StorageLocation::Bucket(bucket) => bucket.url().to_owned(),
         }
     }
 }
@@ -131,11 +131,11 @@ impl Store {
     /// The path is relative, or object storage is not configured.
     pub fn at(place: &str, room: PathBuf) -> Result<Self, OperationError> {
         if place.starts_with(SCHEME) {
-            return Ok(Self { place: Place::Bucket(Bucket::at(place)?), room });
+            return Ok(Self { place: StorageLocation::Bucket(Bucket::at(place)?), room });
         }
         let root = PathBuf::from(place);
         check_absolute(&root)?;
-        Ok(Self { room: root.clone(), place: Place::Folder(root) })
+        Ok(Self { room: root.clone(), place: StorageLocation::Folder(root) })
     }
 
     /// The location as a path or URL.
@@ -151,8 +151,8 @@ impl Store {
     /// The local directory; `None` for object storage, which all hosts can reach.
     pub fn folder(&self) -> Option<&Path> {
         match &self.place {
-            Place::Folder(root) => Some(root),
-            Place::Bucket(_) => None,
+            StorageLocation::Folder(root) => Some(root),
+            StorageLocation::Bucket(_) => None,
         }
     }
 
@@ -160,16 +160,20 @@ impl Store {
     ///
     /// # Errors
     /// It already exists, or the location is not writable.
-    pub async fn begin(&self, id: &str, recipients: Recipients) -> Result<Draft, OperationError> {
+    pub async fn begin(
+        &self,
+        id: &str,
+        recipients: Recipients,
+    ) -> Result<DraftBackup, OperationError> {
         let is_there = match &self.place {
-            Place::Folder(root) => root.join(id).exists(),
-            bucket @ Place::Bucket(_) => bucket.read(id, MANIFEST).await?.is_some(),
+            StorageLocation::Folder(root) => root.join(id).exists(),
+            bucket @ StorageLocation::Bucket(_) => bucket.read(id, MANIFEST).await?.is_some(),
         };
         if is_there {
             let message = format!("{}/{id} already exists", self.text());
             return Err(OperationError::precondition("exists", message));
         }
-        if let Place::Folder(root) = &self.place {
+        if let StorageLocation::Folder(root) = &self.place {
             let folder = |path: &Path, all: bool| {
                 let made = DirBuilder::new().mode(0o700).recursive(all).create(path);
                 made.map_err(|error| failed("create", path, &error))
@@ -177,14 +181,19 @@ impl Store {
             folder(root, true)?;
             folder(&root.join(draft_name(id)), false)?;
         }
-        Ok(Draft { place: self.place.clone(), id: id.to_owned(), recipients, finished: false })
+        Ok(DraftBackup {
+            place: self.place.clone(),
+            id: id.to_owned(),
+            recipients,
+            finished: false,
+        })
     }
 
     /// Opens a backup.
     ///
     /// # Errors
     /// It does not exist, or its manifest is corrupt.
-    pub async fn open(&self, id: &str) -> Result<Kept, OperationError> {
+    pub async fn open(&self, id: &str) -> Result<StoredBackup, OperationError> {
         let place = format!("{}/{id}", self.text());
         let Some(text) = self.place.read(id, MANIFEST).await? else {
             return Err(OperationError::not_found("backup in", place).hint(
@@ -196,14 +205,14 @@ impl Store {
             let message = format!("{place}/{MANIFEST} is corrupt: {why}");
             OperationError::precondition("damaged", message).hint("use another backup")
         };
-        let seal = self.place.read(id, SEAL).await?.unwrap_or_default();
-        if seal.trim_ascii() != digits(&Sha256::digest(&text)).as_bytes() {
+        let seal = self.place.read(id, MANIFEST_CHECKSUM).await?.unwrap_or_default();
+        if seal.trim_ascii() != to_hex(&Sha256::digest(&text)).as_bytes() {
             return Err(damaged("checksum mismatch".to_owned()));
         }
         let manifest: Manifest =
             serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
         let (place, room) = (self.place.clone(), self.room.clone());
-        Ok(Kept { place, room, manifest, identities: Identities::default() })
+        Ok(StoredBackup { place, room, manifest, identities: Identities::default() })
     }
 
     /// Removes a complete or partial backup. Returns whether anything existed.
@@ -212,8 +221,8 @@ impl Store {
     /// The location is not writable.
     pub async fn remove(&self, id: &str) -> Result<bool, OperationError> {
         let root = match &self.place {
-            Place::Folder(root) => root,
-            Place::Bucket(bucket) => return bucket.remove(id, MANIFEST).await,
+            StorageLocation::Folder(root) => root,
+            StorageLocation::Bucket(bucket) => return bucket.remove(id, MANIFEST).await,
         };
         let (draft, kept) = (root.join(draft_name(id)), root.join(id));
         // Rename first, so an interrupted removal does not leave what looks like a backup.
@@ -228,15 +237,15 @@ impl Store {
     }
 }
 
-impl Draft {
+impl DraftBackup {
     /// Creates a file in the backup.
     ///
     /// # Errors
     /// An I/O error occurs.
     pub fn create(&self, name: &str) -> Result<Box<dyn Output>, OperationError> {
         match &self.place {
-            Place::Bucket(bucket) => Ok(Box::new(bucket.create(&self.id, name))),
-            Place::Folder(root) => {
+            StorageLocation::Bucket(bucket) => Ok(Box::new(bucket.create(&self.id, name))),
+            StorageLocation::Folder(root) => {
                 let file = create(&root.join(draft_name(&self.id)).join(name))?;
                 Ok(Box::new(BufWriter::with_capacity(BUFFER_BYTES, file)))
             }
@@ -250,11 +259,13 @@ impl Draft {
     pub async fn finish(mut self, manifest: &Manifest) -> Result<(), OperationError> {
         let text = serde_json::to_vec_pretty(manifest)
             .map_err(|error| OperationError::failed("manifest", error.to_string()))?;
-        let seal = digits(&Sha256::digest(&text)).into_bytes();
+        let seal = to_hex(&Sha256::digest(&text)).into_bytes();
         match &self.place {
-            Place::Folder(root) => self.rename(root, [(SEAL, &seal), (MANIFEST, &text)])?,
-            Place::Bucket(bucket) => {
-                bucket.write(&self.id, SEAL, seal).await?;
+            StorageLocation::Folder(root) => {
+                self.rename(root, [(MANIFEST_CHECKSUM, &seal), (MANIFEST, &text)])?
+            }
+            StorageLocation::Bucket(bucket) => {
+                bucket.write(&self.id, MANIFEST_CHECKSUM, seal).await?;
                 bucket.write(&self.id, MANIFEST, text).await?;
             }
         }
@@ -278,14 +289,14 @@ impl Draft {
     }
 }
 
-impl Drop for Draft {
+impl Drop for DraftBackup {
     fn drop(&mut self) {
         if self.finished {
             return;
         }
         match &self.place {
-            Place::Bucket(bucket) => bucket.remove_later(&self.id, MANIFEST),
-            Place::Folder(root) => {
+            StorageLocation::Bucket(bucket) => bucket.remove_later(&self.id, MANIFEST),
+            StorageLocation::Folder(root) => {
                 let path = root.join(draft_name(&self.id));
                 if let Err(error) = fs::remove_dir_all(&path) {
                     tracing::warn!(path = %path.display(), %error, "cannot remove incomplete backup");
@@ -295,11 +306,13 @@ impl Drop for Draft {
     }
 }
 
-impl Kept {
+impl StoredBackup {
     fn bytes(&self, part: &PartEntry) -> io::Result<Box<dyn Read + Send>> {
         match &self.place {
-            Place::Bucket(bucket) => Ok(Box::new(bucket.open(&self.manifest.id, &part.file))),
-            Place::Folder(root) => {
+            StorageLocation::Bucket(bucket) => {
+                Ok(Box::new(bucket.open(&self.manifest.id, &part.file)))
+            }
+            StorageLocation::Folder(root) => {
                 Ok(Box::new(File::open(root.join(&self.manifest.id).join(&part.file))?))
             }
         }
@@ -310,7 +323,7 @@ impl Kept {
     /// # Errors
     /// A storage error occurs, or the file is encrypted and no key matches.
     pub fn read(&self, part: &PartEntry) -> io::Result<PartReader> {
-        let keys = self.is_sealed().then_some(&self.identities);
+        let keys = self.is_encrypted().then_some(&self.identities);
         PartReader::new(self.bytes(part)?, keys)
     }
 
@@ -325,13 +338,13 @@ impl Kept {
         }
     }
 
-    fn is_sealed(&self) -> bool {
+    fn is_encrypted(&self) -> bool {
         !self.manifest.recipients.is_empty()
     }
 
     /// Whether the rows can be read: the backup is unencrypted, or secret keys are set.
     pub fn is_readable(&self) -> bool {
-        !self.is_sealed() || !self.identities.is_empty()
+        !self.is_encrypted() || !self.identities.is_empty()
     }
 
     /// The backup's path or URL.

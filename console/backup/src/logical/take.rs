@@ -2,18 +2,18 @@
 
 use super::{
     configuration,
-    crew::{Crew, WORKERS_MAX, given_up},
+    encryption::Recipients,
     manifest::{
         DatabaseEntry, DefinitionEntry, FORMAT, GlobalIndexEntry, Manifest, PartEntry, RuleEntry,
         TableEntry,
     },
-    moment::Moment,
     part::PartWriter,
     progress::Progress,
-    seal::Recipients,
     session::{Login, Session},
-    slice::{Reading, Slice},
-    store::{Draft, Store},
+    slice::{Slice, TableReader},
+    snapshot::ConsistentSnapshot,
+    store::{DraftBackup, Store},
+    worker_pool::{WORKERS_MAX, WorkerPool, given_up},
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
@@ -34,7 +34,7 @@ use std::{
 const PART_BYTES: u64 = 64 << 20;
 
 /// Parameters of a backup.
-pub struct Wanted {
+pub struct BackupOptions {
     /// Backup id.
     pub id: String,
     /// The destination.
@@ -55,9 +55,9 @@ pub struct Wanted {
     pub moment_unix_s: Option<u64>,
 }
 
-struct Work {
-    draft: Draft,
-    tables: Vec<Reading>,
+struct DumpState {
+    draft: DraftBackup,
+    tables: Vec<TableReader>,
     slices: Mutex<VecDeque<(usize, Slice)>>,
     parts: Mutex<Vec<(usize, PartEntry)>>,
     numbers: AtomicU64,
@@ -68,21 +68,24 @@ struct Work {
 ///
 /// # Errors
 /// A database does not exist, a shard or the disk fails, or the schema changes concurrently.
-pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest, OperationError> {
+pub async fn take(
+    wanted: &BackupOptions,
+    progress: &Arc<Progress>,
+) -> Result<Manifest, OperationError> {
     let draft = wanted.store.begin(&wanted.id, wanted.recipients.clone()).await?;
     progress.begin("opening a consistent snapshot", 0);
     let workers = wanted.workers.clamp(1, WORKERS_MAX);
-    let crew = Crew::start("backup", workers)?;
-    let moment = Moment::open(&crew, &wanted.login, &wanted.meta, workers).await?;
-    let Moment { mut sessions, catalog, unix_s } = moment;
+    let crew = WorkerPool::start("backup", workers)?;
+    let moment = ConsistentSnapshot::open(&crew, &wanted.login, &wanted.meta, workers).await?;
+    let ConsistentSnapshot { mut sessions, catalog, unix_s } = moment;
     let unix_s = wanted.moment_unix_s.unwrap_or(unix_s);
-    let mut manifest = described(wanted, &catalog, unix_s)?;
+    let mut manifest = build_manifest(wanted, &catalog, unix_s)?;
     let tables: Vec<Arc<Table>> = tables_of(&catalog, &manifest);
     progress.begin("reading schema", 0);
     let Some(first) = sessions.pop() else {
         return Err(OperationError::failed("sessions", "no session was opened"));
     };
-    let readings: Vec<Reading> = tables.iter().map(|table| Reading::of(table)).collect();
+    let readings: Vec<TableReader> = tables.iter().map(|table| TableReader::of(table)).collect();
     let entries = tables.iter().zip(&readings).map(|(table, reading)| TableEntry {
         database: table.database.clone(),
         name: table.name.clone(),
@@ -98,10 +101,10 @@ pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest,
         }
     }
     let planned = crew.run(plan(first, manifest, readings)).await?;
-    let Planned { session, mut manifest, tables, slices, rows } = planned;
+    let DumpPlan { session, mut manifest, tables, slices, rows } = planned;
     sessions.push(session);
     progress.begin("reading tables", rows);
-    let work = Arc::new(Work {
+    let work = Arc::new(DumpState {
         draft,
         tables,
         slices: Mutex::new(slices),
@@ -111,7 +114,7 @@ pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest,
     });
     let all = sessions.into_iter().map(|session| work.clone().run(session));
     crew.all(all).await?;
-    let Some(Work { draft, parts, .. }) = Arc::into_inner(work) else {
+    let Some(DumpState { draft, parts, .. }) = Arc::into_inner(work) else {
         return Err(OperationError::failed("broken", "a backup worker is still running"));
     };
     let mut parts = parts.into_inner();
@@ -133,7 +136,11 @@ pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest,
     .await
 }
 
-fn described(wanted: &Wanted, catalog: &Catalog, unix_s: u64) -> Result<Manifest, OperationError> {
+fn build_manifest(
+    wanted: &BackupOptions,
+    catalog: &Catalog,
+    unix_s: u64,
+) -> Result<Manifest, OperationError> {
     let missing = wanted.databases.iter().find(|name| !catalog.databases.contains_key(*name));
     if let Some(missing) = missing {
         return Err(OperationError::not_found("database", missing));
@@ -175,7 +182,8 @@ fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
         "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),
         _ => None,
     };
-    let create = definer.map_or_else(|| create.clone(), |definer| definer.shown_in(create));
+    let create =
+        definer.map_or_else(|| create.clone(), |definer| definer.rewrite_show_create(create));
     DefinitionEntry { create, ..entry.clone() }
 }
 
@@ -208,10 +216,10 @@ async fn next_id(meta: &MetaClient, table: &Table) -> Result<u64, OperationError
 }
 
 /// The tables and slices to dump.
-struct Planned {
+struct DumpPlan {
     session: Session,
     manifest: Manifest,
-    tables: Vec<Reading>,
+    tables: Vec<TableReader>,
     slices: VecDeque<(usize, Slice)>,
     rows: u64,
 }
@@ -220,8 +228,8 @@ struct Planned {
 async fn plan(
     mut session: Session,
     mut manifest: Manifest,
-    tables: Vec<Reading>,
-) -> Result<Planned, OperationError> {
+    tables: Vec<TableReader>,
+) -> Result<DumpPlan, OperationError> {
     let mut sizes = BTreeMap::new();
     let missing = || OperationError::failed("definition", "SHOW CREATE returned no definition");
     for database in &mut manifest.databases {
@@ -251,10 +259,10 @@ async fn plan(
     }
     slices.sort_by_key(|(bytes, ..)| std::cmp::Reverse(*bytes));
     let slices = slices.into_iter().map(|(_, place, slice)| (place, slice)).collect();
-    Ok(Planned { session, manifest, tables, slices, rows })
+    Ok(DumpPlan { session, manifest, tables, slices, rows })
 }
 
-impl Work {
+impl DumpState {
     /// Worker loop: dumps slices until none are left.
     async fn run(self: Arc<Self>, mut session: Session) -> Result<(), OperationError> {
         let read = self.read(&mut session).await;
@@ -301,7 +309,7 @@ impl Work {
         open.map_or(Ok(()), |part| self.keep(table, part))
     }
 
-    fn begin(&self, reading: &Reading) -> Result<PartWriter, OperationError> {
+    fn begin(&self, reading: &TableReader) -> Result<PartWriter, OperationError> {
         let recipients = &self.draft.recipients;
         let sealed = if recipients.is_empty() { "" } else { ".age" };
         let name = format!("rows-{:06}.sql.zst{sealed}", self.numbers.fetch_add(1, Relaxed));

@@ -6,7 +6,7 @@ use shardline_model::{catalog::Column, sql::quote_identifier};
 
 /// The encoding of a column's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum ValueFormat {
     /// An integer or DECIMAL, written verbatim.
     Number,
     /// A floating-point number, written with an exponent so that it is not parsed as DECIMAL.
@@ -19,20 +19,22 @@ pub enum Form {
     Bytes,
 }
 
-impl Form {
+impl ValueFormat {
     /// Chooses the encoding for a column type from the catalog.
     pub fn of(column_type: &str) -> Self {
         let word = column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next();
         match word.unwrap_or_default().to_ascii_lowercase().as_str() {
-            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" => Form::Number,
-            "float" | "double" => Form::Real,
-            "bit" | "enum" | "set" => Form::Code,
+            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" => {
+                ValueFormat::Number
+            }
+            "float" | "double" => ValueFormat::Real,
+            "bit" | "enum" | "set" => ValueFormat::Code,
             "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob"
             | "geometry" | "point" | "linestring" | "polygon" | "multipoint"
             | "multilinestring" | "multipolygon" | "geometrycollection" | "geomcollection"
-            | "vector" => Form::Bytes,
+            | "vector" => ValueFormat::Bytes,
             // Strings, dates, times, years, JSON, UUIDs and IP addresses.
-            _ => Form::Text,
+            _ => ValueFormat::Text,
         }
     }
 
@@ -41,9 +43,9 @@ impl Form {
         let name = quote_identifier(&column.name);
         match self {
             // The server rounds a FLOAT column when printing it, but not a product.
-            Form::Real => format!("{name} * 1e0"),
-            Form::Code => format!("CAST({name} AS UNSIGNED)"),
-            Form::Number | Form::Text | Form::Bytes => name,
+            ValueFormat::Real => format!("{name} * 1e0"),
+            ValueFormat::Code => format!("CAST({name} AS UNSIGNED)"),
+            ValueFormat::Number | ValueFormat::Text | ValueFormat::Bytes => name,
         }
     }
 
@@ -54,15 +56,15 @@ impl Form {
             return;
         };
         match self {
-            Form::Number | Form::Code => out.extend_from_slice(value),
-            Form::Real => {
+            ValueFormat::Number | ValueFormat::Code => out.extend_from_slice(value),
+            ValueFormat::Real => {
                 out.extend_from_slice(value);
                 if !value.iter().any(|byte| matches!(byte, b'e' | b'E')) {
                     out.extend_from_slice(b"e0");
                 }
             }
-            Form::Text => push_text(out, value),
-            Form::Bytes => {
+            ValueFormat::Text => push_text(out, value),
+            ValueFormat::Bytes => {
                 out.extend_from_slice(b"x'");
                 out.extend_from_slice(HEXLOWER.encode(value).as_bytes());
                 out.push(b'\'');
@@ -95,7 +97,7 @@ mod tests {
 
     fn written(column_type: &str, value: &[u8]) -> String {
         let mut out = Vec::new();
-        Form::of(column_type).push(&mut out, Some(value));
+        ValueFormat::of(column_type).push(&mut out, Some(value));
         String::from_utf8(out).expect("UTF-8")
     }
 

@@ -3,7 +3,7 @@
 use super::{tests::server, *};
 use crate::{
     CollectorSpec, NetworkSpec, clause, export,
-    file::{ListSpec, RangeSpec, TableSpec, Values},
+    file::{KeyValue, ListSpec, RangeSpec, TableSpec},
     parse,
     settings::{ReadLevel, ReadSource},
 };
@@ -11,7 +11,7 @@ use proptest::{collection::vec, option, prelude::*};
 use shardline_model::{
     catalog::User,
     change::Change,
-    roles::{Admission, Membership, Requirement},
+    roles::{LoginPolicy, Membership, Requirement},
 };
 
 /// Generates names with unusual characters that servers allow.
@@ -23,17 +23,17 @@ fn column() -> impl Strategy<Value = String> {
     "[a-zé_][a-z0-9_ `'\"-]{0,6}[a-z]"
 }
 
-fn value() -> impl Strategy<Value = Values> {
+fn value() -> impl Strategy<Value = KeyValue> {
     prop_oneof![
-        any::<i64>().prop_map(|number| Values::Integer(number.into())),
-        "[a-z0-9 '\"\\\\:é-]{0,8}x".prop_map(Values::Text),
+        any::<i64>().prop_map(|number| KeyValue::Integer(number.into())),
+        "[a-z0-9 '\"\\\\:é-]{0,8}x".prop_map(KeyValue::Text),
     ]
 }
 
-fn key(columns: usize) -> BoxedStrategy<Values> {
+fn key(columns: usize) -> BoxedStrategy<KeyValue> {
     match columns {
         1 => value().boxed(),
-        _ => vec(value(), columns).prop_map(Values::Many).boxed(),
+        _ => vec(value(), columns).prop_map(KeyValue::Many).boxed(),
     }
 }
 
@@ -161,12 +161,12 @@ fn catalog() -> impl Strategy<Value = Catalog> {
             changes.push(Change::SetRules(rules));
             changes.extend(users.into_iter().map(|name| {
                 let subject = (name.len() % 3 == 0).then(|| "/CN=it's".to_owned());
-                let mut rights = Rights::all();
+                let mut rights = AccountPrivileges::all();
                 if name.len() % 2 == 0 {
                     let membership = Membership { is_default: true, may_grant: subject.is_some() };
                     rights.roles.insert("a role".to_owned(), membership);
                 }
-                let admission = Admission {
+                let admission = LoginPolicy {
                     is_role: false,
                     is_locked: name.len() % 5 == 0,
                     requires: match subject {
@@ -198,7 +198,7 @@ fn wanted(text: &str) -> ClusterFile {
 }
 
 /// Applies the changes that affect only the catalog.
-fn settle(catalog: &mut Catalog, wish: &Wish<'_>) {
+fn settle(catalog: &mut Catalog, wish: &DesiredState<'_>) {
     let mut changes = vec![Change::SetRules(rules(catalog, wish).expect("rules"))];
     changes.extend(shared_change(catalog, wish));
     let name = wish.file.name().to_owned();
@@ -209,7 +209,7 @@ fn settle(catalog: &mut Catalog, wish: &Wish<'_>) {
     }
 }
 
-fn shared_change(catalog: &Catalog, wish: &Wish<'_>) -> Option<Change> {
+fn shared_change(catalog: &Catalog, wish: &DesiredState<'_>) -> Option<Change> {
     super::shared(catalog, wish).change(catalog)
 }
 
@@ -221,7 +221,7 @@ proptest! {
         let text = export::text(&catalog, local).expect("a text");
         let file = wanted(&text);
         for whole in [false, true] {
-            let steps = plan(&catalog, &Wish { file: &file, prune: whole, whole, local });
+            let steps = plan(&catalog, &DesiredState { file: &file, prune: whole, whole, local });
             prop_assert_eq!(steps, Ok(Vec::new()), "{}", text);
         }
     }
@@ -229,10 +229,10 @@ proptest! {
     #[test]
     fn what_is_wanted_is_there_afterwards(mut now in catalog(), then in catalog()) {
         let file = wanted(&export::text(&then, true).expect("a text"));
-        let wish = Wish { file: &file, prune: true, whole: true, local: true };
+        let wish = DesiredState { file: &file, prune: true, whole: true, local: true };
         settle(&mut now, &wish);
         let left = plan(&now, &wish).expect("a plan");
-        let others = [Kind::User, Kind::Shard, Kind::Database];
+        let others = [StepKind::User, StepKind::Shard, StepKind::Database];
         prop_assert!(left.iter().all(|step| others.contains(&step.kind)), "{:?}", left);
         prop_assert_eq!(SharedSettings::of(&now), SharedSettings::of(&then));
     }

@@ -2,7 +2,7 @@
 //! created later, so existing tables need separate steps, which move rows.
 
 use super::full_name;
-use crate::step::{By, Kind, Step};
+use crate::step::{ApplyMode, Step, StepKind};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind, TableRule},
     placement::Placement,
@@ -42,7 +42,7 @@ pub(super) fn plan(
         };
         let rule = exact.get(&(table.database.as_str(), table.name.as_str()));
         let Some((rule, clause)) = rule.or_else(|| patterns.iter().find(fits)) else { continue };
-        if !follows(catalog, table, clause) {
+        if !matches_clause(catalog, table, clause) {
             steps.push(step(catalog, table, rule));
         }
     }
@@ -65,8 +65,8 @@ fn step(catalog: &Catalog, table: &Table, rule: &TableRule) -> Step {
         rule.clause
     );
     let name = full_name(&table.database, &table.name);
-    Step::new(Kind::Table, name, Some(now), Some(rule.clause.clone())).by(
-        By::Move,
+    Step::new(StepKind::Table, name, Some(now), Some(rule.clause.clone())).by(
+        ApplyMode::Move,
         command,
         "reversible until the job is finished: shardline rebalance rollback",
     )
@@ -74,7 +74,7 @@ fn step(catalog: &Catalog, table: &Table, rule: &TableRule) -> Step {
 
 /// Returns whether a table is sharded as `clause` specifies. Unit ownership is ignored: a rule sets
 /// only the initial placement, and rebalancing changes it.
-fn follows(catalog: &Catalog, table: &Table, clause: &ShardingClause) -> bool {
+fn matches_clause(catalog: &Catalog, table: &Table, clause: &ShardingClause) -> bool {
     let method = |placement: &Placement| match placement {
         Placement::Hash(_) => "hash",
         Placement::Range(_) => "range",

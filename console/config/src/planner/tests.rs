@@ -5,7 +5,7 @@ use crate::{export, parse};
 use shardline_model::{
     catalog::{Column, ServerAddress, User},
     change::Change,
-    declared::{ShardingFunction, TableDefinition, TableSharding},
+    table_definition::{ShardingFunction, TableDefinition, TableSharding},
 };
 
 pub(super) fn server(port: u16) -> ServerAddress {
@@ -46,7 +46,8 @@ fn catalog() -> Catalog {
         table: table.to_owned(),
         clause: clause.to_owned(),
     };
-    let user = User { name: "root".to_owned(), rights: Rights::all(), ..User::default() };
+    let user =
+        User { name: "root".to_owned(), rights: AccountPrivileges::all(), ..User::default() };
     let changes = [
         Change::SetCluster { name: "bank".to_owned() },
         Change::AddShard { name: "s1".to_owned(), primary: server(1), replicas: vec![server(11)] },
@@ -73,14 +74,14 @@ fn catalog() -> Catalog {
 
 fn steps(catalog: &Catalog, yaml: &str, prune: bool) -> Vec<Step> {
     let file = parse(&format!("apiVersion: shardline/v1\n{yaml}"), |_| None).expect("a good file");
-    plan(catalog, &Wish { file: &file, prune, whole: false, local: false }).expect("a plan")
+    plan(catalog, &DesiredState { file: &file, prune, whole: false, local: false }).expect("a plan")
 }
 
 fn lines(catalog: &Catalog, yaml: &str, prune: bool) -> Vec<String> {
     let who = |by| match by {
-        By::Apply => "",
-        By::Move => " (moves data)",
-        By::Hand => " (by hand)",
+        ApplyMode::Apply => "",
+        ApplyMode::Move => " (moves data)",
+        ApplyMode::Hand => " (by hand)",
     };
     let steps = steps(catalog, yaml, prune);
     steps.iter().map(|step| format!("{}{}", step.line(), who(step.by))).collect()

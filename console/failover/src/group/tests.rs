@@ -6,9 +6,14 @@ fn address(port: u16) -> ServerAddress {
     ServerAddress { host: "db".into(), port, socket: None }
 }
 
-fn look(disk_full: bool) -> Look {
-    let history = History::parse("0-1-7").expect("a history");
-    let leads = Status { disk_full, semi_sync: true, waits_for_replica: true, ..Status::default() };
+fn look(disk_full: bool) -> ShardProbe {
+    let history = GtidHistory::parse("0-1-7").expect("a history");
+    let leads = ServerStatus {
+        disk_full,
+        semi_sync: true,
+        waits_for_replica: true,
+        ..ServerStatus::default()
+    };
     let replication = Replication {
         source: "db:1".into(),
         connected: true,
@@ -17,22 +22,26 @@ fn look(disk_full: bool) -> Look {
         by_gtid: true,
         ..Replication::default()
     };
-    let follows = Status {
+    let follows = ServerStatus {
         read_only: true,
         acknowledges: true,
         replication: Some(replication),
-        ..Status::default()
+        ..ServerStatus::default()
     };
     let seen = |port, status| {
-        let status = Status { history: history.clone(), uptime_s: 9, ..status };
-        Seen { address: address(port), answer: Answer::Status(Box::new(status)), near: false }
+        let status = ServerStatus { history: history.clone(), uptime_s: 9, ..status };
+        ServerProbe {
+            address: address(port),
+            answer: ProbeOutcome::Status(Box::new(status)),
+            near: false,
+        }
     };
-    Look { primary: seen(1, leads), replicas: vec![seen(2, follows)], distant: false }
+    ShardProbe { primary: seen(1, leads), replicas: vec![seen(2, follows)], distant: false }
 }
 
 #[test]
 fn a_primary_without_room_is_replaced_though_it_answers() {
-    let (mut group, start) = (Group::new(Rules::default()), Instant::now());
+    let (mut group, start) = (GroupState::new(FailoverLimits::default()), Instant::now());
     let mut step = |ms: u64, full| {
         let now = start + Duration::from_millis(ms);
         let commands = group.step(now, &look(full), None, FailoverPolicy::Auto);
@@ -47,8 +56,8 @@ fn a_primary_without_room_is_replaced_though_it_answers() {
 
 #[test]
 fn a_shard_whose_primaries_die_one_after_the_other_is_left_alone_for_a_while() {
-    let (rules, start) = (Rules::default(), Instant::now());
-    let mut group = Group::new(rules);
+    let (rules, start) = (FailoverLimits::default(), Instant::now());
+    let mut group = GroupState::new(rules);
     (0..rules.failovers_max).for_each(|_| group.promoted(start, &address(1), &[address(2)]));
     let mut step = |second: u64, full| {
         group.step(start + Duration::from_secs(second), &look(full), None, FailoverPolicy::Auto)

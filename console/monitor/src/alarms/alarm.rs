@@ -90,7 +90,7 @@ impl Alarm {
     #[must_use]
     pub fn told(mut self, language: Language, silences: &[Silence], now_unix_s: u64) -> Self {
         self.silenced = silences.iter().any(|silence| silence.covers(&self, now_unix_s));
-        match rules::named(&self.rule) {
+        match rules::find_rule(&self.rule) {
             Some(rule) => {
                 self.title = rule.title.in_language(language).to_owned();
                 self.advice = rule.advice.in_language(language).to_owned();

@@ -3,7 +3,7 @@
 
 use super::Signal;
 use crate::inspection::Facts;
-use shardline_admin::{server::place, time::moment};
+use shardline_admin::{server::place, time::format_utc};
 use shardline_model::catalog::Catalog;
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -18,14 +18,14 @@ pub struct Events {
 
 /// Observations from the previous check. Times are seconds on a monotonic clock.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct EventDetector {
     /// The latest time at which each server can have started.
     started_by_s: BTreeMap<String, i64>,
     /// Each shard's primary.
     primaries: BTreeMap<String, String>,
 }
 
-impl History {
+impl EventDetector {
     /// Assumes that the catalog's servers are running at `now_s`.
     pub fn new(catalog: &Catalog, now_s: u64) -> Self {
         let mut history = Self::default();
@@ -41,7 +41,7 @@ impl History {
     /// Compares facts, which were collected during `collected_s`, with the previous ones.
     pub fn step(&mut self, collected_s: RangeInclusive<u64>, facts: &Facts) -> Events {
         let (mut events, before) = (Events::default(), std::mem::take(self));
-        let subject = |name: &str| format!("{name} at {}", moment(facts.now_unix_s));
+        let subject = |name: &str| format!("{name} at {}", format_utc(facts.now_unix_s));
         for server in &facts.servers {
             let mut started_by_s = before.started_by_s.get(&server.place).copied();
             if let Some(uptime_s) = server.counter("uptime") {
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn each_restart_and_each_new_primary_is_one_event() {
-        let mut history = History::default();
+        let mut history = EventDetector::default();
         let mut counts = |collected_s, place, uptime_s| {
             let events = history.step(collected_s, &facts(place, uptime_s));
             (events.restarts.len(), events.new_primaries.len())

@@ -1,7 +1,7 @@
 //! Sends alarm notifications to a receiver configured by the operator: one HTTP request in the
 //! receiver's format, or one email.
 
-use super::{Alarm, robot};
+use super::{Alarm, chat_bot};
 use lettre::{
     AsyncSmtpTransport, AsyncTransport, Tokio1Executor,
     message::{Mailbox, Mailboxes, header::ContentType},
@@ -24,7 +24,8 @@ const URL_BYTES_MAX: usize = 2_048;
 /// Payload format of a receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Form {
+#[serde(rename = "Form")]
+pub enum PayloadFormat {
     /// The alarm as JSON.
     #[default]
     Json,
@@ -49,21 +50,21 @@ pub struct Receiver {
     /// Email sender. Defaults to the first recipient.
     pub from: Option<String>,
     /// Payload format.
-    pub form: Form,
+    pub form: PayloadFormat,
     /// Message language: `en` or `zh`.
     pub lang: Option<String>,
 }
 
 /// An alarm notification.
 #[derive(Clone, Debug)]
-pub struct Message {
+pub struct Notification {
     /// Cluster name.
     pub cluster: String,
     /// The open or resolved alarm, with its display fields filled in.
     pub alarm: Alarm,
 }
 
-impl Message {
+impl Notification {
     /// Formats the notification as a few lines of plain text.
     pub fn text(&self) -> String {
         let alarm = &self.alarm;
@@ -76,16 +77,16 @@ impl Message {
     }
 
     /// Builds the JSON request body for `form`.
-    pub fn body(&self, form: Form) -> Value {
+    pub fn body(&self, form: PayloadFormat) -> Value {
         match form {
-            Form::Json => {
+            PayloadFormat::Json => {
                 let state = if self.alarm.is_open() { "raised" } else { "resolved" };
                 json!({"cluster": self.cluster, "state": state, "text": self.text(), "alarm": self.alarm})
             }
-            Form::Dingtalk | Form::Wecom => {
+            PayloadFormat::Dingtalk | PayloadFormat::Wecom => {
                 json!({"msgtype": "text", "text": {"content": self.text()}})
             }
-            Form::Feishu => json!({"msg_type": "text", "content": {"text": self.text()}}),
+            PayloadFormat::Feishu => json!({"msg_type": "text", "content": {"text": self.text()}}),
         }
     }
 }
@@ -96,14 +97,16 @@ impl Receiver {
     /// # Errors
     /// The URL, the signing secret or an email address is invalid.
     pub fn check(&self) -> Result<(), String> {
-        let url = self.place()?;
-        if robot::secret(&url).is_some() && !matches!(self.form, Form::Dingtalk | Form::Feishu) {
+        let url = self.parse_url()?;
+        if chat_bot::secret(&url).is_some()
+            && !matches!(self.form, PayloadFormat::Dingtalk | PayloadFormat::Feishu)
+        {
             return Err("only the dingtalk and feishu formats accept a signing secret".to_owned());
         }
-        if is_mail(&url) { self.people().map(|_| ()) } else { Ok(()) }
+        if is_mail(&url) { self.parse_mailboxes().map(|_| ()) } else { Ok(()) }
     }
 
-    fn place(&self) -> Result<Url, String> {
+    fn parse_url(&self) -> Result<Url, String> {
         let wrong = |why: &str| {
             format!(
                 "invalid URL: {why}; use http[s]://HOST[:PORT]/PATH or \
@@ -122,7 +125,7 @@ impl Receiver {
     }
 
     /// Parses the email sender and recipients.
-    fn people(&self) -> Result<(Mailbox, Mailboxes), String> {
+    fn parse_mailboxes(&self) -> Result<(Mailbox, Mailboxes), String> {
         let wrong = |text: &str, why: &dyn std::fmt::Display| format!("{text:?}: {why}");
         let to = self
             .to
@@ -139,7 +142,7 @@ impl Receiver {
     ///
     /// # Errors
     /// All attempts failed; returns the last error.
-    pub async fn tell(&self, message: &Message) -> Result<(), String> {
+    pub async fn tell(&self, message: &Notification) -> Result<(), String> {
         let mut result = self.attempt(message).await;
         for pause in PAUSES {
             if result.is_ok() {
@@ -155,21 +158,25 @@ impl Receiver {
     ///
     /// # Errors
     /// The receiver is unreachable or rejects the message.
-    pub async fn attempt(&self, message: &Message) -> Result<(), String> {
-        let url = self.place()?;
+    pub async fn attempt(&self, message: &Notification) -> Result<(), String> {
+        let url = self.parse_url()?;
         let told = async {
-            if is_mail(&url) { self.write(message).await } else { self.post(url, message).await }
+            if is_mail(&url) {
+                self.send_email(message).await
+            } else {
+                self.post(url, message).await
+            }
         };
         let told = tokio::time::timeout(ATTEMPT_MAX, told).await;
         told.map_err(|_| format!("no response within {} s", ATTEMPT_MAX.as_secs()))?
     }
 
-    async fn post(&self, mut url: Url, message: &Message) -> Result<(), String> {
+    async fn post(&self, mut url: Url, message: &Notification) -> Result<(), String> {
         // Keep the URL out of errors: it may contain secrets.
         let failed = |error: reqwest::Error| chain(&error.without_url());
         let mut body = message.body(self.form);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        robot::sign(self.form, &mut url, &mut body, now.as_millis());
+        chat_bot::sign(self.form, &mut url, &mut body, now.as_millis());
         let request = shardline_admin::http::client(ATTEMPT_MAX)?.post(url);
         let request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
         let mut response = request.send().await.map_err(failed)?;
@@ -177,17 +184,17 @@ impl Receiver {
             return Err(format!("the receiver returned HTTP {}", response.status()));
         }
         let mut body = Vec::new();
-        while self.form != Form::Json
+        while self.form != PayloadFormat::Json
             && body.len() < RESPONSE_BYTES_MAX
             && let Some(chunk) = response.chunk().await.map_err(failed)?
         {
             body.extend_from_slice(&chunk);
         }
-        robot::check_response(self.form, &body)
+        chat_bot::check_response(self.form, &body)
     }
 
-    async fn write(&self, message: &Message) -> Result<(), String> {
-        let (from, to) = self.people()?;
+    async fn send_email(&self, message: &Notification) -> Result<(), String> {
+        let (from, to) = self.parse_mailboxes()?;
         let text = message.text();
         let mail = lettre::Message::builder()
             .from(from)
@@ -240,12 +247,12 @@ mod tests {
             ..Alarm::new(1, "job_failed", Level::High, 5)
         };
         let alarm = alarm.told(Language::Chinese, &[], 5);
-        let message = Message { cluster: "bank".to_owned(), alarm };
+        let message = Notification { cluster: "bank".to_owned(), alarm };
         let text = message.text();
         assert!(text.starts_with("▲ [bank] 任务失败: job 7\nno room\n"), "{text}");
-        assert_eq!(message.body(Form::Json)["alarm"]["rule"], "job_failed");
-        assert_eq!(message.body(Form::Wecom)["text"]["content"], text);
-        assert_eq!(message.body(Form::Dingtalk)["msgtype"], "text");
-        assert_eq!(message.body(Form::Feishu)["content"]["text"], text);
+        assert_eq!(message.body(PayloadFormat::Json)["alarm"]["rule"], "job_failed");
+        assert_eq!(message.body(PayloadFormat::Wecom)["text"]["content"], text);
+        assert_eq!(message.body(PayloadFormat::Dingtalk)["msgtype"], "text");
+        assert_eq!(message.body(PayloadFormat::Feishu)["content"]["text"], text);
     }
 }

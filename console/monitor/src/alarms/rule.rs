@@ -1,6 +1,6 @@
 //! Alarm rules: a condition, its threshold, and how long it must hold.
 
-use crate::inspection::{Facts, Level, Words};
+use crate::inspection::{Facts, Level, LocalizedText};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -13,9 +13,9 @@ pub struct Rule {
     /// Severity of the rule's alarms.
     pub level: Level,
     /// Description of the problem.
-    pub title: Words,
+    pub title: LocalizedText,
     /// Recommended action.
-    pub advice: Words,
+    pub advice: LocalizedText,
     /// The web console page with details.
     pub page: &'static str,
     /// Threshold, in `unit`; 0 if the rule measures nothing.

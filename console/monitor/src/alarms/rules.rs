@@ -4,7 +4,7 @@ use super::rule::{Rule, Signal};
 use crate::inspection::{
     Facts,
     Level::{High, Low, Medium},
-    Words,
+    LocalizedText,
     facts::ServerFacts,
 };
 
@@ -12,7 +12,7 @@ use crate::inspection::{
 const STATEMENTS_MIN: u64 = 50;
 
 /// Looks up a rule by id.
-pub fn named(id: &str) -> Option<&'static Rule> {
+pub fn find_rule(id: &str) -> Option<&'static Rule> {
     RULES.iter().find(|rule| rule.id == id)
 }
 
@@ -21,8 +21,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "server_down",
         level: High,
-        title: Words("Server unreachable", "服务器无响应"),
-        advice: Words(
+        title: LocalizedText("Server unreachable", "服务器无响应"),
+        advice: LocalizedText(
             "Start the server, or check the supervisor journal: shardline shard journal",
             "启动该服务器，或查看自愈日志：shardline shard journal",
         ),
@@ -38,8 +38,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "server_restarted",
         level: Medium,
-        title: Words("Server restarted", "服务器已重启"),
-        advice: Words(
+        title: LocalizedText("Server restarted", "服务器已重启"),
+        advice: LocalizedText(
             "If the restart was not planned, check the server's error log for a crash",
             "若非计划内重启，请在该服务器的错误日志中查找崩溃原因",
         ),
@@ -52,8 +52,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "primary_changed",
         level: Medium,
-        title: Words("Primary changed", "分片已切换主库"),
-        advice: Words(
+        title: LocalizedText("Primary changed", "分片已切换主库"),
+        advice: LocalizedText(
             "Check whether it was a failover or a switchover: shardline shard journal",
             "查看是故障切换还是计划切换：shardline shard journal",
         ),
@@ -66,8 +66,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "handover_open",
         level: High,
-        title: Words("Failover or switchover stalled", "主库切换耗时过长"),
-        advice: Words(
+        title: LocalizedText("Failover or switchover stalled", "主库切换耗时过长"),
+        advice: LocalizedText(
             "Check the supervisor journal for the cause: shardline shard journal",
             "在自愈日志中查看原因：shardline shard journal",
         ),
@@ -83,8 +83,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "replica_broken",
         level: High,
-        title: Words("Replication broken", "从库复制已中断"),
-        advice: Words(
+        title: LocalizedText("Replication broken", "从库复制已中断"),
+        advice: LocalizedText(
             "The replica is rebuilt automatically if possible; see shardline shard journal",
             "系统会尽可能重建从库；详见 shardline shard journal",
         ),
@@ -100,14 +100,14 @@ pub const RULES: &[Rule] = &[
                     state.map_or("replication is not configured", |state| state.error.as_str());
                 stands.then(|| Signal::new(one.name(), error))
             };
-            facts.answering().filter_map(broken).collect()
+            facts.reachable_servers().filter_map(broken).collect()
         },
     },
     Rule {
         id: "replica_behind",
         level: Medium,
-        title: Words("High replication lag", "从库延迟过高"),
-        advice: Words(
+        title: LocalizedText("High replication lag", "从库延迟过高"),
+        advice: LocalizedText(
             "Check for long write transactions, and check the replica's disk load",
             "检查大事务和从库磁盘负载",
         ),
@@ -116,7 +116,7 @@ pub const RULES: &[Rule] = &[
         unit: "s",
         for_s: 60,
         look: |facts, limit| {
-            measured(facts, "lag", "s", |one| {
+            server_signals(facts, "lag", "s", |one| {
                 one.replication.as_ref()?.lag_s.filter(|lag| *lag >= limit)
             })
         },
@@ -124,8 +124,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "transaction_undecided",
         level: High,
-        title: Words("Distributed transaction in doubt", "分布式事务悬而未决"),
-        advice: Words(
+        title: LocalizedText("Distributed transaction in doubt", "分布式事务悬而未决"),
+        advice: LocalizedText(
             "Bring the shard it is waiting for back online: shardline txn list",
             "恢复它所等待的分片：shardline txn list",
         ),
@@ -138,8 +138,11 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "transaction_stuck",
         level: High,
-        title: Words("Transaction cannot be rolled back automatically", "分布式事务无法自动回滚"),
-        advice: Words(
+        title: LocalizedText(
+            "Transaction cannot be rolled back automatically",
+            "分布式事务无法自动回滚",
+        ),
+        advice: LocalizedText(
             "Resolve it manually: CALL shardline.txn_resolve('XID', 'restore')",
             "请人工决定：CALL shardline.txn_resolve('XID', 'restore')",
         ),
@@ -152,8 +155,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "transaction_open_long",
         level: Low,
-        title: Words("Long-running transaction", "存在长时间未结束的事务"),
-        advice: Words(
+        title: LocalizedText("Long-running transaction", "存在长时间未结束的事务"),
+        advice: LocalizedText(
             "Find and kill its session: shardline session list",
             "找到对应会话并结束它：shardline session list",
         ),
@@ -162,14 +165,16 @@ pub const RULES: &[Rule] = &[
         unit: "s",
         for_s: 0,
         look: |facts, limit| {
-            measured(facts, "age", "s", |one| one.oldest_transaction_s.filter(|age| *age >= limit))
+            server_signals(facts, "age", "s", |one| {
+                one.oldest_transaction_s.filter(|age| *age >= limit)
+            })
         },
     },
     Rule {
         id: "archive_behind",
         level: High,
-        title: Words("Binlog archive is lagging", "归档未包含最近的数据"),
-        advice: Words(
+        title: LocalizedText("Binlog archive is lagging", "归档未包含最近的数据"),
+        advice: LocalizedText(
             "Find the cause: shardline backup archive show",
             "查看原因：shardline backup archive show",
         ),
@@ -186,8 +191,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "inspection_news",
         level: Medium,
-        title: Words("Scheduled inspection has new findings", "定期巡检发现新问题"),
-        advice: Words(
+        title: LocalizedText("Scheduled inspection has new findings", "定期巡检发现新问题"),
+        advice: LocalizedText(
             "Review the findings and their fixes: shardline inspect show",
             "查看问题及修复方法：shardline inspect show",
         ),
@@ -202,8 +207,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "backup_missing",
         level: High,
-        title: Words("Scheduled backup overdue", "计划备份未按时完成"),
-        advice: Words(
+        title: LocalizedText("Scheduled backup overdue", "计划备份未按时完成"),
+        advice: LocalizedText(
             "Check why recent backups failed: shardline backup list",
             "查看最近备份失败的原因：shardline backup list",
         ),
@@ -222,8 +227,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "disk_full",
         level: High,
-        title: Words("Disk nearly full", "磁盘即将写满"),
-        advice: Words(
+        title: LocalizedText("Disk nearly full", "磁盘即将写满"),
+        advice: LocalizedText(
             "Free space or move data to other shards: shardline rebalance start --all --by bytes",
             "清理空间，或将数据迁往其他分片：shardline rebalance start --all --by bytes",
         ),
@@ -232,7 +237,7 @@ pub const RULES: &[Rule] = &[
         unit: "%",
         for_s: 60,
         look: |facts, limit| {
-            measured(facts, "used", "%", |one| {
+            server_signals(facts, "used", "%", |one| {
                 let disk = one.disk.filter(|disk| disk.size > 0)?;
                 let used = disk.size.saturating_sub(disk.free);
                 percent(used, disk.size).filter(|used| *used >= limit)
@@ -242,8 +247,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "disk_days",
         level: Medium,
-        title: Words("Disk forecast to fill up soon", "磁盘将在近期写满"),
-        advice: Words(
+        title: LocalizedText("Disk forecast to fill up soon", "磁盘将在近期写满"),
+        advice: LocalizedText(
             "Add a shard or a larger disk: shardline cluster capacity, shardline shard add",
             "新增分片或更换更大的磁盘：shardline cluster capacity，shardline shard add",
         ),
@@ -252,7 +257,7 @@ pub const RULES: &[Rule] = &[
         unit: "days",
         for_s: 60,
         look: |facts, limit| {
-            measured(facts, "time until full", "days", |one| {
+            server_signals(facts, "time until full", "days", |one| {
                 one.disk_days_left.filter(|left| *left <= limit)
             })
         },
@@ -260,8 +265,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "connections_full",
         level: Medium,
-        title: Words("Connections near the limit", "连接数接近上限"),
-        advice: Words(
+        title: LocalizedText("Connections near the limit", "连接数接近上限"),
+        advice: LocalizedText(
             "Raise max_connections with SET GLOBAL, or lower shard_connections_max",
             "调大 max_connections，或调小 shard_connections_max",
         ),
@@ -270,7 +275,7 @@ pub const RULES: &[Rule] = &[
         unit: "%",
         for_s: 30,
         look: |facts, limit| {
-            measured(facts, "used", "%", |one| {
+            server_signals(facts, "used", "%", |one| {
                 let used = one.counter("threads_connected")?;
                 percent(used, one.number("max_connections")?).filter(|used| *used >= limit)
             })
@@ -279,14 +284,14 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "clock_differs",
         level: Medium,
-        title: Words("Server clock skew", "服务器时钟偏差过大"),
-        advice: Words("Enable time synchronization", "启用时间同步"),
+        title: LocalizedText("Server clock skew", "服务器时钟偏差过大"),
+        advice: LocalizedText("Enable time synchronization", "启用时间同步"),
         page: "topology",
         limit: 1_000,
         unit: "ms",
         for_s: 60,
         look: |facts, limit| {
-            measured(facts, "clock skew", "ms", |one| {
+            server_signals(facts, "clock skew", "ms", |one| {
                 one.clock_ahead_ms.map(i64::unsigned_abs).filter(|off| *off >= limit)
             })
         },
@@ -294,8 +299,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "errors",
         level: Medium,
-        title: Words("High statement error rate", "语句错误率过高"),
-        advice: Words(
+        title: LocalizedText("High statement error rate", "语句错误率过高"),
+        advice: LocalizedText(
             "List the failing statements: shardline sql-stats top --order errors",
             "查看报错的语句：shardline sql-stats top --order errors",
         ),
@@ -314,8 +319,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "slow_statements",
         level: Medium,
-        title: Words("Many slow statements", "慢 SQL 激增"),
-        advice: Words(
+        title: LocalizedText("Many slow statements", "慢 SQL 激增"),
+        advice: LocalizedText(
             "List the slow statements: shardline sql-stats slow",
             "查看慢 SQL：shardline sql-stats slow",
         ),
@@ -328,8 +333,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "latency",
         level: Medium,
-        title: Words("High statement latency", "语句延迟过高"),
-        advice: Words(
+        title: LocalizedText("High statement latency", "语句延迟过高"),
+        advice: LocalizedText(
             "List the slowest statements: shardline sql-stats top --order p99",
             "查看最耗时的语句：shardline sql-stats top --order p99",
         ),
@@ -342,8 +347,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "lease_late",
         level: High,
-        title: Words("Proxy lease renewal is late", "代理未及时续约"),
-        advice: Words(
+        title: LocalizedText("Proxy lease renewal is late", "代理未及时续约"),
+        advice: LocalizedText(
             "Check its host and its network to the metadata nodes: shardline cluster proxies",
             "检查该代理所在机器及其到元数据节点的网络：shardline cluster proxies",
         ),
@@ -363,8 +368,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "proxy_not_fenced",
         level: Medium,
-        title: Words("Stopped proxy is not fenced", "已下线的代理尚未隔离"),
-        advice: Words(
+        title: LocalizedText("Stopped proxy is not fenced", "已下线的代理尚未隔离"),
+        advice: LocalizedText(
             "Bring the unreachable shard back online: shardline cluster servers",
             "恢复无响应的分片：shardline cluster servers",
         ),
@@ -380,8 +385,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "node_behind",
         level: High,
-        title: Words("Metadata node down or lagging", "元数据节点故障或严重落后"),
-        advice: Words(
+        title: LocalizedText("Metadata node down or lagging", "元数据节点故障或严重落后"),
+        advice: LocalizedText(
             "Restart the node: one more failure may cause loss of quorum",
             "请重新启动它：再有一个节点故障就可能失去多数派",
         ),
@@ -400,11 +405,11 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "answers_differ",
         level: High,
-        title: Words(
+        title: LocalizedText(
             "Query self-check found a result mismatch",
             "同一查询的两种执行方式结果不一致",
         ),
-        advice: Words(
+        advice: LocalizedText(
             "This is a bug: report it with the proxy's log line, which has both results",
             "代理日志中记录了两份结果，请附上该行日志报告问题",
         ),
@@ -422,8 +427,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "task_panicked",
         level: High,
-        title: Words("Proxy task crashed", "代理中有任务崩溃"),
-        advice: Words(
+        title: LocalizedText("Proxy task crashed", "代理中有任务崩溃"),
+        advice: LocalizedText(
             "Background tasks restart automatically. This is a bug: report it with the proxy log",
             "后台任务会自动重启。这是程序缺陷，请附上该代理的日志报告问题",
         ),
@@ -442,8 +447,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "job_failed",
         level: High,
-        title: Words("Job failed", "任务失败"),
-        advice: Words(
+        title: LocalizedText("Job failed", "任务失败"),
+        advice: LocalizedText(
             "Fix the reported error, then run: shardline rebalance resume ID",
             "按提示处理后执行：shardline rebalance resume ID",
         ),
@@ -459,8 +464,11 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "certificate_ends",
         level: High,
-        title: Words("Certificate expires soon", "证书即将到期"),
-        advice: Words("Renew the certificate, then restart the process", "更新证书并重启相应进程"),
+        title: LocalizedText("Certificate expires soon", "证书即将到期"),
+        advice: LocalizedText(
+            "Renew the certificate, then restart the process",
+            "更新证书并重启相应进程",
+        ),
         page: "topology",
         limit: 14,
         unit: "d",
@@ -476,7 +484,7 @@ pub const RULES: &[Rule] = &[
 ];
 
 /// One signal for each reachable server for which `too_much` returns a value.
-fn measured(
+fn server_signals(
     facts: &Facts,
     name: &str,
     unit: &str,
@@ -485,7 +493,7 @@ fn measured(
     let signal = |one: &ServerFacts| {
         too_much(one).map(|value| Signal::new(one.name(), format!("{name} = {value} {unit}")))
     };
-    facts.answering().filter_map(signal).collect()
+    facts.reachable_servers().filter_map(signal).collect()
 }
 
 fn percent(part: u64, whole: u64) -> Option<u64> {

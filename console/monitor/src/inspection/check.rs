@@ -33,11 +33,11 @@ impl Level {
     }
 
     /// The localized name.
-    pub fn words(self) -> Words {
+    pub fn words(self) -> LocalizedText {
         match self {
-            Level::High => Words("high", "高"),
-            Level::Medium => Words("medium", "中"),
-            Level::Low => Words("low", "低"),
+            Level::High => LocalizedText("high", "高"),
+            Level::Medium => LocalizedText("medium", "中"),
+            Level::Low => LocalizedText("low", "低"),
         }
     }
 }
@@ -81,9 +81,9 @@ impl FromStr for Language {
 
 /// A text in English and in Chinese.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Words(pub &'static str, pub &'static str);
+pub struct LocalizedText(pub &'static str, pub &'static str);
 
-impl Words {
+impl LocalizedText {
     /// The text in `language`.
     pub fn in_language(self, language: Language) -> &'static str {
         match language {
@@ -96,7 +96,8 @@ impl Words {
 /// Where to apply a fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Place {
+#[serde(rename = "Place")]
+pub enum FixLocation {
     /// Run the SQL directly on the affected server, bypassing the proxy.
     Server,
     /// Run the SQL through a proxy.
@@ -111,7 +112,7 @@ pub enum Place {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Fix {
     /// Where to apply the fix.
-    pub place: Place,
+    pub place: FixLocation,
     /// The statement, command or option.
     pub text: String,
 }
@@ -119,29 +120,29 @@ pub struct Fix {
 impl Fix {
     /// SQL to run directly on the server.
     pub fn server(text: impl Into<String>) -> Self {
-        Self { place: Place::Server, text: text.into() }
+        Self { place: FixLocation::Server, text: text.into() }
     }
 
     /// SQL to run through a proxy.
     pub fn cluster(text: impl Into<String>) -> Self {
-        Self { place: Place::Cluster, text: text.into() }
+        Self { place: FixLocation::Cluster, text: text.into() }
     }
 
     /// A shell command.
     pub fn shell(text: impl Into<String>) -> Self {
-        Self { place: Place::Shell, text: text.into() }
+        Self { place: FixLocation::Shell, text: text.into() }
     }
 
     /// A line for the server's option file.
     pub fn file(text: impl Into<String>) -> Self {
-        Self { place: Place::OptionFile, text: text.into() }
+        Self { place: FixLocation::OptionFile, text: text.into() }
     }
 }
 
 /// A problem found by a check. The evidence consists of names and values, so it needs no
 /// translation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct RawFinding {
     /// The affected object, such as a server, a table or a job.
     pub subject: String,
     /// The observed values.
@@ -150,7 +151,7 @@ pub struct Found {
     pub fix: Fix,
 }
 
-impl Found {
+impl RawFinding {
     /// Creates a finding.
     pub fn new(subject: impl Into<String>, evidence: impl Into<String>, fix: Fix) -> Self {
         Self { subject: subject.into(), evidence: evidence.into(), fix }
@@ -165,11 +166,11 @@ pub struct Check {
     /// Severity of the check's findings.
     pub level: Level,
     /// Description of the problem.
-    pub title: Words,
+    pub title: LocalizedText,
     /// Consequences of the problem.
-    pub impact: Words,
+    pub impact: LocalizedText,
     /// Evaluates the check.
-    pub look: fn(&Facts) -> Vec<Found>,
+    pub look: fn(&Facts) -> Vec<RawFinding>,
 }
 
 impl fmt::Debug for Check {

@@ -1,9 +1,9 @@
 //! The registry of inspection checks, grouped by topic.
 
+mod access;
 mod binlog;
 mod capacity;
 mod control;
-mod doors;
 mod replication;
 mod schema;
 mod settings;
@@ -40,7 +40,7 @@ pub fn all() -> impl Iterator<Item = &'static Check> {
         schema::CHECKS,
         control::CHECKS,
         statements::CHECKS,
-        doors::CHECKS,
+        access::CHECKS,
         zones::CHECKS,
     ]
     .into_iter()
@@ -48,7 +48,7 @@ pub fn all() -> impl Iterator<Item = &'static Check> {
 }
 
 /// Looks up a check by id.
-pub fn named(id: &str) -> Option<&'static Check> {
+pub fn find_check(id: &str) -> Option<&'static Check> {
     all().find(|check| check.id == id)
 }
 

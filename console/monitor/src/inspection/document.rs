@@ -2,7 +2,7 @@
 
 use super::{
     Report,
-    check::{Language, Level, Place, Words},
+    check::{FixLocation, Language, Level, LocalizedText},
 };
 
 const STYLE: &str = "\
@@ -17,19 +17,19 @@ th,td{border-top:1px solid #e4e8ed;text-align:left;vertical-align:top;padding:.3
 overflow-wrap:anywhere}th{color:#56606e;font-weight:600}code{font:12px/1.5 ui-monospace,monospace}\
 @media print{body{padding:0;max-width:none}@page{margin:15mm}}";
 
-const TITLE: Words = Words("Inspection report", "巡检报告");
-const CHECKS: Words = Words("checks", "项检查");
-const SERVERS: Words = Words("servers", "台服务器");
-const CLEAN: Words = Words("No problems found.", "未发现问题。");
-const UNSEEN: Words = Words("Not inspected", "未能检查");
-const MORE: Words = Words("more findings of this check", "项同类问题未列出");
-const WHERE: Words = Words("Object", "对象");
-const EVIDENCE: Words = Words("Evidence", "证据");
-const FIX: Words = Words("Fix", "修复方法");
+const TITLE: LocalizedText = LocalizedText("Inspection report", "巡检报告");
+const CHECKS: LocalizedText = LocalizedText("checks", "项检查");
+const SERVERS: LocalizedText = LocalizedText("servers", "台服务器");
+const CLEAN: LocalizedText = LocalizedText("No problems found.", "未发现问题。");
+const UNSEEN: LocalizedText = LocalizedText("Not inspected", "未能检查");
+const MORE: LocalizedText = LocalizedText("more findings of this check", "项同类问题未列出");
+const WHERE: LocalizedText = LocalizedText("Object", "对象");
+const EVIDENCE: LocalizedText = LocalizedText("Evidence", "证据");
+const FIX: LocalizedText = LocalizedText("Fix", "修复方法");
 
 /// Renders `report` as HTML. `moment` is its creation time, formatted for display.
 pub fn html(report: &Report, moment: &str, language: Language) -> String {
-    let word = |words: Words| words.in_language(language);
+    let word = |words: LocalizedText| words.in_language(language);
     let report = report.clone().told(language);
     let tag = match language {
         Language::English => "en",
@@ -101,12 +101,12 @@ pub fn html(report: &Report, moment: &str, language: Language) -> String {
 }
 
 /// The localized label for where a fix is applied.
-pub fn place(place: Place) -> Words {
+pub fn place(place: FixLocation) -> LocalizedText {
     match place {
-        Place::Server => Words("SQL on that server", "在该服务器上执行 SQL"),
-        Place::Cluster => Words("SQL through a proxy", "通过代理执行 SQL"),
-        Place::Shell => Words("Command", "命令"),
-        Place::OptionFile => Words("Option file, then restart", "写入配置文件并重启"),
+        FixLocation::Server => LocalizedText("SQL on that server", "在该服务器上执行 SQL"),
+        FixLocation::Cluster => LocalizedText("SQL through a proxy", "通过代理执行 SQL"),
+        FixLocation::Shell => LocalizedText("Command", "命令"),
+        FixLocation::OptionFile => LocalizedText("Option file, then restart", "写入配置文件并重启"),
     }
 }
 

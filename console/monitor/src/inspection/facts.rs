@@ -23,7 +23,7 @@ pub struct Facts {
     /// Number of stopped proxies whose writes the shards may still accept.
     pub unfenced: u64,
     /// The last result mismatch that a query self-check found.
-    pub difference: Option<shardline_meta_client::difference::Difference>,
+    pub difference: Option<shardline_meta_client::mismatch::SelfCheckMismatch>,
     /// The last panic of a task.
     pub panic: Option<shardline_meta_client::panic::ReportedPanic>,
     /// Unfinished distributed transactions.
@@ -132,7 +132,7 @@ pub struct AccountFacts {
     /// Whether login requires a password or another form of authentication.
     pub guarded: bool,
     /// Whether the account has the SUPER privilege.
-    pub mighty: bool,
+    pub has_super: bool,
 }
 
 /// A table on a server.
@@ -195,7 +195,7 @@ pub struct TableFacts {
     /// Names of the shards that store the table.
     pub shards: Vec<String>,
     /// The AUTO_INCREMENT column, if any.
-    pub numbered: Option<NumberedColumn>,
+    pub numbered: Option<AutoIncrementColumn>,
     /// The [`collation_sum`] of its columns.
     pub collations: u64,
     /// Whether it is a view without a recorded definer.
@@ -208,7 +208,7 @@ pub struct TableFacts {
 
 /// An AUTO_INCREMENT column.
 #[derive(Clone, Debug, Default)]
-pub struct NumberedColumn {
+pub struct AutoIncrementColumn {
     /// Column name.
     pub name: String,
     /// Column type, in lowercase.
@@ -337,13 +337,13 @@ impl ServerFacts {
 
 impl Facts {
     /// The reachable servers.
-    pub fn answering(&self) -> impl Iterator<Item = &ServerFacts> {
+    pub fn reachable_servers(&self) -> impl Iterator<Item = &ServerFacts> {
         self.servers.iter().filter(|server| server.problem.is_none())
     }
 
     /// The reachable primaries.
     pub fn primaries(&self) -> impl Iterator<Item = &ServerFacts> {
-        self.answering().filter(|server| server.primary)
+        self.reachable_servers().filter(|server| server.primary)
     }
 
     /// Looks up a table in the catalog.

@@ -3,7 +3,7 @@
 
 use super::{
     Facts,
-    check::{Check, Fix, Found, Language, Level},
+    check::{Check, Fix, Language, Level, RawFinding},
     checks,
 };
 use schemars::JsonSchema;
@@ -64,7 +64,8 @@ pub struct Report {
 
 /// The changes between two inspection reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Difference {
+#[serde(rename = "Difference")]
+pub struct ReportDiff {
     /// Id of the older report.
     pub from: u64,
     /// Id of the newer report.
@@ -82,14 +83,14 @@ pub struct Difference {
 /// # Errors
 /// A check id is unknown.
 pub fn inspect(facts: &Facts, only: &[String]) -> Result<Report, String> {
-    if let Some(unknown) = only.iter().find(|id| checks::named(id).is_none()) {
+    if let Some(unknown) = only.iter().find(|id| checks::find_check(id).is_none()) {
         return Err(format!("unknown check {unknown:?}"));
     }
     let wanted = |check: &&Check| only.is_empty() || only.iter().any(|id| id == check.id);
     let mut report = Report {
         unix_s: facts.now_unix_s,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        servers: facts.answering().count() as u64,
+        servers: facts.reachable_servers().count() as u64,
         ..Report::default()
     };
     for check in checks::all().filter(wanted) {
@@ -102,11 +103,11 @@ pub fn inspect(facts: &Facts, only: &[String]) -> Result<Report, String> {
 }
 
 impl Report {
-    fn add(&mut self, check: &Check, all: Vec<Found>) {
+    fn add(&mut self, check: &Check, all: Vec<RawFinding>) {
         if all.len() > OF_A_CHECK_MAX {
             self.left_out.insert(check.id.to_owned(), (all.len() - OF_A_CHECK_MAX) as u64);
         }
-        let finding = |found: Found| Finding {
+        let finding = |found: RawFinding| Finding {
             check: check.id.to_owned(),
             level: check.level,
             title: String::new(),
@@ -140,7 +141,7 @@ impl Report {
     /// Counts the findings of a level, including omitted ones.
     pub fn count(&self, level: Level) -> u64 {
         let listed = self.findings.iter().filter(|finding| finding.level == level).count() as u64;
-        let of_level = |id: &str| checks::named(id).is_some_and(|check| check.level == level);
+        let of_level = |id: &str| checks::find_check(id).is_some_and(|check| check.level == level);
         let more = self.left_out.iter().filter(|(id, _)| of_level(id)).map(|(_, count)| count);
         listed + more.sum::<u64>()
     }
@@ -151,7 +152,7 @@ impl Report {
     }
 
     /// Compares this report with a newer one.
-    pub fn compare(&self, newer: &Report) -> Difference {
+    pub fn compare(&self, newer: &Report) -> ReportDiff {
         fn keys(report: &Report) -> BTreeSet<(&str, &str)> {
             report.findings.iter().map(Finding::key).collect()
         }
@@ -160,7 +161,7 @@ impl Report {
             let all = report.findings.iter().filter(|finding| !known.contains(&finding.key()));
             all.cloned().collect()
         };
-        Difference {
+        ReportDiff {
             from: self.id,
             to: newer.id,
             appeared: but(newer, &old),
@@ -170,7 +171,7 @@ impl Report {
     }
 }
 
-impl Difference {
+impl ReportDiff {
     /// Fills in the localized title and impact of each finding.
     #[must_use]
     pub fn told(mut self, language: Language) -> Self {
@@ -188,7 +189,7 @@ impl Finding {
 
     /// Fills in the localized title and impact. An unknown check gets its id as the title.
     pub fn tell(&mut self, language: Language) {
-        let known = checks::named(&self.check);
+        let known = checks::find_check(&self.check);
         self.title = known.map_or(&*self.check, |one| one.title.in_language(language)).to_owned();
         self.impact = known.map_or("", |one| one.impact.in_language(language)).to_owned();
     }

@@ -2,7 +2,7 @@
 //! that a call matches the approved request.
 
 use super::AccessControl;
-use crate::control::keeping::{Kept, numbered};
+use crate::control::records::{VersionedRecord, numeric_record_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{
@@ -70,7 +70,8 @@ pub struct Approval {
 
 /// The stored form of an approval request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Noted {
+#[serde(rename = "Noted")]
+pub(crate) struct StoredApproval {
     approval: Approval,
     /// Hash of the request; argon2id because the request may contain passwords.
     request: String,
@@ -94,7 +95,7 @@ impl AccessControl {
     /// Returns the two-person approval policy.
     pub fn approval_policy(&self) -> ApprovalPolicy {
         self.control
-            .kept(APPROVAL_POLICY)
+            .read_records(APPROVAL_POLICY)
             .into_iter()
             .next()
             .map(|kept| kept.value)
@@ -121,7 +122,7 @@ impl AccessControl {
         }
         let old = self
             .control
-            .kept::<ApprovalPolicy>(APPROVAL_POLICY)
+            .read_records::<ApprovalPolicy>(APPROVAL_POLICY)
             .into_iter()
             .next()
             .map(|kept| kept.version);
@@ -129,9 +130,9 @@ impl AccessControl {
         Ok(policy)
     }
 
-    fn noted_approvals(&self) -> Vec<Kept<Noted>> {
+    fn noted_approvals(&self) -> Vec<VersionedRecord<StoredApproval>> {
         let now = unix_s();
-        let mut all: Vec<Kept<Noted>> = self.control.kept(REQUESTS);
+        let mut all: Vec<VersionedRecord<StoredApproval>> = self.control.read_records(REQUESTS);
         for kept in &mut all {
             kept.value.approval = std::mem::take(&mut kept.value.approval).seen_at(now);
         }
@@ -154,7 +155,7 @@ impl AccessControl {
     }
 
     /// Stores a new approval request and returns its id.
-    pub async fn ask_approval(
+    pub async fn request_approval(
         &self,
         approval: Approval,
         request: String,
@@ -171,7 +172,9 @@ impl AccessControl {
         }
         let id = all.last().map_or(1, |last| last.value.approval.id + 1);
         let approval = Approval { id, asked_unix_s: unix_s(), ..approval };
-        self.control.keep(REQUESTS, &numbered(id), None, &Noted { approval, request }).await?;
+        self.control
+            .keep(REQUESTS, &numeric_record_name(id), None, &StoredApproval { approval, request })
+            .await?;
         Ok(id)
     }
 
@@ -183,7 +186,7 @@ impl AccessControl {
         self.noted_approval(id).map(|kept| kept.value.approval)
     }
 
-    fn noted_approval(&self, id: u64) -> Result<Kept<Noted>, OperationError> {
+    fn noted_approval(&self, id: u64) -> Result<VersionedRecord<StoredApproval>, OperationError> {
         let found = self.noted_approvals().into_iter().find(|kept| kept.value.approval.id == id);
         found.ok_or_else(|| {
             OperationError::not_found("approval", id).hint("run `shardline approval list`")
@@ -201,7 +204,7 @@ impl AccessControl {
         state: ApprovalState,
     ) -> Result<Approval, OperationError> {
         let kept = self.noted_approval(id)?;
-        let Noted { approval, request } = kept.value;
+        let StoredApproval { approval, request } = kept.value;
         if approval.user == by {
             let message = format!("{by} made this request, so another user must decide on it");
             return Err(OperationError::new(Problem::Forbidden, "own_request", message));
@@ -211,13 +214,13 @@ impl AccessControl {
             return Err(OperationError::precondition("answered", message));
         }
         let approval = Approval { state, by: Some(by.to_owned()), ..approval };
-        let noted = Noted { approval, request };
+        let noted = StoredApproval { approval, request };
         self.control.keep(REQUESTS, &kept.name, Some(kept.version), &noted).await?;
         Ok(noted.approval)
     }
 
     /// Marks an approval as used when its change starts, or as approved again if that fails.
-    pub async fn turn_approval(
+    pub async fn transition_approval(
         &self,
         id: u64,
         from: ApprovalState,

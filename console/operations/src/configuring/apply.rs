@@ -3,10 +3,10 @@
 
 use super::{
     Configuring,
-    file::{ConfigRequest, Wanted},
+    file::{ConfigRequest, DesiredConfig},
 };
 use crate::{
-    PlanRequest, StartRequest, Started,
+    PlanRequest, StartRequest, StartResult,
     topology::{joining::AddRequest, replicas::AddReplicaRequest},
 };
 use schemars::JsonSchema;
@@ -16,13 +16,13 @@ use shardline_config::{
     ShardsSpec, bootstrap as sow,
     planner::{self, full_name},
     seed,
-    step::{Kind, Sign, Step},
+    step::{Step, StepAction, StepKind},
 };
 use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
-    rights::Rights,
-    roles::Admission,
+    privileges::AccountPrivileges,
+    roles::LoginPolicy,
     supervision::FailoverPolicy,
 };
 use shardline_proxy::error::SqlError;
@@ -96,7 +96,7 @@ impl Configuring {
         view.version = Some(version.version);
         let mut units = units(mine).into_iter();
         for unit in units.by_ref() {
-            match self.make(&wanted, &unit).await {
+            match self.apply_unit(&wanted, &unit).await {
                 Ok(jobs) => {
                     view.jobs.extend(jobs);
                     view.done.extend(unit);
@@ -116,17 +116,21 @@ impl Configuring {
         }
         version.steps.clone_from(&view.done);
         version.state = if view.failed.is_some() { "partly" } else { "applied" }.to_owned();
-        version.yaml = Some(self.exported(&self.control.catalog())?);
+        version.yaml = Some(self.export_yaml(&self.control.catalog())?);
         self.end_version(&version, begun).await?;
         Ok(view)
     }
 
     /// Applies the steps that form one change, and returns the ids of any jobs started.
-    async fn make(&self, wanted: &Wanted, unit: &[Step]) -> Result<Vec<u64>, OperationError> {
+    async fn apply_unit(
+        &self,
+        wanted: &DesiredConfig,
+        unit: &[Step],
+    ) -> Result<Vec<u64>, OperationError> {
         let Some(step) = unit.first() else { return Ok(Vec::new()) };
         let catalog = self.control.catalog();
         // Not rechecked: balancing is planned to run after the new shards have been added.
-        if step.kind != Kind::Data {
+        if step.kind != StepKind::Data {
             let now = wanted.steps(&catalog)?;
             if let Some(step) = unit.iter().find(|step| !now.iter().any(|one| one.is_same(step))) {
                 let message = format!("a concurrent change affects this step: {}", step.line());
@@ -135,21 +139,23 @@ impl Configuring {
         }
         let wish = wanted.wish();
         let change = match step.kind {
-            Kind::Cluster => {
+            StepKind::Cluster => {
                 let name = wanted.file.name().to_owned();
                 Some(Change::SetCluster { name })
             }
-            Kind::Failover => {
+            StepKind::Failover => {
                 let policy = wanted.file.policies.failover.map(FailoverPolicy::from);
                 policy.map(Change::SetFailoverPolicy)
             }
-            Kind::Limit | Kind::Setting => planner::shared(&catalog, &wish).change(&catalog),
-            Kind::Rule => {
+            StepKind::Limit | StepKind::Setting => {
+                planner::shared(&catalog, &wish).change(&catalog)
+            }
+            StepKind::Rule => {
                 let rules = planner::rules(&catalog, &wish).map_err(OperationError::usage)?;
                 Some(Change::SetRules(rules))
             }
-            Kind::User => Some(user_change(wanted, &catalog, step)?),
-            Kind::Database => {
+            StepKind::User => Some(user_change(wanted, &catalog, step)?),
+            StepKind::Database => {
                 self.statistics
                     .inside()?
                     .create_database(&step.name)
@@ -157,7 +163,11 @@ impl Configuring {
                     .map_err(statement_failed)?;
                 None
             }
-            Kind::Shard | Kind::Replica | Kind::Table | Kind::Data | Kind::Primary => {
+            StepKind::Shard
+            | StepKind::Replica
+            | StepKind::Table
+            | StepKind::Data
+            | StepKind::Primary => {
                 return self.move_data(wanted, &catalog, step).await;
             }
         };
@@ -170,51 +180,48 @@ impl Configuring {
     /// Applies a step that copies or moves rows.
     async fn move_data(
         &self,
-        wanted: &Wanted,
+        wanted: &DesiredConfig,
         catalog: &Catalog,
         step: &Step,
     ) -> Result<Vec<u64>, OperationError> {
-        let jobs = |started: Started| started.jobs();
+        let jobs = |started: StartResult| started.jobs();
         match step.kind {
-            Kind::Shard if step.sign == Sign::Add => {
+            StepKind::Shard if step.sign == StepAction::Add => {
                 self.topology.add_shard(&new_shard(wanted, &step.name)).await.map(|_| Vec::new())
             }
-            Kind::Shard => {
+            StepKind::Shard => {
                 self.topology.drain_shard(&step.name, StartRequest::default()).await.map(jobs)
             }
-            Kind::Replica => {
+            StepKind::Replica => {
                 let (shard, server) = step.name.split_once(' ').unwrap_or((&step.name, ""));
                 let request = AddReplicaRequest { local: false, server: Some(server.to_owned()) };
                 self.topology.add_replica(shard, &request).await.map(|_| Vec::new())
             }
-            Kind::Table => {
+            StepKind::Table => {
                 let is_it =
                     |table: &&Arc<Table>| full_name(&table.database, &table.name) == step.name;
                 let table = catalog.tables().find(is_it);
                 let table = table.ok_or_else(|| OperationError::not_found("table", &step.name))?;
                 let clause = step.after.as_deref().unwrap_or_default();
-                let begun = self
-                    .statistics
-                    .inside()?
-                    .spread_anew(&table.database, &table.name, clause)
-                    .await;
+                let begun =
+                    self.statistics.inside()?.reshard(&table.database, &table.name, clause).await;
                 begun.map(|job| vec![job.0]).map_err(statement_failed)
             }
-            Kind::Data => {
+            StepKind::Data => {
                 let goal = Some(PlanRequest { all: true, ..PlanRequest::default() });
                 self.rebalancing
                     .start(StartRequest { goal, ..StartRequest::default() })
                     .await
                     .map(jobs)
             }
-            Kind::Primary
-            | Kind::Cluster
-            | Kind::Failover
-            | Kind::Limit
-            | Kind::Setting
-            | Kind::User
-            | Kind::Database
-            | Kind::Rule => {
+            StepKind::Primary
+            | StepKind::Cluster
+            | StepKind::Failover
+            | StepKind::Limit
+            | StepKind::Setting
+            | StepKind::User
+            | StepKind::Database
+            | StepKind::Rule => {
                 let message = format!("this step must be done manually: {}", step.line());
                 Err(OperationError::precondition("by_hand", message))
             }
@@ -223,7 +230,7 @@ impl Configuring {
 }
 
 /// Builds the request that adds a shard declared in the file.
-fn new_shard(wanted: &Wanted, name: &str) -> AddRequest {
+fn new_shard(wanted: &DesiredConfig, name: &str) -> AddRequest {
     let name = name.to_owned();
     let spec = match wanted.file.shards.as_ref().map(|shards| &shards.value) {
         Some(ShardsSpec::Servers(servers)) => servers.get(&name),
@@ -238,9 +245,13 @@ fn new_shard(wanted: &Wanted, name: &str) -> AddRequest {
     }
 }
 
-fn user_change(wanted: &Wanted, catalog: &Catalog, step: &Step) -> Result<Change, OperationError> {
+fn user_change(
+    wanted: &DesiredConfig,
+    catalog: &Catalog,
+    step: &Step,
+) -> Result<Change, OperationError> {
     let name = step.name.clone();
-    if step.sign == Sign::Remove {
+    if step.sign == StepAction::Remove {
         return Ok(Change::DropUser { name });
     }
     let spec = wanted.file.users.get(&name);
@@ -249,10 +260,10 @@ fn user_change(wanted: &Wanted, catalog: &Catalog, step: &Step) -> Result<Change
     let mut spec = seed::of_user(&name, written);
     // An export lists privileges only for users who do not have all of them.
     if wanted.whole && spec.rights.is_none() {
-        spec.rights = Some(Rights::all());
+        spec.rights = Some(AccountPrivileges::all());
     }
     let known = catalog.users.get(&name).map(Arc::as_ref);
-    let usual = Admission::default();
+    let usual = LoginPolicy::default();
     let admitted = known.map_or(&usual, |user| &user.admission);
     spec.admission = Some(written.admission(admitted, wanted.whole));
     let user = sow::user(known, &spec);
@@ -266,8 +277,10 @@ fn statement_failed(error: SqlError) -> OperationError {
 /// Groups steps into catalog changes: all rules form one, as do all limits and settings.
 fn units(steps: Vec<Step>) -> Vec<Vec<Step>> {
     let together = |one: &Step, other: &Step| match (one.kind, other.kind) {
-        (Kind::Rule, Kind::Rule) => true,
-        (one, other) => [one, other].iter().all(|kind| [Kind::Limit, Kind::Setting].contains(kind)),
+        (StepKind::Rule, StepKind::Rule) => true,
+        (one, other) => {
+            [one, other].iter().all(|kind| [StepKind::Limit, StepKind::Setting].contains(kind))
+        }
     };
     let mut units: Vec<Vec<Step>> = Vec::new();
     for step in steps {
@@ -306,31 +319,39 @@ fn check_seen(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shardline_config::step::By;
+    use shardline_config::step::ApplyMode;
 
-    fn step(kind: Kind, name: &str, before: &str) -> Step {
+    fn step(kind: StepKind, name: &str, before: &str) -> Step {
         Step::new(kind, name, Some(before.to_owned()), Some("wanted".to_owned()))
     }
 
     #[test]
     fn rules_are_one_change_and_users_are_not() {
-        let kinds = [Kind::Limit, Kind::Setting, Kind::User, Kind::User, Kind::Rule, Kind::Rule];
+        let kinds = [
+            StepKind::Limit,
+            StepKind::Setting,
+            StepKind::User,
+            StepKind::User,
+            StepKind::Rule,
+            StepKind::Rule,
+        ];
         let units = units(kinds.into_iter().map(|kind| step(kind, "x", "")).collect());
         assert_eq!(units.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1, 1, 2]);
     }
 
     #[test]
     fn a_plan_is_out_of_date_when_what_it_touches_has_changed() {
-        let seen = [step(Kind::Rule, "a.b", "BROADCAST")];
+        let seen = [step(StepKind::Rule, "a.b", "BROADCAST")];
         let priced = Step { cost: Some(Default::default()), ..seen[0].clone() };
         assert_eq!(check_seen(&[priced], &seen, false, 7), Ok(()));
-        let other = [step(Kind::Rule, "a.b", "SINGLE")];
+        let other = [step(StepKind::Rule, "a.b", "SINGLE")];
         let error = check_seen(&other, &seen, false, 7).expect_err("another rule by now");
         assert_eq!((error.problem, error.code.as_str()), (Problem::Stale, "stale_plan"));
         assert!(check_seen(&[], &seen, false, 7).is_err(), "somebody has done it");
         assert!(check_seen(&seen, &[], false, 7).is_err(), "there is more to do");
         // Steps that this apply does not run may change.
-        let table = [step(Kind::Table, "a.b", "BROADCAST").by(By::Move, "ALTER TABLE", "")];
+        let table =
+            [step(StepKind::Table, "a.b", "BROADCAST").by(ApplyMode::Move, "ALTER TABLE", "")];
         assert_eq!(check_seen(&table, &[], false, 7), Ok(()));
         assert!(check_seen(&table, &[], true, 7).is_err());
     }

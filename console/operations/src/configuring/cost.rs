@@ -5,10 +5,10 @@ use super::Configuring;
 use crate::ShardView;
 use shardline_config::{
     planner::full_name,
-    step::{Cost, Kind, Sign, Step},
+    step::{Step, StepAction, StepCost, StepKind},
 };
 use shardline_model::catalog::{Catalog, TableKind};
-use shardline_rebalancer::plan::plan_document::minutes;
+use shardline_rebalancer::plan::plan_document::estimate_minutes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rows and bytes; `None` if unknown.
@@ -17,11 +17,11 @@ type Size = Option<(u64, u64)>;
 impl Configuring {
     /// Sets the cost estimate of each step.
     pub(crate) async fn add_costs(&self, catalog: &Catalog, steps: &mut [Step]) {
-        let is = |step: &Step, kind: Kind| step.kind == kind;
-        let adds_shard = |step: &Step| is(step, Kind::Shard) && step.sign == Sign::Add;
+        let is = |step: &Step, kind: StepKind| step.kind == kind;
+        let adds_shard = |step: &Step| is(step, StepKind::Shard) && step.sign == StepAction::Add;
         let copies = steps.iter().any(adds_shard);
         let names: BTreeSet<&String> =
-            steps.iter().filter(|step| is(step, Kind::Table)).map(|step| &step.name).collect();
+            steps.iter().filter(|step| is(step, StepKind::Table)).map(|step| &step.name).collect();
         let concerned: BTreeSet<&String> = catalog
             .tables()
             .filter(|table| {
@@ -41,7 +41,7 @@ impl Configuring {
                 tables.insert(full_name(&table.database, &table.name), size);
             }
         }
-        let kinds = [Kind::Shard, Kind::Replica, Kind::Data];
+        let kinds = [StepKind::Shard, StepKind::Replica, StepKind::Data];
         let shards = match steps.iter().any(|step| kinds.contains(&step.kind)) {
             true => self.topology.shards_by_catalog(catalog).await,
             false => Vec::new(),
@@ -49,16 +49,16 @@ impl Configuring {
         let added = steps.iter().filter(|step| adds_shard(step)).count();
         for step in steps {
             let size = match (step.kind, step.sign) {
-                (Kind::Table, _) => tables.get(&step.name).copied().flatten(),
-                (Kind::Shard, Sign::Add) => copied,
-                (Kind::Shard | Kind::Replica, _) => of_shard(&shards, &step.name),
-                (Kind::Data, _) => evened(&shards, added),
+                (StepKind::Table, _) => tables.get(&step.name).copied().flatten(),
+                (StepKind::Shard, StepAction::Add) => copied,
+                (StepKind::Shard | StepKind::Replica, _) => of_shard(&shards, &step.name),
+                (StepKind::Data, _) => balanced_size(&shards, added),
                 _ => None,
             };
-            step.cost = size.map(|(rows, bytes)| Cost {
+            step.cost = size.map(|(rows, bytes)| StepCost {
                 rows,
                 bytes,
-                minutes: minutes(rows, bytes, None).ceil() as u64,
+                minutes: estimate_minutes(rows, bytes, None).ceil() as u64,
             });
         }
     }
@@ -76,7 +76,7 @@ fn of_shard(shards: &[ShardView], name: &str) -> Size {
 }
 
 /// Returns the amount of data that balancing moves to `added` new shards.
-fn evened(shards: &[ShardView], added: usize) -> Size {
+fn balanced_size(shards: &[ShardView], added: usize) -> Size {
     let all = shards.iter().map(|shard| shard.rows.zip(shard.bytes)).fold(Some((0, 0)), sum)?;
     let (added, count) = (added as u64, (shards.len() + added).max(1) as u64);
     Some((all.0 / count * added, all.1 / count * added))

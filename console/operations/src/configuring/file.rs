@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_config::{
     self as config, ClusterFile, References, export,
-    planner::{self, Wish},
-    step::{Kind, Step},
+    planner::{self, DesiredState},
+    step::{Step, StepKind},
 };
 use shardline_model::catalog::Catalog;
 use std::{collections::BTreeMap, path::Path};
@@ -58,17 +58,17 @@ pub struct ConfigView {
 }
 
 /// A parsed configuration request.
-pub(crate) struct Wanted {
+pub(crate) struct DesiredConfig {
     pub(crate) file: ClusterFile,
     prune: bool,
     pub(crate) whole: bool,
     local: bool,
 }
 
-impl Wanted {
-    pub(crate) fn wish(&self) -> Wish<'_> {
+impl DesiredConfig {
+    pub(crate) fn wish(&self) -> DesiredState<'_> {
         let Self { file, prune, whole, local } = self;
-        Wish { file, prune: *prune, whole: *whole, local: *local }
+        DesiredState { file, prune: *prune, whole: *whole, local: *local }
     }
 
     pub(crate) fn steps(&self, catalog: &Catalog) -> Result<Vec<Step>, OperationError> {
@@ -85,14 +85,14 @@ impl Configuring {
         let catalog = self.control.catalog();
         Ok(ConfigView {
             format: "cluster.yaml".to_owned(),
-            text: self.exported(&catalog)?,
+            text: self.export_yaml(&catalog)?,
             epoch: catalog.epoch.0,
             version: super::versions::all(&catalog).last().map(|last| last.version),
             drift: self.drift(&catalog)?,
         })
     }
 
-    pub(crate) fn exported(&self, catalog: &Catalog) -> Result<String, OperationError> {
+    pub(crate) fn export_yaml(&self, catalog: &Catalog) -> Result<String, OperationError> {
         export::text(catalog, self.local.get().is_some())
             .map_err(|why| OperationError::failed("export", why))
     }
@@ -112,12 +112,12 @@ impl Configuring {
         &self,
         catalog: &Catalog,
         request: &ConfigRequest,
-    ) -> Result<Wanted, OperationError> {
+    ) -> Result<DesiredConfig, OperationError> {
         let local = self.local.get().is_some();
         match (&request.yaml, request.version) {
             (Some(yaml), None) => {
-                let file = parsed(yaml, request)?;
-                Ok(Wanted { file, prune: request.prune, whole: false, local })
+                let file = parse_yaml(yaml, request)?;
+                Ok(DesiredConfig { file, prune: request.prune, whole: false, local })
             }
             (None, Some(number)) => {
                 let version = super::versions::found(catalog, number)?;
@@ -125,8 +125,8 @@ impl Configuring {
                     let message = format!("the YAML of version {number} was too large to store");
                     OperationError::precondition("no_text", message)
                 })?;
-                let file = parsed(&yaml, &ConfigRequest::default())?;
-                Ok(Wanted { file, prune: true, whole: true, local })
+                let file = parse_yaml(&yaml, &ConfigRequest::default())?;
+                Ok(DesiredConfig { file, prune: true, whole: true, local })
             }
             (Some(_), Some(_)) | (None, None) => {
                 Err(OperationError::usage("specify either yaml or a version to revert to"))
@@ -143,13 +143,13 @@ impl Configuring {
         };
         let back = ConfigRequest { version: Some(last.version), ..ConfigRequest::default() };
         let steps = self.wanted(catalog, &back)?.steps(catalog)?;
-        let is_configured = |step: &Step| !matches!(step.kind, Kind::Table | Kind::Data);
+        let is_configured = |step: &Step| !matches!(step.kind, StepKind::Table | StepKind::Data);
         Ok(steps.into_iter().filter(is_configured).map(Step::inverted).collect())
     }
 }
 
 /// Parses the YAML, resolving variables and password files from the request.
-fn parsed(yaml: &str, request: &ConfigRequest) -> Result<ClusterFile, OperationError> {
+fn parse_yaml(yaml: &str, request: &ConfigRequest) -> Result<ClusterFile, OperationError> {
     if yaml.len() > YAML_BYTES_MAX {
         let message = format!("the file exceeds {YAML_BYTES_MAX} bytes");
         return Err(OperationError::usage(message));

@@ -99,7 +99,7 @@ impl Configuring {
             let elsewhere = ConfigVersion {
                 state: "elsewhere".to_owned(),
                 steps: drift,
-                yaml: Some(self.exported(&catalog)?),
+                yaml: Some(self.export_yaml(&catalog)?),
                 ..next.clone()
             };
             self.write_version(&elsewhere, None).await?;
@@ -150,7 +150,7 @@ impl Configuring {
         from: Option<Epoch>,
     ) -> Result<Epoch, OperationError> {
         let (kind, name) = (KIND.to_owned(), version.version.to_string());
-        let text = fitting(version)?;
+        let text = serialize_to_fit(version)?;
         self.control
             .propose(Change::PutRecord { kind, name, from, text })
             .await
@@ -159,7 +159,7 @@ impl Configuring {
 }
 
 /// Serializes a version. To fit in a record, it drops the YAML first and then the steps.
-fn fitting(version: &ConfigVersion) -> Result<String, OperationError> {
+fn serialize_to_fit(version: &ConfigVersion) -> Result<String, OperationError> {
     let text = |version: &ConfigVersion| {
         serde_json::to_string(version)
             .map_err(|error| OperationError::failed("version", error.to_string()))
@@ -188,7 +188,7 @@ mod tests {
             yaml: Some("x".repeat(RECORD_BYTES_MAX)),
             ..ConfigVersion::default()
         };
-        let text = fitting(&long).expect("text");
+        let text = serialize_to_fit(&long).expect("text");
         assert!(text.len() < 1_000, "{}", text.len());
         let record = Record { version: Epoch(1), text: text.into() };
         let read = read("7", &record).expect("a version");

@@ -1,8 +1,8 @@
 //! Alarms. The process that leads supervision evaluates the rules periodically and stores alarms in
 //! the catalog. Any process can list, acknowledge and silence them.
 
-use super::{Monitoring, facts::Depth};
-use crate::control::keeping::{Kept, numbered};
+use super::{Monitoring, facts::FactDepth};
+use crate::control::records::{VersionedRecord, numeric_record_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{
@@ -12,9 +12,9 @@ use shardline_admin::{
 use shardline_base::{Shutdown, unix_s};
 use shardline_monitor::{
     alarms::{
-        Alarm, Board, Command, Rule, RuleSetting, Silence,
-        events::History,
-        receiver::{Message, Receiver},
+        Alarm, AlarmCommand, AlarmEvaluator, Rule, RuleSetting, Silence,
+        events::EventDetector,
+        receiver::{Notification, Receiver},
         rule::ActiveRule,
         rules::{self, RULES},
     },
@@ -112,59 +112,60 @@ impl Monitoring {
     pub async fn watch_alarms(self: Arc<Self>, stop: Shutdown) {
         let (messages, queue) = mpsc::channel(MESSAGES_MAX);
         let looking = async {
-            let (begun, mut board) = (Instant::now(), Board::default());
-            let mut history = History::new(&self.control.catalog(), 0);
+            let (begun, mut board) = (Instant::now(), AlarmEvaluator::default());
+            let mut history = EventDetector::new(&self.control.catalog(), 0);
             loop {
                 tokio::time::sleep(LOOK_PAUSE).await;
                 if !self.supervisor.get().is_some_and(|supervisor| supervisor.leads()) {
-                    board = Board::default();
-                    history = History::new(&self.control.catalog(), begun.elapsed().as_secs());
+                    board = AlarmEvaluator::default();
+                    history =
+                        EventDetector::new(&self.control.catalog(), begun.elapsed().as_secs());
                     continue;
                 }
                 let now_s = begun.elapsed().as_secs();
-                let mut facts = self.facts(Depth::Quick).await;
+                let mut facts = self.facts(FactDepth::Quick).await;
                 if facts.nodes.is_empty() {
                     // Alarms cannot be stored without the metadata service.
                     continue;
                 }
                 let mut next = history.clone();
                 facts.events = next.step(now_s..=begun.elapsed().as_secs(), &facts);
-                match self.look_for_alarms(now_s, &facts, &mut board, &messages).await {
+                match self.evaluate_alarms(now_s, &facts, &mut board, &messages).await {
                     Ok(()) => history = next,
                     Err(error) => tracing::warn!(%error, "cannot store alarms"),
                 }
             }
         };
-        let both = futures_util::future::join(looking, self.tell_receivers(queue));
+        let both = futures_util::future::join(looking, self.notify_receivers(queue));
         stop.or(both).await;
     }
 
-    async fn look_for_alarms(
+    async fn evaluate_alarms(
         &self,
         now_s: u64,
         facts: &Facts,
-        board: &mut Board,
+        board: &mut AlarmEvaluator,
         messages: &mpsc::Sender<Alarm>,
     ) -> Result<(), OperationError> {
-        if let Err(error) = self.note_disks(facts).await {
+        if let Err(error) = self.record_disk_usage(facts).await {
             tracing::warn!(%error, "cannot record disk usage");
         }
-        let kept: Vec<Kept<Alarm>> = self.control.kept(ALARMS);
+        let kept: Vec<VersionedRecord<Alarm>> = self.control.read_records(ALARMS);
         let alarms: Vec<Alarm> = kept.iter().map(|one| one.value.clone()).collect();
         let active: Vec<ActiveRule> = self.active_rules();
         let mut last = alarms.iter().map(|alarm| alarm.id).max().unwrap_or(0);
         for command in board.step(now_s, facts, &active, &alarms) {
             let alarm = match command {
-                Command::Raise { rule, level, subject, evidence } => {
+                AlarmCommand::Raise { rule, level, subject, evidence } => {
                     last += 1;
                     let cut = evidence.floor_char_boundary(TEXT_CHARS_MAX);
                     let evidence = evidence[..cut].to_owned();
                     let alarm = Alarm::new(last, rule, level, unix_s());
                     let alarm = Alarm { subject, evidence, ..alarm };
-                    self.control.keep(ALARMS, &numbered(last), None, &alarm).await?;
+                    self.control.keep(ALARMS, &numeric_record_name(last), None, &alarm).await?;
                     alarm
                 }
-                Command::Resolve(id) => {
+                AlarmCommand::Resolve(id) => {
                     let Some(old) = kept.iter().find(|one| one.value.id == id) else { continue };
                     let alarm = Alarm { resolved_unix_s: Some(unix_s()), ..old.value.clone() };
                     self.control.keep(ALARMS, &old.name, Some(old.version), &alarm).await?;
@@ -188,14 +189,14 @@ impl Monitoring {
         Ok(())
     }
 
-    async fn tell_receivers(&self, mut queue: mpsc::Receiver<Alarm>) {
+    async fn notify_receivers(&self, mut queue: mpsc::Receiver<Alarm>) {
         while let Some(alarm) = queue.recv().await {
             let silences = self.silences();
             let told = self.receivers().into_iter().map(|receiver| {
                 let language = receiver.lang.as_deref().and_then(|lang| lang.parse().ok());
                 let alarm = alarm.clone().told(language.unwrap_or_default(), &silences, unix_s());
                 let message =
-                    Message { cluster: self.control.meta.catalog().cluster.clone(), alarm };
+                    Notification { cluster: self.control.meta.catalog().cluster.clone(), alarm };
                 async move {
                     if message.alarm.silenced {
                         return;
@@ -209,8 +210,8 @@ impl Monitoring {
         }
     }
 
-    fn settings(&self) -> Vec<Kept<RuleSetting>> {
-        self.control.kept(RULE_SETTINGS)
+    fn settings(&self) -> Vec<VersionedRecord<RuleSetting>> {
+        self.control.read_records(RULE_SETTINGS)
     }
 
     fn active_rules(&self) -> Vec<ActiveRule> {
@@ -224,7 +225,7 @@ impl Monitoring {
     /// Lists alarms, newest first; includes resolved alarms if `over_too` is set.
     pub fn alarms(&self, over_too: bool, language: Language) -> Vec<Alarm> {
         let (silences, now) = (self.silences(), unix_s());
-        let all = self.control.kept::<Alarm>(ALARMS).into_iter().rev().map(|one| one.value);
+        let all = self.control.read_records::<Alarm>(ALARMS).into_iter().rev().map(|one| one.value);
         let wanted = all.filter(|alarm| over_too || alarm.is_open());
         wanted.map(|alarm| alarm.told(language, &silences, now)).collect()
     }
@@ -239,7 +240,7 @@ impl Monitoring {
         owner: &str,
         request: AckRequest,
     ) -> Result<Alarm, OperationError> {
-        let mut kept = self.control.kept::<Alarm>(ALARMS).into_iter();
+        let mut kept = self.control.read_records::<Alarm>(ALARMS).into_iter();
         let found = kept.find(|one| one.value.id == id);
         let found = found.ok_or_else(|| {
             OperationError::not_found("alarm", id).hint("run `shardline alarm list --all`")
@@ -271,7 +272,7 @@ impl Monitoring {
         id: &str,
         change: RuleSetting,
     ) -> Result<RuleView, OperationError> {
-        let rule = rules::named(id).ok_or_else(|| {
+        let rule = rules::find_rule(id).ok_or_else(|| {
             OperationError::not_found("rule", id).hint("run `shardline alarm rule list`")
         })?;
         let old = self.settings().into_iter().find(|one| one.name == id);
@@ -292,7 +293,7 @@ impl Monitoring {
 
     /// Lists active silences.
     pub fn silences(&self) -> Vec<Silence> {
-        let all = self.control.kept::<Silence>(SILENCES).into_iter().map(|one| one.value);
+        let all = self.control.read_records::<Silence>(SILENCES).into_iter().map(|one| one.value);
         all.filter(|silence| silence.until_unix_s > unix_s()).collect()
     }
 
@@ -309,11 +310,11 @@ impl Monitoring {
             let message = format!("a silence must last 1 to {} minutes", SILENCE_MAX_S / 60);
             return Err(OperationError::usage(message));
         }
-        if let Some(unknown) = request.rule.as_ref().filter(|id| rules::named(id).is_none()) {
+        if let Some(unknown) = request.rule.as_ref().filter(|id| rules::find_rule(id).is_none()) {
             return Err(OperationError::usage(format!("unknown alarm rule {unknown:?}"))
                 .hint("run `shardline alarm rule list`"));
         }
-        let kept: Vec<Kept<Silence>> = self.control.kept(SILENCES);
+        let kept: Vec<VersionedRecord<Silence>> = self.control.read_records(SILENCES);
         let id = kept.last().map_or(0, |last| last.value.id) + 1;
         let (open, over): (Vec<_>, Vec<_>) =
             kept.into_iter().partition(|one| one.value.until_unix_s > unix_s());
@@ -333,7 +334,7 @@ impl Monitoring {
             owner: owner.to_owned(),
             note: request.note.map(short).transpose()?,
         };
-        self.control.keep(SILENCES, &numbered(id), None, &silence).await?;
+        self.control.keep(SILENCES, &numeric_record_name(id), None, &silence).await?;
         Ok(silence)
     }
 
@@ -342,15 +343,18 @@ impl Monitoring {
     /// # Errors
     /// The silence does not exist.
     pub async fn end_silence(&self, id: u64) -> Result<(), OperationError> {
-        let found =
-            self.control.kept::<Silence>(SILENCES).into_iter().find(|one| one.value.id == id);
+        let found = self
+            .control
+            .read_records::<Silence>(SILENCES)
+            .into_iter()
+            .find(|one| one.value.id == id);
         let found = found.ok_or_else(|| OperationError::not_found("silence", id))?;
         self.control.forget(SILENCES, &found.name, found.version).await
     }
 
     /// Lists alarm receivers.
     pub fn receivers(&self) -> Vec<Receiver> {
-        self.control.kept(RECEIVERS).into_iter().map(|one| one.value).collect()
+        self.control.read_records(RECEIVERS).into_iter().map(|one| one.value).collect()
     }
 
     /// Adds or updates an alarm receiver.
@@ -362,7 +366,7 @@ impl Monitoring {
         if let Some(lang) = &receiver.lang {
             lang.parse::<Language>().map_err(OperationError::usage)?;
         }
-        let kept: Vec<Kept<Receiver>> = self.control.kept(RECEIVERS);
+        let kept: Vec<VersionedRecord<Receiver>> = self.control.read_records(RECEIVERS);
         let old = kept.iter().find(|one| one.name == receiver.name);
         if old.is_none() && kept.len() >= RECEIVERS_MAX {
             let message = format!("the limit of {RECEIVERS_MAX} receivers is reached");
@@ -388,15 +392,18 @@ impl Monitoring {
         let receiver = self.receiver(name)?.value;
         let alarm = Alarm::new(0, "test", Level::Low, unix_s());
         let alarm = alarm.told(Language::English, &[], unix_s());
-        let message = Message { cluster: self.control.meta.catalog().cluster.clone(), alarm };
+        let message = Notification { cluster: self.control.meta.catalog().cluster.clone(), alarm };
         receiver.attempt(&message).await.map_err(|error| {
             OperationError::unavailable("receiver", format!("cannot notify {name}: {error}"))
         })
     }
 
-    fn receiver(&self, name: &str) -> Result<Kept<Receiver>, OperationError> {
-        let found =
-            self.control.kept::<Receiver>(RECEIVERS).into_iter().find(|one| one.name == name);
+    fn receiver(&self, name: &str) -> Result<VersionedRecord<Receiver>, OperationError> {
+        let found = self
+            .control
+            .read_records::<Receiver>(RECEIVERS)
+            .into_iter()
+            .find(|one| one.name == name);
         found.ok_or_else(|| OperationError::not_found("receiver", name))
     }
 }

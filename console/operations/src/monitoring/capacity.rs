@@ -1,8 +1,8 @@
 //! Disk capacity forecasts. Disk usage is sampled every 6 hours, and a linear fit over one week of
 //! samples predicts when each disk will be full.
 
-use super::{Monitoring, facts::Depth};
-use crate::control::keeping::Kept;
+use super::{Monitoring, facts::FactDepth};
+use crate::control::records::VersionedRecord;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
@@ -39,19 +39,20 @@ pub struct CapacityView {
 
 /// A disk usage sample: the time in Unix seconds, and the bytes used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Note(u64, u64);
+pub(crate) struct DiskSample(u64, u64);
 
 /// Samples of a shard's servers, by address, oldest first.
-pub(crate) type Noted = BTreeMap<String, Vec<Note>>;
+pub(crate) type DiskSamples = BTreeMap<String, Vec<DiskSample>>;
 
 /// Returns the least-squares growth in bytes per day; `None` if the samples span under a day.
-fn growth(notes: &[Note]) -> Option<f64> {
+fn growth(notes: &[DiskSample]) -> Option<f64> {
     let (first, last) = (notes.first()?, notes.last()?);
     if last.0.saturating_sub(first.0) < DAY_S {
         return None;
     }
-    let day = |note: &Note| note.0.saturating_sub(first.0) as f64 / DAY_S as f64;
-    let mean = |of: &dyn Fn(&Note) -> f64| notes.iter().map(of).sum::<f64>() / notes.len() as f64;
+    let day = |note: &DiskSample| note.0.saturating_sub(first.0) as f64 / DAY_S as f64;
+    let mean =
+        |of: &dyn Fn(&DiskSample) -> f64| notes.iter().map(of).sum::<f64>() / notes.len() as f64;
     let (days, bytes) = (mean(&day), mean(&|note| note.1 as f64));
     let both = mean(&|note| (day(note) - days) * (note.1 as f64 - bytes));
     Some(both / mean(&|note| (day(note) - days).powi(2)))
@@ -66,9 +67,13 @@ fn days_left(free: u64, growth: f64) -> Option<u64> {
 impl Monitoring {
     /// Lists the disks of all servers, soonest to fill first.
     pub async fn capacity(&self) -> Vec<CapacityView> {
-        let facts = self.facts(Depth::Quick).await;
-        let noted: BTreeMap<String, Noted> =
-            self.control.kept(KIND).into_iter().map(|kept| (kept.name, kept.value)).collect();
+        let facts = self.facts(FactDepth::Quick).await;
+        let noted: BTreeMap<String, DiskSamples> = self
+            .control
+            .read_records(KIND)
+            .into_iter()
+            .map(|kept| (kept.name, kept.value))
+            .collect();
         let view = |server: &shardline_monitor::inspection::facts::ServerFacts| {
             let notes = noted.get(&server.shard).and_then(|shard| shard.get(&server.place));
             CapacityView {
@@ -86,8 +91,8 @@ impl Monitoring {
     }
 
     /// Adds each server's days-until-full forecast to `facts`.
-    pub(crate) fn foresee_disks(&self, facts: &mut Facts) {
-        let noted: Vec<Kept<Noted>> = self.control.kept(KIND);
+    pub(crate) fn forecast_disks(&self, facts: &mut Facts) {
+        let noted: Vec<VersionedRecord<DiskSamples>> = self.control.read_records(KIND);
         for server in &mut facts.servers {
             let shard = noted.iter().find(|kept| kept.name == server.shard);
             let notes = shard.and_then(|shard| shard.value.get(&server.place));
@@ -101,8 +106,8 @@ impl Monitoring {
     ///
     /// # Errors
     /// The catalog rejects the change.
-    pub(crate) async fn note_disks(&self, facts: &Facts) -> Result<(), OperationError> {
-        let (noted, now) = (self.control.kept::<Noted>(KIND), unix_s());
+    pub(crate) async fn record_disk_usage(&self, facts: &Facts) -> Result<(), OperationError> {
+        let (noted, now) = (self.control.read_records::<DiskSamples>(KIND), unix_s());
         let shards: BTreeSet<&String> = facts.servers.iter().map(|server| &server.shard).collect();
         for shard in &shards {
             let old = noted.iter().find(|kept| kept.name == **shard);
@@ -118,7 +123,7 @@ impl Monitoring {
             for server in servers {
                 let Some(DiskFacts { free, size }) = server.disk else { continue };
                 let notes = new.entry(server.place.clone()).or_default();
-                notes.push(Note(now, size.saturating_sub(free)));
+                notes.push(DiskSample(now, size.saturating_sub(free)));
                 notes.drain(..notes.len().saturating_sub(NOTES_MAX));
             }
             if !new.is_empty() {
@@ -138,13 +143,14 @@ mod tests {
 
     #[test]
     fn days_are_told_of_a_line_through_a_week() {
-        let note = |quarter: u64, used| Note(1_000_000 + quarter * NOTE_S, used);
-        let steady: Vec<Note> = (0..8).map(|quarter| note(quarter, 500 + quarter * 25)).collect();
+        let note = |quarter: u64, used| DiskSample(1_000_000 + quarter * NOTE_S, used);
+        let steady: Vec<DiskSample> =
+            (0..8).map(|quarter| note(quarter, 500 + quarter * 25)).collect();
         let grown = growth(&steady).unwrap();
         assert!((grown - 100.0).abs() < 1e-6, "{grown}");
         assert_eq!(days_left(1_000, grown), Some(10));
         assert_eq!(growth(&steady[..4]), None, "less than a day is no trend");
-        let shrinks: Vec<Note> = (0..8).map(|quarter| note(quarter, 900 - quarter)).collect();
+        let shrinks: Vec<DiskSample> = (0..8).map(|quarter| note(quarter, 900 - quarter)).collect();
         assert_eq!(days_left(1_000, growth(&shrinks).unwrap()), None);
         assert_eq!(days_left(1_000, 0.0), None);
         assert_eq!(days_left(u64::MAX, 1.0), None);

@@ -10,11 +10,11 @@ use shardline_admin::{
 };
 use shardline_base::unix_s;
 use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
-use shardline_model::catalog::{Apart, Catalog, ServerAddress, Table, TableKind};
+use shardline_model::catalog::{Catalog, ServerAddress, ShardStatus, Table, TableKind};
 use shardline_monitor::inspection::{
     certificate,
     facts::{
-        CertificateFacts, DigestFacts, DiskFacts, Facts, JobFacts, NodeFacts, NumberedColumn,
+        AutoIncrementColumn, CertificateFacts, DigestFacts, DiskFacts, Facts, JobFacts, NodeFacts,
         ProxyFacts, ReplicationFacts, ServerFacts, ShardFacts, StatementFacts, TableFacts,
         TransactionFacts,
     },
@@ -56,26 +56,26 @@ const OLDEST: &str = "SELECT COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_started, NOW
 
 /// How many facts to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Depth {
+pub(crate) enum FactDepth {
     /// Only fast-changing status.
     Quick,
     /// Also tables, indexes and accounts.
     Whole,
 }
 
-impl Depth {
+impl FactDepth {
     /// Returns the timeout for one server.
     fn limit(self) -> Duration {
         match self {
-            Depth::Quick => Duration::from_secs(4),
-            Depth::Whole => Duration::from_secs(60),
+            FactDepth::Quick => Duration::from_secs(4),
+            FactDepth::Whole => Duration::from_secs(60),
         }
     }
 }
 
 impl Monitoring {
     /// Collects the current facts about the cluster.
-    pub(crate) async fn facts(&self, depth: Depth) -> Facts {
+    pub(crate) async fn facts(&self, depth: FactDepth) -> Facts {
         let catalog = self.control.catalog();
         let turns = Semaphore::new(AT_ONCE);
         let mut asked = Vec::new();
@@ -88,7 +88,7 @@ impl Monitoring {
         }
         let (servers, status) = tokio::join!(join_all(asked), self.control.meta.cluster_status());
         let mut facts = Facts { now_unix_s: unix_s(), servers, ..Facts::default() };
-        self.foresee_disks(&mut facts);
+        self.forecast_disks(&mut facts);
         of_catalog(&mut facts, &catalog);
         if let Ok(status) = status {
             of_metadata(&mut facts, &status, &catalog);
@@ -99,11 +99,11 @@ impl Monitoring {
         let schedules = self.recovery.schedules().await.into_iter();
         let overdue = schedules.filter_map(|one| Some((one.schedule.name, one.overdue_s?)));
         facts.overdue_backups = overdue.collect();
-        facts.difference = shardline_meta_client::difference::Difference::last(&catalog);
+        facts.difference = shardline_meta_client::mismatch::SelfCheckMismatch::last(&catalog);
         facts.panic = shardline_meta_client::panic::ReportedPanic::last(&catalog);
         facts.found_anew = self.inspection_news();
         facts.archive_behind_s = self.recovery.archive_behind_s().await;
-        if depth == Depth::Whole {
+        if depth == FactDepth::Whole {
             let backups = self.recovery.backups().await;
             let complete = backups.iter().filter(|one| one.state == COMPLETE);
             facts.backup_age_s = Some(complete.filter_map(|one| one.age_s).min());
@@ -118,7 +118,7 @@ impl Monitoring {
         shard: &str,
         primary: bool,
         address: &ServerAddress,
-        depth: Depth,
+        depth: FactDepth,
         turns: &Semaphore,
     ) -> ServerFacts {
         // The semaphore is never closed.
@@ -143,7 +143,7 @@ impl Monitoring {
     async fn ask(
         &self,
         address: &ServerAddress,
-        depth: Depth,
+        depth: FactDepth,
         facts: &mut ServerFacts,
     ) -> Result<(), OperationError> {
         let mut server = self.control.server(&facts.shard, address).await?;
@@ -156,8 +156,8 @@ impl Monitoring {
             oldest.first().and_then(|row| row.first()).map(|age| number(age));
         facts.replication = replication(&mut server, facts).await?;
         facts.disk = disk(&mut server, address, facts).await;
-        if depth == Depth::Whole {
-            super::definition_facts::ask(&mut server, facts).await?;
+        if depth == FactDepth::Whole {
+            super::schema_facts::ask(&mut server, facts).await?;
         }
         Ok(())
     }
@@ -177,10 +177,10 @@ impl Monitoring {
     }
 
     /// Collects statement statistics from all reachable proxies.
-    async fn statement_facts(&self, depth: Depth) -> StatementFacts {
+    async fn statement_facts(&self, depth: FactDepth) -> StatementFacts {
         let digests = match depth {
-            Depth::Quick => Vec::new(),
-            Depth::Whole => {
+            FactDepth::Quick => Vec::new(),
+            FactDepth::Whole => {
                 let all =
                     self.statistics.digests(DigestOrder::Time, DIGESTS_MAX, None, false).await;
                 all.map(|all| all.items).unwrap_or_default()
@@ -225,7 +225,11 @@ impl Monitoring {
                 until_unix_s: certificate::end_of_text(text),
             })
         };
-        files.into_iter().map(of_file).chain(facts.answering().filter_map(of_server)).collect()
+        files
+            .into_iter()
+            .map(of_file)
+            .chain(facts.reachable_servers().filter_map(of_server))
+            .collect()
     }
 }
 
@@ -301,9 +305,9 @@ fn of_catalog(facts: &mut Facts, catalog: &Catalog) {
         name: shard.name.clone(),
         state: match catalog.apart.get(&shard.id) {
             None => "serving",
-            Some(Apart::Joining) => "joining",
-            Some(Apart::Draining) => "draining",
-            Some(Apart::Computing) => "computing",
+            Some(ShardStatus::Joining) => "joining",
+            Some(ShardStatus::Draining) => "draining",
+            Some(ShardStatus::Computing) => "computing",
         }
         .to_owned(),
         replicas: shard.replicas.len(),
@@ -346,13 +350,15 @@ fn table_facts(catalog: &Catalog, table: &Table) -> TableFacts {
         lacks_definer: table.is_view() && table.definer.is_none(),
         shard_key: table.key_column_names().into_iter().map(str::to_owned).collect(),
         shards,
-        numbered: column.map(|column| NumberedColumn {
+        numbered: column.map(|column| AutoIncrementColumn {
             name: column.name.clone(),
             column_type: column.column_type.clone(),
         }),
         primary_key: table.unique_keys.first().is_some_and(|key| key.name == "PRIMARY"),
         // A joining shard may not have the full schema yet.
-        moving: moves || changes || catalog.apart.values().any(|apart| *apart != Apart::Computing),
+        moving: moves
+            || changes
+            || catalog.apart.values().any(|apart| *apart != ShardStatus::Computing),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Scheduled inspections, run by the process that leads supervision.
 
 use super::{Monitoring, inspections::InspectRequest};
-use crate::{control::keeping::Kept, recovery::schedules::last_time};
+use crate::{control::records::VersionedRecord, recovery::schedules::last_time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, records::INSPECTION_SCHEDULE};
@@ -44,8 +44,8 @@ pub struct InspectionScheduleView {
 }
 
 impl Monitoring {
-    fn kept_schedule(&self) -> Option<Kept<InspectionSchedule>> {
-        self.control.kept(INSPECTION_SCHEDULE).into_iter().next()
+    fn kept_schedule(&self) -> Option<VersionedRecord<InspectionSchedule>> {
+        self.control.read_records(INSPECTION_SCHEDULE).into_iter().next()
     }
 
     /// Returns the inspection schedule.
@@ -92,7 +92,9 @@ impl Monitoring {
 
     /// Runs an inspection if one is due.
     pub(crate) async fn inspect_when_due(&self) -> Result<(), OperationError> {
-        let Some(Kept { value: schedule, .. }) = self.kept_schedule() else { return Ok(()) };
+        let Some(VersionedRecord { value: schedule, .. }) = self.kept_schedule() else {
+            return Ok(());
+        };
         let time = last_time(schedule.every_h, schedule.at_minute, unix_s());
         let newest = self.report_lines().first().map(|report| report.unix_s);
         if newest.is_some_and(|newest| newest >= time) {
@@ -106,12 +108,13 @@ impl Monitoring {
         let news = appeared.filter(|one| one.level != Level::Low).take(NEWS_MAX);
         let news: Vec<(String, String)> =
             news.map(|one| (one.subject, format!("{}: {}", one.check, one.evidence))).collect();
-        let old = self.control.kept::<Vec<(String, String)>>(NEWS).pop().map(|kept| kept.version);
+        let old =
+            self.control.read_records::<Vec<(String, String)>>(NEWS).pop().map(|kept| kept.version);
         self.control.keep(NEWS, NAME, old, &news).await
     }
 
     /// Returns the new findings of the last scheduled inspection, as subject and description.
     pub(crate) fn inspection_news(&self) -> Vec<(String, String)> {
-        self.control.kept(NEWS).pop().map(|kept| kept.value).unwrap_or_default()
+        self.control.read_records(NEWS).pop().map(|kept| kept.value).unwrap_or_default()
     }
 }

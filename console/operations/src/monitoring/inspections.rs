@@ -1,13 +1,13 @@
 //! Runs, stores and compares inspections. [`shardline_monitor::inspection`] defines the checks.
 
-use super::{Monitoring, facts::Depth};
-use crate::control::keeping::{Kept, numbered};
+use super::{Monitoring, facts::FactDepth};
+use crate::control::records::{VersionedRecord, numeric_record_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_monitor::inspection::{
     Language, Report, document,
-    report::{Difference, inspect},
+    report::{ReportDiff, inspect},
 };
 
 const KIND: &str = "inspection";
@@ -54,7 +54,7 @@ impl Monitoring {
     /// # Errors
     /// A requested check does not exist, or the catalog rejects the report.
     pub async fn inspect(&self, request: &InspectRequest) -> Result<Report, OperationError> {
-        let facts = self.facts(Depth::Whole).await;
+        let facts = self.facts(FactDepth::Whole).await;
         let mut report = inspect(&facts, &request.only)
             .map_err(|error| OperationError::usage(error).hint("run `shardline inspect checks`"))?;
         report.cluster = self.control.meta.catalog().cluster.clone();
@@ -69,14 +69,14 @@ impl Monitoring {
             self.control.forget(KIND, &old.name, old.version).await?;
         }
         // If a concurrent inspection takes this id first, this write fails.
-        self.control.keep(KIND, &numbered(report.id), None, &report).await?;
+        self.control.keep(KIND, &numeric_record_name(report.id), None, &report).await?;
         Ok(report)
     }
 
     /// Lists the stored reports, newest first.
     pub fn report_lines(&self) -> Vec<ReportLine> {
         use shardline_monitor::inspection::Level::{High, Low, Medium};
-        let line = |kept: Kept<Report>| ReportLine {
+        let line = |kept: VersionedRecord<Report>| ReportLine {
             id: kept.value.id,
             unix_s: kept.value.unix_s,
             checks: kept.value.checks,
@@ -113,7 +113,7 @@ impl Monitoring {
     ) -> Result<ReportDocument, OperationError> {
         let report = self.report(id)?;
         let name = format!("inspection-{}.html", report.id);
-        let moment = shardline_admin::time::moment(report.unix_s);
+        let moment = shardline_admin::time::format_utc(report.unix_s);
         Ok(ReportDocument { name, html: document::html(&report, &moment, language) })
     }
 
@@ -125,7 +125,7 @@ impl Monitoring {
         &self,
         from: Option<&str>,
         to: Option<&str>,
-    ) -> Result<Difference, OperationError> {
+    ) -> Result<ReportDiff, OperationError> {
         let newer = self.report(to.unwrap_or("latest"))?;
         let older = match from {
             Some(from) => self.report(from)?,
@@ -140,7 +140,7 @@ impl Monitoring {
         Ok(older.compare(&newer))
     }
 
-    fn reports(&self) -> Vec<Kept<Report>> {
-        self.control.kept(KIND)
+    fn reports(&self) -> Vec<VersionedRecord<Report>> {
+        self.control.read_records(KIND)
     }
 }

@@ -27,7 +27,7 @@ impl Rebalancing {
     /// The request is invalid for this cluster, or a shard cannot be queried.
     pub async fn plan(&self, request: &PlanRequest) -> Result<RebalancePlan, OperationError> {
         let catalog = self.control.catalog();
-        let wanted = wanted(&catalog, request)?;
+        let wanted = goals_by_group(&catalog, request)?;
         let by_load = request.by == Some(Measure::Load);
         let (samples, missing) = match by_load || request.simulate {
             true => self.statistics.samples().await?,
@@ -48,8 +48,9 @@ impl Rebalancing {
             }
             groups.push((sizes, goal));
         }
-        let mut plan = RebalancePlan::make(&catalog, described(request), &groups, request.max_mbps)
-            .map_err(|error| refused(&error))?;
+        let mut plan =
+            RebalancePlan::make(&catalog, describe_request(request), &groups, request.max_mbps)
+                .map_err(|error| refused(&error))?;
         for job in busy {
             plan.notes.push(format!(
                 "job {} is already moving these tables; overlapping moves will be rejected at \
@@ -80,8 +81,10 @@ fn known_load(sizes: &GroupSizes) -> Result<(), OperationError> {
 
 fn exactness(goal: &Goal) -> Exactness {
     match goal {
-        Goal::Even { by: Measure::Rows | Measure::Bytes | Measure::Load, .. } => Exactness::Count,
-        Goal::Even { by: Measure::Slots, .. }
+        Goal::Balance { by: Measure::Rows | Measure::Bytes | Measure::Load, .. } => {
+            Exactness::Count
+        }
+        Goal::Balance { by: Measure::Slots, .. }
         | Goal::Drain { .. }
         | Goal::Move { .. }
         | Goal::Isolate { .. }
@@ -95,7 +98,7 @@ fn refused(error: &PlanError) -> OperationError {
 }
 
 /// Returns the goal for each colocation group that the request covers.
-fn wanted(
+fn goals_by_group(
     catalog: &Catalog,
     request: &PlanRequest,
 ) -> Result<BTreeMap<GroupId, Goal>, OperationError> {
@@ -124,7 +127,7 @@ fn wanted(
             Goal::Drain { shard, onto }
         }
         None => {
-            Goal::Even { onto: receivers(catalog, request)?, by: request.by.unwrap_or_default() }
+            Goal::Balance { onto: receivers(catalog, request)?, by: request.by.unwrap_or_default() }
         }
     };
     Ok(groups(catalog, request)?.into_iter().map(|id| (id, goal.clone())).collect())
@@ -262,7 +265,7 @@ fn runs(text: &str) -> Result<Vec<Range<u16>>, OperationError> {
 }
 
 /// Describes the request in one line.
-fn described(request: &PlanRequest) -> String {
+fn describe_request(request: &PlanRequest) -> String {
     let to = request.to.join(", ");
     let what = if let Some(shard) = &request.drain {
         format!("drain {shard}")

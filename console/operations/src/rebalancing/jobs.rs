@@ -7,14 +7,14 @@ use shardline_admin::{error::OperationError, server::number};
 use shardline_model::{
     catalog::Catalog,
     id::{MoveId, ShardId},
-    moves::{Job, JobKind, JobPhase, UnitMove, Until, Wish},
+    moves::{DesiredState, Job, JobKind, JobPhase, StopPoint, UnitMove},
     reshard::Reshard,
     sql::quote_string,
 };
 use shardline_rebalancer::{
     driver::{MoveStatus, names_on_targets},
     plan::plan_document,
-    workflow::{Calm, Step, Waits},
+    workflow::{LagRequirement, Step, WaitReason},
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -38,7 +38,7 @@ impl Rebalancing {
     /// The job does not exist.
     pub async fn job(&self, id: u64) -> Result<JobView, OperationError> {
         let catalog = self.control.catalog();
-        Ok(self.view_of_job(&catalog, found(&catalog, id)?).await)
+        Ok(self.view_of_job(&catalog, find_job(&catalog, id)?).await)
     }
 
     /// Returns the job events that this process observed.
@@ -46,7 +46,7 @@ impl Rebalancing {
     /// # Errors
     /// The job does not exist.
     pub fn job_events(&self, id: u64) -> Result<Vec<EventView>, OperationError> {
-        found(&self.control.catalog(), id)?;
+        find_job(&self.control.catalog(), id)?;
         Ok(self.journal.events(id))
     }
 
@@ -69,14 +69,14 @@ impl Rebalancing {
                 }
             }
         }
-        let mut view = summed(job, views, &remembered);
+        let mut view = aggregate_job(job, views, &remembered);
         view.driven_here = driven_here;
         if let Some(pace) = self.driver.get().and_then(|driver| driver.pace(job.id)) {
             view.share = Some(pace.share);
             view.clients_p99_ms = pace.felt_ms.map(|(felt, _)| felt);
             view.clients_p99_limit_ms = pace.felt_ms.map(|(_, limit)| limit);
         }
-        let verbs = rebalance::possible(catalog, job);
+        let verbs = rebalance::allowed_verbs(catalog, job);
         view.next_steps = verbs
             .iter()
             .map(|verb| format!("shardline rebalance {} {}", verb.name(), job.id.0))
@@ -117,7 +117,7 @@ impl Rebalancing {
 }
 
 /// Looks up a job by id.
-pub(super) fn found(catalog: &Catalog, id: u64) -> Result<&Job, OperationError> {
+pub(super) fn find_job(catalog: &Catalog, id: u64) -> Result<&Job, OperationError> {
     let job = catalog.jobs.get(&shardline_model::id::JobId(id));
     job.map(AsRef::as_ref)
         .ok_or_else(|| OperationError::not_found("job", id).hint("run `shardline job list`"))
@@ -160,7 +160,7 @@ fn of_units(catalog: &Catalog, one: &UnitMove) -> MoveView {
         state: one.state.to_string(),
         tables: tables.map(|table| format!("{}.{}", table.database, table.name)).collect(),
         what: match catalog.groups.get(&one.group) {
-            Some(group) => plan_document::described(&one.units, &group.key_types),
+            Some(group) => plan_document::describe_units(&one.units, &group.key_types),
             None => one.units.to_string(),
         },
         from: names(catalog, [&one.from]),
@@ -195,24 +195,28 @@ fn from_driver(view: &mut MoveView, status: &MoveStatus, before: Option<&MoveSta
 
 fn waits_for(step: Step) -> &'static str {
     match step {
-        Step::Wait(Waits::Acknowledgement) => "proxies to acknowledge the catalog change",
-        Step::Wait(Waits::Copy) => "the copy to finish",
-        Step::Wait(Waits::Lag) => "the change stream to catch up",
-        Step::Wait(Waits::Attempt) => "the next cutover attempt",
+        Step::Wait(WaitReason::Acknowledgement) => "proxies to acknowledge the catalog change",
+        Step::Wait(WaitReason::Copy) => "the copy to finish",
+        Step::Wait(WaitReason::Lag) => "the change stream to catch up",
+        Step::Wait(WaitReason::Attempt) => "the next cutover attempt",
         Step::Verify => "verification to finish",
-        Step::Rest => "operator action",
+        Step::Idle => "operator action",
         Step::Check
         | Step::Start(_)
         | Step::Stop
         | Step::CutOver(_)
-        | Step::Unrecord(_)
+        | Step::ClearCutoverRecord(_)
         | Step::Set(_)
         | Step::Clear(_) => "",
     }
 }
 
 /// Builds a job's view by aggregating its moves.
-fn summed(job: &Job, moves: Vec<MoveView>, remembered: &BTreeMap<MoveId, MoveStatus>) -> JobView {
+fn aggregate_job(
+    job: &Job,
+    moves: Vec<MoveView>,
+    remembered: &BTreeMap<MoveId, MoveStatus>,
+) -> JobView {
     let state = &job.state;
     let kind = match job.kind {
         JobKind::Partial => "partial",
@@ -228,10 +232,10 @@ fn summed(job: &Job, moves: Vec<MoveView>, remembered: &BTreeMap<MoveId, MoveSta
         kind: kind.to_owned(),
         summary: job.summary.clone(),
         phase: state.phase.to_string(),
-        wish: wish_name(state.wish).to_owned(),
+        wish: desired_state_name(state.wish).to_owned(),
         created_unix_s: job.created_unix_s,
         driver: state.owner.map(|owner| owner.to_string()),
-        lag_gate_ms: u64::try_from(Calm::after(Duration::ZERO).lag_max.as_millis())
+        lag_gate_ms: u64::try_from(LagRequirement::after(Duration::ZERO).lag_max.as_millis())
             .unwrap_or(u64::MAX),
         last_error: state.last_error.clone(),
         max_mbps: state.throttle.max_mbps,
@@ -287,13 +291,13 @@ fn summed(job: &Job, moves: Vec<MoveView>, remembered: &BTreeMap<MoveId, MoveSta
 }
 
 /// Returns the name of a job's desired state.
-pub(super) fn wish_name(wish: Wish) -> &'static str {
+pub(super) fn desired_state_name(wish: DesiredState) -> &'static str {
     match wish {
-        Wish::GoOn(Until::Ready) => "ready",
-        Wish::GoOn(Until::Moved) => "moved",
-        Wish::Pause => "paused",
-        Wish::Cancel => "cancelled",
-        Wish::RollBack => "rolled back",
-        Wish::Finish => "finished",
+        DesiredState::GoOn(StopPoint::Ready) => "ready",
+        DesiredState::GoOn(StopPoint::Moved) => "moved",
+        DesiredState::Pause => "paused",
+        DesiredState::Cancel => "cancelled",
+        DesiredState::RollBack => "rolled back",
+        DesiredState::Finish => "finished",
     }
 }

@@ -25,11 +25,11 @@ const LOOK_PAUSE: Duration = Duration::from_millis(250);
 /// The job history of this process.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    known: Mutex<Known>,
+    known: Mutex<JournalState>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct JournalState {
     events: VecDeque<EventView>,
     jobs: BTreeMap<JobId, JobState>,
     moves: BTreeMap<MoveId, (JobId, MoveStatus)>,
@@ -65,7 +65,7 @@ impl Journal {
             texts.push(format!("error: {error}"));
         }
         if before.as_ref().is_some_and(|before| before.wish != state.wish) {
-            texts.push(format!("desired state: {}", super::jobs::wish_name(state.wish)));
+            texts.push(format!("desired state: {}", super::jobs::desired_state_name(state.wish)));
         }
         texts.into_iter().for_each(|text| known.push(id, text));
     }
@@ -99,7 +99,7 @@ impl Journal {
     }
 }
 
-impl Known {
+impl JournalState {
     fn push(&mut self, job: JobId, text: String) {
         if self.events.len() >= EVENTS_MAX {
             self.events.pop_front();

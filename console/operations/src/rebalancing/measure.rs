@@ -15,7 +15,7 @@ use shardline_model::{
     predicate,
     sql::{quote_identifier, quote_qualified, quote_string},
 };
-use shardline_rebalancer::plan::{GroupSizes, Piece, Weight, sizes::key_of_texts};
+use shardline_rebalancer::plan::{GroupSizes, KeySegment, Weight, sizes::key_of_texts};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Slots per piece when sizes are estimated.
@@ -35,7 +35,7 @@ pub(crate) enum Exactness {
 }
 
 /// The size of a group's tables on one shard.
-struct OnShard {
+struct ShardTableSizes {
     /// Total over all tables.
     all: Weight,
     /// The table with the most rows, and its row count.
@@ -81,7 +81,7 @@ impl Rebalancing {
 }
 
 /// Sorts pieces by key, so that adjacent pieces move together.
-fn in_order(mut pieces: Vec<Piece>, group: &ColocationGroup) -> Vec<Piece> {
+fn in_order(mut pieces: Vec<KeySegment>, group: &ColocationGroup) -> Vec<KeySegment> {
     use shardline_model::placement::compare_keys;
     use std::cmp::Ordering;
     pieces.sort_by(|left, right| match (&left.units, &right.units) {
@@ -104,8 +104,11 @@ fn in_order(mut pieces: Vec<Piece>, group: &ColocationGroup) -> Vec<Piece> {
 }
 
 /// Reads the server's size estimates for `tables`.
-async fn on_shard(tables: &[Arc<Table>], server: &mut Server) -> Result<OnShard, OperationError> {
-    let mut on = OnShard { all: Weight::default(), largest: None };
+async fn on_shard(
+    tables: &[Arc<Table>],
+    server: &mut Server,
+) -> Result<ShardTableSizes, OperationError> {
+    let mut on = ShardTableSizes { all: Weight::default(), largest: None };
     for table in tables {
         let sql = format!(
             "SELECT table_rows, data_length + index_length FROM information_schema.tables \
@@ -126,7 +129,7 @@ async fn on_shard(tables: &[Arc<Table>], server: &mut Server) -> Result<OnShard,
     Ok(on)
 }
 
-impl OnShard {
+impl ShardTableSizes {
     /// Scales `rows` of the largest table to a weight for all tables. The server's estimates give
     /// only the ratio, because the shard may hold unowned rows during a move.
     fn weight(&self, rows: u64) -> Weight {
@@ -143,7 +146,7 @@ impl OnShard {
 }
 
 /// Groups the shard's slots into small pieces, assuming that all slots are the same size.
-fn slots(group: &ColocationGroup, shard: ShardId, on: &OnShard) -> Vec<Piece> {
+fn slots(group: &ColocationGroup, shard: ShardId, on: &ShardTableSizes) -> Vec<KeySegment> {
     let Placement::Hash(map) = &group.placement else { return Vec::new() };
     let has = map.owners().iter().filter(|owner| **owner == shard).count() as u64;
     let mut pieces = Vec::new();
@@ -154,7 +157,7 @@ fn slots(group: &ColocationGroup, shard: ShardId, on: &OnShard) -> Vec<Piece> {
             let share = |number: u64| number * u64::from(end - start) / has.max(1);
             let weight = Weight { rows: share(on.all.rows), bytes: share(on.all.bytes), load: 0 };
             let units = Units::Slots(std::iter::once(start..end).collect());
-            pieces.push(Piece { units, owner: shard, weight });
+            pieces.push(KeySegment { units, owner: shard, weight });
             start = end;
         }
         start = run.end;
@@ -166,9 +169,9 @@ fn slots(group: &ColocationGroup, shard: ShardId, on: &OnShard) -> Vec<Piece> {
 async fn counted_slots(
     group: &ColocationGroup,
     shard: ShardId,
-    on: &OnShard,
+    on: &ShardTableSizes,
     server: &mut Server,
-) -> Result<Vec<Piece>, OperationError> {
+) -> Result<Vec<KeySegment>, OperationError> {
     let Placement::Hash(map) = &group.placement else { return Ok(Vec::new()) };
     let mut rows = vec![0_u64; usize::from(SLOTS)];
     if let Some((table, _)) = &on.largest {
@@ -183,7 +186,7 @@ async fn counted_slots(
     }
     let owners = map.owners();
     let mine = |slot: &u16| owners[usize::from(*slot)] == shard;
-    let piece = |slot: u16| Piece {
+    let piece = |slot: u16| KeySegment {
         units: Units::Slots(std::iter::once(slot..slot + 1).collect()),
         owner: shard,
         weight: on.weight(rows[usize::from(slot)]),
@@ -195,9 +198,9 @@ async fn counted_slots(
 async fn intervals(
     group: &ColocationGroup,
     shard: ShardId,
-    on: &OnShard,
+    on: &ShardTableSizes,
     server: &mut Server,
-) -> Result<Vec<Piece>, OperationError> {
+) -> Result<Vec<KeySegment>, OperationError> {
     let Placement::Range(units) = &group.placement else { return Ok(Vec::new()) };
     let mut all: Vec<(Units, u64)> = Vec::new();
     let (mut start, step) = (None::<Key>, (on.largest_rows() / CUTS_PER_SHARD).max(1));
@@ -208,14 +211,14 @@ async fn intervals(
             all.extend(cut(group, on, &whole, step, server).await?);
         }
     }
-    let piece = |(units, rows)| Piece { units, owner: shard, weight: on.weight(rows) };
+    let piece = |(units, rows)| KeySegment { units, owner: shard, weight: on.weight(rows) };
     Ok(all.into_iter().map(piece).collect())
 }
 
 /// Splits one range about every `step` rows, as far as distinct keys allow.
 async fn cut(
     group: &ColocationGroup,
-    on: &OnShard,
+    on: &ShardTableSizes,
     whole: &Units,
     step: u64,
     server: &mut Server,
@@ -251,7 +254,7 @@ async fn cut(
     Ok(all)
 }
 
-impl OnShard {
+impl ShardTableSizes {
     fn largest_rows(&self) -> u64 {
         self.largest.as_ref().map_or(0, |(_, rows)| *rows)
     }
@@ -261,9 +264,9 @@ impl OnShard {
 async fn values(
     group: &ColocationGroup,
     shard: ShardId,
-    on: &OnShard,
+    on: &ShardTableSizes,
     server: &mut Server,
-) -> Result<Vec<Piece>, OperationError> {
+) -> Result<Vec<KeySegment>, OperationError> {
     let Placement::List(map) = &group.placement else { return Ok(Vec::new()) };
     let mine = map.values.iter().filter(|(_, owner)| **owner == shard);
     let mut rows: BTreeMap<Key, u64> = mine.map(|(key, _)| (key.clone(), 0)).collect();
@@ -286,9 +289,9 @@ async fn values(
             }
         }
     }
-    let mut pieces: Vec<Piece> = rows
+    let mut pieces: Vec<KeySegment> = rows
         .iter()
-        .map(|(key, rows)| Piece {
+        .map(|(key, rows)| KeySegment {
             units: Units::Values(vec![key.clone()]),
             owner: shard,
             weight: on.weight(*rows),
@@ -298,7 +301,7 @@ async fn values(
         let listed = map.values.keys().chain(rows.keys()).cloned();
         let but: std::collections::BTreeSet<Key> = listed.collect();
         let units = Units::OtherValues { but: but.into_iter().collect() };
-        pieces.push(Piece { units, owner: shard, weight: Weight::default() });
+        pieces.push(KeySegment { units, owner: shard, weight: Weight::default() });
     }
     Ok(pieces)
 }

@@ -2,7 +2,9 @@
 //! picks it up.
 
 use super::Rebalancing;
-use crate::{JobVerb, JobView, PlanRequest, StartRequest, Started, ThrottleRequest, UntilRequest};
+use crate::{
+    JobVerb, JobView, PlanRequest, StartRequest, StartResult, ThrottleRequest, UntilRequest,
+};
 use shardline_admin::error::OperationError;
 use shardline_base::unix_s;
 use shardline_meta_client::{ProposeError, RejectionKind};
@@ -10,7 +12,7 @@ use shardline_model::{
     catalog::Catalog,
     change::{Change, JOB_TEXT_BYTES_MAX},
     id::{JobId, MoveId},
-    moves::{Job, JobKind, JobPhase, JobState, MoveState, Throttle, Until, Wish},
+    moves::{DesiredState, Job, JobKind, JobPhase, JobState, MoveState, StopPoint, Throttle},
 };
 use shardline_rebalancer::{plan::RebalancePlan, workflow::Step};
 use std::time::Duration;
@@ -33,8 +35,8 @@ impl Rebalancing {
     ///
     /// # Errors
     /// The plan is stale, or its moves overlap those of another job.
-    pub async fn start(&self, request: StartRequest) -> Result<Started, OperationError> {
-        let throttle = throttled(Throttle::default(), &request.throttle)?;
+    pub async fn start(&self, request: StartRequest) -> Result<StartResult, OperationError> {
+        let throttle = update_throttle(Throttle::default(), &request.throttle)?;
         let plan = match (request.plan, &request.goal) {
             (Some(plan), None) => plan,
             (None, Some(goal)) => self.plan_of_now(goal).await?,
@@ -55,10 +57,10 @@ impl Rebalancing {
             .hint("create a new plan: shardline rebalance plan"));
         }
         if plan.moves.is_empty() {
-            return Ok(Started { job: None, table_jobs: Vec::new(), plan });
+            return Ok(StartResult { job: None, table_jobs: Vec::new(), plan });
         }
         let id = self.create(&plan, request.until, throttle).await?;
-        Ok(Started { job: Some(self.job(id.0).await?), table_jobs: Vec::new(), plan })
+        Ok(StartResult { job: Some(self.job(id.0).await?), table_jobs: Vec::new(), plan })
     }
 
     /// Plans until the result is current; other jobs may finish while sizes are measured.
@@ -80,9 +82,9 @@ impl Rebalancing {
         throttle: Throttle,
     ) -> Result<JobId, OperationError> {
         let wish = match until {
-            UntilRequest::Ready => Wish::GoOn(Until::Ready),
-            UntilRequest::Moved => Wish::GoOn(Until::Moved),
-            UntilRequest::Finished => Wish::Finish,
+            UntilRequest::Ready => DesiredState::GoOn(StopPoint::Ready),
+            UntilRequest::Moved => DesiredState::GoOn(StopPoint::Moved),
+            UntilRequest::Finished => DesiredState::Finish,
         };
         let state =
             JobState { phase: JobPhase::Planned, wish, owner: None, throttle, last_error: None };
@@ -118,7 +120,7 @@ impl Rebalancing {
     /// # Errors
     /// The job's current state does not allow `verb`.
     pub async fn job_verb(&self, id: u64, verb: JobVerb) -> Result<JobView, OperationError> {
-        self.change_job(JobId(id), |catalog, job| wished(catalog, job, verb)).await?;
+        self.change_job(JobId(id), |catalog, job| apply_verb(catalog, job, verb)).await?;
         self.job(id).await
     }
 
@@ -129,7 +131,7 @@ impl Rebalancing {
     /// No move can be verified yet, or another process drives the job.
     pub async fn verify(&self, id: u64) -> Result<JobView, OperationError> {
         let catalog = self.control.catalog();
-        let job = super::jobs::found(&catalog, id)?;
+        let job = super::jobs::find_job(&catalog, id)?;
         check_open(job)?;
         let copied: Vec<_> = self.job(id).await?.moves;
         let copied = copied.iter().filter(|one| one.copied && one.state == INCOMING);
@@ -185,7 +187,7 @@ impl Rebalancing {
     ) -> Result<JobView, OperationError> {
         self.change_job(JobId(id), |_, job| {
             check_open(job)?;
-            let throttle = throttled(job.state.throttle, request)?;
+            let throttle = update_throttle(job.state.throttle, request)?;
             Ok(JobState { throttle, ..job.state.clone() })
         })
         .await?;
@@ -199,7 +201,7 @@ impl Rebalancing {
     ) -> Result<(), OperationError> {
         for _ in 0..ATTEMPTS_MAX {
             let catalog = self.control.catalog();
-            let job = super::jobs::found(&catalog, id.0)?;
+            let job = super::jobs::find_job(&catalog, id.0)?;
             let state = change(&catalog, job)?;
             if state == job.state {
                 return Ok(());
@@ -234,26 +236,26 @@ fn check_open(job: &Job) -> Result<(), OperationError> {
 }
 
 /// Returns the verbs that the job's current state allows.
-pub(super) fn possible(catalog: &Catalog, job: &Job) -> Vec<JobVerb> {
-    JobVerb::ALL.into_iter().filter(|verb| wished(catalog, job, *verb).is_ok()).collect()
+pub(super) fn allowed_verbs(catalog: &Catalog, job: &Job) -> Vec<JobVerb> {
+    JobVerb::ALL.into_iter().filter(|verb| apply_verb(catalog, job, *verb).is_ok()).collect()
 }
 
 /// Returns the job's state after `verb`, or why the verb is not allowed.
-fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, OperationError> {
+fn apply_verb(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, OperationError> {
     check_open(job)?;
     let moves: Vec<MoveState> = catalog.transfers_of(job.id).map(|one| one.state).collect();
     let refuse = |why: String| Err(OperationError::precondition("not_now", why));
     let (id, phase) = (job.id.0, job.state.phase);
     if job.kind == JobKind::Schema {
         let mut changes = catalog.schema_changes.values();
-        let firm = changes.any(|one| one.job == job.id && one.stage.is_firm());
+        let firm = changes.any(|one| one.job == job.id && one.stage.is_running());
         if verb != JobVerb::Cancel || firm {
             return refuse(format!(
                 "job {id} is a schema change: it can only be cancelled, and only before it \
                  starts on the first shard"
             ));
         }
-        return Ok(JobState { wish: Wish::Cancel, ..job.state.clone() });
+        return Ok(JobState { wish: DesiredState::Cancel, ..job.state.clone() });
     }
     let any_moved = moves.iter().any(|state| !state.is_owned_by_source());
     let any_purging = moves.contains(&MoveState::Purging);
@@ -263,27 +265,33 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
     }
     let wish = match verb {
         JobVerb::Pause => match job.state.wish {
-            Wish::GoOn(_) | Wish::Finish => Wish::Pause,
-            Wish::Pause => return refuse(format!("job {id} is already paused")),
-            Wish::Cancel | Wish::RollBack => {
+            DesiredState::GoOn(_) | DesiredState::Finish => DesiredState::Pause,
+            DesiredState::Pause => return refuse(format!("job {id} is already paused")),
+            DesiredState::Cancel | DesiredState::RollBack => {
                 return refuse(format!("cannot pause job {id} during a rollback or cancel"));
             }
         },
         JobVerb::Resume => match (job.state.wish, phase) {
-            (Wish::Pause, _) if any_moved => Wish::GoOn(Until::Moved),
-            (Wish::Pause, _) if job.summary.ends_with(WAITS_FOR_CUTOVER) => {
-                Wish::GoOn(Until::Ready)
+            (DesiredState::Pause, _) if any_moved => DesiredState::GoOn(StopPoint::Moved),
+            (DesiredState::Pause, _) if job.summary.ends_with(WAITS_FOR_CUTOVER) => {
+                DesiredState::GoOn(StopPoint::Ready)
             }
-            (Wish::Pause, _) => Wish::GoOn(Until::Moved),
+            (DesiredState::Pause, _) => DesiredState::GoOn(StopPoint::Moved),
             (wish, JobPhase::Failed) => wish,
-            (Wish::GoOn(_) | Wish::Finish | Wish::Cancel | Wish::RollBack, _) => {
+            (
+                DesiredState::GoOn(_)
+                | DesiredState::Finish
+                | DesiredState::Cancel
+                | DesiredState::RollBack,
+                _,
+            ) => {
                 return refuse(format!("job {id} is {phase}, not paused or failed"));
             }
         },
         JobVerb::Cutover if all_moved => {
             return refuse(format!("job {id} has already been cut over"));
         }
-        JobVerb::Cutover => Wish::GoOn(Until::Moved),
+        JobVerb::Cutover => DesiredState::GoOn(StopPoint::Moved),
         JobVerb::Rollback if !any_moved => {
             return Err(OperationError::precondition(
                 "not_now",
@@ -291,7 +299,7 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
             )
             .hint(format!("cancel it instead: shardline rebalance cancel {id}")));
         }
-        JobVerb::Rollback => Wish::RollBack,
+        JobVerb::Rollback => DesiredState::RollBack,
         JobVerb::Finish if !all_moved || moves.is_empty() => {
             return Err(OperationError::precondition(
                 "not_now",
@@ -299,7 +307,7 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
             )
             .hint(format!("run `shardline rebalance cutover {id}` or `shardline job wait {id}`")));
         }
-        JobVerb::Finish => Wish::Finish,
+        JobVerb::Finish => DesiredState::Finish,
         JobVerb::Cancel if any_moved => {
             return Err(OperationError::precondition(
                 "not_now",
@@ -307,7 +315,7 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
             )
             .hint(format!("roll it back instead: shardline rebalance rollback {id}")));
         }
-        JobVerb::Cancel => Wish::Cancel,
+        JobVerb::Cancel => DesiredState::Cancel,
     };
     let mut state = JobState { wish, ..job.state.clone() };
     if moves.is_empty() {
@@ -321,7 +329,7 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
 }
 
 /// Applies the fields that are set in `request` to a throttle.
-pub(crate) fn throttled(
+pub(crate) fn update_throttle(
     old: Throttle,
     request: &ThrottleRequest,
 ) -> Result<Throttle, OperationError> {
@@ -369,12 +377,12 @@ mod tests {
             window: Some("01:00-05:30".into()),
         };
         let old = Throttle { lag_max_ms: Some(5), ..Throttle::default() };
-        let new = throttled(old, &asked).expect("good");
+        let new = update_throttle(old, &asked).expect("good");
         assert_eq!(new.max_mbps, Some(50));
         assert_eq!((new.lag_max_ms, new.p99_max_ms), (None, Some(20)));
         assert_eq!(new.window, Some((60, 330)));
         let always = ThrottleRequest { window: Some("always".into()), ..Default::default() };
-        assert_eq!(throttled(new, &always).expect("good").window, None);
+        assert_eq!(update_throttle(new, &always).expect("good").window, None);
         assert!(window("25:00-01:00").is_err());
     }
 }

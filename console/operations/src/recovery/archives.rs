@@ -2,26 +2,26 @@
 //! points in time. The process that leads supervision runs the archiver.
 
 use super::{Recovery, backups::entry};
-use crate::control::{definitions, keeping::Kept};
+use crate::control::{records::VersionedRecord, schema_copy};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::Server, time::parse_ms};
 use shardline_backup::{
     archive::{
-        bring::Past,
-        copies::Copies,
-        keeper::{Habits, Health, Keeper},
-        place::Place,
-        record::{Base, Form},
+        archiver::{Archiver, ArchiverHealth, ArchiverOptions},
+        directory::ArchiveDir,
+        mirror::ArchiveMirror,
+        record::{BaseDump, DumpFormat},
+        restore::RecoveryPlan,
     },
     logical::{
         bucket::{Bucket, SCHEME},
+        encryption::Recipients,
         manifest::Manifest,
         progress::Progress,
         sandbox::Sandbox,
-        seal::Recipients,
-        take::{Wanted, take},
+        take::{BackupOptions, take},
     },
 };
 use shardline_base::{Shutdown, unix_s};
@@ -101,7 +101,7 @@ pub struct ArchiveView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DumpView {
     /// Dump format: logical (statements) or physical (files).
-    pub form: Form,
+    pub form: DumpFormat,
     /// Start time, in Unix seconds.
     pub began_unix_s: u64,
     /// File size, in bytes.
@@ -111,7 +111,8 @@ pub struct DumpView {
 /// The stored form of the archive settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Noted {
+#[serde(rename = "Noted")]
+pub(crate) struct StoredArchiveSettings {
     settings: ArchiveSettings,
     since_unix_s: u64,
 }
@@ -131,7 +132,7 @@ impl ArchiveSettings {
     }
 
     /// Returns the S3 copy destination, if one is configured.
-    fn copies(&self) -> Result<Option<Copies>, OperationError> {
+    fn copies(&self) -> Result<Option<ArchiveMirror>, OperationError> {
         let recipients = Recipients::parse(&self.encrypt_for)?;
         match &self.copy_to {
             None if recipients.is_empty() => Ok(None),
@@ -139,27 +140,27 @@ impl ArchiveSettings {
             Some(place) if !place.starts_with(SCHEME) => {
                 Err(OperationError::usage("the copy location must be s3://BUCKET/PREFIX"))
             }
-            Some(place) => Ok(Some(Copies { bucket: Bucket::at(place)?, recipients })),
+            Some(place) => Ok(Some(ArchiveMirror { bucket: Bucket::at(place)?, recipients })),
         }
     }
 }
 
 /// An archiver task running in this process.
-struct Keeping {
+struct ArchiverTask {
     settings: ArchiveSettings,
     stop: Shutdown,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Recovery {
-    fn archive_settings(&self) -> Option<Kept<Noted>> {
-        self.control.kept(ARCHIVE).pop()
+    fn archive_settings(&self) -> Option<VersionedRecord<StoredArchiveSettings>> {
+        self.control.read_records(ARCHIVE).pop()
     }
 
     /// Returns the archive lag in seconds; `None` if archiving is disabled.
     pub(crate) async fn archive_behind_s(&self) -> Option<u64> {
-        let Noted { settings, since_unix_s } = self.archive_settings()?.value;
-        let place = Place::at(&self.archive_folder(&settings).ok()?).ok()?;
+        let StoredArchiveSettings { settings, since_unix_s } = self.archive_settings()?.value;
+        let place = ArchiveDir::at(&self.archive_folder(&settings).ok()?).ok()?;
         let ends = tokio::task::spawn_blocking(move || place.ends()).await.ok()?.ok()?;
         let last = ends.map_or(0, |(_, last)| last.at_ms / 1_000);
         Some(unix_s().saturating_sub(last.max(since_unix_s)))
@@ -185,14 +186,14 @@ impl Recovery {
         let Some(settings) = self.archive_settings().map(|kept| kept.value.settings) else {
             return Ok(ArchiveView::default());
         };
-        let place = Place::at(&self.archive_folder(&settings)?)?;
+        let place = ArchiveDir::at(&self.archive_folder(&settings)?)?;
         let catalog = self.control.catalog();
         let shards = catalog.shards.values().map(|shard| (shard.id, shard.name.clone()));
         let shards: Vec<(ShardId, String)> = shards.collect();
         drop(catalog);
         let looked = tokio::task::spawn_blocking(move || {
             let dumps = shards.into_iter().filter_map(|(shard, name)| {
-                let Base { form, began_ms, bytes, .. } = place.bases(shard).ok()?.pop()?;
+                let BaseDump { form, began_ms, bytes, .. } = place.bases(shard).ok()?.pop()?;
                 Some((name, DumpView { form, began_unix_s: began_ms / 1_000, bytes }))
             });
             Ok::<_, OperationError>((place.ends()?, place.bytes(), dumps.collect()))
@@ -222,9 +223,9 @@ impl Recovery {
         settings: ArchiveSettings,
     ) -> Result<ArchiveView, OperationError> {
         settings.check()?;
-        Place::at(&self.archive_folder(&settings)?)?;
+        ArchiveDir::at(&self.archive_folder(&settings)?)?;
         let known = self.archive_settings().map(|kept| kept.version);
-        let noted = Noted { settings, since_unix_s: unix_s() };
+        let noted = StoredArchiveSettings { settings, since_unix_s: unix_s() };
         self.control.keep(ARCHIVE, ARCHIVE, known, &noted).await?;
         self.archive().await
     }
@@ -242,13 +243,14 @@ impl Recovery {
     }
 
     /// Runs the archiver while this process leads supervision, until `stop`.
-    pub async fn keep_archive(self: Arc<Self>, stop: Shutdown) {
-        let mut keeping = None::<Keeping>;
+    pub async fn run_archiver(self: Arc<Self>, stop: Shutdown) {
+        let mut keeping = None::<ArchiverTask>;
         while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
             let leads = self.supervisor.get().is_some_and(|supervisor| supervisor.leads());
             let wanted = self.archive_settings().map(|kept| kept.value.settings).filter(|_| leads);
-            let same =
-                |one: &Keeping| Some(&one.settings) == wanted.as_ref() && !one.task.is_finished();
+            let same = |one: &ArchiverTask| {
+                Some(&one.settings) == wanted.as_ref() && !one.task.is_finished()
+            };
             if keeping.as_ref().is_some_and(same) {
                 continue;
             }
@@ -262,9 +264,9 @@ impl Recovery {
         }
     }
 
-    fn begin_archive(&self, settings: ArchiveSettings, stop: Shutdown) -> Option<Keeping> {
+    fn begin_archive(&self, settings: ArchiveSettings, stop: Shutdown) -> Option<ArchiverTask> {
         let health = self.archive_health.clone();
-        let begun = self.archive_folder(&settings).and_then(|folder| Place::at(&folder));
+        let begun = self.archive_folder(&settings).and_then(|folder| ArchiveDir::at(&folder));
         let (place, copies) = match begun.and_then(|place| Ok((place, settings.copies()?))) {
             Ok(begun) => begun,
             Err(error) => {
@@ -272,11 +274,11 @@ impl Recovery {
                 return None;
             }
         };
-        let keeper = Keeper {
+        let keeper = Archiver {
             place,
             meta: self.control.meta.clone(),
             account: self.control.account.clone(),
-            habits: Habits {
+            habits: ArchiverOptions {
                 dump_every_h: settings.dump_every_h,
                 keep_days: settings.keep_days,
                 files: settings.files,
@@ -291,11 +293,11 @@ impl Recovery {
                 health.lock().trouble = Some(error.message);
             }
         });
-        Some(Keeping { settings, stop, task })
+        Some(ArchiverTask { settings, stop, task })
     }
 
     /// Locates the point in time `at` in the archive.
-    pub(crate) fn past_moment(&self, at: &str) -> Result<Archived, OperationError> {
+    pub(crate) fn find_recovery_point(&self, at: &str) -> Result<RecoveryPoint, OperationError> {
         let settings = self.archive_settings().ok_or_else(|| {
             OperationError::precondition("no_archive", "continuous archiving is not enabled")
                 .hint("enable it with `shardline backup archive set`; it covers only later changes")
@@ -305,12 +307,12 @@ impl Recovery {
                 .hint("use UTC, in the format 2026-11-21 14:05:00")
         })?;
         let folder = self.archive_folder(&settings.value.settings)?;
-        let past = Past::find(&folder, Some(at_ms))?;
-        Ok(Archived { folder, past, server: self.server_program().map(Path::to_owned) })
+        let past = RecoveryPlan::find(&folder, Some(at_ms))?;
+        Ok(RecoveryPoint { folder, past, server: self.server_program().map(Path::to_owned) })
     }
 }
 
-impl Keeping {
+impl ArchiverTask {
     async fn end(self) {
         self.stop.trigger();
         if let Err(error) = self.task.await {
@@ -320,13 +322,13 @@ impl Keeping {
 }
 
 /// A point in time in the archive.
-pub(crate) struct Archived {
+pub(crate) struct RecoveryPoint {
     folder: PathBuf,
-    past: Past,
+    past: RecoveryPlan,
     server: Option<PathBuf>,
 }
 
-impl Archived {
+impl RecoveryPoint {
     pub(crate) fn at_ms(&self) -> u64 {
         self.past.at_ms()
     }
@@ -334,7 +336,7 @@ impl Archived {
     /// Backs up this point in time by restoring it into a temporary cluster next to the backup.
     pub(crate) async fn take(
         self,
-        wanted: Wanted,
+        wanted: BackupOptions,
         progress: &Arc<Progress>,
     ) -> Result<Manifest, OperationError> {
         progress.begin("restoring all shards to the point in time", 0);
@@ -342,7 +344,7 @@ impl Archived {
         let at = self.at_ms();
         let at = format!(
             "{}.{:03}",
-            shardline_admin::time::moment(at / 1_000).trim_end_matches('Z'),
+            shardline_admin::time::format_utc(at / 1_000).trim_end_matches('Z'),
             at % 1_000
         );
         let arguments = ["--archive".into(), self.folder.into(), "--at".into(), at.into()];
@@ -350,7 +352,7 @@ impl Archived {
         let taken = async {
             let (login, meta) = (sandbox.login(), sandbox.meta().await?);
             let definitions = besides_tables(&dir, &meta).await?;
-            let wanted = Wanted { login, meta: meta.clone(), definitions, ..wanted };
+            let wanted = BackupOptions { login, meta: meta.clone(), definitions, ..wanted };
             let taken = take(&wanted, progress).await;
             meta.stop().await;
             taken
@@ -380,9 +382,9 @@ async fn besides_tables(
     };
     let databases: Vec<String> = catalog.databases.keys().cloned().collect();
     let mut server = Server::connect(&shard.name, &shard.primary, &account).await?;
-    let all = definitions::besides_tables(&databases, &mut server).await?;
+    let all = schema_copy::read_views_and_programs(&databases, &mut server).await?;
     Ok(all.into_iter().map(entry).collect())
 }
 
 /// Shared status of the archiver, if it runs in this process.
-pub(super) type ArchiveHealth = Arc<Mutex<Health>>;
+pub(super) type ArchiveHealth = Arc<Mutex<ArchiverHealth>>;

@@ -3,21 +3,21 @@
 
 use super::{
     Recovery,
-    archives::Archived,
-    works::{INTERRUPTED, Noted, RUNNING, Running, workers},
+    archives::RecoveryPoint,
+    backup_tasks::{INTERRUPTED, RUNNING, TaskGuard, TaskRecord, workers},
 };
-use crate::control::definitions::{self, NOT_OURS};
+use crate::control::schema_copy::{self, NOT_OURS};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_backup::logical::{
     check::check,
+    encryption::{Identities, Recipients},
     manifest::{DefinitionEntry, Manifest},
     progress::ProgressView,
-    sandbox::prove,
-    seal::{Identities, Recipients},
+    sandbox::test_restore,
     store::Store,
-    take::{Wanted, take},
+    take::{BackupOptions, take},
 };
 use shardline_base::unix_s;
 use std::{
@@ -130,7 +130,7 @@ pub struct BackupView {
     pub progress: Option<ProgressView>,
 }
 
-impl Noted for BackupView {
+impl TaskRecord for BackupView {
     const KIND: &'static str = "backup";
 
     fn name(&self) -> &str {
@@ -167,7 +167,7 @@ pub(super) fn keys(path: Option<&str>) -> Result<Identities, OperationError> {
 }
 
 /// The error for reading an encrypted backup without a key.
-pub(super) fn sealed() -> OperationError {
+pub(super) fn encrypted_error() -> OperationError {
     OperationError::precondition("encrypted", "the backup is encrypted")
         .hint("specify the private key file on the API host: --identity /mnt/key/backup.key")
 }
@@ -185,14 +185,14 @@ impl Recovery {
 
     /// Lists backups, newest first.
     pub async fn backups(&self) -> Vec<BackupView> {
-        let mut all: Vec<BackupView> = self.noted();
+        let mut all: Vec<BackupView> = self.task_records();
         all.reverse();
         let runs = |backup: &BackupView| {
             let check = backup.verification.as_ref().is_some_and(|check| check.state == RUNNING);
             check || backup.state == RUNNING
         };
-        let living = if all.iter().any(runs) { self.living().await } else { None };
-        all.into_iter().map(|backup| self.seen(backup, living.as_ref())).collect()
+        let living = if all.iter().any(runs) { self.live_incarnations().await } else { None };
+        all.into_iter().map(|backup| self.with_live_state(backup, living.as_ref())).collect()
     }
 
     /// Returns a backup.
@@ -207,7 +207,11 @@ impl Recovery {
     }
 
     /// Adds the current age, progress and interrupted state to a stored record.
-    fn seen(&self, mut backup: BackupView, living: Option<&BTreeSet<String>>) -> BackupView {
+    fn with_live_state(
+        &self,
+        mut backup: BackupView,
+        living: Option<&BTreeSet<String>>,
+    ) -> BackupView {
         let gone = |by: &String| living.is_some_and(|living| !living.contains(by));
         backup.age_s = backup.moment_unix_s.map(|moment| unix_s().saturating_sub(moment));
         backup.progress = self.progress(&backup.id);
@@ -266,14 +270,14 @@ impl Recovery {
             omitted: self.unregistered_tables(&request.databases).await,
             ..BackupView::default()
         };
-        let past = request.at.as_deref().map(|at| self.past_moment(at)).transpose()?;
+        let past = request.at.as_deref().map(|at| self.find_recovery_point(at)).transpose()?;
         let definitions = match past {
             Some(_) => Vec::new(),
             None => self.besides_tables().await?,
         };
         let (meta, databases) = (self.control.meta.clone(), request.databases);
         let moment_unix_s = past.as_ref().map(|past| past.at_ms() / 1_000);
-        let wanted = Wanted {
+        let wanted = BackupOptions {
             id,
             store,
             login,
@@ -284,7 +288,7 @@ impl Recovery {
             recipients,
             moment_unix_s,
         };
-        self.note_work(&backup).await?;
+        self.put_task_record(&backup).await?;
         self.runtime.spawn(self.clone().take_backup(backup.clone(), wanted, past, running));
         Ok(backup)
     }
@@ -292,9 +296,9 @@ impl Recovery {
     async fn take_backup(
         self: Arc<Self>,
         mut backup: BackupView,
-        wanted: Wanted,
-        past: Option<Archived>,
-        running: Running,
+        wanted: BackupOptions,
+        past: Option<RecoveryPoint>,
+        running: TaskGuard,
     ) {
         let begun = Instant::now();
         let taken = match past {
@@ -314,17 +318,17 @@ impl Recovery {
             }
         }
         backup.took_ms = Some(millis(begun));
-        self.note_at_last(&backup).await;
+        self.put_final_task_record(&backup).await;
     }
 
     /// At the record limit, drops the record of the oldest failed backup.
     async fn make_room(&self) -> Result<(), OperationError> {
-        let all: Vec<BackupView> = self.noted();
+        let all: Vec<BackupView> = self.task_records();
         if all.len() < BACKUPS_MAX {
             return Ok(());
         }
         match all.iter().find(|backup| backup.state == FAILED) {
-            Some(old) => self.drop_noted::<BackupView>(&old.id).await,
+            Some(old) => self.drop_task_record::<BackupView>(&old.id).await,
             None => Err(OperationError::precondition(
                 "limit",
                 format!("the limit of {BACKUPS_MAX} backups is reached"),
@@ -377,7 +381,7 @@ impl Recovery {
         };
         let databases: Vec<String> = catalog.databases.keys().cloned().collect();
         let mut server = self.control.server(&shard.name, &shard.primary).await?;
-        let all = definitions::besides_tables(&databases, &mut server).await?;
+        let all = schema_copy::read_views_and_programs(&databases, &mut server).await?;
         Ok(all.into_iter().map(entry).collect())
     }
 
@@ -400,7 +404,7 @@ impl Recovery {
             ..VerificationView::default()
         });
         (backup.age_s, backup.progress) = (None, None);
-        self.note_work(&backup).await?;
+        self.put_task_record(&backup).await?;
         let work = self.clone().check_backup(backup.clone(), request, workers, running);
         self.runtime.spawn(work);
         Ok(backup)
@@ -411,7 +415,7 @@ impl Recovery {
         mut backup: BackupView,
         request: VerifyRequest,
         workers: usize,
-        running: Running,
+        running: TaskGuard,
     ) {
         let begun = Instant::now();
         let mut verification = backup.verification.take().unwrap_or_default();
@@ -421,15 +425,20 @@ impl Recovery {
             let kept = Arc::new(kept);
             verification.sealed = !kept.is_readable();
             if request.restore && verification.sealed {
-                return Err(sealed());
+                return Err(encrypted_error());
             }
             let mut findings = check(&kept, workers, &running.control.progress).await?;
             if request.restore && findings.is_empty() {
                 let before = u32::try_from(kept.manifest.shards.len()).unwrap_or(1);
                 let shards = request.shards.unwrap_or(before.max(1));
-                let proof =
-                    prove(&kept, shards, self.server_program(), workers, &running.control.progress)
-                        .await?;
+                let proof = test_restore(
+                    &kept,
+                    shards,
+                    self.server_program(),
+                    workers,
+                    &running.control.progress,
+                )
+                .await?;
                 verification.recovery_ms = u64::try_from(proof.recovery.as_millis()).ok();
                 findings = proof.findings;
             }
@@ -440,7 +449,7 @@ impl Recovery {
         state.clone_into(&mut verification.state);
         verification.took_ms = Some(millis(begun));
         backup.verification = Some(verification);
-        self.note_at_last(&backup).await;
+        self.put_final_task_record(&backup).await;
     }
 
     /// Returns the backup if it is complete.
@@ -473,7 +482,7 @@ impl Recovery {
             return Err(OperationError::precondition("elsewhere", message)
                 .hint("send the request to the API on the host that stores the backup"));
         }
-        self.drop_noted::<BackupView>(id).await?;
+        self.drop_task_record::<BackupView>(id).await?;
         Ok(backup)
     }
 }

@@ -3,8 +3,8 @@
 
 use super::{
     Recovery,
-    backups::{COMPLETE, FAILED, keys, sealed},
-    works::{INTERRUPTED, Noted, RUNNING, Running, workers},
+    backup_tasks::{INTERRUPTED, RUNNING, TaskGuard, TaskRecord, workers},
+    backups::{COMPLETE, FAILED, encrypted_error, keys},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use shardline_backup::logical::{
     check::check,
     configuration::{bring, no_configuration},
     progress::{Progress, ProgressView},
-    restore::{Target, occupied, restore},
+    restore::{Target, nonempty_databases, restore},
     store,
 };
 use shardline_base::unix_s;
@@ -104,7 +104,7 @@ pub struct RestoreView {
     pub progress: Option<ProgressView>,
 }
 
-impl Noted for RestoreView {
+impl TaskRecord for RestoreView {
     const KIND: &'static str = "restore";
 
     fn name(&self) -> &str {
@@ -115,10 +115,10 @@ impl Noted for RestoreView {
 impl Recovery {
     /// Lists restores, newest first.
     pub async fn restores(&self) -> Vec<RestoreView> {
-        let mut all: Vec<RestoreView> = self.noted();
+        let mut all: Vec<RestoreView> = self.task_records();
         all.reverse();
         let runs = all.iter().any(|one| one.state == RUNNING);
-        let living = if runs { self.living().await } else { None };
+        let living = if runs { self.live_incarnations().await } else { None };
         for one in &mut all {
             one.progress = self.progress(&work_name(&one.id));
             let gone = living.as_ref().is_some_and(|living| !living.contains(&one.by));
@@ -140,7 +140,10 @@ impl Recovery {
         })
     }
 
-    async fn source(&self, request: &RestoreRequest) -> Result<store::Kept, OperationError> {
+    async fn source(
+        &self,
+        request: &RestoreRequest,
+    ) -> Result<store::StoredBackup, OperationError> {
         let place = match &request.from {
             Some(from) => from.clone(),
             None => self.complete_backup(&request.backup).await?.place,
@@ -163,10 +166,10 @@ impl Recovery {
         request: &RestoreRequest,
     ) -> Result<RestorePlan, OperationError> {
         let kept = self.source(request).await?;
-        Ok(self.planned_restore(&kept).await)
+        Ok(self.build_restore_plan(&kept).await)
     }
 
-    async fn planned_restore(&self, kept: &store::Kept) -> RestorePlan {
+    async fn build_restore_plan(&self, kept: &store::StoredBackup) -> RestorePlan {
         let (catalog, manifest): (Catalog, _) = (self.control.catalog(), &kept.manifest);
         let begun = self.restores().await;
         // The newest restore that wrote to a database decides whether it is a leftover.
@@ -175,7 +178,7 @@ impl Recovery {
             last.is_some_and(|last| last.state != COMPLETE && last.state != RUNNING)
         };
         let (leftover, occupied) =
-            occupied(manifest, &catalog).into_iter().partition(|name| is_left(name));
+            nonempty_databases(manifest, &catalog).into_iter().partition(|name| is_left(name));
         RestorePlan {
             backup: manifest.id.clone(),
             place: kept.text(),
@@ -204,12 +207,12 @@ impl Recovery {
         let (workers, login) = (workers(request.workers)?, self.own_login()?);
         let kept = Arc::new(self.source(&request).await?);
         if !kept.is_readable() {
-            return Err(sealed());
+            return Err(encrypted_error());
         }
         if request.configuration && kept.manifest.configuration.is_none() {
             return Err(no_configuration(&kept));
         }
-        let plan = self.planned_restore(&kept).await;
+        let plan = self.build_restore_plan(&kept).await;
         if !plan.occupied.is_empty() {
             check_consent(&request, &plan)?;
         }
@@ -226,26 +229,32 @@ impl Recovery {
             rows: plan.rows,
             ..RestoreView::default()
         };
-        let all: Vec<RestoreView> = self.noted();
+        let all: Vec<RestoreView> = self.task_records();
         if let Some(oldest) = all.first().filter(|_| all.len() >= RESTORES_MAX) {
-            self.drop_noted::<RestoreView>(&oldest.id).await?;
+            self.drop_task_record::<RestoreView>(&oldest.id).await?;
         }
-        self.note_work(&view).await?;
+        self.put_task_record(&view).await?;
         let target = Target { login, meta: self.control.meta.clone() };
-        let work = Work { plan, kept, target, workers, configuration: request.configuration };
+        let work =
+            RestoreTask { plan, kept, target, workers, configuration: request.configuration };
         let work = self.clone().run_restore(view.clone(), work, running);
         self.runtime.spawn(work);
         Ok(view)
     }
 
-    async fn run_restore(self: Arc<Self>, mut view: RestoreView, work: Work, running: Running) {
-        let Work { plan, kept, target, workers, configuration } = work;
+    async fn run_restore(
+        self: Arc<Self>,
+        mut view: RestoreView,
+        work: RestoreTask,
+        running: TaskGuard,
+    ) {
+        let RestoreTask { plan, kept, target, workers, configuration } = work;
         let begun = Instant::now();
         let restored = async {
             refuse_damaged(&kept, workers, &running.control.progress).await?;
             // From here on the databases belong to this restore, even if it fails.
             view.databases.clone_from(&plan.databases);
-            self.note_work(&view).await?;
+            self.put_task_record(&view).await?;
             let dropped = [&plan.occupied[..], &plan.leftover].concat();
             let mut notes =
                 restore(&kept, &target, &dropped, workers, &running.control.progress).await?;
@@ -266,14 +275,14 @@ impl Recovery {
             }
         }
         view.took_ms = u64::try_from(begun.elapsed().as_millis()).ok();
-        self.note_at_last(&view).await;
+        self.put_final_task_record(&view).await;
     }
 }
 
 /// The inputs of a restore task.
-struct Work {
+struct RestoreTask {
     plan: RestorePlan,
-    kept: Arc<store::Kept>,
+    kept: Arc<store::StoredBackup>,
     target: Target,
     workers: usize,
     configuration: bool,
@@ -284,7 +293,7 @@ fn work_name(id: &str) -> String {
 }
 
 async fn refuse_damaged(
-    kept: &Arc<store::Kept>,
+    kept: &Arc<store::StoredBackup>,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<(), OperationError> {

@@ -3,14 +3,14 @@
 
 use super::{
     Recovery,
+    backup_tasks::{INTERRUPTED, RUNNING},
     backups::{BackupRequest, BackupView, COMPLETE, FAILED, VerifyRequest},
-    works::{INTERRUPTED, RUNNING},
 };
-use crate::control::keeping::Kept;
+use crate::control::records::VersionedRecord;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, records::SCHEDULES};
-use shardline_backup::logical::seal::Recipients;
+use shardline_backup::logical::encryption::Recipients;
 use shardline_base::unix_s;
 use std::sync::Arc;
 
@@ -141,7 +141,8 @@ pub(crate) fn last_time(every_h: u32, at_minute: u32, now_unix_s: u64) -> u64 {
 /// The stored form of a schedule.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Noted {
+#[serde(rename = "Noted")]
+pub(crate) struct StoredSchedule {
     schedule: Schedule,
     since_unix_s: u64,
 }
@@ -158,7 +159,7 @@ impl Recovery {
             return Vec::new();
         }
         let (backups, now) = (self.backups().await, unix_s());
-        let view = |Noted { schedule, since_unix_s }: Noted| {
+        let view = |StoredSchedule { schedule, since_unix_s }: StoredSchedule| {
             let own = of(&backups, &schedule);
             let last = own.iter().find(|backup| backup.state == COMPLETE);
             ScheduleView {
@@ -174,8 +175,8 @@ impl Recovery {
         schedules.into_iter().map(|kept| view(kept.value)).collect()
     }
 
-    fn noted_schedules(&self) -> Vec<Kept<Noted>> {
-        self.control.kept(SCHEDULES)
+    fn noted_schedules(&self) -> Vec<VersionedRecord<StoredSchedule>> {
+        self.control.read_records(SCHEDULES)
     }
 
     /// Adds or replaces a schedule.
@@ -191,7 +192,7 @@ impl Recovery {
             let message = format!("the limit of {SCHEDULES_MAX} backup schedules is reached");
             return Err(OperationError::precondition("limit", message));
         }
-        let noted = Noted { schedule, since_unix_s: unix_s() };
+        let noted = StoredSchedule { schedule, since_unix_s: unix_s() };
         self.control.keep(SCHEDULES, &noted.schedule.name, old, &noted).await?;
         self.schedule(&noted.schedule.name).await
     }
@@ -224,7 +225,7 @@ impl Recovery {
             return;
         }
         let backups = self.backups().await;
-        for Noted { schedule, .. } in schedules.into_iter().map(|kept| kept.value) {
+        for StoredSchedule { schedule, .. } in schedules.into_iter().map(|kept| kept.value) {
             let own = of(&backups, &schedule);
             if let Err(error) = self.keep_schedule(&schedule, &own).await {
                 tracing::warn!(schedule = schedule.name, %error, "scheduled backup postponed");

@@ -8,7 +8,7 @@ use shardline_model::{
     catalog::{Table, TableKind},
     sql::quote_identifier,
 };
-use shardline_proxy::server::advice::KeyTrial;
+use shardline_proxy::server::advice::ShardKeyCandidate;
 use std::{cmp::Reverse, time::Duration};
 
 /// Number of rows sampled to count distinct values.
@@ -137,8 +137,8 @@ impl Statistics {
     }
 }
 
-fn candidate(trial: KeyTrial) -> KeyCandidate {
-    let KeyTrial { column, clause, calls, on_one_shard, problem } = trial;
+fn candidate(trial: ShardKeyCandidate) -> KeyCandidate {
+    let ShardKeyCandidate { column, clause, calls, on_one_shard, problem } = trial;
     let part = if calls > 0 { on_one_shard as f64 / calls as f64 } else { 0.0 };
     KeyCandidate { column, clause, on_one_shard: part, problem, ..KeyCandidate::default() }
 }

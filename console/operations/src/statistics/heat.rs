@@ -12,7 +12,7 @@ use shardline_model::{
     placement::{Placement, SLOTS, Slot, Units, compare_keys},
     sample::SampledKeys,
 };
-use shardline_rebalancer::plan::{Sample, plan_document::described};
+use shardline_rebalancer::plan::{WeightedSample, plan_document::describe_units};
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range};
 
 /// Maximum number of key ranges.
@@ -129,14 +129,14 @@ impl<'a> KeySpace<'a> {
                 }
             },
         };
-        (described(&units, &self.group.key_types), owners)
+        (describe_units(&units, &self.group.key_types), owners)
     }
 }
 
 fn heat(
     catalog: &Catalog,
     group: &ColocationGroup,
-    samples: &[Sample],
+    samples: &[WeightedSample],
     minutes: u64,
     now_unix_s: u64,
 ) -> HeatView {
@@ -237,10 +237,14 @@ mod tests {
         [KeyPart::Integer(number)].into_iter().collect()
     }
 
-    fn sample(unix_s: u64, group: u64, keys: SampledKeys) -> Sample {
+    fn sample(unix_s: u64, group: u64, keys: SampledKeys) -> WeightedSample {
         let reached = vec![(GroupId(group), keys)];
         let one = SampledStatement { digest: 1, writes: false, reached, shards: Vec::new() };
-        Sample { unix_s, weight: 30.0, transaction: SampledTransaction { statements: vec![one] } }
+        WeightedSample {
+            unix_s,
+            weight: 30.0,
+            transaction: SampledTransaction { statements: vec![one] },
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Live activity from the proxies: sessions, transactions and statement statistics.
 
-use super::{Statistics, together::OfAll};
+use super::{Statistics, cluster_statistics::ClusterWide};
 use crate::view::Listing;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use shardline_model::catalog::Catalog;
 use shardline_proxy::{
     cluster::registry::{COUNTER_BITS, Kill},
     server::{
-        inside::{Inside, SeenSession},
+        handle::{ProxyHandle, SessionSnapshot},
         plans::ServerPlan,
     },
     telemetry::stats::{DigestStat, Point, SlowStatement},
@@ -22,7 +22,7 @@ const NO_SUCH_THREAD: u16 = 1094;
 /// How long each proxy retains per-second metrics.
 const SECONDS_KEPT: Duration = Duration::from_secs(600);
 /// Timeout for metrics from other proxies.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -54,7 +54,7 @@ pub type TransactionRow = BTreeMap<String, Option<String>>;
 
 /// How much statement detail a caller may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sight {
+pub enum StatementVisibility {
     /// Statistics only.
     Counts,
     /// SQL text, with placeholders for values.
@@ -244,7 +244,7 @@ impl Statistics {
     ///
     /// # Errors
     /// This process has no proxy.
-    pub fn inside(&self) -> Result<&Inside, OperationError> {
+    pub fn inside(&self) -> Result<&ProxyHandle, OperationError> {
         self.inside.get().ok_or_else(|| {
             OperationError::unavailable("no_proxy", "this process does not run a proxy")
         })
@@ -306,7 +306,7 @@ impl Statistics {
     pub async fn series(&self, span: Duration) -> Result<SeriesView, OperationError> {
         let (step_s, points, missing) = match span <= SECONDS_KEPT {
             true => {
-                let points = self.all_points(span, PATIENCE).await?;
+                let points = self.all_points(span, PEER_TIMEOUT).await?;
                 (1, points.value, points.missing)
             }
             false => self.inside()?.history(span).await,
@@ -325,7 +325,7 @@ impl Statistics {
         database: Option<&str>,
         texts: bool,
     ) -> Result<DigestListing, OperationError> {
-        let OfAll { value: (totals, since_unix_s), missing } = self.all_digests().await?;
+        let ClusterWide { value: (totals, since_unix_s), missing } = self.all_digests().await?;
         let wanted = |stat: &DigestStat| database.is_none() || stat.database.as_deref() == database;
         let mut all: Vec<DigestStat> = totals.digests.into_iter().filter(wanted).collect();
         all.sort_by_key(|stat| {
@@ -366,7 +366,7 @@ impl Statistics {
     pub async fn slow(
         &self,
         limit: usize,
-        sight: Sight,
+        sight: StatementVisibility,
     ) -> Result<Listing<SlowView>, OperationError> {
         let (slow, catalog) = (self.all_slow(0).await?, self.control.catalog());
         let newest = slow.value.iter().rev().take(limit);
@@ -375,12 +375,12 @@ impl Statistics {
     }
 
     /// Builds the view of a slow statement, with only the detail that `sight` allows.
-    pub fn slow_view(&self, slow: &SlowStatement, sight: Sight) -> SlowView {
+    pub fn slow_view(&self, slow: &SlowStatement, sight: StatementVisibility) -> SlowView {
         slow_view(&self.control.catalog(), slow, sight)
     }
 }
 
-fn session_row(session: SeenSession, texts: bool) -> SessionRow {
+fn session_row(session: SessionSnapshot, texts: bool) -> SessionRow {
     SessionRow {
         id: session.id,
         proxy: session.id >> COUNTER_BITS,
@@ -419,7 +419,7 @@ fn digest(stat: &DigestStat, texts: bool) -> DigestView {
     }
 }
 
-fn slow_view(catalog: &Catalog, slow: &SlowStatement, sight: Sight) -> SlowView {
+fn slow_view(catalog: &Catalog, slow: &SlowStatement, sight: StatementVisibility) -> SlowView {
     let ms = |time: Duration| (time.as_secs_f64() * 10_000.0).round() / 10.0;
     let shards = slow.shards.iter().map(|one| {
         let shard = catalog.shards.get(&one.shard);
@@ -434,8 +434,12 @@ fn slow_view(catalog: &Catalog, slow: &SlowStatement, sight: Sight) -> SlowView 
         unix_s: slow.unix_ms / 1_000,
         ms: ms(slow.took),
         digest: name(slow.digest),
-        text: (sight >= Sight::Texts).then(|| slow.text.to_string()),
-        sample: slow.sample.as_deref().filter(|_| sight >= Sight::Values).map(str::to_owned),
+        text: (sight >= StatementVisibility::Texts).then(|| slow.text.to_string()),
+        sample: slow
+            .sample
+            .as_deref()
+            .filter(|_| sight >= StatementVisibility::Values)
+            .map(str::to_owned),
         database: slow.database.as_deref().map(str::to_owned),
         user: slow.user.clone(),
         host: slow.host.clone(),

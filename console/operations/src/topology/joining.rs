@@ -3,12 +3,12 @@
 //! once no older write is in flight. It owns no data until a rebalance moves some there.
 
 use super::{Topology, new_server};
-use crate::{ShardView, control::definitions};
+use crate::{ShardView, control::schema_copy};
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_base::unix_s;
 use shardline_model::{
-    catalog::{Apart, Catalog, ServerAddress, Shard, TableKind},
+    catalog::{Catalog, ServerAddress, Shard, ShardStatus, TableKind},
     change::Change,
     id::Epoch,
     key::KeyType,
@@ -16,7 +16,8 @@ use shardline_model::{
     sql::quote_identifier,
 };
 use shardline_rebalancer::{
-    Direction, MoveError, MoveSpec, Mover, Settings, TableSpec, preflight::Severity, spec::NAME_MAX,
+    Direction, FlowSettings, MoveError, MoveSpec, Mover, TableSpec, preflight::Severity,
+    spec::NAME_MAX,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +46,7 @@ pub struct AddRequest {
 }
 
 /// The copy that keeps broadcast tables in sync on the new server until it serves.
-struct Copying {
+struct BroadcastCopy {
     mover: Mover,
     tables: Vec<TableSpec>,
 }
@@ -84,7 +85,7 @@ impl Topology {
             self.refuse_same_server(&catalog, &mut target).await?;
             new_server::prepare(&catalog, &mut target).await?;
         }
-        definitions::bring(&catalog, &mut from, &mut target).await?;
+        schema_copy::copy_schema(&catalog, &mut from, &mut target).await?;
         let mut copying = self.copying(&request.name, &catalog, &source, &primary)?;
         if let Some(copying) = &mut copying {
             copy(&mut copying.mover, joining).await.map_err(copy_failed)?;
@@ -111,22 +112,23 @@ impl Topology {
         since: Epoch,
         before: &Catalog,
         (from, target): (&mut Server, &mut Server),
-        copying: Option<Copying>,
+        copying: Option<BroadcastCopy>,
     ) -> Result<(), OperationError> {
-        self.control.acknowledged(since).await?;
+        self.control.wait_for_acknowledgement(since).await?;
         // All DDL reaches the shard from here on, but DDL since the schema copy did not.
         let now = self.control.catalog();
         if now.databases != before.databases {
             let again = "the schema changed while the shard was being added";
             let again = OperationError::precondition("changed_meanwhile", again)
                 .hint(format!("retry: shardline shard add {}", request.name));
-            if definitions::bring(&now, from, target).await? || broadcast(&now) != broadcast(before)
+            if schema_copy::copy_schema(&now, from, target).await?
+                || broadcast(&now) != broadcast(before)
             {
                 return Err(again);
             }
         }
         let mut done = None;
-        if let Some(Copying { mut mover, tables }) = copying {
+        if let Some(BroadcastCopy { mut mover, tables }) = copying {
             let verified = mover.verify().await.map_err(copy_failed)?;
             if let Some(difference) = verified.differences.first() {
                 return Err(OperationError::failed(
@@ -143,7 +145,7 @@ impl Topology {
         }
         let id = now.shard_named(&request.name).map(|shard| shard.id);
         let id = id.ok_or_else(|| OperationError::not_found("shard", &request.name))?;
-        let apart = request.compute.then_some(Apart::Computing);
+        let apart = request.compute.then_some(ShardStatus::Computing);
         let epoch = self.control.propose(Change::SetApart { id, apart }).await?.epoch;
         // Only now: an attempt interrupted before this point needs the stream state to resume.
         if let Some(mut mover) = done
@@ -151,7 +153,7 @@ impl Topology {
         {
             tracing::warn!(%error, "cannot remove the join state from the new shard's server");
         }
-        self.control.acknowledged(epoch).await
+        self.control.wait_for_acknowledgement(epoch).await
     }
 
     /// Returns the new shard's primary and replicas, starting a local server if requested.
@@ -201,7 +203,7 @@ impl Topology {
         catalog: &Catalog,
         source: &Shard,
         target: &ServerAddress,
-    ) -> Result<Option<Copying>, OperationError> {
+    ) -> Result<Option<BroadcastCopy>, OperationError> {
         let tables: Vec<TableSpec> = broadcast(catalog)
             .into_iter()
             .map(|(database, table)| TableSpec { database, table, key_columns: Vec::new() })
@@ -220,8 +222,8 @@ impl Topology {
             source: self.control.endpoint(&source.primary),
             target: self.control.endpoint(target),
         };
-        let mover = Mover::new(spec, Settings::default()).map_err(copy_failed)?;
-        Ok(Some(Copying { mover, tables }))
+        let mover = Mover::new(spec, FlowSettings::default()).map_err(copy_failed)?;
+        Ok(Some(BroadcastCopy { mover, tables }))
     }
 }
 

@@ -2,7 +2,7 @@
 //! objects that Shardline created there are ever dropped.
 
 use super::Topology;
-use crate::control::definitions;
+use crate::control::schema_copy;
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_model::{
     catalog::{Catalog, TableKind},
@@ -46,11 +46,11 @@ impl Topology {
 /// The server has objects or rows of another origin; nothing was changed.
 pub(super) async fn prepare(catalog: &Catalog, target: &mut Server) -> Result<(), OperationError> {
     let databases: Vec<String> = catalog.databases.keys().cloned().collect();
-    definitions::refuse_other_databases(&databases, target).await?;
+    schema_copy::refuse_other_databases(&databases, target).await?;
     let schemas = target.texts("SELECT schema_name FROM information_schema.schemata").await?;
     let was_used = schemas.iter().flatten().any(|name| name == OWN_SCHEMA);
     for database in &databases {
-        for (kind, name) in definitions::objects(database, target).await? {
+        for (kind, name) in schema_copy::objects(database, target).await? {
             let table = catalog.table(database, &name);
             let is_copy = table.is_some_and(|table| table.kind == TableKind::Broadcast);
             let name = quote_qualified(database, &name);

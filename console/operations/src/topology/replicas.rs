@@ -7,10 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::place};
 use shardline_failover::{
-    Supervisor, SupervisorError, Switched,
+    Supervisor, SupervisorError, SwitchoverResult,
     claim::{Claim, Premise},
-    look::Status,
     member::{Member, MemberError},
+    probe::ServerStatus,
     provision::provision,
     switchover::is_called,
 };
@@ -69,7 +69,8 @@ pub struct FailoverRequest {
 /// An entry in the supervisor's journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct NoteView {
+#[serde(rename = "NoteView")]
+pub struct JournalEntryView {
     /// Sequence number.
     pub number: u64,
     /// Time of the entry, in Unix seconds.
@@ -84,10 +85,10 @@ pub struct NoteView {
 
 impl Topology {
     /// Returns the supervisor's journal, oldest first, optionally for one shard only.
-    pub fn supervisor_notes(&self, shard: Option<&str>) -> Vec<NoteView> {
+    pub fn supervisor_notes(&self, shard: Option<&str>) -> Vec<JournalEntryView> {
         let catalog = self.control.catalog();
         let name = |id| catalog.shards.get(&id).map_or_else(String::new, |one| one.name.clone());
-        let notes = catalog.supervision.journal.iter().map(|note| NoteView {
+        let notes = catalog.supervision.journal.iter().map(|note| JournalEntryView {
             number: note.number,
             unix_s: note.at_unix_s,
             shard: name(note.shard),
@@ -123,7 +124,7 @@ impl Topology {
         &self,
         name: &str,
         request: &SwitchoverRequest,
-    ) -> Result<Switched, OperationError> {
+    ) -> Result<SwitchoverResult, OperationError> {
         let supervisor = self.supervisor()?;
         let id = named(&self.control.catalog(), name)?.id;
         Ok(supervisor.switchover(id, request.to.as_deref()).await?)
@@ -152,7 +153,7 @@ impl Topology {
                     local.remove_replica(&address).await?;
                     return Err(error);
                 }
-                local.set_replica_sown(&address, true).await?;
+                local.set_replica_in_catalog(&address, true).await?;
             }
             (false, Some(text)) => {
                 let address = super::joining::address(text)?;
@@ -187,10 +188,13 @@ impl Topology {
         address: &ServerAddress,
     ) -> Result<(), OperationError> {
         let (mut primary, mut replica) = (self.member(&shard.primary), self.member(address));
-        if steady(&mut replica).await?.history.is_empty() && !primary.has_whole_log().await? {
+        if status_with_retry(&mut replica).await?.history.is_empty()
+            && !primary.has_whole_log().await?
+        {
             provision(&shard.primary, self.claim(shard, address).await?).await?;
         }
-        let (has, all) = (steady(&mut replica).await?.history, primary.status().await?.history);
+        let (has, all) =
+            (status_with_retry(&mut replica).await?.history, primary.status().await?.history);
         if let Some(missing) = has.missing_in(&all) {
             let message =
                 format!("{} has transactions the primary lacks: {missing}", place(address));
@@ -203,7 +207,7 @@ impl Topology {
         let deadline = Instant::now() + CATCH_UP_MAX;
         loop {
             let all = primary.status().await?.history;
-            let status = steady(&mut replica).await?;
+            let status = status_with_retry(&mut replica).await?;
             let replication = status.replication.as_ref();
             if let Some(error) =
                 replication.filter(|one| one.broken).and_then(|one| one.error.clone())
@@ -313,7 +317,7 @@ impl Topology {
 }
 
 /// Reads a server's status, retrying briefly in case the server is restarting.
-async fn steady(member: &mut Member) -> Result<Status, MemberError> {
+async fn status_with_retry(member: &mut Member) -> Result<ServerStatus, MemberError> {
     let deadline = Instant::now() + ANSWER_MAX;
     loop {
         match member.status().await {

@@ -1,11 +1,13 @@
 //! Lists, drains and removes shards.
 
-use super::{Topology, singles};
-use crate::{PlanRequest, ShardView, StartRequest, Started, rebalancing::rebalance, view::named};
+use super::{Topology, single_tables};
+use crate::{
+    PlanRequest, ShardView, StartRequest, StartResult, rebalancing::rebalance, view::named,
+};
 use futures_util::future::join_all;
 use shardline_admin::{error::OperationError, server::number};
 use shardline_model::{
-    catalog::{Apart, Catalog, Shard, TableKind},
+    catalog::{Catalog, Shard, ShardStatus, TableKind},
     change::Change,
     id::ShardId,
     moves::Throttle,
@@ -40,7 +42,7 @@ impl Topology {
     }
 
     async fn view_of_shard(&self, catalog: &Catalog, shard: &Shard) -> ShardView {
-        let mut view = described(catalog, shard);
+        let mut view = catalog_view(catalog, shard);
         let asked = async {
             let mut server = self.control.server(&shard.name, &shard.primary).await?;
             server.texts(SIZES).await
@@ -67,7 +69,7 @@ impl Topology {
         &self,
         name: &str,
         mut start: StartRequest,
-    ) -> Result<Started, OperationError> {
+    ) -> Result<StartResult, OperationError> {
         let catalog = self.control.catalog();
         let shard = named(&catalog, name)?.clone();
         let others: Vec<ShardId> =
@@ -79,11 +81,11 @@ impl Topology {
             )
             .hint("add a shard first: shardline shard add"));
         };
-        let throttle = rebalance::throttled(Throttle::default(), &start.throttle)?;
-        let tables = singles::living_on(&catalog, shard.id);
-        singles::check(&catalog, &tables, first)?;
+        let throttle = rebalance::update_throttle(Throttle::default(), &start.throttle)?;
+        let tables = single_tables::living_on(&catalog, shard.id);
+        single_tables::check(&catalog, &tables, first)?;
         self.control
-            .propose(Change::SetApart { id: shard.id, apart: Some(Apart::Draining) })
+            .propose(Change::SetApart { id: shard.id, apart: Some(ShardStatus::Draining) })
             .await?;
         for database in catalog.databases.values().filter(|database| database.home == shard.id) {
             let homes = |id: &ShardId| {
@@ -95,8 +97,8 @@ impl Topology {
         start.plan = None;
         start.goal =
             Some(PlanRequest { drain: Some(shard.name.clone()), ..start.goal.unwrap_or_default() });
-        let table_jobs = self.send_home(&tables, throttle).await?;
-        Ok(Started { table_jobs, ..self.rebalancing.start(start).await? })
+        let table_jobs = self.move_to_home_shards(&tables, throttle).await?;
+        Ok(StartResult { table_jobs, ..self.rebalancing.start(start).await? })
     }
 
     /// Allows new data on a shard again.
@@ -106,12 +108,12 @@ impl Topology {
     pub async fn undrain_shard(&self, name: &str) -> Result<ShardView, OperationError> {
         let catalog = self.control.catalog();
         let id = named(&catalog, name)?.id;
-        if !matches!(catalog.apart.get(&id), Some(Apart::Draining | Apart::Computing)) {
+        if !matches!(catalog.apart.get(&id), Some(ShardStatus::Draining | ShardStatus::Computing)) {
             let message = format!("shard {name} is not being drained");
             return Err(OperationError::precondition("not_draining", message));
         }
         self.control.propose(Change::SetApart { id, apart: None }).await?;
-        if let Some(local) = self.local.get().filter(|_| catalog.is_computing(id)) {
+        if let Some(local) = self.local.get().filter(|_| catalog.is_compute_node(id)) {
             local.joined(name, false).await?;
         }
         self.shard(name).await
@@ -134,18 +136,18 @@ impl Topology {
         }
         if let Some(local) = self.local.get() {
             // Prevents a restart after a crash from adding the shard again.
-            local.set_sown(&view.name, false).await?;
+            local.set_in_catalog(&view.name, false).await?;
         }
         let epoch = match self.control.propose(Change::RemoveShard { id }).await {
             Ok(applied) => applied.epoch,
             Err(error) => {
                 if let Some(local) = self.local.get() {
-                    local.set_sown(&view.name, true).await?;
+                    local.set_in_catalog(&view.name, true).await?;
                 }
                 return Err(error.hint(format!("drain it first: shardline shard drain {name}")));
             }
         };
-        self.control.acknowledged(epoch).await?;
+        self.control.wait_for_acknowledgement(epoch).await?;
         if let Some(local) = self.local.get() {
             local.remove(&view.name).await?;
         }
@@ -154,16 +156,16 @@ impl Topology {
 }
 
 /// Builds the part of a shard's view that comes from the catalog.
-fn described(catalog: &Catalog, shard: &Shard) -> ShardView {
+fn catalog_view(catalog: &Catalog, shard: &Shard) -> ShardView {
     let mut view = ShardView {
         id: shard.id.0,
         name: shard.name.clone(),
         address: format!("{}:{}", shard.primary.host, shard.primary.port),
         state: match catalog.apart.get(&shard.id) {
             None => "serving",
-            Some(Apart::Joining) => "joining",
-            Some(Apart::Draining) => "draining",
-            Some(Apart::Computing) => "computing",
+            Some(ShardStatus::Joining) => "joining",
+            Some(ShardStatus::Draining) => "draining",
+            Some(ShardStatus::Computing) => "computing",
         }
         .to_owned(),
         ..ShardView::default()

@@ -1,6 +1,6 @@
 //! Tests that the replica either follows a stream exactly or reports a gap.
 
-use super::{Gap, Replica, Step};
+use super::{CatalogReplica, ReplicaUpdate, StreamGap};
 use crate::{codec::Message, frame::SNAPSHOT_BYTES_MAX, rpc::WatchEvent};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch, version::ClusterVersion};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ fn change(epoch: u64, name: &str) -> WatchEvent {
 }
 
 /// Feeds a snapshot in parts of `part_bytes`.
-fn feed(replica: &mut Replica, catalog: &Catalog, part_bytes: usize) {
+fn feed(replica: &mut CatalogReplica, catalog: &Catalog, part_bytes: usize) {
     let encoded = catalog.encode().unwrap().bytes;
     let mut remaining_bytes = encoded.len() as u64;
     for part in encoded.chunks(part_bytes) {
@@ -26,37 +26,42 @@ fn feed(replica: &mut Replica, catalog: &Catalog, part_bytes: usize) {
             version: ClusterVersion::FIRST,
         };
         let step = replica.step(event).unwrap();
-        assert_eq!(matches!(step, Step::Advanced(_)), remaining_bytes == 0);
+        assert_eq!(matches!(step, ReplicaUpdate::Advanced(_)), remaining_bytes == 0);
     }
 }
 
 #[test]
 fn a_snapshot_in_parts_and_the_changes_after_it_are_followed() {
-    let mut replica = Replica::default();
+    let mut replica = CatalogReplica::default();
     assert_eq!(replica.epoch(), None);
     feed(&mut replica, &catalog(4), 7);
     assert_eq!(replica.epoch(), Some(Epoch(4)));
-    let Ok(Step::Advanced(next)) = replica.step(change(5, "five")) else { panic!("no step") };
+    let Ok(ReplicaUpdate::Advanced(next)) = replica.step(change(5, "five")) else {
+        panic!("no step")
+    };
     assert_eq!((next.epoch, next.cluster.as_str()), (Epoch(5), "five"));
-    assert!(matches!(replica.step(WatchEvent::Alive { epoch: Epoch(5) }), Ok(Step::Unchanged)));
+    assert!(matches!(
+        replica.step(WatchEvent::Alive { epoch: Epoch(5) }),
+        Ok(ReplicaUpdate::Unchanged)
+    ));
     let moved = replica.step(WatchEvent::Moved { leader: Some("x:1".to_owned()) });
-    assert!(matches!(moved, Ok(Step::Moved(Some(leader))) if leader == "x:1"));
+    assert!(matches!(moved, Ok(ReplicaUpdate::Moved(Some(leader))) if leader == "x:1"));
 }
 
 #[test]
 fn a_gap_is_never_stepped_over() {
-    let mut replica = Replica::default();
+    let mut replica = CatalogReplica::default();
     let early = replica.step(change(1, "x")).unwrap_err();
-    assert_eq!(early, Gap::Epoch { have: None, got: Epoch(1) });
+    assert_eq!(early, StreamGap::Epoch { have: None, got: Epoch(1) });
     feed(&mut replica, &catalog(4), 4_096);
     for epoch in [3, 4, 6] {
         let gap = replica.step(change(epoch, "x")).unwrap_err();
-        assert_eq!(gap, Gap::Epoch { have: Some(Epoch(4)), got: Epoch(epoch) });
+        assert_eq!(gap, StreamGap::Epoch { have: Some(Epoch(4)), got: Epoch(epoch) });
     }
     assert!(replica.step(WatchEvent::Alive { epoch: Epoch(6) }).is_err());
     let impossible = Arc::new(Change::DropUser { name: "absent".to_owned() });
     let event = WatchEvent::Change { epoch: Epoch(5), change: impossible };
-    assert!(matches!(replica.step(event), Err(Gap::Change { .. })));
+    assert!(matches!(replica.step(event), Err(StreamGap::Change { .. })));
     assert_eq!(replica.epoch(), Some(Epoch(4)));
     replica.forget();
     assert_eq!(replica.epoch(), None);
@@ -64,13 +69,13 @@ fn a_gap_is_never_stepped_over() {
 
 #[test]
 fn parts_of_a_broken_stream_are_not_mixed_with_the_next() {
-    let mut replica = Replica::default();
+    let mut replica = CatalogReplica::default();
     let half = WatchEvent::Snapshot {
         part: vec![1, 2, 3],
         remaining_bytes: 10,
         version: ClusterVersion::FIRST,
     };
-    assert!(matches!(replica.step(half), Ok(Step::Unchanged)));
+    assert!(matches!(replica.step(half), Ok(ReplicaUpdate::Unchanged)));
     replica.restart();
     feed(&mut replica, &catalog(9), 64);
     assert_eq!(replica.epoch(), Some(Epoch(9)));
@@ -78,16 +83,16 @@ fn parts_of_a_broken_stream_are_not_mixed_with_the_next() {
 
 #[test]
 fn an_endless_or_unreadable_snapshot_is_refused() {
-    let mut replica = Replica::default();
+    let mut replica = CatalogReplica::default();
     for remaining_bytes in [SNAPSHOT_BYTES_MAX, u64::MAX] {
         let event =
             WatchEvent::Snapshot { part: vec![0], remaining_bytes, version: ClusterVersion::FIRST };
-        assert!(matches!(replica.step(event), Err(Gap::TooLong { .. })));
+        assert!(matches!(replica.step(event), Err(StreamGap::TooLong { .. })));
     }
     let event = WatchEvent::Snapshot {
         part: vec![0xff; 30],
         remaining_bytes: 0,
         version: ClusterVersion::FIRST,
     };
-    assert!(matches!(replica.step(event), Err(Gap::Undecodable { .. })));
+    assert!(matches!(replica.step(event), Err(StreamGap::Undecodable { .. })));
 }

@@ -1,6 +1,6 @@
 //! Catalog changes for console users, API tokens and the audit log.
 
-use super::{check_name, exists, limit, unknown};
+use super::{check_limit, check_name, exists, unknown};
 use crate::{
     access::{Access, ApiToken, AuditNote, ConsoleUser},
     audit::AUDIT_TEXT_BYTES_MAX,
@@ -16,11 +16,11 @@ const HASH_BYTES_MAX: usize = 256;
 impl Catalog {
     pub(super) fn put_console_user(&mut self, user: &ConsoleUser) -> Result<(), ChangeError> {
         check_name("user", &user.name)?;
-        limit("bytes in a password hash", user.password_hash.len(), HASH_BYTES_MAX)?;
+        check_limit("bytes in a password hash", user.password_hash.len(), HASH_BYTES_MAX)?;
         let since = Epoch(self.epoch.0 + 1);
         let users = &mut self.access_mut().users;
         users.insert(user.name.clone(), Arc::new(ConsoleUser { since, ..user.clone() }));
-        limit("console users", users.len(), CONSOLE_USERS_MAX)
+        check_limit("console users", users.len(), CONSOLE_USERS_MAX)
     }
 
     pub(super) fn drop_console_user(&mut self, name: &str) -> Result<(), ChangeError> {
@@ -41,7 +41,7 @@ impl Catalog {
             return Err(exists("token", &token.id));
         }
         access.tokens.insert(token.id.clone(), Arc::new(token.clone()));
-        limit("tokens", access.tokens.len(), TOKENS_MAX)
+        check_limit("tokens", access.tokens.len(), TOKENS_MAX)
     }
 
     pub(super) fn drop_token(&mut self, id: &str) -> Result<(), ChangeError> {
@@ -52,12 +52,12 @@ impl Catalog {
     pub(super) fn note_audit(&mut self, note: &AuditNote) -> Result<(), ChangeError> {
         let short = [&note.user, &note.via, &note.source, &note.operation, &note.request];
         for text in short {
-            limit("bytes in an audit log field", text.len(), 4 * NAME_CHARS_MAX)?;
+            check_limit("bytes in an audit log field", text.len(), 4 * NAME_CHARS_MAX)?;
         }
         let long =
             [Some(&note.target), note.before.as_ref(), note.after.as_ref(), Some(&note.detail)];
         for text in long.into_iter().flatten() {
-            limit("bytes in an audit log field", text.len(), AUDIT_TEXT_BYTES_MAX)?;
+            check_limit("bytes in an audit log field", text.len(), AUDIT_TEXT_BYTES_MAX)?;
         }
         Arc::make_mut(&mut self.access_mut().audit).push(note.clone());
         Ok(())

@@ -38,7 +38,7 @@ impl Catalog {
         for (id, columns) in &correction.tables {
             let old = self.table_by_id(*id).cloned();
             let old = old.ok_or_else(|| unknown("table", &id.to_string()))?;
-            self.check_rests(&old)?;
+            self.check_not_moving(&old)?;
             let table = Table { columns: columns.clone(), ..Table::clone(&old) };
             self.database_mut(&old.database)?.tables.insert(old.name.clone(), Arc::new(table));
         }

@@ -1,10 +1,10 @@
 //! Catalog changes for global indexes. The base table must exist; its indexed columns are frozen.
 
-use super::{limit, unknown};
+use super::{check_limit, unknown};
 use crate::{
     catalog::{Catalog, Column, Table},
     change::ChangeError,
-    global_index::{GLOBAL_INDEXES_MAX, GlobalIndex, can_be_indexed, kept_columns},
+    global_index::{GLOBAL_INDEXES_MAX, GlobalIndex, can_be_indexed, row_locator_columns},
     id::TableId,
     key::KeyType,
     placement::Placement,
@@ -24,7 +24,7 @@ impl Catalog {
         let table =
             self.table_by_id(of).cloned().ok_or_else(|| unknown("table", &of.to_string()))?;
         let count = self.global_indexes_of(of).count();
-        limit("global indexes on one table", count + 1, GLOBAL_INDEXES_MAX)?;
+        check_limit("global indexes on one table", count + 1, GLOBAL_INDEXES_MAX)?;
         let wrong = |reason: &str| Err(index_error(&table, &index.name, reason));
         if self.is_global_index(of) {
             return wrong("the table is itself a global index");
@@ -35,7 +35,7 @@ impl Catalog {
         if self.global_index(&table, &index.name).is_some() {
             return wrong("a global index with this name already exists");
         }
-        if kept_columns(&table).as_ref() != Some(&index.kept) {
+        if row_locator_columns(&table).as_ref() != Some(&index.kept) {
             return wrong("the table's primary key or shard key has changed");
         }
         if !is_new && own.group(self).map(|group| &group.placement) != Some(expected) {
@@ -87,7 +87,7 @@ impl Catalog {
                     return wrong(&format!("it contains column '{name}'; drop the index first"));
                 }
             }
-            if kept_columns(new).as_ref() != Some(&index.kept) {
+            if row_locator_columns(new).as_ref() != Some(&index.kept) {
                 return wrong("it contains the primary key; drop the index first");
             }
         }

@@ -1,10 +1,10 @@
 //! Catalog changes for moves and jobs. Every state transition is a compare-and-set. At all times a
 //! unit has one owner and belongs to at most one move.
 
-use super::{limit, unknown};
+use super::{check_limit, unknown};
 use crate::{
     catalog::{Catalog, ColocationGroup, Table},
-    change::{Applied, ChangeError, JOB_TEXT_BYTES_MAX, JOBS_MAX, MOVE_PARTS_MAX, MOVES_MAX},
+    change::{ChangeError, ChangeResult, JOB_TEXT_BYTES_MAX, JOBS_MAX, MOVE_PARTS_MAX, MOVES_MAX},
     id::{Epoch, GroupId, JobId, MoveId, ShardId},
     moves::{Job, JobKind, JobState, MoveState, NewMove, UnitMove},
     placement::Units,
@@ -39,8 +39,8 @@ impl Catalog {
         summary: &str,
         created_unix_s: u64,
         state: &JobState,
-    ) -> Result<Applied, ChangeError> {
-        limit("bytes in a job summary", summary.len(), JOB_TEXT_BYTES_MAX)?;
+    ) -> Result<ChangeResult, ChangeError> {
+        check_limit("bytes in a job summary", summary.len(), JOB_TEXT_BYTES_MAX)?;
         check_state(state)?;
         if self.jobs.len() >= JOBS_MAX {
             // Evict the oldest job that has ended.
@@ -48,7 +48,7 @@ impl Catalog {
             let over = over.map(|job| job.id);
             over.and_then(|id| self.jobs.remove(&id));
         }
-        limit("jobs", self.jobs.len() + 1, JOBS_MAX)?;
+        check_limit("jobs", self.jobs.len() + 1, JOBS_MAX)?;
         self.last_ids.job += 1;
         let id = JobId(self.last_ids.job);
         let job = Job {
@@ -60,7 +60,7 @@ impl Catalog {
             since: self.next_epoch(),
         };
         self.jobs.insert(id, Arc::new(job));
-        Ok(Applied { job: Some(id), ..Applied::default() })
+        Ok(ChangeResult { job: Some(id), ..ChangeResult::default() })
     }
 
     pub(super) fn set_job(
@@ -100,12 +100,12 @@ impl Catalog {
         &mut self,
         job: JobId,
         moves: &[NewMove],
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeResult, ChangeError> {
         let known = self.jobs.get(&job).ok_or_else(|| unknown("job", &job.to_string()))?;
         if known.state.phase.is_over() {
             return Err(ChangeError::JobOver { job, phase: known.state.phase });
         }
-        limit("moves", self.moves.len() + moves.len(), MOVES_MAX)?;
+        check_limit("moves", self.moves.len() + moves.len(), MOVES_MAX)?;
         let first = MoveId(self.last_ids.unit_move + 1);
         for new in moves {
             self.last_ids.unit_move += 1;
@@ -127,14 +127,14 @@ impl Catalog {
         }
         let groups: BTreeSet<GroupId> = moves.iter().map(|new| new.group).collect();
         for group in groups {
-            self.check_group_rests(group)?;
+            self.check_group_not_resharding(group)?;
             let of_group = |table: &&Arc<Table>| {
                 table.sharding().is_some_and(|sharding| sharding.group == group)
             };
-            self.check_schema_rests(self.tables().filter(of_group))?;
+            self.check_tables_not_altering(self.tables().filter(of_group))?;
             self.check_outcome(group)?;
         }
-        Ok(Applied { first_move: Some(first), ..Applied::default() })
+        Ok(ChangeResult { first_move: Some(first), ..ChangeResult::default() })
     }
 
     pub(super) fn set_move(
@@ -181,15 +181,15 @@ impl Catalog {
     /// Checks that a move agrees with the placement and overlaps no other move.
     pub(crate) fn check_move(&self, this: &UnitMove) -> Result<(), ChangeError> {
         let group = self.moving_group(this.group)?;
-        self.known_shard(this.from)?;
-        self.known_shard(this.to)?;
+        self.require_shard(this.from)?;
+        self.require_shard(this.to)?;
         if this.from == this.to {
             return Err(ChangeError::MoveToItself { shard: this.to });
         }
         if !self.jobs.contains_key(&this.job) {
             return Err(unknown("job", &this.job.to_string()));
         }
-        limit("slot ranges or list values in one move", parts(&this.units), MOVE_PARTS_MAX)?;
+        check_limit("slot ranges or list values in one move", parts(&this.units), MOVE_PARTS_MAX)?;
         this.units
             .check(&group.placement, &group.key_types)
             .map_err(|source| ChangeError::BadUnits { id: this.id, source })?;
@@ -230,13 +230,13 @@ impl Catalog {
     ///
     /// # Errors
     /// [`ChangeError::TableMoves`], which names the job to wait for or cancel.
-    pub fn check_table_rests(&self, database: &str, name: &str) -> Result<(), ChangeError> {
-        self.table(database, name).map_or(Ok(()), |table| self.check_rests(table))
+    pub fn check_table_not_moving(&self, database: &str, name: &str) -> Result<(), ChangeError> {
+        self.table(database, name).map_or(Ok(()), |table| self.check_not_moving(table))
     }
 
     /// Rejects changes to a table whose rows are being moved: the copy and the change stream rely
     /// on the definition that it had when they started.
-    pub(super) fn check_rests(&self, table: &Table) -> Result<(), ChangeError> {
+    pub(super) fn check_not_moving(&self, table: &Table) -> Result<(), ChangeError> {
         let moves = table.sharding().and_then(|sharding| self.move_of_group(sharding.group));
         let job = moves.map(|one| one.job);
         match job.or_else(|| self.reshard_of(table.id).map(|one| one.job)) {
@@ -249,7 +249,7 @@ impl Catalog {
     }
 
     /// Rejects removing a shard that is the source or target of a move or reshard.
-    pub(super) fn check_shard_rests(&self, shard: ShardId) -> Result<(), ChangeError> {
+    pub(super) fn check_shard_not_moving(&self, shard: ShardId) -> Result<(), ChangeError> {
         match self.moves.values().find(|one| one.from == shard || one.to == shard) {
             Some(one) => Err(ChangeError::ShardInUse {
                 shard,
@@ -270,8 +270,8 @@ impl Catalog {
     }
 
     pub(crate) fn validate_moves(&self) -> Result<(), ChangeError> {
-        limit("moves", self.moves.len(), MOVES_MAX)?;
-        limit("jobs", self.jobs.len(), JOBS_MAX)?;
+        check_limit("moves", self.moves.len(), MOVES_MAX)?;
+        check_limit("jobs", self.jobs.len(), JOBS_MAX)?;
         for (id, job) in &self.jobs {
             if job.id != *id || self.last_ids.job < id.0 || job.since > self.epoch {
                 return Err(unknown("job", &id.to_string()));
@@ -290,7 +290,7 @@ impl Catalog {
 
 fn check_state(state: &JobState) -> Result<(), ChangeError> {
     let error = state.last_error.as_ref().map_or(0, String::len);
-    limit("bytes in a job's error message", error, JOB_TEXT_BYTES_MAX)?;
+    check_limit("bytes in a job's error message", error, JOB_TEXT_BYTES_MAX)?;
     match state.throttle.window {
         Some((from, until)) if from.max(until) > MINUTES_OF_A_DAY => {
             Err(ChangeError::TooMany { what: "minutes in a day", limit: MINUTES_OF_A_DAY.into() })

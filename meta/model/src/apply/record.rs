@@ -1,6 +1,6 @@
 //! Catalog changes that write and drop records.
 
-use super::{check_name, limit};
+use super::{check_limit, check_name};
 use crate::{
     catalog::Catalog,
     change::ChangeError,
@@ -20,15 +20,15 @@ impl Catalog {
         check_name("record kind", kind)?;
         check_name("record", name)?;
         self.check_record(kind, name, from)?;
-        limit("bytes in a record", text.len(), RECORD_BYTES_MAX)?;
+        check_limit("bytes in a record", text.len(), RECORD_BYTES_MAX)?;
         let version = Epoch(self.epoch.0 + 1);
         let record = Record { version, text: text.into() };
         let records = Arc::make_mut(&mut self.records);
         records.entry(kind.to_owned()).or_default().insert(name.to_owned(), record);
         let all = || records.values().flat_map(|kind| kind.values());
-        limit("records", all().count(), RECORDS_MAX)?;
+        check_limit("records", all().count(), RECORDS_MAX)?;
         let bytes = all().map(|record| record.text.len()).sum();
-        limit("bytes in all records", bytes, RECORDS_BYTES_MAX)
+        check_limit("bytes in all records", bytes, RECORDS_BYTES_MAX)
     }
 
     pub(super) fn drop_record(

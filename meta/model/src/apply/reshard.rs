@@ -1,16 +1,16 @@
 //! Catalog changes for resharding. A reshard can start only while none of the table's rows are
 //! being moved. Each cutover changes the table's kind in the same epoch.
 
-use super::{limit, moves::check_step, unknown};
+use super::{check_limit, moves::check_step, unknown};
 use crate::{
-    catalog::{Apart, Catalog, Table, TableKind},
-    change::{Applied, ChangeError},
-    declared::TableSharding,
+    catalog::{Catalog, ShardStatus, Table, TableKind},
+    change::{ChangeError, ChangeResult},
     id::{Epoch, GroupId, JobId, MoveId, ShardId, TableId},
     moves::{JobKind, MoveState},
     placement::Placement,
     reshard::{RESHARD_PAIRS_MAX, Reshard},
-    validate::{self, Declared},
+    table_definition::TableSharding,
+    validate::{self, ShardingDeclaration},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,7 +19,7 @@ impl Catalog {
         &mut self,
         job: JobId,
         sharding: &TableSharding,
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeResult, ChangeError> {
         let known = self.jobs.get(&job).ok_or_else(|| unknown("job", &job.to_string()))?;
         if known.state.phase.is_over() {
             return Err(ChangeError::JobOver { job, phase: known.state.phase });
@@ -29,8 +29,8 @@ impl Catalog {
         };
         let table = self.table_by_id(table).cloned();
         let table = table.ok_or_else(|| unknown("table of job", &job.to_string()))?;
-        self.check_rests(&table)?;
-        self.check_schema_rests(std::iter::once(&table))?;
+        self.check_not_moving(&table)?;
+        self.check_tables_not_altering(std::iter::once(&table))?;
         let wrong = |reason: &str| Err(reshard_error(&table, reason));
         if table.is_view() {
             return wrong("it is a view");
@@ -46,7 +46,7 @@ impl Catalog {
             return wrong("it already has the requested distribution");
         }
         let everywhere = [&table.kind, &to].iter().any(|kind| **kind == TableKind::Broadcast);
-        if everywhere && self.apart.values().any(|apart| *apart == Apart::Joining) {
+        if everywhere && self.apart.values().any(|apart| *apart == ShardStatus::Joining) {
             return wrong(
                 "a joining shard may not have the rows of broadcast tables yet; wait until it \
                  has joined",
@@ -67,11 +67,11 @@ impl Catalog {
             owned_since: Epoch(0),
             released: 0,
         };
-        limit("shard pairs in one reshard", reshard.pairs().len(), RESHARD_PAIRS_MAX)?;
+        check_limit("shard pairs in one reshard", reshard.pairs().len(), RESHARD_PAIRS_MAX)?;
         self.last_ids.unit_move = id.0;
         let group = group_of(&reshard.to);
         self.reshards.insert(id, Arc::new(reshard));
-        Ok(Applied { first_move: Some(id), group, ..Applied::default() })
+        Ok(ChangeResult { first_move: Some(id), group, ..ChangeResult::default() })
     }
 
     /// Returns the kind that `sharding` gives an existing table, creating its group if needed.
@@ -85,7 +85,7 @@ impl Catalog {
         let (columns, function, colocate) = match sharding {
             TableSharding::Broadcast => return Ok(TableKind::Broadcast),
             TableSharding::Single { shard } => {
-                let shard = self.known_shard(shard.unwrap_or(home))?;
+                let shard = self.require_shard(shard.unwrap_or(home))?;
                 return Ok(TableKind::Single { shard });
             }
             TableSharding::Sharded { columns, function, colocate } => (columns, function, colocate),
@@ -96,7 +96,7 @@ impl Catalog {
         {
             return Err(reshard_error(table, "it cannot be colocated with itself"));
         }
-        let declared = Declared { columns, function, colocate: colocate.as_ref(), home };
+        let declared = ShardingDeclaration { columns, function, colocate: colocate.as_ref(), home };
         let sharding = self.shard_table(table, &declared)?;
         let group = self.groups.get(&sharding.group);
         let total = group.is_some_and(|group| match &group.placement {
@@ -169,7 +169,7 @@ impl Catalog {
     }
 
     /// Rejects moves in a group that is the source or target of a reshard.
-    pub(super) fn check_group_rests(&self, group: GroupId) -> Result<(), ChangeError> {
+    pub(super) fn check_group_not_resharding(&self, group: GroupId) -> Result<(), ChangeError> {
         let of_group = |kind: &TableKind| group_of(kind) == Some(group);
         match self.reshards.values().find(|one| of_group(&one.from) || of_group(&one.to)) {
             Some(one) => Err(ChangeError::TableMoves {
@@ -196,7 +196,7 @@ impl Catalog {
                 return Err(unknown("redistribution", &id.to_string()));
             }
             let mut shards = one.from_shards.union(&one.to_shards);
-            shards.try_for_each(|shard| self.known_shard(*shard).map(|_| ()))?;
+            shards.try_for_each(|shard| self.require_shard(*shard).map(|_| ()))?;
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! Catalog changes for DDL. Every stage transition is a compare-and-set, and the resulting catalog
 //! is validated before any shard is modified.
 
-use super::{limit, unknown};
+use super::{check_limit, unknown};
 use crate::{
     catalog::{Catalog, Table},
-    change::{Applied, Change, ChangeError, JOB_TEXT_BYTES_MAX},
+    change::{Change, ChangeError, ChangeResult, JOB_TEXT_BYTES_MAX},
     id::{Epoch, Incarnation, JobId, MoveId},
-    moves::{JobKind, JobPhase, JobState, MoveState, Throttle, Until, Wish},
+    moves::{DesiredState, JobKind, JobPhase, JobState, MoveState, StopPoint, Throttle},
     schema::{
         NewSchemaChange, SCHEMA_CHANGES_MAX, SCHEMA_JOBS_KEPT, SCHEMA_SQL_BYTES_MAX, SchemaChange,
         SchemaEnd, SchemaStage,
@@ -18,17 +18,21 @@ impl Catalog {
     pub(super) fn begin_schema_change(
         &mut self,
         new: &NewSchemaChange,
-    ) -> Result<Applied, ChangeError> {
-        limit("concurrent schema changes", self.schema_changes.len() + 1, SCHEMA_CHANGES_MAX)?;
+    ) -> Result<ChangeResult, ChangeError> {
+        check_limit(
+            "concurrent schema changes",
+            self.schema_changes.len() + 1,
+            SCHEMA_CHANGES_MAX,
+        )?;
         let bytes = new.work.forward.len() + new.work.back.as_ref().map_or(0, String::len);
-        limit("bytes in a schema change", bytes, SCHEMA_SQL_BYTES_MAX)?;
+        check_limit("bytes in a schema change", bytes, SCHEMA_SQL_BYTES_MAX)?;
         if let Some(other) = new.objects.iter().find_map(|object| self.schema_change_of(object)) {
             return Err(ChangeError::SchemaChanges { job: other.job });
         }
         for table in &new.tables {
             let table = self.table_by_id(*table).cloned();
             let table = table.ok_or_else(|| unknown("table", "(target of the schema change)"))?;
-            self.check_rests(&table)?;
+            self.check_not_moving(&table)?;
         }
         let mut trial = self.clone();
         for change in &new.work.changes {
@@ -49,7 +53,7 @@ impl Catalog {
         }
         let state = JobState {
             phase: JobPhase::Preparing,
-            wish: Wish::GoOn(Until::Moved),
+            wish: DesiredState::GoOn(StopPoint::Moved),
             owner: Some(new.owner),
             throttle: Throttle::default(),
             last_error: None,
@@ -70,7 +74,7 @@ impl Catalog {
             since: Epoch(self.epoch.0 + 1),
         };
         self.schema_changes.insert(id, Arc::new(begun));
-        Ok(Applied { job: Some(job), first_move: Some(id), ..Applied::default() })
+        Ok(ChangeResult { job: Some(job), first_move: Some(id), ..ChangeResult::default() })
     }
 
     pub(super) fn set_schema_change(
@@ -81,7 +85,7 @@ impl Catalog {
         stage: &SchemaStage,
         error: Option<&str>,
     ) -> Result<(), ChangeError> {
-        let found = self.seen_schema_change(id, from)?;
+        let found = self.expect_schema_change(id, from)?;
         let since = Epoch(self.epoch.0 + 1);
         let next =
             SchemaChange { owner, stage: stage.clone(), since, ..SchemaChange::clone(&found) };
@@ -90,7 +94,7 @@ impl Catalog {
             SchemaStage::Locking | SchemaStage::Running { .. } => JobPhase::Cutover,
         };
         self.schema_changes.insert(id, Arc::new(next));
-        self.tell_schema_job(found.job, owner, phase, error)
+        self.update_schema_job(found.job, owner, phase, error)
     }
 
     /// Releases the hold of a schema change on behalf of a waiter that timed out.
@@ -100,7 +104,7 @@ impl Catalog {
         from: (MoveState, Epoch),
         to: Option<MoveState>,
     ) -> Result<(), ChangeError> {
-        let found = self.seen_schema_change(id, from.1)?;
+        let found = self.expect_schema_change(id, from.1)?;
         if found.stage != SchemaStage::Locking || to != Some(MoveState::Incoming) {
             return Err(ChangeError::MoveOrder { id, from: from.0, to });
         }
@@ -114,7 +118,7 @@ impl Catalog {
         also: &[Change],
         error: Option<&str>,
     ) -> Result<(), ChangeError> {
-        let found = self.seen_schema_change(id, from)?;
+        let found = self.expect_schema_change(id, from)?;
         self.schema_changes.remove(&id);
         let phase = match end {
             SchemaEnd::Done => {
@@ -125,10 +129,10 @@ impl Catalog {
             }
             SchemaEnd::Undone => JobPhase::RolledBack,
         };
-        self.tell_schema_job(found.job, found.owner, phase, error)
+        self.update_schema_job(found.job, found.owner, phase, error)
     }
 
-    fn tell_schema_job(
+    fn update_schema_job(
         &mut self,
         id: JobId,
         owner: Incarnation,
@@ -145,7 +149,7 @@ impl Catalog {
         self.set_job(id, since, &state)
     }
 
-    fn seen_schema_change(
+    fn expect_schema_change(
         &self,
         id: MoveId,
         from: Epoch,
@@ -157,7 +161,7 @@ impl Catalog {
     }
 
     /// Rejects moving rows of a table that has a schema change in progress.
-    pub(super) fn check_schema_rests<'a>(
+    pub(super) fn check_tables_not_altering<'a>(
         &self,
         mut tables: impl Iterator<Item = &'a Arc<Table>>,
     ) -> Result<(), ChangeError> {
@@ -171,7 +175,7 @@ impl Catalog {
     }
 
     /// Rejects adding or removing shards while their schemas may differ.
-    pub(super) fn check_schema_at_rest(&self) -> Result<(), ChangeError> {
+    pub(super) fn check_no_schema_change(&self) -> Result<(), ChangeError> {
         match self.schema_changes.values().next() {
             Some(one) => Err(ChangeError::SchemaChanges { job: one.job }),
             None => Ok(()),
@@ -179,7 +183,7 @@ impl Catalog {
     }
 
     pub(crate) fn validate_schema_changes(&self) -> Result<(), ChangeError> {
-        limit("concurrent schema changes", self.schema_changes.len(), SCHEMA_CHANGES_MAX)?;
+        check_limit("concurrent schema changes", self.schema_changes.len(), SCHEMA_CHANGES_MAX)?;
         for (id, one) in &self.schema_changes {
             let numbered = one.id == *id && self.last_ids.unit_move >= id.0;
             if !numbered || one.since > self.epoch || !self.jobs.contains_key(&one.job) {

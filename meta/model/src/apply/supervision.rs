@@ -1,6 +1,6 @@
 //! Catalog changes for handovers, replica lists and the supervisor's journal.
 
-use super::limit;
+use super::check_limit;
 use crate::{
     catalog::{Catalog, ServerAddress, Shard},
     change::{ChangeError, REPLICAS_MAX},
@@ -69,7 +69,7 @@ impl Catalog {
         if shard.replicas != from {
             return Err(ChangeError::ReplicasMoved { shard: shard.name.clone() });
         }
-        limit("replicas", to.len(), REPLICAS_MAX)?;
+        check_limit("replicas", to.len(), REPLICAS_MAX)?;
         if to.contains(&shard.primary) {
             return Err(ChangeError::ReplicasMoved { shard: shard.name.clone() });
         }
@@ -86,7 +86,7 @@ impl Catalog {
         text: &str,
     ) -> Result<(), ChangeError> {
         self.shard_of(id)?;
-        limit("bytes in a supervisor journal entry", text.len(), NOTE_BYTES_MAX)?;
+        check_limit("bytes in a supervisor journal entry", text.len(), NOTE_BYTES_MAX)?;
         let supervision: &mut Supervision = Arc::make_mut(&mut self.supervision);
         supervision.last_note += 1;
         let (number, text) = (supervision.last_note, text.to_owned());
@@ -98,7 +98,7 @@ impl Catalog {
     }
 
     fn shard_of(&self, id: ShardId) -> Result<Arc<Shard>, ChangeError> {
-        self.known_shard(id)?;
+        self.require_shard(id)?;
         let shard = self.shards.get(&id).cloned();
         shard.ok_or_else(|| super::unknown("shard", &id.to_string()))
     }

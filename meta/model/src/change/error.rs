@@ -3,7 +3,7 @@
 use super::NAME_CHARS_MAX;
 use crate::{
     barrier::Barrier,
-    catalog::Apart,
+    catalog::ShardStatus,
     column_type::KeyTypeError,
     guard::{Guard, GuardState},
     id::{Epoch, JobId, MoveId, ShardId},
@@ -55,12 +55,12 @@ pub enum ChangeError {
         reason: String,
     },
     /// The shard accepts no new data.
-    #[error("shard '{shard}' does not accept new data: {}", apart_text(*.apart))]
-    ShardApart {
+    #[error("shard '{shard}' does not accept new data: {}", shard_status_text(*.apart))]
+    ShardNotOpen {
         /// The shard's name.
         shard: String,
         /// The shard's status.
-        apart: Apart,
+        apart: ShardStatus,
     },
     /// A limit would be exceeded.
     #[error("limit exceeded: more than {limit} {what}")]
@@ -193,7 +193,7 @@ pub enum ChangeError {
         "cannot add a shard while job {job} is converting a table to or from a broadcast table; \
          wait for that job to finish, or cancel it"
     )]
-    ShardsStay {
+    BroadcastReshardActive {
         /// The resharding job.
         job: JobId,
     },
@@ -336,13 +336,13 @@ pub enum ChangeError {
     },
 }
 
-fn apart_text(apart: Apart) -> &'static str {
+fn shard_status_text(apart: ShardStatus) -> &'static str {
     match apart {
-        Apart::Joining => {
+        ShardStatus::Joining => {
             "it is being added; wait for `shardline shard add` to finish, or run it again"
         }
-        Apart::Draining => "it is being drained; choose another shard",
-        Apart::Computing => "it is a compute node; choose another shard",
+        ShardStatus::Draining => "it is being drained; choose another shard",
+        ShardStatus::Computing => "it is a compute node; choose another shard",
     }
 }
 

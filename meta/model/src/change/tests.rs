@@ -5,9 +5,9 @@ use super::*;
 use crate::{
     barrier::Barrier,
     catalog::TableKind,
-    declared::{ColocateWith, ListUnit, ShardingFunction},
     key::{Key, KeyPart},
     placement::{Placement, RangeUnit},
+    table_definition::{ColocateWith, ListUnit, ShardingFunction},
 };
 use proptest::{collection::vec, prelude::*};
 
@@ -74,7 +74,7 @@ fn create(
     catalog: &mut Catalog,
     table: TableDefinition,
     sharding: TableSharding,
-) -> Result<Applied, ChangeError> {
+) -> Result<ChangeResult, ChangeError> {
     catalog.apply(&Change::CreateTable { table, sharding })
 }
 
@@ -223,7 +223,7 @@ fn set_guard(
     catalog: &mut Catalog,
     database: &str,
     to: GuardState,
-) -> Result<Applied, ChangeError> {
+) -> Result<ChangeResult, ChangeError> {
     let from = catalog.guards.get(database).copied();
     catalog.apply(&Change::SetGuard { database: database.to_owned(), from, to })
 }
@@ -304,7 +304,7 @@ fn unique_keys_contain_the_shard_key() {
 #[test]
 fn refusals_say_what_to_do() {
     let mut catalog = catalog();
-    let text = |result: Result<Applied, ChangeError>| result.unwrap_err().to_string();
+    let text = |result: Result<ChangeResult, ChangeError>| result.unwrap_err().to_string();
     let by_k = |function| sharded(&["k"], function, None);
     let unit = |bound: Option<i128>| RangeUnit { less_than: bound.map(int_key), shard: ShardId(1) };
     let range = |units: Vec<RangeUnit>| by_k(ShardingFunction::Range { units });
@@ -374,7 +374,7 @@ fn a_shard_that_joins_or_leaves_gets_no_data() {
     assert!(refused.to_string().contains("is being added"), "{refused}");
     catalog.apply(&Change::SetApart { id: new, apart: None }).unwrap();
     catalog.apply(&home).unwrap();
-    catalog.apply(&Change::SetApart { id: new, apart: Some(Apart::Draining) }).unwrap();
+    catalog.apply(&Change::SetApart { id: new, apart: Some(ShardStatus::Draining) }).unwrap();
     catalog.apply(&create_database("e")).unwrap();
     assert_ne!(catalog.databases["e"].home, new);
     catalog.validate().unwrap();

@@ -2,7 +2,7 @@
 
 use super::{
     CACHED_MAX, CollatedText, ServerCollation,
-    table::{Character, Layout, Levels, Rules, WeightTable},
+    table::{Character, Layout, Levels, WeightRules, WeightTable},
 };
 use data_encoding::HEXUPPER;
 use std::{
@@ -139,7 +139,7 @@ impl ServerCollation {
     async fn collate<S: WeightSource>(
         self,
         source: &mut S,
-        rules: &Rules,
+        rules: &WeightRules,
         inputs: &[Input<'_>],
         trims: bool,
     ) -> Result<Vec<Option<CollatedText>>, S::Error> {
@@ -155,7 +155,7 @@ impl ServerCollation {
         Ok(inputs.iter().zip(weights).map(collate).collect())
     }
 
-    async fn rules<S: WeightSource>(self, source: &mut S) -> Result<Rules, S::Error> {
+    async fn rules<S: WeightSource>(self, source: &mut S) -> Result<WeightRules, S::Error> {
         if let Some(table) = self.0.table.get() {
             return Ok(table.rules.clone());
         }
@@ -174,7 +174,7 @@ impl ServerCollation {
             Layout::Plain
         };
         let space = self.levels(source, &layout, &[" ".to_owned()]).await?.pop().flatten();
-        Ok(Rules { layout, pads: self.pads(), space: space.unwrap_or_default() })
+        Ok(WeightRules { layout, pads: self.pads(), space: space.unwrap_or_default() })
     }
 
     async fn levels<S: WeightSource>(
@@ -190,7 +190,7 @@ impl ServerCollation {
     async fn characters<S: WeightSource>(
         self,
         source: &mut S,
-        rules: &Rules,
+        rules: &WeightRules,
     ) -> Result<HashMap<char, Character>, S::Error> {
         let mut wanted: Vec<(char, u32)> = ASCII.map(|letter| (letter, u32::MAX)).collect();
         for (bit, alphabet) in ALPHABETS.iter().enumerate() {

@@ -23,7 +23,7 @@ const SEPARATOR: [u8; 2] = [0, 0];
 
 /// What is needed to interpret a collation's weights.
 #[derive(Clone, Debug)]
-pub(super) struct Rules {
+pub(super) struct WeightRules {
     pub(super) layout: Layout,
     /// PAD SPACE.
     pub(super) pads: bool,
@@ -34,7 +34,7 @@ pub(super) struct Rules {
 /// The weights of single characters, and where they do not simply add up.
 #[derive(Debug)]
 pub(super) struct WeightTable {
-    pub(super) rules: Rules,
+    pub(super) rules: WeightRules,
     pub(super) characters: HashMap<char, Character>,
     /// Adjacent characters that have a weight of their own, such as `ch` in Czech.
     pub(super) contractions: HashSet<(char, char)>,
@@ -69,7 +69,7 @@ impl Layout {
     }
 }
 
-impl Rules {
+impl WeightRules {
     pub(super) fn collate(&self, text: &str, levels: &Levels) -> CollatedText {
         let (mut hashed, space) = (self.layout.hashed(levels), self.layout.hashed(&self.space));
         while !space.is_empty() && hashed.ends_with(&space) {
@@ -149,7 +149,7 @@ mod tests {
             other in prop::collection::vec(prop::collection::vec(0_u8..4, 0..6), 2),
             pads: bool,
         ) {
-            let rules = Rules { layout: Layout::ByLevel(2), pads, space: vec![vec![2, 1]; 2] };
+            let rules = WeightRules { layout: Layout::ByLevel(2), pads, space: vec![vec![2, 1]; 2] };
             let padded = |levels: &Levels| -> Levels {
                 let pad = |level: &Vec<u8>| {
                     let rest = [2, 1].into_iter().cycle().take(if pads { 8 } else { 0 });

@@ -2,7 +2,7 @@
 //! and waiters are served in order.
 
 use super::*;
-use crate::class::{ConnClass, Rank, Wanted, WorkerId};
+use crate::class::{ConnClass, ConnRequest, QueuePriority, WorkerId};
 use proptest::prelude::*;
 use std::{
     collections::BTreeMap,
@@ -57,12 +57,12 @@ fn class(bits: u8) -> ConnClass {
 const WORKERS: usize = 2;
 
 /// A lent connection and its origin.
-type Lent = (Connection, Origin);
+type Lent = (Connection, ConnectionOrigin);
 
 /// Decodes a class, a thread and a rank from `bits`.
-fn wanted(bits: u8) -> Wanted {
-    let rank = if bits & 8 == 0 { Rank::Usual } else { Rank::Holder };
-    Wanted { class: class(bits), worker: WorkerId(u16::from(bits >> 2 & 1)), rank }
+fn wanted(bits: u8) -> ConnRequest {
+    let rank = if bits & 8 == 0 { QueuePriority::Usual } else { QueuePriority::Holder };
+    ConnRequest { class: class(bits), worker: WorkerId(u16::from(bits >> 2 & 1)), rank }
 }
 
 struct World {
@@ -75,16 +75,16 @@ struct World {
 }
 
 impl World {
-    fn opened(&mut self, wanted: Wanted) {
+    fn opened(&mut self, wanted: ConnRequest) {
         self.next += 1;
         self.open += 1;
         let fresh = ConnClass { database: false, ..wanted.class };
         let (opened_at, generation) = (self.now, self.pool.generation());
-        let origin = Origin { opened_at, generation, worker: wanted.worker };
+        let origin = ConnectionOrigin { opened_at, generation, worker: wanted.worker };
         self.lent.push(((self.next, fresh), origin));
     }
 
-    fn reused(&mut self, idle: Idle<Connection>, wanted: ConnClass) {
+    fn reused(&mut self, idle: IdleConnection<Connection>, wanted: ConnClass) {
         assert!(idle.connection.1.serves(wanted), "{:?} for {wanted:?}", idle.connection.1);
         assert_eq!(
             idle.origin.generation,
@@ -98,7 +98,7 @@ impl World {
         self.open -= count as u64;
     }
 
-    fn settle(&mut self, returned: Returned<Connection>) {
+    fn settle(&mut self, returned: ReturnAction<Connection>) {
         self.closed(usize::from(returned.close.is_some()));
         let Some((ticket, grant)) = returned.grant else { return };
         // Waiters are served in ticket order.
@@ -223,7 +223,7 @@ fn the_newest_idle_connection_is_used_first_and_the_oldest_makes_room() {
     let start = Instant::now();
     let mut pool = PoolState::new(PoolLimits { connections_max: 2, ..LIMITS }, WORKERS);
     let plain = ConnClass::default();
-    let origin = Origin { opened_at: start, generation: 0, worker: WorkerId(0) };
+    let origin = ConnectionOrigin { opened_at: start, generation: 0, worker: WorkerId(0) };
     for _ in 0..2 {
         assert!(matches!(pool.checkout(plain.into()), Checkout::Open));
     }
@@ -231,7 +231,7 @@ fn the_newest_idle_connection_is_used_first_and_the_oldest_makes_room() {
         let now = start + Duration::from_secs(number);
         pool.give_back(now, (number, plain), plain, origin);
     }
-    let elsewhere = Wanted { worker: WorkerId(1), ..plain.into() };
+    let elsewhere = ConnRequest { worker: WorkerId(1), ..plain.into() };
     assert!(pool.checkout_idle(elsewhere).is_none(), "it would wake another thread");
     let Checkout::Reuse(idle) = pool.checkout(elsewhere) else { panic!("no more may be opened") };
     assert_eq!(idle.connection.0, 2);
@@ -247,8 +247,10 @@ fn the_newest_idle_connection_is_used_first_and_the_oldest_makes_room() {
 #[test]
 fn holders_come_first_and_what_a_pass_has_opened_goes_to_nobody() {
     let mut pool: PoolState<()> = PoolState::new(PoolLimits { connections_max: 1, ..LIMITS }, 1);
-    let mut ask = |rank| pool.checkout(Wanted { rank, ..Wanted::default() });
-    let asked = [Rank::Usual, Rank::Usual, Rank::Holder, Rank::Pass].map(&mut ask);
+    let mut ask = |rank| pool.checkout(ConnRequest { rank, ..ConnRequest::default() });
+    let asked =
+        [QueuePriority::Usual, QueuePriority::Usual, QueuePriority::Holder, QueuePriority::Pass]
+            .map(&mut ask);
     let [Checkout::Open, Checkout::Wait(usual), Checkout::Wait(holder), Checkout::Open] = asked
     else {
         panic!("{asked:?}");

@@ -158,7 +158,7 @@ impl SqlLiteral {
     }
 
     /// Wraps trusted text, such as a stored literal, without validating it.
-    pub fn recorded(text: &str) -> Self {
+    pub fn from_trusted(text: &str) -> Self {
         SqlLiteral(text.into())
     }
 

@@ -34,10 +34,12 @@ fn decoder() -> Decoder {
 fn the_files_first_event_decides_on_checksums() {
     let mut decoder = decoder();
     let rotate = event(4, 0x20, b"\x04\0\0\0\0\0\0\0log.7", true);
-    let Body::Rotate(rotate) = decoder.decode(rotate).expect("a rotate").body else { panic!() };
+    let EventBody::Rotate(rotate) = decoder.decode(rotate).expect("a rotate").body else {
+        panic!()
+    };
     assert_eq!((rotate.position, &*rotate.file), (4, "log.7"));
     let format = decoder.decode(event(15, 0, &format_body(1), true)).expect("a format");
-    assert!(matches!(format.body, Body::Format(format) if format.family() == Family::Mariadb));
+    assert!(matches!(format.body, EventBody::Format(format) if format.family() == Family::Mariadb));
     assert!(decoder.decode(event(16, 0, &[5; 8], true)).is_ok());
     let mut broken = event(16, 0, &[5; 8], true).to_vec();
     broken[20] ^= 1;
@@ -47,7 +49,7 @@ fn the_files_first_event_decides_on_checksums() {
     let mut body = format_body(0);
     body.extend([0; 4]);
     assert!(decoder.decode(event(15, 0, &body, false)).is_ok());
-    let Ok(Event { body: Body::Xid(5), .. }) =
+    let Ok(Event { body: EventBody::Xid(5), .. }) =
         decoder.decode(event(16, 0, &[5, 0, 0, 0, 0, 0, 0, 0], false))
     else {
         panic!("without checksum")
@@ -67,7 +69,7 @@ fn unknown_events_are_errors_unless_they_may_be_ignored() {
     let error = decoder.decode(event(200, 0, &[], true)).expect_err("unknown");
     assert_eq!(error, DecodeError::UnknownEvent { kind: 200, end: 9 });
     let ignored = decoder.decode(event(200, EventFlags::IGNORABLE.bits(), &[], true));
-    assert!(matches!(ignored, Ok(Event { body: Body::Nothing, .. })));
+    assert!(matches!(ignored, Ok(Event { body: EventBody::Ignored, .. })));
     for (kind, word) in [(39, "PARTIAL_JSON"), (38, "XA"), (13, "ROW")] {
         let error = decoder.decode(event(kind, EventFlags::IGNORABLE.bits(), &[], true));
         let text = error.expect_err("refused").to_string();
@@ -87,12 +89,12 @@ fn rows_need_their_table_until_the_statement_ends() {
     let error = decoder.decode(rows(0)).expect_err("no table");
     assert_eq!(error, DecodeError::UnknownTable { table_id: 7 });
     decoder.decode(event(19, 0, table, true)).expect("a table");
-    assert!(matches!(decoder.decode(rows(0)), Ok(Event { body: Body::Rows(_), .. })));
-    assert!(matches!(decoder.decode(rows(1)), Ok(Event { body: Body::Rows(_), .. })));
+    assert!(matches!(decoder.decode(rows(0)), Ok(Event { body: EventBody::Rows(_), .. })));
+    assert!(matches!(decoder.decode(rows(1)), Ok(Event { body: EventBody::Rows(_), .. })));
     assert!(decoder.decode(rows(1)).is_err());
     let dummy = [0xff, 0xff, 0xff, 0, 0, 0, 1, 0, 2, 0];
     let end = decoder.decode(event(30, 0, &dummy, true));
-    assert!(matches!(end, Ok(Event { body: Body::StatementEnd, .. })));
+    assert!(matches!(end, Ok(Event { body: EventBody::StatementEnd, .. })));
 }
 
 #[test]
@@ -108,7 +110,7 @@ fn payloads_hold_a_transactions_events() {
     let body = |event| decoder().decode(event).map(|event| event.body);
     for event in [payload(inner.len() as u8, 0, &packed), payload(0, 255, &inner)] {
         let body = body(event);
-        assert!(matches!(&body, Ok(Body::Payload(events)) if events.len() == 2), "{body:?}");
+        assert!(matches!(&body, Ok(EventBody::Payload(events)) if events.len() == 2), "{body:?}");
     }
     assert!(body(payload(inner.len() as u8 - 1, 0, &packed)).is_err());
     assert!(body(payload(0, 255, &inner[..inner.len() - 1])).is_err());

@@ -1,6 +1,6 @@
 //! The executed GTID set: a GTID position on MariaDB, a GTID set on MySQL. No I/O.
 
-use super::{GtidPosition, GtidSet, MariadbGtid, MysqlGtidEvent, Source};
+use super::{GtidPosition, GtidSet, GtidSource, MariadbGtid, MysqlGtidEvent};
 use bytes::Bytes;
 use std::{fmt, str::FromStr};
 
@@ -10,7 +10,7 @@ pub enum Gtid {
     /// A MariaDB GTID.
     Mariadb(MariadbGtid),
     /// A MySQL GTID: source and transaction number.
-    Mysql(Source, u64),
+    Mysql(GtidSource, u64),
 }
 
 impl Gtid {
@@ -26,32 +26,34 @@ impl Gtid {
 
 /// The transactions executed up to some point in a binlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum ExecutedGtids {
     /// MariaDB: the last GTID of each domain.
     Mariadb(GtidPosition),
     /// MySQL: the full GTID set.
     Mysql(GtidSet),
 }
 
-impl Default for Reach {
+impl Default for ExecutedGtids {
     fn default() -> Self {
-        Reach::Mariadb(GtidPosition::default())
+        ExecutedGtids::Mariadb(GtidPosition::default())
     }
 }
 
-impl Reach {
+impl ExecutedGtids {
     fn is_empty(&self) -> bool {
         match self {
-            Reach::Mariadb(position) => position.iter().next().is_none(),
-            Reach::Mysql(set) => set.is_empty(),
+            ExecutedGtids::Mariadb(position) => position.iter().next().is_none(),
+            ExecutedGtids::Mysql(set) => set.is_empty(),
         }
     }
 
     /// Whether `self` contains all of `other`.
     pub fn has(&self, other: &Self) -> bool {
         match (self, other) {
-            (Reach::Mariadb(own), Reach::Mariadb(other)) => own.has(other),
-            (Reach::Mysql(own), Reach::Mysql(other)) => other.without(own).is_empty(),
+            (ExecutedGtids::Mariadb(own), ExecutedGtids::Mariadb(other)) => own.has(other),
+            (ExecutedGtids::Mysql(own), ExecutedGtids::Mysql(other)) => {
+                other.without(own).is_empty()
+            }
             (_, other) => other.is_empty(),
         }
     }
@@ -59,30 +61,30 @@ impl Reach {
     /// Advances to include `gtid`.
     pub fn reach(&mut self, gtid: Gtid) {
         match (self, gtid) {
-            (Reach::Mariadb(own), Gtid::Mariadb(gtid)) => own.reach(gtid),
-            (Reach::Mysql(own), Gtid::Mysql(source, number)) => own.insert(source, number),
-            (own, gtid) => *own = Reach::of(gtid),
+            (ExecutedGtids::Mariadb(own), Gtid::Mariadb(gtid)) => own.reach(gtid),
+            (ExecutedGtids::Mysql(own), Gtid::Mysql(source, number)) => own.insert(source, number),
+            (own, gtid) => *own = ExecutedGtids::of(gtid),
         }
     }
 
     /// Creates a position from a single GTID.
     pub fn of(gtid: Gtid) -> Self {
         match gtid {
-            Gtid::Mariadb(gtid) => Reach::Mariadb(std::iter::once(gtid).collect()),
+            Gtid::Mariadb(gtid) => ExecutedGtids::Mariadb(std::iter::once(gtid).collect()),
             Gtid::Mysql(source, number) => {
                 let mut set = GtidSet::default();
                 set.insert(source, number);
-                Reach::Mysql(set)
+                ExecutedGtids::Mysql(set)
             }
         }
     }
 }
 
-impl fmt::Display for Reach {
+impl fmt::Display for ExecutedGtids {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reach::Mariadb(position) => position.fmt(f),
-            Reach::Mysql(set) => set.fmt(f),
+            ExecutedGtids::Mariadb(position) => position.fmt(f),
+            ExecutedGtids::Mysql(set) => set.fmt(f),
         }
     }
 }
@@ -90,16 +92,16 @@ impl fmt::Display for Reach {
 /// The text is neither a MariaDB GTID position nor a MySQL GTID set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid GTID position {0:?}")]
-pub struct NoReach(String);
+pub struct ParseGtidError(String);
 
-impl FromStr for Reach {
-    type Err = NoReach;
+impl FromStr for ExecutedGtids {
+    type Err = ParseGtidError;
 
-    fn from_str(text: &str) -> Result<Self, NoReach> {
-        let wrong = || NoReach(text.chars().take(80).collect());
+    fn from_str(text: &str) -> Result<Self, ParseGtidError> {
+        let wrong = || ParseGtidError(text.chars().take(80).collect());
         match text.contains(':') {
-            true => text.parse().map(Reach::Mysql).map_err(|_| wrong()),
-            false => text.parse().map(Reach::Mariadb).map_err(|_| wrong()),
+            true => text.parse().map(ExecutedGtids::Mysql).map_err(|_| wrong()),
+            false => text.parse().map(ExecutedGtids::Mariadb).map_err(|_| wrong()),
         }
     }
 }
@@ -110,7 +112,7 @@ mod tests {
 
     const ONE: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
-    fn reach(text: &str) -> Reach {
+    fn reach(text: &str) -> ExecutedGtids {
         text.replace("one", ONE).parse().expect("a position")
     }
 

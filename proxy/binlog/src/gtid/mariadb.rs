@@ -1,14 +1,12 @@
 //! MariaDB GTIDs. A GTID event also starts its transaction.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
-
+use crate::{
+    error::DecodeError,
+    header::{EventHeader, EventKind, HEADER_LENGTH},
+    reader::Reader,
+};
 use bytes::Bytes;
-
-use crate::error::DecodeError;
-use crate::header::{EventHeader, EventKind, HEADER_LENGTH};
-use crate::reader::Reader;
+use std::{collections::BTreeMap, fmt, str::FromStr};
 
 /// A MariaDB GTID: `domain-server-sequence`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -42,17 +40,17 @@ impl fmt::Display for MariadbGtid {
 /// The text is not a GTID of the form `domain-server-sequence`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid MariaDB GTID: expected domain-server-sequence")]
-pub struct NotAGtid;
+pub struct ParseGtidError;
 
 impl FromStr for MariadbGtid {
-    type Err = NotAGtid;
+    type Err = ParseGtidError;
 
-    fn from_str(text: &str) -> Result<Self, NotAGtid> {
+    fn from_str(text: &str) -> Result<Self, ParseGtidError> {
         let mut parts = text.trim().split('-');
         let (Some(domain), Some(server), Some(sequence), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(NotAGtid);
+            return Err(ParseGtidError);
         };
         let found = || {
             Some(Self {
@@ -61,7 +59,7 @@ impl FromStr for MariadbGtid {
                 sequence: sequence.parse().ok()?,
             })
         };
-        found().ok_or(NotAGtid)
+        found().ok_or(ParseGtidError)
     }
 }
 
@@ -108,9 +106,9 @@ impl fmt::Display for GtidPosition {
 }
 
 impl FromStr for GtidPosition {
-    type Err = NotAGtid;
+    type Err = ParseGtidError;
 
-    fn from_str(text: &str) -> Result<Self, NotAGtid> {
+    fn from_str(text: &str) -> Result<Self, ParseGtidError> {
         let mut position = Self::default();
         for gtid in text.split(',').filter(|gtid| !gtid.trim().is_empty()) {
             position.reach(gtid.parse()?);

@@ -18,14 +18,14 @@ const INTERVALS_MAX: usize = 1 << 20;
 
 /// The source of a GTID: a server UUID and an optional tag.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Source {
+pub struct GtidSource {
     /// The server's UUID.
     pub uuid: [u8; 16],
     /// The GTID tag; empty if untagged.
     pub tag: Box<str>,
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for GtidSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&crate::literal::uuid(&self.uuid))?;
         if self.tag.is_empty() { Ok(()) } else { write!(f, ":{}", self.tag) }
@@ -36,7 +36,7 @@ impl fmt::Display for Source {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MysqlGtidEvent {
     /// The GTID's source; `None` with `gtid_mode=OFF`.
-    pub source: Option<Source>,
+    pub source: Option<GtidSource>,
     /// The transaction sequence number; 0 with `gtid_mode=OFF`.
     pub number: u64,
 }
@@ -60,7 +60,7 @@ impl MysqlGtidEvent {
         reader.skip(1, field)?;
         let uuid = reader.array(field)?;
         let number = reader.u64(field)?;
-        let source = (!anonymous).then(|| Source { uuid, tag: "".into() });
+        let source = (!anonymous).then(|| GtidSource { uuid, tag: "".into() });
         Ok(Self { source, number })
     }
 
@@ -71,32 +71,34 @@ impl MysqlGtidEvent {
         let invalid = DecodeError::Invalid { field };
         let mut reader = Reader::new(body);
         // Header: format version, message size, and last non-ignorable field id.
-        if variable(&mut reader)? != 1 {
+        if read_varint(&mut reader)? != 1 {
             return Err(invalid);
         }
-        variable(&mut reader)?;
-        variable(&mut reader)?;
+        read_varint(&mut reader)?;
+        read_varint(&mut reader)?;
         let (mut uuid, mut number, mut tag) = (None, None, None);
         while tag.is_none() {
-            match variable(&mut reader)? {
-                0 => drop(variable(&mut reader)?),
+            match read_varint(&mut reader)? {
+                0 => drop(read_varint(&mut reader)?),
                 1 => {
                     let mut bytes = [0; 16];
                     for byte in &mut bytes {
                         *byte =
-                            u8::try_from(variable(&mut reader)?).map_err(|_| invalid.clone())?;
+                            u8::try_from(read_varint(&mut reader)?).map_err(|_| invalid.clone())?;
                     }
                     uuid = Some(bytes);
                 }
                 // Signed integers store the sign in the lowest bit.
-                2 => number = Some(variable(&mut reader)?).filter(|n| n & 1 == 0).map(|n| n >> 1),
+                2 => {
+                    number = Some(read_varint(&mut reader)?).filter(|n| n & 1 == 0).map(|n| n >> 1)
+                }
                 3 => tag = Some(decode_tag(&mut reader)?),
                 _ => return Err(invalid),
             }
         }
         match (uuid, number, tag) {
             (Some(uuid), Some(number), Some(tag)) => {
-                Ok(Self { source: Some(Source { uuid, tag }), number })
+                Ok(Self { source: Some(GtidSource { uuid, tag }), number })
             }
             _ => Err(invalid),
         }
@@ -104,7 +106,7 @@ impl MysqlGtidEvent {
 }
 
 /// Reads a 1- to 9-byte integer. The first byte's trailing 1 bits count the bytes that follow.
-fn variable(reader: &mut Reader) -> Result<u64, DecodeError> {
+fn read_varint(reader: &mut Reader) -> Result<u64, DecodeError> {
     let field = "variable-length integer";
     let first = reader.u8(field)?;
     let more = first.trailing_ones();
@@ -116,7 +118,7 @@ fn variable(reader: &mut Reader) -> Result<u64, DecodeError> {
     })
 }
 
-fn put_variable(out: &mut BytesMut, value: u64) {
+fn put_varint(out: &mut BytesMut, value: u64) {
     let bits = 64 - value.leading_zeros();
     let more = bits.saturating_sub(1) / 7;
     if more >= 8 {
@@ -129,7 +131,7 @@ fn put_variable(out: &mut BytesMut, value: u64) {
 }
 
 fn decode_tag(reader: &mut Reader) -> Result<Box<str>, DecodeError> {
-    let length = variable(reader)?;
+    let length = read_varint(reader)?;
     let tag = reader.bytes_of(length, "tag")?;
     if tag.len() > TAG_MAX {
         return Err(DecodeError::TooLarge { field: "tag", limit: TAG_MAX });
@@ -140,7 +142,7 @@ fn decode_tag(reader: &mut Reader) -> Result<Box<str>, DecodeError> {
 /// A GTID set: for each source, half-open intervals of transaction numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GtidSet {
-    intervals: BTreeMap<Source, Vec<(u64, u64)>>,
+    intervals: BTreeMap<GtidSource, Vec<(u64, u64)>>,
 }
 
 impl GtidSet {
@@ -150,17 +152,17 @@ impl GtidSet {
     }
 
     /// Whether the set contains the GTID `source:number`.
-    pub fn contains(&self, source: &Source, number: u64) -> bool {
+    pub fn contains(&self, source: &GtidSource, number: u64) -> bool {
         let intervals = self.intervals.get(source).map_or(&[][..], Vec::as_slice);
         intervals.iter().any(|(start, end)| (*start..*end).contains(&number))
     }
 
     /// Adds the GTID `source:number`.
-    pub fn insert(&mut self, source: Source, number: u64) {
+    pub fn insert(&mut self, source: GtidSource, number: u64) {
         self.add(source, number, number.saturating_add(1));
     }
 
-    fn add(&mut self, source: Source, start: u64, end: u64) {
+    fn add(&mut self, source: GtidSource, start: u64, end: u64) {
         let intervals = self.intervals.entry(source).or_default();
         intervals.push((start, end));
         intervals.sort_unstable();
@@ -207,7 +209,7 @@ impl GtidSet {
     }
 
     /// Whether the set contains any GTID with this server UUID.
-    pub fn has_of(&self, uuid: &[u8; 16]) -> bool {
+    pub fn contains_uuid(&self, uuid: &[u8; 16]) -> bool {
         self.intervals.keys().any(|source| source.uuid == *uuid)
     }
 
@@ -220,7 +222,7 @@ impl GtidSet {
         for (source, intervals) in &self.intervals {
             out.extend_from_slice(&source.uuid);
             if tagged {
-                put_variable(out, source.tag.len() as u64);
+                put_varint(out, source.tag.len() as u64);
                 out.extend_from_slice(source.tag.as_bytes());
             }
             out.put_u64_le(intervals.len() as u64);
@@ -260,7 +262,7 @@ impl GtidSet {
                 }
                 found.push((start, end));
             }
-            set.intervals.insert(Source { uuid, tag }, found);
+            set.intervals.insert(GtidSource { uuid, tag }, found);
         }
         if reader.is_empty() { Ok(set) } else { Err(invalid) }
     }
@@ -284,19 +286,19 @@ impl fmt::Display for GtidSet {
 /// The text is not a GTID set in the format of `@@gtid_executed`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid GTID set element {0:?}")]
-pub struct NotASet(String);
+pub struct ParseGtidSetError(String);
 
 impl FromStr for GtidSet {
-    type Err = NotASet;
+    type Err = ParseGtidSetError;
 
     /// Parses `uuid:1-5:8,uuid:tag:1`. A tag applies to the intervals that follow it.
-    fn from_str(text: &str) -> Result<Self, NotASet> {
+    fn from_str(text: &str) -> Result<Self, ParseGtidSetError> {
         let mut set = Self::default();
         for group in text.split(',').map(str::trim).filter(|group| !group.is_empty()) {
-            let wrong = || NotASet(group.chars().take(80).collect());
+            let wrong = || ParseGtidSetError(group.chars().take(80).collect());
             let mut parts = group.split(':').map(str::trim);
             let uuid = parts.next().and_then(parse_uuid).ok_or_else(wrong)?;
-            let mut source = Source { uuid, tag: "".into() };
+            let mut source = GtidSource { uuid, tag: "".into() };
             for part in parts {
                 if part.starts_with(|c: char| c.is_ascii_digit()) {
                     let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -346,7 +348,7 @@ mod tests {
         assert_eq!(set.to_string(), SET);
         assert_eq!(GtidSet::decode(encoded(&set)), Ok(set.clone()));
         let mut whole = set.clone();
-        let source = Source { uuid: [0xff; 16], tag: "".into() };
+        let source = GtidSource { uuid: [0xff; 16], tag: "".into() };
         assert!(set.contains(&source, 9) && !set.contains(&source, 10));
         whole.insert(source, 10);
         assert!(whole.to_string().ends_with(":7-10"));
@@ -375,7 +377,7 @@ mod tests {
             assert_eq!(joined, set(both), "{one} {other}");
         }
         let uuid = parse_uuid(UUID).expect("a UUID");
-        assert!(set("u:red:1").has_of(&uuid) && !set("").has_of(&uuid));
+        assert!(set("u:red:1").contains_uuid(&uuid) && !set("").contains_uuid(&uuid));
     }
 
     #[test]
@@ -393,8 +395,8 @@ mod tests {
         fn numbers_of_variable_length_agree(value in prop_oneof![any::<u64>(), 0u64..1 << 20], cut in 0u32..64) {
             let value = value >> cut;
             let mut out = BytesMut::new();
-            put_variable(&mut out, value);
-            prop_assert_eq!(variable(&mut Reader::new(out.freeze())), Ok(value));
+            put_varint(&mut out, value);
+            prop_assert_eq!(read_varint(&mut Reader::new(out.freeze())), Ok(value));
         }
     }
 }

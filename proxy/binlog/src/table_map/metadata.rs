@@ -1,13 +1,14 @@
 //! The optional type-length-value metadata fields at the end of a table map. Unknown types are
 //! skipped: servers add new ones, and no field changes the meaning of another.
 
+use super::{COLUMNS_MAX, Column, PrimaryKeyPart};
+use crate::{
+    column::ColumnType,
+    control::Family,
+    error::DecodeError,
+    reader::{Reader, text},
+};
 use bytes::Bytes;
-
-use super::{COLUMNS_MAX, Column, PrimaryPart};
-use crate::column::ColumnType;
-use crate::control::Family;
-use crate::error::DecodeError;
-use crate::reader::{Reader, text};
 
 const FIELD: &str = "table metadata";
 const INVALID: DecodeError = DecodeError::Invalid { field: FIELD };
@@ -174,7 +175,7 @@ fn primary_key(
         }
         let column = usize::try_from(value.lenenc(FIELD)?).map_err(|_| INVALID)?;
         let prefix = if with_prefix { value.lenenc(FIELD)? } else { 0 };
-        columns.get_mut(column).ok_or(INVALID)?.primary = Some(PrimaryPart { place, prefix });
+        columns.get_mut(column).ok_or(INVALID)?.primary = Some(PrimaryKeyPart { place, prefix });
     }
     Err(INVALID)
 }

@@ -1,12 +1,11 @@
 //! Table definitions from `information_schema`. They are plain data: the caller runs the queries,
 //! either those provided here or its own.
 
-use super::UndoError;
-use super::sql_type::SqlType;
+use super::{UndoError, sql_type::SqlType};
 use crate::literal;
 
 /// Prefix of trigger bodies that do nothing for the account that compensates and moves rows.
-pub const OF_CLIENTS: &str = "BEGIN /*shardline:*/ IF USER()";
+pub const CLIENT_ONLY_TRIGGER_PREFIX: &str = "BEGIN /*shardline:*/ IF USER()";
 
 /// A table's definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +77,7 @@ pub fn queries(database: &str, table: &str) -> [String; 5] {
         ),
         format!(
             "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE {} \
-             AND ACTION_STATEMENT NOT LIKE '{OF_CLIENTS}%'",
+             AND ACTION_STATEMENT NOT LIKE '{CLIENT_ONLY_TRIGGER_PREFIX}%'",
             of("EVENT_OBJECT_SCHEMA", "EVENT_OBJECT_TABLE")
         ),
         format!(

@@ -4,14 +4,14 @@ use super::{definition::ColumnDefinition, sql_type::SqlType};
 use crate::{
     json::Json,
     literal,
-    value::{Value, padded},
+    value::{Value, pad_with_zeros},
 };
 use bytes::Bytes;
 use data_encoding::HEXUPPER;
 
 /// Why a value cannot be expressed in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unfit {
+pub(super) enum ExpressionError {
     /// The value's type does not match the column's.
     Type,
     /// The value is malformed JSON, or holds an opaque value that JSON functions cannot produce.
@@ -19,23 +19,32 @@ pub(super) enum Unfit {
 }
 
 /// Normalizes a value for its column: applies the signedness and pads fixed-length binary types.
-pub(super) fn normal(value: &Value, kind: &SqlType) -> Result<Value, Unfit> {
+pub(super) fn normalize(value: &Value, kind: &SqlType) -> Result<Value, ExpressionError> {
     Ok(match (value, kind) {
         (Value::Int(number), SqlType::Int { bytes, unsigned: true }) => {
             let shift = 64 - 8 * u32::from((*bytes).clamp(1, 8));
             Value::UInt((*number as u64) << shift >> shift)
         }
-        (Value::UInt(_), SqlType::Int { unsigned: false, .. }) => return Err(Unfit::Type),
-        (Value::Bytes(bytes), SqlType::Binary { length }) => Value::Bytes(padded(bytes, *length)),
-        (Value::Bytes(bytes), SqlType::Uuid | SqlType::Inet6) => Value::Bytes(padded(bytes, 16)),
-        (Value::Bytes(bytes), SqlType::Inet4) => Value::Bytes(padded(bytes, 4)),
+        (Value::UInt(_), SqlType::Int { unsigned: false, .. }) => {
+            return Err(ExpressionError::Type);
+        }
+        (Value::Bytes(bytes), SqlType::Binary { length }) => {
+            Value::Bytes(pad_with_zeros(bytes, *length))
+        }
+        (Value::Bytes(bytes), SqlType::Uuid | SqlType::Inet6) => {
+            Value::Bytes(pad_with_zeros(bytes, 16))
+        }
+        (Value::Bytes(bytes), SqlType::Inet4) => Value::Bytes(pad_with_zeros(bytes, 4)),
         (value, _) => value.clone(),
     })
 }
 
 /// Builds a predicate that matches only this exact value, bit for bit.
-pub(super) fn is(column: &ColumnDefinition, value: &Value) -> Result<String, Unfit> {
-    let name = literal::name(&column.name);
+pub(super) fn exact_predicate(
+    column: &ColumnDefinition,
+    value: &Value,
+) -> Result<String, ExpressionError> {
+    let name = literal::quote_identifier(&column.name);
     let as_text = |text: &dyn std::fmt::Display| format!("CAST({name} AS CHAR) <=> '{text}'");
     let as_bytes = |bytes: &Bytes| format!("CAST({name} AS BINARY) <=> {}", literal::binary(bytes));
     Ok(match (&column.kind, value) {
@@ -59,7 +68,7 @@ pub(super) fn is(column: &ColumnDefinition, value: &Value) -> Result<String, Unf
         }
         // Let the server format both sides, since only it knows its exact JSON output.
         (SqlType::Json, Value::Json(_)) => {
-            format!("CAST({name} AS BINARY) <=> CAST({} AS BINARY)", written(column, value)?)
+            format!("CAST({name} AS BINARY) <=> CAST({} AS BINARY)", to_sql(column, value)?)
         }
         (
             SqlType::Int { .. }
@@ -68,15 +77,15 @@ pub(super) fn is(column: &ColumnDefinition, value: &Value) -> Result<String, Unf
             | SqlType::Inet4
             | SqlType::Inet6,
             value,
-        ) => format!("{name} <=> {}", written(column, value)?),
-        _ => return Err(Unfit::Type),
+        ) => format!("{name} <=> {}", to_sql(column, value)?),
+        _ => return Err(ExpressionError::Type),
     })
 }
 
 /// Builds an index-friendly predicate for a key column whose exact predicate cannot use an index.
 /// It matches the value and possibly others.
-pub(super) fn found_by(column: &ColumnDefinition, value: &Value) -> Option<String> {
-    let name = literal::name(&column.name);
+pub(super) fn index_predicate(column: &ColumnDefinition, value: &Value) -> Option<String> {
+    let name = literal::quote_identifier(&column.name);
     let literal = match (&column.kind, value) {
         (SqlType::Text { charset }, Value::Bytes(bytes)) => {
             // A malformed string literal would cause an error.
@@ -93,14 +102,14 @@ pub(super) fn found_by(column: &ColumnDefinition, value: &Value) -> Option<Strin
         (SqlType::Date, Value::Date(_))
         | (SqlType::Time { .. }, Value::Time(_))
         | (SqlType::DateTime { .. }, Value::DateTime(_))
-        | (SqlType::Timestamp { .. }, Value::Timestamp(_)) => written(column, value).ok()?,
+        | (SqlType::Timestamp { .. }, Value::Timestamp(_)) => to_sql(column, value).ok()?,
         _ => return None,
     };
     Some(format!("{name} = {literal}"))
 }
 
 /// Formats the value as a SQL expression to store in the column.
-pub(super) fn written(column: &ColumnDefinition, value: &Value) -> Result<String, Unfit> {
+pub(super) fn to_sql(column: &ColumnDefinition, value: &Value) -> Result<String, ExpressionError> {
     Ok(match (&column.kind, value) {
         (_, Value::Null) => "NULL".to_owned(),
         (SqlType::Int { .. }, Value::Int(number)) => number.to_string(),
@@ -128,27 +137,27 @@ pub(super) fn written(column: &ColumnDefinition, value: &Value) -> Result<String
             Value::Bytes(bytes),
         ) => literal::binary(bytes),
         (SqlType::Uuid, Value::Bytes(bytes)) => {
-            let stored = <&[u8; 16]>::try_from(&bytes[..]).map_err(|_| Unfit::Type)?;
+            let stored = <&[u8; 16]>::try_from(&bytes[..]).map_err(|_| ExpressionError::Type)?;
             format!("'{}'", literal::uuid(stored))
         }
         (SqlType::Inet6, Value::Bytes(bytes)) => {
-            let stored = <&[u8; 16]>::try_from(&bytes[..]).map_err(|_| Unfit::Type)?;
+            let stored = <&[u8; 16]>::try_from(&bytes[..]).map_err(|_| ExpressionError::Type)?;
             format!("'{}'", literal::inet6(stored))
         }
         (SqlType::Inet4, Value::Bytes(bytes)) => {
-            let stored = <&[u8; 4]>::try_from(&bytes[..]).map_err(|_| Unfit::Type)?;
+            let stored = <&[u8; 4]>::try_from(&bytes[..]).map_err(|_| ExpressionError::Type)?;
             format!("'{}'", literal::inet4(stored))
         }
         (SqlType::Json, Value::Json(bytes)) => {
-            let json = Json::decode(bytes).map_err(|_| Unfit::Json)?;
-            literal::json(&json).ok_or(Unfit::Json)?
+            let json = Json::decode(bytes).map_err(|_| ExpressionError::Json)?;
+            literal::json(&json).ok_or(ExpressionError::Json)?
         }
-        _ => return Err(Unfit::Type),
+        _ => return Err(ExpressionError::Type),
     })
 }
 
-/// Formats the value for display, matching what the server returns for [`read`].
-pub(super) fn readable(column: &ColumnDefinition, value: &Value) -> String {
+/// Formats the value for display, matching what the server returns for [`display_expression`].
+pub(super) fn display_value(column: &ColumnDefinition, value: &Value) -> String {
     match (&column.kind, value) {
         (SqlType::Text { .. }, Value::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
         (SqlType::Json, Value::Json(bytes)) => match Json::decode(bytes) {
@@ -161,16 +170,16 @@ pub(super) fn readable(column: &ColumnDefinition, value: &Value) -> String {
         ) => HEXUPPER.encode(bytes),
         (_, Value::Float(number)) => f64::from(*number).to_string(),
         (_, Value::Double(number)) => number.to_string(),
-        (_, value) => match written(column, value) {
+        (_, value) => match to_sql(column, value) {
             Ok(text) => text.trim_matches('\'').to_owned(),
-            Err(Unfit::Type | Unfit::Json) => format!("{value:?}"),
+            Err(ExpressionError::Type | ExpressionError::Json) => format!("{value:?}"),
         },
     }
 }
 
 /// Builds an expression that selects the column in human-readable form.
-pub(super) fn read(column: &ColumnDefinition) -> String {
-    let name = literal::name(&column.name);
+pub(super) fn display_expression(column: &ColumnDefinition) -> String {
+    let name = literal::quote_identifier(&column.name);
     match column.kind {
         SqlType::Binary { .. } | SqlType::Bytes | SqlType::Geometry | SqlType::Vector => {
             format!("HEX({name})")

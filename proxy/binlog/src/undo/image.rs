@@ -1,23 +1,23 @@
 //! Maps row images to a table definition, for callers that apply the rows to another table.
 
-use crate::rows::Row;
-use crate::table_map::TableMap;
-use crate::value::Value;
-
-use super::definition::{ColumnDefinition, Generated, TableDefinition};
-use super::{UndoError, expression, plan};
+use super::{
+    UndoError,
+    definition::{ColumnDefinition, Generated, TableDefinition},
+    expression, plan,
+};
+use crate::{rows::Row, table_map::TableMap, value::Value};
 
 /// The index of each definition column in the row images of one table map.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Places(Vec<Option<usize>>);
+pub struct ColumnMapping(Vec<Option<usize>>);
 
-impl Places {
+impl ColumnMapping {
     /// Locates every column except virtual generated ones.
     ///
     /// # Errors
     /// The definition differs from the one in effect when the rows were logged.
     pub fn find(definition: &TableDefinition, map: &TableMap) -> Result<Self, UndoError> {
-        plan::places(definition, map).map(Self)
+        plan::map_columns(definition, map).map(Self)
     }
 
     /// Returns one value per definition column. Virtual generated columns are NULL.
@@ -44,7 +44,7 @@ fn value(
         table: definition.full_name(),
         column: column.name.clone(),
     })?;
-    expression::normal(value, &column.kind).map_err(|_| unfit(definition, column))
+    expression::normalize(value, &column.kind).map_err(|_| unfit(definition, column))
 }
 
 /// Formats a value as byte-exact SQL for a session with the [`super::SESSION`] settings. Comparing
@@ -57,7 +57,7 @@ pub fn written(
     column: &ColumnDefinition,
     value: &Value,
 ) -> Result<String, UndoError> {
-    expression::written(column, value).map_err(|_| unfit(definition, column))
+    expression::to_sql(column, value).map_err(|_| unfit(definition, column))
 }
 
 fn unfit(definition: &TableDefinition, column: &ColumnDefinition) -> UndoError {

@@ -1,29 +1,30 @@
 //! Translates one row change into its undo statement.
 
-use std::collections::HashMap;
-use std::rc::Rc;
-use std::sync::Arc;
-
-use super::definition::{ColumnDefinition, Generated, TableDefinition};
-use super::expression::{self, Unfit};
-use super::{Subject, UndoError, UndoStatement};
-use crate::literal;
-use crate::rows::{ChangeKind, Row};
-use crate::table_map::TableMap;
-use crate::transaction::RowChange;
-use crate::value::Value;
+use super::{
+    RowReport, UndoError, UndoStatement,
+    definition::{ColumnDefinition, Generated, TableDefinition},
+    expression::{self, ExpressionError},
+};
+use crate::{
+    literal,
+    rows::{ChangeKind, Row},
+    table_map::TableMap,
+    transaction::RowChange,
+    value::Value,
+};
+use std::{collections::HashMap, rc::Rc, sync::Arc};
 
 /// Name prefixes of the hidden columns that servers add for hash and functional indexes.
 const HIDDEN_PREFIXES: [&str; 2] = ["DB_ROW_HASH_", "!hidden!"];
 
 /// A cache that matches each table map of a transaction with its definition once.
-pub(super) struct Tables<'a, 'f> {
+pub(super) struct MappedTableCache<'a, 'f> {
     definition: &'f dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
-    known: HashMap<*const TableMap, Rc<Matched<'a>>>,
+    known: HashMap<*const TableMap, Rc<MappedTable<'a>>>,
 }
 
 /// A table definition, with the index of each of its columns in the row images.
-pub(super) struct Matched<'a> {
+pub(super) struct MappedTable<'a> {
     definition: &'a TableDefinition,
     /// `None` for virtual generated columns, which are ignored.
     places: Vec<Option<usize>>,
@@ -31,27 +32,27 @@ pub(super) struct Matched<'a> {
     _map: Arc<TableMap>,
 }
 
-impl<'a, 'f> Tables<'a, 'f> {
+impl<'a, 'f> MappedTableCache<'a, 'f> {
     pub(super) fn new(definition: &'f dyn Fn(&str, &str) -> Option<&'a TableDefinition>) -> Self {
         Self { definition, known: HashMap::new() }
     }
 
-    pub(super) fn of(&mut self, map: &Arc<TableMap>) -> Result<Rc<Matched<'a>>, UndoError> {
+    pub(super) fn of(&mut self, map: &Arc<TableMap>) -> Result<Rc<MappedTable<'a>>, UndoError> {
         if let Some(found) = self.known.get(&Arc::as_ptr(map)) {
             return Ok(Rc::clone(found));
         }
         let definition = (self.definition)(&map.database, &map.table)
             .ok_or_else(|| UndoError::NoDefinition { table: map.full_name() })?;
         definition.check()?;
-        let places = places(definition, map)?;
-        let matched = Rc::new(Matched { definition, places, _map: Arc::clone(map) });
+        let places = map_columns(definition, map)?;
+        let matched = Rc::new(MappedTable { definition, places, _map: Arc::clone(map) });
         self.known.insert(Arc::as_ptr(map), Rc::clone(&matched));
         Ok(matched)
     }
 }
 
 /// Locates each definition column in the table map, by name if logged, otherwise by position.
-pub(super) fn places(
+pub(super) fn map_columns(
     definition: &TableDefinition,
     map: &TableMap,
 ) -> Result<Vec<Option<usize>>, UndoError> {
@@ -88,9 +89,9 @@ pub(super) fn places(
 }
 
 /// A row's non-virtual columns with their normalized values.
-type Known<'a> = Vec<(&'a ColumnDefinition, Value)>;
+type NormalizedRow<'a> = Vec<(&'a ColumnDefinition, Value)>;
 
-impl<'a> Matched<'a> {
+impl<'a> MappedTable<'a> {
     pub(super) fn undo(
         &self,
         place: usize,
@@ -98,17 +99,17 @@ impl<'a> Matched<'a> {
     ) -> Result<Option<UndoStatement>, UndoError> {
         let (sql, verify) = match change.kind {
             ChangeKind::Insert => {
-                let after = self.known(change.after.as_ref(), None)?;
+                let after = self.normalize_row(change.after.as_ref(), None)?;
                 (self.delete(&after)?, None)
             }
             ChangeKind::Delete => {
-                let before = self.known(change.before.as_ref(), None)?;
+                let before = self.normalize_row(change.before.as_ref(), None)?;
                 (self.insert(&before)?, Some(self.count(&before)?))
             }
             ChangeKind::Update => {
-                let before = self.known(change.before.as_ref(), None)?;
+                let before = self.normalize_row(change.before.as_ref(), None)?;
                 // Columns missing from the after image are taken from the before image.
-                let after = self.known(change.after.as_ref(), change.before.as_ref())?;
+                let after = self.normalize_row(change.after.as_ref(), change.before.as_ref())?;
                 if same(&before, &after) {
                     return Ok(None);
                 }
@@ -118,7 +119,11 @@ impl<'a> Matched<'a> {
         Ok(Some(UndoStatement { change: place, kind: change.kind, sql, verify }))
     }
 
-    fn known(&self, row: Option<&Row>, behind: Option<&Row>) -> Result<Known<'a>, UndoError> {
+    fn normalize_row(
+        &self,
+        row: Option<&Row>,
+        behind: Option<&Row>,
+    ) -> Result<NormalizedRow<'a>, UndoError> {
         let columns = self.definition.columns.iter().zip(&self.places);
         columns
             .filter_map(|(column, place)| place.map(|place| (column, place)))
@@ -129,7 +134,7 @@ impl<'a> Matched<'a> {
                     table: self.definition.full_name(),
                     column: column.name.clone(),
                 })?;
-                let value = expression::normal(&value, &column.kind);
+                let value = expression::normalize(&value, &column.kind);
                 Ok((column, value.map_err(|unfit| self.unfit(column, unfit))?))
             })
             .collect()
@@ -137,34 +142,38 @@ impl<'a> Matched<'a> {
 
     fn table(&self) -> String {
         let (database, table) = (&self.definition.database, &self.definition.table);
-        format!("{}.{}", literal::name(database), literal::name(table))
+        format!("{}.{}", literal::quote_identifier(database), literal::quote_identifier(table))
     }
 
-    fn delete(&self, row: &Known<'a>) -> Result<String, UndoError> {
+    fn delete(&self, row: &NormalizedRow<'a>) -> Result<String, UndoError> {
         Ok(format!("DELETE FROM {} WHERE {}", self.table(), self.condition(row)?))
     }
 
-    fn count(&self, row: &Known<'a>) -> Result<String, UndoError> {
+    fn count(&self, row: &NormalizedRow<'a>) -> Result<String, UndoError> {
         Ok(format!("SELECT COUNT(*) FROM {} WHERE {}", self.table(), self.condition(row)?))
     }
 
-    fn insert(&self, row: &Known<'_>) -> Result<String, UndoError> {
+    fn insert(&self, row: &NormalizedRow<'_>) -> Result<String, UndoError> {
         let (mut names, mut values) = (Vec::new(), Vec::new());
         for (column, value) in row.iter().filter(|(column, _)| is_written(column)) {
-            names.push(literal::name(&column.name));
-            values.push(self.written(column, value)?);
+            names.push(literal::quote_identifier(&column.name));
+            values.push(self.to_sql(column, value)?);
         }
         let (names, values) = (names.join(", "), values.join(", "));
         Ok(format!("INSERT INTO {} ({names}) VALUES ({values})", self.table()))
     }
 
     /// Builds an UPDATE that restores the changed columns and any `ON UPDATE` columns.
-    fn update(&self, before: &Known<'a>, after: &Known<'a>) -> Result<String, UndoError> {
+    fn update(
+        &self,
+        before: &NormalizedRow<'a>,
+        after: &NormalizedRow<'a>,
+    ) -> Result<String, UndoError> {
         let mut sets = Vec::new();
         for ((column, old), (_, new)) in before.iter().zip(after) {
             if is_written(column) && (column.on_update || !old.is_identical(new)) {
-                let value = self.written(column, old)?;
-                sets.push(format!("{} = {value}", literal::name(&column.name)));
+                let value = self.to_sql(column, old)?;
+                sets.push(format!("{} = {value}", literal::quote_identifier(&column.name)));
             }
         }
         if sets.is_empty() {
@@ -179,13 +188,13 @@ impl<'a> Matched<'a> {
         let mut statements = Vec::with_capacity(3);
         let mut removed = None;
         if change.after.is_some() {
-            let after = self.known(change.after.as_ref(), change.before.as_ref())?;
+            let after = self.normalize_row(change.after.as_ref(), change.before.as_ref())?;
             let key = self.key(&after)?;
             statements.push(format!("DELETE FROM {} WHERE {key}", self.table()));
             removed = Some(key);
         }
         if change.before.is_some() {
-            let before = self.known(change.before.as_ref(), None)?;
+            let before = self.normalize_row(change.before.as_ref(), None)?;
             let key = self.key(&before)?;
             if removed.as_ref() != Some(&key) {
                 statements.push(format!("DELETE FROM {} WHERE {key}", self.table()));
@@ -195,26 +204,26 @@ impl<'a> Matched<'a> {
         Ok(statements)
     }
 
-    pub(super) fn subject(&self, change: &RowChange) -> Result<Subject, UndoError> {
+    pub(super) fn subject(&self, change: &RowChange) -> Result<RowReport, UndoError> {
         let row = match change.kind {
-            ChangeKind::Delete => self.known(change.before.as_ref(), None)?,
+            ChangeKind::Delete => self.normalize_row(change.before.as_ref(), None)?,
             ChangeKind::Insert | ChangeKind::Update => {
-                self.known(change.after.as_ref(), change.before.as_ref())?
+                self.normalize_row(change.after.as_ref(), change.before.as_ref())?
             }
         };
         let is_key = |column: &ColumnDefinition| self.definition.primary_key.contains(&column.name);
-        let readable = |row: &Known<'_>, all: bool, between: &str| {
+        let readable = |row: &NormalizedRow<'_>, all: bool, between: &str| {
             let shown = row.iter().filter(|(column, _)| all || is_key(column));
             let pair = |(column, value): &(&ColumnDefinition, Value)| {
-                format!("{}={}", column.name, expression::readable(column, value))
+                format!("{}={}", column.name, expression::display_value(column, value))
             };
             shown.map(pair).collect::<Vec<_>>().join(between)
         };
         let expected = (change.kind != ChangeKind::Delete).then(|| readable(&row, true, ", "));
-        let values = row.iter().map(|(column, _)| expression::read(column));
+        let values = row.iter().map(|(column, _)| expression::display_expression(column));
         let values = values.collect::<Vec<_>>().join(", ");
         let condition = self.key(&row)?;
-        Ok(Subject {
+        Ok(RowReport {
             table: self.definition.full_name(),
             key: readable(&row, false, " AND "),
             expected,
@@ -224,13 +233,14 @@ impl<'a> Matched<'a> {
     }
 
     /// Builds a predicate that matches on the primary key only.
-    fn key(&self, row: &Known<'a>) -> Result<String, UndoError> {
+    fn key(&self, row: &NormalizedRow<'a>) -> Result<String, UndoError> {
         let mut conditions = Vec::with_capacity(self.definition.primary_key.len());
         for name in &self.definition.primary_key {
             let (column, value) = self.key_column(row, name)?;
-            let condition = match expression::found_by(column, value) {
+            let condition = match expression::index_predicate(column, value) {
                 Some(condition) => condition,
-                None => expression::is(column, value).map_err(|unfit| self.unfit(column, unfit))?,
+                None => expression::exact_predicate(column, value)
+                    .map_err(|unfit| self.unfit(column, unfit))?,
             };
             conditions.push(condition);
         }
@@ -239,7 +249,7 @@ impl<'a> Matched<'a> {
 
     fn key_column<'r>(
         &self,
-        row: &'r Known<'a>,
+        row: &'r NormalizedRow<'a>,
         name: &str,
     ) -> Result<&'r (&'a ColumnDefinition, Value), UndoError> {
         row.iter().find(|(column, _)| column.name == name).ok_or_else(|| UndoError::Altered {
@@ -249,28 +259,28 @@ impl<'a> Matched<'a> {
     }
 
     /// Builds a predicate that matches the whole row, led by index-friendly primary key terms.
-    fn condition(&self, row: &Known<'a>) -> Result<String, UndoError> {
+    fn condition(&self, row: &NormalizedRow<'a>) -> Result<String, UndoError> {
         let mut conditions = Vec::with_capacity(row.len() + self.definition.primary_key.len());
         for name in &self.definition.primary_key {
             let (column, value) = self.key_column(row, name)?;
-            conditions.extend(expression::found_by(column, value));
+            conditions.extend(expression::index_predicate(column, value));
         }
         for (column, value) in row {
-            let exact = expression::is(column, value);
+            let exact = expression::exact_predicate(column, value);
             conditions.push(exact.map_err(|unfit| self.unfit(column, unfit))?);
         }
         Ok(conditions.join(" AND "))
     }
 
-    fn written(&self, column: &ColumnDefinition, value: &Value) -> Result<String, UndoError> {
-        expression::written(column, value).map_err(|unfit| self.unfit(column, unfit))
+    fn to_sql(&self, column: &ColumnDefinition, value: &Value) -> Result<String, UndoError> {
+        expression::to_sql(column, value).map_err(|unfit| self.unfit(column, unfit))
     }
 
-    fn unfit(&self, column: &ColumnDefinition, unfit: Unfit) -> UndoError {
+    fn unfit(&self, column: &ColumnDefinition, unfit: ExpressionError) -> UndoError {
         let table = self.definition.full_name();
         match unfit {
-            Unfit::Json => UndoError::Value { table, column: column.name.clone() },
-            Unfit::Type => UndoError::Altered {
+            ExpressionError::Json => UndoError::Value { table, column: column.name.clone() },
+            ExpressionError::Type => UndoError::Altered {
                 table,
                 difference: format!("column {} changed type", column.name),
             },
@@ -282,6 +292,6 @@ fn is_written(column: &ColumnDefinition) -> bool {
     column.generated == Generated::No
 }
 
-fn same(before: &Known<'_>, after: &Known<'_>) -> bool {
+fn same(before: &NormalizedRow<'_>, after: &NormalizedRow<'_>) -> bool {
     before.iter().zip(after).all(|((_, old), (_, new))| old.is_identical(new))
 }

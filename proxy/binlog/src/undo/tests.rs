@@ -1,14 +1,14 @@
 //! Tests of undo plans on synthetic row changes.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-
 use super::*;
-use crate::column::ColumnType;
-use crate::rows::Row;
-use crate::table_map::{Column, TableMap};
-use crate::value::Value;
+use crate::{
+    column::ColumnType,
+    rows::Row,
+    table_map::{Column, TableMap},
+    value::Value,
+};
+use bytes::Bytes;
+use std::sync::Arc;
 
 fn column(name: &str, kind: ColumnType) -> Column {
     Column { name: Some(name.into()), ..Column::new(kind, true) }
@@ -158,7 +158,7 @@ fn overwriting_goes_by_the_key_alone() {
         ["DELETE FROM `d`.`t` WHERE `id` <=> 2", "DELETE FROM `d`.`t` WHERE `id` <=> 1"]
     );
     assert!(statements[2].starts_with("INSERT INTO `d`.`t` (`id`, `name`, `at`) VALUES (1, "));
-    let subject = subject(&moved, &|_, _| Some(&definition)).expect("a row");
+    let subject = report_row(&moved, &|_, _| Some(&definition)).expect("a row");
     assert_eq!((&*subject.table, &*subject.key), ("d.t", "id=2"));
     assert_eq!(subject.expected.as_deref(), Some("id=2, name=b, at=1970-01-01 00:01:00"));
     assert_eq!(subject.sql, "SELECT `id`, `name`, `at` FROM `d`.`t` WHERE `id` <=> 2 LIMIT 1");

@@ -1,16 +1,13 @@
 //! Values of MariaDB's `COMPRESSED` columns: a header byte with the method, the big-endian
 //! uncompressed length, and the compressed data.
 
+use crate::{compress, error::DecodeError, reader::Reader};
 use bytes::Bytes;
-
-use crate::compress;
-use crate::error::DecodeError;
-use crate::reader::Reader;
 
 const FIELD: &str = "compressed value";
 
 /// Decompresses a stored value. Empty values are stored without a header.
-pub(super) fn original(stored: Bytes, length_max: usize) -> Result<Bytes, DecodeError> {
+pub(super) fn decompress(stored: Bytes, length_max: usize) -> Result<Bytes, DecodeError> {
     if stored.is_empty() {
         return Ok(stored);
     }
@@ -37,10 +34,10 @@ mod tests {
 
     #[test]
     fn stored_and_empty_values() {
-        assert_eq!(original(Bytes::new(), 9).as_deref(), Ok(&b""[..]));
-        assert_eq!(original(Bytes::from_static(b"\0abc"), 9).as_deref(), Ok(&b"abc"[..]));
-        assert!(original(Bytes::from_static(b"\x10abc"), 9).is_err());
-        assert!(original(Bytes::from_static(&[0x81, 200, 1, 2]), 9).is_err());
-        assert!(original(Bytes::from_static(&[0x81, 5, 1, 2]), 9).is_err());
+        assert_eq!(decompress(Bytes::new(), 9).as_deref(), Ok(&b""[..]));
+        assert_eq!(decompress(Bytes::from_static(b"\0abc"), 9).as_deref(), Ok(&b"abc"[..]));
+        assert!(decompress(Bytes::from_static(b"\x10abc"), 9).is_err());
+        assert!(decompress(Bytes::from_static(&[0x81, 200, 1, 2]), 9).is_err());
+        assert!(decompress(Bytes::from_static(&[0x81, 5, 1, 2]), 9).is_err());
     }
 }

@@ -1,12 +1,13 @@
 //! Decodes one column value from a row image.
 
-use bytes::{Bytes, BytesMut};
-
 use super::{Date, DateTime, Decimal, Time, Timestamp, Value, compressed};
-use crate::column::ColumnType;
-use crate::error::DecodeError;
-use crate::reader::Reader;
-use crate::table_map::{BINARY, Column};
+use crate::{
+    column::ColumnType,
+    error::DecodeError,
+    reader::Reader,
+    table_map::{BINARY, Column},
+};
+use bytes::{Bytes, BytesMut};
 
 /// Reads a non-NULL value.
 pub(crate) fn decode(reader: &mut Reader, column: &Column) -> Result<Value, DecodeError> {
@@ -73,11 +74,11 @@ fn character(reader: &mut Reader, bytes: u16, charset: Option<u32>) -> Result<By
     if stored.len() > usize::from(bytes) {
         return Err(DecodeError::Invalid { field: "string length" });
     }
-    Ok(if charset == Some(BINARY) { padded(&stored, usize::from(bytes)) } else { stored })
+    Ok(if charset == Some(BINARY) { pad_with_zeros(&stored, usize::from(bytes)) } else { stored })
 }
 
 /// Restores the trailing zero bytes of a `BINARY(n)` value, which the server does not log.
-pub(crate) fn padded(stored: &Bytes, length: usize) -> Bytes {
+pub(crate) fn pad_with_zeros(stored: &Bytes, length: usize) -> Bytes {
     if stored.len() >= length {
         return stored.clone();
     }
@@ -94,7 +95,7 @@ fn text(
     length_max: usize,
 ) -> Result<Value, DecodeError> {
     let stored = reader.bytes_of(length, "string")?;
-    Ok(Value::Bytes(if compressed { compressed::original(stored, length_max)? } else { stored }))
+    Ok(Value::Bytes(if compressed { compressed::decompress(stored, length_max)? } else { stored }))
 }
 
 fn blob(reader: &mut Reader, length_bytes: u8) -> Result<Bytes, DecodeError> {

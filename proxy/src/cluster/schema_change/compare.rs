@@ -56,7 +56,7 @@ pub(super) async fn corrections(
             corrections.push(correction);
         }
     }
-    corrections.extend(shards::behind_rows(shared, change).await?);
+    corrections.extend(shards::sequence_restarts(shared, change).await?);
     Ok(corrections)
 }
 

@@ -5,8 +5,8 @@
 //! transaction is using the tables and new statements are held, so the locks can be released.
 
 use super::{
-    Ended, compare, fill, relocate,
-    shards::{self, Locks, ShardFailure, Way},
+    SchemaChangeResult, backfill, compare, relocate,
+    shards::{self, Direction, Locks, ShardFailure},
 };
 use crate::{
     cluster::context::Shared,
@@ -17,10 +17,10 @@ use shardline_base::{Backoff, BackoffConfig};
 use shardline_meta_client::{IncarnationState, ProposeError, RejectionKind, job::JobControl};
 use shardline_model::{
     catalog::Catalog,
-    change::{Applied, Change},
+    change::{Change, ChangeResult},
     id::{Epoch, Incarnation, MoveId, ShardId},
-    moves::Wish,
-    schema::{SchemaChange, SchemaEnd, SchemaObject, SchemaStage, SchemaTold},
+    moves::DesiredState,
+    schema::{ApplyDetection, SchemaChange, SchemaEnd, SchemaObject, SchemaStage},
 };
 use shardline_txn_driver::fault::point;
 use std::{
@@ -39,7 +39,7 @@ const ATTEMPTS: BackoffConfig = BackoffConfig { first_ms: 20, longest_ms: 1_000 
 const REFUSALS_MAX: u32 = 3;
 
 /// The driver of a schema change that this process owns.
-pub(super) struct Drive {
+pub(super) struct SchemaChangeDriver {
     shared: Arc<Shared>,
     id: MoveId,
     me: Incarnation,
@@ -47,7 +47,7 @@ pub(super) struct Drive {
     asker: Option<(Instant, Arc<JobControl>)>,
     attempts: Backoff,
     /// Shards known to have applied or undone the change.
-    done: BTreeMap<ShardId, Way>,
+    done: BTreeMap<ShardId, Direction>,
     /// Warnings from the first shard.
     warnings: TextResult,
     /// Why the change is being rolled back or has not finished.
@@ -62,7 +62,7 @@ pub(super) struct Drive {
 }
 
 /// What the driver does after a step.
-enum Next {
+enum DriverAction {
     /// Re-read the catalog.
     Look,
     /// Re-read the catalog after a backoff.
@@ -71,7 +71,7 @@ enum Next {
     Over,
 }
 
-impl Drive {
+impl SchemaChangeDriver {
     pub(super) fn new(
         shared: Arc<Shared>,
         (id, me): (MoveId, Incarnation),
@@ -94,7 +94,7 @@ impl Drive {
     }
 
     /// Runs until the change ends or another proxy owns it.
-    pub(super) async fn run(mut self) -> Ended {
+    pub(super) async fn run(mut self) -> SchemaChangeResult {
         loop {
             let Some(change) = self.mine() else { break };
             let next = match &change.stage {
@@ -104,15 +104,15 @@ impl Drive {
                 SchemaStage::Running { before, back } => self.shards(&change, before, *back).await,
             };
             match next {
-                Next::Look => {}
-                Next::Pause => tokio::time::sleep(self.attempts.next_delay()).await,
-                Next::Over => break,
+                DriverAction::Look => {}
+                DriverAction::Pause => tokio::time::sleep(self.attempts.next_delay()).await,
+                DriverAction::Over => break,
             }
         }
         match self.error {
             Some(error) => Err(error),
             None if self.shared.meta.catalog().schema_changes.contains_key(&self.id) => {
-                Err(SqlError::held_up(
+                Err(SqlError::blocked_by(
                     "the loss of this proxy's lease: another proxy continues the change (see \
                      SHOW JOBS)",
                 ))
@@ -132,7 +132,7 @@ impl Drive {
     }
 
     /// Before any shard changes, waits out transactions on the tables and syncs all proxies.
-    async fn wait(&mut self, change: &SchemaChange) -> Next {
+    async fn wait(&mut self, change: &SchemaChange) -> DriverAction {
         if let Some(error) = self.given_up(change) {
             self.error.get_or_insert(error);
             return self.end(change, SchemaEnd::Undone).await;
@@ -140,7 +140,7 @@ impl Drive {
         self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
         if self.shared.meta.catalog().barrier.is_some() {
             self.at_rest = None;
-            return Next::Pause;
+            return DriverAction::Pause;
         }
         let locked = match change.tables.is_empty() || change.online {
             true => Ok((change.since, self.locked(&BTreeSet::new()).await)),
@@ -152,7 +152,7 @@ impl Drive {
                 tracing::debug!(schema_change = %self.id, why, "cannot lock the tables yet");
                 self.at_rest = None;
                 self.back_to_waiting().await;
-                return Next::Pause;
+                return DriverAction::Pause;
             }
         };
         let running = self.begin_running(change, since, locks).await;
@@ -160,9 +160,9 @@ impl Drive {
             tracing::debug!(schema_change = %self.id, why, "cannot start the schema change yet");
             self.at_rest = None;
             self.back_to_waiting().await;
-            return Next::Pause;
+            return DriverAction::Pause;
         }
-        Next::Look
+        DriverAction::Look
     }
 
     /// Holds new statements, then locks the tables on all shards at once.
@@ -171,7 +171,7 @@ impl Drive {
         change: &SchemaChange,
     ) -> Result<(Epoch, Result<Locks, String>), String> {
         let since = self.change(change.since, SchemaStage::Locking).await?;
-        self.followed(since).await?;
+        self.await_acknowledgments(since).await?;
         Ok((since, self.locked(&change.tables).await))
     }
 
@@ -203,7 +203,9 @@ impl Drive {
             Err(error) => Err(error.to_string()),
         };
         let followed = match begun {
-            Ok(since) if !change.tables.is_empty() && !change.online => self.followed(since).await,
+            Ok(since) if !change.tables.is_empty() && !change.online => {
+                self.await_acknowledgments(since).await
+            }
             Ok(_) => Ok(()),
             Err(why) => Err(why),
         };
@@ -224,7 +226,7 @@ impl Drive {
         let makes = change.work.changes.iter().find_map(made)?;
         let replaces =
             change.work.changes.iter().any(|one| matches!(one, Change::DropTable { .. }));
-        let registers = change.work.told == SchemaTold::Again(vec![number::TABLE_EXISTS]);
+        let registers = change.work.told == ApplyDetection::Again(vec![number::TABLE_EXISTS]);
         if change.objects.len() != 1 || replaces || registers {
             return None;
         }
@@ -250,7 +252,7 @@ impl Drive {
             None => Some(SqlError::interrupted()),
             Some(_) if by_hand.is_some() => by_hand,
             Some((deadline, _)) if Instant::now() >= *deadline => {
-                Some(SqlError::held_up("open transactions on its tables"))
+                Some(SqlError::blocked_by("open transactions on its tables"))
             }
             Some(_) => None,
         }
@@ -262,43 +264,43 @@ impl Drive {
         change: &SchemaChange,
         before: &BTreeMap<ShardId, u64>,
         back: bool,
-    ) -> Next {
-        let way = if back { Way::Back } else { Way::Forward };
+    ) -> DriverAction {
+        let way = if back { Direction::Back } else { Direction::Forward };
         if self.at_rest.is_none() {
             self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
         }
         // The previous driver may not have waited for the acknowledgments.
-        if self.asker.is_none() && self.followed(change.since).await.is_err() {
-            return Next::Pause;
+        if self.asker.is_none() && self.await_acknowledgments(change.since).await.is_err() {
+            return DriverAction::Pause;
         }
         if self.arrive("schema.running").await.is_err() {
-            return Next::Pause;
+            return DriverAction::Pause;
         }
         let mut done = self.each_shard(change, before, way).await;
-        if done.is_ok() && way == Way::Forward {
-            done = self.behind_it(change, before.keys()).await;
+        if done.is_ok() && way == Direction::Forward {
+            done = self.run_follow_up(change, before.keys()).await;
         }
         match done {
             Ok(()) => {
                 let end = if back { SchemaEnd::Undone } else { SchemaEnd::Done };
                 if self.arrive("schema.before_end").await.is_err() {
-                    return Next::Pause;
+                    return DriverAction::Pause;
                 }
                 self.end(change, end).await
             }
             Err((shard, ShardFailure::Lost(reason))) => {
                 tracing::warn!(schema_change = %self.id, %shard, reason, "shard unavailable; retrying");
-                Next::Pause
+                DriverAction::Pause
             }
-            Err((shard, ShardFailure::Told(error))) => {
+            Err((shard, ShardFailure::ServerError(error))) => {
                 tracing::warn!(schema_change = %self.id, %shard, %error, "shard rejected the change");
-                self.refused(change, (shard, error), (before, back)).await
+                self.handle_rejection(change, (shard, error), (before, back)).await
             }
         }
     }
 
     /// Runs the follow-up work: extra statements, then row relocation or a backfill.
-    async fn behind_it(
+    async fn run_follow_up(
         &mut self,
         change: &SchemaChange,
         shards: impl Iterator<Item = &ShardId> + Clone,
@@ -321,36 +323,40 @@ impl Drive {
         let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
         let wanted = || self.given_up_by_hand(change).is_none();
         let (shared, work, shards) = (&*self.shared, &*change.work, shards.copied().collect());
-        fill::fill(fill::Asked { shared, work, shards, again, wanted: &wanted }, rows).await
+        backfill::fill(
+            backfill::BackfillRequest { shared, work, shards, again, wanted: &wanted },
+            rows,
+        )
+        .await
     }
 
     /// Returns an error if the session or an operator has cancelled the change.
     fn given_up_by_hand(&self, change: &SchemaChange) -> Option<SqlError> {
         let catalog = self.shared.meta.catalog();
         let cancelled =
-            catalog.jobs.get(&change.job).is_some_and(|job| job.state.wish == Wish::Cancel);
+            catalog.jobs.get(&change.job).is_some_and(|job| job.state.wish == DesiredState::Cancel);
         let gone = self.asker.as_ref().is_some_and(|(_, control)| control.is_cancelled());
         (gone || cancelled).then(SqlError::interrupted)
     }
 
     /// Handles a shard's rejection, undoing the change on the other shards if possible.
-    async fn refused(
+    async fn handle_rejection(
         &mut self,
         change: &SchemaChange,
         (shard, error): (ShardId, SqlError),
         (before, back): (&BTreeMap<ShardId, u64>, bool),
-    ) -> Next {
+    ) -> DriverAction {
         if back {
-            return Next::Pause;
+            return DriverAction::Pause;
         }
         let unknown = match change.work.told {
-            SchemaTold::Again(_) => self.asker.is_none(),
-            SchemaTold::ByDefinition => false,
+            ApplyDetection::Again(_) => self.asker.is_none(),
+            ApplyDetection::ByDefinition => false,
         };
         let others = unknown || before.keys().any(|one| self.done.contains_key(one));
         self.refusals += 1;
         if others && change.work.back.is_none() && self.refusals < REFUSALS_MAX {
-            return Next::Pause;
+            return DriverAction::Pause;
         }
         let name = self.shared.meta.catalog().shard_name(shard);
         let error = match (others, &change.work.back) {
@@ -358,8 +364,8 @@ impl Drive {
             (true, Some(_)) => error.on_shard(&name, "rolled back on the other shards"),
             // Keep retrying: the other shards cannot be rolled back.
             (true, None) => {
-                self.tell(change, &error).await;
-                return Next::Pause;
+                self.record_error(change, &error).await;
+                return DriverAction::Pause;
             }
         };
         self.error = Some(error);
@@ -375,12 +381,12 @@ impl Drive {
         &mut self,
         change: &SchemaChange,
         before: &BTreeMap<ShardId, u64>,
-        way: Way,
+        way: Direction,
     ) -> Result<(), (ShardId, ShardFailure)> {
-        let left = self.left(change, before, way).await?;
+        let left = self.pending_shards(change, before, way).await?;
         let Some((first, others)) = left.split_first() else { return Ok(()) };
         let told = self.one_shard(change, *first, way).await.map_err(|error| (*first, error))?;
-        if self.done.is_empty() && way == Way::Forward {
+        if self.done.is_empty() && way == Direction::Forward {
             self.warnings = told;
         }
         self.done.insert(*first, way);
@@ -398,8 +404,8 @@ impl Drive {
                 }
                 // A server's error takes precedence over a lost connection.
                 Err(failure) => {
-                    let told = matches!(failed, Some((_, ShardFailure::Told(_))));
-                    if !told || matches!(failure, ShardFailure::Told(_)) {
+                    let told = matches!(failed, Some((_, ShardFailure::ServerError(_))));
+                    if !told || matches!(failure, ShardFailure::ServerError(_)) {
                         failed = Some((shard, failure));
                     }
                 }
@@ -415,15 +421,15 @@ impl Drive {
     }
 
     /// Returns the shards that still need the step, judging by their definitions if possible.
-    async fn left(
+    async fn pending_shards(
         &mut self,
         change: &SchemaChange,
         before: &BTreeMap<ShardId, u64>,
-        way: Way,
+        way: Direction,
     ) -> Result<Vec<ShardId>, (ShardId, ShardFailure)> {
         let open: Vec<ShardId> =
             before.keys().copied().filter(|shard| self.done.get(shard) != Some(&way)).collect();
-        let (Some(first), SchemaTold::ByDefinition) = (open.first(), &change.work.told) else {
+        let (Some(first), ApplyDetection::ByDefinition) = (open.first(), &change.work.told) else {
             return Ok(open);
         };
         if !std::mem::replace(&mut self.touched, true) && self.asker.is_some() {
@@ -440,13 +446,13 @@ impl Drive {
         let is_done = |shard: &ShardId| now.get(shard) != before.get(shard);
         for shard in &open {
             match way {
-                Way::Forward if is_done(shard) => {
+                Direction::Forward if is_done(shard) => {
                     self.done.insert(*shard, way);
                 }
-                Way::Back if !is_done(shard) => {
+                Direction::Back if !is_done(shard) => {
                     self.done.insert(*shard, way);
                 }
-                Way::Forward | Way::Back => {}
+                Direction::Forward | Direction::Back => {}
             }
         }
         Ok(open.into_iter().filter(|shard| self.done.get(shard) != Some(&way)).collect())
@@ -456,10 +462,10 @@ impl Drive {
         &self,
         change: &SchemaChange,
         shard: ShardId,
-        way: Way,
+        way: Direction,
     ) -> Result<TextResult, ShardFailure> {
         match shards::run(&self.shared, shard, &change.work, way).await {
-            Err(ShardFailure::Told(error)) if is_done_already(change, &error, way) => {
+            Err(ShardFailure::ServerError(error)) if is_done_already(change, &error, way) => {
                 Ok(TextResult::default())
             }
             done => done,
@@ -467,7 +473,7 @@ impl Drive {
     }
 
     /// Also tries the change on joining shards. Any definition they lack is copied later.
-    async fn joining(&self, change: &SchemaChange, way: Way) {
+    async fn joining(&self, change: &SchemaChange, way: Direction) {
         let catalog = self.shared.meta.catalog();
         let joining: Vec<ShardId> =
             catalog.shards.keys().copied().filter(|shard| catalog.is_joining(*shard)).collect();
@@ -475,7 +481,7 @@ impl Drive {
         for shard in joining {
             match self.one_shard(change, shard, way).await {
                 Ok(_) => {}
-                Err(ShardFailure::Told(error)) => {
+                Err(ShardFailure::ServerError(error)) => {
                     tracing::info!(%shard, %error, "joining shard gets the change later");
                 }
                 Err(ShardFailure::Lost(reason)) => {
@@ -485,20 +491,22 @@ impl Drive {
         }
     }
 
-    async fn end(&mut self, change: &SchemaChange, end: SchemaEnd) -> Next {
+    async fn end(&mut self, change: &SchemaChange, end: SchemaEnd) -> DriverAction {
         let mut also = Vec::new();
         if end == SchemaEnd::Done {
             match compare::corrections(&self.shared, change).await {
                 Ok(corrections) => also = corrections,
-                Err(_) => return Next::Pause,
+                Err(_) => return DriverAction::Pause,
             }
         }
         let error = self.error.as_ref().map(|error| error.message_text());
-        let Some(now) = self.mine() else { return Next::Over };
+        let Some(now) = self.mine() else { return DriverAction::Over };
         let ended = Change::EndSchemaChange { id: self.id, from: now.since, end, also, error };
         match self.shared.meta.propose(ended).await {
-            Ok(_) => Next::Over,
-            Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => Next::Look,
+            Ok(_) => DriverAction::Over,
+            Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
+                DriverAction::Look
+            }
             Err(ProposeError::Rejected(why))
                 if end == SchemaEnd::Done && change.work.back.is_some() =>
             {
@@ -509,22 +517,22 @@ impl Drive {
                         let stage = SchemaStage::Running { before: before.clone(), back: true };
                         self.set(&now, stage).await
                     }
-                    SchemaStage::Waiting | SchemaStage::Locking => Next::Pause,
+                    SchemaStage::Waiting | SchemaStage::Locking => DriverAction::Pause,
                 }
             }
             Err(error) => {
                 tracing::warn!(schema_change = %self.id, %error, "cannot record the result yet");
-                Next::Pause
+                DriverAction::Pause
             }
         }
     }
 
-    async fn set(&mut self, change: &SchemaChange, stage: SchemaStage) -> Next {
+    async fn set(&mut self, change: &SchemaChange, stage: SchemaStage) -> DriverAction {
         match self.change(change.since, stage).await {
-            Ok(_) => Next::Look,
+            Ok(_) => DriverAction::Look,
             Err(why) => {
                 tracing::debug!(schema_change = %self.id, why, "cannot record the next stage");
-                Next::Pause
+                DriverAction::Pause
             }
         }
     }
@@ -537,7 +545,7 @@ impl Drive {
     }
 
     /// Records the error in the job.
-    async fn tell(&mut self, change: &SchemaChange, error: &SqlError) {
+    async fn record_error(&mut self, change: &SchemaChange, error: &SqlError) {
         let error = Some(error.message_text());
         let set = Change::SetSchemaChange {
             id: self.id,
@@ -552,14 +560,14 @@ impl Drive {
     async fn change(&self, from: Epoch, stage: SchemaStage) -> Result<Epoch, String> {
         let change =
             Change::SetSchemaChange { id: self.id, from, owner: self.me, stage, error: None };
-        let applied: Result<Applied, ProposeError> = self.shared.meta.propose(change).await;
+        let applied: Result<ChangeResult, ProposeError> = self.shared.meta.propose(change).await;
         applied.map(|applied| applied.epoch).map_err(|error| error.to_string())
     }
 
     /// Waits until every proxy has acknowledged `since` and every ended incarnation is fenced.
-    async fn followed(&self, since: Epoch) -> Result<(), String> {
+    async fn await_acknowledgments(&self, since: Epoch) -> Result<(), String> {
         let followed = async {
-            while !has_followed(&self.shared, since).await {
+            while !all_acknowledged(&self.shared, since).await {
                 tokio::time::sleep(LOOK_PAUSE).await;
             }
         };
@@ -573,11 +581,11 @@ impl Drive {
 }
 
 /// Whether an error means that the shard has already applied, or already undone, the change.
-fn is_done_already(change: &SchemaChange, error: &SqlError, way: Way) -> bool {
+fn is_done_already(change: &SchemaChange, error: &SqlError, way: Direction) -> bool {
     match (way, &change.work.told) {
-        (Way::Forward, SchemaTold::Again(numbers)) => numbers.contains(&error.number),
-        (Way::Forward, SchemaTold::ByDefinition) => false,
-        (Way::Back, _) => UNDONE_ALREADY.contains(&error.number),
+        (Direction::Forward, ApplyDetection::Again(numbers)) => numbers.contains(&error.number),
+        (Direction::Forward, ApplyDetection::ByDefinition) => false,
+        (Direction::Back, _) => UNDONE_ALREADY.contains(&error.number),
     }
 }
 
@@ -585,7 +593,7 @@ fn is_done_already(change: &SchemaChange, error: &SqlError, way: Way) -> bool {
 const UNDONE_ALREADY: [u16; 6] = [1008, 1051, 1060, 1061, 1091, 1146];
 
 /// Whether every proxy has acknowledged the epoch `since` or a newer one.
-pub(crate) async fn has_followed(shared: &Shared, since: Epoch) -> bool {
+pub(crate) async fn all_acknowledged(shared: &Shared, since: Epoch) -> bool {
     let Ok(status) = shared.meta.cluster_status().await else { return false };
     let acknowledged =
         status.leases.iter().all(|lease| lease.acknowledged.is_some_and(|epoch| epoch >= since));

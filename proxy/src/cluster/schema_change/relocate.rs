@@ -16,7 +16,7 @@ use crate::{
 };
 use data_encoding::HEXLOWER;
 use shardline_backend::{
-    ConnClass, PooledConnection, TextLimits, Wanted,
+    ConnClass, ConnRequest, PooledConnection, TextLimits,
     state::{Names, SessionState, SqlLiteral},
 };
 use shardline_model::{
@@ -70,7 +70,7 @@ pub(super) async fn run(shared: &Shared, correction: &Change, again: bool) -> Re
     let mut duplicates = Vec::new();
     for table in &tables {
         let found = servers.duplicates(table, again).await;
-        let is_final = |failure: &ShardFailure| matches!(failure, ShardFailure::Told(error) if error.number == NO_OWNER);
+        let is_final = |failure: &ShardFailure| matches!(failure, ShardFailure::ServerError(error) if error.number == NO_OWNER);
         duplicates.extend(found.map_err(|failed| {
             if again && !is_final(&failed.1) { retried(failed) } else { failed }
         })?);
@@ -83,7 +83,7 @@ pub(super) async fn run(shared: &Shared, correction: &Change, again: bool) -> Re
             duplicates.join("; ")
         );
         let error = SqlError::from_server(DUPLICATE, *b"23000", message.into_bytes());
-        return Err((servers.shards()[0], ShardFailure::Told(error)));
+        return Err((servers.shards()[0], ShardFailure::ServerError(error)));
     }
     for table in tables {
         servers.relocate(table).await.map_err(retried)?;
@@ -272,7 +272,7 @@ impl<'a> Servers<'a> {
                     .and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
                 let owner = owner.map(ShardId);
                 let owner = owner.ok_or_else(|| {
-                    (*source, ShardFailure::Told(SqlError::no_owner(&table.name)))
+                    (*source, ShardFailure::ServerError(SqlError::no_owner(&table.name)))
                 })?;
                 let batch = batches.entry(owner).or_default();
                 batch.push_str(if batch.is_empty() { insert } else { "," });
@@ -321,9 +321,9 @@ async fn connect(
     let lost = |error: &dyn std::fmt::Display| (shard, ShardFailure::Lost(error.to_string()));
     let mut state = SessionState::new(names, None);
     for (name, value) in SETTINGS {
-        state.set_variable(name, SqlLiteral::recorded(value)).map_err(|error| lost(&error))?;
+        state.set_variable(name, SqlLiteral::from_trusted(value)).map_err(|error| lost(&error))?;
     }
-    let connection = shared.pools.checkout(shard, Wanted::from(ConnClass::default())).await;
+    let connection = shared.pools.checkout(shard, ConnRequest::from(ConnClass::default())).await;
     let mut connection = connection.map_err(|error| lost(&error))?;
     connection.apply(&state).await.map_err(|error| lost(&error))?;
     Ok(connection)
@@ -348,7 +348,7 @@ async fn execute(
 
 fn failure(error: impl Into<BackendFailure>) -> ShardFailure {
     match error.into() {
-        BackendFailure::Told(error) => ShardFailure::Told(error),
+        BackendFailure::Told(error) => ShardFailure::ServerError(error),
         BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
     }
 }
@@ -356,7 +356,7 @@ fn failure(error: impl Into<BackendFailure>) -> ShardFailure {
 /// Makes a server's error retryable. Once rows start to move, the change cannot be rolled back.
 fn retried((shard, failure): Failed) -> Failed {
     match failure {
-        ShardFailure::Told(error) => (shard, ShardFailure::Lost(error.message_text())),
+        ShardFailure::ServerError(error) => (shard, ShardFailure::Lost(error.message_text())),
         lost => (shard, lost),
     }
 }

@@ -38,7 +38,7 @@ fn with_names(settings: &SchemaSettings, names: Names) -> SessionState {
     // The statement has passed a dry run under the client's own backend privileges.
     state.set_privileged(true);
     for (name, value) in &settings.variables {
-        let _ = state.set_variable(name, SqlLiteral::recorded(value));
+        let _ = state.set_variable(name, SqlLiteral::from_trusted(value));
     }
     state
 }

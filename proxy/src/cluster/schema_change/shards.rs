@@ -6,7 +6,7 @@ use crate::{
     cluster::{context::Shared, schema::WARNINGS_SQL},
     error::{SqlError, failure::BackendFailure},
 };
-use shardline_backend::{ConnClass, TextLimits, TextResult, Wanted, state::SessionState};
+use shardline_backend::{ConnClass, ConnRequest, TextLimits, TextResult, state::SessionState};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -26,14 +26,14 @@ const NO_SUCH_TABLE: u16 = 1146;
 /// Why a step failed on a shard.
 pub(super) enum ShardFailure {
     /// The server returned an error.
-    Told(SqlError),
+    ServerError(SqlError),
     /// The outcome is unknown: the step may have run.
     Lost(String),
 }
 
 /// The direction of a schema change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     /// Run the client's statement.
     Forward,
     /// Run the undo statement.
@@ -223,7 +223,7 @@ pub(crate) fn without_counter(text: &str) -> String {
 
 /// Returns sequence restarts for tables with ids above the requested AUTO_INCREMENT value. Like a
 /// server, the sequence continues after the existing rows.
-pub(super) async fn behind_rows(
+pub(super) async fn sequence_restarts(
     shared: &Shared,
     change: &SchemaChange,
 ) -> Result<Vec<Change>, ControlError> {
@@ -274,12 +274,14 @@ pub(super) async fn run(
     shared: &Shared,
     shard: ShardId,
     work: &SchemaWork,
-    way: Way,
+    way: Direction,
 ) -> Result<TextResult, ShardFailure> {
     let (state, sql) = match (way, &work.back) {
-        (Way::Forward, _) => (settings::state(&work.settings), work.forward.as_slice()),
-        (Way::Back, Some(back)) => (settings::state_for_undo(&work.settings), back.as_bytes()),
-        (Way::Back, None) => return Ok(TextResult::default()),
+        (Direction::Forward, _) => (settings::state(&work.settings), work.forward.as_slice()),
+        (Direction::Back, Some(back)) => {
+            (settings::state_for_undo(&work.settings), back.as_bytes())
+        }
+        (Direction::Back, None) => return Ok(TextResult::default()),
     };
     send(shared, shard, &state, sql).await
 }
@@ -291,7 +293,7 @@ async fn send(
     sql: &[u8],
 ) -> Result<TextResult, ShardFailure> {
     let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };
-    let wanted = Wanted::from(class);
+    let wanted = ConnRequest::from(class);
     let connection = shared.pools.checkout(shard, wanted).await;
     let mut connection = connection.map_err(|error| match BackendFailure::from(error) {
         // Nothing was sent, and the shard may be back soon.
@@ -310,7 +312,7 @@ async fn run_on(
     sql: &[u8],
 ) -> Result<TextResult, ShardFailure> {
     let failure = |error| match BackendFailure::from(error) {
-        BackendFailure::Told(error) => ShardFailure::Told(error),
+        BackendFailure::Told(error) => ShardFailure::ServerError(error),
         BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
     };
     connection.apply(state).await.map_err(failure)?;

@@ -1,7 +1,7 @@
 //! Takes over schema changes whose proxy has failed. A change that has not modified any shard is
 //! cancelled; any other is completed on the remaining shards or rolled back.
 
-use super::{drive::Drive, spawn};
+use super::{drive::SchemaChangeDriver, spawn};
 use crate::cluster::context::Shared;
 use shardline_base::Shutdown;
 use shardline_meta_client::job::{
@@ -50,7 +50,7 @@ impl Resumable for SchemaJobs {
     }
 
     async fn resume(self: Arc<Self>, job: RunningJob<MoveId>, me: Incarnation) {
-        let drive = Drive::new(self.0.clone(), (job.id, me), None);
+        let drive = SchemaChangeDriver::new(self.0.clone(), (job.id, me), None);
         spawn(&self.0, job, drive, oneshot::channel().0);
     }
 }

@@ -3,8 +3,8 @@
 //! session's transaction.
 
 use super::{
-    super::single::{Attempt, Forwarded, SingleRun, broken_off},
-    scratch::Scratch,
+    super::single::{Attempt, ForwardedResponse, SingleRun, broken_off},
+    scratch::ComputeConnection,
 };
 use crate::{
     error::{
@@ -18,33 +18,33 @@ use shardline_backend::state::{LockWaits, SessionState};
 use shardline_router::plan::InsertId;
 use shardline_wire::{
     Capabilities, OkPacket,
-    relay::{End, EndKind},
+    relay::{EndKind, ResponseSummary},
     response,
 };
 
 impl Executor {
     pub(super) async fn answer_from(
         &mut self,
-        scratch: &mut Scratch,
+        scratch: &mut ComputeConnection,
         run: SingleRun<'_>,
     ) -> Result<(), Failure> {
-        let state = self.state_alone();
+        let state = self.state_without_transaction();
         let sent = send(scratch, &state, &run).await;
         sent.map_err(|failure| scratch.failure(failure))?;
         let forwarded = match self.forward_answer(&mut scratch.connection, &run).await {
             Attempt::Answered(forwarded) => forwarded,
-            Attempt::Told(error) => return Err(error.into()),
+            Attempt::ServerError(error) => return Err(error.into()),
             Attempt::Lost(reason, sent) => {
                 let failure = scratch.failure(BackendFailure::Lost(reason));
                 return Err(broken_off(sent, failure));
             }
             Attempt::Client(lost) => return Err(lost.into()),
         };
-        self.tell_alone(scratch, &run, forwarded).await
+        self.finish_compute_response(scratch, &run, forwarded).await
     }
 
     /// Returns the session state without its transaction-related settings.
-    pub(crate) fn state_alone(&self) -> SessionState {
+    pub(crate) fn state_without_transaction(&self) -> SessionState {
         let mut state = self.state.clone();
         if state.variable("autocommit").is_some() {
             state.set_variable_default("autocommit");
@@ -54,13 +54,13 @@ impl Executor {
         state
     }
 
-    async fn tell_alone(
+    async fn finish_compute_response(
         &mut self,
-        scratch: &mut Scratch,
+        scratch: &mut ComputeConnection,
         run: &SingleRun<'_>,
-        forwarded: Forwarded,
+        forwarded: ForwardedResponse,
     ) -> Result<(), Failure> {
-        let Forwarded { end, held, error, .. } = forwarded;
+        let ForwardedResponse { end, held, error, .. } = forwarded;
         let failed = end.kind == EndKind::Err;
         if let Some(error) = &error {
             self.diagnostics.error(&server_error(error));
@@ -72,10 +72,11 @@ impl Executor {
         self.note_result(InsertId::None, run.traits.offset, &end);
         if failed {
             if run.traits.assigns_variables {
-                let state = self.unsure_of_variables(self.state_alone(), run.outgoing.sql());
+                let state =
+                    self.unsure_of_variables(self.state_without_transaction(), run.outgoing.sql());
                 scratch.connection.note_applied(state);
             }
-            return Err(Failure::Answered);
+            return Err(Failure::Forwarded);
         }
         let connection = &mut scratch.connection;
         if end.warnings > 0 {
@@ -85,7 +86,7 @@ impl Executor {
         if run.traits.assigns_variables {
             let read = self.read_back_variables(&mut scratch.connection, run.outgoing.sql()).await;
             // The connection is now marked as having the full session state, but has only part.
-            scratch.connection.note_applied(self.state_alone());
+            scratch.connection.note_applied(self.state_without_transaction());
             return read;
         }
         Ok(())
@@ -96,7 +97,7 @@ impl Executor {
         &mut self,
         capabilities: Capabilities,
         run: &SingleRun<'_>,
-        end: &End,
+        end: &ResponseSummary,
         payload: &Bytes,
     ) -> Result<(), Failure> {
         if end.kind == EndKind::Err {
@@ -123,7 +124,7 @@ impl Executor {
 
 /// Applies `state` to the connection and sends the statement.
 pub(crate) async fn send(
-    scratch: &mut Scratch,
+    scratch: &mut ComputeConnection,
     state: &SessionState,
     run: &SingleRun<'_>,
 ) -> Result<(), BackendFailure> {

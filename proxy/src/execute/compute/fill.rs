@@ -3,8 +3,8 @@
 
 use super::{
     super::{outgoing::Outgoing, scatter::Sources},
-    keys::Gathering,
-    scratch::{Scratch, Sent},
+    keys::KeyCollector,
+    scratch::{ComputeConnection, PendingLoad},
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -20,14 +20,14 @@ use std::time::Instant;
 const ROWS_AHEAD: usize = 256;
 
 /// The destination of the rows being fetched.
-pub(super) struct Filling<'a> {
+pub(super) struct LoadTarget<'a> {
     pub(super) fetch: &'a Fetch,
     /// Estimated number of rows; 0 if unknown.
     pub(super) expected: f64,
-    pub(super) gathering: &'a mut Gathering,
+    pub(super) gathering: &'a mut KeyCollector,
 }
 
-impl Filling<'_> {
+impl LoadTarget<'_> {
     fn look_at(&mut self, row: &Bytes) {
         if self.gathering.is_over() {
             return;
@@ -44,10 +44,10 @@ impl Executor {
     pub(in crate::execute) async fn fill(
         &mut self,
         fetch: &Fetch,
-        scratch: &mut Scratch,
+        scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
-        let gathering = &mut Gathering::default();
-        let filling = Filling { fetch, expected: 0.0, gathering };
+        let gathering = &mut KeyCollector::default();
+        let filling = LoadTarget { fetch, expected: 0.0, gathering };
         self.fill_with(&fetch.parts, filling, scratch).await
     }
 
@@ -55,13 +55,13 @@ impl Executor {
     pub(super) async fn fill_with(
         &mut self,
         parts: &[ShardStatement],
-        filling: Filling<'_>,
-        scratch: &mut Scratch,
+        filling: LoadTarget<'_>,
+        scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
         if parts.is_empty() {
             return Ok(());
         }
-        let is_hidden = filling.fetch.stand_in.is_hidden;
+        let is_hidden = filling.fetch.temp_table.is_hidden;
         if is_hidden {
             self.hide_temporary().await?;
         }
@@ -73,24 +73,24 @@ impl Executor {
     async fn fill_from(
         &mut self,
         parts: &[ShardStatement],
-        filling: Filling<'_>,
-        scratch: &mut Scratch,
+        filling: LoadTarget<'_>,
+        scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
         let (table, before) = (&filling.fetch.table.table, scratch.rows());
         let mut sources = self.send_parts(parts, Outgoing::Query).await?;
-        let brought = self.bring(filling, scratch, &mut sources).await;
+        let fetched = self.stream_fetched_rows(filling, scratch, &mut sources).await;
         tracing::trace!(table, rows = scratch.rows() - before, "fetched rows");
         // The statement itself will repeat any warning raised by a pushed-down condition.
         sources.forget_warnings();
-        let closed = self.close_sources(sources, brought.is_ok()).await;
-        brought?;
+        let closed = self.close_sources(sources, fetched.is_ok()).await;
+        fetched?;
         closed
     }
 
-    async fn bring(
+    async fn stream_fetched_rows(
         &mut self,
-        mut filling: Filling<'_>,
-        scratch: &mut Scratch,
+        mut filling: LoadTarget<'_>,
+        scratch: &mut ComputeConnection,
         sources: &mut Sources,
     ) -> Result<(), Failure> {
         for index in 0..sources.len() {
@@ -140,14 +140,14 @@ impl Executor {
     }
 
     /// Sends the current batch, first waiting for the previous INSERT if there is one.
-    pub(super) async fn ship(&mut self, scratch: &mut Scratch) -> Result<(), Failure> {
-        if scratch.sent != Sent::Lines {
+    pub(super) async fn ship(&mut self, scratch: &mut ComputeConnection) -> Result<(), Failure> {
+        if scratch.sent != PendingLoad::Lines {
             self.finish_filling(scratch).await?;
         }
         if scratch.deadline <= Instant::now() {
             return Err(too_slow());
         }
-        if scratch.sent == Sent::Nothing && scratch.begin_lines().await? {
+        if scratch.sent == PendingLoad::Nothing && scratch.begin_lines().await? {
             scratch.connection.wire().set_sequence(1);
             if let Err(failure) = self.read_file_request(&mut scratch.connection).await? {
                 return Err(scratch.failure(failure));
@@ -159,19 +159,19 @@ impl Executor {
     /// Waits until the last batch is stored.
     pub(in crate::execute) async fn finish_filling(
         &mut self,
-        scratch: &mut Scratch,
+        scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
         scratch.end_lines().await?;
         let connection: &mut PooledConnection = &mut scratch.connection;
         let (answer, lines) = match std::mem::take(&mut scratch.sent) {
-            Sent::Nothing => return Ok(()),
-            Sent::Insert => (self.read_ok_watched(connection).await, None),
-            Sent::Lines => {
+            PendingLoad::Nothing => return Ok(()),
+            PendingLoad::Insert => (self.read_ok_watched(connection).await, None),
+            PendingLoad::Lines => {
                 return Err(
                     SqlError::internal("LOAD DATA on the compute node was not terminated").into()
                 );
             }
-            Sent::AllLines(lines) => (self.read_next_ok_watched(connection).await, lines),
+            PendingLoad::AllLines(lines) => (self.read_next_ok_watched(connection).await, lines),
         };
         match answer {
             // With LOAD DATA LOCAL, a server skips rows that it cannot store and only warns.

@@ -1,15 +1,17 @@
 //! Merges the shards' partial groups into a temporary table with one row per group.
 
 use super::{
-    super::{outgoing::Outgoing, relay::ShownAs, scatter::Sources},
-    scratch::Scratch,
+    super::{outgoing::Outgoing, relay::ColumnOverrides, scatter::Sources},
+    scratch::ComputeConnection,
 };
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{Executor, answer::Protocol},
 };
 use shardline_backend::state::{Names, SessionState, StateError};
-use shardline_router::plan::{Carried, DERIVED_TABLE, Fetch, FetchColumn, Groups, Whole};
+use shardline_router::plan::{
+    DERIVED_TABLE, Fetch, FetchColumn, FullCopyLocation, MergedGroupsTable, ValueEncoding,
+};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
     value::ColumnType,
@@ -20,47 +22,47 @@ impl Executor {
     /// that select one of its columns unchanged.
     pub(super) async fn fill_groups(
         &mut self,
-        groups: &Groups,
-        scratch: &mut Scratch,
-    ) -> Result<ShownAs, Failure> {
+        groups: &MergedGroupsTable,
+        scratch: &mut ComputeConnection,
+    ) -> Result<ColumnOverrides, Failure> {
         // The CREATE statement contains the client's SQL, so it needs the session's state.
-        let state = self.state_alone();
-        scratch.make_groups(groups, &state).await?;
+        let state = self.state_without_transaction();
+        scratch.create_groups_table(groups, &state).await?;
         // Fetch in utf8mb4, so that no character is lost to the client's result charset.
         let shown = self.state.clone();
         self.state
             .set_names(all_shown(&shown).map_err(|error| SqlError::internal(error.to_string()))?);
-        let brought = self.bring_groups(groups, scratch).await;
+        let fetched = self.fetch_groups(groups, scratch).await;
         self.state.set_names(shown.names().clone());
-        brought
+        fetched
     }
 
-    async fn bring_groups(
+    async fn fetch_groups(
         &mut self,
-        groups: &Groups,
-        scratch: &mut Scratch,
-    ) -> Result<ShownAs, Failure> {
+        groups: &MergedGroupsTable,
+        scratch: &mut ComputeConnection,
+    ) -> Result<ColumnOverrides, Failure> {
         let mut sources = self.send_parts(&groups.scatter.parts, Outgoing::Query).await?;
-        let brought = self.bring_merged(groups, scratch, &mut sources).await;
-        let closed = self.close_sources(sources, brought.is_ok()).await;
-        let mut columns = brought?;
+        let fetched = self.load_merged_groups(groups, scratch, &mut sources).await;
+        let closed = self.close_sources(sources, fetched.is_ok()).await;
+        let mut columns = fetched?;
         closed?;
         if groups.totals {
             columns.iter_mut().for_each(with_totals);
         }
         Ok(match groups.table.table == DERIVED_TABLE {
-            true => ShownAs::Derived { columns, reads_through: groups.reads_through },
+            true => ColumnOverrides::Derived { columns, reads_through: groups.reads_through },
             false => {
                 let columns = groups.shown.iter().map(|of| columns.get((*of)?).cloned());
-                ShownAs::Columns(columns.collect())
+                ColumnOverrides::Columns(columns.collect())
             }
         })
     }
 
-    async fn bring_merged(
+    async fn load_merged_groups(
         &mut self,
-        groups: &Groups,
-        scratch: &mut Scratch,
+        groups: &MergedGroupsTable,
+        scratch: &mut ComputeConnection,
         sources: &mut Sources,
     ) -> Result<Vec<ColumnDefinition>, Failure> {
         let mut merger = self.open_merger(&groups.scatter, Protocol::Text, sources).await?;
@@ -68,17 +70,17 @@ impl Executor {
         let columns = definitions.iter().map(column).collect();
         let fetch = Fetch {
             table: groups.table.clone(),
-            stand_in: Default::default(),
-            whole: Whole::Nowhere,
+            temp_table: Default::default(),
+            whole: FullCopyLocation::Nowhere,
             shown: Vec::new(),
             columns,
             unique: Vec::new(),
             complete: true,
             parts: Vec::new(),
-            portions: Vec::new(),
+            scans: Vec::new(),
             locked: false,
             unkeyed: Vec::new(),
-            sought: None,
+            keyed_columns: None,
         };
         scratch.begin(&fetch, 0.0);
         while let Some(row) = self.next_merged(&mut merger, sources).await? {
@@ -119,8 +121,8 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::LongLong
         | ColumnType::Year
         | ColumnType::Decimal
-        | ColumnType::NewDecimal => Carried::Number,
-        ColumnType::Json => Carried::Utf8,
+        | ColumnType::NewDecimal => ValueEncoding::Number,
+        ColumnType::Json => ValueEncoding::Utf8,
         ColumnType::String
         | ColumnType::VarString
         | ColumnType::VarChar
@@ -132,7 +134,7 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::Set
             if definition.charset != BINARY_CHARSET =>
         {
-            Carried::Utf8
+            ValueEncoding::Utf8
         }
         ColumnType::Float
         | ColumnType::Double
@@ -143,8 +145,8 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::DateTime
         | ColumnType::DateTime2
         | ColumnType::Timestamp
-        | ColumnType::Timestamp2 => Carried::Text,
-        _ => Carried::Bytes,
+        | ColumnType::Timestamp2 => ValueEncoding::Text,
+        _ => ValueEncoding::Bytes,
     };
     FetchColumn { name: String::from_utf8_lossy(&definition.name).into_owned(), carried }
 }

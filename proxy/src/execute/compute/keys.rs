@@ -2,7 +2,7 @@
 //! if a column must equal one that is already fetched, only matching rows are requested. No I/O.
 
 use super::scratch::MANY_ROWS;
-use shardline_router::plan::{Fetch, Portion, ShardStatement, Source};
+use shardline_router::plan::{Fetch, ReferenceScan, SemiJoinSource, ShardStatement};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// Maximum number of values in a generated IN list.
@@ -17,60 +17,60 @@ const ROWS_UNKNOWN: f64 = 1e6;
 /// The distinct values of a column; `None` if they do not fit in an IN list.
 type Values = Option<HashSet<i128>>;
 
-/// Identifies a [`Portion`]: the index of its fetch in the plan, and its index in that fetch.
-pub(super) type Place = (usize, usize);
+/// Identifies a [`ReferenceScan`]: the index of its fetch in the plan, and its index in that fetch.
+pub(super) type ScanId = (usize, usize);
 
 /// Tracks which scans have been fetched and which are pending.
-pub(super) struct Order<'p> {
+pub(super) struct FetchOrder<'p> {
     fetches: &'p [Fetch],
-    waiting: BTreeMap<Place, f64>,
+    waiting: BTreeMap<ScanId, f64>,
     /// For each table, the queries already fetched and the index of their scan.
-    brought: BTreeMap<usize, Vec<(Vec<ShardStatement>, usize)>>,
-    values: BTreeMap<Source, Values>,
+    fetched: BTreeMap<usize, Vec<(Vec<ShardStatement>, usize)>>,
+    values: BTreeMap<SemiJoinSource, Values>,
 }
 
 /// Collects the distinct values of selected columns from a scan's rows.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
+pub(super) struct KeyCollector {
     /// Keyed by the column's index in the row.
     columns: BTreeMap<usize, Values>,
 }
 
 /// What a scan requires.
 #[derive(Debug, PartialEq)]
-pub(super) enum Next {
+pub(super) enum ScanAction {
     /// Fetch the rows of these queries.
-    Bring(Vec<ShardStatement>),
+    Fetch(Vec<ShardStatement>),
     /// The rows have already been fetched.
-    There,
+    AlreadyFetched,
 }
 
-impl<'p> Order<'p> {
+impl<'p> FetchOrder<'p> {
     /// Starts with all scans pending. Without `one_snapshot`, multi-scan tables are left out.
     pub(super) fn new(fetches: &'p [Fetch], one_snapshot: bool) -> Self {
-        let portions = |(place, fetch): (usize, &'p Fetch)| {
-            let count = fetch.portions.len();
+        let scans = |(place, fetch): (usize, &'p Fetch)| {
+            let count = fetch.scans.len();
             let count = if one_snapshot || count < 2 { count } else { 0 };
             (0..count).map(move |portion| ((place, portion), ROWS_UNKNOWN))
         };
-        let all = fetches.iter().enumerate().flat_map(portions);
+        let all = fetches.iter().enumerate().flat_map(scans);
         let waiting = all.filter(|(place, _)| !comes_with_another(fetches, *place)).collect();
-        Self { fetches, waiting, brought: BTreeMap::new(), values: BTreeMap::new() }
+        Self { fetches, waiting, fetched: BTreeMap::new(), values: BTreeMap::new() }
     }
 
-    fn portion(&self, (fetch, portion): Place) -> Option<&'p Portion> {
-        self.fetches.get(fetch)?.portions.get(portion)
+    fn portion(&self, (fetch, portion): ScanId) -> Option<&'p ReferenceScan> {
+        self.fetches.get(fetch)?.scans.get(portion)
     }
 
     /// Returns, for each pending scan, the query used to estimate its row count.
-    pub(super) fn queries(&self) -> Vec<(Place, &'p [u8])> {
+    pub(super) fn queries(&self) -> Vec<(ScanId, &'p [u8])> {
         let query =
-            |place: &Place| Some((*place, self.portion(*place)?.parts.first()?.sql.as_slice()));
+            |place: &ScanId| Some((*place, self.portion(*place)?.parts.first()?.sql.as_slice()));
         self.waiting.keys().filter_map(query).collect()
     }
 
     /// Records a server's row estimate for a scan on one shard.
-    pub(super) fn estimate(&mut self, place: Place, rows: f64) {
+    pub(super) fn estimate(&mut self, place: ScanId, rows: f64) {
         let Some(portion) = self.portion(place) else { return };
         let filters = i32::try_from(portion.filters).unwrap_or(i32::MAX);
         let rows = rows * portion.parts.len() as f64 * FILTERED.powi(filters.min(3));
@@ -78,8 +78,8 @@ impl<'p> Order<'p> {
     }
 
     /// Returns the pending scan with the fewest estimated rows, and that estimate.
-    pub(super) fn next(&self) -> Option<(Place, f64)> {
-        let expected = |(place, rows): (&Place, &f64)| {
+    pub(super) fn next(&self) -> Option<(ScanId, f64)> {
+        let expected = |(place, rows): (&ScanId, &f64)| {
             let lists = self.lists(*place);
             let least = lists.values().map(|keys| keys.len() as f64 * ROWS_OF_KEY);
             (*place, least.fold(*rows, f64::min))
@@ -104,11 +104,11 @@ impl<'p> Order<'p> {
     }
 
     /// Returns the shortest known list of allowed values for each filtered column of a scan.
-    fn lists(&self, place: Place) -> BTreeMap<&'p str, &HashSet<i128>> {
+    fn lists(&self, place: ScanId) -> BTreeMap<&'p str, &HashSet<i128>> {
         let mut lists: BTreeMap<&str, &HashSet<i128>> = BTreeMap::new();
-        for among in self.portion(place).into_iter().flat_map(|portion| &portion.among) {
-            let Some(Some(keys)) = self.values.get(&among.of) else { continue };
-            let known = lists.entry(&among.column).or_insert(keys);
+        for semi_join in self.portion(place).into_iter().flat_map(|portion| &portion.semi_join) {
+            let Some(Some(keys)) = self.values.get(&semi_join.of) else { continue };
+            let known = lists.entry(&semi_join.column).or_insert(keys);
             if keys.len() < known.len() {
                 *known = keys;
             }
@@ -117,36 +117,43 @@ impl<'p> Order<'p> {
     }
 
     /// Removes a scan from the pending set and returns what must be fetched for it.
-    pub(super) fn take(&mut self, place: Place) -> Next {
+    pub(super) fn take(&mut self, place: ScanId) -> ScanAction {
         let rows = self.waiting.remove(&place).unwrap_or(ROWS_UNKNOWN);
-        let Some(portion) = self.portion(place) else { return Next::There };
-        let parts = self.narrowed(place, portion, rows);
-        let brought = self.brought.entry(place.0).or_default();
+        let Some(portion) = self.portion(place) else { return ScanAction::AlreadyFetched };
+        let parts = self.add_semi_join_filters(place, portion, rows);
+        let fetched = self.fetched.entry(place.0).or_default();
         // Check whether the whole table, or exactly these rows, are already fetched.
-        let there = brought.iter().find(|(other, _)| {
+        let there = fetched.iter().find(|(other, _)| {
             *other == parts
                 || (other.len() >= parts.len()
                     && other.iter().all(|part| part.sql.len() == portion.head))
         });
         match there.map(|(_, portion)| *portion) {
             Some(same) => {
-                let columns = |source: &&Source| (source.fetch, source.portion) == (place.0, same);
-                let known: Vec<Source> = self.values.keys().filter(columns).copied().collect();
+                let columns =
+                    |source: &&SemiJoinSource| (source.fetch, source.portion) == (place.0, same);
+                let known: Vec<SemiJoinSource> =
+                    self.values.keys().filter(columns).copied().collect();
                 for source in known {
                     let values = self.values[&source].clone();
-                    self.values.insert(Source { portion: place.1, ..source }, values);
+                    self.values.insert(SemiJoinSource { portion: place.1, ..source }, values);
                 }
-                Next::There
+                ScanAction::AlreadyFetched
             }
             None => {
-                brought.push((parts.clone(), place.1));
-                Next::Bring(parts)
+                fetched.push((parts.clone(), place.1));
+                ScanAction::Fetch(parts)
             }
         }
     }
 
     /// Returns a scan's queries with IN lists added where they reduce the row count.
-    fn narrowed(&self, place: Place, portion: &Portion, rows: f64) -> Vec<ShardStatement> {
+    fn add_semi_join_filters(
+        &self,
+        place: ScanId,
+        portion: &ReferenceScan,
+        rows: f64,
+    ) -> Vec<ShardStatement> {
         let lists = self.lists(place);
         if lists.values().any(|keys| keys.is_empty()) {
             return Vec::new();
@@ -180,42 +187,42 @@ impl<'p> Order<'p> {
     }
 
     /// Returns a collector for the columns of a scan that pending scans filter on.
-    pub(super) fn gathering(&self, place: Place) -> Gathering {
+    pub(super) fn gathering(&self, place: ScanId) -> KeyCollector {
         let waiting = self.waiting.keys().filter_map(|place| self.portion(*place));
-        let sources = waiting.flat_map(|portion| &portion.among).map(|among| among.of);
+        let sources = waiting.flat_map(|portion| &portion.semi_join).map(|semi_join| semi_join.of);
         // Another scan of the table may reuse these rows.
         let columns = sources.filter(|source| source.fetch == place.0).map(|source| source.column);
         let columns: BTreeSet<usize> = columns.collect();
         let values = |column| (column, Some(HashSet::new()));
-        Gathering { columns: columns.into_iter().map(values).collect() }
+        KeyCollector { columns: columns.into_iter().map(values).collect() }
     }
 
     /// Records the values collected from a completed scan.
-    pub(super) fn done(&mut self, place: Place, gathered: Gathering) {
+    pub(super) fn done(&mut self, place: ScanId, gathered: KeyCollector) {
         let (fetch, portion) = place;
         for (column, values) in gathered.columns {
-            self.values.insert(Source { fetch, portion, column }, values);
+            self.values.insert(SemiJoinSource { fetch, portion, column }, values);
         }
     }
 }
 
 /// Whether a scan is redundant: an unfiltered scan covers it, and it filters no other scan.
-fn comes_with_another(fetches: &[Fetch], place: Place) -> bool {
-    let portions = &fetches[place.0].portions;
-    let own = &portions[place.1];
-    let is_plain = |one: &Portion| one.parts.iter().all(|part| part.sql.len() == one.head);
-    let covers = |other: &Portion| {
+fn comes_with_another(fetches: &[Fetch], place: ScanId) -> bool {
+    let scans = &fetches[place.0].scans;
+    let own = &scans[place.1];
+    let is_plain = |one: &ReferenceScan| one.parts.iter().all(|part| part.sql.len() == one.head);
+    let covers = |other: &ReferenceScan| {
         is_plain(other)
             && own.parts.iter().all(|part| other.parts.iter().any(|one| one.shard == part.shard))
-            && other.among.iter().all(|among| own.among.contains(among))
+            && other.semi_join.iter().all(|semi_join| own.semi_join.contains(semi_join))
     };
-    let mut ties = fetches.iter().flat_map(|fetch| &fetch.portions).flat_map(|one| &one.among);
+    let mut ties = fetches.iter().flat_map(|fetch| &fetch.scans).flat_map(|one| &one.semi_join);
     !is_plain(own)
-        && portions.iter().any(covers)
-        && !ties.any(|among| (among.of.fetch, among.of.portion) == place)
+        && scans.iter().any(covers)
+        && !ties.any(|semi_join| (semi_join.of.fetch, semi_join.of.portion) == place)
 }
 
-impl Gathering {
+impl KeyCollector {
     /// Whether there is nothing left to collect.
     pub(super) fn is_over(&self) -> bool {
         self.columns.values().all(Option::is_none)
@@ -243,52 +250,54 @@ impl Gathering {
 mod tests {
     use super::*;
     use shardline_model::id::ShardId;
-    use shardline_router::plan::{Among, Carried, FetchColumn, TableName, Whole};
+    use shardline_router::plan::{
+        FetchColumn, FullCopyLocation, SemiJoinFilter, TableName, ValueEncoding,
+    };
 
     const HEAD: &str = "SELECT `k`,`o` FROM `t`";
 
-    fn portion(rest: &str, among: &[(&str, Place, usize)]) -> Portion {
+    fn portion(rest: &str, semi_join: &[(&str, ScanId, usize)]) -> ReferenceScan {
         let sql = format!("{HEAD}{rest}").into_bytes();
         let part = |shard| ShardStatement { shard: ShardId(shard), sql: sql.clone() };
-        let among = among.iter().map(|(column, (fetch, portion), of)| Among {
+        let semi_join = semi_join.iter().map(|(column, (fetch, portion), of)| SemiJoinFilter {
             column: (*column).to_owned(),
-            of: Source { fetch: *fetch, portion: *portion, column: *of },
+            of: SemiJoinSource { fetch: *fetch, portion: *portion, column: *of },
         });
         let (parts, head) = ((1..=2).map(part).collect(), HEAD.len());
-        Portion { parts, head, filters: 0, among: among.collect() }
+        ReferenceScan { parts, head, filters: 0, semi_join: semi_join.collect() }
     }
 
-    fn fetch(portions: Vec<Portion>) -> Fetch {
-        let column = |name: &str| FetchColumn { name: name.into(), carried: Carried::Number };
+    fn fetch(scans: Vec<ReferenceScan>) -> Fetch {
+        let column = |name: &str| FetchColumn { name: name.into(), carried: ValueEncoding::Number };
         Fetch {
             table: TableName { database: "d".into(), table: "t".into() },
-            stand_in: Default::default(),
-            whole: Whole::Nowhere,
+            temp_table: Default::default(),
+            whole: FullCopyLocation::Nowhere,
             shown: Vec::new(),
             columns: vec![column("k"), column("o")],
             unique: Vec::new(),
             complete: true,
             parts: Vec::new(),
-            portions,
+            scans,
             locked: false,
             unkeyed: Vec::new(),
-            sought: None,
+            keyed_columns: None,
         }
     }
 
-    fn bring(order: &mut Order<'_>, place: Place, keys: &[i32]) -> Vec<String> {
+    fn bring(order: &mut FetchOrder<'_>, place: ScanId, keys: &[i32]) -> Vec<String> {
         let next = order.take(place);
         let mut gathering = order.gathering(place);
         for key in keys {
             gathering.note(0, Some(key.to_string().as_bytes()));
             gathering.note(1, None);
         }
-        if next != Next::There {
+        if next != ScanAction::AlreadyFetched {
             order.done(place, gathering);
         }
         match next {
-            Next::There => vec!["there".into()],
-            Next::Bring(parts) => {
+            ScanAction::AlreadyFetched => vec!["there".into()],
+            ScanAction::Fetch(parts) => {
                 parts.into_iter().map(|part| String::from_utf8(part.sql).unwrap()).collect()
             }
         }
@@ -300,7 +309,7 @@ mod tests {
             fetch(vec![portion(" WHERE (`a` > 1)", &[("o", (1, 0), 0)])]),
             fetch(vec![portion("", &[("k", (0, 0), 1)])]),
         ];
-        let mut order = Order::new(&fetches, true);
+        let mut order = FetchOrder::new(&fetches, true);
         order.estimate((0, 0), 5e5);
         order.estimate((1, 0), 50.0);
         assert_eq!(order.next().map(|next| next.0), Some((1, 0)));
@@ -315,7 +324,7 @@ mod tests {
     fn without_values_there_is_nothing_to_bring() {
         let fetches =
             [fetch(vec![portion("", &[])]), fetch(vec![portion("", &[("k", (0, 0), 0)])])];
-        let mut order = Order::new(&fetches, true);
+        let mut order = FetchOrder::new(&fetches, true);
         bring(&mut order, (0, 0), &[]);
         assert!(bring(&mut order, (1, 0), &[]).is_empty());
     }
@@ -324,7 +333,7 @@ mod tests {
     fn too_many_values_say_nothing() {
         let fetches =
             [fetch(vec![portion("", &[])]), fetch(vec![portion("", &[("k", (0, 0), 0)])])];
-        let mut order = Order::new(&fetches, true);
+        let mut order = FetchOrder::new(&fetches, true);
         let keys: Vec<i32> = (0..=i32::try_from(KEYS_MAX).unwrap()).collect();
         bring(&mut order, (0, 0), &keys);
         assert_eq!(bring(&mut order, (1, 0), &[]), [HEAD, HEAD]);
@@ -334,18 +343,18 @@ mod tests {
     fn without_one_snapshot_no_table_comes_in_portions() {
         let fetches =
             [fetch(vec![portion("", &[]), portion("", &[])]), fetch(vec![portion("", &[])])];
-        let order = Order::new(&fetches, false);
+        let order = FetchOrder::new(&fetches, false);
         assert!(!order.has(0) && order.has(1));
-        assert!(Order::new(&fetches, true).has(0));
+        assert!(FetchOrder::new(&fetches, true).has(0));
     }
 
     #[test]
     fn a_portion_is_left_out_whose_rows_a_wider_one_has() {
         let tie = [("k", (0, 0), 0)];
-        let asked = |narrow: &[(&str, Place, usize)]| {
+        let asked = |narrow: &[(&str, ScanId, usize)]| {
             let references = vec![portion("", &tie), portion(" WHERE (`a` > 1)", narrow)];
             let fetches = [fetch(vec![portion("", &[])]), fetch(references)];
-            Order::new(&fetches, true).queries().len()
+            FetchOrder::new(&fetches, true).queries().len()
         };
         assert_eq!(asked(&tie), 2);
         assert_eq!(asked(&[]), 3);
@@ -356,7 +365,7 @@ mod tests {
     fn rows_of_two_references_come_once() {
         let references = vec![portion("", &[]), portion(" WHERE (`a` > 1)", &[("k", (0, 0), 0)])];
         let fetches = [fetch(references), fetch(vec![portion("", &[("o", (0, 1), 0)])])];
-        let mut order = Order::new(&fetches, true);
+        let mut order = FetchOrder::new(&fetches, true);
         assert_eq!(bring(&mut order, (0, 0), &[1]), [HEAD, HEAD]);
         assert_eq!(bring(&mut order, (0, 1), &[]), ["there"]);
         let narrowed = format!("{HEAD} WHERE `o` IN (1)");

@@ -2,42 +2,42 @@
 //! target connection must treat backslashes as escapes and use the time zone `+00:00`.
 
 use jiff::Timestamp;
-use shardline_router::plan::Carried;
+use shardline_router::plan::ValueEncoding;
 
 /// A value that is invalid for its column's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a shard returned a value that is invalid for its column type")]
-pub(in crate::execute) struct Unfit;
+pub(in crate::execute) struct InvalidValue;
 
 /// Appends a value as an SQL literal; `None` is NULL.
 pub(crate) fn write(
-    carried: Carried,
+    carried: ValueEncoding,
     value: Option<&[u8]>,
     out: &mut Vec<u8>,
-) -> Result<(), Unfit> {
+) -> Result<(), InvalidValue> {
     let Some(value) = value else {
         out.extend_from_slice(b"NULL");
         return Ok(());
     };
     match carried {
-        Carried::Number | Carried::Code => {
+        ValueEncoding::Number | ValueEncoding::Code => {
             let fits = |byte: &u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
             if value.is_empty() || !value.iter().all(fits) {
-                return Err(Unfit);
+                return Err(InvalidValue);
             }
             out.extend_from_slice(value);
         }
-        Carried::Text => quoted(value, out),
-        Carried::Bytes => {
+        ValueEncoding::Text => quoted(value, out),
+        ValueEncoding::Bytes => {
             out.extend_from_slice(b"_binary");
             quoted(value, out);
         }
-        Carried::Utf8 => {
+        ValueEncoding::Utf8 => {
             out.extend_from_slice(b"_utf8mb4");
             quoted(value, out);
         }
-        Carried::Timestamp => {
-            let text = date_and_time(value).ok_or(Unfit)?;
+        ValueEncoding::Timestamp => {
+            let text = date_and_time(value).ok_or(InvalidValue)?;
             quoted(text.as_bytes(), out);
         }
     }
@@ -46,17 +46,23 @@ pub(crate) fn write(
 
 /// Appends a value as a field of a tab-separated, newline-terminated LOAD DATA file.
 pub(super) fn write_field(
-    carried: Carried,
+    carried: ValueEncoding,
     value: Option<&[u8]>,
     out: &mut Vec<u8>,
-) -> Result<(), Unfit> {
+) -> Result<(), InvalidValue> {
     match (carried, value) {
         (_, None) => out.extend_from_slice(b"\\N"),
-        (Carried::Code, Some(_)) => return Err(Unfit),
-        (Carried::Timestamp, Some(value)) => {
-            out.extend_from_slice(date_and_time(value).ok_or(Unfit)?.as_bytes());
+        (ValueEncoding::Code, Some(_)) => return Err(InvalidValue),
+        (ValueEncoding::Timestamp, Some(value)) => {
+            out.extend_from_slice(date_and_time(value).ok_or(InvalidValue)?.as_bytes());
         }
-        (Carried::Number | Carried::Text | Carried::Bytes | Carried::Utf8, Some(value)) => {
+        (
+            ValueEncoding::Number
+            | ValueEncoding::Text
+            | ValueEncoding::Bytes
+            | ValueEncoding::Utf8,
+            Some(value),
+        ) => {
             let mut rest = value;
             while let Some(at) = memchr::memchr3(b'\t', b'\n', b'\\', rest) {
                 out.extend_from_slice(&rest[..at]);
@@ -111,7 +117,7 @@ fn date_and_time(value: &[u8]) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn check(carried: Carried, value: &[u8], expected: &str) {
+    fn check(carried: ValueEncoding, value: &[u8], expected: &str) {
         let mut out = Vec::new();
         write(carried, Some(value), &mut out).unwrap();
         assert_eq!(String::from_utf8_lossy(&out), expected);
@@ -119,17 +125,17 @@ mod tests {
 
     #[test]
     fn values_are_written_for_their_kind() {
-        check(Carried::Number, b"-12.50", "-12.50");
-        check(Carried::Text, b"1e300", "'1e300'");
-        check(Carried::Bytes, b"a'b\\c\0d", "_binary'a\\'b\\\\c\\0d'");
-        check(Carried::Bytes, b"", "_binary''");
-        check(Carried::Utf8, b"{}", "_utf8mb4'{}'");
+        check(ValueEncoding::Number, b"-12.50", "-12.50");
+        check(ValueEncoding::Text, b"1e300", "'1e300'");
+        check(ValueEncoding::Bytes, b"a'b\\c\0d", "_binary'a\\'b\\\\c\\0d'");
+        check(ValueEncoding::Bytes, b"", "_binary''");
+        check(ValueEncoding::Utf8, b"{}", "_utf8mb4'{}'");
         let mut out = Vec::new();
-        write(Carried::Text, None, &mut out).unwrap();
+        write(ValueEncoding::Text, None, &mut out).unwrap();
         assert_eq!(out, b"NULL");
-        assert_eq!(write(Carried::Number, Some(b"1 OR 1"), &mut out), Err(Unfit));
-        assert_eq!(write(Carried::Number, Some(b""), &mut out), Err(Unfit));
-        assert_eq!(write(Carried::Timestamp, Some(b"1.x"), &mut out), Err(Unfit));
+        assert_eq!(write(ValueEncoding::Number, Some(b"1 OR 1"), &mut out), Err(InvalidValue));
+        assert_eq!(write(ValueEncoding::Number, Some(b""), &mut out), Err(InvalidValue));
+        assert_eq!(write(ValueEncoding::Timestamp, Some(b"1.x"), &mut out), Err(InvalidValue));
     }
 
     #[test]
@@ -138,21 +144,21 @@ mod tests {
             let mut out = Vec::new();
             write_field(carried, value, &mut out).map(|()| String::from_utf8(out).unwrap())
         };
-        assert_eq!(field(Carried::Bytes, Some(b"a\tb\\\nc'")), Ok("a\\tb\\\\\\nc'".into()));
-        assert_eq!(field(Carried::Text, None), Ok("\\N".into()));
-        assert_eq!(field(Carried::Timestamp, Some(b"1")), Ok("1970-01-01 00:00:01".into()));
-        assert_eq!(field(Carried::Code, Some(b"1")), Err(Unfit));
+        assert_eq!(field(ValueEncoding::Bytes, Some(b"a\tb\\\nc'")), Ok("a\\tb\\\\\\nc'".into()));
+        assert_eq!(field(ValueEncoding::Text, None), Ok("\\N".into()));
+        assert_eq!(field(ValueEncoding::Timestamp, Some(b"1")), Ok("1970-01-01 00:00:01".into()));
+        assert_eq!(field(ValueEncoding::Code, Some(b"1")), Err(InvalidValue));
     }
 
     #[test]
     fn timestamps_are_dates_of_their_seconds() {
-        check(Carried::Timestamp, b"0", "'0000-00-00 00:00:00'");
-        check(Carried::Timestamp, b"0.000", "'0000-00-00 00:00:00.000'");
-        check(Carried::Timestamp, b"1", "'1970-01-01 00:00:01'");
-        check(Carried::Timestamp, b"951782399", "'2000-02-28 23:59:59'");
-        check(Carried::Timestamp, b"951782400", "'2000-02-29 00:00:00'");
-        check(Carried::Timestamp, b"1792895400.123", "'2026-10-25 02:30:00.123'");
-        check(Carried::Timestamp, b"2147483647", "'2038-01-19 03:14:07'");
-        check(Carried::Timestamp, b"4294967295", "'2106-02-07 06:28:15'");
+        check(ValueEncoding::Timestamp, b"0", "'0000-00-00 00:00:00'");
+        check(ValueEncoding::Timestamp, b"0.000", "'0000-00-00 00:00:00.000'");
+        check(ValueEncoding::Timestamp, b"1", "'1970-01-01 00:00:01'");
+        check(ValueEncoding::Timestamp, b"951782399", "'2000-02-28 23:59:59'");
+        check(ValueEncoding::Timestamp, b"951782400", "'2000-02-29 00:00:00'");
+        check(ValueEncoding::Timestamp, b"1792895400.123", "'2026-10-25 02:30:00.123'");
+        check(ValueEncoding::Timestamp, b"2147483647", "'2038-01-19 03:14:07'");
+        check(ValueEncoding::Timestamp, b"4294967295", "'2106-02-07 06:28:15'");
     }
 }

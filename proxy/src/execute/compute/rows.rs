@@ -2,7 +2,7 @@
 
 use super::{
     literal,
-    scratch::{Scratch, Sent, unreadable},
+    scratch::{ComputeConnection, PendingLoad, unreadable},
 };
 use crate::{
     cluster::schema::full_name,
@@ -16,7 +16,7 @@ use shardline_wire::{command::Command, row::TextRow};
 /// Approximate size of one INSERT or one packet of lines, in bytes.
 const BATCH_BYTES: usize = 256 * 1024;
 
-impl Scratch {
+impl ComputeConnection {
     /// Adds a row to the batch. Returns true when the batch should be sent.
     pub(super) fn push(&mut self, fetch: &Fetch, row: &Bytes) -> Result<bool, Failure> {
         self.rows += 1;
@@ -53,7 +53,7 @@ impl Scratch {
 
     fn begin_insert(&mut self, fetch: &Fetch) {
         // A row needed by two references to the table may be fetched twice.
-        let ignore = if fetch.portions.len() > 1 { "IGNORE " } else { "" };
+        let ignore = if fetch.scans.len() > 1 { "IGNORE " } else { "" };
         let names = fetch.columns.iter().map(|column| quote_identifier(&column.name));
         let names: Vec<String> = names.collect();
         let table = full_name(&fetch.table);
@@ -94,19 +94,19 @@ impl Scratch {
         let flushed = self.connection.flush().await;
         flushed.map_err(|error| self.failure(error))?;
         self.load = Some(load);
-        self.sent = Sent::Lines;
+        self.sent = PendingLoad::Lines;
         Ok(true)
     }
 
     /// Sends the batch. The response to any previous INSERT must have been read.
     pub(super) async fn send_batch(&mut self) -> Result<(), Failure> {
         let batch = std::mem::take(&mut self.batch);
-        if self.sent == Sent::Lines {
+        if self.sent == PendingLoad::Lines {
             self.connection.wire().queue_packet(&batch);
         } else {
             let queue = self.connection.response_begins();
             queue.queue_with(|out| Command::Query(&batch).encode(out));
-            self.sent = Sent::Insert;
+            self.sent = PendingLoad::Insert;
         }
         let flushed = self.connection.flush().await;
         flushed.map_err(|error| self.failure(error))?;
@@ -117,13 +117,13 @@ impl Scratch {
 
     /// Terminates the LOAD DATA file, if one is being sent.
     pub(super) async fn end_lines(&mut self) -> Result<(), Failure> {
-        if self.sent != Sent::Lines {
+        if self.sent != PendingLoad::Lines {
             return Ok(());
         }
         self.connection.wire().queue_packet(b"");
         let flushed = self.connection.flush().await;
         flushed.map_err(|error| self.failure(error))?;
-        self.sent = Sent::AllLines(self.lines.take());
+        self.sent = PendingLoad::AllLines(self.lines.take());
         Ok(())
     }
 }

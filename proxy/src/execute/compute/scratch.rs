@@ -1,6 +1,6 @@
 //! The compute node connection on which a statement's temporary tables are created and loaded.
 
-use super::{definition, keys::Order};
+use super::{definition, keys::FetchOrder};
 use crate::{
     cluster::schema::full_name,
     config::Limits,
@@ -15,7 +15,9 @@ use shardline_backend::{
     state::{Names, SessionState, SqlLiteral, StateError},
 };
 use shardline_model::{catalog::UniqueKey, id::ShardId, sql::quote_identifier};
-use shardline_router::plan::{Carried, Compute, Fetch, FetchColumn, Groups, Sought, TableName};
+use shardline_router::plan::{
+    Compute, Fetch, FetchColumn, KeyedColumn, MergedGroupsTable, TableName, ValueEncoding,
+};
 use std::{collections::BTreeMap, time::Instant};
 
 /// Row count from which it pays to drop unused keys and to use LOAD DATA instead of INSERT.
@@ -23,7 +25,7 @@ pub(super) const MANY_ROWS: f64 = 1_000.0;
 
 /// Rows sent on the connection whose response has not been read yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Sent {
+pub(super) enum PendingLoad {
     #[default]
     Nothing,
     Insert,
@@ -34,14 +36,14 @@ pub(super) enum Sent {
 }
 
 /// A compute node connection, its temporary tables, and the limits on what it may receive.
-pub(crate) struct Scratch {
+pub(crate) struct ComputeConnection {
     pub(in crate::execute) connection: PooledConnection,
     name: String,
     /// Quoted names of the temporary tables created so far.
     tables: Vec<String>,
     /// The INSERT or lines being built; empty between batches.
     pub(super) batch: Vec<u8>,
-    pub(super) sent: Sent,
+    pub(super) sent: PendingLoad,
     /// Whether the server accepts LOAD DATA LOCAL.
     takes_files: bool,
     /// The LOAD DATA statement for the current table; `None` to use INSERT.
@@ -58,15 +60,15 @@ pub(crate) struct Scratch {
     lost: bool,
 }
 
-impl Scratch {
+impl ComputeConnection {
     pub(super) fn new(mut connection: PooledConnection, limits: &Limits) -> Self {
         connection.set_scratch(true);
-        Scratch {
+        ComputeConnection {
             name: connection.shard_name().to_string(),
             connection,
             tables: Vec::new(),
             batch: Vec::new(),
-            sent: Sent::Nothing,
+            sent: PendingLoad::Nothing,
             takes_files: false,
             load: None,
             lines: None,
@@ -107,9 +109,9 @@ impl Scratch {
     }
 
     /// Creates the table of groups under the session's state, then prepares to load it.
-    pub(super) async fn make_groups(
+    pub(super) async fn create_groups_table(
         &mut self,
-        groups: &Groups,
+        groups: &MergedGroupsTable,
         session: &SessionState,
     ) -> Result<(), Failure> {
         self.make_in_session(&groups.table, &groups.make, session).await?;
@@ -162,7 +164,7 @@ impl Scratch {
 
     /// Gets the server's row estimate for each scan. Estimates only tune how rows are fetched; they
     /// never affect the result.
-    pub(super) async fn estimate(&mut self, order: &mut Order<'_>) -> Result<(), Failure> {
+    pub(super) async fn estimate(&mut self, order: &mut FetchOrder<'_>) -> Result<(), Failure> {
         let estimated = estimate(&mut self.connection, order).await;
         estimated.map_err(|error| self.failure(error))?;
         self.ask_for_files(order).await
@@ -172,7 +174,7 @@ impl Scratch {
     pub(super) async fn estimate_by(
         &mut self,
         other: &mut PooledConnection,
-        order: &mut Order<'_>,
+        order: &mut FetchOrder<'_>,
         session: &SessionState,
     ) -> Result<(), Failure> {
         let state = self.filling_state(true, session)?;
@@ -188,7 +190,7 @@ impl Scratch {
         self.ask_for_files(order).await
     }
 
-    async fn ask_for_files(&mut self, order: &Order<'_>) -> Result<(), Failure> {
+    async fn ask_for_files(&mut self, order: &FetchOrder<'_>) -> Result<(), Failure> {
         // MySQL disables LOAD DATA LOCAL by default. Some column types need INSERT regardless.
         if order.is_long() && self.connection.server_version().contains("MariaDB") {
             let sql = b"SELECT @@GLOBAL.local_infile";
@@ -202,27 +204,27 @@ impl Scratch {
 
     /// Starts loading a table, choosing LOAD DATA or INSERT from the estimated `rows`.
     pub(super) fn begin(&mut self, fetch: &Fetch, rows: f64) {
-        let fits = |column: &FetchColumn| column.carried != Carried::Code;
+        let fits = |column: &FetchColumn| column.carried != ValueEncoding::Code;
         let as_file = self.takes_files && rows >= MANY_ROWS && fetch.columns.iter().all(fits);
         self.load = as_file.then(|| load_sql(fetch));
-        self.lines = (fetch.portions.len() < 2).then_some(0);
+        self.lines = (fetch.scans.len() < 2).then_some(0);
     }
 
     /// Creates an empty temporary table that shadows the real one.
-    pub(in crate::execute) async fn make_table(
+    pub(in crate::execute) async fn create_table(
         &mut self,
         fetch: &Fetch,
         many: bool,
     ) -> Result<(), Failure> {
         let full = full_name(&fetch.table);
-        let real = full_name(fetch.stand_in.of.as_ref().unwrap_or(&fetch.table));
+        let real = full_name(fetch.temp_table.of.as_ref().unwrap_or(&fetch.table));
         // MySQL can neither skip CHECK constraints nor rename a table if their names would clash.
-        if fetch.stand_in.has_periods
+        if fetch.temp_table.has_periods
             || (self.reads_once() && self.definition(&real).await?.contains(" CHECK ("))
         {
             let why = SqlError::internal(format!("cannot read the definition of table {real}"));
-            self.make_otherwise(&real, fetch, why).await?;
-            return self.made(fetch, full).await;
+            self.create_from_definition(&real, fetch, why).await?;
+            return self.finish_table(fetch, full).await;
         }
         let aside = TableName {
             database: fetch.table.database.clone(),
@@ -232,24 +234,24 @@ impl Scratch {
         let make = format!("CREATE TEMPORARY TABLE {aside} LIKE {real}");
         match self.connection.query_ok(make.as_bytes()).await {
             Ok(_) => {
-                let useless = match &fetch.sought {
-                    Some(sought) if many => self.useless_keys(&aside, sought).await?,
+                let useless = match &fetch.keyed_columns {
+                    Some(keyed_columns) if many => self.useless_keys(&aside, keyed_columns).await?,
                     _ => String::new(),
                 };
-                let unique = self.over_shards(fetch);
+                let unique = self.global_unique_key_clauses(fetch);
                 let alter = format!("ALTER TABLE {aside} RENAME {full}{useless}{unique}");
-                let quicker = many && fetch.sought.is_some() && !self.reads_once();
+                let quicker = many && fetch.keyed_columns.is_some() && !self.reads_once();
                 if !(quicker && self.tries(&format!("{alter}, ENGINE=Aria")).await?) {
                     self.run(&alter).await?;
                 }
             }
             Err(BackendError::Server { error, .. }) => {
-                let made = self.make_otherwise(&real, fetch, server_error(&error)).await;
+                let made = self.create_from_definition(&real, fetch, server_error(&error)).await;
                 made.map_err(|failure| uncopied(&fetch.table, failure))?;
             }
             Err(error) => return Err(self.failure(error)),
         }
-        self.made(fetch, full).await
+        self.finish_table(fetch, full).await
     }
 
     /// Runs `sql` and returns whether the server accepted it. Used to try Aria, which loads many
@@ -263,7 +265,7 @@ impl Scratch {
     }
 
     /// Returns ALTER TABLE clauses that make keys unique if a global index enforces that.
-    fn over_shards(&self, fetch: &Fetch) -> String {
+    fn global_unique_key_clauses(&self, fetch: &Fetch) -> String {
         let there = if self.reads_once() { "" } else { "IF EXISTS " };
         let key = |key: &UniqueKey| {
             let name = quote_identifier(&key.name);
@@ -275,7 +277,11 @@ impl Scratch {
     }
 
     /// Returns ALTER TABLE clauses that drop keys unused by comparisons and by result metadata.
-    async fn useless_keys(&mut self, table: &str, sought: &[Sought]) -> Result<String, Failure> {
+    async fn useless_keys(
+        &mut self,
+        table: &str,
+        keyed_columns: &[KeyedColumn],
+    ) -> Result<String, Failure> {
         let sql = format!("SHOW INDEX FROM {table}");
         let answer = self.connection.query_rows(sql.as_bytes(), TextLimits::default()).await;
         let answer = answer.map_err(|error| self.failure(error))?;
@@ -299,8 +305,8 @@ impl Scratch {
             let mut columns = columns.iter().enumerate();
             columns.any(|(place, column)| {
                 column.as_ref().is_none_or(|column| {
-                    let same = |one: &&Sought| one.column.eq_ignore_ascii_case(column);
-                    sought.iter().filter(same).any(|one| one.shown || place == 0)
+                    let same = |one: &&KeyedColumn| one.column.eq_ignore_ascii_case(column);
+                    keyed_columns.iter().filter(same).any(|one| one.shown || place == 0)
                 })
             })
         };
@@ -311,12 +317,12 @@ impl Scratch {
     /// Creates the temporary table with the given CREATE statement.
     pub(super) async fn make_as(&mut self, fetch: &Fetch, make: &str) -> Result<(), Failure> {
         self.run(make).await?;
-        self.made(fetch, full_name(&fetch.table)).await
+        self.finish_table(fetch, full_name(&fetch.table)).await
     }
 
-    async fn made(&mut self, fetch: &Fetch, full: String) -> Result<(), Failure> {
+    async fn finish_table(&mut self, fetch: &Fetch, full: String) -> Result<(), Failure> {
         self.tables.push(full.clone());
-        for column in &fetch.stand_in.searches {
+        for column in &fetch.temp_table.searches {
             self.run(&format!("ALTER TABLE {full} ADD {column} DOUBLE INVISIBLE")).await?;
         }
         if !fetch.unkeyed.is_empty() {
@@ -327,7 +333,7 @@ impl Scratch {
             let keys: Vec<String> = fetch.unkeyed.iter().map(key).collect();
             self.run(&format!("ALTER TABLE {full} {}", keys.join(", "))).await?;
         }
-        if fetch.locked && !(fetch.unique.is_empty() && fetch.stand_in.searches.is_empty()) {
+        if fetch.locked && !(fetch.unique.is_empty() && fetch.temp_table.searches.is_empty()) {
             self.reopen(&fetch.table).await?;
         }
         // The table definition may have changed since the statement was planned.
@@ -417,7 +423,7 @@ impl Scratch {
     }
 
     /// Creates the table from a rewritten definition. Fails with `why` if there is none.
-    async fn make_otherwise(
+    async fn create_from_definition(
         &mut self,
         real: &str,
         fetch: &Fetch,
@@ -425,11 +431,11 @@ impl Scratch {
     ) -> Result<(), Failure> {
         let (full, shown) = (full_name(&fetch.table), self.definition(real).await?);
         self.run(
-            &definition::temporary(&shown, &full, fetch.stand_in.has_periods, fetch.locked)
+            &definition::temporary(&shown, &full, fetch.temp_table.has_periods, fetch.locked)
                 .ok_or(why)?,
         )
         .await?;
-        match self.over_shards(fetch).strip_prefix(',') {
+        match self.global_unique_key_clauses(fetch).strip_prefix(',') {
             Some(unique) => self.run(&format!("ALTER TABLE {full}{unique}")).await,
             None => Ok(()),
         }
@@ -491,13 +497,13 @@ impl Scratch {
 /// Whether every value of these columns can be stored in strict SQL mode. An ENUM may hold the
 /// error value (index 0), which only non-strict modes store.
 pub(crate) fn takes_strictly(columns: &[FetchColumn]) -> bool {
-    columns.iter().all(|column| column.carried != Carried::Code)
+    columns.iter().all(|column| column.carried != ValueEncoding::Code)
 }
 
 /// Records the server's row estimate for each pending scan.
 async fn estimate(
     connection: &mut PooledConnection,
-    order: &mut Order<'_>,
+    order: &mut FetchOrder<'_>,
 ) -> Result<(), BackendError> {
     for (place, query) in order.queries() {
         match expected_rows(connection, query).await {

@@ -1,7 +1,7 @@
 //! A session's backend connections: checks them out of the pools, applies the session's state and
 //! transaction to them, holds them while they are branches, and returns them.
 
-use super::{Access, Answer, Finish, Next, Verb};
+use super::{Access, BranchAction, BranchStatus, TransactionEnd, Verb};
 use crate::{
     error::{
         SqlError,
@@ -15,9 +15,11 @@ use crate::{
         single::spawn_kill,
     },
 };
-use shardline_backend::{BackendConnection, BackendError, Pass, PooledConnection, Rank, Wanted};
+use shardline_backend::{
+    BackendConnection, BackendError, ConnRequest, OverflowPermit, PooledConnection, QueuePriority,
+};
 use shardline_model::id::ShardId;
-use shardline_txn_driver::open::{Place, Places};
+use shardline_txn_driver::open::{BackendThread, BackendThreads};
 use shardline_wire::{ErrPacket, OkPacket, Status, command::Command, response::ERR};
 use smallvec::SmallVec;
 use std::{sync::Weak, time::Instant};
@@ -27,7 +29,7 @@ use std::{sync::Weak, time::Instant};
 pub(crate) struct Branches {
     held: SmallVec<[PooledConnection; 2]>,
     /// The pass, if any, that let one of these connections exceed the pool limit.
-    pass: Weak<Pass>,
+    pass: Weak<OverflowPermit>,
 }
 
 impl Branches {
@@ -46,8 +48,9 @@ impl Branches {
     }
 
     /// Returns the shard and server thread id of each held connection.
-    pub(crate) fn places(&self) -> Places {
-        let place = |one: &PooledConnection| Place { shard: one.shard(), thread: one.thread_id() };
+    pub(crate) fn places(&self) -> BackendThreads {
+        let place =
+            |one: &PooledConnection| BackendThread { shard: one.shard(), thread: one.thread_id() };
         self.held.iter().map(place).collect()
     }
 
@@ -59,7 +62,7 @@ impl Branches {
 
 /// The number of responses that precede the statement's own.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Entry {
+pub(crate) struct QueuedPreamble {
     preamble: usize,
 }
 
@@ -81,11 +84,11 @@ impl Executor {
             let instead = "store one part of the query in a temporary table first";
             return Err(SqlError::not_supported(what, instead).into());
         }
-        self.connection_aside(shard).await
+        self.connection_outside_transaction(shard).await
     }
 
     /// Checks out a connection to the shard that is not part of the transaction.
-    pub(crate) async fn connection_aside(
+    pub(crate) async fn connection_outside_transaction(
         &mut self,
         shard: ShardId,
     ) -> Result<PooledConnection, Failure> {
@@ -100,17 +103,17 @@ impl Executor {
     async fn new_connection(
         &mut self,
         shard: ShardId,
-        wanted: Wanted,
+        wanted: ConnRequest,
     ) -> Result<PooledConnection, Failure> {
         let shared = self.shared.clone();
         let pools = &shared.pools;
         let waiting = Instant::now();
         let rank = match self.transaction.branches().as_slice() {
-            [] => Rank::Usual,
-            _ if self.branches.pass.strong_count() > 0 => Rank::Pass,
-            _ => Rank::Holder,
+            [] => QueuePriority::Usual,
+            _ if self.branches.pass.strong_count() > 0 => QueuePriority::Pass,
+            _ => QueuePriority::Holder,
         };
-        let checkout = pools.checkout(shard, Wanted { rank, ..wanted });
+        let checkout = pools.checkout(shard, ConnRequest { rank, ..wanted });
         tokio::pin!(checkout);
         let taken = tokio::select! {
             biased;
@@ -130,7 +133,7 @@ impl Executor {
         if taken.is_err() && home != shard {
             // The replica is unavailable: fall back to the primary.
             self.seen.ask_primary();
-            return Box::pin(self.connection_aside(home)).await;
+            return Box::pin(self.connection_outside_transaction(home)).await;
         }
         taken.map_err(|error| match BackendFailure::from(error) {
             BackendFailure::Told(error) => error.into(),
@@ -147,7 +150,7 @@ impl Executor {
         connection: &mut BackendConnection,
         access: Access,
         text: &[u8],
-    ) -> Result<Entry, BackendFailure> {
+    ) -> Result<QueuedPreamble, BackendFailure> {
         if !connection.wire().buffered().is_empty() {
             // Unread bytes would be mistaken for this statement's response.
             connection.poison();
@@ -170,14 +173,14 @@ impl Executor {
         for sql in &preamble {
             connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
         }
-        Ok(Entry { preamble: preamble.len() })
+        Ok(QueuedPreamble { preamble: preamble.len() })
     }
 
     /// Queues one more statement before the client's.
     pub(crate) fn queue_before(
         &mut self,
         connection: &mut BackendConnection,
-        entry: &mut Entry,
+        entry: &mut QueuedPreamble,
         sql: &[u8],
     ) {
         connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
@@ -188,7 +191,7 @@ impl Executor {
     pub(crate) async fn read_entry(
         &mut self,
         connection: &mut BackendConnection,
-        entry: Entry,
+        entry: QueuedPreamble,
     ) -> Result<(), BackendFailure> {
         if !connection.is_restoring() && entry.preamble == 0 {
             connection.finish_restore().await?;
@@ -201,7 +204,7 @@ impl Executor {
     async fn read_preamble(
         &mut self,
         connection: &mut BackendConnection,
-        entry: Entry,
+        entry: QueuedPreamble,
     ) -> Result<(), BackendFailure> {
         connection.finish_restore().await?;
         for _ in 0..entry.preamble {
@@ -244,11 +247,11 @@ impl Executor {
                 return Err(Box::pin(self.lost(shard, access, error)).await);
             }
         }
-        let answer = Answer { in_transaction: connection.in_transaction(), failed };
+        let answer = BranchStatus { in_transaction: connection.in_transaction(), failed };
         match self.transaction.answered(shard, access, answer) {
-            Next::Hold => self.branches.put(connection),
-            Next::Release => self.left(shard),
-            Next::Ended(finish) => {
+            BranchAction::Hold => self.branches.put(connection),
+            BranchAction::Release => self.left(shard),
+            BranchAction::Ended(finish) => {
                 drop(connection);
                 Box::pin(self.finish(finish)).await?;
             }
@@ -296,7 +299,7 @@ impl Executor {
     }
 
     /// Commits or rolls back all branches. The written branches determine the result.
-    pub(crate) async fn finish(&mut self, finish: Finish) -> Result<(), Failure> {
+    pub(crate) async fn finish(&mut self, finish: TransactionEnd) -> Result<(), Failure> {
         let written = std::mem::take(&mut self.written);
         let temporary = self.temporary.is_among(&finish.writers);
         self.ends(finish.verb);
@@ -314,7 +317,7 @@ impl Executor {
     }
 
     /// Sends a plain COMMIT or ROLLBACK to all branches in parallel.
-    pub(super) async fn finish_plainly(&mut self, finish: &Finish) -> Result<(), Failure> {
+    pub(super) async fn finish_plainly(&mut self, finish: &TransactionEnd) -> Result<(), Failure> {
         let mut sent: SmallVec<[PooledConnection; 4]> = SmallVec::new();
         let mut outcome = Ok(());
         for shard in finish.readers.iter().chain(&finish.writers).copied() {
@@ -360,7 +363,7 @@ impl Executor {
     /// branch.
     pub(super) fn finish_error(
         &self,
-        finish: &Finish,
+        finish: &TransactionEnd,
         shard: ShardId,
         error: BackendError,
     ) -> Result<(), Failure> {
@@ -412,7 +415,7 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
     ) -> Result<Result<OkPacket, SqlError>, WatchFailure> {
-        let place = Place { shard: connection.shard(), thread: connection.thread_id() };
+        let place = BackendThread { shard: connection.shard(), thread: connection.thread_id() };
         let answer = self.working(&[place], read_next_ok(connection)).await;
         let (answer, killed) = answer.map_err(WatchFailure::Client)?;
         if killed && !self.transaction.is_transactional() {
@@ -425,7 +428,7 @@ impl Executor {
     /// disconnect. KILL QUERY is forwarded to them; the returned flag says whether it was.
     pub(crate) async fn working<T>(
         &mut self,
-        at: &[Place],
+        at: &[BackendThread],
         work: impl Future<Output = T>,
     ) -> Result<(T, bool), ClientLost> {
         let mut kills = Vec::new();
@@ -441,7 +444,7 @@ impl Executor {
                 ) => match event {
                     Interruption::Query => {
                         let pools = &self.shared.pools;
-                        let kill = |place: &Place| spawn_kill(pools.clone(), place.shard, place.thread);
+                        let kill = |place: &BackendThread| spawn_kill(pools.clone(), place.shard, place.thread);
                         kills.extend(at.iter().map(kill));
                     }
                     Interruption::Lost(lost) => return Err(lost),
@@ -478,7 +481,7 @@ async fn read_next_ok(
 ) -> Result<Result<OkPacket, SqlError>, BackendError> {
     let payload = match connection.wire().read_packet().await {
         Ok(payload) => payload,
-        Err(error) => return Err(connection.broke(error)),
+        Err(error) => return Err(connection.fail_with_io_error(error)),
     };
     let capabilities = connection.capabilities();
     if payload.first() == Some(&ERR) {

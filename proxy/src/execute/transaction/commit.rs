@@ -1,7 +1,7 @@
 //! COMMIT of a write transaction. One written shard gets a plain COMMIT, preceded by a lock check
 //! if the guard is up; several go through [`shardline_txn_driver::commit`].
 
-use super::{Chain, Finish, Verb, written::Written};
+use super::{Chain, TransactionEnd, Verb, write_set::WriteSet};
 use crate::{
     error::{
         SqlError,
@@ -13,16 +13,16 @@ use crate::{
 use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_txn::{
-    commit::Holders,
-    coordinator::{LOCK_PATIENCE, RETRY_PAUSE},
-    guard::WANT_PATIENCE,
+    commit::HolderState,
+    coordinator::{LOCK_TIMEOUT, RETRY_PAUSE},
+    guard::GUARD_WAIT_TIMEOUT,
     lock_key::{LockCheck, LockSet},
-    outcome::{Outcome, Why},
-    sql::{self, OUT_OF_RANGE, Part},
+    outcome::{AbortReason, Outcome},
+    sql::{self, OUT_OF_RANGE, StatementRole},
 };
 use shardline_txn_driver::{
-    commit::{Commit, Writer},
-    holders::Waited,
+    commit::{CommitRequest, WrittenShard},
+    holders::AwaitedHolders,
     setup::Readiness,
 };
 use smallvec::SmallVec;
@@ -30,7 +30,11 @@ use std::{sync::Arc, time::Instant};
 
 impl Executor {
     /// Commits the transaction's branches; see [`Session::finish`].
-    pub(crate) async fn commit(&mut self, finish: Finish, written: Written) -> Result<(), Failure> {
+    pub(crate) async fn commit(
+        &mut self,
+        finish: TransactionEnd,
+        written: WriteSet,
+    ) -> Result<(), Failure> {
         let mut admitted = self.release_clocks_of(&finish.writers).await;
         if admitted.is_ok() && !finish.writers.is_empty() {
             admitted = self.admit_commit().await;
@@ -41,13 +45,17 @@ impl Executor {
         }
         match finish.writers.as_slice() {
             [] | [_] => self.commit_plainly(&finish, &written).await,
-            [_, _, ..] => Box::pin(self.commit_everywhere(finish, written)).await,
+            [_, _, ..] => Box::pin(self.commit_distributed(finish, written)).await,
         }
     }
 
     /// Commits with at most one written shard. Holds the catalog until the response, so a guard
     /// raised meanwhile waits for this commit.
-    async fn commit_plainly(&mut self, finish: &Finish, written: &Written) -> Result<(), Failure> {
+    async fn commit_plainly(
+        &mut self,
+        finish: &TransactionEnd,
+        written: &WriteSet,
+    ) -> Result<(), Failure> {
         let catalog = self.catalog();
         if is_guarded(&catalog, written.databases()) {
             let checks: SmallVec<[_; 2]> = written.checked().collect();
@@ -67,7 +75,7 @@ impl Executor {
                         break;
                     }
                     self.roll_back(finish).await;
-                    return Err(SqlError::stands_on_undecided(&self.shard_name(shard)).into());
+                    return Err(SqlError::conflicts_with_in_doubt(&self.shard_name(shard)).into());
                 }
             }
         }
@@ -89,7 +97,7 @@ impl Executor {
     /// read-only shards. `None` if the check hit a lock; nothing is committed then.
     async fn commit_unless_locked(
         &mut self,
-        finish: &Finish,
+        finish: &TransactionEnd,
         shard: ShardId,
         check: &LockCheck,
     ) -> Option<Result<(), Failure>> {
@@ -98,7 +106,7 @@ impl Executor {
         let committed = match connection.run_packet(&packet, TextLimits::default()).await {
             Ok(answer) => match answer.failed {
                 None => Ok(()),
-                Some((Part::Check, error)) if error.code == OUT_OF_RANGE => {
+                Some((StatementRole::Check, error)) if error.code == OUT_OF_RANGE => {
                     self.branches.put(connection);
                     return None;
                 }
@@ -116,30 +124,30 @@ impl Executor {
     /// Waits until no in-doubt transaction's lock conflicts with `check`. False on timeout.
     pub(crate) async fn is_free(&self, shard: ShardId, check: &LockCheck) -> bool {
         let distributed = self.shared.distributed.clone();
-        let until = Instant::now() + LOCK_PATIENCE;
-        let mut waited = Waited::default();
+        let until = Instant::now() + LOCK_TIMEOUT;
+        let mut waited = AwaitedHolders::default();
         loop {
             match distributed.holders(shard, check, None, &mut waited).await.holders {
-                Holders::Free => return true,
-                Holders::Held if Instant::now() >= until => return false,
-                Holders::Held => tokio::time::sleep(RETRY_PAUSE).await,
+                HolderState::Free => return true,
+                HolderState::Held if Instant::now() >= until => return false,
+                HolderState::Held => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
     }
 
     /// Commits a transaction that wrote to several shards.
-    async fn commit_everywhere(
+    async fn commit_distributed(
         &mut self,
-        finish: Finish,
-        mut written: Written,
+        finish: TransactionEnd,
+        mut written: WriteSet,
     ) -> Result<(), Failure> {
         if self.wrote_no_transactional_table(&finish, &written).await {
             let text =
                 "The change was not atomic across shards: the storage engine is not transactional";
-            self.tell_note(number::NOT_ATOMIC, text);
+            self.push_note(number::NOT_ATOMIC, text);
             return self.finish_plainly(&finish).await;
         }
-        let admitted = self.admit_everywhere(&finish.writers, &mut written).await;
+        let admitted = self.admit_distributed_commit(&finish.writers, &mut written).await;
         let (anchor, catalog) = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
@@ -150,17 +158,17 @@ impl Executor {
         let distributed = self.shared.distributed.clone();
         let Some(xid) = distributed.ledgers.begin() else {
             self.roll_back(&finish).await;
-            return Err(SqlError::too_many_undecided().into());
+            return Err(SqlError::too_many_in_doubt().into());
         };
         self.last_xid = Some(xid);
-        self.registration.spread_prepares(Some(xid));
-        let mut writers: Vec<Writer> = Vec::new();
+        self.registration.set_multi_shard_preparing(Some(xid));
+        let mut writers: Vec<WrittenShard> = Vec::new();
         for shard in &finish.writers {
             let Some(connection) = self.branches.take(*shard) else { continue };
             let on_shard = written.on(*shard);
             let locks = if *shard == anchor { LockSet::default() } else { on_shard.locks };
             let is_stale = self.state.is_serializable() || finish.stale.contains(shard);
-            writers.push(Writer { connection, locks, check: on_shard.check, is_stale });
+            writers.push(WrittenShard { connection, locks, check: on_shard.check, is_stale });
         }
         let readers = finish.readers.iter().filter_map(|shard| self.branches.take(*shard));
         let readers: Vec<_> = readers.collect();
@@ -172,14 +180,14 @@ impl Executor {
             return Err(SqlError::internal("a branch of the transaction has no connection").into());
         };
         let anchor = writers.swap_remove(at);
-        let commit = Commit { anchor, branches: writers, readers, locked, catalog };
+        let commit = CommitRequest { anchor, branches: writers, readers, locked, catalog };
         let done = distributed.commit(xid, commit).await;
         drop(done.connections);
         match done.outcome {
             Outcome::Committed => Ok(()),
             Outcome::Aborted(why) => {
                 let mut text = why.text(|shard| self.shard_name(shard));
-                if let (Why::Refused(_), Some(refusal)) = (why, done.refusal) {
+                if let (AbortReason::Refused(_), Some(refusal)) = (why, done.refusal) {
                     text = format!("{text} ({refusal})");
                 }
                 Err(SqlError::transaction_aborted(&xid.to_string(), &text).into())
@@ -189,7 +197,11 @@ impl Executor {
     }
 
     /// Whether only non-transactional tables were written, so that a rollback would undo nothing.
-    async fn wrote_no_transactional_table(&self, finish: &Finish, written: &Written) -> bool {
+    async fn wrote_no_transactional_table(
+        &self,
+        finish: &TransactionEnd,
+        written: &WriteSet,
+    ) -> bool {
         let (catalog, mut any) = (self.catalog(), false);
         // Reverse order: the anchor is usually first, and nothing else inspects its tables.
         for shard in finish.writers.iter().rev() {
@@ -205,10 +217,10 @@ impl Executor {
     }
 
     /// Checks that a distributed commit is allowed on these shards, and picks the anchor.
-    async fn admit_everywhere(
+    async fn admit_distributed_commit(
         &self,
         writers: &[ShardId],
-        written: &mut Written,
+        written: &mut WriteSet,
     ) -> Result<(ShardId, Arc<Catalog>), SqlError> {
         let distributed = &self.shared.distributed;
         let databases = written.databases();
@@ -217,7 +229,7 @@ impl Executor {
             // The guard is not up until all older catalog snapshots are released.
             drop(catalog);
             let names: Vec<&str> = databases.iter().map(AsRef::as_ref).collect();
-            distributed.raise(&names, Instant::now() + WANT_PATIENCE).await?;
+            distributed.raise(&names, Instant::now() + GUARD_WAIT_TIMEOUT).await?;
             catalog = self.catalog();
             if !allows_distributed(&catalog, databases) {
                 return Err(SqlError::guard_not_up());
@@ -241,8 +253,8 @@ impl Executor {
         Ok((anchor, catalog))
     }
 
-    async fn roll_back(&mut self, finish: &Finish) {
-        let rollback = Finish { verb: Verb::Rollback, ..finish.clone() };
+    async fn roll_back(&mut self, finish: &TransactionEnd) {
+        let rollback = TransactionEnd { verb: Verb::Rollback, ..finish.clone() };
         // A failure closes the connection, which rolls back too.
         let _ = self.finish_plainly(&rollback).await;
     }

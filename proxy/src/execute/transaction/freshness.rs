@@ -6,7 +6,7 @@ use std::time::Instant;
 
 /// The freshness that a session requires of replicas.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ReplicaFreshness {
     /// Whether a primary was used since `until` was last updated.
     primary: bool,
     /// Replicas must show everything that was committed before this time.
@@ -15,7 +15,7 @@ pub(crate) struct Seen {
     pub(crate) last: SmallVec<[(ShardId, ShardId); 4]>,
 }
 
-impl Seen {
+impl ReplicaFreshness {
     /// Records that the session used a primary.
     pub(crate) fn ask_primary(&mut self) {
         self.primary = true;

@@ -9,7 +9,7 @@ use crate::{
     },
     execute::{
         Executor,
-        relay::Sent,
+        relay::RelayProgress,
         single::{Attempt, SingleRun, broken_off},
         statement::{Statement, single_run},
     },
@@ -19,7 +19,7 @@ use shardline_model::id::ShardId;
 use shardline_router::{
     lexer::{Lexer, TokenKind},
     plan::{Single, Target},
-    template::{signature, written},
+    template::{literal_sql, signature},
 };
 use std::collections::BTreeSet;
 
@@ -95,7 +95,7 @@ impl Executor {
             return Ok(connection);
         }
         self.named_locks.names = Some(BTreeSet::new());
-        let mut connection = self.connection_aside(home).await?;
+        let mut connection = self.connection_outside_transaction(home).await?;
         // The connection may still hold the signature locks of its previous session.
         let sign = format!("DO RELEASE_ALL_LOCKS(), {}", signature(self.values.connection_id));
         if let Err(error) = connection.query_ok(sign.as_bytes()).await {
@@ -121,7 +121,7 @@ impl Executor {
         let attempt = self.attempt_aside(&mut connection, &run).await;
         let forwarded = match attempt {
             Attempt::Answered(forwarded) => forwarded,
-            Attempt::Told(error) => {
+            Attempt::ServerError(error) => {
                 self.named_locks.connection = Some(connection);
                 return Err(error.into());
             }
@@ -143,7 +143,7 @@ impl Executor {
         told?;
         if failed {
             self.named_locks.connection = Some(connection);
-            return Err(Failure::Answered);
+            return Err(Failure::Forwarded);
         }
         if !may_release || self.holds_any(&mut connection).await {
             self.named_locks.connection = Some(connection);
@@ -171,7 +171,7 @@ impl Executor {
                 Some(TokenKind::Parameter) => statement
                     .literals
                     .and_then(|literals| literals.get(parameters))
-                    .map(|literal| written(literal, self.mode)),
+                    .map(|literal| literal_sql(literal, self.mode)),
                 _ => None,
             };
             let alone = tokens.kind(index + 3) == Some(TokenKind::Comma);
@@ -217,7 +217,7 @@ impl Executor {
         run: &SingleRun<'_>,
     ) -> Attempt {
         let sent = async {
-            let number = self.number_on(connection, run.outgoing).await?;
+            let number = self.prepared_id_on(connection, run.outgoing).await?;
             connection.expect(run.outgoing.text()).await?;
             connection.queue_restore(&self.state)?;
             run.outgoing.queue(connection, number)?;
@@ -228,8 +228,8 @@ impl Executor {
         };
         match sent.await {
             Ok(()) => self.forward_answer(connection, run).await,
-            Err(BackendFailure::Told(error)) => Attempt::Told(error),
-            Err(BackendFailure::Lost(reason)) => Attempt::Lost(reason, Sent::Nothing),
+            Err(BackendFailure::Told(error)) => Attempt::ServerError(error),
+            Err(BackendFailure::Lost(reason)) => Attempt::Lost(reason, RelayProgress::Nothing),
         }
     }
 }

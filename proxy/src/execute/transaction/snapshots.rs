@@ -1,7 +1,7 @@
 //! Transaction state for read consistency levels above `local`. All reads on a shard use one
 //! snapshot, so a check made there once stays valid until the transaction ends.
 
-use super::{Open, Transaction};
+use super::{OpenTransaction, Transaction};
 
 /// The isolation level under which a shard's snapshot lasts for the whole transaction.
 const REPEATABLE_READ: &str = "ISOLATION LEVEL REPEATABLE READ";
@@ -74,14 +74,19 @@ impl Transaction {
     pub(crate) fn begin_implicitly(&mut self) {
         let characteristics = std::mem::take(&mut self.next);
         let savepoints = self.open.take().map(|open| open.savepoints).unwrap_or_default();
-        self.open = Some(Open { explicit: true, characteristics, savepoints, ..Open::default() });
+        self.open = Some(OpenTransaction {
+            explicit: true,
+            characteristics,
+            savepoints,
+            ..OpenTransaction::default()
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::execute::transaction::{Access, Answer, Chain, Next, Verb};
+    use crate::execute::transaction::{Access, BranchAction, BranchStatus, Chain, Verb};
     use shardline_model::id::ShardId;
 
     const SHARD: ShardId = ShardId(1);
@@ -104,8 +109,8 @@ mod tests {
         assert_eq!(preamble(&transaction), expected);
         transaction.note_snapshots();
         assert!(transaction.has_snapshots() && !transaction.is_open());
-        let answer = Answer { in_transaction: true, failed: false };
-        assert_eq!(transaction.answered(SHARD, Access::READ, answer), Next::Hold);
+        let answer = BranchStatus { in_transaction: true, failed: false };
+        assert_eq!(transaction.answered(SHARD, Access::READ, answer), BranchAction::Hold);
         transaction.finish(Verb::Commit, Chain::No);
         assert!(!transaction.is_transactional() && preamble(&transaction).is_empty());
     }

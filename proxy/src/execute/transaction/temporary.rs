@@ -1,17 +1,17 @@
 //! The session's temporary tables, and the backend connection that holds them.
 
-use super::written::Note;
+use super::write_set::WriteSetEntry;
 use crate::{
     cluster::schema::{TextRow, full_name, texts},
     error::{SqlError, failure::Failure},
     execute::Executor,
 };
-use shardline_backend::{Keeper, PooledConnection, state::SqlLiteral};
+use shardline_backend::{PinnedConnection, PooledConnection, state::SqlLiteral};
 use shardline_model::{
     catalog::{Catalog, Table},
     id::{Epoch, ShardId, TableId},
 };
-use shardline_router::{plan::TableName, touch::Space};
+use shardline_router::{access_set::RowKeySpace, plan::TableName};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -25,16 +25,16 @@ pub(crate) const TABLES_MAX: usize = 1_000;
 
 /// A session's temporary tables.
 #[derive(Default)]
-pub(crate) struct Temporary {
+pub(crate) struct TemporaryTables {
     pub(crate) tables: Vec<Arc<Table>>,
     /// The shard of the pinned connection, fixed until the last table is dropped.
     pub(crate) home: Option<ShardId>,
-    keeper: Keeper,
+    keeper: PinnedConnection,
     /// Taken from a proxy-wide counter on every change, so it is unique across sessions.
     pub(crate) version: u64,
 }
 
-impl Temporary {
+impl TemporaryTables {
     /// Whether the temporary tables were lost, which ends the session.
     pub(crate) fn is_lost(&self) -> bool {
         self.home.is_some() && self.keeper.is_lost()
@@ -121,12 +121,13 @@ impl Temporary {
     }
 
     /// Removes temporary tables from a write set entry: no other session can see them.
-    pub(crate) fn strip(&self, note: Note) -> Note {
+    pub(crate) fn strip(&self, note: WriteSetEntry) -> WriteSetEntry {
         let Some(mut touches) = note.touches else { return note };
-        let is_own = |space: Space| matches!(space, Space::Table(TableId(id)) if id >= OWN);
+        let is_own =
+            |space: RowKeySpace| matches!(space, RowKeySpace::Table(TableId(id)) if id >= OWN);
         touches.rows.retain(|rows| !is_own(rows.space));
         touches.tables.retain(|table| !self.has(table));
-        Note { touches: Some(touches), ..note }
+        WriteSetEntry { touches: Some(touches), ..note }
     }
 }
 
@@ -144,7 +145,7 @@ impl Executor {
             }
             // A stored function may use a temporary table.
             None if !self.temporary.tables.is_empty()
-                && shardline_router::called::reads_tables(
+                && shardline_router::call_dependencies::reads_tables(
                     sql,
                     self.mode,
                     self.state.database(),
@@ -215,7 +216,7 @@ impl Executor {
         // SQL modes change how definitions are printed.
         let set = self.state.set_variable("sql_mode", SqlLiteral::integer(0));
         set.map_err(|error| SqlError::internal(error.to_string()))?;
-        let asked = self.ask_shard(shard, sql).await;
+        let asked = self.query_shard(shard, sql).await;
         self.state = own;
         Ok(texts(asked?))
     }
@@ -231,7 +232,7 @@ impl Executor {
         for shard in self.any_shards(&catalog) {
             match self.connection(shard).await {
                 Ok(mut connection) => {
-                    self.temporary.keeper = Keeper::default();
+                    self.temporary.keeper = PinnedConnection::default();
                     self.temporary.keeper.keep(&mut connection);
                     self.temporary.home = Some(shard);
                     self.hold_or_release(connection);

@@ -4,8 +4,8 @@ use super::*;
 
 const S1: ShardId = ShardId(1);
 const S2: ShardId = ShardId(2);
-const INSIDE: Answer = Answer { in_transaction: true, failed: false };
-const OUTSIDE: Answer = Answer { in_transaction: false, failed: false };
+const INSIDE: BranchStatus = BranchStatus { in_transaction: true, failed: false };
+const OUTSIDE: BranchStatus = BranchStatus { in_transaction: false, failed: false };
 
 fn preamble(transaction: &Transaction, shard: ShardId) -> Vec<String> {
     let statements = transaction.preamble(shard);
@@ -16,7 +16,7 @@ fn preamble(transaction: &Transaction, shard: ShardId) -> Vec<String> {
 fn autocommit_statements_release_their_connection() {
     let mut transaction = Transaction::default();
     assert!(preamble(&transaction, S1).is_empty());
-    assert_eq!(transaction.answered(S1, Access::WRITE, OUTSIDE), Next::Release);
+    assert_eq!(transaction.answered(S1, Access::WRITE, OUTSIDE), BranchAction::Release);
     assert!(!transaction.is_open());
 }
 
@@ -26,7 +26,7 @@ fn begin_travels_before_the_first_statement_only() {
     transaction.begin(false, false);
     assert!(transaction.is_open());
     assert_eq!(preamble(&transaction, S1), ["START TRANSACTION"]);
-    assert_eq!(transaction.answered(S1, Access::READ, INSIDE), Next::Hold);
+    assert_eq!(transaction.answered(S1, Access::READ, INSIDE), BranchAction::Hold);
     assert!(preamble(&transaction, S1).is_empty());
     assert_eq!(preamble(&transaction, S2), ["START TRANSACTION"]);
 }
@@ -50,9 +50,9 @@ fn a_shard_that_joins_late_gets_the_savepoints() {
 fn a_second_written_shard_makes_it_a_distributed_one() {
     let mut transaction = Transaction::default();
     transaction.begin(false, false);
-    assert!(!transaction.spreads_to(S1));
+    assert!(!transaction.would_add_writer(S1));
     transaction.answered(S1, Access::WRITE, INSIDE);
-    assert!(transaction.spreads_to(S2) && !transaction.spreads_to(S1));
+    assert!(transaction.would_add_writer(S2) && !transaction.would_add_writer(S1));
     transaction.answered(S2, Access::WRITE, INSIDE);
     let finish = transaction.finish(Verb::Commit, Chain::No);
     assert_eq!(finish.writers.as_slice(), [S1, S2]);
@@ -77,7 +77,7 @@ fn rolling_back_to_a_savepoint_before_the_first_write_frees_the_writer() {
     transaction.savepoint("a").unwrap();
     transaction.answered(S1, Access::WRITE, INSIDE);
     transaction.rollback_to("a").unwrap();
-    assert!(!transaction.spreads_to(S2));
+    assert!(!transaction.would_add_writer(S2));
     transaction.release_savepoint("a").unwrap();
     assert_eq!(transaction.rollback_to("a").unwrap_err().number, 1305);
 }
@@ -121,11 +121,11 @@ fn set_transaction_reaches_the_next_autocommit_statement_only() {
 fn without_autocommit_the_server_says_when_a_transaction_is_open() {
     let mut transaction = Transaction::default();
     assert_eq!(transaction.set_autocommit(false), None);
-    assert_eq!(transaction.answered(S1, Access::READ, OUTSIDE), Next::Release);
+    assert_eq!(transaction.answered(S1, Access::READ, OUTSIDE), BranchAction::Release);
     assert!(!transaction.is_open());
-    assert_eq!(transaction.answered(S1, Access::WRITE, INSIDE), Next::Hold);
+    assert_eq!(transaction.answered(S1, Access::WRITE, INSIDE), BranchAction::Hold);
     assert!(transaction.is_open());
-    assert_eq!(transaction.answered(S2, Access::READ, OUTSIDE), Next::Release);
+    assert_eq!(transaction.answered(S2, Access::READ, OUTSIDE), BranchAction::Release);
     let finish = transaction.set_autocommit(true).unwrap();
     assert_eq!((finish.verb, finish.writers.as_slice()), (Verb::Commit, [S1].as_slice()));
 }
@@ -136,9 +136,9 @@ fn a_deadlock_on_one_shard_rolls_the_others_back() {
     transaction.begin(false, false);
     transaction.answered(S1, Access::READ, INSIDE);
     transaction.answered(S2, Access::WRITE, INSIDE);
-    let deadlock = Answer { in_transaction: false, failed: true };
+    let deadlock = BranchStatus { in_transaction: false, failed: true };
     let next = transaction.answered(S2, Access::WRITE, deadlock);
-    let Next::Ended(finish) = next else { panic!("{next:?}") };
+    let BranchAction::Ended(finish) = next else { panic!("{next:?}") };
     assert_eq!(finish.verb, Verb::Rollback);
     assert_eq!(finish.readers.as_slice(), [S1]);
     assert!(finish.writers.is_empty());

@@ -1,9 +1,9 @@
 //! Plans each statement on one catalog snapshot and dispatches it to its executor.
 
 use super::{
-    indexed, large,
-    planned::{Noted, Planned, Unplanned, runnable},
-    reads::Reading,
+    index_lookup, large_statement,
+    planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, runnable},
+    read_consistency::ReadPreparation,
     replicas, self_check,
 };
 use crate::{
@@ -11,12 +11,12 @@ use crate::{
     execute::{
         Position,
         outgoing::Outgoing,
-        relay::{Quick, ShownAs},
+        relay::{ColumnOverrides, FastPathResult},
         single::SingleRun,
         statement::{Statement, single_run},
-        transaction::{Chain, Verb, written::Note},
+        transaction::{Chain, Verb, write_set::WriteSetEntry},
     },
-    session::{Session, prepared::Known},
+    session::{Session, prepared::CachedTemplate},
 };
 use shardline_backend::config::ReadFrom;
 use shardline_model::{
@@ -25,10 +25,10 @@ use shardline_model::{
 };
 use shardline_router::{
     lexer::Lexer,
-    numbers::Numbers,
-    plan::{InsertId, Plan, Refusal, SessionStatement, Single, Target, Traits, Write},
+    plan::{InsertId, Plan, Refusal, SessionStatement, Single, StatementTraits, Target, Write},
     refusal::NO_SUCH_TABLE,
     router::Scratch,
+    sequence_values::SequenceCalls,
     template::{BindError, BindInput, Template},
     view::SessionView,
 };
@@ -47,7 +47,7 @@ impl Session {
     pub(crate) async fn statement(
         &mut self,
         statement: Statement<'_>,
-        mut known: Option<&mut Option<Known>>,
+        mut known: Option<&mut Option<CachedTemplate>>,
         now: Instant,
     ) -> Result<(), Failure> {
         if let Err(error) = self.exec.shared.check_lease(now) {
@@ -56,7 +56,7 @@ impl Session {
         if self.exec.named_locks.is_any() {
             self.exec.check_named_locks()?;
         }
-        let mut planned = match statement.sql.len() < large::BYTES_MIN {
+        let mut planned = match statement.sql.len() < large_statement::BYTES_MIN {
             true => self.planned(&statement, known.as_deref_mut()),
             false => Box::pin(self.plan_large(&statement, known.as_deref_mut())).await,
         };
@@ -71,30 +71,30 @@ impl Session {
         if self.exec.transaction.is_transactional() && planned.runs_on_shards() {
             self.exec.count_statement(now);
         }
-        if let Ok(Noted { plan, .. }) = &planned.plan {
+        if let Ok(AnnotatedPlan { plan, .. }) = &planned.plan {
             self.enter_shards(plan, planned.catalog.epoch);
         }
-        if let Ok(Noted { plan: Plan::Single(single), note, reading, .. }) = &planned.plan
-            && reading.as_deref().is_none_or(Reading::is_plain)
-            && let Some(mut running) = self.begin_short(single, note.as_ref(), &statement)
+        if let Ok(AnnotatedPlan { plan: Plan::Single(single), note, reading, .. }) = &planned.plan
+            && reading.as_deref().is_none_or(ReadPreparation::is_plain)
+            && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
         {
             let mut catalog = Some(planned.catalog);
             let quick = poll_fn(|cx| {
-                let polled = self.poll_short(&mut running, cx);
-                if polled.is_pending() && self.lets_go(&running) {
+                let polled = self.poll_fast_path(&mut running, cx);
+                if polled.is_pending() && self.can_release_catalog(&running) {
                     // The read has begun, so moving its rows cannot affect it.
                     catalog = None;
                 }
                 polled
             })
             .await;
-            if let Quick::Ended = quick
+            if let FastPathResult::Ended = quick
                 && self.is_plain_end(&running)
             {
-                return self.end_short(running);
+                return self.end_fast_path(running);
             }
             let run = single_run(single, running.shard(), &statement);
-            return Box::pin(self.leave_short(running, quick, run)).await;
+            return Box::pin(self.continue_on_slow_path(running, quick, run)).await;
         }
         Box::pin(self.carry_out(planned, statement)).await
     }
@@ -108,7 +108,7 @@ impl Session {
     ) -> Failure {
         let ends_transaction = matches!(
             self.planned(statement, None).plan,
-            Ok(Noted {
+            Ok(AnnotatedPlan {
                 plan: Plan::Session(
                     SessionStatement::Commit { .. } | SessionStatement::Rollback { .. }
                 ),
@@ -128,56 +128,59 @@ impl Session {
     pub(crate) fn planned(
         &mut self,
         statement: &Statement<'_>,
-        known: Option<&mut Option<Known>>,
-    ) -> Planned {
+        known: Option<&mut Option<CachedTemplate>>,
+    ) -> PlannedStatement {
         let catalog = self.exec.catalog_of(statement.sql);
         (self.exec.values.warnings, self.exec.values.errors) = self.exec.diagnostics.counts();
         let plan = self.plan(statement, known, &catalog);
         let about_last = matches!(
             &plan,
-            Ok(Noted { plan: Plan::Session(SessionStatement::ShowWarnings { .. }), .. })
+            Ok(AnnotatedPlan { plan: Plan::Session(SessionStatement::ShowWarnings { .. }), .. })
         );
         if !about_last {
             self.exec.diagnostics.begin(statement.sql, self.exec.mode);
         }
-        if let Ok(Noted { plan, .. }) = &plan {
+        if let Ok(AnnotatedPlan { plan, .. }) = &plan {
             self.exec.shared.metrics.planned(plan);
             self.exec.observed.planned(plan);
         }
-        Planned { catalog, plan }
+        PlannedStatement { catalog, plan }
     }
 
-    pub(super) async fn carry_out_once(
+    pub(super) async fn run_planned_once(
         &mut self,
-        planned: Planned,
+        planned: PlannedStatement,
         statement: Statement<'_>,
     ) -> Result<(), Failure> {
-        let Planned { catalog, plan } = self.planned_anew(planned, &statement).await?;
+        let PlannedStatement { catalog, plan } =
+            self.replan_when_ready(planned, &statement).await?;
         let noted = match plan {
             Ok(noted) => noted,
-            Err(Unplanned::Refused(error)) => {
+            Err(PlanObstacle::Refused(error)) => {
                 return Err(Box::pin(self.refusal(error, statement.sql, &catalog)).await);
             }
-            Err(Unplanned::Rewrite(rewrite, error)) => {
-                return Box::pin(self.rewritten(rewrite, error, statement, catalog)).await;
+            Err(PlanObstacle::Rewrite(rewrite, error)) => {
+                return Box::pin(self.rewrite_and_run(rewrite, error, statement, catalog)).await;
             }
-            Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
-            Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
+            Err(PlanObstacle::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
+            Err(
+                PlanObstacle::NeedsIds { .. } | PlanObstacle::Held(_) | PlanObstacle::Locked(_),
+            ) => {
                 let text = "the statement requested AUTO_INCREMENT values twice";
                 return Err(SqlError::internal(text).into());
             }
         };
-        if matches!(&noted.plan, Plan::Rehearse(plan) if plan.compute.stays_home)
-            && let Some(numbers) = Numbers::of(statement.sql, self.exec.mode)
+        if matches!(&noted.plan, Plan::StagedWrite(plan) if plan.compute.stays_home)
+            && let Some(numbers) = SequenceCalls::of(statement.sql, self.exec.mode)
         {
             drop((noted, catalog));
-            return Box::pin(self.numbers_first(statement, numbers)).await;
+            return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
         }
-        let stopped = noted.timed && self.exec.stop_clock()?;
+        let stopped = noted.timed && self.exec.pin_timestamp()?;
         let is_unlimited = matches!(
             noted.plan,
             Plan::Write(_)
-                | Plan::Rehearse(_)
+                | Plan::StagedWrite(_)
                 | Plan::Ddl(_)
                 | Plan::Session(SessionStatement::Call { .. })
         );
@@ -187,18 +190,18 @@ impl Session {
             self.exec.restore_limits(lifted);
         }
         if stopped {
-            self.exec.release_clock();
+            self.exec.unpin_timestamp();
         }
         done
     }
 
     async fn run_plan(
         &mut self,
-        noted: Noted,
+        noted: AnnotatedPlan,
         statement: Statement<'_>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
-        let Noted { plan, note, reading, lookup, check, .. } = noted;
+        let AnnotatedPlan { plan, note, reading, lookup, check, .. } = noted;
         if let Some(reading) = reading
             && let Some(done) =
                 Box::pin(self.read_at_level(&reading, &plan, &statement, &catalog)).await
@@ -213,7 +216,7 @@ impl Session {
             Plan::Single(single) => self.single(&single, statement, note, catalog).await,
             Plan::Scatter(mut scatter) => {
                 if lookup.is_some() {
-                    Box::pin(indexed::narrow(&mut self.exec, &mut scatter, lookup)).await?;
+                    Box::pin(index_lookup::narrow(&mut self.exec, &mut scatter, lookup)).await?;
                 }
                 if let Some(note) = note.filter(|_| self.exec.transaction.is_transactional()) {
                     for part in &scatter.parts {
@@ -239,8 +242,8 @@ impl Session {
                 Box::pin(self.computed(&compute, &statement, note, catalog)).await
             }
             Plan::Write(write) => Box::pin(self.write(&write, statement, note, catalog)).await,
-            Plan::Rehearse(plan) => {
-                Box::pin(self.rehearsed(&plan, &statement, note, catalog)).await
+            Plan::StagedWrite(plan) => {
+                Box::pin(self.run_staged_write(&plan, &statement, note, catalog)).await
             }
             Plan::Ddl(ddl) => {
                 // The implicit commit must not wait for this statement's own catalog snapshot.
@@ -264,17 +267,17 @@ impl Session {
     }
 
     /// Waits for AUTO_INCREMENT values, cutover holds and table locks, replanning as needed.
-    pub(crate) async fn planned_anew(
+    pub(crate) async fn replan_when_ready(
         &mut self,
-        planned: Planned,
+        planned: PlannedStatement,
         statement: &Statement<'_>,
-    ) -> Result<Planned, Failure> {
+    ) -> Result<PlannedStatement, Failure> {
         let began = Instant::now();
         let mut planned = planned;
         loop {
-            let Planned { catalog, plan } = planned;
+            let PlannedStatement { catalog, plan } = planned;
             let plan = match plan {
-                Err(Unplanned::NeedsIds { table, count, above }) => {
+                Err(PlanObstacle::NeedsIds { table, count, above }) => {
                     if above > 0 {
                         self.advance(table, above).await?;
                     }
@@ -283,22 +286,22 @@ impl Session {
                 plan => plan,
             };
             match plan {
-                Err(Unplanned::Held(holds)) => {
+                Err(PlanObstacle::Held(holds)) => {
                     // The proxy's acknowledgements must not wait for this statement.
                     drop(catalog);
                     self.wait_for_cutover(&holds, began).await?;
                     planned = self.planned(statement, None);
                 }
-                Err(Unplanned::Locked(locks)) => {
+                Err(PlanObstacle::Locked(locks)) => {
                     drop(catalog);
                     Box::pin(self.wait_for_unlock(&locks)).await?;
                     planned = self.planned(statement, None);
                 }
                 plan => {
-                    if let Ok(Noted { plan, .. }) = &plan {
+                    if let Ok(AnnotatedPlan { plan, .. }) = &plan {
                         self.enter_shards(plan, catalog.epoch);
                     }
-                    return Ok(Planned { catalog, plan });
+                    return Ok(PlannedStatement { catalog, plan });
                 }
             }
         }
@@ -320,7 +323,7 @@ impl Session {
             return error.into();
         }
         // The server's error would reveal tables that the account may not use.
-        if !self.views_written
+        if !self.views_inlined
             && let Err(denied) = self.check_text(sql, catalog)
         {
             return denied.into();
@@ -363,10 +366,10 @@ impl Session {
     fn plan(
         &mut self,
         statement: &Statement<'_>,
-        known: Option<&mut Option<Known>>,
+        known: Option<&mut Option<CachedTemplate>>,
         catalog: &Arc<Catalog>,
-    ) -> Result<Noted, Unplanned> {
-        let may_everything = self.may_everything(catalog);
+    ) -> Result<AnnotatedPlan, PlanObstacle> {
+        let may_everything = self.is_exempt_from_checks(catalog);
         let view = SessionView {
             database: self.exec.state.database(),
             sql_mode: self.exec.mode,
@@ -382,7 +385,7 @@ impl Session {
                     Some(known) => known,
                     None => {
                         let template = runnable(prepare().map_err(refused)?)?;
-                        Known::new(&view, catalog.planned, template, &self.scratch)
+                        CachedTemplate::new(&view, catalog.planned, template, &self.scratch)
                     }
                 };
                 let known = slot.insert(known);
@@ -395,14 +398,14 @@ impl Session {
         };
         if may_everything {
             self.exec.state.set_privileged(true);
-        } else if !self.views_written {
+        } else if !self.views_inlined {
             let privileged = self.check_template(template, statement.sql, catalog);
-            self.exec.state.set_privileged(privileged.map_err(Unplanned::Refused)?);
+            self.exec.state.set_privileged(privileged.map_err(PlanObstacle::Refused)?);
         }
-        let worker = self.exec.seat.worker();
-        let of_rows = template.is_of_rows();
+        let worker = self.exec.worker_slot.worker();
+        let of_rows = template.accesses_rows();
         self.exec.shared.statistics.is(worker, &mut self.exec.observed, template.digest(), of_rows);
-        self.exec.shared.statistics.is_traced(&mut self.exec.observed, statement.sql);
+        self.exec.shared.statistics.read_trace_comment(&mut self.exec.observed, statement.sql);
         let limit = self.exec.state.variable("sql_select_limit");
         self.exec.values.select_limit = limit.and_then(|limit| limit.as_str().parse().ok());
         let mut input = BindInput {
@@ -420,7 +423,7 @@ impl Session {
                         self.check_moves(template, &input, &plan)?;
                     }
                     self.exec.observed.reaches(template, &input, &plan);
-                    return Ok(self.noted(template, &input, plan));
+                    return Ok(self.annotate_plan(template, &input, plan));
                 }
                 Err(BindError::Refused(refusal)) => return Err(refused(refusal)),
                 Err(BindError::NeedsIds { table, count, above }) => {
@@ -428,7 +431,7 @@ impl Session {
                         .then(|| self.exec.shared.sequences.take_now(table, count))
                         .flatten();
                     if ids.is_none() || input.ids.is_some() {
-                        return Err(Unplanned::NeedsIds { table, count, above });
+                        return Err(PlanObstacle::NeedsIds { table, count, above });
                     }
                     input.ids = ids;
                 }
@@ -442,9 +445,9 @@ impl Session {
         catalog: &Arc<Catalog>,
         table: TableId,
         count: u64,
-    ) -> Result<Noted, Unplanned> {
+    ) -> Result<AnnotatedPlan, PlanObstacle> {
         let ids =
-            self.exec.shared.sequences.take(table, count).await.map_err(Unplanned::Refused)?;
+            self.exec.shared.sequences.take(table, count).await.map_err(PlanObstacle::Refused)?;
         let mut scratch = Scratch::new();
         let template = self.template_of_any(statement.sql, catalog, &mut scratch);
         let input = BindInput {
@@ -455,11 +458,11 @@ impl Session {
             catalog,
             ids: Some(ids),
         };
-        let template = template.map_err(Unplanned::Refused)?;
+        let template = template.map_err(PlanObstacle::Refused)?;
         let plan = template.bind(&input).map_err(|error| match error {
             BindError::Refused(refusal) => refused(refusal),
             BindError::NeedsIds { table, count, above } => {
-                Unplanned::NeedsIds { table, count, above }
+                PlanObstacle::NeedsIds { table, count, above }
             }
         })?;
         if self.may_meet_moves(&template) {
@@ -468,14 +471,14 @@ impl Session {
         self.exec.shared.metrics.planned(&plan);
         self.exec.observed.planned(&plan);
         self.exec.observed.reaches(&template, &input, &plan);
-        Ok(self.noted(&template, &input, plan))
+        Ok(self.annotate_plan(&template, &input, plan))
     }
 
     async fn single(
         &mut self,
         single: &Single,
         statement: Statement<'_>,
-        note: Option<Note>,
+        note: Option<WriteSetEntry>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         if let InsertId::Explicit { high, table, .. } = single.insert_id {
@@ -497,7 +500,7 @@ impl Session {
         let mut candidates = candidates.into_iter().peekable();
         while let Some(shard) = candidates.next() {
             let run = single_run(single, shard, &statement);
-            match self.run_noted(run, note.as_ref()).await {
+            match self.run_single_tracked(run, note.as_ref()).await {
                 Err(Failure::Sql(error))
                     if error.is_unreachable_shard() && candidates.peek().is_some() => {}
                 outcome => return outcome,
@@ -525,7 +528,7 @@ impl Session {
         &mut self,
         write: &Write,
         statement: Statement<'_>,
-        note: Option<Note>,
+        note: Option<WriteSetEntry>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         if let Some(load) = &write.load {
@@ -543,10 +546,10 @@ impl Session {
             }
             return Box::pin(self.exec.run_write(write, statement.position, catalog)).await;
         };
-        let traits = Traits {
+        let traits = StatementTraits {
             writes: true,
             opens_no_snapshot: write.opens_no_snapshot,
-            ..Traits::default()
+            ..StatementTraits::default()
         };
         let run = SingleRun {
             shard: part.shard,
@@ -555,12 +558,12 @@ impl Session {
             insert_id: write.insert_id,
             position: statement.position,
             held: false,
-            shown: &ShownAs::Own,
+            shown: &ColumnOverrides::Own,
         };
-        self.run_noted(run, note.as_ref()).await
+        self.run_single_tracked(run, note.as_ref()).await
     }
 }
 
-fn refused(refusal: Refusal) -> Unplanned {
-    Unplanned::Refused(SqlError::refused(&refusal))
+fn refused(refusal: Refusal) -> PlanObstacle {
+    PlanObstacle::Refused(SqlError::refused(&refusal))
 }

@@ -2,21 +2,21 @@
 //! never sees data older than it has already read or written, nor a shard's state from before a
 //! data move or schema change.
 
-use super::planned::{Noted, Planned};
+use super::planned::{AnnotatedPlan, PlannedStatement};
 use crate::execute::Executor;
-use shardline_backend::Reading;
+use shardline_backend::ReplicaRequest;
 use shardline_model::id::ShardId;
-use shardline_router::plan::{Plan, Single, Target, Traits};
+use shardline_router::plan::{Plan, Single, StatementTraits, Target};
 use smallvec::SmallVec;
 use std::time::Instant;
 
-fn only_reads(traits: Traits) -> bool {
+fn only_reads(traits: StatementTraits) -> bool {
     !traits.writes && !traits.locks && !traits.locks_names
 }
 
 /// Redirects the plan to replicas, if it is eligible and they have caught up.
-pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned) {
-    let Planned { catalog, plan } = planned;
+pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedStatement) {
+    let PlannedStatement { catalog, plan } = planned;
     let noted = match plan {
         Ok(noted) => noted,
         Err(why) => {
@@ -28,7 +28,10 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned)
     };
     let may = catalog.under.is_none()
         && !exec.transaction.is_transactional()
-        && matches!(noted, Noted { note: None, reading: None, lookup: None, check: None, .. });
+        && matches!(
+            noted,
+            AnnotatedPlan { note: None, reading: None, lookup: None, check: None, .. }
+        );
     let mut any = None;
     let targets: SmallVec<[&mut ShardId; 4]> = match &mut noted.plan {
         Plan::Single(Single { target, traits, .. }) if may && only_reads(*traits) => {
@@ -51,17 +54,17 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned)
         | Plan::Scatter(_)
         | Plan::Compute(_)
         | Plan::Write(_)
-        | Plan::Rehearse(_)
+        | Plan::StagedWrite(_)
         | Plan::Ddl(_)
         | Plan::Session(_) => return exec.seen.ask_primary(),
     };
     let now = Instant::now();
     let pools = exec.shared.pools.clone();
     let oldest = now.checked_sub(exec.settings.read_lag).unwrap_or(now);
-    let since = exec.seen.until(now).max(Some(pools.heard_of(catalog).unwrap_or(now)));
+    let since = exec.seen.until(now).max(Some(pools.first_observed_at(catalog).unwrap_or(now)));
     let since = since.map_or(oldest, |since| since.max(oldest));
     let (from, session) = (exec.settings.read_from, exec.registration.id);
-    let reading = Reading { from, catalog, session };
+    let reading = ReplicaRequest { from, catalog, session };
     // Query all replicas before waiting for any.
     let mut readers: SmallVec<[_; 4]> = SmallVec::new();
     for target in targets {
@@ -75,7 +78,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned)
         readers.push((target, reader, since, shows));
     }
     for (target, reader, since, shows) in readers {
-        if shows || reader.waited_for(since).await {
+        if shows || reader.wait_until_caught_up(since).await {
             exec.seen.read(*target, reader.id());
             *target = reader.id();
             exec.shared.metrics.replica_reads.increment(1);

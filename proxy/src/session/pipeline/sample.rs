@@ -1,6 +1,6 @@
 //! Samples a slow statement with its values, for authorized users and for EXPLAIN on the servers.
 
-use crate::session::{Session, parameters, statements::named::with_values};
+use crate::session::{Session, parameters, statements::sql_prepare::with_values};
 use shardline_router::literal_text;
 use shardline_wire::{command::Command, statement::Execute};
 use std::{borrow::Cow, sync::Arc};

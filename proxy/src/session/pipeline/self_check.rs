@@ -11,9 +11,9 @@ use crate::{
         statement::{Statement, single_run},
         transaction::{Chain, Verb},
     },
-    telemetry::summed::Summed,
+    telemetry::checksum::ResultChecksum,
 };
-use shardline_meta_client::difference::Difference;
+use shardline_meta_client::mismatch::SelfCheckMismatch;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     plan::{Compute, Plan, Scatter},
@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 /// An alternative plan that verifies a read's result.
 #[derive(Debug)]
-pub(crate) struct Check {
+pub(crate) struct SelfCheckPlan {
     pub(crate) compute: Compute,
     /// The statement's digest, without literal values.
     pub(crate) text: Arc<str>,
@@ -35,7 +35,7 @@ pub(crate) fn check(
     template: &Template,
     input: &BindInput<'_>,
     plan: &Plan,
-) -> Option<Box<Check>> {
+) -> Option<Box<SelfCheckPlan>> {
     let Plan::Scatter(scatter) = plan else { return None };
     let checks = &exec.shared.self_checks;
     let share = exec.settings.self_check.unwrap_or_else(|| checks.share());
@@ -43,31 +43,33 @@ pub(crate) fn check(
         return None;
     }
     let compute = template.again(input, scatter)?;
-    Some(Box::new(Check { compute, text: template.digest().text.clone() }))
+    Some(Box::new(SelfCheckPlan { compute, text: template.digest().text.clone() }))
 }
 
 /// Runs a read, then compares its result with that of the alternative plan.
 pub(super) async fn read_twice(
     exec: &mut Executor,
     scatter: &Scatter,
-    check: &Check,
+    check: &SelfCheckPlan,
     statement: &Statement<'_>,
     catalog: Arc<Catalog>,
 ) -> Result<(), Failure> {
     let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
     exec.in_use = Some(catalog);
     exec.transaction.begin_read();
-    exec.summed = Some(Box::new(Summed::new(&scatter.merge)));
+    exec.result_checksum = Some(Box::new(ResultChecksum::new(&scatter.merge)));
     let run = exec.run_scatter(scatter, statement).await;
-    let summed = exec.summed.take();
+    let result_checksum = exec.result_checksum.take();
     let mut lost: Option<ClientLost> = None;
-    if let (Ok(()), Some(summed), true) = (&run, summed, exec.transaction.is_transactional()) {
+    if let (Ok(()), Some(result_checksum), true) =
+        (&run, result_checksum, exec.transaction.is_transactional())
+    {
         // Flush first, so that the client does not wait for the check.
         lost = exec.client.flush(&exec.registration.kill).await.err();
         let first = shards.first().copied().ok_or_else(SqlError::no_shards)?;
         let run = single_run(&check.compute.statement, first, statement);
-        match exec.sum_again(&check.compute, run, shards, &summed).await {
-            Ok(again) => judge(exec, &summed, &again, &check.text).await,
+        match exec.recompute_checksum(&check.compute, run, shards, &result_checksum).await {
+            Ok(again) => judge(exec, &result_checksum, &again, &check.text).await,
             Err(Failure::Client(client)) => lost = Some(client),
             Err(failure) => {
                 exec.shared.self_checks.counted[2].increment(1);
@@ -88,7 +90,7 @@ pub(super) async fn read_twice(
     }
 }
 
-async fn judge(exec: &Executor, one: &Summed, other: &Summed, statement: &str) {
+async fn judge(exec: &Executor, one: &ResultChecksum, other: &ResultChecksum, statement: &str) {
     let same = one.agrees(other);
     exec.shared.self_checks.found(same);
     if !same {
@@ -101,6 +103,6 @@ async fn judge(exec: &Executor, one: &Summed, other: &Summed, statement: &str) {
         );
         let (merged, computed) = (one.digest(), other.digest());
         let evidence = format!("merged = {merged}, computed = {computed}: {statement}");
-        Difference::report(&exec.shared.meta, evidence).await;
+        SelfCheckMismatch::report(&exec.shared.meta, evidence).await;
     }
 }

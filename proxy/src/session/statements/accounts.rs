@@ -11,12 +11,12 @@ use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     catalog::{Catalog, User},
     change::{Change, UserChange},
-    rights::{Grant, Privileges, Rights, Scope},
+    privileges::{AccountPrivileges, Grant, Privileges, Scope},
 };
 use shardline_mysql::password::{with_ed25519, with_password};
 use shardline_router::{
-    plan::{AccountOptions, AccountStatement, Login, LoginMethod, TableName, WhereThere},
-    rights::Need,
+    plan::{AccountOptions, AccountStatement, IfExists, Login, LoginMethod, TableName},
+    privileges::PrivilegeRequirement,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -46,7 +46,7 @@ impl Session {
                 }
                 _ => error,
             })?;
-            let mut book = Book::new(&catalog, &self.user);
+            let mut book = AccountEditor::new(&catalog, &self.user);
             book.carry_out(statement)?;
             let (changes, notes) = (book.changes.into_values().collect::<Vec<_>>(), book.notes);
             drop(catalog);
@@ -63,7 +63,7 @@ impl Session {
                 }
             }
             for (number, text) in notes {
-                self.exec.tell_note(number, text);
+                self.exec.push_note(number, text);
             }
             return Ok(());
         }
@@ -71,8 +71,8 @@ impl Session {
     }
 
     /// Returns the required privileges. Changing one's own password requires none.
-    fn needs_of(&self, statement: &AccountStatement) -> Vec<Need> {
-        let manages = Need::Everywhere(Privileges::CREATE_USER);
+    fn needs_of(&self, statement: &AccountStatement) -> Vec<PrivilegeRequirement> {
+        let manages = PrivilegeRequirement::Everywhere(Privileges::CREATE_USER);
         let is_own = |login: &Login| login.user.as_ref().is_none_or(|user| *user == self.user);
         match statement {
             AccountStatement::Alter { accounts, options, .. }
@@ -93,7 +93,7 @@ impl Session {
             }
             AccountStatement::SetRoles(_) => Vec::new(),
             AccountStatement::GrantRoles { .. } | AccountStatement::RevokeRoles { .. } => {
-                vec![Need::Everywhere(Privileges::SUPER)]
+                vec![PrivilegeRequirement::Everywhere(Privileges::SUPER)]
             }
             AccountStatement::Create { .. }
             | AccountStatement::Alter { .. }
@@ -118,7 +118,7 @@ impl Session {
         let catalog = self.exec.catalog();
         if user != self.user {
             let privileges = Privileges::SELECT;
-            let need = Need::Database { name: "mysql".to_owned(), privileges };
+            let need = PrivilegeRequirement::Database { name: "mysql".to_owned(), privileges };
             self.check_needs(&[need], &catalog)?;
         }
         let Some(found) = catalog.users.get(user) else {
@@ -147,18 +147,18 @@ fn is_on_everything(statement: &AccountStatement) -> bool {
 }
 
 /// Granting a privilege requires holding it, plus GRANT OPTION.
-fn needed_to_grant(grant: &Grant) -> Need {
+fn needed_to_grant(grant: &Grant) -> PrivilegeRequirement {
     let privileges = grant.privileges.union(Privileges::GRANT_OPTION);
     match &grant.scope {
-        Scope::Everywhere => Need::Everywhere(privileges),
+        Scope::Everywhere => PrivilegeRequirement::Everywhere(privileges),
         Scope::Database(name) => match literal(name) {
-            Some(name) => Need::Database { name, privileges },
+            Some(name) => PrivilegeRequirement::Database { name, privileges },
             // A pattern may match databases that only a global privilege covers.
-            None => Need::Everywhere(privileges),
+            None => PrivilegeRequirement::Everywhere(privileges),
         },
         Scope::Table { database, table } => {
             let name = TableName { database: database.clone(), table: table.clone() };
-            Need::Table { name, privileges }
+            PrivilegeRequirement::Table { name, privileges }
         }
     }
 }
@@ -171,7 +171,7 @@ fn literal(pattern: &str) -> Option<String> {
 }
 
 /// A working copy of the accounts that collects one statement's changes.
-struct Book<'a> {
+struct AccountEditor<'a> {
     catalog: &'a Catalog,
     /// The session's own account.
     own: &'a str,
@@ -179,7 +179,7 @@ struct Book<'a> {
     notes: Vec<(u16, String)>,
 }
 
-impl<'a> Book<'a> {
+impl<'a> AccountEditor<'a> {
     fn new(catalog: &'a Catalog, own: &'a str) -> Self {
         Self { catalog, own, changes: BTreeMap::new(), notes: Vec::new() }
     }
@@ -223,12 +223,12 @@ impl<'a> Book<'a> {
                 for login in accounts {
                     let name = self.name(login);
                     match (self.user(&name), there) {
-                        (Some(_), WhereThere::Kept) => {
+                        (Some(_), IfExists::Kept) => {
                             let text = format!("Can't create user '{name}'@'%'; it already exists");
                             self.notes.push((THERE_ALREADY, text));
                         }
-                        (Some(_), WhereThere::Refused | WhereThere::Needed) => failed.push(name),
-                        (Some(_), WhereThere::Replaced) | (None, _) => {
+                        (Some(_), IfExists::Refused | IfExists::Needed) => failed.push(name),
+                        (Some(_), IfExists::Replaced) | (None, _) => {
                             let user = self.logged_in(new_user(&name), login)?;
                             self.set(&name, Some(with_options(user, options)));
                         }
@@ -284,7 +284,10 @@ impl<'a> Book<'a> {
                 for name in from {
                     match self.user(name) {
                         Some(user) => {
-                            self.set(name, Some(User { rights: Rights::default(), ..user }));
+                            self.set(
+                                name,
+                                Some(User { rights: AccountPrivileges::default(), ..user }),
+                            );
                         }
                         None => failed.push(name.clone()),
                     }

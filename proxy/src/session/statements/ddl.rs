@@ -5,23 +5,23 @@ mod prepare;
 
 mod view;
 
-pub(crate) mod global;
+pub(crate) mod global_index;
 pub(super) mod unique;
 
-mod foreign;
-mod inherited;
+mod dry_run;
+mod foreign_keys;
+mod inherited_collation;
 mod inverse;
-mod rehearsal;
 mod values;
 
+pub(crate) mod admin;
 mod change;
 mod existing;
-pub(crate) mod outside;
 pub(super) mod repair;
 mod reshard;
 pub(crate) mod sharding;
 
-use super::audited::Concern;
+use super::audit_log::AuditCategory;
 use crate::{
     cluster::schema::{self, Definition, full_name, texts},
     error::{SqlError, failure::Failure, number},
@@ -38,12 +38,12 @@ use shardline_backend::BackendStatement;
 use shardline_model::{
     catalog::{Catalog, UniqueKey},
     change::Change,
-    declared::TableSharding,
     id::ShardId,
     sql::quote_identifier,
+    table_definition::TableSharding,
 };
 use shardline_router::{
-    plan::{Ddl, DdlKind, Filling, ShardingClause, TableName},
+    plan::{Ddl, DdlKind, DuplicateHandling, ShardingClause, TableName},
     rule,
 };
 use shardline_wire::{OkPacket, Status};
@@ -71,10 +71,10 @@ impl Session {
             return self.define(ddl, sql, position).await;
         }
         let concern = match ddl.kind {
-            DdlKind::CreateTableAs { .. } => Concern::FilledTable,
-            _ => Concern::Schema,
+            DdlKind::CreateTableAs { .. } => AuditCategory::FilledTable,
+            _ => AuditCategory::Schema,
         };
-        self.audited(concern, sql, async |own| own.define(ddl, sql, position).await).await
+        self.run_audited(concern, sql, async |own| own.define(ddl, sql, position).await).await
     }
 
     async fn define(&mut self, ddl: &Ddl, sql: &[u8], position: Position) -> Result<(), Failure> {
@@ -83,7 +83,7 @@ impl Session {
         match &ddl.kind {
             DdlKind::Reshard { table, sharding, background, commented } => {
                 let background = *background;
-                self.reshard(reshard::Wanted { table, sharding, background }).await?;
+                self.reshard(reshard::ReshardSpec { table, sharding, background }).await?;
                 if *commented {
                     let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
                     let comment = Ddl { kind, sql: ddl.sql.clone() };
@@ -192,7 +192,7 @@ impl Session {
         }
         // The shards may already have returned the note.
         if self.exec.diagnostics.count() == 0 {
-            self.exec.tell_note(error.number, error.message);
+            self.exec.push_note(error.number, error.message);
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Session {
         };
         drop(catalog);
         let create =
-            rehearsal::rehearse_query(&mut self.exec, shard, table, &ddl.sql, query).await?;
+            dry_run::dry_run_create_select(&mut self.exec, shard, table, &ddl.sql, query).await?;
         let DdlKind::CreateTableAs { sharding, .. } = &ddl.kind else {
             return Err(SqlError::internal("unexpected kind of schema change").into());
         };
@@ -269,8 +269,8 @@ async fn read_definition(
     table: &TableName,
 ) -> Result<Definition, Failure> {
     let TableName { database, table: name } = table;
-    let columns = exec.ask_shard(shard, &schema::columns_sql(database, name)).await?;
-    let keys = exec.ask_shard(shard, &schema::unique_keys_sql(database, name)).await?;
+    let columns = exec.query_shard(shard, &schema::columns_sql(database, name)).await?;
+    let keys = exec.query_shard(shard, &schema::unique_keys_sql(database, name)).await?;
     schema::definition(texts(columns), texts(keys))
         .ok_or_else(|| SqlError::no_such_table(database, name).into())
 }
@@ -297,7 +297,7 @@ impl NewTable<'_> {
         catalog: &Catalog,
     ) -> Result<TableSharding, SqlError> {
         if let Some(clause) = self.sharding {
-            return sharding::declared(clause, definition, catalog);
+            return sharding::sharding_from_clause(clause, definition, catalog);
         }
         let like = self.like.and_then(|like| catalog.table(&like.database, &like.table));
         if let Some(other) = like {
@@ -308,18 +308,18 @@ impl NewTable<'_> {
         };
         let clause = rule::parse(&rule.clause).map_err(|refusal| SqlError::refused(&refusal))?;
         let clause = sharding::in_database(clause, &self.table.database);
-        sharding::declared(&clause, definition, catalog)
+        sharding::sharding_from_clause(&clause, definition, catalog)
     }
 }
 
 /// Rejects DDL on tables whose rows are being moved, before any shard applies it.
-fn check_rests(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
-    let check = |table: &TableName| catalog.check_table_rests(&table.database, &table.table);
+fn check_not_moving(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
+    let check = |table: &TableName| catalog.check_table_not_moving(&table.database, &table.table);
     let rests = match kind {
         DdlKind::CreateDatabase { .. } | DdlKind::AlterDatabase { .. } => Ok(()),
         DdlKind::DropDatabase { name, .. } => {
             let mut tables = catalog.databases.get(name).into_iter().flat_map(|d| d.tables.keys());
-            tables.try_for_each(|table| catalog.check_table_rests(name, table))
+            tables.try_for_each(|table| catalog.check_table_not_moving(name, table))
         }
         // The catalog rejects a new table that is colocated with one being moved.
         DdlKind::CreateTable { .. } | DdlKind::CreateTableAs { .. } => Ok(()),
@@ -373,7 +373,7 @@ pub(super) struct Filled<'a> {
     pub(crate) ddl: &'a Ddl,
     pub(crate) table: &'a TableName,
     pub(super) if_not_exists: bool,
-    pub(super) filling: Filling,
+    pub(super) filling: DuplicateHandling,
     /// The SELECT, in the client character set.
     pub(crate) query: &'a [u8],
 }
@@ -403,15 +403,15 @@ pub(crate) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
 
 /// Builds the statement that inserts the query's rows into the table.
 pub(crate) fn insert(
-    filling: Filling,
+    filling: DuplicateHandling,
     table: &TableName,
     names: &[String],
     query: &[u8],
 ) -> Vec<u8> {
     let verb = match filling {
-        Filling::Insert => "INSERT",
-        Filling::Ignore => "INSERT IGNORE",
-        Filling::Replace => "REPLACE",
+        DuplicateHandling::Insert => "INSERT",
+        DuplicateHandling::Ignore => "INSERT IGNORE",
+        DuplicateHandling::Replace => "REPLACE",
     };
     let head = format!("{verb} INTO {} ({}) ", full_name(table), names.join(", "));
     [head.as_bytes(), query].concat()

@@ -1,6 +1,6 @@
 //! EXPLAIN SHARDING: a plan's text form, plus estimates of the rows fetched to the compute node.
 
-use super::show::explained;
+use super::show::explain_statement;
 use crate::{
     error::failure::Failure,
     execute::{answer::Table, compute::expected_rows},
@@ -8,7 +8,7 @@ use crate::{
 };
 use shardline_router::{
     plan::{Fetch, TableName},
-    rights,
+    privileges,
 };
 
 impl Session {
@@ -19,8 +19,11 @@ impl Session {
         let is_checked = !self.needs_no_check(&catalog);
         let (plan, needs) = self
             .off_worker(sql, move |router, sql, view| {
-                let plan = explained(router, sql, view, &snapshot, &values)?;
-                Ok((plan, is_checked.then(|| rights::needs(sql, view, &snapshot))))
+                let plan = explain_statement(router, sql, view, &snapshot, &values)?;
+                Ok((
+                    plan,
+                    is_checked.then(|| privileges::required_privileges(sql, view, &snapshot)),
+                ))
             })
             .await?;
         // Row estimates reveal data, so they need the statement's privileges.
@@ -40,9 +43,9 @@ impl Session {
     }
 
     async fn estimate(&mut self, fetch: &Fetch) -> Result<Option<f64>, Failure> {
-        let (state, mut all) = (self.exec.state_alone(), 0.0);
+        let (state, mut all) = (self.exec.state_without_transaction(), 0.0);
         for part in &fetch.parts {
-            let mut connection = match self.exec.connection_aside(part.shard).await {
+            let mut connection = match self.exec.connection_outside_transaction(part.shard).await {
                 Ok(connection) => connection,
                 Err(Failure::Sql(error)) if error.is_unreachable_shard() => return Ok(None),
                 Err(failure) => return Err(failure),

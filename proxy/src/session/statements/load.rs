@@ -13,39 +13,39 @@ use crate::{
     execute::{
         answer::Protocol,
         diagnostics::{Level, add_infos},
-        load::{Portion, Portions},
+        load::{LinesByShard, Portion},
         statement::Statement,
-        write::Steps,
+        write::WriteSteps,
     },
     session::{
         Session,
-        pipeline::planned::{Noted, Planned, Unplanned},
+        pipeline::planned::{AnnotatedPlan, PlanObstacle, PlannedStatement},
     },
 };
 use bytes::{BufMut, Bytes};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
-    load::{LineId, LineOwner, Lines, Load, LoadRows, Unplaced},
-    plan::{Affected, Plan, Write},
+    load::{LineId, LineOwner, LineRouteError, LineSplitter, Load, LoadRows},
+    plan::{AffectedRows, Plan, Write},
 };
 use shardline_wire::{OkPacket, capability::Capabilities, response::LOCAL_INFILE};
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 /// Size of one chunk of the file, in bytes.
-const PORTION_BYTES: usize = 4 << 20;
+const CHUNK_BYTES: usize = 4 << 20;
 /// AUTO_INCREMENT values reserved at a time. Those left at the end are discarded.
 const IDS_AT_ONCE: u64 = 1_000;
 /// A client that sends no file data for this long is disconnected.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FILE_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// A server's info string for an empty file.
 const NO_LINES: &[u8] = b"Records: 0  Deleted: 0  Skipped: 0  Warnings: 0";
 
 /// The state of a LOAD DATA in progress.
-pub(crate) struct Loading<'a> {
+pub(crate) struct LoadState<'a> {
     statement: Statement<'a>,
     /// How to turn lines into INSERT rows; `None` if the shards can load them directly.
     rows: Option<&'a LoadRows>,
-    lines: Lines,
+    lines: LineSplitter,
     /// Whether the client has sent the whole file.
     ended: bool,
     /// Reserved AUTO_INCREMENT values that are still unused.
@@ -53,20 +53,20 @@ pub(crate) struct Loading<'a> {
     first_id: Option<u64>,
     /// The database's character set, fetched on first use.
     charset: Option<String>,
-    steps: Steps,
+    steps: WriteSteps,
     affected: u64,
     info: Bytes,
 }
 
 /// The lines collected for one shard.
 #[derive(Default)]
-struct Gathered {
+struct ShardLines {
     text: Vec<u8>,
     numbers: Vec<u64>,
 }
 
-impl From<Gathered> for Portion {
-    fn from(gathered: Gathered) -> Self {
+impl From<ShardLines> for Portion {
+    fn from(gathered: ShardLines) -> Self {
         Portion { text: gathered.text.into(), numbers: gathered.numbers.into() }
     }
 }
@@ -95,15 +95,15 @@ impl Session {
         if own && rows.is_none() {
             self.exec.transaction.begin_statement();
         }
-        let mut loading = Loading {
+        let mut loading = LoadState {
             statement,
             rows,
-            lines: Lines::new(load.format.clone(), load.skipped),
+            lines: LineSplitter::new(load.format.clone(), load.skipped),
             ended: false,
             ids: 0..0,
             first_id: None,
             charset: None,
-            steps: Steps::new(own),
+            steps: WriteSteps::new(own),
             affected: 0,
             info: Bytes::from_static(NO_LINES),
         };
@@ -131,9 +131,9 @@ impl Session {
         Ok(())
     }
 
-    async fn load_lines(&mut self, loading: &mut Loading<'_>) -> Result<(), Failure> {
+    async fn load_lines(&mut self, loading: &mut LoadState<'_>) -> Result<(), Failure> {
         let line_max = self.exec.shared.config.limits.packet_bytes_max;
-        let mut wanted = PORTION_BYTES;
+        let mut wanted = CHUNK_BYTES;
         loop {
             while !loading.ended && loading.lines.waiting() < wanted {
                 let packet = self.file_packet(true).await?;
@@ -156,7 +156,7 @@ impl Session {
             if left > line_max {
                 return Err(SqlError::line_too_long(line_max).into());
             }
-            wanted = PORTION_BYTES.max(left.saturating_mul(2));
+            wanted = CHUNK_BYTES.max(left.saturating_mul(2));
         }
     }
 
@@ -178,7 +178,7 @@ impl Session {
         };
         tokio::select! {
             biased;
-            packet = tokio::time::timeout(PATIENCE, connection.read_packet()) => match packet {
+            packet = tokio::time::timeout(FILE_READ_TIMEOUT, connection.read_packet()) => match packet {
                 Ok(packet) => Ok(packet.map_err(ClientLost::from)?),
                 Err(_) => Err(ClientLost::Idle.into()),
             },
@@ -190,28 +190,30 @@ impl Session {
     }
 
     /// Loads the complete lines received so far.
-    async fn load_portion(&mut self, loading: &mut Loading<'_>) -> Result<(), Failure> {
+    async fn load_portion(&mut self, loading: &mut LoadState<'_>) -> Result<(), Failure> {
         // Keep the warnings of earlier lines.
         let told = std::mem::take(&mut self.exec.diagnostics);
         let planned = self.planned(&loading.statement, None);
-        let planned = self.planned_anew(planned, &loading.statement).await;
+        let planned = self.replan_when_ready(planned, &loading.statement).await;
         self.exec.diagnostics = told;
-        let Planned { catalog, plan } = planned?;
-        let Noted { plan, note, .. } = match plan {
+        let PlannedStatement { catalog, plan } = planned?;
+        let AnnotatedPlan { plan, note, .. } = match plan {
             Ok(noted) => noted,
-            Err(Unplanned::Refused(error) | Unplanned::Rewrite(_, error)) => {
+            Err(PlanObstacle::Refused(error) | PlanObstacle::Rewrite(_, error)) => {
                 return Err(error.into());
             }
-            Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
-            Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
+            Err(PlanObstacle::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
+            Err(
+                PlanObstacle::NeedsIds { .. } | PlanObstacle::Held(_) | PlanObstacle::Locked(_),
+            ) => {
                 return Err(SqlError::internal("a LOAD DATA chunk could not be planned").into());
             }
         };
         let other = || SqlError::internal("a LOAD DATA chunk has the wrong kind of plan");
         let Plan::Write(mut write) = plan else { return Err(other().into()) };
         let load = write.load.clone().ok_or_else(other)?;
-        let portions = self.divide(loading, &load, &write, &catalog).await?;
-        write.parts.retain(|part| portions.get(part.shard).is_some());
+        let scans = self.divide(loading, &load, &write, &catalog).await?;
+        write.parts.retain(|part| scans.get(part.shard).is_some());
         if write.parts.is_empty() {
             return Ok(());
         }
@@ -219,8 +221,8 @@ impl Session {
         for part in &write.parts {
             self.exec.written.note(part.shard, &noted)?;
         }
-        let done = self.exec.write_step(&write, &portions, &mut loading.steps).await?;
-        let copies = write.affected == Affected::Copies;
+        let done = self.exec.write_step(&write, &scans, &mut loading.steps).await?;
+        let copies = write.affected == AffectedRows::Copies;
         let told = if copies { &done[..1] } else { &done[..] };
         loading.affected += told.iter().map(|ok| ok.affected_rows).sum::<u64>();
         let infos: Vec<Bytes> =
@@ -234,27 +236,27 @@ impl Session {
     /// Splits the buffered lines by shard.
     async fn divide(
         &mut self,
-        loading: &mut Loading<'_>,
+        loading: &mut LoadState<'_>,
         load: &Load,
         write: &Write,
         catalog: &Catalog,
-    ) -> Result<Portions, Failure> {
+    ) -> Result<LinesByShard, Failure> {
         if loading.charset.is_none() && load.asks_for_charset() {
             loading.charset = Some(self.file_charset().await?);
         }
         let charset = loading.charset.clone().unwrap_or_default();
         // Once a line needs a server to find its shard, later lines queue here to stay in order.
         let mut waiting: Vec<(LineOwner, u64, Vec<u8>)> = Vec::new();
-        let mut apart: BTreeMap<Option<ShardId>, Gathered> = BTreeMap::new();
+        let mut apart: BTreeMap<Option<ShardId>, ShardLines> = BTreeMap::new();
         let mut high = None;
         while let Some(line) = loading.lines.next_line() {
             let placed = loop {
                 match load.place(&line, &mut loading.ids, &charset) {
                     Ok(placed) => break placed,
-                    Err(Unplaced::NeedsId(table)) => {
+                    Err(LineRouteError::NeedsId(table)) => {
                         loading.ids = self.exec.shared.sequences.take(table, IDS_AT_ONCE).await?;
                     }
-                    Err(Unplaced::Refused(refusal)) => {
+                    Err(LineRouteError::Refused(refusal)) => {
                         return Err(SqlError::refused(&refusal).into());
                     }
                 }
@@ -288,22 +290,22 @@ impl Session {
         if let (Some(high), Some(table)) = (high, load.sequence()) {
             self.advance(table, high).await?;
         }
-        let mut portions = Portions::default();
+        let mut scans = LinesByShard::default();
         for (shard, gathered) in apart {
             let portion = Portion::from(gathered);
             match shard {
-                Some(shard) => portions.insert(shard, portion),
+                Some(shard) => scans.insert(shard, portion),
                 None => {
-                    write.parts.iter().for_each(|part| portions.insert(part.shard, portion.clone()))
+                    write.parts.iter().for_each(|part| scans.insert(part.shard, portion.clone()))
                 }
             }
         }
         let lines = loading.lines.taken();
         self.exec.registration.set_state(format!("loading lines: {lines} so far"));
-        Ok(portions)
+        Ok(scans)
     }
 
-    fn answer_load(&mut self, loading: Loading<'_>) {
+    fn answer_load(&mut self, loading: LoadState<'_>) {
         self.exec.values.row_count = loading.affected as i64;
         if let Some(id) = loading.first_id.filter(|_| loading.affected > 0) {
             self.exec.values.last_insert_id = id;
@@ -321,7 +323,7 @@ impl Session {
     /// Loads all lines, in the client's transaction or, if `own`, in a new one.
     pub(super) async fn load_as_rows(
         &mut self,
-        loading: &mut Loading<'_>,
+        loading: &mut LoadState<'_>,
         own: bool,
     ) -> Result<(), Failure> {
         let [begin, done, undo]: [&[u8]; 3] = match own {
@@ -332,13 +334,15 @@ impl Session {
                 b"ROLLBACK TO _shardline_load",
             ],
         };
-        self.unseen(begin).await?;
+        self.run_silently(begin).await?;
         let loaded = Box::pin(self.load_lines(loading)).await;
         let told = self.exec.diagnostics.clone();
         let ended = match &loaded {
-            Ok(()) => self.unseen(done).await,
+            Ok(()) => self.run_silently(done).await,
             // Nothing to undo if the failure already ended the transaction.
-            Err(Failure::Sql(_)) if self.exec.transaction.is_open() => self.unseen(undo).await,
+            Err(Failure::Sql(_)) if self.exec.transaction.is_open() => {
+                self.run_silently(undo).await
+            }
             Err(_) => Ok(None),
         };
         self.exec.diagnostics = told;
@@ -348,7 +352,7 @@ impl Session {
     /// Loads the complete lines received so far.
     pub(super) async fn load_rows(
         &mut self,
-        loading: &mut Loading<'_>,
+        loading: &mut LoadState<'_>,
         rows: &LoadRows,
     ) -> Result<(), Failure> {
         let charset = match &rows.charset {
@@ -368,7 +372,7 @@ impl Session {
                 return Ok(());
             }
             let mut told = std::mem::take(&mut self.exec.diagnostics);
-            let done = Box::pin(self.unseen(&sql)).await;
+            let done = Box::pin(self.run_silently(&sql)).await;
             self.exec.diagnostics.renumber(0, &numbers);
             told.append(&self.exec.diagnostics);
             self.exec.diagnostics = told;
@@ -399,7 +403,7 @@ impl Session {
 
     /// Returns the character set that servers assume for a file by default.
     pub(super) async fn file_charset(&mut self) -> Result<String, Failure> {
-        let rows = self.ask_any(b"SELECT @@character_set_database").await?.rows;
+        let rows = self.query_any_shard(b"SELECT @@character_set_database").await?.rows;
         let name = rows.into_iter().next().and_then(|row| row.into_iter().next().flatten());
         Ok(name
             .map_or_else(|| "utf8mb4".into(), |name| String::from_utf8_lossy(&name).into_owned()))

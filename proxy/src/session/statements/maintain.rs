@@ -45,7 +45,7 @@ pub(super) async fn maintain_tables(
     }
     let mut answers = Vec::new();
     for (shard, name) in asked_shards(exec) {
-        answers.push((name, exec.ask_shard_bytes(shard, sql).await?));
+        answers.push((name, exec.query_shard_bytes(shard, sql).await?));
     }
     let table = joined(answers);
     exec.answer_table(&table, protocol, position)
@@ -61,13 +61,13 @@ pub(super) async fn checksum_tables(
 ) -> Result<(), Failure> {
     let catalog = exec.catalog();
     for table in tables {
-        let rests = catalog.check_table_rests(&table.database, &table.table);
+        let rests = catalog.check_table_not_moving(&table.database, &table.table);
         rests.map_err(|error| SqlError::table_moves(error.to_string()))?;
     }
     let mut sums: Vec<(Row, Option<u64>)> = Vec::new();
     let mut columns = Vec::new();
     for (shard, _) in asked_shards(exec) {
-        let answer = exec.ask_shard_bytes(shard, sql).await?;
+        let answer = exec.query_shard_bytes(shard, sql).await?;
         columns = answer.columns;
         for (place, row) in answer.rows.into_iter().enumerate() {
             let row: Row = row.into_iter().map(|one| one.map(|one| one.to_vec())).collect();

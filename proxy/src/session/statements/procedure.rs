@@ -15,7 +15,10 @@ use convert::Cell;
 use frame::{Condition, Frame, value::Value};
 use shardline_router::{
     plan::TableName,
-    procedure::{self, Argument, Direction, Instruction, Item, Target, Text, with_digits},
+    procedure::{
+        self, Argument, DiagnosticsItem, Instruction, ParameterMode, SqlTemplate, Target,
+        with_digits,
+    },
 };
 use shardline_wire::column::ColumnDefinition;
 use std::sync::Arc;
@@ -24,24 +27,24 @@ use std::sync::Arc;
 const STEPS: u32 = 512;
 
 /// Why an instruction did not complete.
-pub(crate) enum Stopped {
+pub(crate) enum ProcedureStepError {
     /// It raised a condition, which a handler may catch.
     Raised(Condition),
     /// The whole CALL ends.
     Ended(Failure),
 }
 
-impl From<SqlError> for Stopped {
+impl From<SqlError> for ProcedureStepError {
     fn from(error: SqlError) -> Self {
-        Stopped::Raised(error.into())
+        ProcedureStepError::Raised(error.into())
     }
 }
 
-impl From<Stopped> for Failure {
-    fn from(stopped: Stopped) -> Self {
+impl From<ProcedureStepError> for Failure {
+    fn from(stopped: ProcedureStepError) -> Self {
         match stopped {
-            Stopped::Raised(condition) => condition.error.into(),
-            Stopped::Ended(failure) => failure,
+            ProcedureStepError::Raised(condition) => condition.error.into(),
+            ProcedureStepError::Ended(failure) => failure,
         }
     }
 }
@@ -83,8 +86,8 @@ impl Session {
             };
             let raised = match Box::pin(self.step(frame, instruction, protocol)).await {
                 Ok(()) => continue,
-                Err(Stopped::Ended(failure)) => return Err(failure),
-                Err(Stopped::Raised(condition)) => frame.raise(condition, back),
+                Err(ProcedureStepError::Ended(failure)) => return Err(failure),
+                Err(ProcedureStepError::Raised(condition)) => frame.raise(condition, back),
             };
             if let Err(condition) = raised
                 && !condition.is_warning
@@ -114,12 +117,12 @@ impl Session {
         frame: &mut Frame,
         instruction: &Instruction,
         protocol: Protocol,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ProcedureStepError> {
         match instruction {
             Instruction::Run(text) => {
                 let sql = frame.written(text);
                 let mut done = self.run_inside(&sql, protocol).await;
-                if let Err(Stopped::Raised(condition)) = &done
+                if let Err(ProcedureStepError::Raised(condition)) = &done
                     && convert::lacks_conversion(&condition.error)
                 {
                     let all: Vec<_> = frame.conversions.iter().flatten().cloned().collect();
@@ -149,7 +152,7 @@ impl Session {
                 frame.enter(handlers.clone(), cursors.clone(), *end);
             }
             Instruction::Leave => frame.leave(1),
-            Instruction::Handled => frame.handled(),
+            Instruction::Handled => frame.finish_handler(),
             Instruction::Open(cursor) => {
                 if frame.cursors.contains_key(cursor) {
                     return Err(
@@ -194,19 +197,19 @@ impl Session {
     }
 
     /// Raises the last statement's last warning, if any, as a condition.
-    fn warned(&self) -> Result<(), Stopped> {
+    fn warned(&self) -> Result<(), ProcedureStepError> {
         let Some((number, message)) = self.exec.diagnostics.last_warning() else { return Ok(()) };
         let state = if number == NO_DATA { b"02000" } else { b"01000" };
         let error = SqlError::from_server(number, *state, message.to_vec());
-        Err(Stopped::Raised(Condition { error, is_warning: true }))
+        Err(ProcedureStepError::Raised(Condition { error, is_warning: true }))
     }
 
     async fn select_into(
         &mut self,
         frame: &mut Frame,
-        query: &Text,
+        query: &SqlTemplate,
         into: &[Target],
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ProcedureStepError> {
         let has_fraction = |place| matches!(into.get(place), Some(Target::Local(one)) if frame.procedure.variables[*one].kind.has_fraction());
         let query = frame.written(query);
         let query = with_digits(&query, self.exec.mode, has_fraction).unwrap_or(query);
@@ -236,7 +239,7 @@ impl Session {
         frame: &mut Frame,
         cursor: usize,
         into: &[usize],
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ProcedureStepError> {
         let Some(rows) = frame.cursors.get_mut(&cursor) else {
             return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
         };
@@ -255,7 +258,11 @@ impl Session {
     }
 
     /// Evaluates a condition. NULL counts as false.
-    async fn is_true(&mut self, frame: &Frame, condition: &Text) -> Result<bool, Stopped> {
+    async fn is_true(
+        &mut self,
+        frame: &Frame,
+        condition: &SqlTemplate,
+    ) -> Result<bool, ProcedureStepError> {
         if let Some(value) = frame.computed(condition) {
             return Ok(value.is_some_and(|value| value != 0));
         }
@@ -268,8 +275,8 @@ impl Session {
         &mut self,
         frame: &mut Frame,
         variable: usize,
-        value: &Text,
-    ) -> Result<(), Stopped> {
+        value: &SqlTemplate,
+    ) -> Result<(), ProcedureStepError> {
         let cell = match frame.computed(value) {
             Some(number) => Cell::integer(number),
             None => {
@@ -285,9 +292,9 @@ impl Session {
         frame: &mut Frame,
         again: bool,
         state: Option<[u8; 5]>,
-        message: Option<&Text>,
-        number: Option<&Text>,
-    ) -> Result<(), Stopped> {
+        message: Option<&SqlTemplate>,
+        number: Option<&SqlTemplate>,
+    ) -> Result<(), ProcedureStepError> {
         let handled = frame.condition().filter(|_| again).cloned();
         if again && handled.is_none() {
             let text = "RESIGNAL when handler not active";
@@ -321,30 +328,34 @@ impl Session {
             let SqlError { number, message, .. } = &condition.error;
             self.exec.diagnostics.push(Level::Warning, *number, message.clone());
         }
-        Err(Stopped::Raised(condition))
+        Err(ProcedureStepError::Raised(condition))
     }
 
-    async fn told(&mut self, frame: &Frame, text: &Text) -> Result<String, Stopped> {
+    async fn told(
+        &mut self,
+        frame: &Frame,
+        text: &SqlTemplate,
+    ) -> Result<String, ProcedureStepError> {
         let cell = self.cell(&convert::as_query(&frame.written(text), self.exec.mode)).await?;
         Ok(String::from_utf8_lossy(cell.value.as_deref().unwrap_or_default()).into_owned())
     }
 
-    fn diagnosed(&self, frame: &Frame, item: Item) -> Cell {
+    fn diagnosed(&self, frame: &Frame, item: DiagnosticsItem) -> Cell {
         let warning = self.exec.diagnostics.last_warning();
         let condition = frame.condition().map(|condition| &condition.error);
         match item {
-            Item::Number => {
+            DiagnosticsItem::Number => {
                 Cell::integer(Some(i64::from(condition.is_some() || warning.is_some())))
             }
-            Item::RowCount => Cell::integer(Some(self.exec.values.row_count)),
-            Item::Errno => {
+            DiagnosticsItem::RowCount => Cell::integer(Some(self.exec.values.row_count)),
+            DiagnosticsItem::Errno => {
                 let number = condition.map(|error| error.number);
                 let number = number.or(warning.map(|(number, _)| number));
                 let column = ColumnDefinition::integer("v", true);
                 Cell { column, value: number.map(|number| number.to_string().into()) }
             }
-            Item::State => Cell::text(condition.map(|error| error.state.to_vec())),
-            Item::Message => {
+            DiagnosticsItem::State => Cell::text(condition.map(|error| error.state.to_vec())),
+            DiagnosticsItem::Message => {
                 let message = condition.map(|error| error.message.clone());
                 Cell::text(message.or(warning.map(|(_, message)| message.to_vec())))
             }
@@ -358,7 +369,7 @@ impl Session {
         name: TableName,
         arguments: &[Argument],
         protocol: Protocol,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ProcedureStepError> {
         let shown = format!("{}.{}", name.database, name.table);
         self.check_recursion(&name).await?;
         let definition = self.definition(&name).await;
@@ -378,7 +389,7 @@ impl Session {
         for (number, (direction, argument)) in
             procedure.parameters.iter().zip(arguments).enumerate()
         {
-            if *direction != Direction::In && argument.target.is_none() {
+            if *direction != ParameterMode::In && argument.target.is_none() {
                 let text = format!(
                     "OUT or INOUT argument {} for routine {shown} is not a variable or NEW \
                      pseudo-variable in BEFORE trigger",
@@ -386,7 +397,7 @@ impl Session {
                 );
                 return Err(SqlError::of_program(1414, b"42000", &text).into());
             }
-            if *direction != Direction::Out {
+            if *direction != ParameterMode::Out {
                 let value = match caller.computed(&argument.value) {
                     Some(value) => Cell::integer(value),
                     None => {
@@ -405,21 +416,21 @@ impl Session {
         self.prepare_conversions(&frame).await;
         let run = async {
             self.put(&mut frame, given).await?;
-            self.run_program(&mut frame, protocol).await.map_err(Stopped::Ended)
+            self.run_program(&mut frame, protocol).await.map_err(ProcedureStepError::Ended)
         };
         let run = run.await;
         self.called.pop();
         self.leave_context(before);
         match run {
             // A handler in the caller may catch it.
-            Err(Stopped::Ended(Failure::Sql(error))) if !self.is_interrupted(&error) => {
+            Err(ProcedureStepError::Ended(Failure::Sql(error))) if !self.is_interrupted(&error) => {
                 return Err(error.into());
             }
             run => run?,
         }
         for (number, direction) in procedure.parameters.iter().enumerate() {
             let target = arguments.get(number).and_then(|argument| argument.target.clone());
-            let Some(target) = target.filter(|_| *direction != Direction::In) else { continue };
+            let Some(target) = target.filter(|_| *direction != ParameterMode::In) else { continue };
             let value = frame.values.get(number).cloned().unwrap_or_else(Value::null);
             match target {
                 Target::User(name) => self.set_user(&name, &value)?,
@@ -434,7 +445,7 @@ impl Session {
     }
 
     /// Refuses a call that would exceed the session's `max_sp_recursion_depth`.
-    async fn check_recursion(&mut self, name: &TableName) -> Result<(), Stopped> {
+    async fn check_recursion(&mut self, name: &TableName) -> Result<(), ProcedureStepError> {
         let depth = self.called.iter().filter(|running| *running == name).count();
         if depth == 0 {
             return Ok(());

@@ -2,18 +2,18 @@
 
 use super::trigger;
 use crate::{
-    cluster::schema_change::has_followed,
+    cluster::schema_change::all_acknowledged,
     error::{SqlError, failure::Failure},
     session::Session,
 };
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
-    function::Uses,
+    function::FunctionDependencies,
     id::{Epoch, ShardId},
     sql::quote_qualified,
 };
 use shardline_router::{
-    called,
+    call_dependencies,
     definer::Clauses,
     lexer::SqlMode,
     plan::{Routine, RoutineStatement, TableName},
@@ -58,8 +58,13 @@ impl Session {
                     // Servers never run a procedure, so they can keep its true definer.
                     let clause = definer.map(|definer| definer.clause()).unwrap_or_default();
                     let create = [verb.as_bytes(), clause.as_bytes(), b" ", text].concat();
-                    self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists)
-                        .await?;
+                    self.create_routine_on_shards(
+                        &shards,
+                        (*routine, name),
+                        &create,
+                        *if_not_exists,
+                    )
+                    .await?;
                     self.exec.diagnostics.remove(NO_SUCH_DEFINER);
                     return Ok(());
                 };
@@ -68,16 +73,19 @@ impl Session {
                 let before = self.exec.catalog().function(&name.database, &name.table);
                 // Until the new body is on every shard, the invoker's privileges apply.
                 let stays = before.as_ref().filter(|_| !or_replace);
-                let mut both =
-                    Uses { definer: stays.and_then(|old| old.definer.clone()), ..uses.clone() };
+                let mut both = FunctionDependencies {
+                    definer: stays.and_then(|old| old.definer.clone()),
+                    ..uses.clone()
+                };
                 both.extend(before.clone().unwrap_or_default());
                 let since = self.note_function(name, Some(&both)).await?;
                 if let Err(refusal) = self.admit_function(name, &shards, since).await {
                     self.note_function(name, before.as_ref()).await?;
                     return Err(refusal.into());
                 }
-                self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists).await?;
-                let created = Uses { definer, ..uses.clone() };
+                self.create_routine_on_shards(&shards, (*routine, name), &create, *if_not_exists)
+                    .await?;
+                let created = FunctionDependencies { definer, ..uses.clone() };
                 let existed = *if_not_exists && stays.is_some();
                 self.note_function(name, Some(if existed { &both } else { &created })).await?;
             }
@@ -105,7 +113,7 @@ impl Session {
     async fn note_function(
         &self,
         name: &TableName,
-        uses: Option<&Uses>,
+        uses: Option<&FunctionDependencies>,
     ) -> Result<Epoch, SqlError> {
         let deadline = Instant::now() + FOLLOW_MAX;
         loop {
@@ -136,7 +144,7 @@ impl Session {
         shards: &[ShardId],
         since: Epoch,
     ) -> Result<(), SqlError> {
-        if !called::reads_tables(
+        if !call_dependencies::reads_tables(
             format!("{}()", full(name)).as_bytes(),
             SqlMode::default(),
             None,
@@ -145,7 +153,7 @@ impl Session {
             return Ok(());
         }
         let deadline = Instant::now() + FOLLOW_MAX;
-        while !has_followed(&self.exec.shared, since).await {
+        while !all_acknowledged(&self.exec.shared, since).await {
             if Instant::now() >= deadline {
                 let what = "a statement that started before this CREATE FUNCTION is still running";
                 return Err(SqlError::not_supported(what, "retry later"));
@@ -156,7 +164,7 @@ impl Session {
         trigger::check_calls(&self.exec.shared, *shard).await
     }
 
-    async fn make_everywhere(
+    async fn create_routine_on_shards(
         &mut self,
         shards: &[ShardId],
         (routine, name): (Routine, &TableName),

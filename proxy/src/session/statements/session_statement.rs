@@ -1,7 +1,7 @@
 //! Statements that the proxy implements itself, such as transaction control, USE, KILL and SHOW.
 
 use super::{
-    audited::Concern,
+    audit_log::AuditCategory,
     maintain, table_status,
     transactions::{self, transaction_resolve_columns, transaction_status_columns},
 };
@@ -164,7 +164,7 @@ impl Session {
                 AccountStatement::SetRoles(roles) => self.set_roles(roles)?,
                 statement => {
                     let change = async |own: &mut Self| own.account_statement(statement).await;
-                    Box::pin(self.audited(Concern::Accounts, sql, change)).await?;
+                    Box::pin(self.run_audited(AuditCategory::Accounts, sql, change)).await?;
                 }
             },
             SessionStatement::Temporary(statement) => {
@@ -175,11 +175,11 @@ impl Session {
             }
             SessionStatement::Routine(statement) => {
                 let change = async |own: &mut Self| own.routine_statement(&statement, sql).await;
-                Box::pin(self.audited(Concern::Routines, sql, change)).await?;
+                Box::pin(self.run_audited(AuditCategory::Routines, sql, change)).await?;
             }
             SessionStatement::Trigger(statement) => {
                 let change = async |own: &mut Self| own.trigger_statement(&statement).await;
-                Box::pin(self.audited(Concern::Triggers, sql, change)).await?;
+                Box::pin(self.run_audited(AuditCategory::Triggers, sql, change)).await?;
             }
             SessionStatement::ShowDefinitions(shown) => {
                 return Box::pin(self.show_definitions(&shown, sql, protocol, position)).await;

@@ -2,7 +2,7 @@
 //! session's state, then read back, so that they can be restored on any connection.
 
 use crate::{
-    cluster::self_checks::Share,
+    cluster::self_checks::SampleRatio,
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
@@ -27,7 +27,7 @@ impl Session {
         for assignment in assignments {
             match assignment {
                 Assignment::Global { name, value } if name == SELF_CHECK => {
-                    let share = Share::parse(value);
+                    let share = SampleRatio::parse(value);
                     let share = share.ok_or_else(|| SqlError::wrong_value(name, value))?;
                     self.exec.shared.self_checks.set_share(share);
                 }
@@ -129,7 +129,7 @@ impl Session {
 
     /// Evaluates a boolean expression, such as `@old`, on a server.
     async fn evaluate_boolean(&mut self, name: &str, value: &str) -> Result<bool, Failure> {
-        let result = self.ask_any(format!("SELECT {value}{ONE}").as_bytes()).await?;
+        let result = self.query_any_shard(format!("SELECT {value}{ONE}").as_bytes()).await?;
         let text = first_value(&result).unwrap_or_default();
         let text = String::from_utf8_lossy(&text).into_owned();
         boolean(&text).ok_or_else(|| SqlError::wrong_value(name, &text).into())

@@ -8,7 +8,7 @@ use crate::{
 };
 use shardline_backend::state::SqlLiteral;
 use shardline_model::sql::quote_identifier;
-use shardline_router::{called::is_plain_value, plan::Assignment};
+use shardline_router::{call_dependencies::is_plain_value, plan::Assignment};
 use shardline_wire::connection::Overflow;
 use std::time::Instant;
 

@@ -16,15 +16,15 @@ use crate::{
     session::Session,
 };
 use shardline_backend::{TextLimits, TextResult};
-use shardline_model::{catalog::Catalog, rights::Privileges, sql::quote_identifier};
+use shardline_model::{catalog::Catalog, privileges::Privileges, sql::quote_identifier};
 use shardline_router::{
     clause,
-    expand::{self, Reading},
+    expand::{self, InlineContext},
     plan::{
         Compute, Fetch, Plan, Rewrite, SessionList, ShardSql, ShardStatement, TableName, Target,
     },
     router::{Router, Scratch},
-    search::Expansion,
+    search::QueryExpansion,
     template::{BindError, BindInput, LiteralSpan, SessionValues, Template},
     view::SessionView,
 };
@@ -89,7 +89,7 @@ impl Session {
         names.extend(system.iter().filter(|name| !catalog.databases.contains_key(**name)));
         names.sort_unstable();
         let mut table = Table::of_text(&[&name]);
-        let rights = self.rights(&catalog);
+        let rights = self.privileges(&catalog);
         let sees = |name: &str| {
             rights.everywhere().contains(Privileges::SHOW_DATABASES)
                 || name == "information_schema"
@@ -120,7 +120,8 @@ impl Session {
         let mut sessions = self.exec.shared.sessions_here();
         if self.user != PEER_USER {
             let shared = self.exec.shared.clone();
-            let (elsewhere, missing) = self.exec.watched(shared.sessions_elsewhere()).await?;
+            let (elsewhere, missing) =
+                self.exec.await_interruptibly(shared.sessions_elsewhere()).await?;
             sessions.extend(elsewhere);
             sessions.retain(|session| !is_question(session));
             sessions.sort_by_key(|session| session.id);
@@ -158,7 +159,7 @@ impl Session {
     }
 
     /// Runs a query on any reachable shard.
-    pub(crate) async fn ask_any(&mut self, sql: &[u8]) -> Result<TextResult, Failure> {
+    pub(crate) async fn query_any_shard(&mut self, sql: &[u8]) -> Result<TextResult, Failure> {
         let catalog = self.exec.catalog();
         let mut last = Err(SqlError::no_shards().into());
         for shard in self.shards_for(sql, &catalog) {
@@ -188,7 +189,7 @@ impl Session {
         protocol: Protocol,
         position: Position,
     ) -> Result<(), Failure> {
-        let result = self.ask_any(sql).await?;
+        let result = self.query_any_shard(sql).await?;
         let own = self.own_status();
         let mut table = Table { columns: result.columns, rows: Vec::new() };
         let mut seen = Vec::new();
@@ -269,20 +270,20 @@ impl Session {
             quote_identifier(&name.database),
             quote_identifier(&name.table)
         );
-        let result = self.ask_any(sql.as_bytes()).await?;
+        let result = self.query_any_shard(sql.as_bytes()).await?;
         let shown = catalog
             .table(&name.database, &name.table)
             .filter(|table| !table.is_view() && !self.exec.temporary.has(name));
         let clause =
             shown.and_then(|table| shardline_router::clause::of_table::clause_of(table, &catalog));
-        let indexes = shown.into_iter().flat_map(|table| catalog.keys_over_shards(table.id));
+        let indexes = shown.into_iter().flat_map(|table| catalog.unique_global_indexes(table.id));
         let keys: Vec<_> = indexes.map(|index| index.key()).collect();
         let mut table = Table { columns: result.columns, rows: Vec::new() };
         for row in result.rows {
             let mut row: Vec<_> =
                 row.into_iter().map(|value| value.map(|value| value.to_vec())).collect();
             if let (Some(clause), Some(Some(text))) = (&clause, row.get_mut(1)) {
-                let carrier = clause::carrier(clause, &name.database);
+                let carrier = clause::render_as_comment(clause, &name.database);
                 *text = with_carrier(text, &carrier);
                 if let (false, Ok(shown)) = (keys.is_empty(), std::str::from_utf8(text)) {
                     *text = ddl::unique::shown(shown, &keys).into_bytes();
@@ -331,7 +332,7 @@ pub(crate) fn plan_alone(
 
 /// The result of explaining a statement.
 #[derive(Debug, Default)]
-pub(crate) struct Explained {
+pub(crate) struct PlanExplanation {
     /// The lines of the plan's text form.
     pub(crate) lines: Vec<String>,
     /// The statements that would be sent to the shards first.
@@ -340,8 +341,8 @@ pub(crate) struct Explained {
     pub(super) fetches: Vec<Fetch>,
 }
 
-impl Explained {
-    fn add(&mut self, inner: Explained) {
+impl PlanExplanation {
+    fn add(&mut self, inner: PlanExplanation) {
         self.lines.extend(inner.lines.into_iter().map(|line| format!("  {line}")));
         self.parts.extend(inner.parts);
         self.fetches.extend(inner.fetches);
@@ -349,27 +350,33 @@ impl Explained {
 }
 
 /// Plans a statement and describes the plan.
-pub(crate) fn explained(
+pub(crate) fn explain_statement(
     router: &Router,
     sql: &[u8],
     view: &SessionView<'_>,
     catalog: &Arc<Catalog>,
     session: &SessionValues,
-) -> Result<Explained, SqlError> {
+) -> Result<PlanExplanation, SqlError> {
     let mut scratch = Scratch::new();
     let template = router.prepare(sql, view, catalog, &mut scratch);
     let template = template.map_err(|refusal| SqlError::refused(&refusal))?;
     if let Some((Rewrite::InlineViews, _)) = template.rewrite() {
         let (database, mode) = (view.database, view.sql_mode);
-        let reading = Reading { database, mode, utf8: true, catalog };
-        let text = expand::views(sql, &reading).map_err(|refusal| SqlError::refused(&refusal))?;
-        return explained(router, &text, view, catalog, session);
+        let reading = InlineContext { database, mode, utf8: true, catalog };
+        let text =
+            expand::inline_views(sql, &reading).map_err(|refusal| SqlError::refused(&refusal))?;
+        return explain_statement(router, &text, view, catalog, session);
     }
     if let Some(expansion) =
-        template.rewrite().and_then(|_| Expansion::of(sql, None, view, catalog))
+        template.rewrite().and_then(|_| QueryExpansion::of(sql, None, view, catalog))
     {
-        let mut plan =
-            explained(router, &expansion.expanded(std::iter::empty()), view, catalog, session)?;
+        let mut plan = explain_statement(
+            router,
+            &expansion.rewrite_with_words(std::iter::empty()),
+            view,
+            catalog,
+            session,
+        )?;
         plan.lines.insert(
             0,
             format!(
@@ -404,22 +411,22 @@ pub(crate) fn explained(
         }
         let parts = parts(&plan, sql, catalog);
         let fetches = if let Plan::Compute(compute) = plan { compute.fetches } else { Vec::new() };
-        return Ok(Explained { lines, parts, fetches });
+        return Ok(PlanExplanation { lines, parts, fetches });
     }
     // Plan with 0 in place of each subquery, as its value will be a literal too.
-    let (mut all, mut text, mut copied) = (Explained::default(), Vec::new(), 0);
+    let (mut all, mut text, mut copied) = (PlanExplanation::default(), Vec::new(), 0);
     for place in first {
         let place = &place.text;
         let inner = sql.get(place.start + 1..place.end - 1).unwrap_or_default();
         all.lines.push(format!("first {}", String::from_utf8_lossy(inner)));
-        all.add(explained(router, inner, view, catalog, session)?);
+        all.add(explain_statement(router, inner, view, catalog, session)?);
         text.extend_from_slice(&sql[copied..place.start]);
         text.extend_from_slice(b" (0) ");
         copied = place.end;
     }
     text.extend_from_slice(&sql[copied..]);
     all.lines.push("then, with 0 in place of each subquery result".into());
-    all.add(explained(router, &text, view, catalog, session)?);
+    all.add(explain_statement(router, &text, view, catalog, session)?);
     Ok(all)
 }
 
@@ -439,13 +446,13 @@ fn parts(plan: &Plan, sql: &[u8], catalog: &Catalog) -> Vec<ShardStatement> {
         }
         Plan::Scatter(scatter) => scatter.parts.clone(),
         Plan::Write(write) => write.statements().cloned().collect(),
-        Plan::Compute(compute) => brought(compute),
-        Plan::Rehearse(rehearsal) => brought(&rehearsal.compute),
+        Plan::Compute(compute) => fetch_statements(compute),
+        Plan::StagedWrite(rehearsal) => fetch_statements(&rehearsal.compute),
         Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => Vec::new(),
     }
 }
 
-fn brought(compute: &Compute) -> Vec<ShardStatement> {
+fn fetch_statements(compute: &Compute) -> Vec<ShardStatement> {
     let groups = compute.groups.iter().flat_map(|groups| &groups.scatter.parts);
     compute.fetches.iter().flat_map(|fetch| &fetch.parts).chain(groups).cloned().collect()
 }

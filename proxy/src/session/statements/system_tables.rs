@@ -3,14 +3,14 @@
 //! derived tables, which servers merge into the query. These hide the internal schema and tables,
 //! and add cluster-wide statistics, global unique keys and the cluster's sessions.
 
-mod named;
-mod stand_in;
+mod references;
+mod substitute;
 
-use super::table_status::{Merged, counts};
+use super::table_status::{MergedTableStatus, counts};
 use crate::{error::failure::Failure, session::Session};
-use named::Query;
+use references::Query;
 use shardline_router::plan::{ShardSql, Single, Target};
-use stand_in::{FIGURES, PARTITIONS, PROCESSLIST, StandIn, TABLES, name_of};
+use substitute::{FIGURES, PARTITIONS, PROCESSLIST, SubstituteTable, TABLES, name_of};
 
 /// Builds the query for a shard's TABLES or PARTITIONS statistics, with the column names of SHOW
 /// TABLE STATUS. Its LIMIT overrides the session's `sql_select_limit`.
@@ -31,7 +31,7 @@ fn status_of(table: &str) -> String {
 impl Session {
     /// Whether a plan may read `information_schema` and need rewriting. Most do not.
     pub(crate) fn asks_of_server(&self, single: &Single, sql: &[u8]) -> bool {
-        single.target == Target::Any && named::is_mentioned(sql, self.exec.state.database())
+        single.target == Target::Any && references::is_mentioned(sql, self.exec.state.database())
     }
 
     /// Rewrites a plan's `information_schema` tables; `None` if there is nothing to replace.
@@ -55,12 +55,18 @@ impl Session {
                 PROCESSLIST => (Vec::new(), self.sessions_shown().await?),
                 _ => Default::default(),
             };
-            let stand_in =
-                StandIn { query: &query, catalog: &catalog, figures, sessions, status, mariadb };
+            let temp_table = SubstituteTable {
+                query: &query,
+                catalog: &catalog,
+                figures,
+                sessions,
+                status,
+                mariadb,
+            };
             let asked = format!("SELECT * FROM information_schema.{table} LIMIT 0");
-            let columns = self.ask_any(asked.as_bytes()).await?.columns;
+            let columns = self.query_any_shard(asked.as_bytes()).await?.columns;
             let columns = columns.iter().map(|one| String::from_utf8_lossy(&one.name).into_owned());
-            texts.push((table, stand_in.text(table, &columns.collect::<Vec<_>>())));
+            texts.push((table, temp_table.text(table, &columns.collect::<Vec<_>>())));
         }
         let sql = query.with(&texts);
         Ok(Some(Single { sql: ShardSql::Edited { sql, keeps_parameters }, ..single.clone() }))
@@ -69,9 +75,9 @@ impl Session {
     /// Returns cluster-wide rows per table or partition: `schema NUL name`, then [`FIGURES`].
     async fn figures(&mut self, of: &str) -> Result<Vec<Vec<Option<Vec<u8>>>>, Failure> {
         let catalog = self.exec.catalog();
-        let mut merged = Merged::default();
+        let mut merged = MergedTableStatus::default();
         for shard in catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)) {
-            let told = self.exec.ask_shard(shard, &status_of(of)).await?;
+            let told = self.exec.query_shard(shard, &status_of(of)).await?;
             merged.add(told, &|name| {
                 let mut names = name.split('\0');
                 let [database, table] = [(); 2].map(|()| names.next().unwrap_or_default());

@@ -1,6 +1,6 @@
 //! SHOW TABLE STATUS for the cluster: queries every shard and combines statistics by table kind.
 
-use super::shown::is_of_index;
+use super::show_schema::is_of_index;
 use crate::{
     error::failure::Failure,
     execute::{
@@ -32,9 +32,9 @@ pub(super) async fn show_table_status(
 ) -> Result<(), Failure> {
     let catalog = exec.catalog();
     let database = database.or(exec.state.database()).unwrap_or_default().to_owned();
-    let mut merged = Merged::default();
+    let mut merged = MergedTableStatus::default();
     for shard in catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)) {
-        let result = exec.ask_shard_bytes(shard, sql).await?;
+        let result = exec.query_shard_bytes(shard, sql).await?;
         merged.add(result, &|name| counts(&catalog, &database, name, shard));
     }
     let table = merged.table();
@@ -52,12 +52,12 @@ pub(super) fn counts(catalog: &Catalog, database: &str, name: &str, shard: Shard
 
 /// The merged rows so far, by table name.
 #[derive(Default)]
-pub(super) struct Merged {
+pub(super) struct MergedTableStatus {
     columns: Vec<shardline_wire::column::ColumnDefinition>,
     rows: BTreeMap<Vec<u8>, (Row, bool)>,
 }
 
-impl Merged {
+impl MergedTableStatus {
     pub(crate) fn add(&mut self, result: TextResult, counts: &dyn Fn(&str) -> bool) {
         if self.columns.is_empty() {
             self.columns = result.columns;
@@ -138,7 +138,7 @@ mod tests {
                 })
                 .collect(),
         };
-        let mut merged = Merged::default();
+        let mut merged = MergedTableStatus::default();
         merged.add(result(&[["a", "2", "8", "16", "9"], ["b", "1", "8", "8", "2"]]), &|_| true);
         merged.add(result(&[["a", "6", "8", "48", "12"], ["b", "5", "8", "40", "3"]]), &|name| {
             name == "a"

@@ -21,7 +21,7 @@ pub(crate) fn table(shared: &Shared) -> Table {
     let name = |shard: ShardId| catalog.shard_name(shard);
     let names = ["Xid", "State", "Anchor", "Shards", "Age", "Waits_for", "Session", "Statements"];
     let mut table = Table::of_text(&names).with_integer(4).with_integer(6).with_integer(7);
-    for view in shared.registry.spread() {
+    for view in shared.registry.multi_shard() {
         let (state, xid, waits_for) = match (view.phase, view.wait) {
             (Phase::Open, Some(_)) => ("open", None, "the end of a statement"),
             (Phase::Open, None) => ("open", None, "its client"),
@@ -141,9 +141,9 @@ pub(super) async fn resolve_transaction(
         ResolveChoice::Restore => Choice::Restore,
         ResolveChoice::Merge => Choice::Merge,
     };
-    let settler = &exec.shared.distributed.recovery.settler;
+    let branch_resolver = &exec.shared.distributed.recovery.branch_resolver;
     let wanted = |on: ShardId| shard.is_none_or(|shard| shard == on);
-    let stuck = settler.stuck.all().into_iter();
+    let stuck = branch_resolver.stuck.all().into_iter();
     let stuck: Vec<ShardId> = stuck
         .filter(|branch| branch.xid == xid && wanted(branch.shard))
         .map(|branch| branch.shard)
@@ -154,7 +154,7 @@ pub(super) async fn resolve_transaction(
     }
     let mut table = transaction_resolve_columns();
     for shard in stuck {
-        let done = settler.unstick(xid, shard, choice).await;
+        let done = branch_resolver.unstick(xid, shard, choice).await;
         let done = done.map_err(|error| SqlError::not_resolved(&error.to_string()))?;
         table.push([exec.shard_name(shard), done.undone.to_string(), done.kept.to_string()]);
     }

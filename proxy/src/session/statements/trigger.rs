@@ -12,16 +12,16 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::{
-    called,
+    call_dependencies,
     lexer::SqlMode,
     plan::{LockedTable, TableName, TriggerStatement},
-    trigger::{guarded, plain},
+    trigger::{unwrap_body, wrap_body},
     utf8_literal,
 };
 use shardline_txn_driver::control::{ControlConnection, ControlError};
 
 /// The reason why a table with triggers cannot be resharded.
-pub(super) const NOT_SPREAD: &str = "resharding would not copy it to the new table";
+pub(super) const RESHARD_REFUSAL: &str = "resharding would not copy it to the new table";
 /// The server's `lock_wait_timeout`, in seconds. The cluster's table lock keeps statements away.
 const WAIT_S: u32 = 3;
 
@@ -51,7 +51,7 @@ impl Session {
                 calls_no_reader(name, body, self.exec.mode, &catalog)?;
                 drop(catalog);
                 let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
-                let (own, body) = (quote_identifier(&name.table), guarded(body));
+                let (own, body) = (quote_identifier(&name.table), wrap_body(body));
                 let create = format!("CREATE TRIGGER {condition}{own} {event} {body}");
                 let lock = LockedTable { name: table.clone(), writes: true };
                 self.lock_tables(&[lock], false, None).await?;
@@ -87,7 +87,7 @@ impl Session {
                 Ok(notes) => {
                     // All shards return the same notes.
                     for (number, text) in notes.into_iter().filter(|_| done == 0) {
-                        self.exec.tell_note(number, text);
+                        self.exec.push_note(number, text);
                     }
                     continue;
                 }
@@ -151,7 +151,7 @@ impl Session {
 pub(super) fn show_plain(rows: &mut [Vec<Option<Vec<u8>>>]) {
     for value in rows.iter_mut().flatten().flatten() {
         if let Ok(text) = std::str::from_utf8(value) {
-            *value = plain(text).into_owned().into_bytes();
+            *value = unwrap_body(text).into_owned().into_bytes();
         }
     }
 }
@@ -173,7 +173,8 @@ fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Resu
         );
         return refuse(why, "drop the index, or move the trigger's logic to the application");
     }
-    let stored = called::is_volatile(body.as_bytes(), mode, Some(&table.database), catalog);
+    let stored =
+        call_dependencies::is_volatile(body.as_bytes(), mode, Some(&table.database), catalog);
     match (&found.kind, unsteady.as_deref().or(stored.then_some("a stored function"))) {
         (TableKind::Sharded(sharding), _) => {
             let keys = sharding.key_columns.iter().filter_map(|index| found.columns.get(*index));
@@ -204,7 +205,7 @@ fn calls_no_reader(
     mode: SqlMode,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
-    match called::reads_tables(body.as_bytes(), mode, Some(&name.database), catalog) {
+    match call_dependencies::reads_tables(body.as_bytes(), mode, Some(&name.database), catalog) {
         true => Err(SqlError::not_supported(
             format!(
                 "trigger '{}' calls a function that reads tables, but would see only one shard's \
@@ -275,7 +276,8 @@ mod tests {
     #[test]
     fn they_are_known_where_rows_are_undone_and_moved() {
         assert!(
-            guarded("SET NEW.a = 1").starts_with(shardline_binlog::undo::definition::OF_CLIENTS)
+            wrap_body("SET NEW.a = 1")
+                .starts_with(shardline_binlog::undo::definition::CLIENT_ONLY_TRIGGER_PREFIX)
         );
     }
 }

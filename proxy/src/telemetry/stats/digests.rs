@@ -108,9 +108,9 @@ impl DigestTotals {
 
 /// An identity hasher, for keys that are already hashes.
 #[derive(Debug, Default)]
-struct AsItIs(u64);
+struct IdentityHasher(u64);
 
-impl std::hash::Hasher for AsItIs {
+impl std::hash::Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -127,7 +127,7 @@ impl std::hash::Hasher for AsItIs {
 /// One thread's digests, with LRU eviction.
 #[derive(Debug, Default)]
 pub(super) struct DigestTable {
-    places: HashMap<u64, u32, BuildHasherDefault<AsItIs>>,
+    places: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>>,
     digests: Vec<DigestStat>,
     /// The value of `uses` when each digest was last used.
     used: Vec<u64>,

@@ -9,13 +9,13 @@ const FINE_BITS: u32 = 2;
 /// Number of doublings covered, starting from 1 µs.
 const DOUBLINGS: u32 = 28;
 /// Total number of buckets.
-const BOXES: usize = ((DOUBLINGS - FINE_BITS + 1) << FINE_BITS) as usize;
+const BUCKETS: usize = ((DOUBLINGS - FINE_BITS + 1) << FINE_BITS) as usize;
 
 /// A latency histogram. Serialized as (index, count) pairs of the non-empty buckets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "Vec<(usize, u32)>", from = "Vec<(usize, u32)>")]
 pub struct Histogram {
-    boxes: [u32; BOXES],
+    boxes: [u32; BUCKETS],
 }
 
 impl From<Histogram> for Vec<(usize, u32)> {
@@ -38,7 +38,7 @@ impl From<Vec<(usize, u32)>> for Histogram {
 
 impl Default for Histogram {
     fn default() -> Self {
-        Self { boxes: [0; BOXES] }
+        Self { boxes: [0; BUCKETS] }
     }
 }
 
@@ -46,7 +46,7 @@ impl Histogram {
     /// Records one latency.
     pub fn count(&mut self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        if let Some(one) = self.boxes.get_mut(box_of(us)) {
+        if let Some(one) = self.boxes.get_mut(bucket_of(us)) {
             *one = one.saturating_add(1);
         }
     }
@@ -77,7 +77,7 @@ impl Histogram {
 }
 
 /// Returns the bucket for `us`: one per value below 4, then 4 per doubling.
-fn box_of(us: u64) -> usize {
+fn bucket_of(us: u64) -> usize {
     let fine = 1 << FINE_BITS;
     if us < fine {
         return us as usize;
@@ -85,7 +85,7 @@ fn box_of(us: u64) -> usize {
     let doubling = us.ilog2();
     let within = (us >> (doubling - FINE_BITS)) & (fine - 1);
     let number = (u64::from(doubling - FINE_BITS + 1) << FINE_BITS) + within;
-    (number as usize).min(BOXES - 1)
+    (number as usize).min(BUCKETS - 1)
 }
 
 /// Returns the lower bound of a bucket, in microseconds.
@@ -105,12 +105,12 @@ mod tests {
 
     #[test]
     fn boxes_follow_one_another() {
-        for number in 0..BOXES - 1 {
-            assert_eq!(box_of(lowest(number)), number);
-            assert_eq!(box_of(lowest(number + 1) - 1), number);
+        for number in 0..BUCKETS - 1 {
+            assert_eq!(bucket_of(lowest(number)), number);
+            assert_eq!(bucket_of(lowest(number + 1) - 1), number);
         }
-        assert_eq!(box_of(u64::MAX), BOXES - 1);
-        assert!(lowest(BOXES - 1) > 200_000_000, "{}", lowest(BOXES - 1));
+        assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
+        assert!(lowest(BUCKETS - 1) > 200_000_000, "{}", lowest(BUCKETS - 1));
     }
 
     #[test]

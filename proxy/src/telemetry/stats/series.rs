@@ -147,9 +147,9 @@ impl Level {
 
 /// The end time of the last persisted point, for each resolution except the finest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Known([u64; LEVELS.len() - 1]);
+pub(crate) struct PersistedMarks([u64; LEVELS.len() - 1]);
 
-impl Known {
+impl PersistedMarks {
     /// Marks `points` as persisted, except those that ended within 2 s of `now` or later.
     pub(crate) fn add(&mut self, points: &[Point], now: u64) {
         for point in points.iter().filter(|point| point.unix_s + 2 < now) {
@@ -213,7 +213,7 @@ impl Series {
 
     /// Returns, for each resolution except the finest, up to `points_max` points after `known`,
     /// plus the unfinished point.
-    pub(super) fn after(&self, known: &Known, points_max: usize) -> Vec<Point> {
+    pub(super) fn after(&self, known: &PersistedMarks, points_max: usize) -> Vec<Point> {
         let mut all = Vec::new();
         for (level, known) in self.levels.iter().skip(1).zip(known.0) {
             let new = level.points.iter().filter(|point| point.unix_s > known).take(points_max);
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn points_are_told_once_they_are_over_and_before() {
-        let (mut series, mut known) = (Series::default(), Known::default());
+        let (mut series, mut known) = (Series::default(), PersistedMarks::default());
         let mut counters = Counters::default();
         counters.count(Duration::from_millis(3), false);
         (1..=65).for_each(|second| series.push(6_000 + second, &counters, 1, 1));

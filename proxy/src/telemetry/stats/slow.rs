@@ -49,11 +49,11 @@ pub struct SlowStatement {
 /// A ring buffer of slow statements.
 #[derive(Debug, Default)]
 pub(super) struct SlowLog {
-    kept: Mutex<Kept>,
+    kept: Mutex<SlowLogBuffer>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct SlowLogBuffer {
     last: u64,
     statements: VecDeque<Arc<SlowStatement>>,
 }

@@ -2,7 +2,7 @@
 //! per second. Only the proxy with the active janitor does this. If a server lacks the last
 //! position read, reading restarts at the end of the binlogs and the gap is not audited.
 
-use super::{Auditor, Verdict, Violation, gather::Gatherer};
+use super::{Auditor, Verdict, Violation, gather::LocalTxnAssembler};
 use crate::{
     Distributed,
     binlog::{SearchError, end_of_log, stream},
@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::Mutex;
 use shardline_base::Shutdown;
-use shardline_binlog::{Body, Decoder, Position, control::Checksum};
+use shardline_binlog::{Decoder, EventBody, Position, control::Checksum};
 use shardline_model::id::ShardId;
 use shardline_txn::outcome::Decision;
 use std::{
@@ -29,14 +29,14 @@ const VIOLATIONS_MAX: usize = 64;
 
 /// The auditor's published results.
 #[derive(Default)]
-pub struct Findings {
+pub struct AuditFindings {
     violations: Mutex<VecDeque<(Violation, Instant)>>,
-    counts: Mutex<Counts>,
+    counts: Mutex<AuditCounts>,
 }
 
 /// Transactions by verdict since the process started.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counts {
+pub struct AuditCounts {
     /// Transactions on whose outcome all shards agree.
     pub agreed: u64,
     /// Transactions that are not atomic.
@@ -47,9 +47,9 @@ pub struct Counts {
     pub open: usize,
 }
 
-impl Findings {
+impl AuditFindings {
     /// The number of audited transactions, by verdict.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> AuditCounts {
         *self.counts.lock()
     }
 
@@ -79,7 +79,7 @@ impl Findings {
 
 /// Runs the auditor until shutdown.
 pub async fn run(distributed: Arc<Distributed>, stop: Shutdown) {
-    let mut following: Option<Following> = None;
+    let mut following: Option<BinlogFollower> = None;
     let telemetry = Telemetry::default();
     while stop.or(tokio::time::sleep(PERIOD)).await.is_some() {
         let catalog = distributed.meta.catalog();
@@ -94,7 +94,7 @@ pub async fn run(distributed: Arc<Distributed>, stop: Shutdown) {
         let round = async {
             let mut current = match following.take() {
                 Some(current) if current.is_of(&distributed, &shards) => current,
-                Some(_) | None => Following::begin(&distributed, &shards).await?,
+                Some(_) | None => BinlogFollower::begin(&distributed, &shards).await?,
             };
             let read = tokio::time::timeout(ROUND_MAX, current.round(&distributed)).await;
             if !current.is_of(&distributed, &shards) {
@@ -124,7 +124,7 @@ pub async fn run(distributed: Arc<Distributed>, stop: Shutdown) {
 }
 
 /// The auditor's read positions in all binlogs.
-struct Following {
+struct BinlogFollower {
     logs: BTreeMap<ShardId, Position>,
     /// The server of each binlog: a position is meaningless on another server.
     servers: Vec<String>,
@@ -133,7 +133,7 @@ struct Following {
     whole: Instant,
 }
 
-impl Following {
+impl BinlogFollower {
     async fn begin(distributed: &Distributed, shards: &[ShardId]) -> Result<Self, SearchError> {
         let mut logs = BTreeMap::new();
         // Record the servers first, so that a primary change from here on is detected.
@@ -141,7 +141,7 @@ impl Following {
         for shard in shards {
             logs.insert(*shard, end_of_log(&distributed.control, *shard).await?);
         }
-        Ok(Following { logs, servers, auditor: Mutex::default(), whole: Instant::now() })
+        Ok(BinlogFollower { logs, servers, auditor: Mutex::default(), whole: Instant::now() })
     }
 
     fn is_of(&self, distributed: &Distributed, shards: &[ShardId]) -> bool {
@@ -201,14 +201,14 @@ async fn read(
     auditor: &Mutex<Auditor>,
 ) -> Result<(), SearchError> {
     let mut decoder = Decoder::new(Checksum::Crc32);
-    let mut gatherer = Gatherer::default();
+    let mut gatherer = LocalTxnAssembler::default();
     let mut stream = stream(&distributed.control.pools, shard, position).await?;
     while let Some(event) = stream.next().await? {
         let event = decoder.decode(event);
         let (mut end, mut next) = (0, None);
         if let Ok(event) = &event {
             end = event.header.end.into();
-            if let Body::Rotate(rotate) = &event.body {
+            if let EventBody::Rotate(rotate) = &event.body {
                 next = Some((rotate.file.clone(), rotate.position));
             }
         }
@@ -267,7 +267,7 @@ impl Telemetry {
         counter.increment(1);
     }
 
-    fn following(&self, current: &Following) {
+    fn following(&self, current: &BinlogFollower) {
         self.open.set(current.auditor.lock().open() as f64);
         self.lag.set(current.whole.elapsed().as_secs_f64());
     }

@@ -1,8 +1,8 @@
 //! Groups binlog events into the local transactions that belong to distributed transactions. The
 //! rows of all other transactions are skipped without being decoded.
 
-use super::{Changes, Local, Note, ROWS_MAX};
-use shardline_binlog::{Body, ChangeKind, DecodeError, Event, Row, Rows, Value};
+use super::{AuditedLocalTxn, ChangeChecksum, ProtocolStep, ROWS_MAX};
+use shardline_binlog::{ChangeKind, DecodeError, Event, EventBody, Row, Rows, Value};
 use shardline_model::id::ShardId;
 use shardline_txn::{
     sql::{FENCED, PREPARED, RESOLVED, decision_of, participants_of},
@@ -18,26 +18,26 @@ const TEXT_MAX: usize = 512;
 
 /// Assembles local transactions from binlog events, one at a time.
 #[derive(Default)]
-pub(crate) struct Gatherer {
-    open: Option<Open>,
+pub(crate) struct LocalTxnAssembler {
+    open: Option<OpenLocalTxn>,
 }
 
 #[derive(Default)]
-struct Open {
-    notes: Vec<Note>,
+struct OpenLocalTxn {
+    notes: Vec<ProtocolStep>,
     rows: Vec<Rows>,
     bytes: usize,
     unread: Option<String>,
 }
 
-impl Gatherer {
+impl LocalTxnAssembler {
     /// Whether a transaction has begun and not ended.
     pub(crate) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
     /// Consumes the next decoded event. Returns the local transaction that it completes, if any.
-    pub(crate) fn push(&mut self, event: Result<Event, DecodeError>) -> Option<Local> {
+    pub(crate) fn push(&mut self, event: Result<Event, DecodeError>) -> Option<AuditedLocalTxn> {
         let event = match event {
             Ok(event) => event,
             Err(error) => {
@@ -49,64 +49,64 @@ impl Gatherer {
         };
         let length = event.header.length as usize;
         match event.body {
-            Body::MariadbGtid(_) | Body::MysqlGtid(_) => {
-                self.open = Some(Open::default());
+            EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => {
+                self.open = Some(OpenLocalTxn::default());
                 None
             }
-            Body::Payload(inner) => {
+            EventBody::Payload(inner) => {
                 let mut found = None;
                 for event in inner {
                     found = self.push(Ok(event)).or(found);
                 }
                 found
             }
-            Body::Query(query) if query.is("BEGIN") => {
+            EventBody::Query(query) if query.is("BEGIN") => {
                 self.open.get_or_insert_default();
                 None
             }
-            Body::Query(query) if query.is("ROLLBACK") => {
+            EventBody::Query(query) if query.is("ROLLBACK") => {
                 self.open = None;
                 None
             }
-            Body::Query(query) if query.is("COMMIT") => self.end(),
-            Body::Xid(_) => self.end(),
-            Body::Rows(rows) => {
+            EventBody::Query(query) if query.is("COMMIT") => self.end(),
+            EventBody::Xid(_) => self.end(),
+            EventBody::Rows(rows) => {
                 if let Some(open) = &mut self.open {
                     open.rows(rows, length);
                 }
                 None
             }
             // A transaction cut off by a server crash did not commit.
-            Body::Format(_) | Body::Stop => {
+            EventBody::Format(_) | EventBody::Stop => {
                 self.open = None;
                 None
             }
-            Body::Query(_)
-            | Body::Rotate(_)
-            | Body::Heartbeat(_)
-            | Body::MariadbGtidList(_)
-            | Body::PreviousGtids(_)
-            | Body::Statement(_)
-            | Body::TableMap(_)
-            | Body::StatementEnd
-            | Body::Nothing => None,
+            EventBody::Query(_)
+            | EventBody::Rotate(_)
+            | EventBody::Heartbeat(_)
+            | EventBody::MariadbGtidList(_)
+            | EventBody::PreviousGtids(_)
+            | EventBody::Statement(_)
+            | EventBody::TableMap(_)
+            | EventBody::StatementEnd
+            | EventBody::Ignored => None,
         }
     }
 
-    fn end(&mut self) -> Option<Local> {
+    fn end(&mut self) -> Option<AuditedLocalTxn> {
         let open = self.open.take()?;
         if open.notes.is_empty() {
             return None;
         }
-        let mut changes = Changes { unread: open.unread, ..Changes::default() };
+        let mut changes = ChangeChecksum { unread: open.unread, ..ChangeChecksum::default() };
         for rows in open.rows {
             changes.add(rows);
         }
-        Some(Local { notes: open.notes, changes })
+        Some(AuditedLocalTxn { notes: open.notes, changes })
     }
 }
 
-impl Open {
+impl OpenLocalTxn {
     fn rows(&mut self, rows: Rows, length: usize) {
         let table = rows.table();
         if &*table.database != "_shardline" {
@@ -140,7 +140,7 @@ impl Open {
     }
 }
 
-impl Changes {
+impl ChangeChecksum {
     fn add(&mut self, rows: Rows) {
         let table = rows.table().clone();
         let name = format!("{}.{}", table.database, table.table);
@@ -156,7 +156,7 @@ impl Changes {
                 }
             };
             if self.rows.len() < ROWS_MAX {
-                let text = |row: &Option<Row>| row.as_ref().map_or("none".into(), shown);
+                let text = |row: &Option<Row>| row.as_ref().map_or("none".into(), format_row);
                 let (before, after) = (text(&images.before), text(&images.after));
                 self.rows.push(format!("{name}: {before} -> {after}"));
             }
@@ -171,7 +171,7 @@ impl Changes {
 }
 
 /// Formats a row for an alarm. Must be cheap: it runs for every audited transaction.
-fn shown(row: &Row) -> String {
+fn format_row(row: &Row) -> String {
     let mut text = String::with_capacity(TEXT_MAX);
     for value in row {
         let Some(room) = TEXT_MAX.checked_sub(text.len()) else { break };
@@ -199,36 +199,36 @@ fn hash(table: &str, row: &Row) -> u128 {
     hasher.digest128()
 }
 
-fn branch(kind: ChangeKind, before: Option<&Row>, after: Option<&Row>) -> Option<Note> {
+fn branch(kind: ChangeKind, before: Option<&Row>, after: Option<&Row>) -> Option<ProtocolStep> {
     let row = before.or(after)?;
     let xid = xid(row)?;
     let state = number(row.get(1)?)?;
     match kind {
         ChangeKind::Insert if state == u64::from(PREPARED) => {
             let anchor = ShardId(u32::try_from(number(row.get(2)?)?).ok()?);
-            Some(Note::Prepared { xid, anchor, branches: participants(row.get(3)?)? })
+            Some(ProtocolStep::Prepared { xid, anchor, branches: participants(row.get(3)?)? })
         }
-        ChangeKind::Insert if state == u64::from(FENCED) => Some(Note::Fenced { xid }),
-        ChangeKind::Delete if state == u64::from(PREPARED) => Some(Note::Removed { xid }),
-        ChangeKind::Delete if state == u64::from(RESOLVED) => Some(Note::Resolved { xid }),
+        ChangeKind::Insert if state == u64::from(FENCED) => Some(ProtocolStep::Fenced { xid }),
+        ChangeKind::Delete if state == u64::from(PREPARED) => Some(ProtocolStep::Removed { xid }),
+        ChangeKind::Delete if state == u64::from(RESOLVED) => Some(ProtocolStep::Resolved { xid }),
         ChangeKind::Insert | ChangeKind::Delete | ChangeKind::Update => None,
     }
 }
 
-fn gtx(kind: ChangeKind, before: Option<&Row>, after: Option<&Row>) -> Option<Note> {
+fn gtx(kind: ChangeKind, before: Option<&Row>, after: Option<&Row>) -> Option<ProtocolStep> {
     match kind {
         ChangeKind::Insert => {
             let row = after?;
             let xid = xid(row)?;
             let decision = decision_of(u8::try_from(number(row.get(1)?)?).ok()?)?;
-            Some(Note::Decided { xid, decision, branches: participants(row.get(2)?)? })
+            Some(ProtocolStep::Decided { xid, decision, branches: participants(row.get(2)?)? })
         }
         ChangeKind::Update => {
             let (before, after) = (before?, after?);
             let same = xid(before) == xid(after)
                 && number(before.get(1)?) == number(after.get(1)?)
                 && participants(before.get(2)?) == participants(after.get(2)?);
-            (!same).then(|| xid(before).map(|xid| Note::Turned { xid })).flatten()
+            (!same).then(|| xid(before).map(|xid| ProtocolStep::Turned { xid })).flatten()
         }
         ChangeKind::Delete => None,
     }

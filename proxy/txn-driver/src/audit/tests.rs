@@ -11,9 +11,9 @@ fn xid(counter: u64) -> Xid {
     Xid { incarnation: Incarnation(7), counter }
 }
 
-fn changes(sum: i64) -> Changes {
+fn changes(sum: i64) -> ChangeChecksum {
     let rows = if sum == 0 { Vec::new() } else { vec![format!("t: {sum}")] };
-    Changes { sum: i128::from(sum) as u128, rows, ..Changes::default() }
+    ChangeChecksum { sum: i128::from(sum) as u128, rows, ..ChangeChecksum::default() }
 }
 
 /// Returns an auditor that has completed its first round.
@@ -23,20 +23,20 @@ fn auditor() -> Auditor {
     auditor
 }
 
-fn see(auditor: &mut Auditor, shard: ShardId, note: Note, sum: i64) {
-    auditor.observe(shard, &Local { notes: vec![note], changes: changes(sum) });
+fn see(auditor: &mut Auditor, shard: ShardId, note: ProtocolStep, sum: i64) {
+    auditor.observe(shard, &AuditedLocalTxn { notes: vec![note], changes: changes(sum) });
 }
 
-fn prepared(counter: u64) -> Note {
-    Note::Prepared { xid: xid(counter), anchor: ANCHOR, branches: vec![ONE, OTHER] }
+fn prepared(counter: u64) -> ProtocolStep {
+    ProtocolStep::Prepared { xid: xid(counter), anchor: ANCHOR, branches: vec![ONE, OTHER] }
 }
 
-fn decided(counter: u64, decision: Decision) -> Note {
-    Note::Decided { xid: xid(counter), decision, branches: vec![ONE, OTHER] }
+fn decided(counter: u64, decision: Decision) -> ProtocolStep {
+    ProtocolStep::Decided { xid: xid(counter), decision, branches: vec![ONE, OTHER] }
 }
 
-fn removed(counter: u64) -> Note {
-    Note::Removed { xid: xid(counter) }
+fn removed(counter: u64) -> ProtocolStep {
+    ProtocolStep::Removed { xid: xid(counter) }
 }
 
 /// Runs `count` rounds and returns their verdicts.
@@ -70,7 +70,7 @@ fn an_aborted_one_is_undone_wherever_it_was() {
     let mut auditor = auditor();
     see(&mut auditor, ONE, prepared(1), -5);
     see(&mut auditor, ANCHOR, decided(1, Decision::Aborted), 0);
-    see(&mut auditor, OTHER, Note::Fenced { xid: xid(1) }, 0);
+    see(&mut auditor, OTHER, ProtocolStep::Fenced { xid: xid(1) }, 0);
     assert!(rounds(&mut auditor, 5).is_empty(), "it is still to be undone");
     see(&mut auditor, ONE, removed(1), 5);
     assert_eq!(rounds(&mut auditor, 1), [Verdict::Agreed(Decision::Aborted)]);
@@ -104,7 +104,7 @@ fn what_is_not_undone_is_a_violation_and_shows_the_rows() {
     let mut auditor = auditor();
     see(&mut auditor, ANCHOR, decided(1, Decision::Aborted), 0);
     see(&mut auditor, ONE, prepared(1), -5);
-    see(&mut auditor, OTHER, Note::Fenced { xid: xid(1) }, 0);
+    see(&mut auditor, OTHER, ProtocolStep::Fenced { xid: xid(1) }, 0);
     see(&mut auditor, ONE, removed(1), 0);
     let verdicts = rounds(&mut auditor, 1);
     assert!(reason(&verdicts).contains("without being undone"));
@@ -126,7 +126,7 @@ fn other_violations() {
     assert!(reason(&rounds(&mut auditor, 1)).contains("without a decision"));
     see(&mut auditor, ONE, prepared(3), -5);
     see(&mut auditor, ANCHOR, decided(3, Decision::Committed), 5);
-    see(&mut auditor, ANCHOR, Note::Turned { xid: xid(3) }, 0);
+    see(&mut auditor, ANCHOR, ProtocolStep::Turned { xid: xid(3) }, 0);
     assert!(reason(&rounds(&mut auditor, 1)).contains("changed"));
     see(&mut auditor, ONE, prepared(4), -5);
     see(&mut auditor, OTHER, decided(4, Decision::Committed), 5);
@@ -145,10 +145,10 @@ fn nothing_is_said_of_what_began_before() {
 #[test]
 fn rows_that_cannot_be_read_are_no_violation() {
     let mut auditor = auditor();
-    let unread = Changes { unread: Some("too large".into()), ..Changes::default() };
-    auditor.observe(ONE, &Local { notes: vec![prepared(1)], changes: unread });
+    let unread = ChangeChecksum { unread: Some("too large".into()), ..ChangeChecksum::default() };
+    auditor.observe(ONE, &AuditedLocalTxn { notes: vec![prepared(1)], changes: unread });
     see(&mut auditor, ANCHOR, decided(1, Decision::Aborted), 0);
-    see(&mut auditor, OTHER, Note::Fenced { xid: xid(1) }, 0);
+    see(&mut auditor, OTHER, ProtocolStep::Fenced { xid: xid(1) }, 0);
     see(&mut auditor, ONE, removed(1), 5);
     assert_eq!(rounds(&mut auditor, 1), [Verdict::Unread("too large".into())]);
 }
@@ -158,18 +158,19 @@ fn what_an_operator_resolves_is_no_violation() {
     let mut auditor = auditor();
     see(&mut auditor, ANCHOR, decided(1, Decision::Aborted), 0);
     see(&mut auditor, ONE, prepared(1), -5);
-    see(&mut auditor, OTHER, Note::Fenced { xid: xid(1) }, 0);
-    see(&mut auditor, ONE, Note::Resolved { xid: xid(1) }, 2);
+    see(&mut auditor, OTHER, ProtocolStep::Fenced { xid: xid(1) }, 0);
+    see(&mut auditor, ONE, ProtocolStep::Resolved { xid: xid(1) }, 2);
     assert_eq!(rounds(&mut auditor, 1), [Verdict::Resolved]);
 }
 
 #[test]
 fn rows_of_an_altered_table_are_not_compared() {
     let mut auditor = auditor();
-    let of_shape = |shape, changes| Changes { shapes: [("d.t".into(), shape)].into(), ..changes };
+    let of_shape =
+        |shape, changes| ChangeChecksum { shapes: [("d.t".into(), shape)].into(), ..changes };
     let seen = |auditor: &mut Auditor, note, sum, shape| {
         let changes = of_shape(shape, changes(sum));
-        auditor.observe(ONE, &Local { notes: vec![note], changes });
+        auditor.observe(ONE, &AuditedLocalTxn { notes: vec![note], changes });
     };
     for (number, shape, expected) in [
         (1, 7, Verdict::Agreed(Decision::Aborted)),
@@ -177,7 +178,7 @@ fn rows_of_an_altered_table_are_not_compared() {
     ] {
         seen(&mut auditor, prepared(number), -5, 7);
         see(&mut auditor, ANCHOR, decided(number, Decision::Aborted), 0);
-        see(&mut auditor, OTHER, Note::Fenced { xid: xid(number) }, 0);
+        see(&mut auditor, OTHER, ProtocolStep::Fenced { xid: xid(number) }, 0);
         seen(&mut auditor, removed(number), if shape == 7 { 5 } else { 6 }, shape);
         assert_eq!(rounds(&mut auditor, 1), [expected]);
     }

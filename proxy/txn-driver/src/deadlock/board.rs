@@ -4,11 +4,11 @@
 //! A start time is stored as that server's time minus the age that the proxy measured, so all
 //! readers agree on the youngest transaction. A wrong clock affects only the choice of victim.
 
-use super::{Name, Victim, Waiting};
+use super::{ProxyTxnId, Victim, WaitingTxn};
 use crate::{
     anchor::number,
     control::{Control, ControlError},
-    open::{Place, Places, SpreadView},
+    open::{BackendThread, BackendThreads, MultiShardTxnView},
 };
 use shardline_backend::TextResult;
 use shardline_model::id::{Incarnation, ShardId};
@@ -29,7 +29,7 @@ const REMOVED_US: u64 = 60_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     /// The waiting transactions of all proxies.
-    pub(super) waiting: Vec<Waiting>,
+    pub(super) waiting: Vec<WaitingTxn>,
     /// The transactions that were chosen as deadlock victims.
     pub(super) victims: Vec<Victim>,
 }
@@ -45,7 +45,7 @@ impl Board<'_> {
     /// Publishes or renews this proxy's waiting transactions, and reads all entries.
     pub(super) async fn exchange(
         &self,
-        own: &[(SpreadView, u64)],
+        own: &[(MultiShardTxnView, u64)],
         told: &mut BTreeSet<u64>,
     ) -> Result<Entries, ControlError> {
         let mut connection = self.control.connection(self.shard).await?;
@@ -57,13 +57,13 @@ impl Board<'_> {
             .collect();
         told.extend(own.iter().map(|(view, _)| view.number));
         if !gone.is_empty() {
-            connection.query(&self.take_off(&gone)).await?;
+            connection.query(&self.withdraw_sql(&gone)).await?;
             gone.iter().for_each(|number| {
                 told.remove(number);
             });
         }
         if !telling.is_empty() {
-            connection.query(&self.tell(&telling)).await?;
+            connection.query(&self.publish_sql(&telling)).await?;
         }
         let read = connection.query(&read()).await?;
         connection.release();
@@ -73,7 +73,7 @@ impl Board<'_> {
     /// Removes the entries in `told` from the board.
     pub(super) async fn withdraw(&self, told: &mut BTreeSet<u64>) -> Result<(), ControlError> {
         let numbers: Vec<u64> = told.iter().copied().collect();
-        self.control.query(self.shard, &self.take_off(&numbers)).await?;
+        self.control.query(self.shard, &self.withdraw_sql(&numbers)).await?;
         told.clear();
         Ok(())
     }
@@ -89,7 +89,7 @@ impl Board<'_> {
         self.control.query(self.shard, &sql).await.map(|_| ())
     }
 
-    fn tell(&self, entries: &[String]) -> String {
+    fn publish_sql(&self, entries: &[String]) -> String {
         let mut sql = "INSERT INTO _shardline.lock_wait \
                        (incarnation, number, wait, places, begun_us, seen_us, victim) VALUES "
             .to_owned();
@@ -103,7 +103,7 @@ impl Board<'_> {
                wait = VALUES(wait), places = VALUES(places), seen_us = VALUES(seen_us)"
     }
 
-    fn take_off(&self, numbers: &[u64]) -> String {
+    fn withdraw_sql(&self, numbers: &[u64]) -> String {
         let list: Vec<String> = numbers.iter().map(u64::to_string).collect();
         let list = if list.is_empty() { "NULL".to_owned() } else { list.join(", ") };
         format!(
@@ -115,7 +115,7 @@ impl Board<'_> {
 }
 
 /// Formats an entry's `number, wait, places, begun_us`; `None` if it is too large.
-fn entry(view: &SpreadView, wait: u64) -> Option<String> {
+fn entry(view: &MultiShardTxnView, wait: u64) -> Option<String> {
     let places: Vec<String> =
         view.places.iter().map(|place| format!("{}:{}", place.shard.0, place.thread)).collect();
     let places = places.join(",");
@@ -137,10 +137,10 @@ fn entries(result: &TextResult) -> Entries {
     for row in &result.rows {
         let value = |at: usize| number(row.get(at)?.as_ref()?);
         let parsed = (|| {
-            let name = Name { incarnation: Incarnation(value(0)?), number: value(1)? };
+            let name = ProxyTxnId { incarnation: Incarnation(value(0)?), number: value(1)? };
             let places = places_of(row.get(5)?.as_ref()?)?;
             let begun_us = i64::try_from(value(3)?).ok()?;
-            Some((Waiting { name, wait: value(2)?, begun_us, places }, value(4)?))
+            Some((WaitingTxn { name, wait: value(2)?, begun_us, places }, value(4)?))
         })();
         let Some((waiting, victim)) = parsed else { continue };
         if victim == waiting.wait {
@@ -151,10 +151,10 @@ fn entries(result: &TextResult) -> Entries {
     entries
 }
 
-fn places_of(text: &[u8]) -> Option<Places> {
+fn places_of(text: &[u8]) -> Option<BackendThreads> {
     let place = |part: &str| {
         let (shard, thread) = part.split_once(':')?;
-        Some(Place { shard: ShardId(shard.parse().ok()?), thread: thread.parse().ok()? })
+        Some(BackendThread { shard: ShardId(shard.parse().ok()?), thread: thread.parse().ok()? })
     };
     std::str::from_utf8(text).ok()?.split(',').map(place).collect()
 }
@@ -162,24 +162,24 @@ fn places_of(text: &[u8]) -> Option<Places> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::open::{Phase, Wait};
+    use crate::open::{Phase, RunningStatement};
     use bytes::Bytes;
     use std::time::Duration;
 
     #[test]
     fn connections_survive_the_board() {
-        let places: Places = [(1, 7), (300, u32::MAX)]
+        let places: BackendThreads = [(1, 7), (300, u32::MAX)]
             .into_iter()
-            .map(|(shard, thread)| Place { shard: ShardId(shard), thread })
+            .map(|(shard, thread)| BackendThread { shard: ShardId(shard), thread })
             .collect();
-        let view = SpreadView {
+        let view = MultiShardTxnView {
             session: 3,
             number: 4,
             phase: Phase::Open,
             places: places.clone(),
             age: Duration::from_millis(2),
             statements: 2,
-            wait: Some(Wait { number: 9, elapsed: Duration::ZERO }),
+            wait: Some(RunningStatement { number: 9, elapsed: Duration::ZERO }),
         };
         let told = entry(&view, 9).unwrap();
         assert!(told.starts_with("4, 9, '1:7,300:4294967295', "), "{told}");
@@ -201,7 +201,7 @@ mod tests {
         ];
         let found = entries(&TextResult { rows, ..TextResult::default() });
         assert_eq!(found.waiting.len(), 3);
-        let name = Name { incarnation: Incarnation(1), number: 5 };
+        let name = ProxyTxnId { incarnation: Incarnation(1), number: 5 };
         assert_eq!(found.victims, [Victim { name, wait: 6 }]);
     }
 }

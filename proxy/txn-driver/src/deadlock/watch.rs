@@ -3,7 +3,7 @@
 //! multi-shard transaction, and queries no server until one has been waiting for a long time.
 
 use super::{
-    Detector, Edge, Name, Victim, Waiting,
+    Detector, Edge, ProxyTxnId, Victim, WaitingTxn,
     board::{Board, Entries},
     shards_to_ask,
 };
@@ -11,7 +11,7 @@ use crate::{
     Distributed,
     control::{Control, ControlError},
     lock_waits::LockWait,
-    open::{OpenTransactions, Phase, SpreadView},
+    open::{MultiShardTxnView, OpenTransactions, Phase},
 };
 use futures_util::future::join_all;
 use metrics::{Counter, counter};
@@ -30,7 +30,7 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
 /// Runs deadlock detection until shutdown.
 pub async fn run(distributed: Arc<Distributed>, open: Arc<impl OpenTransactions>, stop: Shutdown) {
-    let mut watch = Watch {
+    let mut watch = DeadlockWatcher {
         distributed,
         open: open.clone(),
         detector: Detector::default(),
@@ -40,7 +40,7 @@ pub async fn run(distributed: Arc<Distributed>, open: Arc<impl OpenTransactions>
     let step = async {
         loop {
             if watch.told.is_empty() {
-                open.any_spread().await;
+                open.any_open().await;
             }
             tokio::time::sleep(PERIOD).await;
             watch.look().await;
@@ -49,7 +49,7 @@ pub async fn run(distributed: Arc<Distributed>, open: Arc<impl OpenTransactions>
     let _: Option<()> = stop.or(step).await;
 }
 
-struct Watch<T> {
+struct DeadlockWatcher<T> {
     distributed: Arc<Distributed>,
     open: Arc<T>,
     detector: Detector,
@@ -58,7 +58,7 @@ struct Watch<T> {
     deadlocks: Counter,
 }
 
-impl<T: OpenTransactions> Watch<T> {
+impl<T: OpenTransactions> DeadlockWatcher<T> {
     async fn look(&mut self) {
         let Some(incarnation) = self.distributed.ledgers.incarnation() else { return };
         let own = self.own();
@@ -108,10 +108,10 @@ impl<T: OpenTransactions> Watch<T> {
     }
 
     /// This proxy's long-waiting transactions, each with its wait number.
-    fn own(&self) -> Vec<(SpreadView, u64)> {
+    fn own(&self) -> Vec<(MultiShardTxnView, u64)> {
         let mut own: Vec<_> = self
             .open
-            .spread()
+            .multi_shard()
             .into_iter()
             .filter(|view| view.phase == Phase::Open && view.places.len() > 1)
             .filter_map(|view| {
@@ -126,7 +126,7 @@ impl<T: OpenTransactions> Watch<T> {
     }
 
     fn end(&self, victim: Victim) {
-        let Victim { name: Name { number, .. }, wait } = victim;
+        let Victim { name: ProxyTxnId { number, .. }, wait } = victim;
         if self.open.break_deadlock(number, wait) {
             self.deadlocks.increment(1);
             tracing::info!(
@@ -138,9 +138,9 @@ impl<T: OpenTransactions> Watch<T> {
 }
 
 /// Builds entries from this proxy's transactions alone, when the board is unavailable.
-fn only(own: &[(SpreadView, u64)], incarnation: Incarnation) -> Entries {
-    let waiting = own.iter().map(|(view, wait)| Waiting {
-        name: Name { incarnation, number: view.number },
+fn only(own: &[(MultiShardTxnView, u64)], incarnation: Incarnation) -> Entries {
+    let waiting = own.iter().map(|(view, wait)| WaitingTxn {
+        name: ProxyTxnId { incarnation, number: view.number },
         wait: *wait,
         begun_us: -i64::try_from(view.age.as_micros()).unwrap_or(i64::MAX),
         places: view.places.clone(),

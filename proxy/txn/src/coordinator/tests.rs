@@ -36,8 +36,8 @@ impl Run {
 
     fn begun() -> Self {
         let mut run = Run::checking();
-        run.check(Event::HoldersAsked(B2, Holders::Free), &[Command::Prepare(B2)]);
-        run.check(Event::Checked(ANCHOR, Holders::Free), &[]);
+        run.check(Event::HoldersAsked(B2, HolderState::Free), &[Command::Prepare(B2)]);
+        run.check(Event::Checked(ANCHOR, HolderState::Free), &[]);
         run
     }
 
@@ -61,19 +61,19 @@ impl Run {
         self.check(Event::Time, expected);
     }
 
-    fn settles(&mut self, why: Why) {
-        self.check(Event::Settled(B2, Settlement::Done), &[]);
-        let end = [Command::Answer(Outcome::Aborted(why)), Command::Finish(Ending::Aborted)];
-        self.check(Event::Settled(B3, Settlement::Done), &end);
+    fn settles(&mut self, why: AbortReason) {
+        self.check(Event::BranchResolved(B2, BranchResolution::Done), &[]);
+        let end = [Command::Answer(Outcome::Aborted(why)), Command::Finish(CommitEnding::Aborted)];
+        self.check(Event::BranchResolved(B3, BranchResolution::Done), &end);
         assert!(self.machine.is_done());
     }
 }
 
 const COMMITTED: [Command; 2] =
-    [Command::Answer(Outcome::Committed), Command::Finish(Ending::Committed)];
-const SETTLE: [Command; 2] = [Command::Settle(B2), Command::Settle(B3)];
+    [Command::Answer(Outcome::Committed), Command::Finish(CommitEnding::Committed)];
+const SETTLE: [Command; 2] = [Command::ResolveBranch(B2), Command::ResolveBranch(B3)];
 const UNKNOWN: [Command; 2] =
-    [Command::Answer(Outcome::Unknown), Command::Finish(Ending::HandedOver)];
+    [Command::Answer(Outcome::Unknown), Command::Finish(CommitEnding::HandedOver)];
 
 #[test]
 fn all_prepared_then_decided() {
@@ -89,10 +89,10 @@ fn a_refused_branch_aborts_and_the_others_are_settled() {
     let abort = [Command::Rollback(ANCHOR), Command::Rollback(B2), Command::InsertAborted];
     run.check(Event::PrepareFailed(B2, BranchFate::Uncommitted), &abort);
     run.check(Event::Prepared(B3), &[]);
-    run.check(Event::Abort(AbortAnswer::Inserted), &[Command::Settle(B3)]);
-    let why = Why::Refused(B2);
-    let end = [Command::Answer(Outcome::Aborted(why)), Command::Finish(Ending::Aborted)];
-    run.check(Event::Settled(B3, Settlement::Done), &end);
+    run.check(Event::Abort(AbortResult::Inserted), &[Command::ResolveBranch(B3)]);
+    let why = AbortReason::Refused(B2);
+    let end = [Command::Answer(Outcome::Aborted(why)), Command::Finish(CommitEnding::Aborted)];
+    run.check(Event::BranchResolved(B3, BranchResolution::Done), &end);
 }
 
 #[test]
@@ -105,8 +105,8 @@ fn when_no_branch_can_have_committed_nothing_is_written() {
         Command::Rollback(ANCHOR),
         Command::Rollback(B2),
         Command::Rollback(B3),
-        Command::Answer(Outcome::Aborted(Why::Lost(READER))),
-        Command::Finish(Ending::NeverPrepared),
+        Command::Answer(Outcome::Aborted(AbortReason::Lost(READER))),
+        Command::Finish(CommitEnding::NeverPrepared),
     ];
     let mut commands = run.machine.step(run.now, Event::ReaderEnded(READER, false));
     commands.retain(|command| *command != Command::Rollback(READER));
@@ -118,30 +118,30 @@ fn a_lost_prepare_is_fenced() {
     let mut run = Run::begun();
     let abort = [Command::Rollback(ANCHOR), Command::Rollback(READER), Command::InsertAborted];
     run.check(Event::PrepareFailed(B2, BranchFate::Unknown), &abort);
-    run.check(Event::Abort(AbortAnswer::Inserted), &SETTLE);
+    run.check(Event::Abort(AbortResult::Inserted), &SETTLE);
     // The fence kept the branch from committing, but its connection is still open.
     let late = Event::PrepareFailed(B3, BranchFate::Uncommitted);
     run.check(late, &[Command::Rollback(B3)]);
-    run.settles(Why::Lost(B2));
+    run.settles(AbortReason::Lost(B2));
 }
 
 #[test]
 fn a_lock_is_waited_for_and_then_given_up() {
     let mut run = Run::begun();
     run.check(Event::PrepareLocked(B2), &[Command::AskHolders(B2)]);
-    run.check(Event::HoldersAsked(B2, Holders::Held), &[]);
+    run.check(Event::HoldersAsked(B2, HolderState::Held), &[]);
     run.after(RETRY_PAUSE, &[Command::AskHolders(B2)]);
-    run.check(Event::HoldersAsked(B2, Holders::Free), &[Command::Prepare(B2)]);
+    run.check(Event::HoldersAsked(B2, HolderState::Free), &[Command::Prepare(B2)]);
     run.check(Event::PrepareLocked(B2), &[Command::AskHolders(B2)]);
-    run.check(Event::HoldersAsked(B2, Holders::Held), &[]);
-    run.after(LOCK_PATIENCE, &[Command::AskHolders(B2)]);
+    run.check(Event::HoldersAsked(B2, HolderState::Held), &[]);
+    run.after(LOCK_TIMEOUT, &[Command::AskHolders(B2)]);
     let abort = [
         Command::Rollback(ANCHOR),
         Command::Rollback(B2),
         Command::Rollback(READER),
         Command::InsertAborted,
     ];
-    run.check(Event::HoldersAsked(B2, Holders::Held), &abort);
+    run.check(Event::HoldersAsked(B2, HolderState::Held), &abort);
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn a_refused_decision_is_an_abort() {
     let mut run = Run::deciding();
     let abort = [Command::Rollback(ANCHOR), Command::InsertAborted];
     run.check(Event::DecideFailed(DecideFailure::Uncommitted), &abort);
-    run.check(Event::Abort(AbortAnswer::Found(Decision::Aborted)), &SETTLE);
-    run.settles(Why::Overruled);
+    run.check(Event::Abort(AbortResult::Found(Decision::Aborted)), &SETTLE);
+    run.settles(AbortReason::Overruled);
 }
 
 #[test]
@@ -158,23 +158,23 @@ fn an_unanswered_decision_is_asked_for() {
     let ask = [Command::Rollback(ANCHOR), Command::InsertAborted];
     let mut committed = Run::deciding();
     committed.check(Event::DecideFailed(DecideFailure::Unknown), &ask);
-    committed.check(Event::Abort(AbortAnswer::Waiting), &[Command::KillAnchor]);
+    committed.check(Event::Abort(AbortResult::Waiting), &[Command::KillAnchor]);
     committed.check(Event::Killed, &[Command::InsertAborted]);
-    committed.check(Event::Abort(AbortAnswer::Unreachable), &[]);
+    committed.check(Event::Abort(AbortResult::Unreachable), &[]);
     committed.after(RETRY_PAUSE, &[Command::InsertAborted]);
-    committed.check(Event::Abort(AbortAnswer::Found(Decision::Committed)), &COMMITTED);
+    committed.check(Event::Abort(AbortResult::Found(Decision::Committed)), &COMMITTED);
 
     let mut aborted = Run::deciding();
-    aborted.after(DECIDE_PATIENCE, &ask);
-    aborted.check(Event::Abort(AbortAnswer::Inserted), &SETTLE);
-    aborted.settles(Why::Lost(ANCHOR));
+    aborted.after(DECIDE_TIMEOUT, &ask);
+    aborted.check(Event::Abort(AbortResult::Inserted), &SETTLE);
+    aborted.settles(AbortReason::Lost(ANCHOR));
 
     let mut unknown = Run::deciding();
     unknown.check(Event::DecideFailed(DecideFailure::Unknown), &ask);
     unknown.after(UNKNOWN_AFTER, &UNKNOWN);
 
     let mut late = Run::deciding();
-    late.after(DECIDE_PATIENCE, &ask);
+    late.after(DECIDE_TIMEOUT, &ask);
     late.check(Event::Decided, &COMMITTED);
 }
 
@@ -182,21 +182,27 @@ fn an_unanswered_decision_is_asked_for() {
 fn an_anchor_that_is_away_does_not_hold_up_a_certain_abort() {
     let mut run = Run::begun();
     run.machine.step(run.now, Event::PrepareFailed(B2, BranchFate::Unknown));
-    run.check(Event::Abort(AbortAnswer::Unreachable), &[]);
-    let why = Why::Lost(B2);
-    let end = [Command::Answer(Outcome::Aborted(why)), Command::Finish(Ending::HandedOver)];
-    run.after(SETTLE_PATIENCE, &end);
+    run.check(Event::Abort(AbortResult::Unreachable), &[]);
+    let why = AbortReason::Lost(B2);
+    let end = [Command::Answer(Outcome::Aborted(why)), Command::Finish(CommitEnding::HandedOver)];
+    run.after(RESOLVE_TIMEOUT, &end);
 }
 
 #[test]
 fn slow_branches_and_stuck_ones_are_handed_over() {
     let mut run = Run::begun();
     let abort = [Command::Rollback(ANCHOR), Command::Rollback(READER), Command::InsertAborted];
-    run.after(PREPARE_PATIENCE, &abort);
-    run.check(Event::Abort(AbortAnswer::Inserted), &SETTLE);
-    run.check(Event::Settled(B2, Settlement::Stuck), &[Command::Alarm(Alarm::Stuck(B2))]);
-    let end = [Command::Answer(Outcome::Aborted(Why::Slow)), Command::Finish(Ending::HandedOver)];
-    run.check(Event::Settled(B3, Settlement::Done), &end);
+    run.after(PREPARE_TIMEOUT, &abort);
+    run.check(Event::Abort(AbortResult::Inserted), &SETTLE);
+    run.check(
+        Event::BranchResolved(B2, BranchResolution::Stuck),
+        &[Command::Alarm(Alarm::Stuck(B2))],
+    );
+    let end = [
+        Command::Answer(Outcome::Aborted(AbortReason::Slow)),
+        Command::Finish(CommitEnding::HandedOver),
+    ];
+    run.check(Event::BranchResolved(B3, BranchResolution::Done), &end);
 }
 
 #[test]
@@ -204,15 +210,18 @@ fn a_fenced_proxy_says_what_it_knows() {
     Run::deciding().check(Event::Fenced, &UNKNOWN);
     let mut run = Run::begun();
     let commands = run.machine.step(run.now, Event::Fenced);
-    let end = [Command::Answer(Outcome::Aborted(Why::Fenced)), Command::Finish(Ending::HandedOver)];
+    let end = [
+        Command::Answer(Outcome::Aborted(AbortReason::Fenced)),
+        Command::Finish(CommitEnding::HandedOver),
+    ];
     assert!(commands.ends_with(&end));
 }
 
 #[test]
 fn what_stands_on_undecided_rows_waits_and_gives_up() {
     let mut run = Run::checking();
-    run.check(Event::HoldersAsked(B2, Holders::Held), &[]);
-    run.check(Event::Checked(ANCHOR, Holders::Free), &[]);
+    run.check(Event::HoldersAsked(B2, HolderState::Held), &[]);
+    run.check(Event::Checked(ANCHOR, HolderState::Free), &[]);
     run.check(Event::PrepareFailed(B3, BranchFate::Uncommitted), &ABORTED_AT_ONCE);
 }
 
@@ -221,33 +230,33 @@ const ABORTED_AT_ONCE: [Command; 6] = [
     Command::Rollback(B2),
     Command::Rollback(B3),
     Command::Rollback(READER),
-    Command::Answer(Outcome::Aborted(Why::Refused(B3))),
-    Command::Finish(Ending::NeverPrepared),
+    Command::Answer(Outcome::Aborted(AbortReason::Refused(B3))),
+    Command::Finish(CommitEnding::NeverPrepared),
 ];
 
 #[test]
 fn an_anchor_that_stands_on_undecided_rows_undoes_its_branches() {
     let mut run = Run::checking();
-    run.check(Event::HoldersAsked(B2, Holders::Free), &[Command::Prepare(B2)]);
+    run.check(Event::HoldersAsked(B2, HolderState::Free), &[Command::Prepare(B2)]);
     for shard in [B2, B3] {
         run.check(Event::Prepared(shard), &[]);
     }
     run.check(Event::ReaderEnded(READER, true), &[]);
-    run.check(Event::Checked(ANCHOR, Holders::Held), &[]);
-    run.after(LOCK_PATIENCE, &[Command::Check(ANCHOR)]);
+    run.check(Event::Checked(ANCHOR, HolderState::Held), &[]);
+    run.after(LOCK_TIMEOUT, &[Command::Check(ANCHOR)]);
     let abort = [Command::Rollback(ANCHOR), Command::InsertAborted];
-    run.check(Event::Checked(ANCHOR, Holders::Held), &abort);
-    run.check(Event::Abort(AbortAnswer::Inserted), &SETTLE);
-    run.settles(Why::Locked(ANCHOR));
+    run.check(Event::Checked(ANCHOR, HolderState::Held), &abort);
+    run.check(Event::Abort(AbortResult::Inserted), &SETTLE);
+    run.settles(AbortReason::Locked(ANCHOR));
 }
 
 #[test]
 fn a_decision_that_meets_a_lock_is_made_when_it_is_free() {
     let mut run = Run::deciding();
     run.check(Event::DecideLocked, &[Command::Check(ANCHOR)]);
-    run.check(Event::Checked(ANCHOR, Holders::Held), &[]);
+    run.check(Event::Checked(ANCHOR, HolderState::Held), &[]);
     run.after(RETRY_PAUSE, &[Command::Check(ANCHOR)]);
-    run.check(Event::Checked(ANCHOR, Holders::Free), &[Command::Decide]);
+    run.check(Event::Checked(ANCHOR, HolderState::Free), &[Command::Decide]);
     run.check(Event::Decided, &COMMITTED);
 }
 
@@ -255,5 +264,5 @@ fn a_decision_that_meets_a_lock_is_made_when_it_is_free() {
 fn a_reader_is_looked_at_before_its_locks_go() {
     let mut run = Run::begun();
     run.machine.checks.push((READER, CheckState::Looking { again: None, until: run.now }));
-    run.check(Event::Checked(READER, Holders::Free), &[Command::EndReader(READER)]);
+    run.check(Event::Checked(READER, HolderState::Free), &[Command::EndReader(READER)]);
 }

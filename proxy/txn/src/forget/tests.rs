@@ -12,7 +12,7 @@ fn ledger() -> Ledger {
 
 fn committed(xid: Xid) -> Event {
     let branches = smallvec![(BRANCH, LockSet::default())];
-    Event::Committed(Committed { xid, anchor: ANCHOR, branches })
+    Event::Committed(CommittedTxn { xid, anchor: ANCHOR, branches })
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn what_fails_is_tried_again() {
 #[test]
 fn the_number_of_undecided_ones_is_bounded() {
     let mut ledger = ledger();
-    assert_eq!(std::iter::from_fn(|| ledger.begin()).count(), UNDECIDED_MAX);
+    assert_eq!(std::iter::from_fn(|| ledger.begin()).count(), IN_DOUBT_MAX);
     let xid = Xid { incarnation: Incarnation(7), counter: 1 };
     ledger.step(Instant::now(), Event::Aborted(xid));
     assert!(ledger.begin().is_some());

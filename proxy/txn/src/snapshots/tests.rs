@@ -81,8 +81,8 @@ fn times() -> impl Strategy<Value = Times> {
     })
 }
 
-fn shown(lives: &[Life], shard: ShardId, at: u32) -> Shown {
-    let mut shown = Shown::default();
+fn shown(lives: &[Life], shard: ShardId, at: u32) -> ShardTxnRows {
+    let mut shown = ShardTxnRows::default();
     let mut gone = 0;
     for (number, life) in lives.iter().enumerate() {
         if let Some(rows) = life.branch(shard) {
@@ -104,7 +104,7 @@ fn shown(lives: &[Life], shard: ShardId, at: u32) -> Shown {
 }
 
 /// Whether the snapshots pass validation.
-fn accepted(lives: &[Life], before: &Picture, snapshots: &Picture) -> bool {
+fn accepted(lives: &[Life], before: &ClusterTxnRows, snapshots: &ClusterTxnRows) -> bool {
     let judgement = judge(before, snapshots, &BTreeSet::new(), &BTreeSet::new());
     // Anchors are queried after all snapshots are open.
     let committed = |(xid, _): &(Xid, ShardId)| {
@@ -124,8 +124,8 @@ fn violation<'a>(lives: &'a [Life], times: &Times) -> Option<&'a Life> {
     })
 }
 
-fn pictures(lives: &[Life], times: &Times) -> (Picture, Picture) {
-    let of = |at: fn(&(u32, u32)) -> u32| -> Picture {
+fn pictures(lives: &[Life], times: &Times) -> (ClusterTxnRows, ClusterTxnRows) {
+    let of = |at: fn(&(u32, u32)) -> u32| -> ClusterTxnRows {
         let shards = times.iter();
         shards.map(|(shard, both)| (*shard, shown(lives, *shard, at(both)))).collect()
     };
@@ -185,12 +185,12 @@ fn quiet_shards_are_whole_at_once_and_old_commits_do_not_tear() {
 #[test]
 fn what_is_aborted_and_not_undone_yet_is_named() {
     let (anchor, branch) = (ShardId(1), ShardId(2));
-    let mut stuck = Shown::default();
+    let mut stuck = ShardTxnRows::default();
     stuck.prepared.insert(xid(0), (anchor, Branches::from_slice(&[branch])));
-    let snapshots = Picture::from([(anchor, Shown::default()), (branch, stuck)]);
+    let snapshots = ClusterTxnRows::from([(anchor, ShardTxnRows::default()), (branch, stuck)]);
     let none = BTreeSet::new();
     let judgement = judge(&snapshots, &snapshots, &none, &none);
     assert!(judgement.torn && judgement.doubted == [(xid(0), anchor)]);
     let judgement = judge(&snapshots, &snapshots, &none, &BTreeSet::from([xid(0)]));
-    assert_eq!(judgement, Judgement::default());
+    assert_eq!(judgement, SnapshotValidation::default());
 }

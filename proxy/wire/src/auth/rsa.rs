@@ -1,16 +1,16 @@
 //! RSA-OAEP for `caching_sha2_password` full authentication without TLS: the client encrypts the
 //! password with the server's public key. Implemented with aws-lc-rs.
 
-use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
-use aws_lc_rs::rsa::{
-    KeySize, OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, OaepPublicEncryptingKey,
-    PrivateDecryptingKey, PublicEncryptingKey,
+use super::scramble::{Scramble, xor_with_scramble};
+use aws_lc_rs::{
+    encoding::{AsDer, PublicKeyX509Der},
+    rsa::{
+        KeySize, OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, OaepPublicEncryptingKey,
+        PrivateDecryptingKey, PublicEncryptingKey,
+    },
 };
-use rustls_pki_types::SubjectPublicKeyInfoDer;
-use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{SubjectPublicKeyInfoDer, pem::PemObject};
 use thiserror::Error;
-
-use super::scramble::{Scramble, mix};
 
 /// An error in the RSA password exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -65,7 +65,7 @@ impl RsaKey {
             .private
             .decrypt(&OAEP_SHA1_MGF1SHA1, message, &mut room, None)
             .map_err(|_| RsaError::Decrypt)?;
-        mix(text, scramble);
+        xor_with_scramble(text, scramble);
         match text.split_last() {
             Some((0, password)) => Ok(password.to_vec()),
             _ => Err(RsaError::Decrypt),
@@ -80,7 +80,7 @@ pub fn encrypt(pem: &[u8], password: &[u8], scramble: &Scramble) -> Result<Vec<u
     let key = OaepPublicEncryptingKey::new(key).map_err(|_| RsaError::PublicKey)?;
     let mut text = password.to_vec();
     text.push(0);
-    mix(&mut text, scramble);
+    xor_with_scramble(&mut text, scramble);
     let mut room = vec![0; key.ciphertext_size()];
     let message =
         key.encrypt(&OAEP_SHA1_MGF1SHA1, &text, &mut room, None).map_err(|_| RsaError::Encrypt)?;

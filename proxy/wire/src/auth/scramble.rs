@@ -1,7 +1,9 @@
 //! Authentication challenges (scrambles) and the responses that clients compute from a password.
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::digest::{Algorithm, Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
+use aws_lc_rs::{
+    constant_time::verify_slices_are_equal,
+    digest::{Algorithm, Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256},
+};
 
 /// A single-use challenge of 20 random printable bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +60,7 @@ pub fn native_verifier(password: &[u8]) -> [u8; 20] {
 }
 
 /// Computes the auth response for `mysql_native_password`; empty for an empty password.
-pub fn native_answer(password: &[u8], scramble: &Scramble) -> Vec<u8> {
+pub fn native_auth_response(password: &[u8], scramble: &Scramble) -> Vec<u8> {
     if password.is_empty() {
         return Vec::new();
     }
@@ -74,12 +76,12 @@ pub fn check_native(answer: &[u8], scramble: &Scramble, verifier: &[u8; 20]) -> 
 }
 
 /// Computes `SHA256(SHA256(password))`, which a server caches for `caching_sha2_password`.
-pub fn sha2_proof(password: &[u8]) -> [u8; 32] {
+pub fn sha2_cache_digest(password: &[u8]) -> [u8; 32] {
     sha256(&[&sha256(&[password])])
 }
 
 /// Computes the fast-path auth response for `caching_sha2_password`; empty for an empty password.
-pub fn sha2_answer(password: &[u8], scramble: &Scramble) -> Vec<u8> {
+pub fn sha2_auth_response(password: &[u8], scramble: &Scramble) -> Vec<u8> {
     if password.is_empty() {
         return Vec::new();
     }
@@ -95,7 +97,7 @@ pub fn check_sha2(answer: &[u8], scramble: &Scramble, proof: &[u8; 32]) -> bool 
 }
 
 /// XORs the NUL-terminated password with the scramble, before RSA encryption or after decryption.
-pub(crate) fn mix(text: &mut [u8], scramble: &Scramble) {
+pub(crate) fn xor_with_scramble(text: &mut [u8], scramble: &Scramble) {
     text.iter_mut().zip(scramble.0.iter().cycle()).for_each(|(byte, salt)| *byte ^= salt);
 }
 
@@ -108,15 +110,15 @@ mod tests {
         let scramble = Scramble::random().unwrap();
         assert!(scramble.0.iter().all(|byte| byte.is_ascii_graphic() && *byte != b'$'));
         let other = Scramble::random().unwrap();
-        let answer = native_answer(b"secret", &scramble);
+        let answer = native_auth_response(b"secret", &scramble);
         assert!(check_native(&answer, &scramble, &native_verifier(b"secret")));
         assert!(!check_native(&answer, &other, &native_verifier(b"secret")));
         assert!(!check_native(&answer, &scramble, &native_verifier(b"Secret")));
         assert!(!check_native(b"", &scramble, &native_verifier(b"")));
-        let answer = sha2_answer(b"secret", &scramble);
-        assert!(check_sha2(&answer, &scramble, &sha2_proof(b"secret")));
-        assert!(!check_sha2(&answer, &other, &sha2_proof(b"secret")));
-        assert!(!check_sha2(&answer[1..], &scramble, &sha2_proof(b"secret")));
+        let answer = sha2_auth_response(b"secret", &scramble);
+        assert!(check_sha2(&answer, &scramble, &sha2_cache_digest(b"secret")));
+        assert!(!check_sha2(&answer, &other, &sha2_cache_digest(b"secret")));
+        assert!(!check_sha2(&answer[1..], &scramble, &sha2_cache_digest(b"secret")));
     }
 
     #[test]

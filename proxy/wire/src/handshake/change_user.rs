@@ -1,11 +1,12 @@
 //! COM_CHANGE_USER, which reauthenticates an established connection.
 
-use bytes::{BufMut, BytesMut};
-
 use super::response::{Attributes, decode_attributes, encode_attributes};
-use crate::capability::Capabilities;
-use crate::command::code;
-use crate::cursor::{DecodeError, Reader};
+use crate::{
+    capability::Capabilities,
+    command::code,
+    reader::{DecodeError, Reader},
+};
+use bytes::{BufMut, BytesMut};
 
 /// A decoded COM_CHANGE_USER.
 #[derive(Clone, Debug, PartialEq, Eq)]

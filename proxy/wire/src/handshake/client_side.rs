@@ -9,10 +9,10 @@ use crate::{
     auth::{
         Plugin, Scramble,
         rsa::{self, RsaError},
-        scramble::{native_answer, sha2_answer},
+        scramble::{native_auth_response, sha2_auth_response},
     },
     capability::Capabilities,
-    cursor::DecodeError,
+    reader::DecodeError,
     response::{self, ErrPacket, OkPacket},
 };
 use bytes::{Bytes, BytesMut};
@@ -83,7 +83,7 @@ pub enum ClientError {
         "caching_sha2_password requires a secure connection; use TLS, or allow retrieval of the \
          server's public key"
     )]
-    Exposed,
+    InsecureTransport,
     /// The server's public key cannot be used.
     #[error("cannot encrypt the password for the server")]
     PublicKey(#[source] RsaError),
@@ -240,9 +240,9 @@ impl ClientHandshake {
     fn answer(&self) -> Vec<u8> {
         let password = self.credentials.password.as_bytes();
         match self.plugin {
-            Plugin::Native => native_answer(password, &self.scramble),
+            Plugin::Native => native_auth_response(password, &self.scramble),
             Plugin::CachingSha2 if password.is_empty() => vec![0],
-            Plugin::CachingSha2 => sha2_answer(password, &self.scramble),
+            Plugin::CachingSha2 => sha2_auth_response(password, &self.scramble),
         }
     }
 
@@ -270,7 +270,7 @@ impl ClientHandshake {
             return Ok(ClientStep::Send(password.into()));
         }
         if !self.credentials.ask_public_key {
-            return Err(ClientError::Exposed);
+            return Err(ClientError::InsecureTransport);
         }
         self.state = State::PublicKey;
         Ok(ClientStep::Send(Bytes::from_static(&[exchange::WANT_PUBLIC_KEY])))

@@ -1,9 +1,10 @@
 //! Authentication packets that follow the handshake response: AuthSwitchRequest and AuthMoreData.
 
+use crate::{
+    auth::{Scramble, ed25519},
+    reader::{DecodeError, Reader},
+};
 use bytes::{BufMut, BytesMut};
-
-use crate::auth::{Scramble, ed25519};
-use crate::cursor::{DecodeError, Reader};
 
 /// First byte of an AuthSwitchRequest packet.
 pub const SWITCH: u8 = 0xfe;

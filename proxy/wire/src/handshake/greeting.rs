@@ -3,7 +3,7 @@
 use crate::{
     auth::Scramble,
     capability::Capabilities,
-    cursor::{DecodeError, Reader},
+    reader::{DecodeError, Reader},
     status::Status,
 };
 use bytes::{BufMut, BytesMut};

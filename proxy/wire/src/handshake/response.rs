@@ -2,8 +2,8 @@
 
 use crate::{
     capability::Capabilities,
-    cursor::{DecodeError, Reader},
     lenenc,
+    reader::{DecodeError, Reader},
 };
 use bytes::{BufMut, BytesMut};
 

@@ -3,18 +3,23 @@
 //! An unknown user follows the same path as a wrong password, and is checked against decoy
 //! verifiers of a random password.
 
+use super::{
+    change_user::ChangeUser,
+    exchange::{self, AuthSwitch},
+    greeting::Greeting,
+    response::{Attributes, HandshakeResponse, SslRequest},
+};
+use crate::{
+    auth::{
+        Plugin, RsaKey, Scramble, Sha2Verifier, Verifiers,
+        ed25519::{self, Nonce},
+        scramble::{check_native, check_sha2},
+    },
+    capability::Capabilities,
+    reader::{DecodeError, Reader},
+    response::ErrPacket,
+};
 use bytes::{Bytes, BytesMut};
-
-use super::change_user::ChangeUser;
-use super::exchange::{self, AuthSwitch};
-use super::greeting::Greeting;
-use super::response::{Attributes, HandshakeResponse, SslRequest};
-use crate::auth::ed25519::{self, Nonce};
-use crate::auth::scramble::{check_native, check_sha2};
-use crate::auth::{Plugin, RsaKey, Scramble, Sha2Verifier, Verifiers};
-use crate::capability::Capabilities;
-use crate::cursor::{DecodeError, Reader};
-use crate::response::ErrPacket;
 
 /// The identity and settings that a client sent in the handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,7 +86,7 @@ impl FullCheck {
         };
         let right = self.verifier.check(password.map_or(b"", Vec::as_slice));
         let password = password.filter(|_| right)?;
-        Some(crate::auth::scramble::sha2_proof(password))
+        Some(crate::auth::scramble::sha2_cache_digest(password))
     }
 
     /// Returns the verifier being checked against, for the cache entry.
@@ -135,7 +140,7 @@ pub struct ServerHandshake {
 
 /// The server and connection settings that a handshake needs.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct HandshakeSettings {
     /// The capabilities that the server offers.
     pub offered: Capabilities,
     /// The authentication plugin named in the initial handshake.
@@ -165,7 +170,7 @@ impl ServerHandshake {
     }
 
     /// Starts a handshake on a new connection.
-    pub fn new(terms: Terms) -> Self {
+    pub fn new(terms: HandshakeSettings) -> Self {
         Self {
             state: State::Response,
             offered: terms.offered,
@@ -190,7 +195,11 @@ impl ServerHandshake {
 
     /// Starts a handshake for COM_CHANGE_USER on a connection with `capabilities`. The next step is
     /// `ServerStep::LookUp`.
-    pub fn change_user(terms: Terms, change: ChangeUser, capabilities: Capabilities) -> Self {
+    pub fn change_user(
+        terms: HandshakeSettings,
+        change: ChangeUser,
+        capabilities: Capabilities,
+    ) -> Self {
         let mut handshake = Self::new(terms);
         handshake.login = Login {
             user: text(change.user),
@@ -235,7 +244,7 @@ impl ServerHandshake {
             State::Response | State::ResponseInTls => self.response(payload),
             State::Switched => {
                 self.auth = payload.to_vec();
-                self.judge()
+                self.verify_auth_response()
             }
             State::Signature => {
                 let Verifiers::Ed25519 { key } = &self.verifiers else { return self.deny() };
@@ -324,7 +333,7 @@ impl ServerHandshake {
                     false => self.default_plugin,
                 }
             }
-            Some(_) => return self.judge(),
+            Some(_) => return self.verify_auth_response(),
             None if switches => self.default_plugin,
             None => return self.reject(bad_handshake()),
         };
@@ -335,7 +344,7 @@ impl ServerHandshake {
     }
 
     /// Verifies the auth response.
-    fn judge(&mut self) -> ServerStep {
+    fn verify_auth_response(&mut self) -> ServerStep {
         let empty = matches!(self.auth.as_slice(), [] | [0]);
         self.password_used = !empty;
         let verifiers = match (&self.verifiers, empty) {

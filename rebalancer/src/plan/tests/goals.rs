@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::plan::{
-    GroupSizes, Piece, Weight,
+    GroupSizes, KeySegment, Weight,
     goal::{Goal, Measure},
 };
 use shardline_model::id::GroupId;
@@ -13,9 +13,9 @@ fn weight(rows: u64) -> Weight {
 
 /// Builds a list placement with one value per segment.
 fn listed(values: &[(u32, u64)]) -> GroupSizes {
-    let pieces: Vec<Piece> = (0..)
+    let pieces: Vec<KeySegment> = (0..)
         .zip(values)
-        .map(|(value, (shard, rows))| Piece {
+        .map(|(value, (shard, rows))| KeySegment {
             units: Units::Values(vec![key(value)]),
             owner: ShardId(*shard),
             weight: weight(*rows),
@@ -36,7 +36,7 @@ fn ranges(bounds: &[(i128, u32)], last: u32) -> GroupSizes {
     let pieces = units.iter().map(|unit| {
         let from = std::mem::replace(&mut start, unit.less_than.clone());
         let units = Units::Interval { start: from, end: unit.less_than.clone() };
-        Piece { units, owner: unit.shard, weight: weight(10) }
+        KeySegment { units, owner: unit.shard, weight: weight(10) }
     });
     let pieces = pieces.collect();
     let placement = Placement::Range(units);
@@ -54,7 +54,7 @@ fn rows_by_shard(sizes: &GroupSizes, placement: &Placement) -> BTreeMap<ShardId,
 }
 
 fn moved(goal: &Goal, sizes: &GroupSizes) -> Vec<Move> {
-    moves(&sizes.placement, &goal.placement(sizes).unwrap(), &sizes.key_types).unwrap()
+    compute_moves(&sizes.placement, &goal.placement(sizes).unwrap(), &sizes.key_types).unwrap()
 }
 
 proptest! {
@@ -64,7 +64,7 @@ proptest! {
         count in 1_u32..6,
     ) {
         let sizes = listed(&values);
-        let goal = Goal::Even { onto: shards(1..=count), by: Measure::Rows };
+        let goal = Goal::Balance { onto: shards(1..=count), by: Measure::Rows };
         let placement = goal.placement(&sizes).unwrap();
         let sums = rows_by_shard(&sizes, &placement);
         let total: u64 = values.iter().map(|(_, rows)| rows).sum();
@@ -89,7 +89,7 @@ proptest! {
         let values: Vec<(u32, u64)> =
             (0..count as usize * each).map(|at| (at as u32 / each as u32 + 1, 10)).collect();
         let sizes = listed(&values);
-        let goal = Goal::Even { onto: shards(1..=count + 1), by: Measure::Rows };
+        let goal = Goal::Balance { onto: shards(1..=count + 1), by: Measure::Rows };
         let all = moved(&goal, &sizes);
         prop_assert!(all.iter().all(|one| one.to == ShardId(count + 1)));
         let gone: u64 = all.iter().map(|one| sizes.weight_of(&one.units).rows).sum();

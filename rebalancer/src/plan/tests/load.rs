@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::plan::{
-    Goal, GroupSizes, Measure, Piece, RebalancePlan, Sample, Weight, forecast::Spread,
+    Goal, GroupSizes, KeySegment, Measure, RebalancePlan, Weight, WeightedSample,
+    forecast::LoadDistribution,
 };
 use shardline_model::{
     catalog::{Catalog, ColocationGroup, ServerAddress, Shard},
@@ -32,7 +33,7 @@ fn catalog() -> Catalog {
 fn sizes(catalog: &Catalog) -> GroupSizes {
     let group = &catalog.groups[&GROUP];
     let Placement::Hash(map) = &group.placement else { panic!("hash") };
-    let piece = |slot: u16| Piece {
+    let piece = |slot: u16| KeySegment {
         units: Units::Slots(std::iter::once(slot..slot + 1).collect()),
         owner: map.owner(Slot(slot)),
         weight: Weight::default(),
@@ -47,7 +48,7 @@ fn sizes(catalog: &Catalog) -> GroupSizes {
 }
 
 /// A transaction of writes, one for each slot.
-fn sample(weight: f64, slots: &[u16]) -> Sample {
+fn sample(weight: f64, slots: &[u16]) -> WeightedSample {
     let statement = |slot: &u16| SampledStatement {
         digest: 7,
         writes: true,
@@ -55,18 +56,18 @@ fn sample(weight: f64, slots: &[u16]) -> Sample {
         shards: vec![ShardId(1)],
     };
     let statements = slots.iter().map(statement).collect();
-    Sample { unix_s: 60, weight, transaction: SampledTransaction { statements } }
+    WeightedSample { unix_s: 60, weight, transaction: SampledTransaction { statements } }
 }
 
 #[test]
 fn busy_slots_go_to_the_shard_that_is_not() {
     let catalog = catalog();
     // All slots below 100 are the first shard's.
-    let samples: Vec<Sample> = (0..10).map(|slot| sample(10.0, &[slot])).collect();
+    let samples: Vec<WeightedSample> = (0..10).map(|slot| sample(10.0, &[slot])).collect();
     let mut sizes = sizes(&catalog);
     sizes.add_load(&samples);
     assert_eq!(sizes.pieces.iter().map(|piece| piece.weight.load).sum::<u64>(), 100);
-    let goal = Goal::Even { onto: shards([1, 2]), by: Measure::Load };
+    let goal = Goal::Balance { onto: shards([1, 2]), by: Measure::Load };
     let plan = RebalancePlan::make(&catalog, "even".into(), &[(sizes, goal)], None).unwrap();
     let moved: usize = plan
         .moves
@@ -91,10 +92,8 @@ fn what_becomes_distributed_is_told() {
     let plan =
         RebalancePlan::make(&catalog, "move".into(), &[(sizes(&catalog), goal)], None).unwrap();
     let forecast = plan.forecast(&catalog, &samples).unwrap();
-    let spread = |single_shard_statements, distributed_transactions, busiest_by_mean| Spread {
-        single_shard_statements,
-        distributed_transactions,
-        busiest_by_mean,
+    let spread = |single_shard_statements, distributed_transactions, busiest_by_mean| {
+        LoadDistribution { single_shard_statements, distributed_transactions, busiest_by_mean }
     };
     assert_eq!(forecast.now, spread(1.0, 0.0, 2.0));
     assert_eq!(forecast.then.distributed_transactions, 0.75);

@@ -5,7 +5,7 @@ use crate::{
     bind::same_name,
     lexer::TokenKind,
     parse::Pieces,
-    plan::{Carried, FetchColumn, Refusal},
+    plan::{FetchColumn, Refusal, ValueEncoding},
     planner::shape::QUANTIFIERS,
 };
 use shardline_model::{
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 /// The columns that a statement may reference, judging by its tokens.
 #[derive(Debug, Default)]
-pub(crate) struct Needed {
+pub(crate) struct NeededColumns {
     /// Whether all columns are needed: the statement has `*`, NATURAL, or a non-ASCII name (servers
     /// treat some of those as equal).
     pub(crate) all: bool,
@@ -24,7 +24,7 @@ pub(crate) struct Needed {
     pub(crate) names: BTreeSet<String>,
 }
 
-impl Needed {
+impl NeededColumns {
     pub(crate) fn of(pieces: &Pieces<'_>) -> Self {
         let star = |index: usize| {
             let Some(before) = index.checked_sub(1) else { return false };
@@ -93,13 +93,13 @@ impl Needed {
         };
         let left = |column: &&Column| !chosen.iter().any(|one| one.name == column.name);
         let complete = stored().filter(left).all(may_lack);
-        let columns = chosen.into_iter().map(|column| fetched(table, column));
+        let columns = chosen.into_iter().map(|column| fetch_column(table, column));
         Ok((columns.collect::<Result<_, Refusal>>()?, complete))
     }
 }
 
-fn fetched(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {
-    let carried = carried(column).ok_or_else(|| {
+fn fetch_column(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {
+    let carried = value_encoding(column).ok_or_else(|| {
         Refusal::not_supported(
             format!(
                 "column '{}' of '{}' has type {}, which cannot be copied between servers",
@@ -114,7 +114,7 @@ fn fetched(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {
 /// All non-generated columns of a table.
 pub(crate) fn all(table: &Table) -> Result<Vec<FetchColumn>, Refusal> {
     let stored = table.columns.iter().filter(|column| !column.generated);
-    stored.map(|column| fetched(table, column)).collect()
+    stored.map(|column| fetch_column(table, column)).collect()
 }
 
 fn kind(column: &Column) -> &str {
@@ -134,20 +134,20 @@ pub(super) fn is_integer(column: &Column) -> bool {
 }
 
 /// The encoding of a column's values; `None` if the type is not known to round-trip.
-fn carried(column: &Column) -> Option<Carried> {
+fn value_encoding(column: &Column) -> Option<ValueEncoding> {
     Some(match kind(column) {
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year"
-        | "boolean" | "bool" | "integer" | "numeric" => Carried::Number,
-        "bit" | "enum" | "set" => Carried::Code,
+        | "boolean" | "bool" | "integer" | "numeric" => ValueEncoding::Number,
+        "bit" | "enum" | "set" => ValueEncoding::Code,
         "float" | "double" | "real" | "date" | "datetime" | "time" | "uuid" | "inet4" | "inet6" => {
-            Carried::Text
+            ValueEncoding::Text
         }
-        "timestamp" => Carried::Timestamp,
-        "json" => Carried::Utf8,
+        "timestamp" => ValueEncoding::Timestamp,
+        "json" => ValueEncoding::Utf8,
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" | "binary"
         | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" | "geometry" | "point"
         | "linestring" | "polygon" | "multipoint" | "multilinestring" | "multipolygon"
-        | "geometrycollection" | "geomcollection" | "vector" => Carried::Bytes,
+        | "geometrycollection" | "geomcollection" | "vector" => ValueEncoding::Bytes,
         _ => return None,
     })
 }
@@ -164,7 +164,7 @@ pub(crate) fn read(table: &Table, column: &FetchColumn, prefix: &str) -> String 
         // Plain text would round to 6 digits; adding 0 would lose the sign of -0.
         "float" => format!("({quoted}*1e0)"),
         "bit" | "enum" | "set" => format!("CAST({quoted} AS UNSIGNED)"),
-        _ if column.carried == Carried::Timestamp => format!("UNIX_TIMESTAMP({quoted})"),
+        _ if column.carried == ValueEncoding::Timestamp => format!("UNIX_TIMESTAMP({quoted})"),
         // Keep the column's character set, regardless of the session's.
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
             format!("CAST({quoted} AS BINARY)")

@@ -2,7 +2,7 @@
 //! small grammar for which the parse tree is known to be reliable.
 
 use crate::{
-    bind::{BoundColumn, Facts, column_parts},
+    bind::{BoundColumn, BoundStatement, column_parts},
     conjunct::{ValueRef, value_ref},
     parse::Pieces,
 };
@@ -71,8 +71,8 @@ pub(super) enum Filter {
 }
 
 /// Converts one conjunct to a [`Filter`].
-pub(super) struct Reader<'a> {
-    facts: &'a Facts,
+pub(super) struct FilterReader<'a> {
+    facts: &'a BoundStatement,
     pieces: &'a Pieces<'a>,
     scope: usize,
     /// The only table reference that the conjunct involves, once known.
@@ -86,10 +86,10 @@ pub(super) fn bare(mut expr: &Expr) -> &Expr {
     expr
 }
 
-impl<'a> Reader<'a> {
+impl<'a> FilterReader<'a> {
     /// Creates a reader for conjuncts in `scope`, restricted to `instance` if given.
     pub(super) fn of(
-        facts: &'a Facts,
+        facts: &'a BoundStatement,
         pieces: &'a Pieces<'a>,
         scope: usize,
         instance: Option<usize>,

@@ -4,16 +4,16 @@ use crate::parse::{Pieces, locking_clause};
 
 /// The lock that a fetch takes on its rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Lock {
+pub(super) enum FetchLock {
     /// Exclusive lock, for the target table of a write.
     Update,
     /// Shared lock, for a table that a write only reads.
     Share,
     /// The query's own locking clause.
-    Asked(Box<str>),
+    Requested(Box<str>),
 }
 
-impl Lock {
+impl FetchLock {
     /// The strongest locking clause at any level of a query; it is applied to all tables.
     pub(super) fn of_query(pieces: &Pieces<'_>) -> Option<Self> {
         let clauses = (0..pieces.len()).map(|index| (index, locking_clause(pieces, index)));
@@ -37,14 +37,14 @@ impl Lock {
             text.push(' ');
             text.push_str(&String::from_utf8_lossy(piece.span.of(pieces.sql)));
         }
-        Some(Self::Asked(text.into()))
+        Some(Self::Requested(text.into()))
     }
 
     pub(super) fn sql(&self) -> &str {
         match self {
             Self::Update => "FOR UPDATE",
             Self::Share => "LOCK IN SHARE MODE",
-            Self::Asked(text) => text,
+            Self::Requested(text) => text,
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::{conjunct::ValueRef, route::Values, splice::write_literal};
 use shardline_model::{catalog::Table, sql::quote_identifier};
 
 /// The inputs for rendering filters in one execution.
-pub(super) struct Written<'a> {
+pub(super) struct RenderContext<'a> {
     pub(super) values: &'a Values<'a>,
     /// The SQL text of each range in [`super::ComputeForm::texts`].
     pub(super) texts: &'a [Vec<u8>],
@@ -14,13 +14,13 @@ pub(super) struct Written<'a> {
 
 impl Filter {
     /// Renders the filter; `None` if a value is missing.
-    pub(super) fn sql(&self, table: &Table, written: &Written<'_>) -> Option<Vec<u8>> {
+    pub(super) fn sql(&self, table: &Table, written: &RenderContext<'_>) -> Option<Vec<u8>> {
         let mut text = Vec::new();
         self.write(table, written, &mut text)?;
         Some(text)
     }
 
-    fn write(&self, table: &Table, written: &Written<'_>, text: &mut Vec<u8>) -> Option<()> {
+    fn write(&self, table: &Table, written: &RenderContext<'_>, text: &mut Vec<u8>) -> Option<()> {
         let values = written.values;
         let not = |negated: &bool| if *negated { " NOT" } else { "" };
         match self {

@@ -1,12 +1,12 @@
 //! Pushdown of `MATCH (..) AGAINST (..)`. Temporary tables have no FULLTEXT indexes, so the shards
 //! run the search, and each row's relevance is stored in an invisible column.
 
-use super::{Brought, ComputeForm};
+use super::{ComputeForm, FetchedTable};
 use crate::{
     parse::Pieces,
-    plan::{Carried, FetchColumn},
+    plan::{FetchColumn, ValueEncoding},
     planner::shape,
-    search::Match,
+    search::FullTextMatch,
     splice::Edit,
 };
 use shardline_model::sql::quote_identifier;
@@ -16,7 +16,7 @@ const SEARCHES_MAX: usize = 4_096;
 
 /// One full-text search on one table.
 #[derive(Debug)]
-pub(super) struct Search {
+pub(super) struct FullTextSearch {
     /// Name of the column that stores the relevance.
     pub(super) column: String,
     /// The searched columns, as an SQL list.
@@ -38,29 +38,31 @@ impl ComputeForm {
     }
 
     fn search_at(&mut self, pieces: &Pieces<'_>, start: usize) -> Option<()> {
-        let call = Match::at(pieces, start)?;
+        let call = FullTextMatch::at(pieces, start)?;
         if call.against.clone().any(|at| pieces.is_any_word(at, &["SELECT", "MATCH"])) {
             return None;
         }
-        let has_them = |brought: &Brought, table: &str| {
-            brought.table.name == table && call.fits(&brought.table)
+        let has_them = |fetched: &FetchedTable, table: &str| {
+            fetched.table.name == table && call.fits(&fetched.table)
         };
         // Finding the nearest table scans the whole statement, so do it only if ambiguous.
-        let is_open = self.tables.iter().filter(|brought| call.fits(&brought.table)).count() > 1;
-        let is_fetched = |table: &str| self.tables.iter().any(|brought| has_them(brought, table));
+        let is_open = self.tables.iter().filter(|fetched| call.fits(&fetched.table)).count() > 1;
+        let is_fetched = |table: &str| self.tables.iter().any(|fetched| has_them(fetched, table));
         let meant = is_open.then(|| call.table(pieces, is_fetched)).flatten();
         let column = format!("_shardline_match_{start}");
         let within = call.columns();
         // If no SELECT names the table, the enclosing write does.
-        let is_meant = |brought: &&mut Brought| {
-            has_them(brought, meant.as_deref().unwrap_or(&brought.table.name))
+        let is_meant = |fetched: &&mut FetchedTable| {
+            has_them(fetched, meant.as_deref().unwrap_or(&fetched.table.name))
         };
         let mut tables = self.tables.iter_mut().filter(is_meant).peekable();
         tables.peek()?;
-        for brought in tables {
-            brought.columns.push(FetchColumn { name: column.clone(), carried: Carried::Text });
+        for fetched in tables {
+            fetched
+                .columns
+                .push(FetchColumn { name: column.clone(), carried: ValueEncoding::Text });
             let (column, within) = (column.clone(), within.clone());
-            brought.searches.push(Search { column, within, against: self.texts.len() });
+            fetched.searches.push(FullTextSearch { column, within, against: self.texts.len() });
         }
         self.texts.push(call.against.clone());
         let qualifier =

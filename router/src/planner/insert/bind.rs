@@ -1,15 +1,15 @@
 //! Binds an INSERT for one execution: assigns ids, routes each row, then renders the SQL.
 
+use super::syntax::ValueSource;
 use crate::{
     lexer::{Lexer, SqlMode},
     parse::Pieces,
-    plan::{Affected, Plan, Refusal, ShardStatement, Single, Target, Write},
+    plan::{AffectedRows, Plan, Refusal, ShardStatement, Single, Target, Write},
     planner::{
         functions,
         insert::{
-            ColumnPlace, InsertForm, Row,
-            ids::{RowId, id_edits, insert_id, row_ids, taken},
-            read::Source,
+            ColumnSource, InsertForm, Row,
+            ids::{RowId, first_used_id_query, id_edits, insert_id, row_ids},
         },
     },
     route::{Destination, Values},
@@ -33,14 +33,14 @@ pub(crate) fn bind(
     let insert_id = insert_id(form, &ids);
     let edits = id_edits(form, &ids);
     let one_row = match form.indexes.as_slice() {
-        [] => place_one(form, input.catalog, values, &ids).map_err(BindError::Refused)?,
+        [] => route_single_row(form, input.catalog, values, &ids).map_err(BindError::Refused)?,
         _ => None,
     };
     let placed = match one_row {
         Some(_) => BTreeMap::new(),
-        None => place(form, input.catalog, values, &ids).map_err(BindError::Refused)?,
+        None => route_rows(form, input.catalog, values, &ids).map_err(BindError::Refused)?,
     };
-    let taken = taken(form, insert_id);
+    let taken = first_used_id_query(form, insert_id);
     let can_be_one = form.indexes.is_empty()
         && taken.is_none()
         && (form.table.sharding().is_some() || input.catalog.shards.len() == 1);
@@ -66,8 +66,8 @@ pub(crate) fn bind(
         );
     }
     let affected = match form.table.kind {
-        TableKind::Broadcast => Affected::Copies,
-        TableKind::Sharded(_) | TableKind::Single { .. } => Affected::Sum,
+        TableKind::Broadcast => AffectedRows::Copies,
+        TableKind::Sharded(_) | TableKind::Single { .. } => AffectedRows::Sum,
     };
     let pieces = editor.pieces().map_err(BindError::Refused)?;
     // An id appended after a row's last value is not part of that value.
@@ -85,16 +85,16 @@ pub(crate) fn bind(
     let indexes = indexes.map(|index| index.rows(form, values, &ids, input.catalog, &each));
     let indexes = indexes.collect::<Result<Vec<_>, _>>().map_err(BindError::Refused)?;
     let reason = match affected {
-        Affected::Copies => {
+        AffectedRows::Copies => {
             format!("broadcast table {} has a copy on every shard", form.table.name)
         }
-        Affected::Sum if placed.len() == 1 && taken.is_some() => {
+        AffectedRows::Sum if placed.len() == 1 && taken.is_some() => {
             "a follow-up query must find which generated ids were used".into()
         }
-        Affected::Sum if placed.len() == 1 => {
+        AffectedRows::Sum if placed.len() == 1 => {
             format!("global indexes of {} must be updated", form.table.name)
         }
-        Affected::Sum => format!("the rows of {} belong to multiple shards", form.table.name),
+        AffectedRows::Sum => format!("the rows of {} belong to multiple shards", form.table.name),
     };
     let numbered = |rows: Vec<usize>| rows.into_iter().map(|row| row as u64 + 1).collect();
     Ok(Plan::Write(Write {
@@ -145,7 +145,8 @@ fn check_several(form: &InsertForm) -> Result<(), BindError> {
     if form.returning {
         return refused("RETURNING spans multiple shards", "insert one row per statement");
     }
-    functions::assigned_once(form.traits.assigns_variables).map_err(BindError::Refused)?;
+    functions::refuse_variable_assignment(form.traits.assigns_variables)
+        .map_err(BindError::Refused)?;
     if form.others != crate::route::Route::default() {
         return refused(
             "a cross-shard INSERT contains subqueries",
@@ -156,7 +157,7 @@ fn check_several(form: &InsertForm) -> Result<(), BindError> {
 }
 
 /// Groups the row indexes by target shard.
-fn place(
+fn route_rows(
     form: &InsertForm,
     catalog: &Catalog,
     values: &Values<'_>,
@@ -184,7 +185,7 @@ fn place(
 }
 
 /// Fast path: routes a single-row INSERT into a sharded table without building a map.
-fn place_one(
+fn route_single_row(
     form: &InsertForm,
     catalog: &Catalog,
     values: &Values<'_>,
@@ -245,7 +246,7 @@ pub(crate) fn shard_key(
 fn key_part(
     form: &InsertForm,
     row: &Row,
-    place: &ColumnPlace,
+    place: &ColumnSource,
     key_type: &KeyType,
     values: &Values<'_>,
     id: Option<&RowId>,
@@ -256,21 +257,21 @@ fn key_part(
         return store(key_type, &Literal::Integer(i128::from(*id)), column);
     }
     match place.position.and_then(|p| row.values.get(p)).map(|(_, source)| source) {
-        Some(Source::Expression) => Err(Refusal::not_supported(
+        Some(ValueSource::Expression) => Err(Refusal::not_supported(
             format!("the value of shard key column '{column}' is an expression"),
             "use a literal or a parameter",
         )),
-        Some(Source::Value(value)) => match values.get(*value) {
+        Some(ValueSource::Value(value)) => match values.get(*value) {
             Some(literal) => store(key_type, &literal, column),
             None => Err(inexact(column, "the value cannot be parsed")),
         },
-        Some(Source::Default) | None => default_part(place, key_type, column, values.mode),
+        Some(ValueSource::Default) | None => default_part(place, key_type, column, values.mode),
     }
 }
 
 /// The key value of a shard key column that the statement omits.
 pub(crate) fn default_part(
-    place: &ColumnPlace,
+    place: &ColumnSource,
     key_type: &KeyType,
     column: &str,
     mode: SqlMode,
@@ -340,14 +341,14 @@ fn differs_alone(form: &InsertForm, pieces: &Pieces<'_>, row: &Row, values: &Val
         |at| pieces.identifier(at).is_some_and(|name| form.table.column(&name).is_some());
     let can_be_query =
         form.layout.tail.is_empty() && !form.layout.set_form && !row.pieces.clone().any(is_column);
-    let may_be_null = |source: &Source| match source {
-        Source::Value(value) => values.get(*value) == Some(Literal::Null),
-        Source::Expression => true,
-        Source::Default => false,
+    let may_be_null = |source: &ValueSource| match source {
+        ValueSource::Value(value) => values.get(*value) == Some(Literal::Null),
+        ValueSource::Expression => true,
+        ValueSource::Default => false,
     };
     can_be_query
         && row.values.iter().any(|(_, source)| may_be_null(source))
-        && row.values.iter().all(|(_, source)| *source != Source::Default)
+        && row.values.iter().all(|(_, source)| *source != ValueSource::Default)
 }
 
 /// Renders the INSERT for one shard: the head, that shard's rows, and the tail.

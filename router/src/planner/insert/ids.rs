@@ -1,6 +1,8 @@
 //! AUTO_INCREMENT for INSERT: assigns ids, splices them into the SQL, and picks the insert id.
 
-use super::{ColumnPlace, InsertForm, Layout, Row, bind::refused, known, read::Source};
+use super::{
+    ColumnSource, InsertForm, Layout, Row, bind::refused, bindable_value, syntax::ValueSource,
+};
 use crate::{
     plan::{InsertId, Refusal},
     route::Values,
@@ -103,14 +105,14 @@ fn check_room(column: &Column, id: u64) -> Result<(), BindError> {
 fn explicit_id(
     form: &InsertForm,
     row: &Row,
-    auto: &ColumnPlace,
+    auto: &ColumnSource,
     values: &Values<'_>,
 ) -> Result<Option<i128>, BindError> {
     let column = &form.table.columns[auto.column].name;
     let Some(position) = auto.position else { return Ok(None) };
     let value = match row.values.get(position).map(|(_, source)| source) {
-        None | Some(Source::Default) => return Ok(None),
-        Some(source) => known(source).and_then(|value| values.get(value)),
+        None | Some(ValueSource::Default) => return Ok(None),
+        Some(source) => bindable_value(source).and_then(|value| values.get(value)),
     };
     let number = match value {
         Some(Literal::Null) => return Ok(None),
@@ -182,7 +184,7 @@ pub(super) fn id_edits(form: &InsertForm, ids: &[RowId]) -> Vec<Edit> {
     edits
 }
 
-fn quoted_name(form: &InsertForm, auto: &ColumnPlace) -> Vec<u8> {
+fn quoted_name(form: &InsertForm, auto: &ColumnSource) -> Vec<u8> {
     quote_identifier(&form.table.columns[auto.column].name).into_bytes()
 }
 
@@ -190,7 +192,7 @@ fn added_value(
     form: &InsertForm,
     layout: &Layout,
     row: &Row,
-    auto: &ColumnPlace,
+    auto: &ColumnSource,
     number: Vec<u8>,
 ) -> Edit {
     let comma: &[u8] = if row.values.is_empty() { b"" } else { b", " };
@@ -205,7 +207,7 @@ fn added_value(
     Edit { pieces: at..at, text: [comma, &number].concat() }
 }
 
-fn added_column(form: &InsertForm, auto: &ColumnPlace) -> Edit {
+fn added_column(form: &InsertForm, auto: &ColumnSource) -> Edit {
     let name = quoted_name(form, auto);
     match form.layout.list_close {
         Some((close, empty)) => {
@@ -220,7 +222,7 @@ fn added_column(form: &InsertForm, auto: &ColumnPlace) -> Edit {
 }
 
 /// See [`Write::taken`](crate::plan::Write::taken). For one row, the server reports the id.
-pub(super) fn taken(form: &InsertForm, id: InsertId) -> Option<String> {
+pub(super) fn first_used_id_query(form: &InsertForm, id: InsertId) -> Option<String> {
     let InsertId::Offered { first, count, .. } = id else { return None };
     let is_plain =
         !form.returning && !form.traits.assigns_variables && form.others == Default::default();

@@ -17,7 +17,7 @@ const WRONG_SEPARATOR: u16 = 1083;
 
 /// The destination of a field: a column or a user variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Item {
+pub(super) enum FieldTarget {
     Column(String),
     Variable,
 }
@@ -33,7 +33,7 @@ pub(super) struct Clauses {
     /// The token range and count of `IGNORE n LINES`.
     pub(super) skipped: Option<(Range<usize>, u64)>,
     /// The column list and its token range, including the parentheses.
-    pub(super) list: Option<(Range<usize>, Vec<Item>)>,
+    pub(super) list: Option<(Range<usize>, Vec<FieldTarget>)>,
     /// Token index at which the column list starts, or would start.
     pub(super) list_at: usize,
     /// The columns assigned by SET.
@@ -82,7 +82,7 @@ impl Reader<'_, '_> {
             clauses.database = Some(std::mem::replace(&mut clauses.table, self.name()?));
         }
         if self.pieces.is_word(self.index, "PARTITION") {
-            self.index = self.pieces.behind_parenthesis(self.index + 1);
+            self.index = self.pieces.after_parenthesis(self.index + 1);
         }
         if self.accept(&["CHARACTER", "SET"]) || self.accept(&["CHARSET"]) {
             clauses.charset = Some(match self.pieces.is(self.index, TokenKind::String) {
@@ -105,7 +105,7 @@ impl Reader<'_, '_> {
         }
         clauses.list_at = self.index;
         if self.pieces.is(self.index, TokenKind::LeftParen) {
-            let end = self.pieces.behind_parenthesis(self.index);
+            let end = self.pieces.after_parenthesis(self.index);
             let items = self.pieces.split_commas(self.index + 1..end - 1).into_iter();
             let items = items.map(|item| self.item(item)).collect::<Result<Vec<_>, _>>()?;
             clauses.list = Some((self.index..end, items));
@@ -130,14 +130,14 @@ impl Reader<'_, '_> {
         Ok(clauses)
     }
 
-    fn item(&self, place: Range<usize>) -> Result<Item, Refusal> {
+    fn item(&self, place: Range<usize>) -> Result<FieldTarget, Refusal> {
         if self.pieces.is(place.start, TokenKind::UserVariable) && place.len() == 1 {
-            return Ok(Item::Variable);
+            return Ok(FieldTarget::Variable);
         }
         // A name may be qualified; its last part is the column name.
         let name = place.end.checked_sub(1).and_then(|last| self.pieces.identifier(last));
         let name = name.filter(|_| !place.is_empty()).ok_or_else(|| self.unexpected())?;
-        Ok(Item::Column(name.into_owned()))
+        Ok(FieldTarget::Column(name.into_owned()))
     }
 
     /// Parses the FIELDS and LINES clauses.
@@ -281,7 +281,11 @@ mod tests {
             ..Format::default()
         };
         assert_eq!((read.format, read.skipped.unwrap().1), (format, 2));
-        let items = [Item::Column("a".into()), Item::Variable, Item::Column("c".into())];
+        let items = [
+            FieldTarget::Column("a".into()),
+            FieldTarget::Variable,
+            FieldTarget::Column("c".into()),
+        ];
         assert_eq!(read.list.unwrap().1, items);
         assert_eq!(read.assigned, ["d", "e"]);
     }

@@ -8,7 +8,7 @@ mod concatenation;
 mod distinct;
 
 mod columns;
-mod weighed;
+mod sort_columns;
 
 use crate::{
     bind::BoundColumn,
@@ -18,7 +18,7 @@ use crate::{
     plan::{ColumnRef, Merge, OrderKey, PreparedPart, Refusal},
     planner::{
         scatter::{ScatterForm, has_aggregate, item::ItemKind},
-        shape::Shape,
+        shape::SelectShape,
     },
     route::Values,
     splice::{Edit, Splicer},
@@ -26,13 +26,13 @@ use crate::{
 use std::ops::Range;
 
 /// The SQL for the shards, and how their results are merged.
-pub(crate) struct Built<'a> {
+pub(crate) struct BuiltScatter<'a> {
     splicer: Splicer<'a>,
     end: usize,
     pub(crate) merge: Merge,
 }
 
-impl Built<'_> {
+impl BuiltScatter<'_> {
     /// Renders the SQL. The edits in `more` precede others at the same position.
     pub(crate) fn text(&self, more: Vec<Edit>) -> Vec<u8> {
         match more.is_empty() {
@@ -43,7 +43,7 @@ impl Built<'_> {
 
     /// Renders the SQL for preparing, if parameters occur only in FROM and WHERE (which no hidden
     /// column copies) and in LIMIT (which is rewritten).
-    pub(crate) fn prepared(&self, shape: &Shape) -> Option<PreparedPart> {
+    pub(crate) fn prepared(&self, shape: &SelectShape) -> Option<PreparedPart> {
         let (pieces, all) = (self.splicer.pieces, self.splicer.params?.len());
         let count =
             |range: Range<usize>| range.filter(|at| pieces.is(*at, TokenKind::Parameter)).count();
@@ -69,7 +69,7 @@ enum KeyTarget {
     Nothing,
 }
 
-struct Builder<'a> {
+struct ScatterBuilder<'a> {
     form: &'a ScatterForm,
     pieces: &'a Pieces<'a>,
     values: Values<'a>,
@@ -99,11 +99,11 @@ pub(crate) fn build<'a>(
     values: Values<'a>,
     splicer: Splicer<'a>,
     select_limit: Option<u64>,
-) -> Result<Built<'a>, Refusal> {
+) -> Result<BuiltScatter<'a>, Refusal> {
     // Insertions are select-item aliases, which copies of the items must not include.
     let mut splicer = splicer;
     let aliases = splicer.edits.take_insertions();
-    let mut builder = Builder {
+    let mut builder = ScatterBuilder {
         form,
         pieces,
         values,
@@ -119,7 +119,7 @@ pub(crate) fn build<'a>(
     Ok(builder.finish(merge))
 }
 
-impl<'a> Builder<'a> {
+impl<'a> ScatterBuilder<'a> {
     fn merge(&mut self) -> Result<Merge, Refusal> {
         let shape = &self.form.shape;
         if shape.rollup {
@@ -258,7 +258,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn finish(mut self, mut merge: Merge) -> Built<'a> {
+    fn finish(mut self, mut merge: Merge) -> BuiltScatter<'a> {
         merge.hidden = self.hidden.len();
         let replaced = std::mem::take(&mut self.replaced);
         let inside = |edit: &Edit| {
@@ -279,6 +279,6 @@ impl<'a> Builder<'a> {
             let at = self.form.shape.list_end;
             self.splicer.edits.push(Edit { pieces: at..at, text });
         }
-        Built { splicer: self.splicer, end: self.form.shape.end, merge }
+        BuiltScatter { splicer: self.splicer, end: self.form.shape.end, merge }
     }
 }

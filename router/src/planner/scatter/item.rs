@@ -2,7 +2,7 @@
 //! their values compare.
 
 use crate::{
-    bind::{BoundColumn, Facts, same_name},
+    bind::{BoundColumn, BoundStatement, same_name},
     lexer::TokenKind,
     parse::{Pieces, piece_of},
     plan::{BitFold, Dispersion, Refusal},
@@ -52,7 +52,7 @@ pub(crate) struct Aggregate {
 
 impl Aggregate {
     /// Whether the argument has more digits than it displays: quotients, and FLOAT or DOUBLE(M,D).
-    pub(crate) fn hides_digits(&self, pieces: &Pieces<'_>, facts: &Facts) -> bool {
+    pub(crate) fn hides_digits(&self, pieces: &Pieces<'_>, facts: &BoundStatement) -> bool {
         let rounded = || {
             facts.columns().filter(|column| {
                 ["float(", "double("].iter().any(|kind| column.column_type.starts_with(kind))
@@ -96,7 +96,7 @@ impl Item {
         pieces: &Pieces<'_>,
         range: Range<usize>,
         item: &SelectItem,
-        facts: &Facts,
+        facts: &BoundStatement,
     ) -> Result<Self, Refusal> {
         let (alias, kind) = match item {
             SelectItem::Wildcard(_) => {
@@ -144,7 +144,7 @@ impl Item {
     }
 
     /// The result column's name, if the item has an alias or is a plain column.
-    pub(crate) fn name(&self, facts: &Facts) -> Option<String> {
+    pub(crate) fn name(&self, facts: &BoundStatement) -> Option<String> {
         match (&self.alias, &self.kind) {
             (Some(alias), _) => Some(alias.clone()),
             (None, ItemKind::Column(bound)) => facts.definition(*bound).map(|c| c.name.clone()),
@@ -154,7 +154,7 @@ impl Item {
 }
 
 /// Classifies an expression.
-pub(crate) fn kind_of(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts) -> ItemKind {
+pub(crate) fn kind_of(pieces: &Pieces<'_>, expr: Range<usize>, facts: &BoundStatement) -> ItemKind {
     if let Some(bound) = column_at(pieces, expr.clone(), facts) {
         return ItemKind::Column(bound);
     }
@@ -174,7 +174,7 @@ pub(crate) fn kind_of(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts) ->
 pub(crate) fn column_at(
     pieces: &Pieces<'_>,
     expr: Range<usize>,
-    facts: &Facts,
+    facts: &BoundStatement,
 ) -> Option<BoundColumn> {
     if !matches!(expr.len(), 1 | 3 | 5) {
         return None;
@@ -218,7 +218,7 @@ fn aggregate_at(pieces: &Pieces<'_>, expr: Range<usize>) -> Option<Aggregate> {
         return None;
     }
     let open = expr.start + 1;
-    if !pieces.is(open, TokenKind::LeftParen) || pieces.behind_parenthesis(open) != expr.end {
+    if !pieces.is(open, TokenKind::LeftParen) || pieces.after_parenthesis(open) != expr.end {
         return None;
     }
     let quantified = pieces.is_any_word(open + 1, &["DISTINCT", "ALL"]);
@@ -228,7 +228,11 @@ fn aggregate_at(pieces: &Pieces<'_>, expr: Range<usize>) -> Option<Aggregate> {
 }
 
 /// How the values of an expression compare.
-pub(crate) fn comparison(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts) -> Comparison {
+pub(crate) fn comparison(
+    pieces: &Pieces<'_>,
+    expr: Range<usize>,
+    facts: &BoundStatement,
+) -> Comparison {
     match kind_of(pieces, without_parentheses(pieces, expr), facts) {
         ItemKind::Column(bound) => match facts.definition(bound) {
             Some(column) => column_comparison(column),
@@ -254,7 +258,12 @@ pub(crate) fn comparison(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts)
 }
 
 /// Whether two expressions are the same column or the same tokens.
-pub(crate) fn same(pieces: &Pieces<'_>, a: Range<usize>, b: Range<usize>, facts: &Facts) -> bool {
+pub(crate) fn same(
+    pieces: &Pieces<'_>,
+    a: Range<usize>,
+    b: Range<usize>,
+    facts: &BoundStatement,
+) -> bool {
     if let (Some(a), Some(b)) =
         (column_at(pieces, a.clone(), facts), column_at(pieces, b.clone(), facts))
     {
@@ -274,7 +283,7 @@ pub(crate) fn same(pieces: &Pieces<'_>, a: Range<usize>, b: Range<usize>, facts:
 
 pub(crate) fn without_parentheses(pieces: &Pieces<'_>, mut range: Range<usize>) -> Range<usize> {
     while pieces.is(range.start, TokenKind::LeftParen)
-        && pieces.behind_parenthesis(range.start) == range.end
+        && pieces.after_parenthesis(range.start) == range.end
     {
         range = range.start + 1..range.end - 1;
     }

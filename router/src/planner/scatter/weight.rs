@@ -1,7 +1,7 @@
 //! How the merge compares values, and the hidden columns that the servers return for that:
 //! WEIGHT_STRING of the value and of its pad character.
 
-use crate::{bind::Facts, plan::Refusal};
+use crate::{bind::BoundStatement, plan::Refusal};
 use shardline_model::catalog::Column;
 
 /// How values of an expression compare.
@@ -109,7 +109,11 @@ impl Weights {
     ///
     /// # Errors
     /// No expression yields a weight that can be compared byte by byte.
-    pub(crate) fn of(text: &[u8], compare: &Comparison, facts: &Facts) -> Result<Self, Refusal> {
+    pub(crate) fn of(
+        text: &[u8],
+        compare: &Comparison,
+        facts: &BoundStatement,
+    ) -> Result<Self, Refusal> {
         let weight = [b"WEIGHT_STRING(", text, b")"].concat();
         match compare {
             Comparison::ByType | Comparison::Enum | Comparison::Number(_) => {

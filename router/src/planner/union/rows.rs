@@ -8,13 +8,13 @@ use crate::{
     parse::Pieces,
     plan::{ColumnRef, Merge, OrderKey, Scatter, SortColumn},
     planner::{
-        part::Part,
         scatter::{
             ScatterForm,
             item::ItemKind,
             weight::{Comparison, Weights, column_comparison},
         },
         shape,
+        subplan::Subplan,
     },
     template::BindInput,
 };
@@ -183,7 +183,7 @@ impl Union<'_> {
     }
 
     /// Plans an arm with its hidden columns; `None` if the arm needs a merge of its own.
-    fn on_shards(&self, part: &Part<'_>, arm: &Arm<'_>) -> Option<Scatter> {
+    fn on_shards(&self, part: &Subplan<'_>, arm: &Arm<'_>) -> Option<Scatter> {
         let input = part.input();
         let list_end =
             Pieces::of(input.sql, self.pieces.mode).ok()?.end_of(arm.form.shape.list_end);
@@ -194,7 +194,7 @@ impl Union<'_> {
             sql.extend([b", ", text.as_slice(), name.as_bytes()].concat());
         }
         sql.extend_from_slice(rest);
-        let part = Part::of(
+        let part = Subplan::of(
             BindInput { sql: &sql, ..input },
             self.form.database.as_deref(),
             self.pieces.mode,

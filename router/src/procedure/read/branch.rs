@@ -1,9 +1,9 @@
 //! IF, CASE, LEAVE and ITERATE.
 
-use super::{Instruction, Kind, Label, Reader, Variable, same};
+use super::{Instruction, Label, ProcedureParser, Variable, VariableType, same};
 use crate::plan::Refusal;
 
-impl Reader<'_, '_> {
+impl ProcedureParser<'_, '_> {
     pub(super) fn jump(&mut self, again: bool) -> Result<(), Refusal> {
         let name = self.name("a label")?;
         let named = |label: &Label| label.name.as_ref().is_some_and(|known| same(known, &name));
@@ -63,7 +63,9 @@ impl Reader<'_, '_> {
                 let value = self.until(&["WHEN"]);
                 let value = self.expression(value)?;
                 let variable = self.procedure.variables.len();
-                self.procedure.variables.push(Variable { name: "CASE".into(), kind: Kind::Any });
+                self.procedure
+                    .variables
+                    .push(Variable { name: "CASE".into(), kind: VariableType::Any });
                 self.add(Instruction::Set { variable, value })?;
                 Some(variable)
             }

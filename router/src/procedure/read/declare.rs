@@ -1,9 +1,11 @@
 //! DECLARE of variables, conditions, cursors and handlers.
 
-use super::{Caught, Handler, Instruction, Kind, Reader, Text, find};
-use crate::{lexer::TokenKind, plan::Refusal, procedure::Simple};
+use super::{
+    ConditionValue, Handler, Instruction, ProcedureParser, SqlTemplate, VariableType, find,
+};
+use crate::{lexer::TokenKind, plan::Refusal, procedure::IntegerExpr};
 
-impl Reader<'_, '_> {
+impl ProcedureParser<'_, '_> {
     pub(super) fn declaration(&mut self) -> Result<(), Refusal> {
         let exits = self.cursor.accept("EXIT HANDLER FOR");
         if exits || self.cursor.accept("CONTINUE HANDLER FOR") {
@@ -31,13 +33,16 @@ impl Reader<'_, '_> {
         while self.cursor.accept_kind(TokenKind::Comma) {
             names.push(self.name("a variable name")?);
         }
-        let kind = Kind::read(&mut self.cursor, &["DEFAULT"])?;
+        let kind = VariableType::read(&mut self.cursor, &["DEFAULT"])?;
         let value = match self.cursor.accept("DEFAULT") {
             true => {
                 let value = self.until(&[]);
                 self.expression(value)?
             }
-            false => Text { simple: Some(Simple::Number(None)), ..Text::plain(b"NULL") },
+            false => SqlTemplate {
+                simple: Some(IntegerExpr::Number(None)),
+                ..SqlTemplate::plain(b"NULL")
+            },
         };
         for name in names {
             let variable = self.declare(name, kind.clone());
@@ -71,23 +76,23 @@ impl Reader<'_, '_> {
         state.ok_or_else(|| self.cursor.unexpected("a 5-character SQLSTATE"))
     }
 
-    pub(super) fn caught(&mut self) -> Result<Caught, Refusal> {
+    pub(super) fn caught(&mut self) -> Result<ConditionValue, Refusal> {
         if self.cursor.accept("SQLSTATE") {
-            return self.state().map(Caught::State);
+            return self.state().map(ConditionValue::State);
         }
         if self.cursor.accept("NOT FOUND") {
-            return Ok(Caught::NotFound);
+            return Ok(ConditionValue::NotFound);
         }
         if self.cursor.accept("SQLEXCEPTION") {
-            return Ok(Caught::Exceptions);
+            return Ok(ConditionValue::Exceptions);
         }
         if self.cursor.accept("SQLWARNING") {
-            return Ok(Caught::Warnings);
+            return Ok(ConditionValue::Warnings);
         }
         if let Some(number) = self.cursor.integer() {
             let number = u16::try_from(number).ok();
             return number
-                .map(Caught::Number)
+                .map(ConditionValue::Number)
                 .ok_or_else(|| self.cursor.unexpected("an error number"));
         }
         let name = self.name("a condition")?;

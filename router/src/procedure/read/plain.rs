@@ -1,15 +1,15 @@
 //! Procedure statements other than blocks and loops.
 
-use super::{Caught, Instruction, Reader, Text, find, same};
+use super::{ConditionValue, Instruction, ProcedureParser, SqlTemplate, find, same};
 use crate::{
     cursor::Cursor,
     lexer::TokenKind,
     plan::Refusal,
-    procedure::{Argument, Item, Target},
+    procedure::{Argument, DiagnosticsItem, Target},
 };
 use std::ops::Range;
 
-impl Reader<'_, '_> {
+impl ProcedureParser<'_, '_> {
     pub(super) fn plain(&mut self) -> Result<(), Refusal> {
         if self.cursor.accept("IF") {
             return self.choice();
@@ -155,7 +155,7 @@ impl Reader<'_, '_> {
             let Some(equals) = (start..end).find(assigns) else {
                 // SET NAMES, SET TRANSACTION ..
                 let text = [b"SET ", self.source(start..all.end)].concat();
-                return self.add(Instruction::Run(Text::plain(&text))).map(drop);
+                return self.add(Instruction::Run(SqlTemplate::plain(&text))).map(drop);
             };
             let value = self.expression(equals + 1..end);
             let name =
@@ -166,9 +166,9 @@ impl Reader<'_, '_> {
             }
             let head = [b"SET ", self.source(start..equals + 1), b" "].concat();
             let text = match value {
-                Ok(value) => Text { simple: None, ..value.behind(&head) },
+                Ok(value) => SqlTemplate { simple: None, ..value.behind(&head) },
                 // A value that is not an expression, as in `SET sql_mode = ANSI`.
-                Err(_) => Text::plain(&[b"SET ", self.source(start..end)].concat()),
+                Err(_) => SqlTemplate::plain(&[b"SET ", self.source(start..end)].concat()),
             };
             self.add(Instruction::Run(text))?;
         }
@@ -217,7 +217,7 @@ impl Reader<'_, '_> {
             None
         } else {
             match self.caught()? {
-                Caught::State(state) => Some(state),
+                ConditionValue::State(state) => Some(state),
                 _ => return Err(self.cursor.unexpected("an SQLSTATE or an SQLSTATE condition")),
             }
         };
@@ -255,11 +255,11 @@ impl Reader<'_, '_> {
             self.kind(TokenKind::Equal, "=")?;
             let item = self.name("an information item name")?;
             let items = [
-                ("NUMBER", Item::Number),
-                ("ROW_COUNT", Item::RowCount),
-                ("RETURNED_SQLSTATE", Item::State),
-                ("MESSAGE_TEXT", Item::Message),
-                ("MYSQL_ERRNO", Item::Errno),
+                ("NUMBER", DiagnosticsItem::Number),
+                ("ROW_COUNT", DiagnosticsItem::RowCount),
+                ("RETURNED_SQLSTATE", DiagnosticsItem::State),
+                ("MESSAGE_TEXT", DiagnosticsItem::Message),
+                ("MYSQL_ERRNO", DiagnosticsItem::Errno),
             ];
             let Some((_, item)) = items.into_iter().find(|(name, _)| same(name, &item)) else {
                 return Err(Refusal::not_supported(

@@ -4,7 +4,7 @@ use super::{account, list, named};
 use crate::{
     cursor::Cursor,
     lexer::TokenKind,
-    plan::{AccountStatement, Refusal, RoleChoice, WhereThere},
+    plan::{AccountStatement, IfExists, Refusal, RoleChoice},
 };
 use shardline_model::roles::Membership;
 
@@ -21,9 +21,9 @@ pub(super) fn recognise(cursor: &mut Cursor<'_, '_>) -> Result<Option<AccountSta
     let replaces = cursor.accept("CREATE OR REPLACE ROLE");
     let statement = if replaces || cursor.accept("CREATE ROLE") {
         let there = match (replaces, cursor.accept("IF NOT EXISTS")) {
-            (true, _) => WhereThere::Replaced,
-            (false, true) => WhereThere::Kept,
-            (false, false) => WhereThere::Refused,
+            (true, _) => IfExists::Replaced,
+            (false, true) => IfExists::Kept,
+            (false, false) => IfExists::Refused,
         };
         let roles = list(cursor, named)?;
         let admin = if cursor.accept("WITH ADMIN") { account(cursor)? } else { None };

@@ -2,9 +2,9 @@
 
 use super::replication::replicated;
 use crate::inspection::{
-    Check, Facts, Fix, Found,
+    Check, Facts, Fix,
     Level::{High, Low, Medium},
-    Words,
+    LocalizedText, RawFinding,
     facts::ServerFacts,
 };
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_off",
         level: High,
-        title: Words("Binary logging is disabled", "未开启 binlog"),
-        impact: Words(
+        title: LocalizedText("Binary logging is disabled", "未开启 binlog"),
+        impact: LocalizedText(
             "Data moves, replication and compensation of distributed transactions cannot work.",
             "无法迁移数据、无法建立从库，跨分片事务也无法回滚补偿。",
         ),
@@ -28,8 +28,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_format",
         level: High,
-        title: Words("binlog_format is not ROW", "binlog_format 不是 ROW"),
-        impact: Words(
+        title: LocalizedText("binlog_format is not ROW", "binlog_format 不是 ROW"),
+        impact: LocalizedText(
             "Change streams miss rows, and replicas may diverge from the primary.",
             "变更流会漏掉数据，从库可能算出不同的值。",
         ),
@@ -38,8 +38,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_row_image",
         level: High,
-        title: Words("binlog_row_image is not FULL", "binlog_row_image 不是 FULL"),
-        impact: Words(
+        title: LocalizedText("binlog_row_image is not FULL", "binlog_row_image 不是 FULL"),
+        impact: LocalizedText(
             "Row events lack columns, so changes cannot be compensated and data cannot be moved.",
             "日志缺少列，无法回滚变更，也无法迁移数据。",
         ),
@@ -48,8 +48,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_row_metadata",
         level: Medium,
-        title: Words("binlog_row_metadata is not FULL", "binlog_row_metadata 不是 FULL"),
-        impact: Words(
+        title: LocalizedText("binlog_row_metadata is not FULL", "binlog_row_metadata 不是 FULL"),
+        impact: LocalizedText(
             "Binlog readers cannot identify columns after a schema change.",
             "表结构变更后，读取变更流时无法识别列。",
         ),
@@ -58,8 +58,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "gtid_off",
         level: Medium,
-        title: Words("Strict GTID mode is disabled", "GTID 未严格启用"),
-        impact: Words(
+        title: LocalizedText("Strict GTID mode is disabled", "GTID 未严格启用"),
+        impact: LocalizedText(
             "A diverged replica is detected late, and may be missing transactions.",
             "从库数据缺失时难以及时发现。",
         ),
@@ -77,8 +77,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_too_short",
         level: Medium,
-        title: Words("Binlog retention is less than one day", "binlog 保留时间不足一天"),
-        impact: Words(
+        title: LocalizedText("Binlog retention is less than one day", "binlog 保留时间不足一天"),
+        impact: LocalizedText(
             "A replica or data move that stalls for longer must start over.",
             "从库或迁移任务停顿较久后只能从头开始。",
         ),
@@ -94,8 +94,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_never_ends",
         level: Medium,
-        title: Words("Binlogs never expire", "binlog 永不清理"),
-        impact: Words("Binlogs eventually fill the disk.", "binlog 最终会占满磁盘。"),
+        title: LocalizedText("Binlogs never expire", "binlog 永不清理"),
+        impact: LocalizedText("Binlogs eventually fill the disk.", "binlog 最终会占满磁盘。"),
         look: |facts| {
             wrong(
                 facts,
@@ -108,11 +108,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "commit_not_durable",
         level: High,
-        title: Words(
+        title: LocalizedText(
             "Commits are acknowledged before they are flushed to disk",
             "提交未落盘即返回成功",
         ),
-        impact: Words(
+        impact: LocalizedText(
             "A host failure loses the last second of acknowledged writes.",
             "机器故障时会丢失最近一秒已确认的写入。",
         ),
@@ -121,8 +121,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_not_durable",
         level: High,
-        title: Words("The binlog is not synced at commit", "binlog 未随提交落盘"),
-        impact: Words(
+        title: LocalizedText("The binlog is not synced at commit", "binlog 未随提交落盘"),
+        impact: LocalizedText(
             "After a crash, committed transactions can be missing from the binlog and replicas.",
             "故障后 binlog 缺少已提交的事务，从库数据随之缺失。",
         ),
@@ -131,8 +131,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "doublewrite_off",
         level: High,
-        title: Words("The doublewrite buffer is disabled", "innodb_doublewrite 已关闭"),
-        impact: Words(
+        title: LocalizedText("The doublewrite buffer is disabled", "innodb_doublewrite 已关闭"),
+        impact: LocalizedText(
             "A power failure can leave torn pages that make a table unreadable.",
             "断电可能导致数据页损坏、表无法读取。",
         ),
@@ -144,8 +144,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "snapshot_isolation_off",
         level: Low,
-        title: Words("innodb_snapshot_isolation is disabled", "未启用 innodb_snapshot_isolation"),
-        impact: Words(
+        title: LocalizedText(
+            "innodb_snapshot_isolation is disabled",
+            "未启用 innodb_snapshot_isolation",
+        ),
+        impact: LocalizedText(
             "A transaction can overwrite changes that it has not seen. With the setting on, it \
              gets an error and can be retried.",
             "事务可能覆盖自己未读到的修改；启用后会报错并由应用重试。",
@@ -155,8 +158,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "replica_writes_no_log",
         level: High,
-        title: Words("log_slave_updates is disabled", "从库未记录所应用的变更"),
-        impact: Words(
+        title: LocalizedText("log_slave_updates is disabled", "从库未记录所应用的变更"),
+        impact: LocalizedText(
             "This server cannot be promoted, because other replicas could not replicate from it.",
             "该从库无法接任主库，其他从库无法继续同步。",
         ),
@@ -165,20 +168,20 @@ pub(super) const CHECKS: &[Check] = &[
                 replicated(facts, server) && server.is_on("log_slave_updates") == Some(false)
             };
             let found = |server: &ServerFacts| {
-                Found::new(
+                RawFinding::new(
                     server.name(),
                     "log_slave_updates = OFF",
                     Fix::file("log_slave_updates = ON"),
                 )
             };
-            facts.answering().filter(off).map(found).collect()
+            facts.reachable_servers().filter(off).map(found).collect()
         },
     },
     Check {
         id: "server_id_twice",
         level: High,
-        title: Words("Duplicate server_id", "server_id 重复"),
-        impact: Words(
+        title: LocalizedText("Duplicate server_id", "server_id 重复"),
+        impact: LocalizedText(
             "Replicas skip events that carry their own server_id.",
             "从库会把别人的变更当成自己的而跳过。",
         ),
@@ -192,16 +195,16 @@ fn wrong(
     name: &str,
     good: impl Fn(&str) -> bool,
     fix: impl Fn(&str) -> Fix,
-) -> Vec<Found> {
+) -> Vec<RawFinding> {
     let bad = |server: &ServerFacts| {
         let value = server.variable(name).filter(|value| !good(value))?;
-        Some(Found::new(server.name(), format!("{name} = {value}"), fix(name)))
+        Some(RawFinding::new(server.name(), format!("{name} = {value}"), fix(name)))
     };
-    facts.answering().filter_map(bad).collect()
+    facts.reachable_servers().filter_map(bad).collect()
 }
 
 /// Reports the servers on which the dynamic variable `name` differs from `wanted`.
-fn setting(facts: &Facts, name: &str, wanted: &str) -> Vec<Found> {
+fn setting(facts: &Facts, name: &str, wanted: &str) -> Vec<RawFinding> {
     wrong(
         facts,
         name,
@@ -210,14 +213,14 @@ fn setting(facts: &Facts, name: &str, wanted: &str) -> Vec<Found> {
     )
 }
 
-fn twins(facts: &Facts) -> Vec<Found> {
+fn twins(facts: &Facts) -> Vec<RawFinding> {
     let mut by_id: BTreeMap<&str, Vec<&ServerFacts>> = BTreeMap::new();
-    for server in facts.answering() {
+    for server in facts.reachable_servers() {
         if let Some(id) = server.variable("server_id") {
             by_id.entry(id).or_default().push(server);
         }
     }
-    let taken = facts.answering().filter_map(|server| server.number("server_id"));
+    let taken = facts.reachable_servers().filter_map(|server| server.number("server_id"));
     let mut free = taken.max().unwrap_or(0);
     let mut all = Vec::new();
     for (id, servers) in by_id {
@@ -226,7 +229,7 @@ fn twins(facts: &Facts) -> Vec<Found> {
             free += 1;
             let fix = Fix::server(format!("SET GLOBAL server_id = {free}"));
             let evidence = format!("server_id = {id} ({})", first.place);
-            all.push(Found::new(server.name(), evidence, fix));
+            all.push(RawFinding::new(server.name(), evidence, fix));
         }
     }
     all

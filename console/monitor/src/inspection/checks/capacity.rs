@@ -1,9 +1,9 @@
 //! Checks of server availability and resources: disk, connections, memory and clocks.
 
 use crate::inspection::{
-    Check, Facts, Fix, Found,
+    Check, Facts, Fix,
     Level::{High, Low, Medium},
-    Words,
+    LocalizedText, RawFinding,
     facts::ServerFacts,
 };
 
@@ -25,15 +25,15 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "server_down",
         level: High,
-        title: Words("Server unreachable", "服务器无响应"),
-        impact: Words(
+        title: LocalizedText("Server unreachable", "服务器无响应"),
+        impact: LocalizedText(
             "If it is a primary, the shard's statements fail; if a replica, redundancy is reduced.",
             "若为主库则该分片不可用；若为从库则冗余降低。",
         ),
         look: |facts| {
             let down = |server: &ServerFacts| {
                 let fix = Fix::shell("shardline cluster servers && shardline shard journal");
-                Some(Found::new(server.name(), server.problem.clone()?, fix))
+                Some(RawFinding::new(server.name(), server.problem.clone()?, fix))
             };
             facts.servers.iter().filter_map(down).collect()
         },
@@ -41,8 +41,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "disk_full",
         level: High,
-        title: Words("Disk nearly full", "磁盘即将写满"),
-        impact: Words(
+        title: LocalizedText("Disk nearly full", "磁盘即将写满"),
+        impact: LocalizedText(
             "When the disk fills up, the server stalls in the middle of a write.",
             "磁盘写满后服务器会停在写入途中。",
         ),
@@ -51,8 +51,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "disk_filling",
         level: Medium,
-        title: Words("Low free disk space", "磁盘剩余空间偏低"),
-        impact: Words(
+        title: LocalizedText("Low free disk space", "磁盘剩余空间偏低"),
+        impact: LocalizedText(
             "There may not be enough space for the copies that a data move creates.",
             "迁移数据时可能没有足够空间存放副本。",
         ),
@@ -61,22 +61,25 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "disk_unknown",
         level: Low,
-        title: Words("Disk usage is unavailable", "无法获知磁盘空间"),
-        impact: Words("The disk can fill up without warning.", "磁盘写满前不会有任何预警。"),
+        title: LocalizedText("Disk usage is unavailable", "无法获知磁盘空间"),
+        impact: LocalizedText(
+            "The disk can fill up without warning.",
+            "磁盘写满前不会有任何预警。",
+        ),
         look: |facts| {
             let unknown = |server: &&ServerFacts| server.disk.is_none();
             let found = |server: &ServerFacts| {
                 let fix = Fix::server("INSTALL SONAME 'disks'");
-                Found::new(server.name(), "information_schema.disks = -", fix)
+                RawFinding::new(server.name(), "information_schema.disks = -", fix)
             };
-            facts.answering().filter(unknown).map(found).collect()
+            facts.reachable_servers().filter(unknown).map(found).collect()
         },
     },
     Check {
         id: "connections_short",
         level: Medium,
-        title: Words("Connections near the limit", "连接数接近上限"),
-        impact: Words(
+        title: LocalizedText("Connections near the limit", "连接数接近上限"),
+        impact: LocalizedText(
             "At the limit, proxies wait for a connection and then statements fail.",
             "代理等待连接，随后语句失败。",
         ),
@@ -89,23 +92,23 @@ pub(super) const CHECKS: &[Check] = &[
                 }
                 let fix = Fix::server(format!("SET GLOBAL max_connections = {}", most * 2));
                 let evidence = format!("max_used_connections = {used}, max_connections = {most}");
-                Some(Found::new(server.name(), evidence, fix))
+                Some(RawFinding::new(server.name(), evidence, fix))
             };
-            facts.answering().filter_map(short).collect()
+            facts.reachable_servers().filter_map(short).collect()
         },
     },
     Check {
         id: "cache_too_small",
         level: Low,
-        title: Words("Low buffer pool hit rate", "缓冲池命中率偏低"),
-        impact: Words("Statements wait for disk reads.", "语句频繁等待磁盘读取。"),
-        look: |facts| facts.answering().filter_map(cache).collect(),
+        title: LocalizedText("Low buffer pool hit rate", "缓冲池命中率偏低"),
+        impact: LocalizedText("Statements wait for disk reads.", "语句频繁等待磁盘读取。"),
+        look: |facts| facts.reachable_servers().filter_map(cache).collect(),
     },
     Check {
         id: "transaction_open_long",
         level: Medium,
-        title: Words("Long-running transaction", "存在长时间未结束的事务"),
-        impact: Words(
+        title: LocalizedText("Long-running transaction", "存在长时间未结束的事务"),
+        impact: LocalizedText(
             "It holds locks and retains old row versions, so tables grow and slow down.",
             "它持有锁和历史版本，表会膨胀并变慢。",
         ),
@@ -113,16 +116,16 @@ pub(super) const CHECKS: &[Check] = &[
             let old = |server: &ServerFacts| {
                 let age = server.oldest_transaction_s.filter(|age| *age > OPEN_MAX_S)?;
                 let fix = Fix::shell("shardline session list  # shardline session kill ID");
-                Some(Found::new(server.name(), format!("age = {age} s"), fix))
+                Some(RawFinding::new(server.name(), format!("age = {age} s"), fix))
             };
-            facts.answering().filter_map(old).collect()
+            facts.reachable_servers().filter_map(old).collect()
         },
     },
     Check {
         id: "clock_differs",
         level: Medium,
-        title: Words("Server clock skew", "服务器时钟偏差过大"),
-        impact: Words(
+        title: LocalizedText("Server clock skew", "服务器时钟偏差过大"),
+        impact: LocalizedText(
             "NOW() differs between shards, and log timestamps cannot be compared.",
             "NOW() 在分片间不一致，日志也无法对照。",
         ),
@@ -134,15 +137,15 @@ pub(super) const CHECKS: &[Check] = &[
                 }
                 let host = server.place.rsplit_once(':').map_or("", |(host, _)| host);
                 let fix = Fix::shell(format!("timedatectl set-ntp true  # {host}"));
-                Some(Found::new(server.name(), format!("clock skew = {ahead:+} ms"), fix))
+                Some(RawFinding::new(server.name(), format!("clock skew = {ahead:+} ms"), fix))
             };
-            facts.answering().filter_map(wrong).collect()
+            facts.reachable_servers().filter_map(wrong).collect()
         },
     },
 ];
 
 /// Reports the disks whose free space is in `from_percent..to_percent`.
-fn disks(facts: &Facts, from_percent: u64, to_percent: u64) -> Vec<Found> {
+fn disks(facts: &Facts, from_percent: u64, to_percent: u64) -> Vec<RawFinding> {
     let found = |server: &ServerFacts| {
         let disk = server.disk.filter(|disk| disk.size > 0)?;
         let percent = (u128::from(disk.free) * 100 / u128::from(disk.size)) as u64;
@@ -157,12 +160,12 @@ fn disks(facts: &Facts, from_percent: u64, to_percent: u64) -> Vec<Found> {
         let fix = Fix::shell(
             "shardline shard add NAME --primary HOST:PORT && shardline rebalance start --all",
         );
-        Some(Found::new(server.name(), evidence, fix))
+        Some(RawFinding::new(server.name(), evidence, fix))
     };
-    facts.answering().filter_map(found).collect()
+    facts.reachable_servers().filter_map(found).collect()
 }
 
-fn cache(server: &ServerFacts) -> Option<Found> {
+fn cache(server: &ServerFacts) -> Option<RawFinding> {
     let asked = server.counter("innodb_buffer_pool_read_requests")?;
     let from_disk = server.counter("innodb_buffer_pool_reads")?;
     if asked < READS_MIN || from_disk * 100 <= asked * MISSES_MAX {
@@ -174,5 +177,5 @@ fn cache(server: &ServerFacts) -> Option<Found> {
         bytes >> 20
     );
     let fix = Fix::server(format!("SET GLOBAL innodb_buffer_pool_size = {}", bytes * 2));
-    Some(Found::new(server.name(), evidence, fix))
+    Some(RawFinding::new(server.name(), evidence, fix))
 }

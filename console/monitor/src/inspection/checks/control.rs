@@ -1,9 +1,9 @@
 //! Checks of the control plane: distributed transactions, jobs, metadata nodes and proxies.
 
 use crate::inspection::{
-    Check, Facts, Fix, Found,
+    Check, Facts, Fix,
     Level::{High, Low, Medium},
-    Words,
+    LocalizedText, RawFinding,
     facts::{JobFacts, NodeFacts, ProxyFacts, ShardFacts, TransactionFacts},
 };
 
@@ -25,8 +25,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "transaction_undecided",
         level: High,
-        title: Words("Distributed transaction in doubt", "存在长时间悬挂的分布式事务"),
-        impact: Words(
+        title: LocalizedText("Distributed transaction in doubt", "存在长时间悬挂的分布式事务"),
+        impact: LocalizedText(
             "Its rows stay locked until the shard that stores its outcome is reachable.",
             "在掌握结果的分片恢复之前，相关行一直被锁定。",
         ),
@@ -41,11 +41,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "transaction_stuck",
         level: High,
-        title: Words(
+        title: LocalizedText(
             "Transaction cannot be rolled back automatically",
             "存在无法自动回滚的分布式事务",
         ),
-        impact: Words(
+        impact: LocalizedText(
             "Its rows were modified afterwards, and stay locked until an operator resolves it.",
             "相关行已被他人修改，需要人工决定，期间保持锁定。",
         ),
@@ -61,11 +61,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "transaction_broken",
         level: High,
-        title: Words(
+        title: LocalizedText(
             "Transaction applied on only some of its shards",
             "分布式事务只在部分分片上生效",
         ),
-        impact: Words("Data is inconsistent across shards.", "数据不一致，账目可能不平。"),
+        impact: LocalizedText("Data is inconsistent across shards.", "数据不一致，账目可能不平。"),
         look: |facts| {
             let fix = |_: &TransactionFacts| Fix::cluster("SHOW TRANSACTIONS");
             transactions(facts, "violation", |_| true, fix)
@@ -74,8 +74,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "backup_old",
         level: Medium,
-        title: Words("No backup in the last 7 days", "最近一周没有可用备份"),
-        impact: Words("Deleted data may be unrecoverable.", "误删的数据将无法找回。"),
+        title: LocalizedText("No backup in the last 7 days", "最近一周没有可用备份"),
+        impact: LocalizedText("Deleted data may be unrecoverable.", "误删的数据将无法找回。"),
         look: |facts| {
             let age = match facts.backup_age_s {
                 Some(None) if !facts.tables.is_empty() => "no backup exists".to_owned(),
@@ -85,14 +85,14 @@ pub(super) const CHECKS: &[Check] = &[
                 _ => return Vec::new(),
             };
             let fix = Fix::shell("shardline backup create && shardline backup schedule set");
-            vec![Found::new("backups", age, fix)]
+            vec![RawFinding::new("backups", age, fix)]
         },
     },
     Check {
         id: "job_failed",
         level: High,
-        title: Words("Job failed", "任务失败"),
-        impact: Words(
+        title: LocalizedText("Job failed", "任务失败"),
+        impact: LocalizedText(
             "The job is incomplete, and the data it has copied uses disk space.",
             "任务只完成了一部分，已复制的数据占用空间。",
         ),
@@ -103,8 +103,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "job_forgotten",
         level: Medium,
-        title: Words("Paused job is more than a day old", "任务已暂停超过一天"),
-        impact: Words(
+        title: LocalizedText("Paused job is more than a day old", "任务已暂停超过一天"),
+        impact: LocalizedText(
             "Its tables cannot be altered, and it needs more and more binlog to be retained.",
             "相关表不能变更结构，所需 binlog 也越积越多。",
         ),
@@ -116,8 +116,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "job_unfinished",
         level: Low,
-        title: Words("Moved data has not been cleaned up", "已迁移数据的旧副本尚未清理"),
-        impact: Words(
+        title: LocalizedText("Moved data has not been cleaned up", "已迁移数据的旧副本尚未清理"),
+        impact: LocalizedText(
             "The source shards still hold unowned rows, which use space and must be filtered out \
              of cross-shard queries.",
             "旧分片仍保留不属于自己的行，占用空间，并拖慢跨分片查询。",
@@ -130,8 +130,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "shard_apart",
         level: Low,
-        title: Words("Shard does not receive new data", "分片不接收新数据"),
-        impact: Words(
+        title: LocalizedText("Shard does not receive new data", "分片不接收新数据"),
+        impact: LocalizedText(
             "Adding or removing the shard has not been completed.",
             "分片的加入或下线尚未完成。",
         ),
@@ -141,7 +141,7 @@ pub(super) const CHECKS: &[Check] = &[
                     "draining" => format!("shardline shard remove {}", shard.name),
                     _ => format!("shardline shard add {}", shard.name),
                 };
-                Found::new(&shard.name, format!("state = {}", shard.state), Fix::shell(fix))
+                RawFinding::new(&shard.name, format!("state = {}", shard.state), Fix::shell(fix))
             };
             let rests = |shard: &&ShardFacts| ["serving", "computing"].contains(&&*shard.state);
             facts.shards.iter().filter(|shard| !rests(shard)).map(found).collect()
@@ -150,37 +150,37 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "nodes_too_few",
         level: Medium,
-        title: Words("Only one metadata node", "元数据节点只有一个"),
-        impact: Words(
+        title: LocalizedText("Only one metadata node", "元数据节点只有一个"),
+        impact: LocalizedText(
             "If it fails, no shard, table or primary can be changed, and proxies stop serving.",
             "它一旦故障，集群无法变更，代理也将停止服务。",
         ),
         look: |facts| {
             let fix = || Fix::shell(SET_NODES);
-            let found = || Found::new("metadata", "nodes = 1", fix());
+            let found = || RawFinding::new("metadata", "nodes = 1", fix());
             (facts.nodes.len() == 1).then(found).into_iter().collect()
         },
     },
     Check {
         id: "nodes_even",
         level: Medium,
-        title: Words("Even number of metadata nodes", "元数据节点数为偶数"),
-        impact: Words(
+        title: LocalizedText("Even number of metadata nodes", "元数据节点数为偶数"),
+        impact: LocalizedText(
             "The extra node raises the quorum size without improving fault tolerance.",
             "偶数节点不会提高容错能力，反而更难形成多数派。",
         ),
         look: |facts| {
             let count = facts.nodes.len();
             let fix = || Fix::shell(SET_NODES);
-            let found = || Found::new("metadata", format!("nodes = {count}"), fix());
+            let found = || RawFinding::new("metadata", format!("nodes = {count}"), fix());
             (count > 0 && count.is_multiple_of(2)).then(found).into_iter().collect()
         },
     },
     Check {
         id: "node_behind",
         level: High,
-        title: Words("Metadata node down or lagging", "元数据节点故障或严重落后"),
-        impact: Words(
+        title: LocalizedText("Metadata node down or lagging", "元数据节点故障或严重落后"),
+        impact: LocalizedText(
             "One more failure may cause loss of quorum.",
             "再有一个节点故障就可能失去多数派。",
         ),
@@ -190,7 +190,7 @@ pub(super) const CHECKS: &[Check] = &[
                 let fix =
                     Fix::shell(format!("shardline meta --node-id {} --data-dir DIR", node.id));
                 let name = format!("node {} {}", node.id, node.address);
-                Some(Found::new(name, format!("behind = {behind}"), fix))
+                Some(RawFinding::new(name, format!("behind = {behind}"), fix))
             };
             facts.nodes.iter().filter_map(late).collect()
         },
@@ -198,19 +198,22 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "one_proxy",
         level: Low,
-        title: Words("Only one proxy", "只有一个代理"),
-        impact: Words("If it fails, clients cannot connect.", "它一旦故障，应用无法访问集群。"),
+        title: LocalizedText("Only one proxy", "只有一个代理"),
+        impact: LocalizedText(
+            "If it fails, clients cannot connect.",
+            "它一旦故障，应用无法访问集群。",
+        ),
         look: |facts| {
             let fix = || Fix::shell("shardline proxy --meta HOST:PORT --listen ADDRESS");
-            let found = || Found::new("proxies", "proxies = 1", fix());
+            let found = || RawFinding::new("proxies", "proxies = 1", fix());
             (facts.proxies.len() == 1).then(found).into_iter().collect()
         },
     },
     Check {
         id: "lease_late",
         level: Medium,
-        title: Words("Proxy lease renewal is late", "代理未及时续约"),
-        impact: Words(
+        title: LocalizedText("Proxy lease renewal is late", "代理未及时续约"),
+        impact: LocalizedText(
             "It stops serving when its lease expires; until then, cluster changes wait for it.",
             "租约到期后它将停止服务；在此之前集群变更需要等待它。",
         ),
@@ -219,7 +222,7 @@ pub(super) const CHECKS: &[Check] = &[
                 let ms = proxy.renewed_ms_ago.filter(|ms| *ms > RENEWED_MAX_MS)?;
                 let name = format!("{} {}", proxy.id, proxy.address);
                 let fix = Fix::shell("shardline cluster proxies");
-                Some(Found::new(name, format!("renewed_ms_ago = {ms}"), fix))
+                Some(RawFinding::new(name, format!("renewed_ms_ago = {ms}"), fix))
             };
             facts.proxies.iter().filter_map(late).collect()
         },
@@ -227,8 +230,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "proxy_versions_differ",
         level: Medium,
-        title: Words("Proxy versions differ", "各代理的版本不一致"),
-        impact: Words(
+        title: LocalizedText("Proxy versions differ", "各代理的版本不一致"),
+        impact: LocalizedText(
             "A statement that one proxy accepts may be rejected by another.",
             "同一条语句在不同代理上的行为可能不同。",
         ),
@@ -238,7 +241,7 @@ pub(super) const CHECKS: &[Check] = &[
             let found = |proxy: &ProxyFacts| {
                 let name = format!("{} {}", proxy.id, proxy.address);
                 let fix = Fix::shell("shardline proxy --meta HOST:PORT --listen ADDRESS");
-                Found::new(name, format!("version = {}", proxy.version), fix)
+                RawFinding::new(name, format!("version = {}", proxy.version), fix)
             };
             old.map(found).collect()
         },
@@ -246,14 +249,15 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "proxy_not_fenced",
         level: Medium,
-        title: Words("Stopped proxy is not fenced", "已下线的代理尚未隔离"),
-        impact: Words(
+        title: LocalizedText("Stopped proxy is not fenced", "已下线的代理尚未隔离"),
+        impact: LocalizedText(
             "Its last transactions stay in doubt until every shard is reachable.",
             "在所有分片恢复之前，它最后的事务无法确定结果。",
         ),
         look: |facts| {
             let fix = || Fix::shell("shardline cluster servers");
-            let found = || Found::new("proxies", format!("unfenced = {}", facts.unfenced), fix());
+            let found =
+                || RawFinding::new("proxies", format!("unfenced = {}", facts.unfenced), fix());
             (facts.unfenced > 0).then(found).into_iter().collect()
         },
     },
@@ -264,9 +268,9 @@ fn transactions(
     state: &str,
     wanted: impl Fn(&&TransactionFacts) -> bool,
     fix: impl Fn(&TransactionFacts) -> Fix,
-) -> Vec<Found> {
+) -> Vec<RawFinding> {
     let found = |one: &TransactionFacts| {
-        Found::new(&one.xid, format!("age = {} s, {}", one.age_s, one.waits_for), fix(one))
+        RawFinding::new(&one.xid, format!("age = {} s, {}", one.age_s, one.waits_for), fix(one))
     };
     facts.transactions.iter().filter(|one| one.state == state).filter(wanted).map(found).collect()
 }
@@ -275,14 +279,14 @@ fn jobs(
     facts: &Facts,
     wanted: impl Fn(&JobFacts) -> bool,
     fix: impl Fn(u64) -> String,
-) -> Vec<Found> {
+) -> Vec<RawFinding> {
     let found = |job: &JobFacts| {
         let evidence = match job.error.as_str() {
             "" => job.summary.clone(),
             error => error.to_owned(),
         };
         let fix = Fix::shell(format!("shardline {}", fix(job.id)));
-        Found::new(format!("job {}", job.id), evidence, fix)
+        RawFinding::new(format!("job {}", job.id), evidence, fix)
     };
     facts.jobs.iter().filter(|job| wanted(job)).map(found).collect()
 }

@@ -1,9 +1,9 @@
 //! Checks of tables: schema consistency, movability, AUTO_INCREMENT headroom, indexes and skew.
 
 use crate::inspection::{
-    Check, Facts, Fix, Found,
+    Check, Facts, Fix,
     Level::{High, Low, Medium},
-    Words,
+    LocalizedText, RawFinding,
     facts::{ServerFacts, ServerIndex, ServerTable, TableFacts},
 };
 use shardline_model::sql::{quote_identifier, quote_qualified};
@@ -24,8 +24,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "no_primary_key",
         level: Medium,
-        title: Words("Table has no primary key", "表没有主键"),
-        impact: Words(
+        title: LocalizedText("Table has no primary key", "表没有主键"),
+        impact: LocalizedText(
             "It cannot be moved online, and replicas scan the whole table to apply its changes.",
             "无法在线迁移；从库应用变更时需要全表扫描。",
         ),
@@ -39,7 +39,7 @@ pub(super) const CHECKS: &[Check] = &[
                     quoted(table),
                     columns.join(", ")
                 );
-                Found::new(name(table), "PRIMARY KEY = -", Fix::cluster(sql))
+                RawFinding::new(name(table), "PRIMARY KEY = -", Fix::cluster(sql))
             };
             facts
                 .tables
@@ -52,8 +52,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "not_innodb",
         level: High,
-        title: Words("Table does not use InnoDB", "表未使用 InnoDB 引擎"),
-        impact: Words(
+        title: LocalizedText("Table does not use InnoDB", "表未使用 InnoDB 引擎"),
+        impact: LocalizedText(
             "Its changes cannot be rolled back and can be lost in a crash.",
             "不支持回滚，崩溃时会丢失数据。",
         ),
@@ -69,22 +69,28 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "numbers_end",
         level: High,
-        title: Words("AUTO_INCREMENT is near its maximum", "自增列即将用尽"),
-        impact: Words("Inserts fail once the maximum is reached.", "用尽后将无法插入新行。"),
+        title: LocalizedText("AUTO_INCREMENT is near its maximum", "自增列即将用尽"),
+        impact: LocalizedText(
+            "Inserts fail once the maximum is reached.",
+            "用尽后将无法插入新行。",
+        ),
         look: numbers,
     },
     Check {
         id: "table_missing",
         level: High,
-        title: Words("Table is missing on a shard", "分片上缺少表"),
-        impact: Words("Statements that reach that shard fail.", "访问该分片的语句会报错。"),
+        title: LocalizedText("Table is missing on a shard", "分片上缺少表"),
+        impact: LocalizedText("Statements that reach that shard fail.", "访问该分片的语句会报错。"),
         look: missing,
     },
     Check {
         id: "table_unknown",
         level: Low,
-        title: Words("Table on a server is not in the catalog", "服务器上存在集群未登记的表"),
-        impact: Words(
+        title: LocalizedText(
+            "Table on a server is not in the catalog",
+            "服务器上存在集群未登记的表",
+        ),
+        impact: LocalizedText(
             "Proxies reject statements on it, and backups omit it.",
             "代理会拒绝访问该表，备份也不包含该表。",
         ),
@@ -101,8 +107,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "collation_differs",
         level: High,
-        title: Words("Table collations differ from the catalog", "元数据中表的排序规则与实际不符"),
-        impact: Words(
+        title: LocalizedText(
+            "Table collations differ from the catalog",
+            "元数据中表的排序规则与实际不符",
+        ),
+        impact: LocalizedText(
             "Rows may be on the wrong shard, so queries can miss them and unique keys can hold duplicates.",
             "数据行可能位于错误的分片，导致查询遗漏或唯一键重复。",
         ),
@@ -117,15 +126,15 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "view_without_definer",
         level: Medium,
-        title: Words("View has no recorded definer", "视图未记录定义者"),
-        impact: Words(
+        title: LocalizedText("View has no recorded definer", "视图未记录定义者"),
+        impact: LocalizedText(
             "A privilege on the view is enough to read and change its tables, regardless of who created it.",
             "无论由谁创建，只要拥有该视图的权限即可读写其基表。",
         ),
         look: |facts| {
             let found = |view: &TableFacts| {
                 let sql = format!("ALTER DEFINER = account VIEW {} AS ...", quoted(view));
-                Found::new(name(view), "DEFINER = -", Fix::cluster(sql))
+                RawFinding::new(name(view), "DEFINER = -", Fix::cluster(sql))
             };
             facts.tables.iter().filter(|table| table.lacks_definer).map(found).collect()
         },
@@ -133,8 +142,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "definitions_differ",
         level: High,
-        title: Words("Table definition differs between shards", "各分片的表结构不一致"),
-        impact: Words(
+        title: LocalizedText("Table definition differs between shards", "各分片的表结构不一致"),
+        impact: LocalizedText(
             "Rows cannot be merged or moved, and statements fail on some shards.",
             "结果无法合并，数据无法迁移，部分分片上的语句会报错。",
         ),
@@ -143,15 +152,15 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "index_twice",
         level: Low,
-        title: Words("Redundant index", "存在冗余索引"),
-        impact: Words("It uses space and slows down writes.", "浪费空间，并拖慢每次写入。"),
+        title: LocalizedText("Redundant index", "存在冗余索引"),
+        impact: LocalizedText("It uses space and slows down writes.", "浪费空间，并拖慢每次写入。"),
         look: |facts| indexes(facts, redundant),
     },
     Check {
         id: "index_unused",
         level: Low,
-        title: Words("Index unused for 7 days", "索引一周内未被使用"),
-        impact: Words("It uses space and slows down writes.", "浪费空间，并拖慢每次写入。"),
+        title: LocalizedText("Index unused for 7 days", "索引一周内未被使用"),
+        impact: LocalizedText("It uses space and slows down writes.", "浪费空间，并拖慢每次写入。"),
         look: |facts| {
             let counted = facts.primaries().all(|server| {
                 server.used_indexes.is_some() && server.counter("uptime") >= Some(UNUSED_S)
@@ -173,8 +182,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "rows_uneven",
         level: Medium,
-        title: Words("Table rows are unevenly distributed", "表数据分布不均"),
-        impact: Words(
+        title: LocalizedText("Table rows are unevenly distributed", "表数据分布不均"),
+        impact: LocalizedText(
             "One shard takes most of the load and fills up first.",
             "单个分片承担大部分负载，并最先写满。",
         ),
@@ -183,8 +192,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "bytes_uneven",
         level: Medium,
-        title: Words("Shard holds much more data than the others", "分片数据量不均"),
-        impact: Words("Its disk fills up first.", "该分片的磁盘会最先写满。"),
+        title: LocalizedText("Shard holds much more data than the others", "分片数据量不均"),
+        impact: LocalizedText("Its disk fills up first.", "该分片的磁盘会最先写满。"),
         look: uneven_bytes,
     },
 ];
@@ -205,13 +214,13 @@ fn name(table: &TableFacts) -> String {
 fn once(
     facts: &Facts,
     look: impl Fn(&ServerFacts, &ServerTable) -> Option<(String, Fix)>,
-) -> Vec<Found> {
-    let mut all: BTreeMap<String, Found> = BTreeMap::new();
+) -> Vec<RawFinding> {
+    let mut all: BTreeMap<String, RawFinding> = BTreeMap::new();
     for server in facts.primaries() {
         for table in &server.tables {
             let name = format!("{}.{}", table.database, table.name);
             if let Some((evidence, fix)) = look(server, table) {
-                all.entry(name.clone()).or_insert_with(|| Found::new(name, evidence, fix));
+                all.entry(name.clone()).or_insert_with(|| RawFinding::new(name, evidence, fix));
             }
         }
     }
@@ -233,7 +242,7 @@ fn largest(column_type: &str) -> Option<u128> {
     Some((1 << (bits - sign)) - 1)
 }
 
-fn numbers(facts: &Facts) -> Vec<Found> {
+fn numbers(facts: &Facts) -> Vec<RawFinding> {
     let of_one = |table: &TableFacts| {
         let column = table.numbered.as_ref()?;
         let largest = largest(&column.column_type)?;
@@ -250,12 +259,12 @@ fn numbers(facts: &Facts) -> Vec<Found> {
             quoted(table)
         );
         let evidence = format!("{} {}: {next} ({percent} %)", column.name, column.column_type);
-        Some(Found::new(name(table), evidence, Fix::cluster(sql)))
+        Some(RawFinding::new(name(table), evidence, Fix::cluster(sql)))
     };
     facts.tables.iter().filter_map(of_one).collect()
 }
 
-fn missing(facts: &Facts) -> Vec<Found> {
+fn missing(facts: &Facts) -> Vec<RawFinding> {
     let mut all = Vec::new();
     for server in facts.primaries().filter(|server| server.tables_whole) {
         let has: BTreeSet<(&str, &str)> =
@@ -266,13 +275,13 @@ fn missing(facts: &Facts) -> Vec<Found> {
             .filter(|table| !table.view && !table.moving && table.shards.contains(&server.shard));
         for table in wanted.filter(|table| !has.contains(&(&*table.database, &*table.name))) {
             let fix = Fix::cluster(format!("SHOW CREATE TABLE {}", quoted(table)));
-            all.push(Found::new(name(table), server.name(), fix));
+            all.push(RawFinding::new(name(table), server.name(), fix));
         }
     }
     all
 }
 
-fn definitions(facts: &Facts) -> Vec<Found> {
+fn definitions(facts: &Facts) -> Vec<RawFinding> {
     let mut sums: BTreeMap<(&str, &str), BTreeMap<&str, &str>> = BTreeMap::new();
     for server in facts.primaries() {
         for table in &server.tables {
@@ -294,7 +303,7 @@ fn definitions(facts: &Facts) -> Vec<Found> {
         let evidence: Vec<String> =
             its.iter().map(|(shard, sum)| format!("{shard} = {sum}")).collect();
         let fix = Fix::server(format!("SHOW CREATE TABLE {}", quoted(table)));
-        Some(Found::new(name(table), evidence.join(", "), fix))
+        Some(RawFinding::new(name(table), evidence.join(", "), fix))
     };
     facts.tables.iter().filter_map(differs).collect()
 }
@@ -303,8 +312,8 @@ fn definitions(facts: &Facts) -> Vec<Found> {
 fn indexes(
     facts: &Facts,
     look: impl Fn(&ServerIndex, &[ServerIndex]) -> Option<String>,
-) -> Vec<Found> {
-    let mut all: BTreeMap<String, Found> = BTreeMap::new();
+) -> Vec<RawFinding> {
+    let mut all: BTreeMap<String, RawFinding> = BTreeMap::new();
     for server in facts.primaries() {
         for index in server.indexes.iter().filter(|index| index.name != "PRIMARY") {
             let Some(evidence) = look(index, &server.indexes) else { continue };
@@ -315,7 +324,7 @@ fn indexes(
                 quote_identifier(&index.name)
             );
             all.entry(name.clone())
-                .or_insert_with(|| Found::new(name, evidence, Fix::cluster(sql)));
+                .or_insert_with(|| RawFinding::new(name, evidence, Fix::cluster(sql)));
         }
     }
     all.into_values().collect()
@@ -346,7 +355,7 @@ fn skew(numbers: &[u64]) -> u64 {
     (u128::from(most) * 100 * numbers.len() as u128 / u128::from(sum.max(1))) as u64
 }
 
-fn uneven_rows(facts: &Facts, table: &TableFacts) -> Option<Found> {
+fn uneven_rows(facts: &Facts, table: &TableFacts) -> Option<RawFinding> {
     if !table.sharded || table.moving || table.shards.len() < 2 {
         return None;
     }
@@ -367,10 +376,10 @@ fn uneven_rows(facts: &Facts, table: &TableFacts) -> Option<Found> {
         all.iter().map(|(shard, rows)| format!("{shard} = {rows}")).collect();
     let name = name(table);
     let fix = Fix::shell(format!("shardline rebalance start --all --table {name} --by rows"));
-    Some(Found::new(name, evidence.join(", "), fix))
+    Some(RawFinding::new(name, evidence.join(", "), fix))
 }
 
-fn uneven_bytes(facts: &Facts) -> Vec<Found> {
+fn uneven_bytes(facts: &Facts) -> Vec<RawFinding> {
     let serving = |server: &&ServerFacts| {
         let mut shards = facts.shards.iter();
         shards.any(|shard| shard.name == server.shard && shard.state == "serving")
@@ -390,5 +399,5 @@ fn uneven_bytes(facts: &Facts) -> Vec<Found> {
         .map(|(one, bytes)| format!("{} = {} MB", one.shard, bytes / 1_000_000))
         .collect();
     let fix = Fix::shell("shardline rebalance start --all --by bytes");
-    vec![Found::new(&fullest.shard, evidence.join(", "), fix)]
+    vec![RawFinding::new(&fullest.shard, evidence.join(", "), fix)]
 }

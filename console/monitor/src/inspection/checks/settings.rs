@@ -1,9 +1,9 @@
 //! Checks of settings that must match on all servers, because one statement can run on several.
 
 use crate::inspection::{
-    Check, Facts, Fix, Found,
+    Check, Facts, Fix,
     Level::{High, Low, Medium},
-    Words,
+    LocalizedText, RawFinding,
     facts::ServerFacts,
 };
 use shardline_model::sql::quote_standard_string;
@@ -12,8 +12,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "sql_mode_differs",
         level: High,
-        title: Words("SQL modes differ between servers", "各服务器的 sql_mode 不一致"),
-        impact: Words(
+        title: LocalizedText("SQL modes differ between servers", "各服务器的 sql_mode 不一致"),
+        impact: LocalizedText(
             "The same statement can fail on one shard and silently alter values on another.",
             "同一条语句可能在一个分片上报错，而在另一个分片上悄悄改变数据。",
         ),
@@ -22,11 +22,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "charset_differs",
         level: Medium,
-        title: Words(
+        title: LocalizedText(
             "Character sets or collations differ between servers",
             "各服务器的字符集或排序规则不一致",
         ),
-        impact: Words(
+        impact: LocalizedText(
             "New tables compare and sort strings differently on some shards.",
             "新建表在不同分片上的比较和排序规则不同，结果可能不一致。",
         ),
@@ -35,11 +35,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "name_case_differs",
         level: High,
-        title: Words(
+        title: LocalizedText(
             "lower_case_table_names differs between servers",
             "lower_case_table_names 不一致",
         ),
-        impact: Words(
+        impact: LocalizedText(
             "A table name that resolves on one server may not resolve on another.",
             "同一张表在部分服务器上会因大小写而找不到。",
         ),
@@ -48,8 +48,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "time_zone_differs",
         level: High,
-        title: Words("Time zones differ between servers", "各服务器的时区不一致"),
-        impact: Words(
+        title: LocalizedText("Time zones differ between servers", "各服务器的时区不一致"),
+        impact: LocalizedText(
             "NOW() and TIMESTAMP values differ between shards.",
             "NOW() 和 TIMESTAMP 在不同分片上得到不同的时间。",
         ),
@@ -58,8 +58,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "version_differs",
         level: Medium,
-        title: Words("Server versions differ", "各服务器的版本不一致"),
-        impact: Words(
+        title: LocalizedText("Server versions differ", "各服务器的版本不一致"),
+        impact: LocalizedText(
             "Only some shards may support a statement, and replication may break.",
             "部分语句只有部分分片支持，主从复制也可能中断。",
         ),
@@ -68,8 +68,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "isolation_differs",
         level: High,
-        title: Words("Isolation levels differ between servers", "各服务器的事务隔离级别不一致"),
-        impact: Words(
+        title: LocalizedText(
+            "Isolation levels differ between servers",
+            "各服务器的事务隔离级别不一致",
+        ),
+        impact: LocalizedText(
             "A transaction sees concurrent changes on some shards but not on others.",
             "同一个事务在不同分片上看到的数据可见性不同。",
         ),
@@ -78,11 +81,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "packet_size_differs",
         level: Medium,
-        title: Words(
+        title: LocalizedText(
             "max_allowed_packet differs between servers",
             "各服务器的 max_allowed_packet 不一致",
         ),
-        impact: Words(
+        impact: LocalizedText(
             "Large rows are accepted by some shards and rejected by others.",
             "大字段在部分分片上可写入，在另一些分片上被拒绝。",
         ),
@@ -91,8 +94,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "results_differ",
         level: Medium,
-        title: Words("Settings that affect query results differ", "影响计算结果的参数不一致"),
-        impact: Words(
+        title: LocalizedText(
+            "Settings that affect query results differ",
+            "影响计算结果的参数不一致",
+        ),
+        impact: LocalizedText(
             "Division, week numbers and GROUP_CONCAT give different results on some shards.",
             "除法精度、周数或 GROUP_CONCAT 的结果在不同分片上不同。",
         ),
@@ -106,8 +112,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "lock_wait_differs",
         level: Low,
-        title: Words("Lock wait timeouts differ between servers", "各服务器的锁等待时间不一致"),
-        impact: Words(
+        title: LocalizedText(
+            "Lock wait timeouts differ between servers",
+            "各服务器的锁等待时间不一致",
+        ),
+        impact: LocalizedText(
             "A cross-shard statement times out at a different time on each shard.",
             "跨分片语句在各分片上超时的时间不同。",
         ),
@@ -116,11 +125,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "timestamp_defaults_differ",
         level: Medium,
-        title: Words(
+        title: LocalizedText(
             "explicit_defaults_for_timestamp differs between servers",
             "explicit_defaults_for_timestamp 不一致",
         ),
-        impact: Words(
+        impact: LocalizedText(
             "The same CREATE TABLE produces different TIMESTAMP columns on some shards.",
             "同一条建表语句在不同分片上得到不同的列定义。",
         ),
@@ -131,7 +140,7 @@ pub(super) const CHECKS: &[Check] = &[
 /// The most common value among the servers. Ties go to the value seen first.
 fn usual(facts: &Facts, of: impl Fn(&ServerFacts) -> Option<String>) -> Option<String> {
     let mut counts: Vec<(String, usize)> = Vec::new();
-    for value in facts.answering().filter_map(of) {
+    for value in facts.reachable_servers().filter_map(of) {
         match counts.iter_mut().find(|(known, _)| *known == value) {
             Some((_, count)) => *count += 1,
             None => counts.push((value, 1)),
@@ -145,34 +154,34 @@ fn usual(facts: &Facts, of: impl Fn(&ServerFacts) -> Option<String>) -> Option<S
 fn odd(
     facts: &Facts,
     of: impl Fn(&ServerFacts) -> Option<String>,
-    found: impl Fn(&ServerFacts, &str, &str) -> Found,
-) -> Vec<Found> {
+    found: impl Fn(&ServerFacts, &str, &str) -> RawFinding,
+) -> Vec<RawFinding> {
     let Some(usual) = usual(facts, &of) else { return Vec::new() };
     let odd = |server: &ServerFacts| {
         let value = of(server).filter(|value| *value != usual)?;
         Some(found(server, &value, &usual))
     };
-    facts.answering().filter_map(odd).collect()
+    facts.reachable_servers().filter_map(odd).collect()
 }
 
 /// Reports drift in dynamic variables, which `SET GLOBAL` can fix.
-fn drift(facts: &Facts, names: &[&str]) -> Vec<Found> {
+fn drift(facts: &Facts, names: &[&str]) -> Vec<RawFinding> {
     let of_one = |name: &&str| {
         let value = |server: &ServerFacts| server.variable(name).map(str::to_owned);
         odd(facts, value, |server, value, usual| {
             let fix = Fix::server(format!("SET GLOBAL {name} = {}", literal(usual)));
-            Found::new(server.name(), format!("{name} = {value} ({usual})"), fix)
+            RawFinding::new(server.name(), format!("{name} = {value} ({usual})"), fix)
         })
     };
     names.iter().flat_map(of_one).collect()
 }
 
 /// Reports drift in a variable that can only be set in the option file.
-fn fixed_drift(facts: &Facts, name: &str) -> Vec<Found> {
+fn fixed_drift(facts: &Facts, name: &str) -> Vec<RawFinding> {
     let value = |server: &ServerFacts| server.variable(name).map(str::to_owned);
     odd(facts, value, |server, value, usual| {
         let fix = Fix::file(format!("{name} = {usual}"));
-        Found::new(server.name(), format!("{name} = {value} ({usual})"), fix)
+        RawFinding::new(server.name(), format!("{name} = {value} ({usual})"), fix)
     })
 }
 
@@ -184,7 +193,7 @@ fn literal(value: &str) -> String {
     }
 }
 
-fn time_zones(facts: &Facts) -> Vec<Found> {
+fn time_zones(facts: &Facts) -> Vec<RawFinding> {
     // SYSTEM means the host's time zone.
     let zone = |server: &ServerFacts| {
         let zone = match server.variable("time_zone")? {
@@ -196,16 +205,16 @@ fn time_zones(facts: &Facts) -> Vec<Found> {
     };
     odd(facts, zone, |server, value, usual| {
         let by_name = |one: &ServerFacts| one.variable("time_zone") == Some(usual);
-        let fix = match usual.starts_with(['+', '-']) || facts.answering().any(by_name) {
+        let fix = match usual.starts_with(['+', '-']) || facts.reachable_servers().any(by_name) {
             true => Fix::server(format!("SET GLOBAL time_zone = '{usual}'")),
             false => Fix::shell(format!("timedatectl set-timezone {usual}  # {}", server.place)),
         };
-        Found::new(server.name(), format!("time_zone = {value} ({usual})"), fix)
+        RawFinding::new(server.name(), format!("time_zone = {value} ({usual})"), fix)
     })
 }
 
 /// Compares release series, such as `10.11` for `10.11.19-MariaDB-log`.
-fn versions(facts: &Facts) -> Vec<Found> {
+fn versions(facts: &Facts) -> Vec<RawFinding> {
     let series = |server: &ServerFacts| {
         let version = server.variable("version")?;
         let family = if version.contains("MariaDB") { "MariaDB" } else { "MySQL" };
@@ -215,6 +224,6 @@ fn versions(facts: &Facts) -> Vec<Found> {
     odd(facts, series, |server, value, usual| {
         let package = if usual.starts_with("MariaDB") { "mariadb-server" } else { "mysql-server" };
         let fix = Fix::shell(format!("apt-get install {package}  # {}: {usual}", server.place));
-        Found::new(server.name(), format!("version = {value} ({usual})"), fix)
+        RawFinding::new(server.name(), format!("version = {value} ({usual})"), fix)
     })
 }

@@ -1,9 +1,9 @@
 //! Checks of statement statistics, as recorded by the inspecting process's own proxy.
 
 use crate::inspection::{
-    Check, Fix, Found,
+    Check, Fix,
     Level::{Low, Medium},
-    Words,
+    LocalizedText, RawFinding,
     facts::DigestFacts,
 };
 
@@ -18,8 +18,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "slow_statement",
         level: Medium,
-        title: Words("Statement is repeatedly slow", "存在频繁出现的慢 SQL"),
-        impact: Words(
+        title: LocalizedText("Statement is repeatedly slow", "存在频繁出现的慢 SQL"),
+        impact: LocalizedText(
             "It delays its clients and uses resources that other statements need.",
             "应用等待，并占用其他语句所需的资源。",
         ),
@@ -35,8 +35,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "failing_statement",
         level: Medium,
-        title: Words("Statement fails frequently", "存在频繁报错的 SQL"),
-        impact: Words("An application may be malfunctioning.", "应用功能可能异常。"),
+        title: LocalizedText("Statement fails frequently", "存在频繁报错的 SQL"),
+        impact: LocalizedText("An application may be malfunctioning.", "应用功能可能异常。"),
         look: |facts| {
             let fails = |one: &&DigestFacts| one.calls >= CALLS_MIN && one.errors * 10 >= one.calls;
             let found = |one: &DigestFacts| {
@@ -48,8 +48,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "scattered_statements",
         level: Low,
-        title: Words("Most statements are cross-shard", "多数语句需要访问多个分片"),
-        impact: Words(
+        title: LocalizedText("Most statements are cross-shard", "多数语句需要访问多个分片"),
+        impact: LocalizedText(
             "Adding shards will not speed them up; the shard key may be a poor fit.",
             "增加分片不会带来提速；分片键可能选择不当。",
         ),
@@ -63,14 +63,14 @@ pub(super) const CHECKS: &[Check] = &[
             let widest = all.iter().max_by_key(|one| one.several_shards);
             let found = |one: &DigestFacts| {
                 let evidence = format!("several_shards = {wide} of {calls}");
-                Found::new("statements", evidence, digest(one, String::new()).fix)
+                RawFinding::new("statements", evidence, digest(one, String::new()).fix)
             };
             widest.map(found).into_iter().collect()
         },
     },
 ];
 
-fn digest(one: &DigestFacts, evidence: String) -> Found {
+fn digest(one: &DigestFacts, evidence: String) -> RawFinding {
     let fix = Fix::shell(format!("shardline sql-stats show {}", one.id));
-    Found::new(&one.id, evidence, fix)
+    RawFinding::new(&one.id, evidence, fix)
 }

@@ -1,7 +1,7 @@
 //! Tests that each check detects its own problem and reports nothing on a healthy cluster.
 
 use super::all;
-use crate::inspection::{Facts, check::Place, facts::*, report::inspect};
+use crate::inspection::{Facts, check::FixLocation, facts::*, report::inspect};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn texts(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -105,7 +105,7 @@ fn good() -> Facts {
             sharded: true,
             shard_key: vec!["id".to_owned()],
             shards: vec!["s1".to_owned(), "s2".to_owned()],
-            numbered: Some(NumberedColumn {
+            numbered: Some(AutoIncrementColumn {
                 name: "id".to_owned(),
                 column_type: "int(11)".to_owned(),
             }),
@@ -217,7 +217,7 @@ const SERVERS: &[Case] = &[
     ("server_account_open", |facts| facts.servers[0].accounts[0].guarded = false),
     ("server_account_from_anywhere", |facts| {
         let account = &mut facts.servers[0].accounts[0];
-        (account.host, account.mighty) = ("%".to_owned(), true);
+        (account.host, account.has_super) = ("%".to_owned(), true);
     }),
 ];
 
@@ -328,7 +328,7 @@ fn a_fix_names_what_most_servers_have() {
     assert_eq!(one.subject, "s1 10.0.0.1:3306");
     assert_eq!(one.evidence, "sql_mode = ANSI (STRICT_TRANS_TABLES)");
     assert_eq!(one.fix.text, "SET GLOBAL sql_mode = 'STRICT_TRANS_TABLES'");
-    assert_eq!((one.fix.place, report.checks), (Place::Server, 1));
+    assert_eq!((one.fix.place, report.checks), (FixLocation::Server, 1));
     set(&mut facts, "system_time_zone", "CST");
     let report = inspect(&facts, &["time_zone_differs".to_owned()]).expect("inspected");
     assert_eq!(report.findings[0].fix.text, "SET GLOBAL time_zone = '+00:00'");

@@ -1,9 +1,9 @@
 //! Checks that the cluster survives the loss of a zone. They apply only with two or more zones.
 
 use crate::inspection::{
-    Check, Facts, Fix, Found,
+    Check, Facts, Fix,
     Level::{High, Medium},
-    Words,
+    LocalizedText, RawFinding,
 };
 use std::collections::BTreeSet;
 
@@ -11,8 +11,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "shard_in_one_zone",
         level: High,
-        title: Words("All servers of a shard are in one zone", "分片的所有服务器位于同一可用区"),
-        impact: Words(
+        title: LocalizedText(
+            "All servers of a shard are in one zone",
+            "分片的所有服务器位于同一可用区",
+        ),
+        impact: LocalizedText(
             "Losing that zone loses the shard.",
             "该可用区故障时，整个分片不可用，数据可能丢失。",
         ),
@@ -25,7 +28,7 @@ pub(super) const CHECKS: &[Check] = &[
                 let places: BTreeSet<_> = of_shard().map(|server| &server.zone).collect();
                 let zone = places.first()?.as_ref().filter(|_| places.len() == 1)?;
                 let fix = format!("shardline shard add-replica {shard} --server HOST:PORT");
-                Some(Found::new(shard, format!("zone = {zone}"), Fix::shell(fix)))
+                Some(RawFinding::new(shard, format!("zone = {zone}"), Fix::shell(fix)))
             };
             let replicated = facts.shards.iter().filter(|shard| shard.replicas > 0);
             replicated.filter_map(|shard| alone(&shard.name)).collect()
@@ -34,8 +37,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "metadata_in_one_zone",
         level: Medium,
-        title: Words("A majority of metadata nodes is in one zone", "多数元数据节点位于同一可用区"),
-        impact: Words(
+        title: LocalizedText(
+            "A majority of metadata nodes is in one zone",
+            "多数元数据节点位于同一可用区",
+        ),
+        impact: LocalizedText(
             "Losing that zone loses quorum: no failover is possible, and the remaining proxies \
              stop serving seconds later.",
             "该可用区故障时无法选出多数，既不能切换主库，其余代理也会在租约到期后停止服务。",
@@ -47,7 +53,7 @@ pub(super) const CHECKS: &[Check] = &[
                 let evidence = format!("{there} of {all}");
                 let fix = "shardline cluster set-nodes 1=HOST:PORT 2=HOST:PORT 3=HOST:PORT \
                            --meta HOST:PORT";
-                let found = || Found::new(format!("zone {zone}"), evidence, Fix::shell(fix));
+                let found = || RawFinding::new(format!("zone {zone}"), evidence, Fix::shell(fix));
                 (all > 1 && 2 * there > all).then(found)
             };
             let zones = zones(facts);

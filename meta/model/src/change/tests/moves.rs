@@ -4,7 +4,7 @@
 use super::*;
 use crate::{
     id::{GroupId, Incarnation, MoveId},
-    moves::{JobKind, JobPhase, JobState, NewMove, Throttle, UnitMove, Until, Wish},
+    moves::{DesiredState, JobKind, JobPhase, JobState, NewMove, StopPoint, Throttle, UnitMove},
     placement::{SLOTS, Units},
 };
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];
 fn state(phase: JobPhase) -> JobState {
     JobState {
         phase,
-        wish: Wish::GoOn(Until::Moved),
+        wish: DesiredState::GoOn(StopPoint::Moved),
         owner: Some(Incarnation(1)),
         throttle: Throttle::default(),
         last_error: None,
@@ -187,11 +187,11 @@ fn slots(run: std::ops::Range<u16>, from: u32, to: u32) -> NewMove {
     NewMove { group: GROUPS[0], units, from: ShardId(from), to: ShardId(to) }
 }
 
-fn begin(catalog: &mut Catalog, moves: Vec<NewMove>) -> Result<Applied, ChangeError> {
+fn begin(catalog: &mut Catalog, moves: Vec<NewMove>) -> Result<ChangeResult, ChangeError> {
     catalog.apply(&Change::BeginMoves { job: JobId(1), moves })
 }
 
-fn set(catalog: &mut Catalog, id: u64, to: Option<MoveState>) -> Result<Applied, ChangeError> {
+fn set(catalog: &mut Catalog, id: u64, to: Option<MoveState>) -> Result<ChangeResult, ChangeError> {
     let id = MoveId(id);
     let from = catalog.moves.get(&id).map_or((MoveState::Held, Epoch(0)), |m| (m.state, m.since));
     catalog.apply(&Change::SetMove { id, from, to })
@@ -221,7 +221,7 @@ fn a_move_goes_there_and_back_and_there_again() {
         let one = &catalog.moves[&MoveId(1)];
         assert_eq!((one.state, one.since), (next, catalog.epoch));
         assert_eq!(one.owner(), ShardId(owner));
-        assert_eq!(one.stranger(), ShardId(4 - owner));
+        assert_eq!(one.non_owner(), ShardId(4 - owner));
         let group = &catalog.groups[&GROUPS[0]];
         assert!(group.placement.owns_all(&one.units, &group.key_types, ShardId(owner)));
     }
@@ -260,7 +260,7 @@ fn holds_in_vain_make_the_next_ones_longer() {
 #[test]
 fn what_cannot_be_moved_is_refused() {
     let mut catalog = moving();
-    let text = |result: Result<Applied, ChangeError>| result.unwrap_err().to_string();
+    let text = |result: Result<ChangeResult, ChangeError>| result.unwrap_err().to_string();
     assert!(text(begin(&mut catalog, vec![slots(0..9, 1, 1)])).contains("to itself"));
     assert!(text(begin(&mut catalog, vec![slots(0..9, 2, 1)])).contains("does not own all"));
     assert!(text(begin(&mut catalog, vec![slots(8_000..9_000, 1, 3)])).contains("not own all"));

@@ -6,15 +6,15 @@ use crate::{
     catalog::TableKind,
     id::{JobId, MoveId},
     key::KeyType,
-    moves::{JobKind, JobPhase, JobState, NewMove, Throttle, Until, Wish},
+    moves::{DesiredState, JobKind, JobPhase, JobState, NewMove, StopPoint, Throttle},
     placement::Units,
-    reshard::{Crossing, Reshard, RowOwner},
+    reshard::{Reshard, RowOwner, RowRoute},
 };
 
 fn state(phase: JobPhase) -> JobState {
     JobState {
         phase,
-        wish: Wish::GoOn(Until::Moved),
+        wish: DesiredState::GoOn(StopPoint::Moved),
         owner: None,
         throttle: Throttle::default(),
         last_error: None,
@@ -125,7 +125,10 @@ fn nothing_else_changes_the_table_meanwhile() {
     let id = begin(&mut catalog, table, TableSharding::Broadcast).unwrap();
     let drop = Change::DropTable { database: "d".to_owned(), name: "t".to_owned() };
     assert!(matches!(catalog.apply(&drop), Err(ChangeError::TableMoves { .. })));
-    assert!(matches!(catalog.apply(&add_shard("s3")), Err(ChangeError::ShardsStay { .. })));
+    assert!(matches!(
+        catalog.apply(&add_shard("s3")),
+        Err(ChangeError::BroadcastReshardActive { .. })
+    ));
     let other = job(&mut catalog, JobKind::Partial);
     let units = Units::Slots(std::iter::once(0..10).collect());
     let moves = vec![NewMove { group, units, from: ShardId(1), to: ShardId(2) }];
@@ -191,7 +194,7 @@ proptest! {
             true => int_key(a),
             false => [KeyPart::Integer(a), KeyPart::Integer(b)].into_iter().collect(),
         };
-        let ways: Vec<Crossing> = one.pairs().into_iter().map(|(source, target)| Crossing {
+        let ways: Vec<RowRoute> = one.pairs().into_iter().map(|(source, target)| RowRoute {
             from: from.clone(), to: to.clone(), source, target,
         }).collect();
         let types: Vec<KeyType> = ways[0].types();

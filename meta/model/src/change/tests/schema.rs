@@ -5,7 +5,7 @@ use crate::{
     id::{Epoch, Incarnation, MoveId},
     moves::{JobPhase, MoveState},
     schema::{
-        NewSchemaChange, SchemaEnd, SchemaObject, SchemaSettings, SchemaStage, SchemaTold,
+        ApplyDetection, NewSchemaChange, SchemaEnd, SchemaObject, SchemaSettings, SchemaStage,
         SchemaWork,
     },
 };
@@ -36,7 +36,7 @@ fn new(catalog: &Catalog, objects: &[SchemaObject], changes: Vec<Change>) -> Cha
         work: SchemaWork {
             forward: b"DROP TABLE t".to_vec(),
             back: None,
-            told: SchemaTold::ByDefinition,
+            told: ApplyDetection::ByDefinition,
             settings,
             also: Vec::new(),
             fill: None,

@@ -1,21 +1,21 @@
 //! Creating, granting and activating roles. Active roles add their privileges to the account's.
 
-use super::{Book, NOT_THERE, THERE_ALREADY, new_user};
+use super::{AccountEditor, NOT_THERE, THERE_ALREADY, new_user};
 use crate::{error::SqlError, session::Session};
 use shardline_model::{
     catalog::{Catalog, User},
-    rights::{self, Grant, Privileges},
+    privileges::{self, Grant, Privileges},
     roles::Membership,
     sql::quote_identifier,
 };
-use shardline_router::plan::{RoleChoice, WhereThere};
+use shardline_router::plan::{IfExists, RoleChoice};
 
 impl Session {
     /// SET ROLE.
     pub(crate) fn set_roles(&mut self, choice: &RoleChoice) -> Result<(), SqlError> {
         let catalog = self.exec.catalog();
         let account = catalog.users.get(&self.user);
-        let roles = account.map_or(&rights::NOTHING.roles, |user| &user.rights.roles).clone();
+        let roles = account.map_or(&privileges::NOTHING.roles, |user| &user.rights.roles).clone();
         self.roles = match choice {
             RoleChoice::Named(names) => {
                 match names.iter().find(|name| !roles.contains_key(*name)) {
@@ -97,7 +97,7 @@ pub(super) fn grants(account: &User, catalog: &Catalog, taken: &[String]) -> Vec
     lines
 }
 
-impl Book<'_> {
+impl AccountEditor<'_> {
     fn role(&self, name: &str) -> Option<User> {
         self.user(name).filter(|user| user.admission.is_role)
     }
@@ -113,17 +113,17 @@ impl Book<'_> {
         &mut self,
         roles: &[String],
         admin: Option<&str>,
-        there: WhereThere,
+        there: IfExists,
     ) -> Result<Vec<String>, SqlError> {
         let mut failed = Vec::new();
         for name in roles {
             match (self.user(name), there) {
-                (Some(_), WhereThere::Kept) => {
+                (Some(_), IfExists::Kept) => {
                     let text = format!("Can't create role '{name}'; it already exists");
                     self.notes.push((THERE_ALREADY + ROLES_AFTER_USERS, text));
                     continue;
                 }
-                (Some(found), WhereThere::Replaced) if found.admission.is_role => {}
+                (Some(found), IfExists::Replaced) if found.admission.is_role => {}
                 (Some(_), _) => {
                     failed.push(name.clone());
                     continue;

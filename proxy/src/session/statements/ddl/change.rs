@@ -1,7 +1,7 @@
 //! The session's side of a schema change: it registers the change in the catalog and waits for the
 //! driver. If another change holds the same objects, it waits for that and prepares again.
 
-use super::{check_rests, prepare::Prepared, reshard};
+use super::{check_not_moving, prepare::PreparedDdl, reshard};
 use crate::{
     cluster::{
         schema::full_name,
@@ -16,7 +16,9 @@ use shardline_model::{
     catalog::Catalog,
     change::Change,
     id::{Incarnation, JobId, TableId},
-    schema::{NewSchemaChange, SchemaFill, SchemaObject, SchemaSettings, SchemaTold, SchemaWork},
+    schema::{
+        ApplyDetection, NewSchemaChange, SchemaFill, SchemaObject, SchemaSettings, SchemaWork,
+    },
 };
 use shardline_router::plan::{Ddl, TableName};
 use std::{
@@ -35,27 +37,38 @@ const CLEARING_MAX: Duration = Duration::from_secs(10);
 const SUMMARY_BYTES_MAX: usize = 400;
 
 /// A prepared schema change, without its owner and session settings.
-pub(super) struct Wanted {
+pub(super) struct SchemaChangeSpec {
     pub(super) objects: BTreeSet<SchemaObject>,
     pub(super) tables: BTreeSet<TableId>,
     pub(super) online: bool,
     pub(super) forward: Vec<u8>,
     pub(super) back: Option<String>,
-    pub(super) told: SchemaTold,
+    pub(super) told: ApplyDetection,
     pub(super) also: Vec<String>,
     pub(super) fill: Option<SchemaFill>,
     pub(super) changes: Vec<Change>,
     /// Prerequisite tables, created first by separate schema changes.
-    pub(super) first: Vec<(TableName, Wanted)>,
+    pub(super) first: Vec<(TableName, SchemaChangeSpec)>,
     /// Tables to drop once the change is complete.
     pub(super) behind: Vec<TableName>,
 }
 
-impl Wanted {
+impl SchemaChangeSpec {
     /// Converts the change into the form that the catalog accepts.
     pub(super) fn asked_by(self, owner: Incarnation, settings: SchemaSettings) -> NewSchemaChange {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let Wanted { objects, tables, online, forward, back, told, also, fill, changes, .. } = self;
+        let SchemaChangeSpec {
+            objects,
+            tables,
+            online,
+            forward,
+            back,
+            told,
+            also,
+            fill,
+            changes,
+            ..
+        } = self;
         let mut summary = String::from_utf8_lossy(&forward).into_owned();
         let cut = summary.floor_char_boundary(SUMMARY_BYTES_MAX);
         summary.truncate(cut);
@@ -79,11 +92,11 @@ impl Session {
     ) -> Result<(), Failure> {
         loop {
             let catalog = self.exec.catalog();
-            check_rests(&catalog, &ddl.kind)?;
+            check_not_moving(&catalog, &ddl.kind)?;
             let wanted = match self.prepared(&catalog, ddl).await? {
-                Prepared::Change(wanted) => wanted,
-                Prepared::Answered => return Ok(()),
-                Prepared::Unique(table, keys) => {
+                PreparedDdl::Change(wanted) => wanted,
+                PreparedDdl::Answered => return Ok(()),
+                PreparedDdl::Unique(table, keys) => {
                     drop(catalog);
                     for key in &keys {
                         Box::pin(self.add_global_index(&table, (key, true), deadline)).await?;
@@ -93,16 +106,16 @@ impl Session {
             };
             // The driver waits until this catalog snapshot is released.
             drop(catalog);
-            if self.made_with_tables(*wanted, deadline).await? {
+            if self.apply_with_index_tables(*wanted, deadline).await? {
                 return Ok(());
             }
         }
     }
 
     /// Like [`Session::made`], but also creates prerequisite tables and drops obsolete ones.
-    async fn made_with_tables(
+    async fn apply_with_index_tables(
         &mut self,
-        mut wanted: Wanted,
+        mut wanted: SchemaChangeSpec,
         deadline: Instant,
     ) -> Result<bool, Failure> {
         let first = std::mem::take(&mut wanted.first);
@@ -176,7 +189,7 @@ impl Session {
     async fn drop_table(&mut self, table: &TableName, deadline: Instant) -> Result<(), Failure> {
         loop {
             let catalog = self.exec.catalog();
-            let check = catalog.check_table_rests(&table.database, &table.table);
+            let check = catalog.check_table_not_moving(&table.database, &table.table);
             check.map_err(|error| SqlError::table_moves(error.to_string()))?;
             let Some(found) = catalog.table(&table.database, &table.table) else { return Ok(()) };
             if found.is_view() {
@@ -185,7 +198,7 @@ impl Session {
             let found = found.id;
             if catalog.is_global_index(found) {
                 let instead = "use DROP INDEX name ON the indexed table";
-                return Err(super::global::is_one(&table.table, instead).into());
+                return Err(super::global_index::is_one(&table.table, instead).into());
             }
             let indexes = catalog.global_indexes_of(found);
             let indexes = indexes.filter_map(|index| catalog.table_by_id(index.table));
@@ -194,13 +207,13 @@ impl Session {
                 .collect();
             drop(catalog);
             let (database, name) = (table.database.clone(), table.table.clone());
-            let wanted = Wanted {
+            let wanted = SchemaChangeSpec {
                 objects: BTreeSet::from([object(table)]),
                 tables: BTreeSet::from([found]),
                 online: false,
                 forward: format!("DROP TABLE {}", full_name(table)).into_bytes(),
                 back: None,
-                told: SchemaTold::Again(vec![super::NO_TABLE_TO_DROP]),
+                told: ApplyDetection::Again(vec![super::NO_TABLE_TO_DROP]),
                 also: Vec::new(),
                 fill: None,
                 changes: vec![Change::DropTable { database, name }],
@@ -220,11 +233,11 @@ impl Session {
     /// Starts the job that reshards a table.
     pub(super) async fn reshard(
         &mut self,
-        wanted: super::reshard::Wanted<'_>,
+        wanted: super::reshard::ReshardSpec<'_>,
     ) -> Result<(), Failure> {
         let shared = self.exec.shared.clone();
         let (at_rest, catalog) = self.exec.begin_schema_change(&shared).await?;
-        let check = catalog.check_table_rests(&wanted.table.database, &wanted.table.table);
+        let check = catalog.check_table_not_moving(&wanted.table.database, &wanted.table.table);
         check.map_err(|error| SqlError::table_moves(error.to_string()))?;
         let job: JobId = reshard::begin_reshard(&mut self.exec, &catalog, wanted).await?;
         // The job waits until all older catalog snapshots are released.
@@ -247,7 +260,7 @@ pub(super) fn schema_deadline(exec: &Executor) -> Instant {
 /// Applies a schema change. Returns false after a conflict: the caller must prepare it again.
 pub(super) async fn apply(
     exec: &mut Executor,
-    wanted: Wanted,
+    wanted: SchemaChangeSpec,
     deadline: Instant,
 ) -> Result<bool, Failure> {
     let lease = exec.shared.lease.load_full().filter(|lease| lease.valid());
@@ -262,7 +275,7 @@ pub(super) async fn apply(
         Ok(applied) => applied.first_move,
         Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
             if Instant::now() >= deadline {
-                return Err(SqlError::held_up("another schema change (see SHOW JOBS)").into());
+                return Err(SqlError::blocked_by("another schema change (see SHOW JOBS)").into());
             }
             exec.registration.set_state("waiting for a schema change");
             let shared = exec.shared.clone();
@@ -275,7 +288,8 @@ pub(super) async fn apply(
                     }
                 }
             };
-            let waited = exec.watched(tokio::time::timeout_at(deadline.into(), wait)).await;
+            let waited =
+                exec.await_interruptibly(tokio::time::timeout_at(deadline.into(), wait)).await;
             exec.registration.set_state("");
             return waited.map(|_| false);
         }
@@ -293,7 +307,7 @@ pub(super) async fn apply(
     let mut asked = schema_change::begin(&shared, id, me, deadline);
     drop(proposing);
     exec.registration.set_state("changing the schema");
-    let ended = exec.watched(&mut asked.ended).await;
+    let ended = exec.await_interruptibly(&mut asked.ended).await;
     exec.registration.set_state("");
     match ended {
         Ok(Ok(Ok(warnings))) => {
@@ -301,10 +315,10 @@ pub(super) async fn apply(
             Ok(true)
         }
         Ok(Ok(Err(error))) => Err(error.into()),
-        Ok(Err(_)) => {
-            Err(SqlError::held_up("the shutdown of this proxy (check the progress with SHOW JOBS)")
-                .into())
-        }
+        Ok(Err(_)) => Err(SqlError::blocked_by(
+            "the shutdown of this proxy (check the progress with SHOW JOBS)",
+        )
+        .into()),
         Err(failure) => {
             asked.give_up();
             Err(failure)

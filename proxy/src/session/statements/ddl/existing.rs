@@ -2,7 +2,7 @@
 //! single tables of that shard, and the other shards get their definitions. Nothing that exists is
 //! changed, and nothing is dropped if this fails.
 
-use super::{change::Wanted, outside, prepare, view};
+use super::{admin, change::SchemaChangeSpec, prepare, view};
 use crate::{
     cluster::{
         context::Shared,
@@ -13,8 +13,8 @@ use crate::{
 };
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::{
-    catalog::Catalog, change::Change, declared::TableSharding, id::ShardId, schema::SchemaTold,
-    sql::quote_identifier, version::ClusterVersion,
+    catalog::Catalog, change::Change, id::ShardId, schema::ApplyDetection, sql::quote_identifier,
+    table_definition::TableSharding, version::ClusterVersion,
 };
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
 use std::{collections::BTreeMap, sync::Arc};
@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, sync::Arc};
 const NOTHING: &str = "DO 0";
 
 /// The schema change for CREATE DATABASE. If a shard has the database, the others get one like it.
-pub(super) async fn database(shared: &Shared, name: &str, sql: &[u8]) -> Wanted {
+pub(super) async fn database(shared: &Shared, name: &str, sql: &[u8]) -> SchemaChangeSpec {
     for shard in shards(shared) {
         // If a shard does not answer, the change itself reports that.
         let found = query(shared, shard, &schema::collation_sql(name)).await.unwrap_or_default();
@@ -33,9 +33,9 @@ pub(super) async fn database(shared: &Shared, name: &str, sql: &[u8]) -> Wanted 
                 quote_identifier(name)
             );
             let wanted = prepare::new_database(name, sql.as_bytes());
-            return Wanted {
+            return SchemaChangeSpec {
                 back: Some(NOTHING.into()),
-                told: SchemaTold::Again(Vec::new()),
+                told: ApplyDetection::Again(Vec::new()),
                 ..wanted
             };
         }
@@ -116,19 +116,19 @@ async fn register_one(
         true => view_change(&shared.meta.catalog(), name, definition, &create)?,
         false => (without_counter(&create), table_change(name, definition, shard)),
     };
-    let wanted = Wanted {
+    let wanted = SchemaChangeSpec {
         back: Some(NOTHING.into()),
-        told: SchemaTold::Again(vec![number::TABLE_EXISTS]),
+        told: ApplyDetection::Again(vec![number::TABLE_EXISTS]),
         changes: vec![change],
         ..prepare::of_table(name, None, sql.as_bytes())
     };
     let mut state = SessionState::new(Names::utf8mb4(), Some(database));
     for (variable, value) in [("foreign_key_checks", "0"), ("sql_mode", "'NO_ENGINE_SUBSTITUTION'")]
     {
-        let set = state.set_variable(variable, SqlLiteral::recorded(value));
+        let set = state.set_variable(variable, SqlLiteral::from_trusted(value));
         set.map_err(|error| SqlError::internal(error.to_string()))?;
     }
-    outside::make(shared, &state, wanted, |catalog| catalog.table(database, table).is_some()).await
+    admin::make(shared, &state, wanted, |catalog| catalog.table(database, table).is_some()).await
 }
 
 /// The shard that has a table's rows. `shard add` has copied its definition to the others.

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 /// The parts of a table definition, as text.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Parts<'a> {
+struct DefinitionParts<'a> {
     /// A column's quoted name, and the rest of its line.
     columns: Vec<(&'a str, &'a str)>,
     /// Lines of keys and constraints.
@@ -16,12 +16,12 @@ struct Parts<'a> {
     partitions: &'a str,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> DefinitionParts<'a> {
     /// Parses a table definition; `None` if its format is not recognized.
     fn of(text: &'a str) -> Option<Self> {
         let (_, body) = text.split_once("(\n")?;
         let (lines, rest) = body.split_once("\n)")?;
-        let mut parts = Parts::default();
+        let mut parts = DefinitionParts::default();
         for line in lines.lines() {
             let line = line.trim_start();
             let line = line.strip_suffix(',').unwrap_or(line);
@@ -52,7 +52,7 @@ fn name_end(text: &str) -> Option<usize> {
 
 /// The effect of an ALTER on a table.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Difference {
+pub(super) struct AlterDiff {
     /// The statement that reverts the ALTER; `None` if it is irreversible.
     pub(super) back: Option<String>,
     /// Whether only non-unique indexes changed, so that no query result is affected.
@@ -60,9 +60,10 @@ pub(super) struct Difference {
 }
 
 /// Compares two table definitions. `table` is the name to use in the reverting statement.
-pub(super) fn difference(table: &str, before: &str, after: &str) -> Difference {
-    let (Some(before), Some(after)) = (Parts::of(before), Parts::of(after)) else {
-        return Difference { back: None, only_speed: false };
+pub(super) fn difference(table: &str, before: &str, after: &str) -> AlterDiff {
+    let (Some(before), Some(after)) = (DefinitionParts::of(before), DefinitionParts::of(after))
+    else {
+        return AlterDiff { back: None, only_speed: false };
     };
     let same = before.columns == after.columns
         && before.options == after.options
@@ -74,10 +75,10 @@ pub(super) fn difference(table: &str, before: &str, after: &str) -> Difference {
         && before.keys != after.keys
         && differing.by_ref().all(|key| plain(&key))
         && new.by_ref().all(|key| plain(&key));
-    Difference { back: back(table, &before, &after), only_speed }
+    AlterDiff { back: back(table, &before, &after), only_speed }
 }
 
-fn back(table: &str, before: &Parts<'_>, after: &Parts<'_>) -> Option<String> {
+fn back(table: &str, before: &DefinitionParts<'_>, after: &DefinitionParts<'_>) -> Option<String> {
     if before == after {
         return Some("DO 0".to_owned());
     }
@@ -116,7 +117,11 @@ fn dropped(key: &str) -> Option<String> {
 }
 
 /// Adds the clauses that restore the columns; `None` if a column's data is lost.
-fn columns_back(before: &Parts<'_>, after: &Parts<'_>, clauses: &mut Vec<String>) -> Option<()> {
+fn columns_back(
+    before: &DefinitionParts<'_>,
+    after: &DefinitionParts<'_>,
+    clauses: &mut Vec<String>,
+) -> Option<()> {
     let in_after = |name: &str| after.columns.iter().find(|(other, _)| *other == name);
     let in_before = |name: &str| before.columns.iter().find(|(other, _)| *other == name);
     let new: Vec<_> = after.columns.iter().filter(|(name, _)| in_before(name).is_none()).collect();
@@ -165,7 +170,7 @@ mod tests {
     const BEFORE: &str = "CREATE TABLE `t` (\n  `a` int(11) NOT NULL,\n  `b` varchar(9) DEFAULT NULL,\n  \
                           PRIMARY KEY (`a`),\n  KEY `i` (`b`)\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4";
 
-    fn check(from: &str, to: &str) -> Difference {
+    fn check(from: &str, to: &str) -> AlterDiff {
         let after = BEFORE.replace(from, to);
         assert_ne!(after, BEFORE);
         difference("`d`.`t`", BEFORE, &after)

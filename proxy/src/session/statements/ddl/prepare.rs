@@ -2,10 +2,10 @@
 
 use super::{
     NewTable,
-    change::{Wanted, object},
-    check_database, existing, foreign, global,
-    rehearsal::{self, Rehearsed},
-    rename, replacement, unique, values,
+    change::{SchemaChangeSpec, object},
+    check_database,
+    dry_run::{self, AlterDryRun},
+    existing, foreign_keys, global_index, rename, replacement, unique, values,
 };
 use crate::{
     cluster::{collations, schema::full_name},
@@ -15,18 +15,18 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, UniqueKey},
     change::Change,
-    declared::TableSharding,
     id::{ShardId, TableId},
-    schema::{SchemaObject, SchemaTold},
+    schema::{ApplyDetection, SchemaObject},
     sql::quote_identifier,
+    table_definition::TableSharding,
 };
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of preparing a DDL statement.
-pub(super) enum Prepared {
+pub(super) enum PreparedDdl {
     /// A change to apply on the shards and in the catalog.
-    Change(Box<Wanted>),
+    Change(Box<SchemaChangeSpec>),
     /// Nothing to do; the session has added a note that says why.
     Answered,
     /// The statement only adds unique keys that need global indexes.
@@ -41,14 +41,14 @@ impl Session {
         &mut self,
         catalog: &Catalog,
         ddl: &Ddl,
-    ) -> Result<Prepared, Failure> {
+    ) -> Result<PreparedDdl, Failure> {
         let sql = ddl.sql.as_slice();
         let wanted = match &ddl.kind {
             DdlKind::CreateDatabase { name, if_not_exists } => {
                 check_database(name)?;
                 if catalog.databases.contains_key(name) {
                     self.exists_already(*if_not_exists, SqlError::database_exists(name))?;
-                    return Ok(Prepared::Answered);
+                    return Ok(PreparedDdl::Answered);
                 }
                 existing::database(&self.exec.shared, name, sql).await
             }
@@ -57,17 +57,20 @@ impl Session {
                 if !catalog.databases.contains_key(name) {
                     return Err(SqlError::unknown_database(name).into());
                 }
-                Wanted { told: SchemaTold::Again(Vec::new()), ..of_database(name, sql) }
+                SchemaChangeSpec {
+                    told: ApplyDetection::Again(Vec::new()),
+                    ..of_database(name, sql)
+                }
             }
             DdlKind::DropDatabase { name, if_exists } => {
                 check_database(name)?;
                 let Some(found) = catalog.databases.get(name) else {
                     self.exists_already(*if_exists, SqlError::no_database_to_drop(name))?;
-                    return Ok(Prepared::Answered);
+                    return Ok(PreparedDdl::Answered);
                 };
-                Wanted {
+                SchemaChangeSpec {
                     tables: found.tables.values().map(|table| table.id).collect(),
-                    told: SchemaTold::Again(vec![super::NO_DATABASE_TO_DROP]),
+                    told: ApplyDetection::Again(vec![super::NO_DATABASE_TO_DROP]),
                     changes: vec![Change::DropDatabase { name: name.clone() }],
                     ..of_database(name, sql)
                 }
@@ -79,13 +82,13 @@ impl Session {
                 }
                 if catalog.table(&table.database, &table.table).is_some() {
                     self.exists_already(*if_not_exists, SqlError::table_exists(&table.table))?;
-                    return Ok(Prepared::Answered);
+                    return Ok(PreparedDdl::Answered);
                 }
                 let wanted = NewTable { table, sharding: sharding.as_ref(), like: like.as_ref() };
-                self.created_table(catalog, wanted, sql).await?
+                self.prepare_create_table(catalog, wanted, sql).await?
             }
             DdlKind::AlterTable { table, renamed } => {
-                return self.altered_table(catalog, table, renamed.as_ref(), sql).await;
+                return self.prepare_alter_table(catalog, table, renamed.as_ref(), sql).await;
             }
             DdlKind::TruncateTable { table } => {
                 check_database(&table.database)?;
@@ -95,13 +98,15 @@ impl Session {
                 }
                 let id = known(catalog, table)?;
                 if catalog.is_global_index(id) {
-                    return Err(
-                        global::is_one(&table.table, "TRUNCATE the indexed table instead").into()
-                    );
+                    return Err(global_index::is_one(
+                        &table.table,
+                        "TRUNCATE the indexed table instead",
+                    )
+                    .into());
                 }
                 let numbered = found.is_some_and(|found| found.auto_increment.is_some());
-                let mut wanted = Wanted {
-                    told: SchemaTold::Again(Vec::new()),
+                let mut wanted = SchemaChangeSpec {
+                    told: ApplyDetection::Again(Vec::new()),
                     changes: numbered.then(|| restarted(table, 1)).into_iter().collect(),
                     ..of_table(table, Some(id), sql)
                 };
@@ -116,16 +121,18 @@ impl Session {
                 wanted
             }
             DdlKind::DropGlobalIndex { table, name } => {
-                let text = rehearsal::definition_text(&mut self.exec, first_shard(catalog)?, table)
-                    .await?;
+                let text =
+                    dry_run::definition_text(&mut self.exec, first_shard(catalog)?, table).await?;
                 if text.contains(&format!("\n  KEY {} (", quote_identifier(name))) {
-                    return self.altered_table(catalog, table, None, sql).await;
+                    return self.prepare_alter_table(catalog, table, None, sql).await;
                 }
-                global::dropped(catalog, table, name)?
+                global_index::dropped(catalog, table, name)?
             }
             DdlKind::RenameTables { pairs } => renamed_tables(catalog, pairs, sql)?,
             DdlKind::CreateView { view, there, materialized, body } => {
-                return self.created_view(catalog, view, *there, *materialized, (body, sql)).await;
+                return self
+                    .prepare_create_view(catalog, view, *there, *materialized, (body, sql))
+                    .await;
             }
             DdlKind::CreateTableAs { .. }
             | DdlKind::DropTables { .. }
@@ -135,35 +142,35 @@ impl Session {
                 return Err(SqlError::internal("unexpected kind of schema change").into());
             }
         };
-        Ok(Prepared::Change(Box::new(wanted)))
+        Ok(PreparedDdl::Change(Box::new(wanted)))
     }
 
-    async fn created_table(
+    async fn prepare_create_table(
         &mut self,
         catalog: &Catalog,
         wanted: NewTable<'_>,
         sql: &[u8],
-    ) -> Result<Wanted, Failure> {
+    ) -> Result<SchemaChangeSpec, Failure> {
         let table = wanted.table;
         let shard = first_shard(catalog)?;
         let (mut definition, keys, text) =
-            rehearsal::rehearse_create(&mut self.exec, shard, table, sql).await?;
+            dry_run::dry_run_create(&mut self.exec, shard, table, sql).await?;
         let sharding =
             collations::with_weights(&self.exec.shared, || wanted.sharding(&definition, catalog))
                 .await?;
-        let sharding = foreign::beside(sharding, &keys, catalog, table);
+        let sharding = foreign_keys::beside(sharding, &keys, catalog, table);
         let mut made = of_table(table, None, sql);
         let mut over_shards = Vec::new();
         if let TableSharding::Sharded { columns, .. } = &sharding {
             values::check_key(columns, &text)?;
             let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
-            over_shards = unique::taken_out(&mut definition, &shard_key);
+            over_shards = unique::take_global_keys(&mut definition, &shard_key);
             if !over_shards.is_empty() {
                 let plain = Self::plain_definition(&text, &over_shards)?;
                 made.forward = format!("CREATE TABLE {} {plain}", full_name(table)).into_bytes();
             }
             let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
-            let like = like.into_iter().flat_map(|like| catalog.keys_over_shards(like.id));
+            let like = like.into_iter().flat_map(|like| catalog.unique_global_indexes(like.id));
             over_shards.extend(like.map(|index| index.key()));
         }
         made.objects.extend(wanted.like.map(object));
@@ -176,12 +183,12 @@ impl Session {
         let mut after = catalog.clone();
         let applied = after.apply(&change);
         applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
-        foreign::check(&keys, &after, table, table)?;
+        foreign_keys::check(&keys, &after, table, table)?;
         made.back = Some(format!("DROP TABLE IF EXISTS {}", full_name(table)));
         made.changes = vec![change];
         let new = after.table(&table.database, &table.table).cloned();
         if let Some(new) = new.filter(|_| !over_shards.is_empty()) {
-            global::check_cascades(&table.table, &text)?;
+            global_index::check_cascades(&table.table, &text)?;
             self.index_new_table(&mut made, &mut after, &new, &over_shards).await?;
         }
         let added = after.groups.values().filter(|group| !catalog.groups.contains_key(&group.id));
@@ -191,13 +198,13 @@ impl Session {
         Ok(made)
     }
 
-    async fn altered_table(
+    async fn prepare_alter_table(
         &mut self,
         catalog: &Catalog,
         table: &TableName,
         renamed: Option<&TableName>,
         sql: &[u8],
-    ) -> Result<Prepared, Failure> {
+    ) -> Result<PreparedDdl, Failure> {
         check_database(&table.database)?;
         let id = known(catalog, table)?;
         let now = renamed.unwrap_or(table);
@@ -207,11 +214,11 @@ impl Session {
         }
         let shard = first_shard(catalog)?;
         let mut rehearsed =
-            rehearsal::rehearse_alter(&mut self.exec, catalog, shard, (table, now), sql).await?;
+            dry_run::dry_run_alter(&mut self.exec, catalog, shard, (table, now), sql).await?;
         let shard_key = catalog.table_by_id(id).map(|table| table.key_column_names());
         if let Some(shard_key) = shard_key.filter(|names| !names.is_empty()) {
             values::check_key(&shard_key, &rehearsed.texts.1)?;
-            let new = unique::taken_out(&mut rehearsed.definition, &shard_key);
+            let new = unique::take_global_keys(&mut rehearsed.definition, &shard_key);
             if !new.is_empty() {
                 return added_alone(table, new, &rehearsed);
             }
@@ -219,7 +226,7 @@ impl Session {
         let mut wanted = of_table(table, Some(id), sql);
         let (before, after) = &rehearsed.texts;
         for index in catalog.global_indexes_of(id) {
-            global::check_cascades(&table.table, after)?;
+            global_index::check_cascades(&table.table, after)?;
             let key = index.key();
             if !unique::has_plain(before, &key) || unique::has_plain(after, &key) {
                 continue;
@@ -258,7 +265,7 @@ impl Session {
         wanted.online =
             rehearsed.difference.only_speed && restart.is_none() && wanted.behind.is_empty();
         wanted.changes.extend(restart);
-        Ok(Prepared::Change(Box::new(wanted)))
+        Ok(PreparedDdl::Change(Box::new(wanted)))
     }
 
     /// Returns the shards' table definition, with plain indexes for the global unique keys.
@@ -277,7 +284,7 @@ impl Session {
     /// Returns the change that restarts the table's sequence at the statement's AUTO_INCREMENT.
     fn asked_number(&self, table: &TableName, column: Option<usize>, sql: &[u8]) -> Option<Change> {
         column?;
-        rehearsal::asked_counter(sql, self.exec.mode).map(|next| restarted(table, next))
+        dry_run::asked_counter(sql, self.exec.mode).map(|next| restarted(table, next))
     }
 }
 
@@ -285,11 +292,11 @@ impl Session {
 fn added_alone(
     table: &TableName,
     keys: Vec<UniqueKey>,
-    rehearsed: &Rehearsed,
-) -> Result<Prepared, Failure> {
+    rehearsed: &AlterDryRun,
+) -> Result<PreparedDdl, Failure> {
     let (before, after) = &rehearsed.texts;
     if unique::adds_alone(before, after, &keys) {
-        return Ok(Prepared::Unique(table.clone(), keys));
+        return Ok(PreparedDdl::Unique(table.clone(), keys));
     }
     let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
     Err(SqlError::not_supported(
@@ -303,32 +310,32 @@ fn added_alone(
 }
 
 /// Builds the schema change that creates a database with this statement.
-pub(super) fn new_database(name: &str, sql: &[u8]) -> Wanted {
+pub(super) fn new_database(name: &str, sql: &[u8]) -> SchemaChangeSpec {
     let collation = UNKNOWN_COLLATION.to_owned();
-    Wanted {
+    SchemaChangeSpec {
         back: Some(format!("DROP DATABASE IF EXISTS {}", quote_identifier(name))),
         changes: vec![Change::CreateDatabase { name: name.to_owned(), home: None, collation }],
         ..of_database(name, sql)
     }
 }
 
-fn of_database(name: &str, sql: &[u8]) -> Wanted {
+fn of_database(name: &str, sql: &[u8]) -> SchemaChangeSpec {
     of_objects(BTreeSet::from([SchemaObject::Database(name.to_owned())]), sql)
 }
 
-pub(super) fn of_table(table: &TableName, id: Option<TableId>, sql: &[u8]) -> Wanted {
+pub(super) fn of_table(table: &TableName, id: Option<TableId>, sql: &[u8]) -> SchemaChangeSpec {
     let wanted = of_objects(BTreeSet::from([object(table)]), sql);
-    Wanted { tables: id.into_iter().collect(), ..wanted }
+    SchemaChangeSpec { tables: id.into_iter().collect(), ..wanted }
 }
 
-pub(super) fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> Wanted {
-    Wanted {
+pub(super) fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSpec {
+    SchemaChangeSpec {
         objects,
         tables: BTreeSet::new(),
         online: false,
         forward: sql.to_vec(),
         back: None,
-        told: SchemaTold::ByDefinition,
+        told: ApplyDetection::ByDefinition,
         also: Vec::new(),
         fill: None,
         changes: Vec::new(),
@@ -341,7 +348,7 @@ fn renamed_tables(
     catalog: &Catalog,
     pairs: &[(TableName, TableName)],
     sql: &[u8],
-) -> Result<Wanted, Failure> {
+) -> Result<SchemaChangeSpec, Failure> {
     let mut wanted = of_objects(BTreeSet::new(), sql);
     // Tracks which names exist as the renames are applied in order.
     let mut names: BTreeMap<&TableName, bool> = BTreeMap::new();

@@ -2,7 +2,7 @@
 //! earlier did for inherited ones. The schema change driver relocates the affected rows.
 
 use super::{
-    change::{self, Wanted, object},
+    change::{self, SchemaChangeSpec, object},
     prepare,
 };
 use crate::{
@@ -17,7 +17,7 @@ use shardline_model::{
     id::TableId,
     key::{Key, KeyPart, KeyType, KeyUse, Literal},
     placement::Placement,
-    schema::{CollationCorrection, SchemaTold},
+    schema::{ApplyDetection, CollationCorrection},
     version::Requires,
 };
 use shardline_router::plan::TableName;
@@ -47,10 +47,10 @@ pub(crate) async fn repair_collations(
         let objects = tables.values().map(|table| object(&name_of(table))).collect();
         let ids = tables.keys().copied().collect();
         let tables = tables.into_iter().map(|(id, table)| (id, table.columns)).collect();
-        let wanted = Wanted {
+        let wanted = SchemaChangeSpec {
             tables: ids,
             back: Some("DO 0".to_owned()),
-            told: SchemaTold::Again(Vec::new()),
+            told: ApplyDetection::Again(Vec::new()),
             changes: vec![Change::CorrectCollations(
                 Requires,
                 CollationCorrection { tables, groups },

@@ -2,7 +2,7 @@
 //! it. For a small table the statement waits until the job finishes. A larger table needs ASYNC,
 //! and its job can be rolled back until an operator finishes it.
 
-use super::{check_database, rehearsal, sharding};
+use super::{check_database, dry_run, sharding};
 use crate::{
     cluster::schema::{full_name, texts},
     error::{SqlError, failure::Failure},
@@ -13,9 +13,9 @@ use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
-    declared::TableSharding,
     id::{JobId, ShardId},
-    moves::{Job, JobKind, JobPhase, JobState, Throttle, Until, Wish},
+    moves::{DesiredState, Job, JobKind, JobPhase, JobState, StopPoint, Throttle},
+    table_definition::TableSharding,
 };
 use shardline_router::{
     clause,
@@ -42,7 +42,7 @@ const NOTE: u16 = 9103;
 
 /// A request to reshard a table.
 #[derive(Clone, Copy)]
-pub(super) struct Wanted<'a> {
+pub(super) struct ReshardSpec<'a> {
     pub(super) table: &'a TableName,
     pub(super) sharding: &'a ShardingClause,
     pub(super) background: bool,
@@ -52,21 +52,21 @@ pub(super) struct Wanted<'a> {
 pub(super) async fn begin_reshard(
     exec: &mut Executor,
     catalog: &Catalog,
-    wanted: Wanted<'_>,
+    wanted: ReshardSpec<'_>,
 ) -> Result<JobId, Failure> {
     let TableName { database, table: name } = wanted.table;
     check_database(database)?;
     let table = catalog.table(database, name).cloned();
     let table = table.ok_or_else(|| SqlError::no_such_table(database, name))?;
     let first = catalog.shards.keys().next().copied().ok_or_else(SqlError::no_shards)?;
-    trigger::check_none(&exec.shared, first, &[wanted.table], trigger::NOT_SPREAD).await?;
+    trigger::check_none(&exec.shared, first, &[wanted.table], trigger::RESHARD_REFUSAL).await?;
     let definition = ddl::read_definition(exec, first, wanted.table).await?;
-    let declared = || sharding::declared(wanted.sharding, &definition, catalog);
+    let declared = || sharding::sharding_from_clause(wanted.sharding, &definition, catalog);
     let declared = crate::cluster::collations::with_weights(&exec.shared, declared).await?;
     if let TableSharding::Sharded { columns, .. } = &declared {
         super::values::check_key(
             columns,
-            &rehearsal::definition_text(exec, first, wanted.table).await?,
+            &dry_run::definition_text(exec, first, wanted.table).await?,
         )?;
     }
     let create = create_job(&table, wanted);
@@ -74,13 +74,13 @@ pub(super) async fn begin_reshard(
     if !wanted.background {
         check_small(exec, wanted, &owners).await?;
     }
-    Ok(begun(&exec.shared.meta, create, declared).await?)
+    Ok(create_and_start_job(&exec.shared.meta, create, declared).await?)
 }
 
 /// Rejects a synchronous reshard of a large table.
 async fn check_small(
     exec: &mut Executor,
-    wanted: Wanted<'_>,
+    wanted: ReshardSpec<'_>,
     owners: &BTreeSet<ShardId>,
 ) -> Result<(), Failure> {
     let TableName { database, table } = wanted.table;
@@ -92,7 +92,7 @@ async fn check_small(
     );
     let (mut rows, mut bytes) = (0_u64, 0_u64);
     for shard in owners {
-        let found = texts(exec.ask_shard(*shard, &sql).await?);
+        let found = texts(exec.query_shard(*shard, &sql).await?);
         let number = |place: usize| {
             let value = found.first().and_then(|row| row.get(place)?.as_ref()?.parse().ok());
             value.unwrap_or(0_u64)
@@ -117,14 +117,14 @@ async fn check_small(
 /// Waits until the job ends. The caller must hold no catalog snapshot.
 pub(super) async fn wait_for_reshard(exec: &mut Executor, job: JobId) -> Result<(), Failure> {
     let meta = exec.shared.meta.clone();
-    let ended = exec.watched(ended(&meta, job)).await?;
+    let ended = exec.await_interruptibly(ended(&meta, job)).await?;
     match ended {
         Some((JobPhase::Finished, _)) => Ok(()),
         Some((JobPhase::Failed, reason)) => {
             // Roll the job back.
             let _ = set(&meta, job, |state| {
                 state.phase = JobPhase::Preparing;
-                state.wish = Wish::Cancel;
+                state.wish = DesiredState::Cancel;
             })
             .await;
             let reason = reason.unwrap_or_else(|| "the reshard job failed".to_owned());
@@ -134,7 +134,7 @@ pub(super) async fn wait_for_reshard(exec: &mut Executor, job: JobId) -> Result<
         Some((phase, _)) => {
             Err(SqlError::invalid_sharding(format!("reshard job {job} is {phase}")).into())
         }
-        None => Err(SqlError::held_up(&format!(
+        None => Err(SqlError::blocked_by(&format!(
             "job {job}, which was not reported as ended within {} s (check the progress with \
                  SHOW JOBS and SHOW CREATE TABLE)",
             INLINE_MAX.as_secs()
@@ -149,7 +149,7 @@ pub(super) fn note_job(exec: &mut Executor, job: JobId) {
 }
 
 /// Creates a job and starts the reshard in it.
-pub(super) async fn begun(
+pub(super) async fn create_and_start_job(
     meta: &MetaClient,
     create: Change,
     declared: TableSharding,
@@ -161,7 +161,7 @@ pub(super) async fn begun(
         // The job will never have any work, so cancel it.
         let _ = set(meta, job, |state| {
             state.phase = JobPhase::Cancelled;
-            state.wish = Wish::Cancel;
+            state.wish = DesiredState::Cancel;
         })
         .await;
         return Err(refused(error));
@@ -169,8 +169,9 @@ pub(super) async fn begun(
     Ok(job)
 }
 
-pub(super) fn create_job(table: &Table, wanted: Wanted<'_>) -> Change {
-    let wish = if wanted.background { Wish::GoOn(Until::Moved) } else { Wish::Finish };
+pub(super) fn create_job(table: &Table, wanted: ReshardSpec<'_>) -> Change {
+    let wish =
+        if wanted.background { DesiredState::GoOn(StopPoint::Moved) } else { DesiredState::Finish };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut summary = format!(
         "{}.{}: {}",

@@ -3,10 +3,10 @@
 use crate::{cluster::schema::Definition, error::SqlError};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
-    declared::{ColocateWith, ListUnit, ShardingFunction, TableSharding},
     id::ShardId,
     key::{Key, KeyPart, KeyType, KeyUse},
     placement::{Placement, RangeUnit},
+    table_definition::{ColocateWith, ListUnit, ShardingFunction, TableSharding},
 };
 use shardline_router::{
     clause::literal_value,
@@ -17,7 +17,7 @@ use shardline_router::{
 ///
 /// # Errors
 /// A shard or column does not exist, or a bound is not a valid key value.
-pub(crate) fn declared(
+pub(crate) fn sharding_from_clause(
     clause: &ShardingClause,
     definition: &Definition,
     catalog: &Catalog,

@@ -16,7 +16,7 @@ const CASCADES: [&str; 6] = [
 
 /// Removes and returns the unique keys that need a global index. The primary key, keys that include
 /// the shard key, and a key on just the AUTO_INCREMENT column stay.
-pub(super) fn taken_out(definition: &mut Definition, shard_key: &[&str]) -> Vec<UniqueKey> {
+pub(super) fn take_global_keys(definition: &mut Definition, shard_key: &[&str]) -> Vec<UniqueKey> {
     let same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
     let numbered = definition.auto_increment.map(|at| definition.columns[at].name.clone());
     let is_whole = |key: &UniqueKey| {

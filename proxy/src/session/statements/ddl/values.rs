@@ -84,7 +84,8 @@ pub(super) async fn check_new_columns(
     let name =
         full_name(&TableName { database: table.database.clone(), table: table.name.clone() });
     for (shard, _) in maintain::asked_shards(exec) {
-        if !exec.ask_shard(shard, &format!("SELECT 1 FROM {name} LIMIT 1")).await?.rows.is_empty() {
+        if !exec.query_shard(shard, &format!("SELECT 1 FROM {name} LIMIT 1")).await?.rows.is_empty()
+        {
             let why = format!(
                 "each shard would generate its own values of '{}' for existing rows",
                 column.name

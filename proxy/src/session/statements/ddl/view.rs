@@ -2,10 +2,9 @@
 //! planned by inlining the SELECT that the catalog stores.
 
 use super::{
-    change::{self, Wanted, object},
-    check_database,
-    prepare::{self, Prepared},
-    rehearsal,
+    change::{self, SchemaChangeSpec, object},
+    check_database, dry_run,
+    prepare::{self, PreparedDdl},
 };
 use crate::{
     cluster::schema::{Definition, full_name},
@@ -15,50 +14,49 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
-    declared::{TableDefinition, TableSharding},
     definer::Definer,
-    schema::SchemaTold,
+    schema::ApplyDetection,
+    table_definition::{TableDefinition, TableSharding},
     version::ClusterVersion,
 };
 use shardline_router::{
     definer::Clauses,
     expand,
-    plan::{TableName, WhereThere},
+    plan::{IfExists, TableName},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 impl Session {
-    pub(super) async fn created_view(
+    pub(super) async fn prepare_create_view(
         &mut self,
         catalog: &Catalog,
         view: &TableName,
-        there: WhereThere,
+        there: IfExists,
         materialized: bool,
         (body, sql): (&str, &[u8]),
-    ) -> Result<Prepared, Failure> {
+    ) -> Result<PreparedDdl, Failure> {
         check_database(&view.database)?;
         if !catalog.databases.contains_key(&view.database) {
             return Err(SqlError::unknown_database(&view.database).into());
         }
         let before = catalog.table(&view.database, &view.table).cloned();
         match (&before, there) {
-            (Some(_), WhereThere::Refused | WhereThere::Kept) => {
-                let kept = there == WhereThere::Kept;
+            (Some(_), IfExists::Refused | IfExists::Kept) => {
+                let kept = there == IfExists::Kept;
                 self.exists_already(kept, SqlError::table_exists(&view.table))?;
-                return Ok(Prepared::Answered);
+                return Ok(PreparedDdl::Answered);
             }
-            (Some(table), WhereThere::Replaced | WhereThere::Needed) if !table.is_view() => {
+            (Some(table), IfExists::Replaced | IfExists::Needed) if !table.is_view() => {
                 return Err(SqlError::wrong_object(&view.database, &view.table, "VIEW").into());
             }
-            (None, WhereThere::Needed) => {
+            (None, IfExists::Needed) => {
                 return Err(SqlError::no_such_table(&view.database, &view.table).into());
             }
-            (Some(_), WhereThere::Replaced | WhereThere::Needed)
-            | (None, WhereThere::Refused | WhereThere::Kept | WhereThere::Replaced) => {}
+            (Some(_), IfExists::Replaced | IfExists::Needed)
+            | (None, IfExists::Refused | IfExists::Kept | IfExists::Replaced) => {}
         }
         let shard = prepare::first_shard(catalog)?;
-        let (definition, shown) =
-            rehearsal::rehearse_view(&mut self.exec, shard, view, body).await?;
+        let (definition, shown) = dry_run::dry_run_view(&mut self.exec, shard, view, body).await?;
         let select = expand::of_create(&shown).ok_or_else(|| {
             SqlError::not_supported(
                 "the view contains text in a character set that other sessions would read \
@@ -67,7 +65,7 @@ impl Session {
             )
         })?;
         let mut clauses = Clauses::of(sql, self.exec.mode);
-        if let (WhereThere::Needed, Some(old)) =
+        if let (IfExists::Needed, Some(old)) =
             (there, before.as_ref().and_then(|old| old.definer.clone()))
         {
             // ALTER VIEW keeps the clauses that it does not specify.
@@ -87,13 +85,13 @@ impl Session {
             Some(select) => create_sql(view, false, select),
             None => drop_sql(view),
         };
-        let wanted = Wanted {
+        let wanted = SchemaChangeSpec {
             back: Some(back),
-            told: SchemaTold::Again(Vec::new()),
+            told: ApplyDetection::Again(Vec::new()),
             changes,
             ..of_view(view, create_sql(view, materialized, &select))
         };
-        Ok(Prepared::Change(Box::new(wanted)))
+        Ok(PreparedDdl::Change(Box::new(wanted)))
     }
 
     /// Drops views one at a time, and reports the missing ones at the end.
@@ -114,9 +112,9 @@ impl Session {
                     missing.push(format!("{}.{}", view.database, view.table));
                     break;
                 };
-                let wanted = Wanted {
+                let wanted = SchemaChangeSpec {
                     back: Some(create_sql(view, false, select)),
-                    told: SchemaTold::Again(Vec::new()),
+                    told: ApplyDetection::Again(Vec::new()),
                     changes: vec![dropped(view)],
                     ..of_view(view, drop_sql(view))
                 };
@@ -131,7 +129,7 @@ impl Session {
             (false, true) => {
                 for name in missing {
                     let text = SqlError::unknown_view(&name).message;
-                    self.exec.tell_note(number::UNKNOWN_VIEW, text);
+                    self.exec.push_note(number::UNKNOWN_VIEW, text);
                 }
                 Ok(())
             }
@@ -176,6 +174,6 @@ fn dropped(view: &TableName) -> Change {
 }
 
 /// Builds a view's schema change. A view has no rows, so it waits for no transaction.
-fn of_view(view: &TableName, sql: String) -> Wanted {
+fn of_view(view: &TableName, sql: String) -> SchemaChangeSpec {
     prepare::of_objects(BTreeSet::from([object(view)]), sql.as_bytes())
 }

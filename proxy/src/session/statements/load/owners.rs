@@ -45,8 +45,8 @@ async fn ask_owners(
     catalog: &Catalog,
 ) -> Result<Vec<Option<ShardId>>, Failure> {
     let shard = exec.any_shards(catalog).first().copied().ok_or_else(SqlError::no_shards)?;
-    let mut connection = exec.connection_aside(shard).await?;
-    let mut state = exec.state_alone();
+    let mut connection = exec.connection_outside_transaction(shard).await?;
+    let mut state = exec.state_without_transaction();
     state.set_names(shardline_backend::state::Names::utf8mb4());
     let asked = async {
         connection.apply(&state).await?;

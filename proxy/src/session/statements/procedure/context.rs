@@ -1,6 +1,6 @@
 //! The execution context of a procedure: its definition, and the settings it was created with.
 
-use super::{Stopped, frame::Frame};
+use super::{ProcedureStepError, frame::Frame};
 use crate::{cluster::programs::KNOWN_MAX, error::SqlError, execute::Position, session::Session};
 use shardline_backend::state::{Names, SqlLiteral};
 use shardline_model::{definer::Definer, sql::quote_qualified};
@@ -9,7 +9,7 @@ use shardline_wire::{OkPacket, status::Status};
 use std::sync::Arc;
 
 /// A procedure, and the settings it was created with.
-pub(super) struct Definition {
+pub(super) struct ProcedureDefinition {
     pub(super) procedure: Arc<Procedure>,
     sql_mode: String,
     mode: SqlMode,
@@ -20,7 +20,7 @@ pub(super) struct Definition {
 }
 
 /// The session settings to restore when a procedure returns.
-pub(super) struct Before {
+pub(super) struct CallerContext {
     names: Names,
     sql_mode: Option<SqlLiteral>,
     mode: SqlMode,
@@ -50,7 +50,10 @@ impl Session {
     }
 
     /// Fetches a procedure's current definition from a shard.
-    pub(super) async fn definition(&mut self, name: &TableName) -> Result<Definition, Stopped> {
+    pub(super) async fn definition(
+        &mut self,
+        name: &TableName,
+    ) -> Result<ProcedureDefinition, ProcedureStepError> {
         let full = quote_qualified(&name.database, &name.table);
         let row = self.rows(format!("SHOW CREATE PROCEDURE {full}").as_bytes()).await?;
         let row = row.rows.into_iter().next().unwrap_or_default();
@@ -69,7 +72,7 @@ impl Session {
             )
         })?;
         let clauses = Clauses::of(create.as_bytes(), mode);
-        Ok(Definition {
+        Ok(ProcedureDefinition {
             definer: clauses.account.is_some().then(|| clauses.or_default("")),
             procedure: self.exec.shared.programs.of(create.as_bytes(), mode)?,
             sql_mode,
@@ -82,9 +85,9 @@ impl Session {
     /// Switches to the settings that the procedure was created with, as a server does.
     pub(super) fn enter_context(
         &mut self,
-        definition: &Definition,
+        definition: &ProcedureDefinition,
         name: &TableName,
-    ) -> Result<Before, SqlError> {
+    ) -> Result<CallerContext, SqlError> {
         let internal = |error: &dyn std::fmt::Display| SqlError::internal(error.to_string());
         let definer = definition.definer.as_ref().and_then(Definer::runs_as);
         if let Some(missing) = definer.filter(|name| !self.exec.catalog().users.contains_key(*name))
@@ -101,7 +104,7 @@ impl Session {
         // The last fallible step; nothing else has changed yet.
         let set = self.exec.state.set_variable("sql_mode", sql_mode);
         set.map_err(|error| internal(&error))?;
-        let before = Before {
+        let before = CallerContext {
             names,
             sql_mode: before,
             definer: self.set_definer(definer),
@@ -118,7 +121,7 @@ impl Session {
         Ok(before)
     }
 
-    pub(super) fn leave_context(&mut self, before: Before) {
+    pub(super) fn leave_context(&mut self, before: CallerContext) {
         self.exec.state.set_names(before.names);
         self.exec.state.set_database(before.database.as_deref());
         self.exec.mode = before.mode;

@@ -2,7 +2,7 @@
 //! rest through a function with a parameter of that type, so errors match a single server's.
 
 use super::{
-    Stopped,
+    ProcedureStepError,
     frame::{
         Conversion, Frame,
         value::{Value, is_of},
@@ -17,7 +17,7 @@ use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
-    procedure::{Charset, Kind, Target, Variable, with_digits},
+    procedure::{Charset, Target, Variable, VariableType, with_digits},
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
 use shardline_txn_driver::setup::Readiness;
@@ -61,18 +61,23 @@ impl Cell {
             );
         let is_moment = matches!(kind, ColumnType::Date | ColumnType::DateTime);
         let compares = self.value.is_none() || is_number || is_moment;
-        self.as_sql(&Kind::Any).ok().filter(|_| compares).map(|value| value.typed().to_owned())
+        self.as_sql(&VariableType::Any)
+            .ok()
+            .filter(|_| compares)
+            .map(|value| value.typed().to_owned())
     }
 
     /// Returns the value as an SQL literal.
     pub(crate) fn literal(&self) -> Result<String, SqlError> {
-        self.as_sql(&Kind::Any).map(|value| value.typed().to_owned())
+        self.as_sql(&VariableType::Any).map(|value| value.typed().to_owned())
     }
 
-    fn as_sql(&self, kind: &Kind) -> Result<Value, SqlError> {
+    fn as_sql(&self, kind: &VariableType) -> Result<Value, SqlError> {
         let collation = match kind {
-            Kind::Declared { charset: Charset::Written { collation }, .. } => collation.as_deref(),
-            Kind::Declared { .. } | Kind::Any => None,
+            VariableType::Declared { charset: Charset::Written { collation }, .. } => {
+                collation.as_deref()
+            }
+            VariableType::Declared { .. } | VariableType::Any => None,
         };
         let value = Value::of(&self.column, self.value.as_deref(), collation);
         value.map_err(|error| SqlError::internal(error.to_string()))
@@ -110,9 +115,9 @@ impl Session {
     /// Evaluates an expression for a variable of this type.
     pub(super) async fn value_for(
         &mut self,
-        kind: &Kind,
+        kind: &VariableType,
         expression: &[u8],
-    ) -> Result<Cell, Stopped> {
+    ) -> Result<Cell, ProcedureStepError> {
         let query = as_query(expression, self.exec.mode);
         self.cell(&with_digits(&query, self.exec.mode, |_| kind.has_fraction()).unwrap_or(query))
             .await
@@ -123,12 +128,12 @@ impl Session {
         &mut self,
         frame: &mut Frame,
         values: Vec<(Target, Cell)>,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ProcedureStepError> {
         let mut others = Vec::new();
         for (target, cell) in values {
             let variable = match target {
                 Target::User(name) => {
-                    self.set_user(&name, &cell.as_sql(&Kind::Any)?)?;
+                    self.set_user(&name, &cell.as_sql(&VariableType::Any)?)?;
                     continue;
                 }
                 Target::Local(variable) => variable,
@@ -161,8 +166,8 @@ impl Session {
     }
 
     /// Returns the conversion to a type under the current settings.
-    pub(super) fn conversion(&self, kind: &Kind) -> Option<Conversion> {
-        let Kind::Declared { text, charset, .. } = kind else { return None };
+    pub(super) fn conversion(&self, kind: &VariableType) -> Option<Conversion> {
+        let VariableType::Declared { text, charset, .. } = kind else { return None };
         let collation = &self.text_collation;
         let declared = match charset {
             Charset::Database if !collation.is_empty() => {
@@ -181,16 +186,20 @@ impl Session {
         })
     }
 
-    async fn converted(&mut self, conversion: &Conversion, value: &Value) -> Result<Cell, Stopped> {
+    async fn converted(
+        &mut self,
+        conversion: &Conversion,
+        value: &Value,
+    ) -> Result<Cell, ProcedureStepError> {
         let sql = format!("SELECT {}({})", conversion.function, value.typed());
         let names = self.read_utf8()?;
-        let mut asked = self.ask_any(sql.as_bytes()).await;
+        let mut asked = self.query_any_shard(sql.as_bytes()).await;
         if let Err(Failure::Sql(error)) = &asked
             && lacks_conversion(error)
         {
             let made = self.make_conversions(std::slice::from_ref(conversion)).await;
             asked = match made {
-                Ok(()) => self.ask_any(sql.as_bytes()).await,
+                Ok(()) => self.query_any_shard(sql.as_bytes()).await,
                 Err(error) => Err(error.into()),
             };
         }
@@ -198,7 +207,7 @@ impl Session {
         let found = match asked {
             Ok(found) => found,
             Err(Failure::Sql(error)) if !self.is_interrupted(&error) => return Err(error.into()),
-            Err(failure) => return Err(Stopped::Ended(failure)),
+            Err(failure) => return Err(ProcedureStepError::Ended(failure)),
         };
         let column = found.columns.into_iter().next();
         let column =
@@ -239,16 +248,16 @@ impl Session {
     }
 }
 
-impl Stopped {
+impl ProcedureStepError {
     /// Replaces the conversion function's parameter name with the variable's in an error.
     fn about(self, variable: &str) -> Self {
         match self {
-            Stopped::Raised(mut condition) => {
+            ProcedureStepError::Raised(mut condition) => {
                 let text = condition.error.message_text().replace("'v'", &format!("'{variable}'"));
                 condition.error.message = text.into_bytes();
-                Stopped::Raised(condition)
+                ProcedureStepError::Raised(condition)
             }
-            Stopped::Ended(failure) => Stopped::Ended(failure),
+            ProcedureStepError::Ended(failure) => ProcedureStepError::Ended(failure),
         }
     }
 }

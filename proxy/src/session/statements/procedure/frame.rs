@@ -5,7 +5,7 @@ pub(crate) mod value;
 
 use crate::error::SqlError;
 use shardline_backend::TextResult;
-use shardline_router::procedure::{Form, Handler, Part, Procedure, Text};
+use shardline_router::procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm};
 use std::{collections::HashMap, sync::Arc};
 use value::Value;
 
@@ -75,7 +75,7 @@ impl Frame {
     }
 
     /// Returns `text` as SQL, with the variables' current values substituted.
-    pub(crate) fn written(&self, text: &Text) -> Vec<u8> {
+    pub(crate) fn written(&self, text: &SqlTemplate) -> Vec<u8> {
         let mut sql = Vec::new();
         for part in &text.parts {
             let (variable, form) = match part {
@@ -88,15 +88,15 @@ impl Frame {
             let Some(value) = self.values.get(variable) else { continue };
             // Spaces separate the value from adjacent tokens.
             let text = match form {
-                Form::Bare => format!(" {} ", value.bare()),
-                Form::Typed => format!(" {} ", value.typed()),
-                Form::Shown => match self.conversions.get(variable) {
+                ValueForm::Bare => format!(" {} ", value.bare()),
+                ValueForm::Typed => format!(" {} ", value.typed()),
+                ValueForm::Shown => match self.conversions.get(variable) {
                     Some(Some(Conversion { function, .. })) => {
                         format!(" {function}({}) ", value.typed())
                     }
                     Some(None) | None => format!(" {} ", value.typed()),
                 },
-                Form::Sorted => format!(" (SELECT {}) ", value.typed()),
+                ValueForm::Sorted => format!(" (SELECT {}) ", value.typed()),
             };
             sql.extend_from_slice(text.as_bytes());
         }
@@ -104,7 +104,7 @@ impl Frame {
     }
 
     /// Evaluates an integer expression locally. `Some(None)` is NULL; `None` needs a server.
-    pub(crate) fn computed(&self, text: &Text) -> Option<Option<i64>> {
+    pub(crate) fn computed(&self, text: &SqlTemplate) -> Option<Option<i64>> {
         let value = |variable: usize| self.values.get(variable)?.integer();
         text.simple.as_ref()?.value(&value)
     }
@@ -127,7 +127,7 @@ impl Frame {
     }
 
     /// Resumes execution after a handler's statement.
-    pub(crate) fn handled(&mut self) {
+    pub(crate) fn finish_handler(&mut self) {
         let handling = |level: &Level| matches!(level, Level::Handling { .. });
         let Some(at) = self.levels.iter().rposition(handling) else { return };
         let Some(Level::Handling { block, exits, back, .. }) = self.levels.get(at) else { return };

@@ -1,6 +1,6 @@
 //! Runs the statements inside a procedure, buffering each response until its fate is known.
 
-use super::{Stopped, convert::Cell};
+use super::{ProcedureStepError, convert::Cell};
 use crate::{
     error::{
         SqlError,
@@ -14,7 +14,7 @@ use shardline_backend::{TextResult, state::Names};
 use shardline_wire::{
     Capabilities, ErrPacket,
     column::{self, ColumnDefinition},
-    connection::{Held, Overflow},
+    connection::{HeldOutput, Overflow},
     packet::{HEADER_LENGTH, PAYLOAD_MAX},
     response::{ERR, OK, ends_rows},
     row::TextRow,
@@ -32,7 +32,7 @@ impl Session {
         &mut self,
         sql: &[u8],
         protocol: Protocol,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ProcedureStepError> {
         let held = self.held(sql, protocol, RESULT_BYTES_MAX, Overflow::Send).await?;
         if held.overflown || held.packets.get(HEADER_LENGTH).is_none_or(|first| *first == OK) {
             return Ok(());
@@ -44,7 +44,7 @@ impl Session {
         self.exec.client.connection.queue_raw(&held.packets);
         self.exec.client.connection.set_sequence(held.sequence);
         let sent = self.exec.client.flush(&self.exec.registration.kill).await;
-        sent.map_err(|lost| Stopped::Ended(lost.into()))
+        sent.map_err(|lost| ProcedureStepError::Ended(lost.into()))
     }
 
     /// Switches results to UTF-8. Returns the character sets to restore.
@@ -56,7 +56,7 @@ impl Session {
     }
 
     /// Runs a query and returns its rows in UTF-8, without sending them to the client.
-    pub(crate) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, Stopped> {
+    pub(crate) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, ProcedureStepError> {
         let names = self.read_utf8()?;
         let rows = self.rows_as_shown(sql).await;
         self.exec.state.set_names(names);
@@ -64,7 +64,10 @@ impl Session {
     }
 
     /// Like [`Session::rows`], but in the session's `character_set_results`.
-    pub(crate) async fn rows_as_shown(&mut self, sql: &[u8]) -> Result<TextResult, Stopped> {
+    pub(crate) async fn rows_as_shown(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<TextResult, ProcedureStepError> {
         let counts = (self.exec.values.row_count, self.exec.values.found_rows);
         let lifted = self.exec.lift_limits();
         let held = self.held(sql, Protocol::Text, ROWS_BYTES_MAX, Overflow::Drop).await;
@@ -87,7 +90,7 @@ impl Session {
     }
 
     /// Runs a scalar query and returns its value.
-    pub(crate) async fn cell(&mut self, sql: &[u8]) -> Result<Cell, Stopped> {
+    pub(crate) async fn cell(&mut self, sql: &[u8]) -> Result<Cell, ProcedureStepError> {
         let mut rows = self.rows(sql).await?;
         if rows.rows.len() > 1 {
             let text = "Subquery returns more than 1 row";
@@ -110,19 +113,19 @@ impl Session {
         protocol: Protocol,
         max: usize,
         overflow: Overflow,
-    ) -> Result<Held, Stopped> {
+    ) -> Result<HeldOutput, ProcedureStepError> {
         self.exec.client.connection.hold(max, overflow);
         let statement = Statement { protocol, ..Statement::text(sql, Position::MoreFollow) };
         let mut done = Box::pin(self.statement(statement, None, Instant::now())).await;
         if done.is_err() && self.exec.registration.kill.is_deadlock() {
-            done = Box::pin(self.exec.deadlocked(done)).await;
+            done = Box::pin(self.exec.handle_deadlock(done)).await;
             self.exec.registration.kill.rearm();
         }
-        self.settle_shards();
+        self.sync_entered_shards();
         let held = self.exec.client.connection.take_held();
         match done {
             Ok(()) => Ok(held),
-            Err(Failure::Answered) if !held.overflown => match last_error(held.packets) {
+            Err(Failure::Forwarded) if !held.overflown => match last_error(held.packets) {
                 Some(error) => Err(server_error(&error).into()),
                 None => {
                     Err(SqlError::internal("cannot decode a shard's error in a procedure").into())
@@ -132,7 +135,7 @@ impl Session {
             Err(Failure::Sql(error)) if !held.overflown && !self.is_interrupted(&error) => {
                 Err(error.into())
             }
-            Err(failure) => Err(Stopped::Ended(failure)),
+            Err(failure) => Err(ProcedureStepError::Ended(failure)),
         }
     }
 }

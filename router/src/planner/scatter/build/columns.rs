@@ -1,6 +1,6 @@
 //! Resolves a select list or key list to columns, and checks whether they cover the full shard key.
 
-use super::{Builder, KeyTarget};
+use super::{KeyTarget, ScatterBuilder};
 use crate::{
     bind::BoundColumn,
     conjunct::KeySlot,
@@ -8,7 +8,7 @@ use crate::{
     planner::scatter::item::{ItemKind, column_at},
 };
 
-impl Builder<'_> {
+impl ScatterBuilder<'_> {
     /// The columns of a table reference that `*` expands to.
     pub(super) fn shown_columns(&self, instance: usize) -> Vec<usize> {
         let table = self.form.facts.instances[instance].table.as_ref();

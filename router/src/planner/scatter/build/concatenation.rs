@@ -1,6 +1,6 @@
 //! Merging of `GROUP_CONCAT(.. ORDER BY columns)` for cross-shard groups.
 
-use super::{Builder, refuse};
+use super::{ScatterBuilder, refuse};
 use crate::{
     bind::BoundColumn,
     lexer::TokenKind,
@@ -19,7 +19,7 @@ struct Call {
     separator: Option<usize>,
 }
 
-impl Builder<'_> {
+impl ScatterBuilder<'_> {
     /// The ORDER BY columns of a GROUP_CONCAT, which become subgroup keys.
     pub(super) fn ordering_columns(&self, aggregate: &Aggregate) -> Option<Vec<BoundColumn>> {
         Some(self.call(aggregate)?.order_by.into_iter().map(|(_, column)| column).collect())
@@ -34,7 +34,10 @@ impl Builder<'_> {
         };
         let mut order_by = Vec::new();
         for (key, _) in call.order_by {
-            order_by.push(OrderKey { column: self.cut_by(key.expr)?, descending: key.descending });
+            order_by.push(OrderKey {
+                column: self.add_subgroup_key(key.expr)?,
+                descending: key.descending,
+            });
         }
         let values = self.splicer.text(call.values);
         let separator = call.separator.map_or(b"','".as_slice(), |at| self.pieces.text(at));

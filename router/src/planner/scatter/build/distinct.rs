@@ -1,7 +1,7 @@
 //! Cross-shard COUNT, SUM and AVG with DISTINCT: each shard splits its groups into subgroups by
 //! value, and the merge counts each value once.
 
-use super::{Builder, KeyTarget, refuse};
+use super::{KeyTarget, ScatterBuilder, refuse};
 use crate::{
     bind::BoundColumn,
     plan::{ColumnRef, MergeFunction, Refusal, SortColumn},
@@ -24,9 +24,9 @@ const NUMERIC_WORDS: &[&str] = &[
     "OR", "NOT", "IS", "BETWEEN", "IN",
 ];
 
-impl Builder<'_> {
+impl ScatterBuilder<'_> {
     /// Whether subgroups are needed: for GROUP_CONCAT, or DISTINCT values that may span shards.
-    pub(super) fn cuts_groups(&self) -> bool {
+    pub(super) fn needs_subgroups(&self) -> bool {
         let form = self.form;
         let items = form.items.iter().map(|item| item.kind.clone());
         let order = form.shape.order_by.iter();
@@ -82,7 +82,7 @@ impl Builder<'_> {
 
     /// The placeholder that shards compute instead of a DISTINCT aggregate: a cheap expression of
     /// the same type.
-    pub(super) fn uncut_text(&self, aggregate: &Aggregate) -> Vec<u8> {
+    pub(super) fn placeholder_sql(&self, aggregate: &Aggregate) -> Vec<u8> {
         let argument = self.splicer.text(aggregate.argument.clone());
         let name = match aggregate.function {
             AggregateFunction::Count => return b"COUNT(*)".to_vec(),
@@ -109,7 +109,7 @@ impl Builder<'_> {
     ) -> Result<MergeFunction, Refusal> {
         let mut arguments = self.pieces.split_commas(aggregate.argument.clone());
         if aggregate.function == AggregateFunction::Count {
-            let values = arguments.into_iter().map(|argument| self.cut_by(argument));
+            let values = arguments.into_iter().map(|argument| self.add_subgroup_key(argument));
             return Ok(MergeFunction::CountDistinct { values: values.collect::<Result<_, _>>()? });
         }
         let argument = arguments.pop().unwrap_or_default();
@@ -121,7 +121,7 @@ impl Builder<'_> {
     }
 
     /// Adds an expression as a subgroup key.
-    pub(super) fn cut_by(&mut self, expr: Range<usize>) -> Result<SortColumn, Refusal> {
+    pub(super) fn add_subgroup_key(&mut self, expr: Range<usize>) -> Result<SortColumn, Refusal> {
         let text = self.splicer.text(expr.clone());
         let plain = |value| SortColumn { value, weight: None, pad: None };
         if self.is_constant(expr.clone()) {
@@ -156,7 +156,7 @@ impl Builder<'_> {
     fn cut_by_number(&mut self, expr: Range<usize>) -> Result<SortColumn, Refusal> {
         let column = column_at(self.pieces, expr.clone(), &self.form.facts);
         if column.and_then(|column| self.form.facts.definition(column)).is_some_and(is_number) {
-            return self.cut_by(expr);
+            return self.add_subgroup_key(expr);
         }
         if !self.is_numeric(expr.clone()) {
             return refuse(

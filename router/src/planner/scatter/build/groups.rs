@@ -1,6 +1,6 @@
 //! Cross-shard groups: the partial aggregates that each shard computes, and how they are merged.
 
-use super::{Builder, KeyTarget, refuse};
+use super::{KeyTarget, ScatterBuilder, refuse};
 use crate::{
     plan::{
         AggregateColumn, ColumnRef, Grouping, Merge, MergeFunction, Moments, OrderKey, Refusal,
@@ -15,7 +15,7 @@ use crate::{
 };
 use std::ops::Range;
 
-impl Builder<'_> {
+impl ScatterBuilder<'_> {
     /// Plans the merge of partial groups.
     pub(super) fn merge_groups(&mut self, keys: &[KeyTarget]) -> Result<Merge, Refusal> {
         let shape = &self.form.shape;
@@ -32,7 +32,7 @@ impl Builder<'_> {
             );
         }
         let one_row = shape.group_by.is_empty();
-        let cut = self.cuts_groups();
+        let cut = self.needs_subgroups();
         if cut && !one_row {
             self.check_beside_cuts(keys)?;
         }
@@ -126,7 +126,7 @@ impl Builder<'_> {
         // Not selected, or not at full precision: merge it in a hidden column.
         self.in_groups = false;
         let text = match cut && aggregate.counts_values_once() {
-            true => self.uncut_text(&aggregate),
+            true => self.placeholder_sql(&aggregate),
             false if shows_all => self.splicer.text(expr.clone()),
             false => [self.splicer.text(expr.clone()).as_slice(), b"+0e0"].concat(),
         };
@@ -179,7 +179,7 @@ impl Builder<'_> {
         let column = ColumnRef::Visible(visible);
         let function = self.merge_function(&aggregate, item.expr.clone(), column, cut)?;
         if cut && aggregate.counts_values_once() {
-            self.replace_item(index, self.uncut_text(&aggregate));
+            self.replace_item(index, self.placeholder_sql(&aggregate));
         }
         Ok(Some(AggregateColumn { column, function }))
     }

@@ -1,7 +1,7 @@
 //! Resolves ORDER BY and GROUP BY keys to a select item, a column covered by `*`, or a separate
 //! expression.
 
-use super::{Builder, KeyTarget, refuse};
+use super::{KeyTarget, ScatterBuilder, refuse};
 use crate::{
     bind::{BoundColumn, same_name},
     lexer::TokenKind,
@@ -10,7 +10,7 @@ use crate::{
 };
 use std::ops::Range;
 
-impl Builder<'_> {
+impl ScatterBuilder<'_> {
     /// Resolves a key of ORDER BY (if `order`) or GROUP BY.
     pub(super) fn target(&self, expr: Range<usize>, order: bool) -> Result<KeyTarget, Refusal> {
         let (pieces, facts) = (self.pieces, &self.form.facts);

@@ -36,7 +36,7 @@ fn the_nearest_and_most_special_handler_takes_a_condition() {
         frame.raise(condition(number, state), 99).expect("a handler");
         let procedure::Instruction::Run(text) = &frame.procedure.code[frame.at] else { panic!() };
         let text = String::from_utf8(frame.written(text)).expect("text");
-        frame.handled();
+        frame.finish_handler();
         (text, frame.at, frame.condition().is_some())
     };
     assert_eq!(handled(1062, b"23000"), ("SELECT 'number'".into(), 99, false));
@@ -68,9 +68,9 @@ fn what_a_handler_meets_its_own_block_does_not_handle() {
     frame.raise(condition(2, b"HY000"), 60).expect("the outer handler");
     assert!(frame.at < inner);
     assert!(frame.raise(condition(3, b"HY000"), 70).is_err());
-    frame.handled();
+    frame.finish_handler();
     assert_eq!(frame.at, 60);
-    frame.handled();
+    frame.finish_handler();
     assert_eq!(frame.at, 50);
 }
 

@@ -1,7 +1,7 @@
 //! Procedure variable values as SQL literals, and checks for values that need no conversion.
 
 use shardline_backend::state::{LiteralError, SqlLiteral, user_variable_literal};
-use shardline_router::procedure::{Charset, Kind, Plain};
+use shardline_router::procedure::{Charset, NativeValues, VariableType};
 use shardline_wire::{
     column::ColumnDefinition,
     value::{ColumnType, Layout},
@@ -72,7 +72,7 @@ impl Value {
 
     /// Returns the value as a literal for a user variable.
     pub(crate) fn literal(&self) -> SqlLiteral {
-        SqlLiteral::recorded(self.typed())
+        SqlLiteral::from_trusted(self.typed())
     }
 }
 
@@ -82,18 +82,18 @@ fn is_integer(column: &ColumnDefinition) -> bool {
 }
 
 /// Whether a value already has the type `kind` and needs no conversion.
-pub(crate) fn is_of(kind: &Kind, column: &ColumnDefinition, value: Option<&[u8]>) -> bool {
-    let Kind::Declared { plain, charset, .. } = kind else { return true };
+pub(crate) fn is_of(kind: &VariableType, column: &ColumnDefinition, value: Option<&[u8]>) -> bool {
+    let VariableType::Declared { plain, charset, .. } = kind else { return true };
     let Some(value) = value else { return true };
     let Ok(text) = std::str::from_utf8(value) else { return false };
     match *plain {
-        Plain::None => false,
-        Plain::Integers(least, most) => {
+        NativeValues::None => false,
+        NativeValues::Integers(least, most) => {
             is_integer(column)
                 && !column.unsigned()
                 && text.parse::<i64>().is_ok_and(|number| (least..=most).contains(&number))
         }
-        Plain::Decimals(digits, behind) => {
+        NativeValues::Decimals(digits, behind) => {
             let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
             let whole = whole.trim_start_matches(['-', '0']).len();
             let is_decimal = matches!(column.kind, ColumnType::Decimal | ColumnType::NewDecimal);
@@ -101,7 +101,7 @@ pub(crate) fn is_of(kind: &Kind, column: &ColumnDefinition, value: Option<&[u8]>
                 && fraction.len() == behind as usize
                 && whole + fraction.len() <= digits as usize
         }
-        Plain::Texts(most) => {
+        NativeValues::Texts(most) => {
             let is_text = column.kind.layout() == Some(Layout::Bytes)
                 && column.charset != shardline_wire::column::BINARY_CHARSET
                 && !matches!(column.kind, ColumnType::Decimal | ColumnType::NewDecimal);
@@ -109,8 +109,8 @@ pub(crate) fn is_of(kind: &Kind, column: &ColumnDefinition, value: Option<&[u8]>
             let safe = text.is_ascii() && *charset != Charset::None;
             is_text && safe && text.len() <= most
         }
-        Plain::Dates => matches!(column.kind, ColumnType::Date | ColumnType::NewDate),
-        Plain::Moments => {
+        NativeValues::Dates => matches!(column.kind, ColumnType::Date | ColumnType::NewDate),
+        NativeValues::DateTimes => {
             matches!(column.kind, ColumnType::DateTime | ColumnType::Timestamp)
                 && !text.contains('.')
         }

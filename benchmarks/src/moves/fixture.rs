@@ -1,0 +1,172 @@
+//! Fixture: two shards and a table, half of whose rows move from the first to the second.
+
+use super::clients::Clients;
+use crate::peers::binary;
+use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{
+    Cluster, ClusterConfig,
+    server::{Server, account},
+    sql,
+};
+use std::{
+    collections::VecDeque,
+    fmt::Write,
+    ops::Range,
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+/// Rows per INSERT.
+const INSERT_ROWS: u32 = 1_000;
+/// The slots of the first of two shards.
+pub(super) const HALF: Range<u16> = 0..8_192;
+/// Job polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Number of polls, before a job reports a cutover, whose latency is attributed to it.
+const AROUND_LOOKS: usize = 25;
+/// A job that takes longer than this is considered stuck.
+const JOB_MAX: Duration = Duration::from_secs(600);
+
+pub(super) struct MoveFixture {
+    pub(super) cluster: Cluster,
+    pub(super) rows: u32,
+    control: Conn,
+}
+
+/// A job's row in `shardline.jobs`.
+#[derive(Clone, Debug)]
+pub(super) struct JobStatus {
+    pub(super) id: String,
+    phase: String,
+    pub(super) rows: u64,
+    /// How long statements were held, in milliseconds.
+    pub(super) pause_ms: f64,
+}
+
+/// Builds a command that runs a MariaDB client binary against `server`.
+fn client(name: &str, server: &Server) -> Result<Command> {
+    let mut command = Command::new(binary::find(name, "mariadb-client")?);
+    command.arg("--no-defaults").arg("--socket").arg(server.socket());
+    command.args(["--user", &account().user]).env("MYSQL_PWD", account().password);
+    Ok(command)
+}
+
+impl MoveFixture {
+    pub(super) async fn start(rows: u32) -> Result<Self> {
+        let mut config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() };
+        config.tuning.buffer_pool_mib = 256;
+        let cluster = Cluster::start(config).await?;
+        let mut control = cluster.connect(0).await?;
+        let create = "CREATE TABLE b.row (id INT NOT NULL PRIMARY KEY, n INT NOT NULL, \
+             pad CHAR(120) NOT NULL) SHARD BY HASH (id)";
+        sql::run(&mut control, &["CREATE DATABASE b", create]).await?;
+        for first in (0..rows).step_by(INSERT_ROWS as usize) {
+            let mut insert = "INSERT INTO b.row VALUES ".to_owned();
+            for id in first..rows.min(first + INSERT_ROWS) {
+                let comma = if id > first { "," } else { "" };
+                write!(insert, "{comma}({id},0,'{id:0120}')").context("building an INSERT")?;
+            }
+            control.query_drop(insert).await?;
+        }
+        Ok(Self { cluster, rows, control })
+    }
+
+    /// Times `mariadb-dump | mariadb` for the rows of the first shard.
+    pub(super) async fn dump(&self) -> Result<Duration> {
+        let [from, to] = self.cluster.shards.as_slice() else { anyhow::bail!("need 2 shards") };
+        let mut server = to.connect().await?;
+        let fresh = ["DROP DATABASE IF EXISTS dumped", "CREATE DATABASE dumped"];
+        sql::run(&mut server, &fresh).await?;
+        let (mut dump, mut load) = (client("mariadb-dump", from)?, client("mariadb", to)?);
+        dump.args(["--single-transaction", "b", "row"]).stdout(Stdio::piped());
+        load.arg("dumped");
+        let begun = Instant::now();
+        let ran = tokio::task::spawn_blocking(move || -> Result<()> {
+            let mut dump = dump.spawn().context("starting mariadb-dump")?;
+            let rows = dump.stdout.take().context("capturing mariadb-dump's output")?;
+            let loaded = load.stdin(rows).status().context("running mariadb")?;
+            ensure!(dump.wait()?.success() && loaded.success(), "mariadb-dump | mariadb failed");
+            Ok(())
+        });
+        ran.await.context("loading a dump")??;
+        let took = begun.elapsed();
+        sql::run(&mut server, &["DROP DATABASE dumped"]).await?;
+        Ok(took)
+    }
+
+    /// Starts a job that moves `slots` to the second shard, and returns its id.
+    pub(super) async fn begin(&mut self, slots: &Range<u16>, until: &str) -> Result<String> {
+        let (first, last) = (slots.start, slots.end - 1);
+        let call = format!(
+            "CALL shardline.rebalance_start('table=b.row', 'slots={first}-{last}', 'to=s2', 'until={until}')"
+        );
+        let rows = sql::rows(&mut self.control, &call).await?;
+        rows.first().and_then(|row| row.first()).cloned().context("no job id was returned")
+    }
+
+    /// Runs a job until it is ready. Returns its status and the duration of the copy.
+    pub(super) async fn copy(&mut self) -> Result<(JobStatus, Duration)> {
+        let begun = Instant::now();
+        let id = self.begin(&HALF, "ready").await?;
+        self.reaches(&id, &["catching up", "verifying", "ready"]).await?;
+        let took = begun.elapsed();
+        Ok((self.reaches(&id, &["ready"]).await?, took))
+    }
+
+    /// Calls `shardline.rebalance_<verb>` on a job.
+    pub(super) async fn call_job_verb(&mut self, id: &str, verb: &str) -> Result<()> {
+        sql::rows(&mut self.control, &format!("CALL shardline.rebalance_{verb}({id})")).await?;
+        Ok(())
+    }
+
+    /// Waits until a job reaches `phase` after a cutover. Returns the highest client latency
+    /// shortly before that and the pause reported by the job, both in milliseconds.
+    pub(super) async fn wait_for_cutover(
+        &mut self,
+        id: &str,
+        phase: &str,
+        clients: &Clients,
+    ) -> Result<(f64, f64)> {
+        let (begun, mut felt) = (Instant::now(), VecDeque::new());
+        loop {
+            let told = self.poll_job(id).await?;
+            ensure!(begun.elapsed() < JOB_MAX, "job {id} is stuck in phase {}", told.phase);
+            felt.push_back(clients.since_last().longest_ms);
+            if felt.len() > AROUND_LOOKS {
+                felt.pop_front();
+            }
+            if told.phase == phase {
+                return Ok((felt.into_iter().fold(0.0, f64::max), told.pause_ms));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn poll_job(&mut self, id: &str) -> Result<JobStatus> {
+        let sql = format!(
+            "SELECT phase, rows_copied, COALESCE(pause_ms, 0), last_error FROM shardline.jobs WHERE id = {id}"
+        );
+        let rows = sql::rows(&mut self.control, &sql).await?;
+        let [phase, copied, pause, error] = rows.first().map(Vec::as_slice).unwrap_or_default()
+        else {
+            anyhow::bail!("job {id} not found")
+        };
+        ensure!(phase != "failed", "job {id} failed: {error}");
+        let (rows, pause_ms) = (copied.parse()?, pause.parse()?);
+        Ok(JobStatus { id: id.to_owned(), phase: phase.clone(), rows, pause_ms })
+    }
+
+    /// Waits until a job is in one of these phases.
+    pub(super) async fn reaches(&mut self, id: &str, phases: &[&str]) -> Result<JobStatus> {
+        let begun = Instant::now();
+        loop {
+            let told = self.poll_job(id).await?;
+            if phases.contains(&told.phase.as_str()) {
+                return Ok(told);
+            }
+            ensure!(begun.elapsed() < JOB_MAX, "job {id} is stuck in phase {}", told.phase);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

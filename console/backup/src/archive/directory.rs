@@ -1,0 +1,442 @@
+//! The archive directory: its file layout, and how files are written and found.
+
+use super::record::{ArchiveHeader, BaseDump, BinlogRun, DumpFormat, FORMAT, RecoveryPoint};
+use crate::logical::store::{check_absolute, failed};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use shardline_admin::{error::OperationError, format};
+use shardline_model::{
+    catalog::Catalog,
+    id::ShardId,
+    version::{ClusterVersion, NewerFormat},
+};
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions},
+    io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+/// Recovery points are stored in one file per day.
+const DAY_MS: u64 = 86_400_000;
+/// How long a recovery point stays valid after a sample: the sampling interval plus a margin.
+const LOOK_MS: u64 = 2_500;
+/// Bytes searched for the last line. A recovery point of 1,000 shards is smaller.
+const TAIL_BYTES: u64 = 1 << 20;
+const RECORD_BYTES_MAX: u64 = 1 << 30;
+
+/// An archive directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ArchiveDir {
+    root: PathBuf,
+}
+
+/// The sorted numbers `N` of the directory entries named `{begin}N{end}`.
+fn numbered(folder: &Path, begin: &str, end: &str) -> Vec<u64> {
+    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|one| one.file_name());
+    let number = |name: std::ffi::OsString| {
+        name.to_str()?.strip_prefix(begin)?.strip_suffix(end)?.parse().ok()
+    };
+    let mut numbers: Vec<u64> = names.filter_map(number).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+fn read_record(path: &Path) -> Result<Vec<u8>, OperationError> {
+    let size = fs::metadata(path).map_err(|error| failed("read", path, &error))?.len();
+    if size > RECORD_BYTES_MAX {
+        let message = format!("archive record {} is too large", path.display());
+        return Err(OperationError::precondition("damaged", message));
+    }
+    fs::read(path).map_err(|error| failed("read", path, &error))
+}
+
+fn parse_record<T: DeserializeOwned>(path: &Path, text: &[u8]) -> Result<T, OperationError> {
+    serde_json::from_slice(text).map_err(|error| {
+        OperationError::precondition("damaged", format!("{} is corrupt: {error}", path.display()))
+    })
+}
+
+impl ArchiveDir {
+    /// Refers to the archive at `root` without accessing it.
+    ///
+    /// # Errors
+    /// The path is not absolute.
+    pub fn at(root: &Path) -> Result<Self, OperationError> {
+        check_absolute(root)?;
+        Ok(Self { root: root.to_owned() })
+    }
+
+    /// The path of the archive directory.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Creates or reopens the archive for writing. The returned file holds the exclusive lock.
+    ///
+    /// # Errors
+    /// Another process holds the lock, the archive is another cluster's, or an I/O error occurs.
+    pub fn take(&self, cluster: &str) -> Result<File, OperationError> {
+        self.folder(&self.root)?;
+        let path = self.root.join("lock");
+        let open = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
+        let lock = open.map_err(|error| failed("open", &path, &error))?;
+        lock.try_lock().map_err(|_| {
+            let message = format!("another process is writing to {}", self.root.display());
+            OperationError::precondition("busy", message)
+        })?;
+        let own = ArchiveHeader { format: FORMAT, cluster: cluster.to_owned() };
+        match self.about()? {
+            None => self.write(&self.root.join("archive.json"), &own)?,
+            Some(found) if found == own => {}
+            Some(found) => {
+                let (root, name) = (self.root.display(), &found.cluster);
+                let message =
+                    format!("{root} holds the archive of cluster {name}; choose another directory");
+                return Err(OperationError::precondition("occupied", message));
+            }
+        }
+        Ok(lock)
+    }
+
+    /// Reads the archive header; `None` if the directory holds no archive.
+    ///
+    /// # Errors
+    /// An I/O error occurs, or the format is unsupported.
+    pub fn about(&self) -> Result<Option<ArchiveHeader>, OperationError> {
+        let path = self.root.join("archive.json");
+        if !path.is_file() {
+            return Ok(None);
+        }
+        let text = read_record(&path)?;
+        format::check(format_args!("the archive {}", self.root.display()), &text, FORMAT)?;
+        parse_record(&path, &text).map(Some)
+    }
+
+    fn folder(&self, path: &Path) -> Result<(), OperationError> {
+        let made = DirBuilder::new().mode(0o700).recursive(true).create(path);
+        made.map_err(|error| failed("create", path, &error))
+    }
+
+    /// Creates or truncates a file with owner-only permissions.
+    pub(super) fn create(&self, path: &Path) -> Result<File, OperationError> {
+        let open =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
+        open.map_err(|error| failed("create", path, &error))
+    }
+
+    /// Writes a record atomically.
+    fn write(&self, path: &Path, record: &impl Serialize) -> Result<(), OperationError> {
+        let text = serde_json::to_vec(record)
+            .map_err(|error| OperationError::failed("record", error.to_string()))?;
+        let draft = path.with_extension("new");
+        let mut file = self.create(&draft)?;
+        let written = file.write_all(&text).and_then(|()| file.sync_all());
+        written
+            .and_then(|()| fs::rename(&draft, path))
+            .map_err(|error| failed("write", path, &error))
+    }
+
+    fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<T, OperationError> {
+        parse_record(path, &read_record(path)?)
+    }
+
+    fn shard(&self, shard: ShardId) -> PathBuf {
+        self.root.join(format!("shard-{}", shard.0))
+    }
+
+    /// The directory that holds a run's binlog files.
+    pub(super) fn run_folder(&self, shard: ShardId, run: u32) -> PathBuf {
+        self.shard(shard).join(format!("log-{run}"))
+    }
+
+    /// Lists a shard's runs, oldest first.
+    pub fn runs(&self, shard: ShardId) -> Result<Vec<BinlogRun>, OperationError> {
+        let numbers = numbered(&self.shard(shard), "log-", ".json");
+        let path = |number: u64| self.shard(shard).join(format!("log-{number}.json"));
+        numbers.into_iter().map(|number| self.read(&path(number))).collect()
+    }
+
+    /// Creates the directory and the record of a new run.
+    pub(super) fn add_run(&self, shard: ShardId, run: &BinlogRun) -> Result<(), OperationError> {
+        self.folder(&self.run_folder(shard, run.number))?;
+        self.write(&self.shard(shard).join(format!("log-{}.json", run.number)), run)
+    }
+
+    /// Lists a run's binlog files, oldest first.
+    pub(super) fn logs(&self, shard: ShardId, run: u32) -> Vec<PathBuf> {
+        let folder = fs::read_dir(self.run_folder(shard, run)).into_iter().flatten().flatten();
+        let mut files: Vec<PathBuf> = folder.map(|one| one.path()).collect();
+        // Sort by length first, because the numeric suffix can gain a digit.
+        files.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
+        files
+    }
+
+    /// Lists a shard's dumps, oldest first.
+    pub fn bases(&self, shard: ShardId) -> Result<Vec<BaseDump>, OperationError> {
+        let numbers = numbered(&self.shard(shard), "dump-", ".json");
+        let path = |number: u64| self.shard(shard).join(format!("dump-{number}.json"));
+        numbers.into_iter().map(|number| self.read(&path(number))).collect()
+    }
+
+    /// The path of a dump file.
+    pub(super) fn dump(&self, shard: ShardId, began_ms: u64, form: DumpFormat) -> PathBuf {
+        let kind = match form {
+            DumpFormat::Statements => "sql",
+            DumpFormat::Files => "files",
+        };
+        self.shard(shard).join(format!("dump-{began_ms}.{kind}.zst"))
+    }
+
+    /// Records a dump whose file is complete.
+    pub(super) fn add_base(&self, shard: ShardId, base: &BaseDump) -> Result<(), OperationError> {
+        self.write(&self.shard(shard).join(format!("dump-{}.json", base.began_ms)), base)
+    }
+
+    /// Stores a catalog snapshot.
+    pub(super) fn add_catalog(&self, catalog: &Catalog) -> Result<(), OperationError> {
+        self.write(&self.root.join(format!("catalog-{}.json", catalog.epoch.0)), catalog)
+    }
+
+    /// Reads the catalog snapshot of `epoch`.
+    ///
+    /// # Errors
+    /// An I/O error occurs, or the file is corrupt.
+    pub fn catalog(&self, epoch: u64) -> Result<Catalog, OperationError> {
+        /// A catalog's format version is its cluster version.
+        #[derive(Deserialize)]
+        struct Mark {
+            version: u32,
+        }
+        let path = self.root.join(format!("catalog-{epoch}.json"));
+        let text = read_record(&path)?;
+        if let Ok(Mark { version }) = serde_json::from_slice(&text) {
+            NewerFormat::check(path.display(), version, ClusterVersion::CURRENT.0)?;
+        }
+        parse_record(&path, &text)
+    }
+
+    fn points_file(&self, day: u64) -> PathBuf {
+        self.root.join(format!("points-{day}.jsonl"))
+    }
+
+    /// Appends recovery points, which must be ordered oldest first.
+    pub(super) fn add_points(&self, points: &[RecoveryPoint]) -> Result<(), OperationError> {
+        for point in points {
+            let path = self.points_file(point.at_ms / DAY_MS);
+            let mut line = serde_json::to_vec(point)
+                .map_err(|error| OperationError::failed("record", error.to_string()))?;
+            line.push(b'\n');
+            let open = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
+            let written = open.and_then(|mut file| file.write_all(&line));
+            written.map_err(|error| failed("write", &path, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Reads a day's recovery points, oldest first. Truncated lines are skipped.
+    fn points(&self, day: u64) -> Result<Vec<RecoveryPoint>, OperationError> {
+        let path = self.points_file(day);
+        let file = match File::open(&path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(failed("open", &path, &error)),
+        };
+        let mut points = Vec::new();
+        for line in BufReader::new(file).lines() {
+            let line = line.map_err(|error| failed("read", &path, &error))?;
+            points.extend(serde_json::from_str::<RecoveryPoint>(&line).ok());
+        }
+        Ok(points)
+    }
+
+    /// Reads the first and the last recovery point of a day.
+    fn edges(&self, day: u64) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
+        let path = self.points_file(day);
+        let read = || {
+            let mut file = File::open(&path)?;
+            let (mut first, mut end) = (String::new(), Vec::new());
+            BufReader::new(&file).read_line(&mut first)?;
+            let length = file.metadata()?.len();
+            file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
+            file.read_to_end(&mut end)?;
+            Ok((first, end))
+        };
+        let (first, end) = match read() {
+            Ok(read) => read,
+            Err(error) if io::Error::kind(&error) == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(failed("read", &path, &error)),
+        };
+        let last =
+            end.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok());
+        Ok(serde_json::from_str(&first).ok().zip(last))
+    }
+
+    /// Reads the oldest and the newest recovery point.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn ends(&self) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
+        let days = numbered(&self.root, "points-", ".jsonl");
+        let (Some(first), Some(last)) = (days.first(), days.last()) else { return Ok(None) };
+        let (first, last) = (self.edges(*first)?, self.edges(*last)?);
+        Ok(first.zip(last).map(|((first, _), (_, last))| (first, last)))
+    }
+
+    /// Reads the newest recovery point.
+    ///
+    /// # Errors
+    /// There is none, or an I/O error occurs.
+    pub fn last(&self) -> Result<RecoveryPoint, OperationError> {
+        let ends = self.ends()?;
+        ends.map(|(_, last)| last).ok_or_else(|| {
+            let message = format!("{} has no recovery points yet", self.root.display());
+            OperationError::precondition("no_moment", message)
+        })
+    }
+
+    /// Finds the last recovery point at or before `at_ms`.
+    ///
+    /// # Errors
+    /// There is none, `at_ms` falls in a gap between samples, or an I/O error occurs.
+    pub fn point(&self, at_ms: u64) -> Result<RecoveryPoint, OperationError> {
+        let day = at_ms / DAY_MS;
+        let mut around = Vec::new();
+        for day in day.saturating_sub(1)..=day + 1 {
+            around.extend(self.points(day)?);
+        }
+        let next = around.partition_point(|point| point.at_ms <= at_ms);
+        let (seen_ms, next_ms) = around.get(next).map(|next| (next.seen_ms, next.at_ms)).unzip();
+        let mut found = next.checked_sub(1).map(|place| around.swap_remove(place));
+        // The first sample of a process says nothing about earlier times.
+        let seen = |point: &RecoveryPoint| at_ms <= seen_ms.unwrap_or(0).max(point.at_ms) + LOOK_MS;
+        if let Some(point) = found.take_if(|point| seen(point)) {
+            return Ok(point);
+        }
+        let wanted = shardline_admin::time::format_utc(at_ms / 1_000);
+        let message = format!("{} has no recovery point for {wanted}", self.root.display());
+        let error = OperationError::precondition("no_moment", message);
+        let text = |ms: u64| shardline_admin::time::format_utc(ms.div_ceil(1_000));
+        Err(match (found, next_ms, self.ends()?) {
+            (Some(before), Some(next_ms), _) => {
+                let (before, next) = (text(before.at_ms), text(next_ms));
+                error.hint(format!("the archive has a gap between {before} and {next}"))
+            }
+            (_, _, Some((first, last))) => error.hint(format!(
+                "the archive covers {} to {}",
+                text(first.at_ms),
+                text(last.at_ms)
+            )),
+            (_, _, None) => error.hint("the archive has no recovery points yet"),
+        })
+    }
+
+    /// Removes files needed only for times before `at_ms`. Keeps at least one dump per shard.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub(super) fn purge_before(&self, at_ms: u64) -> Result<(), OperationError> {
+        let remove = |path: &Path| match fs::remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(failed("remove", path, &error))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        };
+        let mut oldest_ms = u64::MAX;
+        for shard in numbered(&self.root, "shard-", "") {
+            let shard = ShardId(shard.try_into().unwrap_or(0));
+            let bases = self.bases(shard)?;
+            let kept = bases.iter().rfind(|base| base.began_ms <= at_ms).or(bases.first());
+            let Some(kept) = kept else { continue };
+            oldest_ms = oldest_ms.min(kept.began_ms);
+            for base in bases.iter().take_while(|base| base.began_ms < kept.began_ms) {
+                remove(&self.shard(shard).join(format!("dump-{}.json", base.began_ms)))?;
+                remove(&self.dump(shard, base.began_ms, base.form))?;
+            }
+            for run in self.runs(shard)?.iter().take_while(|run| run.number <= kept.run) {
+                let files = self.logs(shard, run.number);
+                // The dump covers files last written before it began. Keep the newest file.
+                let newest = files.last().filter(|_| run.number == kept.run).cloned();
+                for file in files.iter().filter(|file| Some(*file) != newest.as_ref()) {
+                    let written = fs::metadata(file).and_then(|about| about.modified());
+                    let written = written.map_err(|error| failed("read", file, &error))?;
+                    let since = written.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+                    if since.as_millis() < u128::from(kept.began_ms) {
+                        remove(file)?;
+                    }
+                }
+            }
+        }
+        if oldest_ms == u64::MAX {
+            return Ok(());
+        }
+        for day in numbered(&self.root, "points-", ".jsonl") {
+            if (day + 1) * DAY_MS < oldest_ms {
+                remove(&self.points_file(day))?;
+            }
+        }
+        let first = self.ends()?.map_or(0, |(first, _)| first.catalog);
+        for epoch in numbered(&self.root, "catalog-", ".json") {
+            if epoch < first {
+                remove(&self.root.join(format!("catalog-{epoch}.json")))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Total size of the archive, in bytes.
+    pub fn bytes(&self) -> u64 {
+        fn length(folder: &Path) -> u64 {
+            let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+            let one = |entry: fs::DirEntry| match entry.metadata() {
+                Ok(about) if about.is_dir() => length(&entry.path()),
+                Ok(about) => about.len(),
+                Err(_) => 0,
+            };
+            entries.map(one).sum()
+        }
+        length(&self.root)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn point((at_ms, seen_ms): (u64, u64)) -> RecoveryPoint {
+        RecoveryPoint { at_ms, seen_ms, ..RecoveryPoint::default() }
+    }
+
+    #[test]
+    fn a_moment_is_the_last_point_before_it() {
+        let folder = tempfile::tempdir().expect("folder");
+        let place = ArchiveDir::at(folder.path()).expect("a place");
+        assert_eq!(
+            place.point(1).expect_err("none").hint.as_deref(),
+            Some("the archive has no recovery points yet")
+        );
+        let day = DAY_MS;
+        let points = [(day - 500, 0), (day + 500, day - 500), (day + 9_000, day + 4_000)];
+        place.add_points(&points.map(point)).expect("kept");
+        let found = |at_ms: u64| place.point(at_ms).map(|point| point.at_ms).ok();
+        assert_eq!(found(day + 499), Some(day - 500));
+        assert_eq!(found(day + 500), Some(day + 500));
+        assert_eq!(found(day + 4_900), Some(day + 500), "nothing happened until then");
+        assert_eq!(found(day + 8_000), None, "nobody looked");
+        assert_eq!(found(day + 9_900), Some(day + 9_000));
+        assert_eq!(found(day + 20_000), None, "behind the last");
+        place.add_points(&[point((day + 30_000, 0))]).expect("kept");
+        assert_eq!(found(day + 9_000), Some(day + 9_000), "also when nobody looked for long");
+        assert_eq!(found(day - 501), None, "before the first");
+    }
+
+    #[test]
+    fn one_writes_and_for_one_cluster() {
+        let folder = tempfile::tempdir().expect("folder");
+        let place = ArchiveDir::at(&folder.path().join("a")).expect("a place");
+        let lock = place.take("bank").expect("free");
+        assert_eq!(place.take("bank").expect_err("taken").code, "busy");
+        drop(lock);
+        assert_eq!(place.take("shop").expect_err("another's").code, "occupied");
+        place.take("bank").expect("free again");
+    }
+}

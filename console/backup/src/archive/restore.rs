@@ -1,0 +1,374 @@
+//! Point-in-time recovery onto new servers: loads each shard's dump, then replays its binlog.
+
+use super::{
+    accounts::without_accounts,
+    binlog_window::read_window,
+    consistent_cut::compute_cut,
+    directory::ArchiveDir,
+    dump,
+    files::unpack,
+    log_file::files_after,
+    record::{DumpFormat, RecoveryPoint},
+    replay_plan::{BinlogRange, ReplayPlan, plan_replay},
+    tools::{LoginFile, Tool, Toolset},
+};
+use shardline_admin::{
+    dialect::Dialect,
+    error::OperationError,
+    server::{Server, number},
+};
+use shardline_binlog::gtid::executed::ExecutedGtids;
+use shardline_local::{self as local, ServerBinaries};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress, Shard},
+    id::{Incarnation, ShardId},
+};
+use shardline_mysql::account::Account;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::{self, BufReader, BufWriter, Write},
+    path::{Path, PathBuf},
+    process::{ChildStdin, Stdio},
+    sync::Arc,
+};
+
+/// The largest packet size that the servers accept.
+const PACKETS: &str = "--max-allowed-packet=1G";
+
+/// A recovery point in an archive, with the plan to restore each shard to it.
+#[derive(Clone, Debug)]
+pub struct RecoveryPlan {
+    place: ArchiveDir,
+    point: RecoveryPoint,
+    /// The catalog at the recovery point.
+    pub catalog: Catalog,
+    routes: BTreeMap<ShardId, ReplayPlan>,
+}
+
+/// The restore target of one shard.
+#[derive(Clone, Debug)]
+pub struct RestoreTarget {
+    /// A new server that nothing else uses.
+    pub address: ServerAddress,
+    /// Base path for temporary files.
+    pub scratch: std::path::PathBuf,
+}
+
+impl RecoveryPlan {
+    /// Plans a restore to the last recovery point at or before `at_ms` (`None`: the latest).
+    ///
+    /// # Errors
+    /// There is no such point, or a shard has no dump from which to reach it.
+    pub fn find(folder: &Path, at_ms: Option<u64>) -> Result<Self, OperationError> {
+        let place = ArchiveDir::at(folder)?;
+        if place.about()?.is_none() {
+            return Err(OperationError::not_found("archive in", folder.display()));
+        }
+        let point = match at_ms {
+            Some(at_ms) => place.point(at_ms)?,
+            None => place.last()?,
+        };
+        let catalog = place.catalog(point.catalog)?;
+        let mut routes = BTreeMap::new();
+        for (shard, reached) in &point.shards {
+            let (bases, runs) = (place.bases(*shard)?, place.runs(*shard)?);
+            let way = plan_replay(&bases, &runs, reached).ok_or_else(|| {
+                let message = format!("shard {shard} has no dump from before the requested time");
+                OperationError::precondition("no_dump", message)
+                    .hint("choose a later time: shardline backup archive show")
+            })?;
+            routes.insert(*shard, way);
+        }
+        Ok(Self { place, point, catalog, routes })
+    }
+
+    /// Each shard's name, and whether it is a compute node.
+    pub fn shard_names(&self) -> Vec<(String, bool)> {
+        let shards = self.catalog.shards.values();
+        shards.map(|shard| (shard.name.clone(), self.catalog.is_compute_node(shard.id))).collect()
+    }
+
+    /// Time of the recovery point, in Unix milliseconds.
+    pub fn at_ms(&self) -> u64 {
+        self.point.at_ms
+    }
+
+    /// Restores all shards to the state that a crash at the recovery point would have left.
+    ///
+    /// # Errors
+    /// A file is corrupt or a server returns an error. The servers are then unusable.
+    pub async fn bring(
+        &self,
+        homes: &BTreeMap<ShardId, RestoreTarget>,
+        login: &Account,
+    ) -> Result<(), OperationError> {
+        let past = self.clone();
+        let past = blocking(move || past.advance_to_consistent_cut()).await?;
+        // Avoid a flush per transaction: after a power loss the restore starts over anyway.
+        let usual = relax_durability(homes, login).await?;
+        past.load_all(homes, login).await?;
+        for (shard, settings) in usual {
+            let Some(home) = homes.get(&shard) else { continue };
+            let mut server = Server::connect("restored", &home.address, login).await?;
+            past.check(shard, &mut server).await?;
+            server.run(&settings).await?;
+        }
+        Ok(())
+    }
+
+    async fn load_all(
+        &self,
+        homes: &BTreeMap<ShardId, RestoreTarget>,
+        login: &Account,
+    ) -> Result<(), OperationError> {
+        let loads = self.routes.iter().map(|(shard, route)| {
+            let home = homes.get(shard).cloned();
+            let (past, shard, route) = (Arc::new(self.clone()), *shard, route.clone());
+            let login = login.clone();
+            async move {
+                let missing = || {
+                    OperationError::failed("shard", format!("no target server for shard {shard}"))
+                };
+                let home = home.ok_or_else(missing)?;
+                let kit = kit_of(&home, &login).await?;
+                blocking(move || past.load(shard, &route, &home, &login, &kit)).await
+            }
+        });
+        futures_util::future::join_all(loads).await.into_iter().collect()
+    }
+
+    /// Unpacks physical dumps into the data directories of their shards. Call it before starting
+    /// the servers. Blocks the thread.
+    ///
+    /// # Errors
+    /// A file is corrupt, or a required binary is missing.
+    pub fn unpack(
+        &self,
+        programs: &ServerBinaries,
+        login: &local::Account,
+        data: impl Fn(&str) -> PathBuf,
+    ) -> Result<(), OperationError> {
+        for (shard, route) in &self.routes {
+            let name = self.catalog.shards.get(shard).map(|shard| &shard.name);
+            if let Some(name) = name.filter(|_| route.base.form == DumpFormat::Files) {
+                let copy = self.place.dump(*shard, route.base.began_ms, DumpFormat::Files);
+                tracing::info!(%shard, bytes = route.base.bytes, "unpacking physical dump");
+                dump::check(&mut open(&copy)?, &route.base)?;
+                unpack(&copy, &data(name), programs, login)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads a shard's dump, then replays its binlog ranges in order.
+    fn load(
+        &self,
+        shard: ShardId,
+        route: &ReplayPlan,
+        home: &RestoreTarget,
+        login: &Account,
+        kit: &Toolset,
+    ) -> Result<(), OperationError> {
+        let (login, log) = (
+            LoginFile::write(&home.scratch, &home.address, login, kit.dialect)?,
+            home.scratch.with_extension("said"),
+        );
+        // A physical dump has already been unpacked.
+        if route.base.form == DumpFormat::Statements {
+            let path = self.place.dump(shard, route.base.began_ms, DumpFormat::Statements);
+            dump::check(&mut open(&path)?, &route.base)?;
+            tracing::info!(%shard, bytes = route.base.bytes, "loading shard dump");
+            self.run_client(kit, &login, &log, |mut stdin| {
+                stdin.write_all(b"SET SESSION sql_log_bin = 0;\n")?;
+                let dump = zstd::Decoder::new(open(&path).map_err(io::Error::other)?);
+                io::copy(&mut dump?, &mut stdin).map(|_| ())
+            })?;
+        }
+        for stretch in &route.stretches {
+            self.replay(shard, stretch, kit, &login, &log)?;
+        }
+        drop(std::fs::remove_file(&log));
+        Ok(())
+    }
+
+    /// Runs the command-line client to completion, with `write` feeding its stdin.
+    fn run_client(
+        &self,
+        kit: &Toolset,
+        login: &LoginFile,
+        log: &Path,
+        write: impl FnOnce(ChildStdin) -> io::Result<()>,
+    ) -> Result<(), OperationError> {
+        let (mut client, tool) = (kit.command(Tool::Client)?, kit.tool(Tool::Client));
+        client.arg(login.argument()).args(["--binary-mode", PACKETS]).stdin(Stdio::piped());
+        client.stdout(Stdio::null()).stderr(self.place.create(log)?);
+        let mut client = tool.start(&mut client)?;
+        let written = client.stdin.take().map_or(Ok(()), write);
+        let status = client.wait().map_err(|error| tool.failed(&error.to_string()))?;
+        // The server's error is more useful than a broken pipe.
+        tool.ended(status, log)?;
+        written.map_err(|error| tool.failed(&error.to_string()))
+    }
+
+    /// Replays one binlog range.
+    fn replay(
+        &self,
+        shard: ShardId,
+        stretch: &BinlogRange,
+        kit: &Toolset,
+        login: &LoginFile,
+        log: &Path,
+    ) -> Result<(), OperationError> {
+        let files = files_after(self.place.logs(shard, stretch.run), &stretch.from)?;
+        tracing::info!(%shard, from = %stretch.from, to = %stretch.to, "replaying shard binlog");
+        let (mut reader, tool) = (kit.command(Tool::Binlog)?, kit.tool(Tool::Binlog));
+        reader.args(["--no-defaults", "--verify-binlog-checksum"]);
+        match (&stretch.from, &stretch.to) {
+            // Skip transactions that are already applied or lie past the target.
+            (from, ExecutedGtids::Mysql(to)) => {
+                let wanted = match from {
+                    ExecutedGtids::Mysql(from) => to.without(from),
+                    ExecutedGtids::Mariadb(_) => to.clone(),
+                };
+                reader.arg(format!("--include-gtids={wanted}"));
+            }
+            (from, to) => {
+                reader.arg("--skip-annotate-row-events");
+                let from = from.to_string();
+                if !from.is_empty() {
+                    reader.arg(format!("--start-position={from}"));
+                }
+                reader.arg(format!("--stop-position={to}"));
+            }
+        }
+        reader.args(files).stdin(Stdio::null());
+        let said = log.with_extension("read");
+        reader.stdout(Stdio::piped()).stderr(self.place.create(&said)?);
+        let mut reader = tool.start(&mut reader)?;
+        let text = reader.stdout.take().map(|text| BufReader::with_capacity(1 << 20, text));
+        let applied = self.run_client(kit, login, log, |stdin| match text {
+            Some(text) => without_accounts(text, BufWriter::with_capacity(1 << 20, stdin)),
+            None => Ok(()),
+        });
+        let read = reader.wait().map_err(|error| tool.failed(&error.to_string()))?;
+        applied?;
+        tool.ended(read, &said)?;
+        drop(std::fs::remove_file(&said));
+        Ok(())
+    }
+
+    /// Advances shards past the recovery point as needed for a consistent cut. Blocks the thread.
+    fn advance_to_consistent_cut(mut self) -> Result<Self, OperationError> {
+        if self.point.shards.len() < 2 {
+            return Ok(self);
+        }
+        let mut trails = BTreeMap::new();
+        for (shard, at) in &self.point.shards {
+            trails.insert(*shard, read_window(&self.place, *shard, at)?);
+        }
+        let steps = compute_cut(&trails).ok_or_else(|| {
+            let message = "cannot find a consistent recovery point this close to a failover";
+            OperationError::precondition("failover", message)
+                .hint("choose a time 10 s earlier or later")
+        })?;
+        for ((shard, at), route) in self.point.shards.iter_mut().zip(self.routes.values_mut()) {
+            let Some(count) = steps.get(shard) else { continue };
+            let from = at.gtid.clone();
+            trails[shard].behind[..*count].iter().for_each(|step| at.gtid.reach(step.gtid.clone()));
+            route.stretches.push(BinlogRange { run: at.run, from, to: at.gtid.clone() });
+        }
+        Ok(self)
+    }
+
+    /// Verifies that a shard has reached its target GTID position.
+    async fn check(&self, shard: ShardId, server: &mut Server) -> Result<(), OperationError> {
+        let has_logs = self.routes.get(&shard).is_some_and(|route| !route.stretches.is_empty());
+        let dialect = Dialect::of_server(server).await?;
+        let rows = server.texts(dialect.reached()).await?;
+        let at = rows.first().and_then(|row| row.get(1)?.parse().ok());
+        let at: ExecutedGtids = at.unwrap_or_default();
+        match self.point.shards.get(&shard) {
+            Some(wanted) if has_logs && !at.has(&wanted.gtid) => {
+                let message =
+                    format!("shard {shard} was restored to {at} instead of {}", wanted.gtid);
+                Err(OperationError::failed("incomplete", message))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn open(path: &Path) -> Result<File, OperationError> {
+    File::open(path).map_err(|error| {
+        OperationError::failed("files", format!("cannot open {}: {error}", path.display()))
+    })
+}
+
+/// Disables flushing at commit. Returns the statement that restores each server's settings.
+async fn relax_durability(
+    homes: &BTreeMap<ShardId, RestoreTarget>,
+    login: &Account,
+) -> Result<BTreeMap<ShardId, String>, OperationError> {
+    let mut usual = BTreeMap::new();
+    for (shard, home) in homes {
+        let mut server = Server::connect("restored", &home.address, login).await?;
+        let asked = "SELECT CONCAT('SET GLOBAL sync_binlog = ', @@global.sync_binlog, \
+             ', GLOBAL innodb_flush_log_at_trx_commit = ', @@global.innodb_flush_log_at_trx_commit)";
+        let said = server.texts(asked).await?.into_iter().flatten().next();
+        let nothing = || {
+            OperationError::failed(
+                "settings",
+                format!("shard {shard} did not return its durability settings"),
+            )
+        };
+        usual.insert(*shard, said.ok_or_else(nothing)?);
+        server.run("SET GLOBAL sync_binlog = 0, GLOBAL innodb_flush_log_at_trx_commit = 0").await?;
+    }
+    Ok(usual)
+}
+
+/// The proxy incarnations recorded on a shard.
+pub async fn read_incarnations(
+    server: &mut Server,
+) -> Result<BTreeSet<Incarnation>, OperationError> {
+    let known = "SELECT 1 FROM information_schema.tables WHERE table_schema = '_shardline' AND table_name = 'incarnation'";
+    if server.rows(known).await?.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let rows = server.texts("SELECT id FROM _shardline.incarnation").await?;
+    Ok(rows.iter().filter_map(|row| Some(Incarnation(number(row.first()?)))).collect())
+}
+
+/// Builds the initial catalog of a restored cluster: `past` with its shards moved to `homes`.
+pub fn relocate_catalog(past: &Catalog, homes: &BTreeMap<ShardId, RestoreTarget>) -> Catalog {
+    let moved = |shard: &Arc<Shard>| match homes.get(&shard.id) {
+        Some(home) => Arc::new(Shard {
+            primary: home.address.clone(),
+            replicas: Vec::new(),
+            ..Shard::clone(shard)
+        }),
+        None => shard.clone(),
+    };
+    Catalog {
+        shards: past.shards.iter().map(|(id, shard)| (*id, moved(shard))).collect(),
+        barrier: None,
+        table_locks: BTreeMap::new(),
+        handovers: BTreeMap::new(),
+        // Schedules, alarm receivers and other records belong to the old cluster.
+        records: Arc::default(),
+        ..past.clone()
+    }
+}
+
+async fn kit_of(home: &RestoreTarget, login: &Account) -> Result<Toolset, OperationError> {
+    Toolset::of(&mut Server::connect("restored", &home.address, login).await?).await
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, OperationError> + Send + 'static,
+) -> Result<T, OperationError> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended
+        .map_err(|error| OperationError::failed("broken", format!("worker task failed: {error}")))?
+}

@@ -1,0 +1,242 @@
+//! Administrative commands that a claim holder runs on a server of a replica group. No decisions
+//! are made here. The SQL uses MariaDB's terms; [`Dialect`] translates them.
+
+use crate::{
+    claim::Claim,
+    gtid::GtidHistory,
+    member::{Member, MemberError, ORDER_MAX, PAUSE},
+};
+use shardline_admin::dialect::Dialect;
+use shardline_model::{catalog::ServerAddress, sql::quote_string};
+use std::time::{Duration, Instant};
+
+/// Timeout for a replica to apply its relay log.
+const APPLY_MAX: Duration = Duration::from_secs(120);
+/// Enables lossless semi-synchronous commits, with MySQL's maximum timeout of 49 days.
+const WAITING_COMMITS: [&str; 4] = [
+    "SET GLOBAL rpl_semi_sync_master_timeout = 4294967295",
+    "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC",
+    "SET GLOBAL rpl_semi_sync_master_wait_no_slave = ON",
+    "SET GLOBAL rpl_semi_sync_master_enabled = ON",
+];
+/// Returns a row if MySQL's `super_read_only` is on, or a request for it is waiting for a lock.
+const PENDING: &str = "SELECT 1 FROM DUAL WHERE @@super_read_only OR EXISTS \
+     (SELECT 1 FROM information_schema.processlist WHERE info LIKE 'SET GLOBAL super_read_only%' \
+     AND state LIKE 'Waiting for %lock%')";
+/// Timeout for that request to appear in the process list. It normally does at once.
+const PENDING_MAX: Duration = Duration::from_secs(2);
+/// Lists client connections, excluding replication threads and our own connection.
+const CLIENTS: &str = "SELECT id FROM information_schema.processlist WHERE id <> CONNECTION_ID() \
+     AND command NOT LIKE 'Binlog Dump%' AND command NOT IN ('Daemon', 'Slave_IO', 'Slave_SQL', \
+     'Slave_worker') AND user NOT IN ('system user', 'event_scheduler', 'unauthenticated user')";
+/// A stopping replica connects to its primary once more. This limits the wait if the primary hangs.
+const SHORT_FAREWELL: &str = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1";
+
+impl Claim {
+    /// Runs one administrative statement.
+    pub(super) async fn execute(&mut self, sql: &str) -> Result<(), MemberError> {
+        self.ask(sql, ORDER_MAX).await.map(drop)
+    }
+
+    /// Translates a statement from MariaDB's terms and runs it.
+    pub(super) async fn execute_translated(&mut self, sql: &str) -> Result<(), MemberError> {
+        self.execute(&self.dialect.translate(sql)).await
+    }
+
+    /// Makes the server read-only.
+    ///
+    /// # Errors
+    /// The statement fails or times out.
+    pub async fn refuse_writes(&mut self) -> Result<(), MemberError> {
+        self.execute(self.dialect.refuse_writes()).await
+    }
+
+    /// Stops replication and removes its configuration.
+    ///
+    /// # Errors
+    /// A statement fails or times out.
+    pub async fn stop_replicating(&mut self) -> Result<(), MemberError> {
+        self.execute_translated("STOP SLAVE").await?;
+        self.execute_translated("RESET SLAVE ALL").await
+    }
+
+    /// Stops commits from waiting for replica acknowledgements.
+    ///
+    /// # Errors
+    /// The statement fails or times out.
+    pub async fn stop_waiting(&mut self) -> Result<(), MemberError> {
+        self.execute_translated("SET GLOBAL rpl_semi_sync_master_enabled = OFF").await
+    }
+
+    /// Promotes the server: applies its relay log, then makes it writable.
+    ///
+    /// # Errors
+    /// A step fails. The call can be retried.
+    pub async fn lead(&mut self) -> Result<(), MemberError> {
+        if self.status().await?.replication.is_some() {
+            self.apply_all().await?;
+            self.stop_replicating().await?;
+        }
+        for sql in WAITING_COMMITS {
+            self.execute_translated(sql).await?;
+        }
+        self.execute("SET GLOBAL read_only = OFF").await
+    }
+
+    /// Stops the I/O thread and waits for the relay log to be applied. Returns the GTID history.
+    ///
+    /// # Errors
+    /// The SQL thread has stopped, or the wait times out.
+    pub async fn apply_all(&mut self) -> Result<GtidHistory, MemberError> {
+        self.execute_translated("STOP SLAVE IO_THREAD").await?;
+        let deadline = Instant::now() + APPLY_MAX;
+        loop {
+            let status = self.status().await?;
+            if status.has_applied_all() {
+                return Ok(status.history);
+            }
+            let stopped = status.replication.as_ref().is_some_and(|one| !one.applying);
+            if stopped {
+                let error = status.replication.and_then(|one| one.error).unwrap_or_default();
+                return Err(self.error(format!(
+                    "the SQL thread stopped before applying the relay log: {error}"
+                )));
+            }
+            if Instant::now() >= deadline {
+                let limit = APPLY_MAX.as_secs();
+                return Err(self.error(format!("relay log not applied within {limit} s")));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Kills all client connections and waits until they are gone, so that no further commit can be
+    /// acknowledged to a client.
+    ///
+    /// # Errors
+    /// Some connections remain after the timeout.
+    pub async fn kill_clients(&mut self) -> Result<(), MemberError> {
+        self.end_clients_but(None).await
+    }
+
+    async fn end_clients_but(&mut self, own: Option<u32>) -> Result<(), MemberError> {
+        let clients = format!("{CLIENTS}{} AND id <> {}", self.dialect.alive(), own.unwrap_or(0));
+        let deadline = Instant::now() + ORDER_MAX;
+        loop {
+            let rows = self.ask(&clients, ORDER_MAX).await?;
+            let ids: Vec<u64> = rows.into_iter().filter_map(|row| row.get::<u64, _>(0)).collect();
+            if ids.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                return Err(self.error(format!("cannot kill {} connections", ids.len())));
+            }
+            for id in ids {
+                // The connection may have closed already.
+                let _ = self.execute(&format!("KILL CONNECTION {id}")).await;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    pub(super) async fn set_acknowledges(&mut self, on: bool) -> Result<(), MemberError> {
+        let sql = format!("SET GLOBAL rpl_semi_sync_slave_enabled = {}", u8::from(on));
+        self.execute_translated(&sql).await
+    }
+
+    /// Makes the server a replica of `source` from its current position, acknowledging or not.
+    ///
+    /// # Errors
+    /// A step fails. The call can be retried.
+    pub async fn follow(
+        &mut self,
+        source: &ServerAddress,
+        acknowledges: bool,
+    ) -> Result<(), MemberError> {
+        self.step_down().await?;
+        self.execute_translated("STOP SLAVE").await?;
+        // Commits that were waiting for an acknowledgement appear in the history only now.
+        let has = self.status().await?.history;
+        let all = Member::new(source.clone(), self.account.clone()).status().await?.history;
+        if let Some(gtid) = has.missing_in(&all) {
+            return Err(
+                self.error(format!("replica has transaction {gtid}, which its primary lacks"))
+            );
+        }
+        self.set_acknowledges(acknowledges).await?;
+        let dialect = self.dialect;
+        let own = match dialect {
+            Dialect::Mariadb => {
+                self.execute(SHORT_FAREWELL).await?;
+                self.value("SELECT @@gtid_binlog_pos").await?
+            }
+            // MySQL positions itself automatically.
+            Dialect::Mysql => None,
+        };
+        if let Some(own) = own.filter(|own| !own.is_empty()) {
+            self.execute(&format!("SET GLOBAL gtid_slave_pos = {}", quote_string(&own))).await?;
+        }
+        let mut options = vec![
+            ("MASTER_HOST", quote_string(&source.host)),
+            ("MASTER_PORT", source.port.to_string()),
+            ("MASTER_USER", quote_string(&self.account.user)),
+            ("MASTER_PASSWORD", quote_string(&self.account.password)),
+            ("MASTER_CONNECT_RETRY", "1".to_owned()),
+            ("MASTER_HEARTBEAT_PERIOD", "0.25".to_owned()),
+        ];
+        if self.account.roots.is_some() {
+            // The path of the CA certificate is specific to the replica.
+            let path = self.value("SELECT @@global.ssl_ca").await?.unwrap_or_default();
+            options.extend([
+                ("MASTER_SSL", "1".to_owned()),
+                ("MASTER_SSL_CA", quote_string(&path)),
+                ("MASTER_SSL_VERIFY_SERVER_CERT", "1".to_owned()),
+            ]);
+        } else if dialect == Dialect::Mysql {
+            // Without TLS, the password must be encrypted with the source's public key.
+            options.push(("GET_MASTER_PUBLIC_KEY", "1".to_owned()));
+        }
+        let options = options.into_iter();
+        let options = options.map(|(name, value)| format!("{} = {value}", dialect.translate(name)));
+        let (change, by_gtid) = (dialect.translate("CHANGE MASTER TO"), dialect.by_gtid());
+        let sql = format!("{change} {by_gtid}, {}", options.collect::<Vec<_>>().join(", "));
+        let changed = self.execute(&sql).await;
+        let password = self.account.password.clone();
+        changed.map_err(|error| self.error(error.reason.replace(&password, "...")))?;
+        self.execute_translated("START SLAVE").await
+    }
+
+    /// Demotes the server: kills its clients, makes it read-only and disables semi-sync waits.
+    pub(super) async fn step_down(&mut self) -> Result<(), MemberError> {
+        self.kill_clients().await?;
+        if self.dialect == Dialect::Mysql {
+            return self.shut_out().await;
+        }
+        self.refuse_writes().await?;
+        // Kill clients that connected in the meantime.
+        self.kill_clients().await?;
+        // No client is left to receive a commit acknowledgement. The SQL thread may also be waiting
+        // for a replica that will never connect, which would block stopping it.
+        self.stop_waiting().await
+    }
+
+    /// Demotes a MySQL server, where killed clients' commits keep waiting and block read-only mode.
+    /// A pending `super_read_only` blocks new commits, so the waits can then be released.
+    async fn shut_out(&mut self) -> Result<(), MemberError> {
+        let mut other = Member::new(self.address.clone(), self.account.clone());
+        other.connect().await?;
+        let own = other.connection_id();
+        let refused = other.ask(Dialect::Mysql.refuse_writes(), ORDER_MAX);
+        let released = async {
+            let deadline = Instant::now() + PENDING_MAX;
+            while Instant::now() < deadline && !self.is_busy(PENDING).await? {
+                tokio::time::sleep(PAUSE).await;
+            }
+            // Kill clients that connected in the meantime.
+            self.end_clients_but(own).await?;
+            self.stop_waiting().await
+        };
+        let (refused, released) = tokio::join!(refused, released);
+        refused.and(released)
+    }
+}

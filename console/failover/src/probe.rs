@@ -1,0 +1,154 @@
+//! Results of probing the servers of a shard. Plain data; [`crate::member`] runs the queries.
+
+use crate::gtid::{GtidHistory, GtidOrigin};
+use shardline_admin::server::place;
+use shardline_model::catalog::ServerAddress;
+
+/// One probe of all servers of a shard.
+#[derive(Clone, Debug)]
+pub struct ShardProbe {
+    /// The primary, according to the catalog.
+    pub primary: ServerProbe,
+    /// The replicas, according to the catalog.
+    pub replicas: Vec<ServerProbe>,
+    /// Whether the catalog records that no replica in this primary's zone acknowledges.
+    pub distant: bool,
+}
+
+/// The probe of one server.
+#[derive(Clone, Debug)]
+pub struct ServerProbe {
+    /// The server's address.
+    pub address: ServerAddress,
+    /// The probe's outcome.
+    pub answer: ProbeOutcome,
+    /// Whether this is a replica in the primary's zone, in a shard with replicas elsewhere.
+    pub near: bool,
+}
+
+/// The outcome of probing a server.
+#[derive(Clone, Debug)]
+pub enum ProbeOutcome {
+    /// The server returned its status.
+    Status(Box<ServerStatus>),
+    /// The connection was refused or broke.
+    Gone(String),
+    /// The server did not respond in time.
+    Silent(String),
+    /// The server responded, but rejected the account or returned an unexpected result.
+    Strange(String),
+    /// The status query failed because the server's disk is full.
+    Full(String),
+}
+
+/// The status of a reachable server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServerStatus {
+    /// The id under which the server writes its own transactions.
+    pub writer: GtidOrigin,
+    /// Seconds since the server started.
+    pub uptime_s: u64,
+    /// Whether `read_only` is on.
+    pub read_only: bool,
+    /// Whether writes are waiting for disk space.
+    pub disk_full: bool,
+    /// Whether commits are set to wait indefinitely for a replica before they become visible.
+    pub waits_for_replica: bool,
+    /// Whether `rpl_semi_sync_master_enabled` is on.
+    pub semi_sync: bool,
+    /// Number of connected semi-synchronous replicas.
+    pub acknowledging: u32,
+    /// Whether the server acknowledges events as a replica.
+    pub acknowledges: bool,
+    /// The transactions in the server's binlog.
+    pub history: GtidHistory,
+    /// Replication status; `None` if replication is not configured.
+    pub replication: Option<Replication>,
+}
+
+/// Replication status of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Replication {
+    /// The replication source, as `host:port`.
+    pub source: String,
+    /// Whether the I/O thread is connected to the source.
+    pub connected: bool,
+    /// Whether the I/O thread is running, connected or not.
+    pub receiving: bool,
+    /// Whether the SQL thread is running.
+    pub applying: bool,
+    /// Whether replication uses GTID positioning, as required.
+    pub by_gtid: bool,
+    /// The GTIDs received from the source.
+    pub received: GtidHistory,
+    /// The last error of the SQL thread or the I/O thread.
+    pub error: Option<String>,
+    /// Whether the error is permanent: an apply error, or the source lacks required binlogs.
+    pub broken: bool,
+}
+
+impl ServerProbe {
+    /// The server's status, if it returned one.
+    pub fn status(&self) -> Option<&ServerStatus> {
+        match &self.answer {
+            ProbeOutcome::Status(status) => Some(status),
+            _ => None,
+        }
+    }
+
+    /// The server's status, if it returned one and its disk is not full.
+    pub fn working(&self) -> Option<&ServerStatus> {
+        self.status().filter(|status| !status.disk_full)
+    }
+
+    /// The address, as `host:port`.
+    pub fn place(&self) -> String {
+        place(&self.address)
+    }
+
+    /// Why the probe failed, if it did.
+    pub fn trouble(&self) -> Option<&str> {
+        match &self.answer {
+            ProbeOutcome::Status(_) => None,
+            ProbeOutcome::Gone(reason)
+            | ProbeOutcome::Silent(reason)
+            | ProbeOutcome::Strange(reason)
+            | ProbeOutcome::Full(reason) => Some(reason),
+        }
+    }
+}
+
+impl ServerStatus {
+    /// Whether the server replicates from `source` by GTID, with both threads running.
+    pub fn follows(&self, source: &str) -> bool {
+        self.applies(source) && self.replication.as_ref().is_some_and(|one| one.receiving)
+    }
+
+    /// Whether the server's SQL thread is applying events from `source` by GTID.
+    pub fn applies(&self, source: &str) -> bool {
+        let found = self.replication.as_ref();
+        found.is_some_and(|one| one.source == source && one.applying && one.by_gtid)
+    }
+
+    /// Whether the server's identity, `read_only` and replication role match those in `other`.
+    pub fn has_same_role(&self, other: &ServerStatus) -> bool {
+        let part = |status: &ServerStatus| {
+            let replication = status.replication.as_ref();
+            let replication =
+                replication.map(|one| (one.source.clone(), one.receiving, one.applying));
+            (status.writer, status.read_only, replication)
+        };
+        part(self) == part(other)
+    }
+
+    /// All transactions that the server has, whether applied or only received.
+    pub fn received(&self) -> GtidHistory {
+        let received = self.replication.as_ref().map(|one| one.received.clone());
+        self.history.clone().with(&received.unwrap_or_default())
+    }
+
+    /// Whether every received transaction has been applied.
+    pub fn has_applied_all(&self) -> bool {
+        self.replication.as_ref().is_none_or(|one| self.history.contains(&one.received))
+    }
+}

@@ -1,0 +1,87 @@
+//! Moves single tables off a draining shard to their databases' new home shards. Each table gets
+//! its own job, which finishes as soon as the table has moved.
+
+use super::Topology;
+use shardline_admin::error::OperationError;
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    change::Change,
+    id::ShardId,
+    moves::{DesiredState, Job, JobKind, JobPhase, JobState, Throttle},
+    table_definition::TableSharding,
+};
+use std::sync::Arc;
+
+/// Maximum number of tables moved per drain; draining again moves the next batch.
+const TABLES_MAX: usize = 100;
+
+/// Returns the single tables on a shard that are not already being moved.
+pub(super) fn living_on(catalog: &Catalog, shard: ShardId) -> Vec<Arc<Table>> {
+    let lives = |table: &&Arc<Table>| {
+        table.kind == (TableKind::Single { shard })
+            && !table.is_view()
+            && catalog.reshard_of(table.id).is_none()
+    };
+    catalog.tables().filter(lives).cloned().collect()
+}
+
+/// Checks against the catalog that each table can move; its job checks the servers later.
+///
+/// # Errors
+/// Names the first table that cannot move, and why.
+pub(super) fn check(
+    catalog: &Catalog,
+    tables: &[Arc<Table>],
+    to: ShardId,
+) -> Result<(), OperationError> {
+    for table in tables {
+        let mut trial = catalog.clone();
+        let tried = trial.apply(&new_job(table)).and_then(|applied| {
+            let sharding = TableSharding::Single { shard: Some(to) };
+            trial.apply(&Change::BeginReshard { job: applied.job.unwrap_or_default(), sharding })
+        });
+        tried.map_err(|error| stays(table, &error.to_string()))?;
+    }
+    Ok(())
+}
+
+fn stays(table: &Table, error: &str) -> OperationError {
+    let message = format!("cannot move {}.{} off the shard: {error}", table.database, table.name);
+    OperationError::precondition("single_table", message).hint(
+        "fix the error, drop the table or shard it (ALTER TABLE ... SHARD BY ...), then retry",
+    )
+}
+
+fn new_job(table: &Table) -> Change {
+    let state = JobState {
+        phase: JobPhase::Planned,
+        wish: DesiredState::Finish,
+        owner: None,
+        throttle: Throttle::default(),
+        last_error: None,
+    };
+    let kind = JobKind::Full { table: table.id };
+    Change::CreateJob { kind, summary: String::new(), created_unix_s: 0, state }
+}
+
+impl Topology {
+    /// Starts one job per table and returns the job ids.
+    pub(crate) async fn move_to_home_shards(
+        &self,
+        tables: &[Arc<Table>],
+        throttle: Throttle,
+    ) -> Result<Vec<u64>, OperationError> {
+        let mut jobs = Vec::new();
+        for table in tables.iter().take(TABLES_MAX) {
+            let begun =
+                self.statistics.inside()?.reshard(&table.database, &table.name, "SINGLE").await;
+            let job = begun.map_err(|error| stays(table, &error.message_text()))?;
+            // Finish automatically: an operator should not have to finish 100 jobs by hand.
+            let finish =
+                |job: &Job| JobState { wish: DesiredState::Finish, throttle, ..job.state.clone() };
+            self.rebalancing.change_job(job, |_, job| Ok(finish(job))).await?;
+            jobs.push(job.0);
+        }
+        Ok(jobs)
+    }
+}

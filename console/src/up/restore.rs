@@ -1,0 +1,150 @@
+//! Point-in-time recovery into a new local cluster. The servers are loaded from an archive before
+//! anything else can use them, and the metadata service gets the catalog of that time.
+
+use shardline_admin::{
+    exit::{ExitReason, Failure},
+    server::{Server, number},
+};
+use shardline_backup::archive::restore::{
+    RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
+};
+use shardline_base::chain;
+use shardline_config::Seed;
+use shardline_local::{
+    Account, ServerBinaries,
+    directory::{ClusterDir, ClusterDirState},
+};
+use shardline_meta_client::MetaClient;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    id::{Incarnation, ShardId, TableId},
+    sql::quote_identifier,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// The restored state to write to the metadata service.
+pub(super) struct RestoredState {
+    catalog: Catalog,
+    lives: BTreeSet<Incarnation>,
+    /// The highest AUTO_INCREMENT value in each table.
+    numbers: BTreeMap<TableId, u64>,
+}
+
+/// Rejects a restore into an existing cluster, and any start after an incomplete restore.
+pub(super) fn check(
+    folder: &ClusterDir,
+    old: Option<&ClusterDirState>,
+    past: Option<&RecoveryPlan>,
+) -> Result<(), Failure> {
+    let root = folder.root().display();
+    match old {
+        Some(old) if old.progress.bringing_back => {
+            let message = format!("the restore of the cluster in {root} did not complete");
+            Err(Failure::new(ExitReason::Precondition, message)
+                .hint(format!("remove it and start again: shardline down --purge --dir {root}")))
+        }
+        Some(_) if past.is_some() => {
+            let message = format!("{root} already contains a cluster");
+            Err(Failure::new(ExitReason::Precondition, message).hint(
+                "choose a new directory with --dir; an existing cluster is never overwritten",
+            ))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Creates the data directories of servers that have a physical copy in the archive.
+pub(super) async fn unpack(
+    past: &RecoveryPlan,
+    folder: &ClusterDir,
+    programs: &ServerBinaries,
+    account: &Account,
+) -> Result<(), Failure> {
+    let (past, folder) = (past.clone(), folder.clone());
+    let (programs, account) = (programs.clone(), account.clone());
+    let unpacked = tokio::task::spawn_blocking(move || {
+        past.unpack(&programs, &account, |shard| folder.shard_data(shard))
+    });
+    let broken = |error| {
+        Failure::new(
+            ExitReason::Failed,
+            format!("the task that unpacks the archive failed: {error}"),
+        )
+    };
+    Ok(unpacked.await.map_err(broken)??)
+}
+
+/// Loads the servers. The seed keeps only this cluster's shard addresses and declared users.
+pub(super) async fn restore_servers(
+    past: &RecoveryPlan,
+    folder: &ClusterDir,
+    seed: &mut Seed,
+    account: &Account,
+) -> Result<RestoredState, Failure> {
+    (seed.rules, seed.shared, seed.failover) = (None, None, None);
+    seed.users.retain(|user| user.password.as_deref().is_some_and(|password| !password.is_empty()));
+    let mut homes: BTreeMap<ShardId, RestoreTarget> = BTreeMap::new();
+    for shard in past.catalog.shards.values() {
+        let own = seed.shards.iter().find(|own| own.name == shard.name).ok_or_else(|| {
+            Failure::new(ExitReason::Failed, format!("no local server for shard {}", shard.name))
+        })?;
+        let scratch = folder.path("shards").join(&shard.name).join("past");
+        homes.insert(shard.id, RestoreTarget { address: own.primary.clone(), scratch });
+    }
+    let login = shardline_mysql::account::Account {
+        user: account.user.clone(),
+        password: account.password.clone(),
+        roots: None,
+    };
+    past.bring(&homes, &login).await?;
+    let catalog = relocate_catalog(&past.catalog, &homes);
+    let mut brought = RestoredState { catalog, lives: BTreeSet::new(), numbers: BTreeMap::new() };
+    for home in homes.values() {
+        let mut server = Server::connect("restored", &home.address, &login).await?;
+        brought.lives.extend(read_incarnations(&mut server).await?);
+        let databases = brought.catalog.databases.values();
+        let tables = databases.flat_map(|database| database.tables.values());
+        let tables: Vec<(Arc<Table>, String)> = tables
+            .filter_map(|table| Some((table.clone(), auto_increment_column(table)?)))
+            .collect();
+        for (table, column) in tables {
+            let sql = format!(
+                "SELECT MAX({}) FROM {}.{}",
+                quote_identifier(&column),
+                quote_identifier(&table.database),
+                quote_identifier(&table.name)
+            );
+            let rows = server.texts(&sql).await?;
+            let last = rows.first().and_then(|row| row.first()).map_or(0, |last| number(last));
+            let known = brought.numbers.entry(table.id).or_default();
+            *known = last.max(*known);
+        }
+    }
+    Ok(brought)
+}
+
+/// Returns the name of the table's AUTO_INCREMENT column, if any.
+fn auto_increment_column(table: &Table) -> Option<String> {
+    table.columns.get(table.auto_increment?).map(|column| column.name.clone())
+}
+
+impl RestoredState {
+    /// Writes the restored state to a new metadata service.
+    pub(super) async fn plant(self, meta: &MetaClient) -> Result<(), Failure> {
+        let failed = |error: &dyn std::error::Error| {
+            Failure::new(
+                ExitReason::Failed,
+                format!("cannot write the restored catalog: {}", chain(error)),
+            )
+        };
+        meta.plant(Arc::new(self.catalog), self.lives).await.map_err(|error| failed(&error))?;
+        for (table, last) in self.numbers {
+            let moved = meta.reserve(table, 0, Some(last.saturating_add(1))).await;
+            moved.map_err(|error| failed(&error))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,259 @@
+//! Executes `Rehearse` plans (staged writes), which cannot be pushed down to the shards. The rows
+//! needed are locked on their shards and copied to temporary tables on a compute node, as for a
+//! `Compute` plan. The statement runs there unchanged. Its row changes are then applied to the
+//! shards by primary key in the same transaction, and the client gets the compute node's response.
+
+mod batch;
+mod ids;
+mod index_maintenance;
+mod row_delta;
+
+use super::{
+    Executor,
+    compute::{answer, scratch::ComputeConnection},
+    read_back::{read_insert_id, sets_insert_id},
+    single::{Attempt, ForwardedResponse, SingleRun},
+    transaction::{Access, write_set::WriteSetEntry},
+    write::WriteSteps,
+};
+use crate::error::{
+    SqlError,
+    failure::{BackendFailure, Failure, server_error},
+};
+use bytes::Bytes;
+use shardline_backend::{
+    TextLimits,
+    state::{SessionState, SqlLiteral},
+};
+use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_qualified};
+use shardline_router::plan::{InsertId, StagedWrite};
+use shardline_wire::{
+    Capabilities,
+    relay::{EndKind, ResponseSummary},
+};
+use std::sync::Arc;
+
+/// The compute node's response to the statement.
+struct StagedResponse {
+    forwarded: ForwardedResponse,
+    capabilities: Capabilities,
+    insert_id: InsertId,
+    /// LAST_INSERT_ID() after a statement that calls LAST_INSERT_ID(expr).
+    last_insert_id: Option<u64>,
+}
+
+/// The state of applying one staged write to the shards.
+struct StagedApply<'a> {
+    plan: &'a StagedWrite,
+    note: &'a WriteSetEntry,
+    steps: WriteSteps,
+}
+
+impl Executor {
+    /// Runs the write on temporary copies, then applies it to the shards. `catalog` is released
+    /// before the commit, which takes a newer one.
+    pub(crate) async fn run_staged_write(
+        &mut self,
+        plan: &StagedWrite,
+        run: SingleRun<'_>,
+        shards: Vec<ShardId>,
+        note: &WriteSetEntry,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let own = !self.transaction.is_transactional();
+        if own {
+            self.transaction.begin_statement();
+        }
+        let applying = StagedApply { plan, note, steps: WriteSteps::new(own) };
+        let rehearsed = self.stage_and_apply(applying, &run, shards).await;
+        drop(catalog);
+        let rehearsed = if own { self.end_statement(rehearsed).await? } else { rehearsed? };
+        self.finish_staged_response(&run, rehearsed).await
+    }
+
+    async fn stage_and_apply(
+        &mut self,
+        mut applying: StagedApply<'_>,
+        run: &SingleRun<'_>,
+        shards: Vec<ShardId>,
+    ) -> Result<StagedResponse, Failure> {
+        let plan = applying.plan;
+        let shared = self.shared.clone();
+        let _turn = self.acquire_compute_permit(&shared).await?;
+        for fetch in plan.compute.fetches.iter().filter(|fetch| fetch.locked) {
+            for part in &fetch.parts {
+                self.written.note(part.shard, applying.note)?;
+            }
+        }
+        let mut scratch = self.open_scratch(&plan.compute, shards).await?;
+        let rehearsed = self.stage_on(&mut scratch, plan, run).await;
+        let applied = match rehearsed {
+            Ok(rehearsed) => {
+                let ResponseSummary { affected_rows, rows, .. } = rehearsed.forwarded.end;
+                self.apply_row_deltas(&mut applying, &mut scratch, affected_rows.max(rows))
+                    .await
+                    .map(|()| rehearsed)
+            }
+            Err(failure) => Err(failure),
+        };
+        match &applied {
+            // The connection is marked as having the full session state, but has only part.
+            Ok(_) if run.traits.assigns_variables => scratch.give_up(),
+            Ok(_) => match scratch.run("ROLLBACK").await {
+                Ok(()) => scratch.clear().await,
+                Err(_) => scratch.give_up(),
+            },
+            // Closing the connection drops its tables and stops any running statement.
+            Err(_) => {
+                scratch.give_up();
+                self.undo_steps(&applying.steps).await;
+            }
+        }
+        applied
+    }
+
+    /// Fetches the rows and runs the statement on the compute node.
+    async fn stage_on(
+        &mut self,
+        scratch: &mut ComputeConnection,
+        plan: &StagedWrite,
+        run: &SingleRun<'_>,
+    ) -> Result<StagedResponse, Failure> {
+        for (_, fetch) in super::compute::in_creation_order(&plan.compute) {
+            self.create_substitute_table(fetch, scratch, false).await?;
+        }
+        for fetch in &plan.compute.fetches {
+            self.fill(fetch, scratch).await?;
+        }
+        self.finish_filling(scratch).await?;
+        for (number, outcome) in plan.outcomes.iter().enumerate() {
+            if outcome.keep.is_empty() {
+                continue;
+            }
+            let name =
+                quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}"));
+            scratch.keep(name, &outcome.keep).await?;
+        }
+        scratch.derive(&plan.compute, &self.state_without_transaction()).await?;
+        let outgoing = scratch.outgoing(&plan.compute, run.outgoing);
+        let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
+        let numbered = self.reserve_ids(scratch, plan, &run).await?;
+        // Only temporary tables may be written, apart from a sequence.
+        let access = if plan.compute.stays_home { "WRITE" } else { "ONLY" };
+        scratch.run(&format!("START TRANSACTION READ {access}")).await?;
+        let sets_id = sets_insert_id(run.outgoing.sql());
+        if sets_id {
+            scratch.run(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id)).await?;
+        }
+        let forwarded = self.forward_staged(scratch, &run).await?;
+        let capabilities = scratch.connection.capabilities();
+        if forwarded.end.warnings > 0 {
+            self.fetch_warnings(&mut scratch.connection, forwarded.end.warnings).await;
+        }
+        if run.traits.assigns_variables {
+            self.read_back_variables(&mut scratch.connection, run.outgoing.sql()).await?;
+        }
+        let last_insert_id = match sets_id {
+            true => read_insert_id(&mut scratch.connection)
+                .await
+                .map_err(|error| scratch.failure(error))?,
+            false => None,
+        };
+        scratch.prepare_to_fill(&plan.compute, &self.state).await?;
+        let insert_id = self.check_ids(scratch, plan, numbered, &forwarded.end).await?;
+        Ok(StagedResponse { forwarded, capabilities, insert_id, last_insert_id })
+    }
+
+    /// Returns the session state, with the AUTO_INCREMENT increment and offset set to 1.
+    fn staging_state(&self) -> Result<SessionState, Failure> {
+        let mut state = self.state_without_transaction();
+        for name in ["auto_increment_increment", "auto_increment_offset"] {
+            let set = state.set_variable(name, SqlLiteral::integer(1));
+            set.map_err(|error| SqlError::internal(error.to_string()))?;
+        }
+        Ok(state)
+    }
+
+    /// Runs the statement and forwards its response, except the last packet.
+    async fn forward_staged(
+        &mut self,
+        scratch: &mut ComputeConnection,
+        run: &SingleRun<'_>,
+    ) -> Result<ForwardedResponse, Failure> {
+        let state = self.staging_state()?;
+        let sent = answer::send(scratch, &state, run).await;
+        sent.map_err(|failure| scratch.failure(failure))?;
+        let forwarded = match self.forward_answer(&mut scratch.connection, run).await {
+            Attempt::Answered(forwarded) => forwarded,
+            Attempt::ServerError(error) => return Err(error.into()),
+            Attempt::Lost(reason, sent) => {
+                let failure = scratch.failure(BackendFailure::Lost(reason));
+                return Err(super::single::broken_off(sent, failure));
+            }
+            Attempt::Client(lost) => return Err(lost.into()),
+        };
+        match (&forwarded.error, forwarded.end.kind) {
+            (Some(error), _) => Err(server_error(error).into()),
+            (None, EndKind::Err) => {
+                Err(SqlError::internal("the compute node returned an error without a message")
+                    .into())
+            }
+            (None, EndKind::Ok | EndKind::RowsEnd) => Ok(forwarded),
+        }
+    }
+
+    async fn finish_staged_response(
+        &mut self,
+        run: &SingleRun<'_>,
+        rehearsed: StagedResponse,
+    ) -> Result<(), Failure> {
+        let StagedResponse { forwarded, capabilities, insert_id, last_insert_id } = rehearsed;
+        let ForwardedResponse { end, held, .. } = forwarded;
+        if let Some(payload) = held {
+            self.queue_end(capabilities, run, &end, &payload)?;
+        }
+        self.client.flush(&self.registration.kill).await?;
+        self.note_result(insert_id, 0, &end);
+        self.values.last_insert_id = last_insert_id.unwrap_or(self.values.last_insert_id);
+        Ok(())
+    }
+
+    /// Runs a query on a shard inside the transaction and returns its rows.
+    pub(crate) async fn query_branch(
+        &mut self,
+        shard: ShardId,
+        sql: &[u8],
+    ) -> Result<Vec<Vec<Option<Bytes>>>, Failure> {
+        self.query_branch_within(shard, sql, TextLimits::default()).await
+    }
+
+    async fn query_branch_within(
+        &mut self,
+        shard: ShardId,
+        sql: &[u8],
+        limits: TextLimits,
+    ) -> Result<Vec<Vec<Option<Bytes>>>, Failure> {
+        let mut connection = self.connection(shard).await?;
+        let asked = async {
+            let entry = self.queue_entry(&mut connection, Access::READ, sql).await?;
+            connection.flush().await?;
+            self.read_entry(&mut connection, entry).await?;
+            Ok::<_, BackendFailure>(connection.query_rows(sql, limits).await?)
+        };
+        match asked.await {
+            Ok(result) => {
+                self.leave(connection, Access::READ, false).await?;
+                Ok(result.rows)
+            }
+            Err(BackendFailure::Told(error)) => {
+                let left = self.leave(connection, Access::READ, true).await;
+                Err(left.err().unwrap_or_else(|| error.into()))
+            }
+            Err(lost) => {
+                connection.poison();
+                drop(connection);
+                Err(self.lost(shard, Access::READ, lost).await)
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Builds the multi-row statements that apply a staged write's changes to one shard. No I/O.
+
+use crate::{cluster::schema::full_name, error::SqlError, execute::compute::literal};
+use data_encoding::HEXLOWER;
+use shardline_model::sql::quote_identifier;
+use shardline_router::plan::{FetchColumn, KeyColumn, RowDelta, ValueEncoding};
+
+/// The kind of row change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RowChangeKind {
+    /// Rows are deleted.
+    Gone,
+    /// Non-key columns are updated.
+    Changed,
+    /// Rows are inserted.
+    New,
+}
+
+/// Maximum number of rows per DELETE; each row adds one condition.
+const DELETED_MAX: u64 = 200;
+
+/// A statement under construction.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) sql: Vec<u8>,
+    pub(super) rows: u64,
+}
+
+impl Batch {
+    /// Adds a row. `values` starts after the shard id.
+    pub(super) fn push(
+        &mut self,
+        step: RowChangeKind,
+        outcome: &RowDelta,
+        values: &mut dyn Iterator<Item = Option<&[u8]>>,
+    ) -> Result<(), SqlError> {
+        let table = full_name(&outcome.table);
+        match (step, self.rows) {
+            (RowChangeKind::Gone, 0) => self.text(&format!("DELETE FROM {table} WHERE ")),
+            (RowChangeKind::Gone, _) => self.text(" OR "),
+            (RowChangeKind::Changed | RowChangeKind::New, 0) => {
+                let names: Vec<String> =
+                    outcome.columns.iter().map(|column| quote_identifier(&column.name)).collect();
+                self.text(&format!("INSERT INTO {table} ({}) VALUES ", names.join(",")));
+            }
+            (RowChangeKind::Changed | RowChangeKind::New, _) => self.text(","),
+        }
+        self.rows += 1;
+        match step {
+            RowChangeKind::Gone => condition(&outcome.key, values, &mut self.sql)?,
+            RowChangeKind::Changed | RowChangeKind::New => {
+                let mut separator = "(";
+                for column in &outcome.columns {
+                    self.text(separator);
+                    separator = ",";
+                    stored(column, next(values)?, &mut self.sql)?;
+                }
+                self.text(")");
+            }
+        }
+        match values.next() {
+            None => Ok(()),
+            Some(_) => Err(unreadable()),
+        }
+    }
+
+    /// Whether the batch has reached its row limit.
+    pub(super) fn is_full(&self, step: RowChangeKind) -> bool {
+        step == RowChangeKind::Gone && self.rows >= DELETED_MAX
+    }
+
+    /// Returns the complete statement.
+    pub(super) fn finish(mut self, step: RowChangeKind, outcome: &RowDelta) -> Vec<u8> {
+        if step == RowChangeKind::Changed {
+            let is_key = |name: &str| outcome.key.iter().any(|key| key.column.name == name);
+            let columns = outcome.columns.iter().filter(|column| !is_key(&column.name));
+            let set = columns.map(|column| {
+                let name = quote_identifier(&column.name);
+                format!("{name}=VALUES({name})")
+            });
+            let set: Vec<String> = set.collect();
+            self.text(&format!(" ON DUPLICATE KEY UPDATE {}", set.join(",")));
+        }
+        self.sql
+    }
+
+    fn text(&mut self, text: &str) {
+        self.sql.extend_from_slice(text.as_bytes());
+    }
+}
+
+/// Appends a parenthesized condition that matches the row with these key values.
+pub(super) fn condition(
+    keys: &[KeyColumn],
+    values: &mut dyn Iterator<Item = Option<&[u8]>>,
+    sql: &mut Vec<u8>,
+) -> Result<(), SqlError> {
+    let mut separator = "(";
+    for key in keys {
+        let name = quote_identifier(&key.column.name);
+        sql.extend_from_slice(format!("{separator}{name}=").as_bytes());
+        separator = " AND ";
+        compared(key, next(values)?, sql)?;
+    }
+    sql.push(b')');
+    Ok(())
+}
+
+fn stored(column: &FetchColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
+    let written = literal::write(column.carried, value, sql);
+    written.map_err(|error| SqlError::internal(error.to_string()))
+}
+
+/// Appends a key value for comparison. Strings get the column's character set, so that the column's
+/// collation applies.
+fn compared(key: &KeyColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
+    let (ValueEncoding::Bytes, Some(charset), Some(bytes)) =
+        (key.column.carried, &key.charset, value)
+    else {
+        return stored(&key.column, value, sql);
+    };
+    sql.extend_from_slice(format!("_{charset} x'").as_bytes());
+    sql.extend(HEXLOWER.encode(bytes).into_bytes());
+    sql.push(b'\'');
+    Ok(())
+}
+
+fn next<'r>(
+    values: &mut dyn Iterator<Item = Option<&'r [u8]>>,
+) -> Result<Option<&'r [u8]>, SqlError> {
+    values.next().ok_or_else(unreadable)
+}
+
+fn unreadable() -> SqlError {
+    SqlError::internal("a server returned a row in an unexpected format")
+}

@@ -1,0 +1,268 @@
+//! Applies a staged write's row changes to the shards. Deletes go first, so that other rows can
+//! reuse their keys. Rows are streamed from the compute node while the shards are written; at most
+//! one statement per shard is buffered.
+
+use super::{
+    StagedApply,
+    batch::{Batch, RowChangeKind},
+};
+use crate::{
+    cluster::stream::{next_row, open_rows},
+    error::{SqlError, failure::Failure},
+    execute::{
+        Executor,
+        compute::scratch::{ComputeConnection, takes_strictly},
+        transaction::write_set::WriteSetEntry,
+        write::{WriteSteps, of_index},
+    },
+};
+use bytes::Bytes;
+use shardline_backend::state::{Names, SessionState, SqlLiteral};
+use shardline_model::id::ShardId;
+use shardline_router::{
+    plan::{RowDelta, ShardStatement, Write},
+    utf8_literal,
+};
+use shardline_wire::row::TextRow;
+use std::collections::BTreeMap;
+
+/// Approximate bytes of statements buffered before they are sent.
+const BATCH_BYTES: usize = 256 * 1024;
+
+/// An SQL mode that stores row values unchanged, whatever the session's mode.
+const SQL_MODE: &str = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
+
+type Batches = BTreeMap<ShardId, Batch>;
+
+/// The state of a statement that writes in several steps.
+pub(super) struct StepWriter<'a> {
+    pub(super) note: &'a WriteSetEntry,
+    pub(super) steps: &'a mut WriteSteps,
+}
+
+impl StagedApply<'_> {
+    fn writing(&mut self) -> StepWriter<'_> {
+        StepWriter { note: self.note, steps: &mut self.steps }
+    }
+}
+
+impl Executor {
+    /// Applies all row changes to the shards. `affected` is the compute node's affected-row count.
+    pub(super) async fn apply_row_deltas(
+        &mut self,
+        applying: &mut StagedApply<'_>,
+        scratch: &mut ComputeConnection,
+        affected: u64,
+    ) -> Result<(), Failure> {
+        let mut outcomes = applying.plan.outcomes.iter();
+        let own = self.begin_writing(outcomes.all(|one| takes_strictly(&one.columns)))?;
+        let applied = self.apply_steps(applying, scratch, affected).await;
+        self.end_writing(own);
+        applied
+    }
+
+    /// Switches to a state that stores values unchanged, and returns the previous state.
+    pub(super) fn begin_writing(&mut self, strict: bool) -> Result<SessionState, Failure> {
+        let writing = self.writing_state(strict)?;
+        Ok(std::mem::replace(&mut self.state, writing))
+    }
+
+    pub(super) fn end_writing(&mut self, mut own: SessionState) {
+        own.set_lock_waits(self.state.lock_waits());
+        self.state = own;
+    }
+
+    /// Returns the session state, adjusted so that values are stored unchanged.
+    fn writing_state(&self, strict: bool) -> Result<SessionState, Failure> {
+        let mut state = self.state.clone();
+        state.set_names(Names::utf8mb4());
+        let text = |value: &str| SqlLiteral::text(value.as_bytes(), None);
+        let internal = |error: String| SqlError::internal(error);
+        let mode = match strict {
+            true => SQL_MODE,
+            false => SQL_MODE.trim_start_matches("STRICT_ALL_TABLES,"),
+        };
+        let mut settings = vec![
+            ("sql_mode", text(mode).map_err(|error| internal(error.to_string()))?),
+            ("time_zone", text("+00:00").map_err(|error| internal(error.to_string()))?),
+        ];
+        if state.variable("sql_safe_updates").is_some() {
+            settings.push(("sql_safe_updates", SqlLiteral::integer(0)));
+        }
+        for (name, value) in settings {
+            let set = state.set_variable(name, value);
+            set.map_err(|error| internal(error.to_string()))?;
+        }
+        Ok(state)
+    }
+
+    async fn apply_steps(
+        &mut self,
+        applying: &mut StagedApply<'_>,
+        scratch: &mut ComputeConnection,
+        affected: u64,
+    ) -> Result<(), Failure> {
+        let outcomes = &applying.plan.outcomes;
+        let mut added_or_deleted = 0;
+        for step in [RowChangeKind::Gone, RowChangeKind::Changed, RowChangeKind::New] {
+            for outcome in outcomes {
+                let sql = match step {
+                    RowChangeKind::Gone => &outcome.gone,
+                    RowChangeKind::Changed => &outcome.changed,
+                    RowChangeKind::New => &outcome.new,
+                };
+                let Some(sql) = sql else { continue };
+                let rows = self.apply(applying, scratch, outcome, step, sql).await?;
+                if step != RowChangeKind::Changed && outcome.index.is_none() {
+                    added_or_deleted += rows;
+                }
+            }
+        }
+        // REPLACE also deletes a row when the new one has the same keys.
+        match outcomes.first().filter(|target| target.replaces() && affected != added_or_deleted) {
+            Some(target) => self.refuse_parent(target, "replace rows").await,
+            None => Ok(()),
+        }
+    }
+
+    /// Applies the rows that one query returns, and returns their count.
+    async fn apply(
+        &mut self,
+        applying: &mut StagedApply<'_>,
+        scratch: &mut ComputeConnection,
+        outcome: &RowDelta,
+        step: RowChangeKind,
+        sql: &str,
+    ) -> Result<u64, Failure> {
+        let opened = open_rows(&mut scratch.connection, sql).await;
+        opened.map_err(|failure| scratch.failure(failure))?;
+        let mut batches = Batches::new();
+        let (mut bytes, mut rows) = (0, 0);
+        loop {
+            let row = next_row(&mut scratch.connection).await;
+            let Some(row) = row.map_err(|failure| scratch.failure(failure))? else { break };
+            // A single server would update this row; here it is deleted and reinserted.
+            if rows == 0 && step == RowChangeKind::Gone && outcome.moves {
+                self.refuse_parent(outcome, "change the key of rows").await?;
+            }
+            rows += 1;
+            for shard in owners(outcome, &row)? {
+                let batch = batches.entry(shard).or_default();
+                let before = batch.sql.len();
+                let mut values = TextRow::new(&row).skip(1).map_while(Result::ok);
+                batch.push(step, outcome, &mut values)?;
+                bytes += batch.sql.len() - before;
+                let full = batch.is_full(step);
+                if full || bytes >= BATCH_BYTES {
+                    bytes = 0;
+                    self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
+                }
+            }
+        }
+        self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
+        Ok(rows)
+    }
+
+    /// Fails if a foreign key references the table: the copies have no child rows to check.
+    async fn refuse_parent(&mut self, outcome: &RowDelta, what: &str) -> Result<(), Failure> {
+        let keys = "REFERENTIAL_CONSTRAINTS WHERE @@foreign_key_checks";
+        if !self
+            .is_listed(outcome, keys, ["UNIQUE_CONSTRAINT_SCHEMA", "REFERENCED_TABLE_NAME"])
+            .await?
+        {
+            return Ok(());
+        }
+        Err(SqlError::not_supported(
+            format!(
+                "table '{}' is referenced by a foreign key, so a cross-shard statement cannot \
+                 {what} in it",
+                outcome.table.table
+            ),
+            "specify a shard key value, or use a DELETE followed by an INSERT",
+        )
+        .into())
+    }
+
+    /// Whether the `information_schema` rows list the table in the given schema and name columns.
+    async fn is_listed(
+        &mut self,
+        outcome: &RowDelta,
+        rows: &str,
+        [database, name]: [&str; 2],
+    ) -> Result<bool, Failure> {
+        let sql = format!(
+            "SELECT 1 FROM information_schema.{rows} AND {database} = {} AND {name} = {} LIMIT 1",
+            utf8_literal(&outcome.table.database),
+            utf8_literal(&outcome.table.table)
+        );
+        let Some(shard) = outcome.shards.first() else { return Ok(false) };
+        Ok(!self.query_branch(*shard, sql.as_bytes()).await?.is_empty())
+    }
+
+    pub(super) async fn ship_batches(
+        &mut self,
+        writing: &mut StepWriter<'_>,
+        outcome: &RowDelta,
+        step: RowChangeKind,
+        batches: &mut Batches,
+    ) -> Result<(), Failure> {
+        let batches = std::mem::take(batches);
+        if batches.is_empty() {
+            return Ok(());
+        }
+        let mut expected = Vec::with_capacity(batches.len());
+        let mut parts = Vec::with_capacity(batches.len());
+        for (shard, batch) in batches {
+            self.written.note(shard, writing.note)?;
+            expected.push(batch.rows);
+            parts.push(ShardStatement { shard, sql: batch.finish(step, outcome) });
+        }
+        let write = Write::step(parts);
+        let done = self.write_parts(&write, |shard| writing.steps.undone(shard), false).await;
+        let done = done.map_err(|failure| match &outcome.index {
+            Some(index) => of_index(failure, index),
+            None => failure,
+        })?;
+        writing.steps.wrote(&write);
+        let each = match step {
+            RowChangeKind::Gone | RowChangeKind::New => 1,
+            RowChangeKind::Changed => 2,
+        };
+        let is_each = |most: u64| {
+            let least = if outcome.partial && step == RowChangeKind::Gone { 0 } else { each };
+            let mut parts = done.iter().zip(&expected);
+            parts.all(|(ok, rows)| (rows * least..=rows * most).contains(&ok.affected_rows))
+        };
+        // A system-versioned table may report one extra affected row per update.
+        let versioned = "TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED'";
+        let as_expected = is_each(each)
+            || step == RowChangeKind::Changed
+                && is_each(each + 1)
+                && self.is_listed(outcome, versioned, ["TABLE_SCHEMA", "TABLE_NAME"]).await?;
+        match as_expected {
+            true => Ok(()),
+            false => Err(SqlError::internal(format!(
+                "rows of table '{}' changed unexpectedly after they were locked",
+                outcome.table.table
+            ))
+            .into()),
+        }
+    }
+}
+
+/// Returns the shards that a row must be written to.
+fn owners(outcome: &RowDelta, row: &Bytes) -> Result<Vec<ShardId>, SqlError> {
+    let number = TextRow::new(row).next().and_then(Result::ok).flatten();
+    let number = number.and_then(|text| std::str::from_utf8(text).ok()?.parse::<i64>().ok());
+    match number {
+        Some(0) => Ok(outcome.shards.clone()),
+        Some(number) if number > 0 => {
+            let shard = u32::try_from(number).map(ShardId);
+            let known = shard.ok().filter(|shard| outcome.shards.contains(shard));
+            known.map(|shard| vec![shard]).ok_or_else(|| {
+                SqlError::internal("a server mapped a row to a shard that does not store the table")
+            })
+        }
+        Some(_) | None => Err(SqlError::no_owner(&outcome.table.table)),
+    }
+}

@@ -1,0 +1,124 @@
+//! Tracks multi-shard transactions. From its second shard on, a transaction is published in the
+//! session registry and its row lock waits are kept short, because no server can detect a
+//! cross-shard deadlock. A single-shard transaction costs only a counter.
+
+use super::{Chain, Verb};
+use crate::{
+    error::{SqlError, failure::Failure, number},
+    execute::Executor,
+};
+use shardline_backend::state::LockWaits;
+use shardline_model::id::ShardId;
+use shardline_txn_driver::open::{BackendThread, BackendThreads};
+use std::time::Instant;
+
+/// The tracking state of a session's open transaction.
+#[derive(Debug, Default)]
+pub(crate) struct MultiShardTxn {
+    /// The transaction's backend connections; only relevant once there are several.
+    places: BackendThreads,
+    begun: Option<Instant>,
+    statements: u32,
+    /// Whether the transaction is published in the session registry.
+    shown: bool,
+}
+
+impl MultiShardTxn {
+    fn enter(&mut self, place: BackendThread) {
+        if !self.places.contains(&place) {
+            self.places.retain(|other| other.shard != place.shard);
+            self.places.push(place);
+        }
+    }
+}
+
+impl Executor {
+    /// Counts a statement, received at `now`, that is about to run on shards.
+    pub(crate) fn count_statement(&mut self, now: Instant) {
+        if !self.transaction.is_open() {
+            (self.multi_shard.begun, self.multi_shard.statements) = (Some(now), 0);
+        }
+        self.multi_shard.begun.get_or_insert(now);
+        self.multi_shard.statements = self.multi_shard.statements.saturating_add(1);
+        if self.multi_shard.shown {
+            self.registration.set_multi_shard_statements(self.multi_shard.statements);
+        }
+    }
+
+    /// Records that a statement is about to be sent on this connection, which is checked out.
+    pub(crate) fn enter(&mut self, shard: ShardId, thread: u32) {
+        if !self.transaction.is_transactional() {
+            return;
+        }
+        let place = BackendThread { shard, thread };
+        if self.multi_shard.places.contains(&place) && self.multi_shard.shown {
+            return;
+        }
+        for held in self.branches.places() {
+            if self.transaction.is_branch(held.shard) {
+                self.multi_shard.enter(held);
+            }
+        }
+        self.multi_shard.enter(place);
+        if self.multi_shard.places.len() < 2 {
+            return;
+        }
+        if !self.transaction.is_read_only() {
+            self.state.set_lock_waits(LockWaits::Short);
+        }
+        self.multi_shard.shown = true;
+        let begun = self.multi_shard.begun.unwrap_or_else(Instant::now);
+        let places = self.multi_shard.places.clone();
+        self.registration.multi_shard(places, begun, self.multi_shard.statements.max(1));
+    }
+
+    /// Records that the transaction did not join this shard after all.
+    pub(super) fn left(&mut self, shard: ShardId) {
+        if self.multi_shard.places.iter().any(|place| place.shard == shard) {
+            self.multi_shard.places.retain(|place| place.shard != shard);
+            if self.multi_shard.shown {
+                let begun = self.multi_shard.begun.unwrap_or_else(Instant::now);
+                let places = self.multi_shard.places.clone();
+                self.registration.multi_shard(places, begun, self.multi_shard.statements);
+            }
+        }
+    }
+
+    /// Marks the start of COMMIT or ROLLBACK, after which no lock wait can deadlock.
+    pub(super) fn ends(&mut self, verb: Verb) {
+        match verb {
+            Verb::Commit if self.multi_shard.shown => {
+                self.registration.set_multi_shard_preparing(None)
+            }
+            Verb::Commit | Verb::Rollback => {}
+        }
+    }
+
+    /// Resets the tracking state after the transaction has ended.
+    pub(crate) fn ended(&mut self) {
+        if self.multi_shard.shown {
+            self.registration.end_multi_shard();
+        }
+        if self.multi_shard.begun.is_some() || !self.multi_shard.places.is_empty() {
+            self.multi_shard = MultiShardTxn::default();
+        }
+        self.state.set_lock_waits(LockWaits::AsSet);
+    }
+
+    /// Handles a statement killed as a deadlock victim: rolls back its transaction and returns the
+    /// deadlock error. Any other outcome is returned unchanged.
+    pub(crate) async fn handle_deadlock(
+        &mut self,
+        outcome: Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        match outcome {
+            Err(Failure::Sql(error)) if error.number == number::QUERY_INTERRUPTED => {
+                let finish = self.transaction.finish(Verb::Rollback, Chain::No);
+                // An unresponsive branch is closed, which rolls back too.
+                let _ = self.finish(finish).await;
+                Err(SqlError::deadlock().into())
+            }
+            outcome => outcome,
+        }
+    }
+}

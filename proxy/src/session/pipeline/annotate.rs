@@ -1,0 +1,104 @@
+//! Annotates a plan with what its execution needs, while the template and values are available.
+
+use super::{planned::AnnotatedPlan, self_check};
+use crate::{
+    error::failure::Failure,
+    execute::{
+        single::SingleRun,
+        transaction::{
+            commit::is_guarded,
+            statement_timestamp,
+            write_set::{WriteSet, WriteSetEntry},
+        },
+    },
+    session::Session,
+};
+use shardline_router::{
+    plan::{Plan, Single, Target},
+    template::{BindInput, Template},
+};
+
+impl Session {
+    /// Builds the annotated plan.
+    pub(super) fn annotate_plan(
+        &self,
+        template: &Template,
+        input: &BindInput<'_>,
+        plan: Plan,
+    ) -> AnnotatedPlan {
+        let reading = self.reads_hold_catalog();
+        let reading = reading.then(|| Box::new(self.reading(template, input, &plan)));
+        let note = self.note(template, input, &plan);
+        let scattered = matches!(&plan, Plan::Scatter(_));
+        let lookup = scattered.then(|| template.lookup(input)).flatten();
+        let plain = reading.is_none() && lookup.is_none();
+        let check =
+            if plain { self_check::check(&self.exec, template, input, &plan) } else { None };
+        let timed = statement_timestamp::is_on_several(&plan) && template.reads_clock(input);
+        AnnotatedPlan { plan, note, reading, lookup, check, timed }
+    }
+
+    /// Returns the write set entry of a statement that writes or locks rows, for COMMIT or for the
+    /// autocommit lock check. Usually `None`: no transaction is open and no guard is up.
+    fn note(
+        &self,
+        template: &Template,
+        input: &BindInput<'_>,
+        plan: &Plan,
+    ) -> Option<WriteSetEntry> {
+        let traits = template.traits();
+        if !traits.writes && !traits.locks {
+            return self.note_of_locking_read(input.catalog);
+        }
+        let databases = template.touched_databases();
+        let (one, several) = match plan {
+            Plan::Single(Single { target: Target::Shard(shard), .. }) => (Some(*shard), false),
+            Plan::Write(write) => match write.alone() {
+                Some(part) => (Some(part.shard), false),
+                None => (None, true),
+            },
+            Plan::StagedWrite(_) => (None, true),
+            Plan::Single(Single { target: Target::Any, .. })
+            | Plan::Scatter(_)
+            | Plan::Compute(_)
+            | Plan::Ddl(_)
+            | Plan::Session(_)
+            | Plan::Rewrite(..)
+            | Plan::Refuse(_) => (None, false),
+        };
+        let spreads = self.exec.transaction.has_multiple_writers()
+            || one.is_some_and(|shard| self.exec.transaction.would_add_writer(shard));
+        // Only one shard, the first one written, may have an unknown lock set.
+        let only_locks = !traits.writes && self.exec.transaction.is_transactional();
+        let wanted = several || only_locks || spreads || is_guarded(input.catalog, databases);
+        if !wanted && !self.exec.transaction.is_transactional() {
+            return None;
+        }
+        let touches = wanted.then(|| match plan {
+            Plan::StagedWrite(plan) if plan.wide => template.touches(input).unpinned(),
+            _ => template.touches(input),
+        });
+        let note = WriteSetEntry { databases: databases.into(), touches, reads: false };
+        Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
+    }
+
+    /// Runs a statement on one shard. `note` is kept for COMMIT, or under autocommit checked now.
+    pub(super) async fn run_single_tracked(
+        &mut self,
+        run: SingleRun<'_>,
+        note: Option<&WriteSetEntry>,
+    ) -> Result<(), Failure> {
+        let Some(note) = note else { return self.exec.run_single(run).await };
+        if self.exec.transaction.is_transactional() {
+            self.exec.written.note(run.shard, note)?;
+            return self.exec.run_single(run).await;
+        }
+        if !run.traits.writes {
+            return self.exec.run_single(run).await;
+        }
+        let mut alone = WriteSet::default();
+        alone.note(run.shard, note)?;
+        let check = alone.on(run.shard).check;
+        Box::pin(self.exec.run_checked(SingleRun { held: true, ..run }, &check)).await
+    }
+}

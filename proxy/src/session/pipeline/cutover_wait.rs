@@ -1,0 +1,260 @@
+//! The session's side of cutover holds. A statement on held units waits for the cutover and is then
+//! replanned. A transaction already on the old owner continues, and the proxy acknowledges the hold
+//! only after it ends. See [`crate::cluster::holds`].
+
+use super::planned::{PlanObstacle, PlannedStatement};
+use crate::{
+    cluster::holds::{HELD_STATEMENT_MAX, ObservedHold, SCHEMA_HELD_STATEMENT_MAX},
+    error::{SqlError, failure::Failure},
+    execute::{
+        relay::{Interruption, interruption},
+        settings::ReadConsistency,
+        transaction::{Chain, Verb},
+    },
+    session::Session,
+};
+use shardline_model::{
+    catalog::Catalog,
+    id::{Epoch, MoveId, ShardId},
+    reshard::{Transfer, TransferKind},
+};
+use shardline_router::{
+    plan::{Plan, Single, Target},
+    template::{BindInput, Template},
+};
+use smallvec::SmallVec;
+use std::time::{Duration, Instant};
+
+/// A transaction's shards, each with an epoch no newer than that of its first statement there.
+pub(crate) type EnteredShards = SmallVec<[(ShardId, Epoch); 4]>;
+
+/// The process list state of a waiting statement.
+const STATE: &str = "waiting for cutover";
+/// Interval between attempts to release an expired hold.
+const AGAIN_AFTER: Duration = Duration::from_millis(20);
+
+impl Session {
+    /// Records the shards that a plan is about to use, under a catalog snapshot of `epoch` that is
+    /// still held. Outside a transaction, the snapshot alone marks the work in progress.
+    pub(super) fn enter_shards(&mut self, plan: &Plan, epoch: Epoch) {
+        let transactional = self.exec.transaction.is_transactional();
+        let writes = match plan {
+            Plan::Single(single) => single.traits.writes || single.traits.locks,
+            Plan::Scatter(scatter) => scatter.traits.locks,
+            Plan::Compute(compute) => compute.statement.traits.locks,
+            Plan::Write(_) | Plan::StagedWrite(_) => true,
+            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,
+        };
+        if writes && transactional {
+            self.exec.registration.set_writing(true);
+        }
+        match plan {
+            Plan::Single(Single { target: Target::Shard(shard), .. }) if transactional => {
+                self.enter_shard(*shard, epoch);
+            }
+            Plan::Scatter(scatter) if transactional => {
+                scatter.parts.iter().for_each(|part| self.enter_shard(part.shard, epoch));
+            }
+            Plan::Compute(compute) if transactional => {
+                compute.shards().into_iter().for_each(|shard| self.enter_shard(shard, epoch));
+            }
+            // A multi-shard write is a transaction even under autocommit.
+            Plan::Write(write) if transactional || write.alone().is_none() => {
+                write.shards().into_iter().for_each(|shard| self.enter_shard(shard, epoch));
+            }
+            Plan::StagedWrite(rehearsal) => {
+                rehearsal.shards().into_iter().for_each(|shard| self.enter_shard(shard, epoch));
+            }
+            // A plan that can run on any shard is recorded afterwards.
+            Plan::Single(_)
+            | Plan::Scatter(_)
+            | Plan::Compute(_)
+            | Plan::Write(_)
+            | Plan::Ddl(_)
+            | Plan::Session(_)
+            | Plan::Rewrite(..)
+            | Plan::Refuse(_) => {}
+        }
+    }
+
+    fn enter_shard(&mut self, shard: ShardId, epoch: Epoch) {
+        if self.entered.iter().all(|(entered, _)| *entered != shard) {
+            self.entered.push((shard, epoch));
+            self.exec.registration.set_branches(&self.entered);
+        }
+    }
+
+    /// Syncs the recorded shards with the transaction's branches after a command.
+    pub(crate) fn sync_entered_shards(&mut self) {
+        if self.entered.is_empty() && !self.exec.transaction.is_open() {
+            return;
+        }
+        let branches = self.exec.transaction.branches();
+        let same = branches.len() == self.entered.len()
+            && self.entered.iter().all(|(shard, _)| branches.contains(shard));
+        if branches.is_empty() {
+            self.exec.registration.set_writing(false);
+        }
+        if same {
+            return;
+        }
+        self.entered.retain(|(shard, _)| branches.contains(shard));
+        // Their entry epoch is unknown, but the acknowledgement of any later hold sees them.
+        let epoch = self.exec.catalog().epoch;
+        for shard in branches {
+            if self.entered.iter().all(|(entered, _)| *entered != shard) {
+                self.entered.push((shard, epoch));
+            }
+        }
+        self.exec.registration.set_branches(&self.entered);
+    }
+
+    /// Whether the transaction entered one of the transfer's owners before epoch `since`.
+    fn was_there_before(&self, one: &Transfer, since: Epoch) -> bool {
+        let on_owner =
+            |(shard, epoch): &(ShardId, Epoch)| one.owners.contains(shard) && *epoch < since;
+        self.entered.iter().any(on_owner)
+    }
+
+    /// Checks whether data moves or table locks prevent the plan from running now.
+    pub(super) fn check_moves(
+        &self,
+        template: &Template,
+        input: &BindInput<'_>,
+        plan: &Plan,
+    ) -> Result<(), PlanObstacle> {
+        if !input.catalog.table_locks.is_empty() {
+            self.check_table_locks(template, input.catalog)?;
+        }
+        let found = |id: &MoveId| input.catalog.transfer(*id);
+        let waits = template.waits(input, plan);
+        let waits: SmallVec<[ObservedHold; 1]> = waits
+            .iter()
+            .filter_map(found)
+            .filter(|one| {
+                let firm = one.kind == TransferKind::RunningSchema;
+                firm || !self.was_there_before(one, one.since)
+            })
+            .map(|one| ObservedHold::of(&one))
+            .collect();
+        if !waits.is_empty() {
+            return Err(PlanObstacle::Held(waits));
+        }
+        let traits = template.traits();
+        if self.entered.is_empty() || traits.writes || traits.locks {
+            return Ok(());
+        }
+        let arrived = template.arrived(input, plan);
+        match arrived
+            .iter()
+            .filter_map(found)
+            .any(|one| self.was_there_before(&one, one.owned_since))
+        {
+            true => Err(PlanObstacle::SnapshotTooOld),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether [`Session::check_moves`] can fail for this template.
+    pub(super) fn may_meet_moves(&self, template: &Template) -> bool {
+        template.may_wait() || (template.may_have_arrived() && !self.entered.is_empty())
+    }
+
+    /// Rolls back a transaction whose snapshot of a shard predates rows that were moved there,
+    /// because it would miss them.
+    pub(crate) async fn snapshot_too_old(&mut self) -> Failure {
+        let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
+        // An unresponsive branch is closed, which rolls back too.
+        let _ = self.exec.finish(finish).await;
+        SqlError::snapshot_before_cutover().into()
+    }
+
+    /// Waits until all of these holds are released. The caller must hold no catalog snapshot.
+    pub(super) async fn wait_for_cutover(
+        &mut self,
+        holds: &[ObservedHold],
+        began: Instant,
+    ) -> Result<(), Failure> {
+        let shared = self.exec.shared.clone();
+        let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
+        let waited_from = Instant::now();
+        self.exec.registration.set_state(STATE);
+        let waited = self.wait_until_released(holds, began).await;
+        self.exec.registration.set_state("");
+        shared.metrics.held(waited_from.elapsed());
+        waited
+    }
+
+    async fn wait_until_released(
+        &mut self,
+        holds: &[ObservedHold],
+        began: Instant,
+    ) -> Result<(), Failure> {
+        let shared = self.exec.shared.clone();
+        let mut epochs = shared.meta.subscribe();
+        let schema = holds.iter().any(|hold| hold.kind != TransferKind::Rows);
+        let limit = if schema { SCHEMA_HELD_STATEMENT_MAX } else { HELD_STATEMENT_MAX };
+        let hold_max = holds.iter().map(|hold| hold.hold_max).max().unwrap_or_default();
+        let mut take_back_at = Instant::now() + hold_max;
+        loop {
+            epochs.borrow_and_update();
+            let catalog: std::sync::Arc<Catalog> = shared.meta.catalog();
+            if holds.iter().all(|hold| !hold.stands(&catalog)) {
+                return Ok(());
+            }
+            drop(catalog);
+            self.exec.shared.check_lease(Instant::now())?;
+            let deadline = began + limit;
+            if Instant::now() >= deadline {
+                return Err(match schema {
+                    true => SqlError::held_by_schema_change(limit),
+                    false => SqlError::held_too_long(limit),
+                }
+                .into());
+            }
+            let progress = async {
+                tokio::select! {
+                    // A closed channel stops the proxy; until then the deadline still applies.
+                    _ = epochs.changed() => {}
+                    () = tokio::time::sleep_until(take_back_at.min(deadline).into()) => {
+                        shared.holds.take_back(&shared.meta, holds).await;
+                        take_back_at = Instant::now() + AGAIN_AFTER;
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = tokio::time::timeout_at(deadline.into(), progress) => {}
+                event = interruption(&mut self.exec.client, &self.exec.registration.kill, true) => {
+                    return Err(match event {
+                        Interruption::Query => SqlError::interrupted().into(),
+                        Interruption::Lost(lost) => lost.into(),
+                    });
+                }
+            }
+        }
+    }
+}
+
+impl Session {
+    /// Whether a planned statement must wait for a barrier. In a transaction, only COMMIT waits.
+    pub(super) fn is_held(&self, planned: &PlannedStatement) -> bool {
+        if planned.catalog.barrier.is_none() || self.exec.transaction.is_transactional() {
+            return false;
+        }
+        let strict = self.exec.settings.read_consistency == ReadConsistency::Strict;
+        match planned.plan.as_ref().map(|noted| &noted.plan) {
+            Ok(Plan::Single(single)) => single.traits.writes || strict,
+            Ok(Plan::Write(_) | Plan::StagedWrite(_)) => true,
+            Err(unplanned) => unplanned.may_write(),
+            Ok(
+                Plan::Scatter(_)
+                | Plan::Compute(_)
+                | Plan::Ddl(_)
+                | Plan::Session(_)
+                | Plan::Rewrite(..)
+                | Plan::Refuse(_),
+            ) => false,
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Privilege checks for the session's account. Servers see only the proxy's backend accounts, so
+//! privileges are enforced here, before a statement reaches them.
+
+use crate::{cluster::peers::PEER_USER, error::SqlError, session::Session};
+use shardline_model::{
+    catalog::Catalog,
+    definer::Definer,
+    id::Epoch,
+    privileges::{self as held, Privileges, Scope},
+    roles::EffectivePrivileges,
+};
+use shardline_router::{
+    definer::Clauses,
+    plan::{Refusal, TableName},
+    privileges::{self, PrivilegeRequirement},
+    template::Template,
+};
+
+/// Whether the account is exempt from privilege checks, cached for one catalog version.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CachedExemption {
+    planned: Epoch,
+    is_free: bool,
+}
+
+impl Session {
+    /// Whether privilege checks can be skipped, as they can for most accounts. Cached.
+    #[inline]
+    pub(super) fn is_exempt_from_checks(&mut self, catalog: &Catalog) -> bool {
+        match self.known_rights {
+            Some(known) if known.planned == catalog.planned => known.is_free,
+            _ => {
+                let is_free = self.needs_no_check(catalog);
+                self.known_rights = Some(CachedExemption { planned: catalog.planned, is_free });
+                is_free
+            }
+        }
+    }
+
+    pub(crate) fn needs_no_check(&self, catalog: &Catalog) -> bool {
+        self.privileges(catalog).is_all() && !self.exec.shared.limited_definers.exist(catalog)
+    }
+
+    /// Returns the effective privileges, including those of the active roles.
+    pub(crate) fn privileges<'c>(&self, catalog: &'c Catalog) -> EffectivePrivileges<'c> {
+        match self.user == PEER_USER {
+            true => EffectivePrivileges::own(&held::EVERYTHING),
+            false => match &self.definer {
+                Some(definer) => definer_rights(catalog, definer),
+                None => catalog.effective_privileges(&self.user, &self.roles),
+            },
+        }
+    }
+
+    /// The account whose privileges apply: a running procedure's definer, or the session's own.
+    pub(crate) fn current_user(&self) -> &str {
+        self.definer.as_deref().unwrap_or(&self.user)
+    }
+
+    /// The definer of a new view or routine. A restore runs as no account, so an object that its
+    /// backup has without a definer stays without one.
+    pub(crate) fn definer_of(&self, clauses: Clauses) -> Option<Definer> {
+        let has_account = clauses.account.is_some() || self.current_user() != PEER_USER;
+        has_account.then(|| clauses.or_default(self.current_user()))
+    }
+
+    /// Runs the following statements as a procedure's definer, or as the session's account again.
+    /// Returns the previous definer.
+    pub(crate) fn set_definer(&mut self, definer: Option<String>) -> Option<String> {
+        let previous = std::mem::replace(&mut self.definer, definer);
+        self.known_rights = None;
+        self.exec.values.current_user = format!("{}@%", self.current_user());
+        previous
+    }
+
+    /// Refuses a procedure that the current account, or the definer it runs as, may not execute.
+    pub(crate) fn check_execute(
+        &self,
+        name: &TableName,
+        definer: Option<&Definer>,
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        check_execute(name, &self.privileges(catalog), (self.current_user(), &self.host))?;
+        match definer.and_then(Definer::runs_as) {
+            Some(user) if !catalog.users.contains_key(user) => Err(SqlError::no_such_definer(user)),
+            Some(user) => check_execute(name, &definer_rights(catalog, user), (user, "%")),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the account has these global privileges.
+    pub(crate) fn may(&self, privileges: Privileges) -> bool {
+        self.privileges(&self.exec.catalog()).everywhere().contains(privileges)
+    }
+
+    /// Checks the privileges for `sql`, whose template is `template`. Returns whether the backend
+    /// connection needs its privileged role.
+    pub(super) fn check_template(
+        &self,
+        template: &Template,
+        sql: &[u8],
+        catalog: &Catalog,
+    ) -> Result<bool, SqlError> {
+        // Do not even compute the required privileges for an exempt account.
+        if self.needs_no_check(catalog) {
+            return Ok(true);
+        }
+        self.check_statement(template.needs(sql, &self.view(), catalog), catalog)
+    }
+
+    /// Checks a text that has no template, and chooses the backend role for it.
+    pub(crate) fn check_text(&mut self, sql: &[u8], catalog: &Catalog) -> Result<(), SqlError> {
+        let is_checked = !self.needs_no_check(catalog);
+        self.check_resolved(
+            is_checked.then(|| privileges::required_privileges(sql, &self.view(), catalog)),
+            catalog,
+        )
+    }
+
+    /// Checks the privileges that a statement needs, and chooses the backend role for it. `None`
+    /// means that the session is exempt from checks.
+    pub(crate) fn check_resolved(
+        &mut self,
+        needs: Option<Result<Vec<PrivilegeRequirement>, Refusal>>,
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        let privileged = match needs {
+            None => true,
+            Some(Ok(needs)) => self.check_statement(&needs, catalog)?,
+            Some(Err(_)) if self.privileges(catalog).is_all() => true,
+            Some(Err(refusal)) => return Err(SqlError::refused(&refusal)),
+        };
+        self.exec.state.set_privileged(privileged);
+        Ok(())
+    }
+
+    fn check_statement(
+        &self,
+        needs: &[PrivilegeRequirement],
+        catalog: &Catalog,
+    ) -> Result<bool, SqlError> {
+        self.check_needs(needs, catalog)?;
+        // SUPER may set restricted session variables, which every later statement carries.
+        let is_super = self.privileges(catalog).everywhere().contains(Privileges::SUPER);
+        Ok(is_super || needs.iter().any(PrivilegeRequirement::needs_backend_role))
+    }
+
+    /// Rejects access to a database on which the account has no privilege at all.
+    pub(crate) fn check_reach(&self, database: &str, catalog: &Catalog) -> Result<(), SqlError> {
+        self.check_needs(&[PrivilegeRequirement::Any { database: database.to_owned() }], catalog)
+    }
+
+    pub(crate) fn check_needs(
+        &self,
+        needs: &[PrivilegeRequirement],
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        let rights = self.privileges(catalog);
+        let account = (self.current_user(), self.host.as_str());
+        needs.iter().try_for_each(|need| match need {
+            PrivilegeRequirement::Nested { account: definer, view, need } => {
+                let checked = match definer {
+                    _ if view.is_none() && self.is_of_temporary(need) => Ok(()),
+                    None => check(need, &rights, account),
+                    Some(name) if !catalog.users.contains_key(name) => {
+                        return Err(SqlError::no_such_definer(name));
+                    }
+                    Some(name) => check(need, &definer_rights(catalog, name), (name, "%")),
+                };
+                // The client must not learn what the view reads.
+                checked.map_err(|error| match view {
+                    Some(view) => SqlError::view_invalid(&view.database, &view.table),
+                    None => error,
+                })
+            }
+            _ if rights.is_all() || self.is_of_temporary(need) => Ok(()),
+            _ => check(need, &rights, account),
+        })
+    }
+
+    /// A session needs no privilege on its own temporary tables.
+    fn is_of_temporary(&self, need: &PrivilegeRequirement) -> bool {
+        matches!(need, PrivilegeRequirement::Table { name, .. } | PrivilegeRequirement::AnyOnTable { name } | PrivilegeRequirement::Listing { name } if self.exec.temporary.has(name))
+    }
+}
+
+/// Roles do not apply to a definer.
+fn definer_rights<'c>(catalog: &'c Catalog, definer: &str) -> EffectivePrivileges<'c> {
+    catalog.effective_privileges(definer, &[])
+}
+
+/// Checks one need against the privileges of `account`, which is a user and a host.
+fn check(
+    need: &PrivilegeRequirement,
+    rights: &EffectivePrivileges<'_>,
+    account: (&str, &str),
+) -> Result<(), SqlError> {
+    let (user, _) = account;
+    let require =
+        |holds: bool, error: &dyn Fn() -> SqlError| if holds { Ok(()) } else { Err(error()) };
+    match need {
+        PrivilegeRequirement::Everywhere(wanted) => match wanted.difference(rights.everywhere()) {
+            Privileges::NONE => Ok(()),
+            missing => Err(SqlError::denied_globally(&missing.names())),
+        },
+        PrivilegeRequirement::Database { name, privileges } => {
+            require(rights.on(name, None).contains(*privileges), &|| {
+                SqlError::denied_on_database(user, name)
+            })
+        }
+        PrivilegeRequirement::Table { name, privileges }
+        | PrivilegeRequirement::BaseTable { name, privileges } => {
+            let missing = privileges.difference(rights.on(&name.database, Some(&name.table)));
+            match missing.names().first() {
+                None => Ok(()),
+                Some(_) if missing.contains(Privileges::LOCK_TABLES) => {
+                    Err(SqlError::denied_on_database(user, &name.database))
+                }
+                Some(command) => {
+                    Err(SqlError::denied_on_table(command, account, &name.database, &name.table))
+                }
+            }
+        }
+        PrivilegeRequirement::AnyOnTable { name } => {
+            let TableName { database, table } = name;
+            let on_tables =
+                Privileges::all_on(&Scope::Table { database: String::new(), table: String::new() });
+            let holds = on_tables.difference(rights.on(database, Some(table))) != on_tables;
+            require(holds, &|| SqlError::denied_on_table("SHOW", account, database, table))
+        }
+        PrivilegeRequirement::Listing { name: TableName { database, table } } => {
+            let held = rights.on(database, Some(table));
+            let holds = held.contains(Privileges::SELECT) || held != rights.on(database, None);
+            require(holds, &|| SqlError::denied_on_table("SELECT", account, database, table))
+        }
+        PrivilegeRequirement::Definer { account } => {
+            let holds = account == user || rights.everywhere().contains(Privileges::SUPER);
+            require(holds, &|| SqlError::denied_globally(&["SUPER"]))
+        }
+        PrivilegeRequirement::Function { name } => check_execute(name, rights, account),
+        PrivilegeRequirement::Any { database } => {
+            require(rights.reaches(database), &|| SqlError::denied_on_database(user, database))
+        }
+        PrivilegeRequirement::BackendRole => Ok(()),
+        PrivilegeRequirement::Nested { .. } => {
+            Err(SqlError::internal("a nested privilege check is nested again"))
+        }
+    }
+}
+
+fn check_execute(
+    name: &TableName,
+    rights: &EffectivePrivileges<'_>,
+    account: (&str, &str),
+) -> Result<(), SqlError> {
+    match rights.on(&name.database, None).contains(Privileges::EXECUTE) {
+        true => Ok(()),
+        false => Err(SqlError::denied_on_routine(account, &name.database, &name.table)),
+    }
+}

@@ -1,0 +1,141 @@
+//! Retries autocommit statements that were fully rolled back after a conflict with another
+//! transaction. A single server would have made them wait instead.
+
+use super::planned::{AnnotatedPlan, PlannedStatement};
+use crate::{
+    error::{SqlError, failure::Failure, number},
+    execute::statement::Statement,
+    session::Session,
+};
+use shardline_router::plan::{Plan, Single};
+use std::{
+    hash::{BuildHasher, RandomState},
+    time::{Duration, Instant},
+};
+
+/// Maximum retries of a statement.
+const RETRIES_MAX: u32 = 20;
+/// No retry starts after this much time.
+const RETRY_WINDOW: Duration = Duration::from_secs(10);
+/// Maximum pause before the first retry. It is randomized to separate conflicting statements.
+const PAUSE_MS_MAX: u64 = 10;
+
+impl PlannedStatement {
+    /// Whether the statement is a write that sends the client nothing until it completes.
+    fn is_silent_write(&self) -> bool {
+        match &self.plan {
+            // LOAD DATA cannot be retried: the client sends its file only once.
+            Ok(AnnotatedPlan { plan: Plan::Write(write), .. }) => write.load.is_none(),
+            Ok(AnnotatedPlan { plan: Plan::StagedWrite(_), .. }) => true,
+            Ok(AnnotatedPlan { plan: Plan::Single(Single { traits, .. }), .. }) => {
+                traits.writes && !traits.returns_rows
+            }
+            Ok(AnnotatedPlan {
+                plan:
+                    Plan::Scatter(_)
+                    | Plan::Compute(_)
+                    | Plan::Ddl(_)
+                    | Plan::Session(_)
+                    | Plan::Rewrite(..)
+                    | Plan::Refuse(_),
+                ..
+            }) => false,
+            Err(unplanned) => unplanned.may_write(),
+        }
+    }
+}
+
+impl Session {
+    /// Runs a planned statement, retrying when safe. If a failure ends the transaction, the error
+    /// says so, whatever its cause; otherwise the client's next write would run outside it.
+    pub(crate) async fn carry_out(
+        &mut self,
+        planned: PlannedStatement,
+        statement: Statement<'_>,
+    ) -> Result<(), Failure> {
+        let was_open = self.exec.transaction.is_open() && !planned.may_end_transaction();
+        let outer = self.nest()?;
+        let done = self.run_with_retries(planned, statement).await;
+        self.nesting = outer;
+        match done {
+            Err(Failure::Sql(error)) if was_open && !self.exec.transaction.is_open() => {
+                Err(error.with_its_transaction().into())
+            }
+            done => done,
+        }
+    }
+
+    /// Reruns a query whose merge was abandoned as a compute plan.
+    async fn run_as_compute_fallback(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
+        self.exec.shared.metrics.unmerged();
+        self.exec.values.is_unmerged = true;
+        let planned = self.planned(&statement, None);
+        let done = self.run_planned_once(planned, statement).await;
+        self.exec.values.is_unmerged = false;
+        done
+    }
+
+    async fn run_with_retries(
+        &mut self,
+        mut planned: PlannedStatement,
+        statement: Statement<'_>,
+    ) -> Result<(), Failure> {
+        let own = !self.exec.transaction.is_transactional() && planned.is_silent_write();
+        let was_open = self.exec.transaction.is_open();
+        // A statement that contains other statements never runs twice.
+        let is_plain = !planned.may_end_transaction();
+        let began = Instant::now();
+        let mut repeats = 0;
+        loop {
+            let done = self.run_planned_once(planned, statement).await;
+            if let Err(Failure::Sql(error)) = &done
+                && error.is_merge_fallback()
+                && is_plain
+                && (self.exec.transaction.is_open() || !was_open)
+            {
+                tracing::debug!(%error, "merge abandoned; falling back to a compute plan");
+                return Box::pin(self.run_as_compute_fallback(statement)).await;
+            }
+            let kill = &self.exec.registration.kill;
+            let is_victim = kill.is_deadlock();
+            let left_nothing = match &done {
+                _ if self.exec.diagnostics.has(number::INCOMPLETE_ROLLBACK) => false,
+                Err(Failure::Sql(error)) => {
+                    // On MySQL a move waits for row locks, and can make a client the deadlock victim.
+                    error.is_retryable_rollback()
+                        || (error.number == number::LOCK_DEADLOCK && error.is_from_server())
+                        || (is_victim && error.number == number::QUERY_INTERRUPTED)
+                }
+                _ => false,
+            };
+            let enough = repeats == RETRIES_MAX || began.elapsed() >= RETRY_WINDOW;
+            if !own || !left_nothing || enough {
+                // The caller reports the deadlock to the victim, so leave the kill switch set.
+                return done;
+            }
+            if is_victim {
+                kill.rearm();
+            }
+            let most = PAUSE_MS_MAX << repeats.min(4);
+            repeats += 1;
+            self.exec.shared.metrics.count_retry();
+            tracing::debug!(outcome = ?done, repeats, "retrying a statement");
+            let pause = RandomState::new().hash_one(repeats) % most;
+            tokio::time::sleep(Duration::from_millis(pause)).await;
+            planned = self.planned(&statement, None);
+        }
+    }
+
+    /// Counts a level and returns the previous count, which the caller restores when it is done.
+    pub(crate) fn nest(&mut self) -> Result<u16, SqlError> {
+        let outer = self.nesting;
+        if outer >= NESTING_MAX {
+            return Err(SqlError::nested_too_deeply(NESTING_MAX));
+        }
+        self.nesting += 1;
+        Ok(outer)
+    }
+}
+
+/// Above the 255 levels that `max_sp_recursion_depth` allows.
+const NESTING_MAX: u16 = 300;

@@ -1,0 +1,147 @@
+//! Statements that are rewritten before planning: those with views, sequence values or WITH QUERY
+//! EXPANSION, and those whose parameters must be inlined or whose identifiers must be transcoded.
+
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::statement::Statement,
+    session::{Session, statements::sql_prepare::with_values},
+};
+use shardline_model::catalog::Catalog;
+use shardline_router::{
+    expand::{self, InlineContext},
+    lexer::Lexer,
+    plan::{Refusal, Rewrite},
+    search::QueryExpansion,
+    sequence_values::SequenceCalls,
+    template::literal_sql,
+};
+use std::{borrow::Cow, sync::Arc, time::Instant};
+
+impl Session {
+    /// Rewrites and runs a statement if the router's error requests that; otherwise reports it.
+    pub(super) async fn rewrite_and_run(
+        &mut self,
+        rewrite: Rewrite,
+        error: SqlError,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        match rewrite {
+            Rewrite::InlineViews => Box::pin(self.run_with_inlined_views(statement, catalog)).await,
+            Rewrite::ExpandSearch => Box::pin(self.search_twice(statement, catalog)).await,
+            Rewrite::InlineParameters if statement.literals.is_none() => {
+                Err(SqlError::refused(&Refusal::syntax(error.message_text(), "")).into())
+            }
+            Rewrite::InlineParameters => {
+                drop(catalog);
+                let text = self.with_literals(&statement)?;
+                self.statement(statement.written_as(&text), None, Instant::now()).await
+            }
+            Rewrite::ConvertNames => {
+                drop(catalog);
+                let text = self.with_literals(&statement)?;
+                let run = async |own: &mut Self, text: &[u8]| {
+                    own.statement(statement.written_as(text), None, Instant::now()).await
+                };
+                Box::pin(self.as_utf8(&text, run)).await
+            }
+        }
+    }
+
+    /// Returns the statement's SQL with its parameters inlined.
+    pub(crate) fn with_literals<'a>(
+        &self,
+        statement: &Statement<'a>,
+    ) -> Result<Cow<'a, [u8]>, SqlError> {
+        let Some(literals) = statement.literals.filter(|literals| !literals.is_empty()) else {
+            return Ok(Cow::Borrowed(statement.sql));
+        };
+        let values: Vec<_> =
+            literals.iter().map(|literal| literal_sql(literal, self.exec.mode)).collect();
+        Ok(Cow::Owned(with_values(statement.sql, self.exec.mode, &values)?))
+    }
+
+    /// Runs a statement with its views inlined.
+    async fn run_with_inlined_views(
+        &mut self,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let (text, is_hidden) = match self.inline_views(statement.sql, &catalog) {
+            Ok(written) => written,
+            Err(error) => return Err(self.refusal(error, statement.sql, &catalog).await),
+        };
+        self.check_text(statement.sql, &catalog)?;
+        let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
+        if Lexer::tokenize(statement.sql, self.exec.mode)
+            .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)))
+        {
+            // Let a server check that the view is updatable.
+            self.prepare_on_shard(statement.sql, &catalog).await?;
+        }
+        drop(catalog);
+        let aside = is_hidden.then(|| std::mem::take(&mut self.exec.temporary));
+        self.views_inlined = true;
+        let done =
+            self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await;
+        self.views_inlined = false;
+        if let Some(temporary) = aside {
+            self.exec.temporary = temporary;
+        }
+        done
+    }
+
+    /// Inlines views. The flag is set if temporary tables shadow their tables and must be hidden.
+    pub(crate) fn inline_views(
+        &self,
+        sql: &[u8],
+        catalog: &Arc<Catalog>,
+    ) -> Result<(Vec<u8>, bool), SqlError> {
+        let reading = InlineContext {
+            database: self.exec.state.database(),
+            mode: self.exec.mode,
+            utf8: self.exec.state.names().client_is_utf8(),
+            catalog: &self.exec.temporary.over_all(catalog),
+        };
+        // The statement needs neither the temporary tables nor their connection.
+        let is_apart = self.exec.temporary.is_any()
+            && catalog.under.is_none()
+            && !self.exec.transaction.is_transactional();
+        let written = match expand::inline_views(sql, &reading) {
+            Err(_) if is_apart => expand::inline_views(sql, &InlineContext { catalog, ..reading })
+                .map(|text| (text, true)),
+            written => written.map(|text| (text, false)),
+        };
+        written.map_err(|refusal| SqlError::refused(&refusal))
+    }
+
+    /// Fetches an INSERT's sequence values, then runs it with them inlined.
+    pub(super) async fn run_with_sequence_values(
+        &mut self,
+        statement: Statement<'_>,
+        numbers: SequenceCalls<'_>,
+    ) -> Result<(), Failure> {
+        let taken = self.rows(&numbers.query()).await?.rows;
+        let row =
+            taken.first().ok_or_else(|| SqlError::internal("a sequence returned no value"))?;
+        let text = numbers.written(row.iter().map(|number| number.as_deref().unwrap_or(b"NULL")));
+        self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
+    }
+
+    /// WITH QUERY EXPANSION: searches all shards, then searches again with the matches' words.
+    async fn search_twice(
+        &mut self,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let expansion =
+            QueryExpansion::of(statement.sql, statement.literals, &self.view(), &catalog);
+        let expansion = expansion
+            .ok_or_else(|| SqlError::internal("cannot locate the WITH QUERY EXPANSION search"))?;
+        drop(catalog);
+        let found = self.rows(&expansion.query).await?.rows;
+        let text =
+            expansion.rewrite_with_words(found.iter().flatten().filter_map(Option::as_deref));
+        self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
+    }
+}

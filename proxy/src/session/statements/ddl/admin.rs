@@ -1,0 +1,187 @@
+//! Schema changes that an operator requests outside a client session: creating a database, and
+//! resharding a table in the background. They work the same way as the SQL statements.
+
+use super::{
+    change::SchemaChangeSpec,
+    existing,
+    reshard::{self, check, create_and_start_job, create_job},
+    sharding,
+};
+use crate::{
+    cluster::{
+        context::Shared,
+        schema::Definition,
+        schema_change::{self, of_state},
+    },
+    error::SqlError,
+    session::statements::trigger,
+};
+use shardline_backend::state::{Names, SessionState};
+use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::{
+    catalog::Catalog, change::Change, id::JobId, sql::quote_identifier,
+    table_definition::TableSharding,
+};
+use shardline_router::{
+    plan::{ShardingClause, TableName},
+    rule,
+};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// Timeout for the schema change, including waits for conflicting changes.
+const WAIT_MAX: Duration = Duration::from_secs(50);
+/// Polling interval while the change is blocked.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+/// Creates a database on all shards, and registers the tables that a shard has in it already.
+pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<(), SqlError> {
+    super::check_database(name)?;
+    let wanted = existing::database(
+        shared,
+        name,
+        format!("CREATE DATABASE {}", quote_identifier(name)).as_bytes(),
+    )
+    .await;
+    let state = SessionState::new(Names::utf8mb4(), None);
+    make(shared, &state, wanted, |catalog| catalog.databases.contains_key(name)).await?;
+    for problem in existing::register(shared, name).await {
+        tracing::warn!(database = name, problem, "cannot register an existing table");
+    }
+    Ok(())
+}
+
+/// Applies a schema change, unless `is_done` finds that another one already had its effect.
+pub(super) async fn make(
+    shared: &Arc<Shared>,
+    state: &SessionState,
+    wanted: SchemaChangeSpec,
+    is_done: impl Fn(&Catalog) -> bool,
+) -> Result<(), SqlError> {
+    let deadline = Instant::now() + WAIT_MAX;
+    let lease = shared.lease.load_full().filter(|lease| lease.valid());
+    let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
+    let new = Box::new(wanted.asked_by(me, of_state(state)));
+    while !is_done(&shared.meta.catalog()) {
+        let proposing = shared.schema_changes.proposing();
+        let begun = shared.meta.propose(Change::BeginSchemaChange(new.clone())).await;
+        let proposing = begun.is_ok().then_some(proposing);
+        match begun {
+            Ok(applied) => {
+                let id = applied.first_move;
+                let id = id.ok_or_else(|| {
+                    SqlError::internal("the schema change was not assigned an id")
+                })?;
+                let asked = schema_change::begin(shared, id, me, deadline);
+                drop(proposing);
+                let ended = asked.ended.await;
+                let gone = |_| {
+                    SqlError::blocked_by(
+                        "the shutdown of this proxy (check the progress with SHOW JOBS)",
+                    )
+                };
+                return ended.map_err(gone)?.map(|_| ());
+            }
+            Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
+                if Instant::now() >= deadline {
+                    return Err(SqlError::blocked_by("another schema change (see SHOW JOBS)"));
+                }
+                tokio::time::sleep(LOOK_PAUSE).await;
+            }
+            Err(ProposeError::Rejected(why)) => {
+                return Err(SqlError::invalid_sharding(why.to_string()));
+            }
+            Err(error) => {
+                let operation = "the schema change";
+                return Err(SqlError::metadata_unavailable(operation, &error.to_string()));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Starts the job that reshards a table, as `ALTER TABLE .. ASYNC` does.
+pub(crate) async fn start_reshard(
+    shared: &Shared,
+    table: &TableName,
+    clause: &str,
+) -> Result<JobId, SqlError> {
+    let clause = rule::parse(clause).map_err(|refusal| SqlError::refused(&refusal))?;
+    let clause = sharding::in_database(clause, &table.database);
+    let deadline = Instant::now() + WAIT_MAX;
+    let first = shared.meta.catalog().shards.keys().next().copied();
+    let first = first.ok_or_else(SqlError::no_shards)?;
+    trigger::check_none(shared, first, &[table], trigger::RESHARD_REFUSAL).await?;
+    loop {
+        let at_rest = shared.schema_changes.at_rest.read().await;
+        let catalog = shared.meta.catalog();
+        if catalog.barrier.is_none() {
+            let attempt = || prepared(&catalog, table, &clause);
+            let (create, declared) =
+                crate::cluster::collations::with_weights(shared, attempt).await?;
+            // The job waits until all older catalog snapshots are released.
+            drop(catalog);
+            if let TableSharding::Sharded { columns, .. } = &declared {
+                let shown = shared
+                    .distributed
+                    .control
+                    .query(
+                        first,
+                        &format!("SHOW CREATE TABLE {}", crate::cluster::schema::full_name(table)),
+                    )
+                    .await;
+                let shown = shown.map_err(|error| {
+                    SqlError::shard_unreachable(&first.to_string(), &error.to_string())
+                })?;
+                crate::cluster::schema::texts(shown)
+                    .iter()
+                    .flatten()
+                    .flatten()
+                    .try_for_each(|text| super::values::check_key(columns, text))?;
+            }
+            return create_and_start_job(&shared.meta, create, declared).await;
+        }
+        drop((at_rest, catalog));
+        if Instant::now() >= deadline {
+            return Err(SqlError::blocked_by("a commit barrier that was not lifted in time"));
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+}
+
+/// Checks that the table can be resharded with this clause.
+///
+/// # Errors
+/// The reason why it cannot.
+pub(crate) fn check_reshard(
+    catalog: &Catalog,
+    table: &TableName,
+    clause: &ShardingClause,
+) -> Result<(), SqlError> {
+    prepared(catalog, table, clause).map(|_| ())
+}
+
+fn prepared(
+    catalog: &Catalog,
+    table: &TableName,
+    clause: &ShardingClause,
+) -> Result<(Change, TableSharding), SqlError> {
+    let TableName { database, table: name } = table;
+    super::check_database(database)?;
+    let rests = catalog.check_table_not_moving(database, name);
+    rests.map_err(|error| SqlError::table_moves(error.to_string()))?;
+    let found = catalog.table(database, name);
+    let found = found.ok_or_else(|| SqlError::no_such_table(database, name))?;
+    let definition = Definition {
+        columns: found.columns.clone(),
+        unique_keys: found.unique_keys.clone(),
+        auto_increment: found.auto_increment,
+    };
+    let declared = sharding::sharding_from_clause(clause, &definition, catalog)?;
+    let create =
+        create_job(found, reshard::ReshardSpec { table, sharding: clause, background: true });
+    check(catalog, &create, &declared)?;
+    Ok((create, declared))
+}

@@ -1,0 +1,138 @@
+//! SHOW statements for schema objects: one shard's result, adjusted to describe the cluster.
+
+use super::{ddl::global_index::PREFIX, trigger};
+use crate::{
+    error::failure::Failure,
+    execute::{
+        Position,
+        answer::{Protocol, Table},
+    },
+    session::Session,
+};
+use bytes::Bytes;
+use shardline_model::definer::Definer;
+use shardline_router::plan::{ShowTarget, TableName};
+use shardline_wire::column::ColumnDefinition;
+use std::collections::BTreeSet;
+
+type Row = Vec<Option<Vec<u8>>>;
+
+impl Session {
+    pub(super) async fn show_definitions(
+        &mut self,
+        shown: &ShowTarget,
+        sql: &[u8],
+        protocol: Protocol,
+        position: Position,
+    ) -> Result<(), Failure> {
+        let mut table = Table::from(self.query_any_shard(sql).await?);
+        match shown {
+            ShowTarget::Triggers => trigger::show_plain(&mut table.rows),
+            ShowTarget::Tables => table.rows.retain(|row| !is_of_index(row)),
+            ShowTarget::Indexes(name) => self.show_unique(name, &mut table),
+            ShowTarget::Columns(name) => self.show_unique_columns(name, &mut table),
+            ShowTarget::View(name) => self.show_view_definer(name, &mut table),
+            ShowTarget::Function(name) => {
+                let uses = self.exec.catalog().function(&name.database, &name.table);
+                show_definer(uses.and_then(|uses| uses.definer).as_ref(), 2, &mut table);
+            }
+        }
+        self.exec.answer_table(&table, protocol, position)
+    }
+
+    pub(super) fn show_view_definer(&self, name: &TableName, table: &mut Table) {
+        let catalog = self.exec.catalog();
+        let view =
+            catalog.table(&name.database, &name.table).filter(|_| !self.exec.temporary.has(name));
+        show_definer(view.and_then(|view| view.definer.as_ref()), 1, table);
+    }
+
+    /// Filters a SHOW by its WHERE condition. This runs as a query, so that it sees all shards.
+    pub(super) async fn shown_where(
+        &mut self,
+        show: &[u8],
+        condition: &[u8],
+    ) -> Result<Table, Failure> {
+        let observed = self.exec.observed.clone();
+        let mut table = Table::from(self.rows_as_shown(show).await?);
+        let charset = self.exec.state.names().results().unwrap_or("utf8mb3");
+        // Server metadata uses this character set, which yields to any other in comparisons.
+        let text = |digits: &str| format!("CONVERT(_{charset} x'{digits}' USING utf8mb3)");
+        let mut numbered = table.clone();
+        numbered.columns.push(ColumnDefinition::integer("_shardline_row", true));
+        for (number, row) in numbered.rows.iter_mut().enumerate() {
+            row.push(Some(number.to_string().into_bytes()));
+        }
+        let rows = numbered.as_derived(text);
+        let query =
+            [b"SELECT _shardline_row FROM ", &rows[..], b" AS shown WHERE (", condition, b")"];
+        let chosen = self.rows(&query.concat()).await?.rows;
+        self.exec.observed.counts_as(&observed);
+        let chosen: BTreeSet<Bytes> = chosen.into_iter().flatten().flatten().collect();
+        let mut numbers = 0_usize..;
+        table.rows.retain(|_| {
+            numbers.next().is_some_and(|one| chosen.contains(one.to_string().as_bytes()))
+        });
+        Ok(table)
+    }
+
+    /// Marks the indexes that a unique global index enforces as unique.
+    fn show_unique(&self, name: &TableName, table: &mut Table) {
+        let catalog = self.exec.catalog();
+        let Some(of) = catalog.table(&name.database, &name.table) else { return };
+        let places = place(table, b"Key_name").zip(place(table, b"Non_unique"));
+        let Some((key, not_unique)) = places else { return };
+        for row in &mut table.rows {
+            let name = row.get(key).cloned().flatten().unwrap_or_default();
+            let index = catalog.global_index(of, &String::from_utf8_lossy(&name));
+            let is_unique = index.is_some_and(|index| index.enforces_uniqueness());
+            if let Some(value) = row.get_mut(not_unique).filter(|_| is_unique) {
+                *value = Some(b"0".to_vec());
+            }
+        }
+    }
+
+    /// Marks the columns of single-column unique global indexes as UNI.
+    fn show_unique_columns(&self, name: &TableName, table: &mut Table) {
+        let catalog = self.exec.catalog();
+        let Some(of) = catalog.table(&name.database, &name.table) else { return };
+        let places = place(table, b"Field").zip(place(table, b"Key"));
+        let Some((field, key)) = places else { return };
+        let indexes = catalog.global_indexes_of(of.id).filter(|index| index.enforces_uniqueness());
+        for column in indexes.filter_map(|index| <&[String; 1]>::try_from(&index.columns[..]).ok())
+        {
+            let is_it = |row: &&mut Row| {
+                let name = row.get(field).and_then(Option::as_deref).unwrap_or_default();
+                name.eq_ignore_ascii_case(column[0].as_bytes())
+            };
+            for row in table.rows.iter_mut().filter(is_it) {
+                if let Some(Some(value)) =
+                    row.get_mut(key).filter(|key| **key == Some(b"MUL".to_vec()))
+                {
+                    *value = b"UNI".to_vec();
+                }
+            }
+        }
+    }
+}
+
+/// Puts the catalog's definer into the CREATE statement in column `column`.
+fn show_definer(definer: Option<&Definer>, column: usize, table: &mut Table) {
+    let Some(definer) = definer else { return };
+    for text in table.rows.iter_mut().filter_map(|row| row.get_mut(column)?.as_mut()) {
+        // The clauses come before anything that may be in another character set.
+        let head = text.utf8_chunks().next().map(|chunk| chunk.valid()).unwrap_or_default();
+        let (length, shown) = (head.len(), definer.rewrite_show_create(head));
+        text.splice(..length, shown.into_bytes());
+    }
+}
+
+/// Returns the index of the named result column.
+fn place(table: &Table, name: &[u8]) -> Option<usize> {
+    table.columns.iter().position(|column| column.name[..] == *name)
+}
+
+/// Whether a row whose first column is a table name describes a global index table.
+pub(super) fn is_of_index(row: &[Option<Vec<u8>>]) -> bool {
+    row.first().and_then(Option::as_ref).is_some_and(|name| name.starts_with(PREFIX.as_bytes()))
+}

@@ -1,0 +1,232 @@
+//! SQL-level PREPARE and EXECUTE. EXECUTE substitutes its arguments into the statement's text.
+
+use super::procedure::convert::{Cell, as_query};
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::{Position, answer::Protocol},
+    session::{Session, pipeline::row_counts},
+};
+use bytes::Bytes;
+use shardline_router::{
+    lexer::{Lexer, SqlMode, TokenKind},
+    naming,
+    plan::{Argument, PreparedText, Refusal},
+};
+
+impl Session {
+    /// `PREPARE name FROM text`. As on a server, an existing statement of that name is deallocated
+    /// even if the new text fails to prepare.
+    pub(super) async fn prepare_text(
+        &mut self,
+        name: String,
+        text: PreparedText,
+    ) -> Result<(), Failure> {
+        self.statements.remove_named(&name);
+        let text = self.text_of(text).await?;
+        if starts_with_prepared_verb(&text, self.exec.mode) {
+            return Err(SqlError::not_preparable().into());
+        }
+        let parameters = self.describe_statement(&text, Protocol::Text).await?.parameters.len();
+        self.statements.insert_named(
+            name,
+            Bytes::from(text),
+            parameters,
+            self.exec.state.database(),
+        )?;
+        Ok(())
+    }
+
+    /// `EXECUTE IMMEDIATE text USING ..`.
+    pub(super) async fn execute_immediate(
+        &mut self,
+        text: PreparedText,
+        arguments: &[Argument],
+        position: Position,
+    ) -> Result<(), Failure> {
+        let text = self.text_of(text).await?;
+        if starts_with_prepared_verb(&text, self.exec.mode) {
+            return Err(SqlError::not_preparable().into());
+        }
+        let tokens = Lexer::tokenize(&text, self.exec.mode);
+        let tokens = tokens.map_err(|error| SqlError::refused(&error.into()))?;
+        let parameters = tokens.iter().filter(|token| token.kind == TokenKind::Parameter).count();
+        drop(tokens);
+        self.execute_with(&text, parameters, arguments, position).await
+    }
+
+    async fn text_of(&mut self, text: PreparedText) -> Result<Vec<u8>, Failure> {
+        let expression = match text {
+            PreparedText::Literal(text) => return Ok(text.into_bytes()),
+            PreparedText::Variable(variable) => return Ok(self.variable_text(&variable)?),
+            PreparedText::Expression(expression) => expression,
+        };
+        let value = self.value_of_expression(&expression).await?.value;
+        let text = value.map(|value| value.to_vec()).unwrap_or_else(|| b"NULL".to_vec());
+        Ok(self.in_client_characters(text, &expression)?)
+    }
+
+    async fn value_of_expression(&mut self, expression: &str) -> Result<Cell, Failure> {
+        let sql = as_query(expression.as_bytes(), self.exec.mode);
+        Box::pin(self.cell(&sql)).await.map_err(Failure::from)
+    }
+
+    /// `EXECUTE name USING ..`.
+    pub(super) async fn execute_text(
+        &mut self,
+        name: &str,
+        arguments: &[Argument],
+        position: Position,
+    ) -> Result<(), Failure> {
+        let Some(prepared) = self.statements.named(name) else {
+            return Err(SqlError::unknown_statement(name, "EXECUTE").into());
+        };
+        let (sql, parameters, database) =
+            (prepared.sql.clone(), prepared.parameters, prepared.database.clone());
+        let own = self.enter_database(database.as_deref());
+        let done = self.execute_with(&sql, parameters, arguments, position).await;
+        self.enter_database(own.as_deref());
+        done
+    }
+
+    async fn execute_with(
+        &mut self,
+        sql: &[u8],
+        parameters: usize,
+        arguments: &[Argument],
+        position: Position,
+    ) -> Result<(), Failure> {
+        if arguments.len() != parameters {
+            return Err(SqlError::wrong_arguments("EXECUTE").into());
+        }
+        let mut values = Vec::with_capacity(arguments.len());
+        for argument in arguments {
+            let value = match argument {
+                Argument::Literal(text) => text.clone(),
+                Argument::Variable(name) => self.value_of(name).to_owned(),
+                Argument::Expression(text) => {
+                    let value = self.value_of_expression(text).await?;
+                    as_parameter(&value.literal()?).to_owned()
+                }
+            };
+            values.push(value);
+        }
+        let sql = with_values(sql, self.exec.mode, &values)?;
+        Box::pin(self.text(&sql, position)).await
+    }
+
+    fn value_of(&self, variable: &str) -> &str {
+        let literal = self.exec.state.user_variable(&variable.to_lowercase());
+        literal.map_or("NULL", |literal| as_parameter(literal.as_str()))
+    }
+
+    fn variable_text(&self, name: &str) -> Result<Vec<u8>, SqlError> {
+        let literal = self.exec.state.user_variable(&name.to_lowercase());
+        let text = literal.and_then(|literal| {
+            let tokens = Lexer::tokenize(literal.as_str().as_bytes(), self.exec.mode).ok()?;
+            let hex = tokens.iter().find(|token| token.kind == TokenKind::Hex)?;
+            let digits = hex.span.of(literal.as_str().as_bytes());
+            unhex(digits.strip_prefix(b"x'")?.strip_suffix(b"'")?)
+        });
+        let text = text.ok_or_else(|| {
+            SqlError::refused(&Refusal::syntax(
+                format!("user variable '@{name}' does not contain a string to prepare"),
+                "SET it to the text of an SQL statement",
+            ))
+        })?;
+        self.in_client_characters(text, &format!("@{name}"))
+    }
+
+    /// Rejects non-ASCII `text`, which is UTF-8, if servers would read it in another charset.
+    fn in_client_characters(&self, text: Vec<u8>, from: &str) -> Result<Vec<u8>, SqlError> {
+        if text.is_ascii() || self.exec.state.names().client().starts_with("utf8") {
+            return Ok(text);
+        }
+        Err(SqlError::refused(&Refusal::not_supported(
+            format!(
+                "{from} contains non-ASCII characters, but the client character set is {}",
+                self.exec.state.names().client()
+            ),
+            "SET NAMES utf8mb4, or write the text into PREPARE itself",
+        )))
+    }
+}
+
+/// Reduces a value to a bare literal, which is coercible like a parameter and usable for routing.
+fn as_parameter(literal: &str) -> &str {
+    let text = literal.strip_prefix("CONVERT(").unwrap_or(literal);
+    let end = text.find(" USING ").or_else(|| text.find(" COLLATE "));
+    end.filter(|_| text.starts_with("_utf8mb4 ")).map_or(literal, |end| &text[..end])
+}
+
+fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
+    let digit = |digit: u8| char::from(digit).to_digit(16).and_then(|d| u8::try_from(d).ok());
+    digits.chunks(2).map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?)).collect()
+}
+
+fn starts_with_prepared_verb(sql: &[u8], mode: SqlMode) -> bool {
+    Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
+        ["PREPARE", "EXECUTE", "DEALLOCATE"].iter().any(|verb| tokens.is_keyword(0, verb))
+    })
+}
+
+/// Replaces the parameter markers with `values`, in order.
+pub(crate) fn with_values(
+    sql: &[u8],
+    mode: SqlMode,
+    values: &[impl AsRef<[u8]>],
+) -> Result<Vec<u8>, SqlError> {
+    let unreadable = |error: shardline_router::lexer::LexError| SqlError::refused(&error.into());
+    let tokens = Lexer::tokenize(sql, mode).map_err(unreadable)?;
+    let is_parameter = |index: &usize| tokens.kind(*index) == Some(TokenKind::Parameter);
+    let mut edits = Vec::with_capacity(values.len());
+    for (index, value) in (0..tokens.len()).filter(is_parameter).zip(values) {
+        let value = value.as_ref();
+        let count = row_counts::is_at(&tokens, index).then(|| count_of(value)).flatten();
+        if count.is_some_and(|count| count < 0) {
+            return Err(SqlError::wrong_arguments("EXECUTE"));
+        }
+        edits.push((
+            tokens[index].span.range(),
+            count.map_or_else(|| value.to_vec(), |count| count.to_string().into_bytes()),
+        ));
+    }
+    Ok(naming::replace_keeping_names(sql, mode, edits))
+}
+
+/// Converts an SQL literal to a row count.
+fn count_of(value: &[u8]) -> Option<i128> {
+    let value = std::str::from_utf8(value).ok()?;
+    if let Some(number) = value.strip_prefix("CAST(") {
+        return number.strip_suffix(" AS UNSIGNED)")?.parse().ok();
+    }
+    if let Some(text) = value.strip_prefix('\'') {
+        return Some(row_counts::of_text(text));
+    }
+    let Some(hex) = value.strip_prefix("_utf8mb4 x'") else { return row_counts::of_number(value) };
+    let text = unhex(hex.split('\'').next()?.as_bytes())?;
+    Some(row_counts::of_text(&String::from_utf8_lossy(&text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_stand_in_place_of_parameters() {
+        let sql = b"SELECT '?', a FROM t /* ? */ WHERE id=? AND b IN(?,?)";
+        let limited = b"SELECT a FROM t LIMIT ?, ?";
+        let values = ["_utf8mb4 x'313061'", "CAST(7 AS UNSIGNED)"];
+        let text = with_values(limited, SqlMode::default(), &values).unwrap();
+        assert_eq!(String::from_utf8(text).unwrap(), "SELECT a FROM t LIMIT  10 ,  7 ");
+        let text = with_values(sql, SqlMode::default(), &["1", "NULL", "x'41'"]).unwrap();
+        let expected = "SELECT '?', a FROM t /* ? */ WHERE id= 1  AND b IN( NULL , x'41' )";
+        assert_eq!(String::from_utf8(text).unwrap(), expected);
+    }
+
+    #[test]
+    fn hex_is_read_back() {
+        assert_eq!(unhex(b"53454c"), Some(b"SEL".to_vec()));
+        assert_eq!(unhex(b"5"), None);
+        assert_eq!(unhex(b"5g"), None);
+    }
+}

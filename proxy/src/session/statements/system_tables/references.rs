@@ -1,0 +1,308 @@
+//! Finds the `information_schema` tables to replace in a query, and its column spellings. No I/O.
+
+use super::substitute::CORRECTED;
+use shardline_model::sql::quote_identifier;
+use shardline_router::{
+    lexer::{Lexer, TokenKind, Tokens},
+    view::SessionView,
+};
+use std::{borrow::Cow, ops::Range};
+
+const SCHEMA: &str = "information_schema";
+/// Keywords that precede a table name.
+const BEFORE_TABLES: [&str; 3] = ["FROM", "JOIN", "STRAIGHT_JOIN"];
+/// Keywords that can follow a table name and are not an alias.
+const BEHIND_TABLES: [&str; 22] = [
+    "WHERE",
+    "GROUP",
+    "HAVING",
+    "ORDER",
+    "LIMIT",
+    "JOIN",
+    "INNER",
+    "LEFT",
+    "RIGHT",
+    "CROSS",
+    "NATURAL",
+    "STRAIGHT_JOIN",
+    "ON",
+    "USING",
+    "UNION",
+    "EXCEPT",
+    "INTERSECT",
+    "FOR",
+    "LOCK",
+    "INTO",
+    "WINDOW",
+    "PROCEDURE",
+];
+
+/// Keywords between SELECT and the select list.
+const BEFORE_ITEMS: [&str; 2] = ["ALL", "DISTINCT"];
+/// Number of tokens in `information_schema.table.column`.
+const COLUMN_TOKENS: usize = 5;
+/// Maximum length of a column alias, in characters.
+const NAME_MAX: usize = 256;
+
+/// Whether the SQL mentions `information_schema`, or that is the default database.
+pub(super) fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
+    is_schema(database)
+        || sql.windows(SCHEMA.len()).any(|text| text.eq_ignore_ascii_case(SCHEMA.as_bytes()))
+}
+
+fn is_schema(database: Option<&str>) -> bool {
+    database.is_some_and(|name| name.eq_ignore_ascii_case(SCHEMA))
+}
+
+/// A query that reads `information_schema` tables that must be replaced.
+pub(super) struct Query<'a> {
+    sql: &'a [u8],
+    tokens: Tokens<'a>,
+    /// The token range and the table of each reference, as a row source or a column qualifier.
+    places: Vec<(Range<usize>, &'static str)>,
+    all_columns: bool,
+}
+
+impl<'a> Query<'a> {
+    /// Parses a query; `None` if it reads no such table, or names one in an unknown position.
+    pub(super) fn read(sql: &'a [u8], view: &SessionView<'_>) -> Option<Self> {
+        let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
+        let place = |index: usize| match named(&tokens, index) {
+            Some(table) => Some((index..index + 3, table)),
+            None if is_schema(view.database) => Some((index..index + 1, bare(&tokens, index)?)),
+            None => None,
+        };
+        let places: Vec<_> = (0..tokens.len()).filter_map(place).collect();
+        let understood = |(name, _): &(Range<usize>, _)| {
+            qualifies(&tokens, name.start) || is_read(&tokens, name.start)
+        };
+        if places.is_empty() || !places.iter().all(understood) {
+            return None;
+        }
+        let is_all = |index: usize| {
+            let before = index.checked_sub(1).and_then(|before| tokens.kind(before));
+            tokens.kind(index) == Some(TokenKind::Star)
+                && matches!(before, Some(TokenKind::Word | TokenKind::Comma | TokenKind::Dot))
+        };
+        let all_columns = (0..tokens.len()).any(is_all);
+        Some(Self { sql, tokens, places, all_columns })
+    }
+
+    /// Returns the distinct tables that the query references.
+    pub(super) fn tables(&self) -> Vec<&'static str> {
+        let mut tables: Vec<_> = self.places.iter().map(|(_, table)| *table).collect();
+        tables.sort_unstable();
+        tables.dedup();
+        tables
+    }
+
+    /// Whether the query may read any of these columns.
+    pub(super) fn reads_any(&self, columns: &[&str]) -> bool {
+        self.all_columns || columns.iter().any(|column| self.written(column).is_some())
+    }
+
+    /// Returns the query's spelling of a column, for the result header; `None` if it uses `*`.
+    pub(super) fn spelling(&self, column: &str) -> Option<Cow<'_, str>> {
+        self.written(column).filter(|_| !self.all_columns)
+    }
+
+    fn written(&self, column: &str) -> Option<Cow<'_, str>> {
+        let mut names = (0..self.tokens.len()).filter_map(|index| self.tokens.identifier(index));
+        names.find(|name| name.eq_ignore_ascii_case(column))
+    }
+
+    /// Returns the SQL with each table replaced by its entry in `texts`.
+    pub(super) fn with(&self, texts: &[(&'static str, String)]) -> Vec<u8> {
+        let mut edits = self.names();
+        for (name, table) in &self.places {
+            let place = self.start(name.start)..self.end(name.end - 1);
+            let written = self.tokens.text(name.end - 1);
+            if qualifies(&self.tokens, name.start) {
+                edits.push((place, written.to_vec()));
+                continue;
+            }
+            let text = texts.iter().find(|(name, _)| name == table);
+            let mut text = text.map_or_else(Vec::new, |(_, text)| text.clone().into_bytes());
+            if !is_aliased(&self.tokens, name.end) {
+                text.extend_from_slice(b" AS ");
+                text.extend_from_slice(written);
+            }
+            edits.push((place, text));
+        }
+        edits.sort_by_key(|(place, _)| place.start);
+        let (mut sql, mut copied) = (Vec::with_capacity(self.sql.len() + 1024), 0);
+        for (place, text) in edits {
+            sql.extend_from_slice(&self.sql[copied..place.start]);
+            sql.extend(text);
+            copied = place.end;
+        }
+        sql.extend_from_slice(&self.sql[copied..]);
+        sql
+    }
+
+    /// Aliases rewritten select items with their original text, as a server would name them.
+    fn names(&self) -> Vec<(Range<usize>, Vec<u8>)> {
+        let changes =
+            |item: &Range<usize>| self.places.iter().any(|(name, _)| item.contains(&name.start));
+        let items = items(&self.tokens).into_iter().filter(changes);
+        let is_column = |item: &Range<usize>| {
+            qualifies(&self.tokens, item.start) && item.len() == COLUMN_TOKENS
+        };
+        let unnamed =
+            items.filter(|item| !is_column(item) && !is_named(&self.tokens, item.end - 1));
+        let name = |item: Range<usize>| {
+            let end = self.end(item.end - 1);
+            let text = String::from_utf8_lossy(&self.sql[self.start(item.start)..end]);
+            let text: String = text.chars().take(NAME_MAX).collect();
+            (end..end, format!(" AS {}", quote_identifier(&text)).into_bytes())
+        };
+        unnamed.map(name).collect()
+    }
+
+    fn start(&self, token: usize) -> usize {
+        self.tokens[token].span.range().start
+    }
+
+    fn end(&self, token: usize) -> usize {
+        self.tokens[token].span.range().end
+    }
+}
+
+/// Returns the token range of each item in the select list.
+fn items(tokens: &Tokens<'_>) -> Vec<Range<usize>> {
+    let (mut items, mut depth) = (Vec::new(), 0_usize);
+    if !tokens.is_keyword(0, "SELECT") {
+        return items;
+    }
+    let begins = |index: usize| BEFORE_ITEMS.iter().any(|word| tokens.is_keyword(index, word));
+    let mut first = (1..tokens.len()).find(|index| !begins(*index)).unwrap_or(1);
+    let mut index = first;
+    while index < tokens.len() {
+        match tokens.kind(index) {
+            Some(TokenKind::LeftParen) => depth += 1,
+            Some(TokenKind::RightParen) => depth = depth.saturating_sub(1),
+            Some(TokenKind::Comma) if depth == 0 => {
+                items.push(first..index);
+                first = index + 1;
+            }
+            Some(_) | None if depth == 0 && tokens.is_keyword(index, "FROM") => break,
+            Some(_) | None => {}
+        }
+        index += 1;
+    }
+    if first < index {
+        items.push(first..index);
+    }
+    items
+}
+
+/// Whether the select item that ends at token `last` has an alias.
+fn is_named(tokens: &Tokens<'_>, last: usize) -> bool {
+    let is_name = matches!(
+        tokens.kind(last),
+        Some(TokenKind::Word | TokenKind::QuotedIdentifier | TokenKind::String)
+    );
+    let before = last.checked_sub(1);
+    let ends_value = |before: usize| {
+        tokens.is_keyword(before, "AS") || tokens.kind(before) == Some(TokenKind::RightParen)
+    };
+    is_name && before.is_some_and(ends_value)
+}
+
+/// Matches `information_schema.table` at token `index`.
+fn named(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
+    if tokens.kind(index + 1) != Some(TokenKind::Dot) {
+        return None;
+    }
+    let qualified = index > 0 && tokens.kind(index - 1) == Some(TokenKind::Dot);
+    if qualified || !tokens.identifier(index)?.eq_ignore_ascii_case(SCHEMA) {
+        return None;
+    }
+    corrected(&tokens.identifier(index + 2)?)
+}
+
+/// Matches an unqualified table name at token `index`, where only a table can appear.
+fn bare(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
+    let table = corrected(&tokens.identifier(index)?)?;
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let clause = (0..index).rfind(|at| {
+        is_any(*at, &["SELECT", "WHERE", "BY", "HAVING", "ON"]) || is_any(*at, &BEFORE_TABLES)
+    })?;
+    let is_table = is_any(clause, &BEFORE_TABLES) && is_read(tokens, index);
+    (is_table && tokens.kind(index + 1) != Some(TokenKind::Dot)).then_some(table)
+}
+
+fn corrected(name: &str) -> Option<&'static str> {
+    CORRECTED.into_iter().find(|table| table.eq_ignore_ascii_case(name))
+}
+
+/// Whether the table name at `index` qualifies a column.
+fn qualifies(tokens: &Tokens<'_>, index: usize) -> bool {
+    [1, 3].iter().all(|behind| tokens.kind(index + behind) == Some(TokenKind::Dot))
+}
+
+/// Whether the name at `index` is in the position of a row source.
+fn is_read(tokens: &Tokens<'_>, index: usize) -> bool {
+    let Some(before) = index.checked_sub(1) else { return false };
+    match tokens.kind(before) {
+        Some(TokenKind::Comma | TokenKind::LeftParen) => true,
+        Some(TokenKind::Word) => BEFORE_TABLES.iter().any(|word| tokens.is_keyword(before, word)),
+        Some(_) | None => false,
+    }
+}
+
+fn is_aliased(tokens: &Tokens<'_>, behind: usize) -> bool {
+    match tokens.kind(behind) {
+        Some(TokenKind::QuotedIdentifier) => true,
+        Some(TokenKind::Word) => !BEHIND_TABLES.iter().any(|word| tokens.is_keyword(behind, word)),
+        Some(_) | None => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_are_replaced_where_they_are_read() {
+        for (sql, expected) in [
+            ("SELECT 1", None),
+            ("SELECT * FROM information_schema.engines", None),
+            ("SELECT 'information_schema.tables'", None),
+            ("DELETE t FROM t, information_schema . tables c", Some("DELETE t FROM t, (T) c")),
+            (
+                "SELECT TABLE_NAME FROM `INFORMATION_SCHEMA`.`TABLES` ORDER BY 1",
+                Some("SELECT TABLE_NAME FROM (T) AS `TABLES` ORDER BY 1"),
+            ),
+            (
+                "SELECT INFORMATION_SCHEMA.Tables.a FROM INFORMATION_SCHEMA.Tables WHERE 1",
+                Some("SELECT Tables.a FROM (T) AS Tables WHERE 1"),
+            ),
+            (
+                "SELECT DISTINCT (SELECT 1 FROM information_schema.tables t), (SELECT 2 FROM information_schema.tables t) n",
+                Some(
+                    "SELECT DISTINCT (SELECT 1 FROM (T) t) AS `(SELECT 1 FROM information_schema.tables t)`, \
+                     (SELECT 2 FROM (T) t) n",
+                ),
+            ),
+        ] {
+            let query = Query::read(sql.as_bytes(), &SessionView::default());
+            let text = query.map(|query| query.with(&[("TABLES", "(T)".to_owned())]));
+            let text = text.map(|text| String::from_utf8(text).expect("UTF-8"));
+            assert_eq!(text.as_deref(), expected, "{sql}");
+        }
+    }
+
+    #[test]
+    fn columns_are_called_as_they_are_written() {
+        let read = |sql: &'static str| {
+            Query::read(sql.as_bytes(), &SessionView::default()).expect("a query of such a table")
+        };
+        let named = read("SELECT Table_name, COUNT(*) FROM information_schema.tables");
+        assert_eq!(named.spelling("TABLE_NAME").as_deref(), Some("Table_name"));
+        assert!(!named.reads_any(&["TABLE_ROWS"]));
+        let all = read("SELECT t.* FROM information_schema.tables t WHERE table_name = 'a'");
+        assert_eq!(all.spelling("TABLE_NAME"), None);
+        assert!(all.reads_any(&["TABLE_ROWS"]));
+    }
+}

@@ -1,0 +1,244 @@
+//! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
+
+use super::references::Query;
+use crate::{cluster::registry::SessionView, session::statements::ddl::global_index::PREFIX};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    global_index::GlobalIndex,
+    sql::quote_identifier,
+};
+use shardline_router::{reserved::OWN_SCHEMA, trigger};
+use shardline_txn_driver::restricted::ROLE_PREFIX;
+
+pub(super) const TABLES: &str = "TABLES";
+pub(super) const PARTITIONS: &str = "PARTITIONS";
+pub(super) const PROCESSLIST: &str = "PROCESSLIST";
+/// The tables that are replaced.
+pub(super) const CORRECTED: [&str; 13] = [
+    "APPLICABLE_ROLES",
+    "COLUMNS",
+    "ENABLED_ROLES",
+    "GLOBAL_STATUS",
+    "KEY_COLUMN_USAGE",
+    PARTITIONS,
+    PROCESSLIST,
+    "SCHEMATA",
+    "SESSION_STATUS",
+    "STATISTICS",
+    "TABLE_CONSTRAINTS",
+    TABLES,
+    "TRIGGERS",
+];
+/// The columns of TABLES and PARTITIONS that hold per-server statistics.
+pub(super) const FIGURES: [&str; 7] = [
+    "TABLE_ROWS",
+    "AVG_ROW_LENGTH",
+    "DATA_LENGTH",
+    "INDEX_LENGTH",
+    "DATA_FREE",
+    "AUTO_INCREMENT",
+    "UPDATE_TIME",
+];
+
+/// The inputs for building one query's substitute tables.
+pub(super) struct SubstituteTable<'a> {
+    pub(super) query: &'a Query<'a>,
+    pub(super) catalog: &'a Catalog,
+    /// For each table or partition its schema and [name](name_of), then [`FIGURES`].
+    pub(super) figures: &'a [Vec<Option<Vec<u8>>>],
+    /// The cluster's sessions, if the query reads PROCESSLIST.
+    pub(super) sessions: &'a [SessionView],
+    /// The status variables that the proxy overrides.
+    pub(super) status: &'a [(&'static str, String)],
+    /// Whether the servers are MariaDB, which names result columns as the query spells them.
+    pub(super) mariadb: bool,
+}
+
+impl SubstituteTable<'_> {
+    /// Builds the parenthesized derived table with these columns.
+    pub(super) fn text(&self, table: &str, columns: &[String]) -> String {
+        let items = columns.iter().map(|column| {
+            let name = self.query.spelling(column).filter(|_| self.mariadb);
+            let name = quote_identifier(name.as_deref().unwrap_or(column));
+            format!("{} AS {name}", self.value(table, column))
+        });
+        let mut text = format!(
+            "(SELECT {} FROM information_schema.{table} AS t",
+            items.collect::<Vec<_>>().join(", ")
+        );
+        if !self.figures.is_empty() {
+            let figures = self.figures.iter().enumerate();
+            let figures: Vec<_> = figures.filter_map(|(at, row)| of_table(row, at == 0)).collect();
+            let figures = figures.join(" UNION ALL ");
+            let on = format!("f.d = t.TABLE_SCHEMA AND f.n = {}", name_of(table));
+            text.push_str(&format!(" LEFT JOIN ({figures}) AS f ON {on}"));
+        }
+        text.push_str(&match table {
+            "SCHEMATA" => format!(" WHERE t.SCHEMA_NAME <> '{OWN_SCHEMA}'"),
+            "TRIGGERS" => format!(" WHERE t.TRIGGER_SCHEMA <> '{OWN_SCHEMA}'"),
+            "GLOBAL_STATUS" | "SESSION_STATUS" => String::new(),
+            // Without a role, MariaDB has one row with NULL.
+            "ENABLED_ROLES" if self.mariadb => String::new(),
+            "APPLICABLE_ROLES" | "ENABLED_ROLES" => format!(" WHERE NOT {}", is_backend_role()),
+            // The server's connections are not the cluster's sessions.
+            PROCESSLIST => " WHERE FALSE".to_owned(),
+            _ => {
+                let own = format!(" WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}'");
+                let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{PREFIX}'", PREFIX.len());
+                own + if self.catalog.global_indexes.is_empty() { "" } else { &of_index }
+            }
+        });
+        for (table_of, index) in self.unique() {
+            for place in 0..more_rows(table, index) {
+                let value = |column: &String| of_key(column, table_of, index, place);
+                let values: Vec<_> = columns.iter().map(value).collect();
+                text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
+            }
+        }
+        for session in self.sessions {
+            let values: Vec<_> = columns.iter().map(|column| of_session(column, session)).collect();
+            text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
+        }
+        text.push(')');
+        text
+    }
+
+    /// Returns the global unique keys, which are plain indexes on the shards.
+    fn unique(&self) -> impl Iterator<Item = (&Table, &GlobalIndex)> {
+        let indexes =
+            self.catalog.global_indexes.values().filter(|index| index.enforces_uniqueness());
+        indexes.filter_map(|index| Some((self.catalog.table_by_id(index.of)?.as_ref(), &**index)))
+    }
+
+    fn value(&self, table: &str, column: &str) -> String {
+        let plain = format!("t.{}", quote_identifier(column));
+        match (table, column) {
+            ("GLOBAL_STATUS" | "SESSION_STATUS", "VARIABLE_VALUE") => {
+                let own = self
+                    .status
+                    .iter()
+                    .map(|(name, value)| format!("WHEN '{name}' THEN {}", hex(value)));
+                format!(
+                    "CASE t.VARIABLE_NAME {} ELSE {plain} END",
+                    own.collect::<Vec<_>>().join(" ")
+                )
+            }
+            (_, figure) if FIGURES.contains(&figure) && !self.figures.is_empty() => {
+                format!("IF(f.n IS NULL, {plain}, f.{figure})")
+            }
+            ("ENABLED_ROLES", "ROLE_NAME") => format!("IF({}, NULL, {plain})", is_backend_role()),
+            ("STATISTICS", "NON_UNIQUE") => {
+                let keys = self.unique().map(|(of, index)| [&of.database, &of.name, &index.name]);
+                when("TABLE_SCHEMA, t.TABLE_NAME, t.INDEX_NAME", keys, "0", plain)
+            }
+            ("COLUMNS", "COLUMN_KEY") => {
+                let keys = self.unique().filter(|(_, index)| index.columns.len() == 1);
+                let keys = keys.map(|(of, index)| [&of.database, &of.name, &index.columns[0]]);
+                let unique = format!("IF({plain} = 'MUL', 'UNI', {plain})");
+                when("TABLE_SCHEMA, t.TABLE_NAME, t.COLUMN_NAME", keys, &unique, plain)
+            }
+            ("TRIGGERS", "ACTION_STATEMENT") => {
+                let [before, behind] = trigger::AROUND.map(hex);
+                format!("REPLACE(REPLACE({plain}, {before}, ''), {behind}, '')")
+            }
+            _ => plain,
+        }
+    }
+}
+
+/// The condition that row `t` names the role of the backend account, which is no client's.
+fn is_backend_role() -> String {
+    format!("(LEFT(t.ROLE_NAME, {}) = '{ROLE_PREFIX}')", ROLE_PREFIX.len())
+}
+
+/// Returns the expression that identifies row `t` within its schema. The table name comes first.
+pub(super) fn name_of(table: &str) -> &'static str {
+    match table {
+        PARTITIONS => "CONCAT_WS(0x00, t.TABLE_NAME, t.PARTITION_NAME, t.SUBPARTITION_NAME)",
+        _ => "t.TABLE_NAME",
+    }
+}
+
+/// Returns a column of a session's PROCESSLIST row. Columns that proxies do not track are 0.
+fn of_session(column: &str, session: &SessionView) -> String {
+    match column {
+        "ID" => session.id.to_string(),
+        "USER" => hex(&session.user),
+        "HOST" => hex(&session.host),
+        "DB" => session.database.as_deref().map_or_else(|| "NULL".to_owned(), hex),
+        "COMMAND" => hex(&session.command),
+        "TIME" => session.elapsed.as_secs().to_string(),
+        "TIME_MS" => format!("{:.3}", session.elapsed.as_secs_f64() * 1e3),
+        "STATE" => hex(&session.state),
+        "INFO" | "INFO_BINARY" if session.statement.is_empty() => "NULL".to_owned(),
+        "INFO" | "INFO_BINARY" => hex(&String::from_utf8_lossy(&session.statement)),
+        _ => "0".to_owned(),
+    }
+}
+
+/// Builds an expression that yields `value` for rows with one of these names, else `other`.
+fn when<'a>(
+    columns: &str,
+    names: impl Iterator<Item = [&'a String; 3]>,
+    value: &str,
+    other: String,
+) -> String {
+    let names = names.map(|names| format!("({})", names.map(|name| hex(name)).join(", ")));
+    match names.collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => other,
+        names => format!("IF((t.{columns}) IN ({names}), {value}, {other})"),
+    }
+}
+
+/// Returns how many more rows a unique key has in `table` than its plain index.
+fn more_rows(table: &str, index: &GlobalIndex) -> usize {
+    match table {
+        "TABLE_CONSTRAINTS" => 1,
+        "KEY_COLUMN_USAGE" => index.columns.len(),
+        _ => 0,
+    }
+}
+
+/// Returns a column of a unique key's extra row. `place` is the position in the key.
+fn of_key(column: &str, table: &Table, index: &GlobalIndex, place: usize) -> String {
+    match column {
+        "CONSTRAINT_CATALOG" | "TABLE_CATALOG" => "'def'".to_owned(),
+        "CONSTRAINT_SCHEMA" | "TABLE_SCHEMA" => hex(&table.database),
+        "TABLE_NAME" => hex(&table.name),
+        "CONSTRAINT_NAME" => hex(&index.name),
+        "CONSTRAINT_TYPE" => "'UNIQUE'".to_owned(),
+        "ENFORCED" => "'YES'".to_owned(),
+        "COLUMN_NAME" => hex(&index.columns[place]),
+        "ORDINAL_POSITION" => (place + 1).to_string(),
+        _ => "NULL".to_owned(),
+    }
+}
+
+/// Renders one table's statistics as a SELECT of literals. The first one names the columns.
+fn of_table(row: &[Option<Vec<u8>>], first: bool) -> Option<String> {
+    let name = String::from_utf8_lossy(row.first()?.as_deref()?);
+    let (schema, table) = name.split_once('\0')?;
+    let mut items = Vec::with_capacity(2 + FIGURES.len());
+    // Names are case-sensitive.
+    items.extend(
+        [("d", schema), ("n", table)]
+            .map(|(column, name)| (column, format!("{} COLLATE utf8mb4_bin", hex(name)))),
+    );
+    for (column, value) in FIGURES.into_iter().zip(row.get(1..)?) {
+        let kind = if column == "UPDATE_TIME" { "DATETIME" } else { "UNSIGNED" };
+        let value = value.as_deref().map(String::from_utf8_lossy);
+        let value = value.map_or_else(|| "NULL".to_owned(), |value| format!("'{value}'"));
+        items.push((column, format!("CAST({value} AS {kind})")));
+    }
+    let items = items.into_iter().map(|(column, value)| match first {
+        true => format!("{value} AS {column}"),
+        false => value,
+    });
+    Some(format!("SELECT {}", items.collect::<Vec<_>>().join(", ")))
+}
+
+/// Renders a string literal that is independent of the session's character set and SQL mode.
+fn hex(text: &str) -> String {
+    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+    if digits.is_empty() { "''".to_owned() } else { format!("_utf8mb4 0x{digits}") }
+}

@@ -1,0 +1,386 @@
+//! Resolves one branch of an aborted transaction. A branch that has not committed is fenced.
+//! Otherwise one local transaction compensates it from the binlog and deletes its locks and row.
+//!
+//! Any number of proxies may resolve the same branch concurrently: the lock on the branch row
+//! admits one, and the others then find the row gone.
+
+use crate::{
+    anchor::number,
+    binlog::{BinlogSearcher, SearchError, prepared_us},
+    control::{Control, ControlConnection, ControlError, DUPLICATE},
+    fault,
+    stuck::{Choice, StuckBranches, StuckResolution},
+    table_definitions::{self, DefinitionError, UndoCheckCache},
+    telemetry::Telemetry,
+    undo::{CompensationError, PartialUndo, Undo},
+};
+use shardline_backend::PoolSet;
+use shardline_binlog::{RowChange, undo::SESSION};
+use shardline_model::id::ShardId;
+use shardline_txn::{
+    lock_key::LockSet,
+    outcome::{BranchResolution, DecisionState},
+    sql::{self, FENCED, PREPARED, TxnParticipants},
+    xid::Xid,
+};
+use std::sync::Arc;
+
+/// Fences or compensates the branches of aborted transactions.
+pub struct BranchResolver {
+    pub(super) control: Arc<Control>,
+    pub(super) logs: BinlogSearcher,
+    pub stuck: StuckBranches,
+    pub checked: UndoCheckCache,
+    pub(super) telemetry: Telemetry,
+}
+
+/// An open local transaction that holds the lock on a branch row.
+struct LockedBranch {
+    connection: ControlConnection,
+    locks: LockSet,
+    packet_max: usize,
+    prepared_us: Option<u64>,
+}
+
+/// Why an operator's choice could not be applied. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum ResolveStuckError {
+    /// This proxy knows of no such stuck branch.
+    #[error("this proxy knows of no stuck branch of transaction {xid} on {shard}")]
+    NotStuck {
+        /// The transaction.
+        xid: Xid,
+        /// The shard.
+        shard: ShardId,
+    },
+    /// Only a transaction whose anchor confirms the abort may be compensated.
+    #[error(
+        "cannot confirm on its anchor shard that transaction {xid} is aborted (state: \
+         {standing:?})"
+    )]
+    NotAborted {
+        /// The transaction.
+        xid: Xid,
+        /// The state on the anchor; `None` if the anchor did not respond.
+        standing: Option<DecisionState>,
+    },
+    /// A transient failure.
+    #[error("temporary failure, retry later: {0}")]
+    Later(#[from] ControlError),
+    /// A failure that a retry alone cannot fix.
+    #[error("{0}")]
+    Impossible(String),
+}
+
+impl From<CompensationError> for ResolveStuckError {
+    fn from(trouble: CompensationError) -> Self {
+        match trouble {
+            CompensationError::Later(error) => ResolveStuckError::Later(error),
+            CompensationError::Never(reason) => ResolveStuckError::Impossible(reason),
+        }
+    }
+}
+
+impl BranchResolver {
+    pub fn new(control: Arc<Control>, pools: Arc<PoolSet>) -> Self {
+        BranchResolver {
+            logs: BinlogSearcher::new(control.clone(), pools),
+            control,
+            stuck: StuckBranches::default(),
+            checked: UndoCheckCache::default(),
+            telemetry: Telemetry::default(),
+        }
+    }
+
+    /// Fences or compensates a branch of a transaction whose anchor says ABORTED.
+    pub(crate) async fn settle(
+        &self,
+        names: TxnParticipants<'_>,
+        shard: ShardId,
+    ) -> BranchResolution {
+        if self.stuck.is_fresh(names.xid, shard) {
+            return BranchResolution::Stuck;
+        }
+        let settled = match self.try_resolve_branch(names, shard).await {
+            Ok(settled) => settled,
+            Err(error) => {
+                tracing::debug!(xid = %names.xid, %shard, %error, "cannot resolve a branch yet");
+                BranchResolution::Failed
+            }
+        };
+        self.telemetry.settled(settled);
+        settled
+    }
+
+    async fn try_resolve_branch(
+        &self,
+        names: TxnParticipants<'_>,
+        shard: ShardId,
+    ) -> Result<BranchResolution, ControlError> {
+        fault::point("settle.before_fence", shard).await?;
+        match self.control.query(shard, &sql::fence_branch(names)).await {
+            Ok(_) => {
+                fault::point("settle.after_fence", shard).await?;
+                return Ok(BranchResolution::Done);
+            }
+            Err(error) if error.number() == Some(DUPLICATE) => {}
+            Err(error) => return Err(error),
+        }
+        let Some(mut held) = self.hold(names.xid, shard).await? else {
+            self.stuck.remove(names.xid, shard);
+            return Ok(BranchResolution::Done);
+        };
+        match self.undo(names.xid, shard, &mut held).await {
+            Ok(true) => return self.end(names.xid, shard, held).await,
+            Ok(false) => {}
+            Err(CompensationError::Later(error)) => {
+                held.roll_back().await;
+                return Err(error);
+            }
+            Err(CompensationError::Never(reason)) => {
+                held.roll_back().await;
+                self.found_stuck(names, shard, reason, PartialUndo::default());
+                return Ok(BranchResolution::Stuck);
+            }
+        }
+        held.roll_back().await;
+        self.survey(names, shard).await
+    }
+
+    /// After a mismatch, finds the rows that differ. Completes the undo if none does any longer.
+    async fn survey(
+        &self,
+        names: TxnParticipants<'_>,
+        shard: ShardId,
+    ) -> Result<BranchResolution, ControlError> {
+        let Some(mut held) = self.hold(names.xid, shard).await? else {
+            return Ok(BranchResolution::Done);
+        };
+        match self.undo_matching(names.xid, shard, &mut held).await {
+            Ok(survey) if survey.differing == 0 => self.end(names.xid, shard, held).await,
+            Ok(survey) => {
+                held.roll_back().await;
+                let reason = "another writer has since changed the branch's rows".to_owned();
+                self.found_stuck(names, shard, reason, survey);
+                Ok(BranchResolution::Stuck)
+            }
+            Err(CompensationError::Later(error)) => {
+                held.roll_back().await;
+                Err(error)
+            }
+            Err(CompensationError::Never(reason)) => {
+                held.roll_back().await;
+                self.found_stuck(names, shard, reason, PartialUndo::default());
+                Ok(BranchResolution::Stuck)
+            }
+        }
+    }
+
+    fn found_stuck(
+        &self,
+        names: TxnParticipants<'_>,
+        shard: ShardId,
+        reason: String,
+        survey: PartialUndo,
+    ) {
+        let xid = names.xid;
+        let PartialUndo { differing, rows, .. } = survey;
+        if self.stuck.add(names, shard, reason.clone(), differing, rows.clone()) {
+            tracing::error!(
+                %xid, %shard, %reason, differing, ?rows,
+                "a branch of an aborted transaction is stuck; its keys stay locked until an \
+                 operator runs CALL shardline.txn_resolve"
+            );
+        }
+        self.telemetry.stuck_rows(self.stuck.rows());
+    }
+
+    /// Locks the branch row. Returns `None` if there is nothing left to undo.
+    async fn hold(&self, xid: Xid, shard: ShardId) -> Result<Option<LockedBranch>, ControlError> {
+        let mut connection = self.control.connection(shard).await?;
+        let mut answer = connection.run(&sql::lock_branch_row(xid)).await?;
+        if let Some((_, error)) = answer.failed {
+            connection.query("ROLLBACK").await?;
+            connection.release();
+            return Err(ControlError::Refused(error));
+        }
+        let rows = answer.last_rows().rows;
+        let state = rows.first().and_then(|row| number(row.first()?.as_ref()?));
+        if state.is_none() || state == Some(u64::from(FENCED)) {
+            connection.query("ROLLBACK").await?;
+            connection.release();
+            return Ok(None);
+        }
+        let strange =
+            || ControlError::Lost(format!("cannot read the branch row of transaction {xid}"));
+        if state != Some(u64::from(PREPARED)) {
+            return Err(strange());
+        }
+        let locks = rows.first().and_then(|row| LockSet::from_bytes(row.get(1)?.as_ref()?));
+        let locks = locks.ok_or_else(strange)?;
+        for statement in SESSION {
+            connection.query(statement).await?;
+        }
+        let prepared_us = prepared_us(&mut connection, xid).await?;
+        let packet = connection.query("SELECT @@max_allowed_packet").await?.rows;
+        let packet = packet.first().and_then(|row| number(row.first()?.as_ref()?));
+        let packet_max = packet.and_then(|most| most.try_into().ok()).ok_or_else(strange)?;
+        fault::point("settle.after_read", shard).await?;
+        Ok(Some(LockedBranch { connection, locks, packet_max, prepared_us }))
+    }
+
+    /// Reads the branch's row changes and the definitions of their tables.
+    async fn changes(
+        &self,
+        xid: Xid,
+        shard: ShardId,
+        held: &LockedBranch,
+    ) -> Result<(Vec<RowChange>, table_definitions::TableDefinitions), CompensationError> {
+        let found = match self.logs.find(shard, xid, held.prepared_us).await {
+            Ok(found) => found,
+            Err(SearchError::Later(reason)) => {
+                return Err(CompensationError::Later(ControlError::Unreachable(reason)));
+            }
+            Err(SearchError::Never(reason)) => return Err(CompensationError::Never(reason)),
+        };
+        if let Some(statement) = found.statements.first() {
+            let text = String::from_utf8_lossy(&statement.sql).into_owned();
+            return Err(CompensationError::Never(format!(
+                "part of the branch was logged in statement format: {text}"
+            )));
+        }
+        let definitions =
+            match table_definitions::of_changes(&self.control, shard, &found.changes).await {
+                Ok(definitions) => definitions,
+                Err(DefinitionError::Control(error)) => return Err(error.into()),
+                Err(DefinitionError::Undo(error)) => return Err(error.into()),
+            };
+        Ok((found.changes, definitions))
+    }
+
+    async fn undo(
+        &self,
+        xid: Xid,
+        shard: ShardId,
+        held: &mut LockedBranch,
+    ) -> Result<bool, CompensationError> {
+        let (changes, definitions) = self.changes(xid, shard, held).await?;
+        fault::point("settle.before_undo", shard).await.map_err(ControlError::from)?;
+        let undone = self.of(shard, &changes, &definitions, held).all(&mut held.connection).await?;
+        if undone {
+            self.telemetry.undone(changes.len());
+        }
+        Ok(undone)
+    }
+
+    async fn undo_matching(
+        &self,
+        xid: Xid,
+        shard: ShardId,
+        held: &mut LockedBranch,
+    ) -> Result<PartialUndo, CompensationError> {
+        let (changes, definitions) = self.changes(xid, shard, held).await?;
+        self.of(shard, &changes, &definitions, held).undo_matching(&mut held.connection).await
+    }
+
+    fn of<'a>(
+        &'a self,
+        shard: ShardId,
+        changes: &'a [RowChange],
+        definitions: &'a table_definitions::TableDefinitions,
+        held: &LockedBranch,
+    ) -> Undo<'a> {
+        Undo { control: &self.control, shard, changes, definitions, packet_max: held.packet_max }
+    }
+
+    /// Deletes the lock rows and the branch row, and commits them with the undo.
+    async fn end(
+        &self,
+        xid: Xid,
+        shard: ShardId,
+        mut held: LockedBranch,
+    ) -> Result<BranchResolution, ControlError> {
+        fault::point("settle.before_end", shard).await?;
+        // A lock wait can roll back the whole transaction; never delete the row without the undo.
+        if !held.connection.in_transaction() {
+            return Err(ControlError::Lost(
+                "the server rolled back the compensating transaction".to_owned(),
+            ));
+        }
+        let answer = held.connection.run(&sql::finish_compensation(xid, &held.locks)).await?;
+        if let Some((_, error)) = answer.failed {
+            held.roll_back().await;
+            return Err(ControlError::Refused(error));
+        }
+        fault::point("settle.after_end", shard).await?;
+        self.stuck.remove(xid, shard);
+        self.telemetry.stuck_rows(self.stuck.rows());
+        Ok(BranchResolution::Done)
+    }
+
+    /// Applies an operator's choice to a stuck branch.
+    ///
+    /// # Errors
+    /// See [`ResolveStuckError`]; nothing is changed on error.
+    pub async fn unstick(
+        &self,
+        xid: Xid,
+        shard: ShardId,
+        choice: Choice,
+    ) -> Result<StuckResolution, ResolveStuckError> {
+        let branch =
+            self.stuck.get(xid, shard).ok_or(ResolveStuckError::NotStuck { xid, shard })?;
+        match self.control.standing(xid, branch.anchor).await {
+            Some(DecisionState::Aborted) => {}
+            standing => return Err(ResolveStuckError::NotAborted { xid, standing }),
+        }
+        let Some(mut held) = self.hold(xid, shard).await? else {
+            self.stuck.remove(xid, shard);
+            return Err(ResolveStuckError::NotStuck { xid, shard });
+        };
+        match self.carry_out(xid, shard, choice, &mut held).await {
+            Ok(done) => {
+                held.connection.query(&sql::note_resolved(xid)).await?;
+                self.end(xid, shard, held).await?;
+                tracing::warn!(%xid, %shard, ?choice, ?done, "a stuck branch was resolved");
+                Ok(done)
+            }
+            Err(trouble) => {
+                held.roll_back().await;
+                Err(trouble.into())
+            }
+        }
+    }
+
+    async fn carry_out(
+        &self,
+        xid: Xid,
+        shard: ShardId,
+        choice: Choice,
+        held: &mut LockedBranch,
+    ) -> Result<StuckResolution, CompensationError> {
+        match choice {
+            Choice::Keep => Ok(StuckResolution::default()),
+            Choice::Restore => {
+                let (changes, definitions) = self.changes(xid, shard, held).await?;
+                let undo = self.of(shard, &changes, &definitions, held);
+                let undone = undo.overwrite(&mut held.connection).await?;
+                Ok(StuckResolution { undone, kept: 0 })
+            }
+            Choice::Merge => {
+                let survey = self.undo_matching(xid, shard, held).await?;
+                Ok(StuckResolution { undone: survey.undone, kept: survey.differing })
+            }
+        }
+    }
+}
+
+impl LockedBranch {
+    /// Releases the row lock at once; after a disconnect it could linger. The connection is not
+    /// reused, because its settings differ from those of other control connections.
+    async fn roll_back(mut self) {
+        if let Err(error) = self.connection.query("ROLLBACK").await {
+            tracing::debug!(%error, "cannot roll back a compensating transaction; closing its connection");
+        }
+    }
+}

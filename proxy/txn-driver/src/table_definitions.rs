@@ -1,0 +1,274 @@
+//! Table definitions as a shard reports them. They are used to generate undo statements, and to
+//! check whether a distributed transaction may write a table at all.
+
+use crate::{
+    control::{Control, ControlError},
+    error::TxnError,
+};
+use parking_lot::Mutex;
+use shardline_backend::TextResult;
+use shardline_binlog::{
+    RowChange, literal,
+    undo::{TableDefinition, UndoError, definition},
+};
+use shardline_model::{
+    catalog::{Catalog, TableKind},
+    id::{Epoch, ShardId},
+};
+use shardline_router::plan::TableName;
+use shardline_txn::{
+    lock_key::LockSpace,
+    sql::{Packet, StatementRole},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// Maximum number of tables with a cached check result.
+const CHECKED_MAX: usize = 16_384;
+/// Lifetime of a cached check: changes made directly on a server do not advance the epoch.
+const CHECK_AGE: Duration = Duration::from_secs(60);
+
+/// Nontransactional engines. The binlog records their changes outside the transaction.
+const NONTRANSACTIONAL: [&str; 7] =
+    ["MyISAM", "MEMORY", "Aria", "MRG_MyISAM", "CSV", "ARCHIVE", "BLACKHOLE"];
+
+/// Table definitions, keyed by database and table name.
+pub(super) type TableDefinitions = BTreeMap<(String, String), TableDefinition>;
+
+type OnShard = (ShardId, Arc<TableName>);
+
+/// A cache of the tables that passed the compensation check.
+#[derive(Debug, Default)]
+pub struct UndoCheckCache {
+    tables: Mutex<HashMap<OnShard, CachedUndoCheck>>,
+}
+
+#[derive(Debug)]
+struct CachedUndoCheck {
+    epoch: Epoch,
+    at: Instant,
+    undo: UndoRequirement,
+}
+
+/// What it takes to compensate the changes of a table.
+#[derive(Clone, Debug)]
+enum UndoRequirement {
+    /// The branch must also lock these other lock spaces.
+    Locking(Vec<LockSpace>),
+    /// The engine is nontransactional: changes remain, as after ROLLBACK on a single server.
+    Nontransactional,
+}
+
+/// Why a table definition is unavailable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DefinitionError {
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    #[error(transparent)]
+    Undo(#[from] UndoError),
+}
+
+/// Reads one table's definition from its shard.
+pub(super) async fn read(
+    control: &Control,
+    shard: ShardId,
+    database: &str,
+    table: &str,
+) -> Result<TableDefinition, DefinitionError> {
+    let packet = definition::queries(database, table)
+        .iter()
+        .fold(Packet::default(), |packet, query| packet.then(StatementRole::Plain, query));
+    let mut connection = control.connection(shard).await?;
+    let answer = connection.run(&packet).await?;
+    connection.release();
+    if let Some((_, error)) = answer.failed {
+        return Err(ControlError::Refused(error).into());
+    }
+    let mut rows = answer.results.into_iter().map(|result| text_rows(result.rows));
+    let answers = std::array::from_fn(|_| rows.next().unwrap_or_default());
+    Ok(TableDefinition::from_rows(database, table, answers)?)
+}
+
+/// Reads the definitions of all tables that were changed.
+pub(super) async fn of_changes(
+    control: &Control,
+    shard: ShardId,
+    changes: &[RowChange],
+) -> Result<TableDefinitions, DefinitionError> {
+    let mut all = TableDefinitions::new();
+    for change in changes {
+        let name = (change.table.database.to_string(), change.table.table.to_string());
+        if all.contains_key(&name) {
+            continue;
+        }
+        let found = read(control, shard, &name.0, &name.1).await?;
+        found.check()?;
+        all.insert(name, found);
+    }
+    Ok(all)
+}
+
+fn text_rows(result: TextResult) -> Vec<definition::TextRow> {
+    let text = |value: Option<bytes::Bytes>| {
+        value.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    };
+    result.rows.into_iter().map(|row| row.into_iter().map(text).collect()).collect()
+}
+
+impl UndoCheckCache {
+    /// Checks, before any branch commits, that a distributed transaction's changes to these tables
+    /// can be compensated. Returns the lock spaces of the child tables of broadcast tables, which
+    /// the branch must also lock: a parent row cannot be undone once it has a new child.
+    ///
+    /// # Errors
+    /// Names the first table that fails, the cause and a remedy; or the shard cannot be queried.
+    pub async fn undoable(
+        &self,
+        control: &Control,
+        catalog: &Catalog,
+        shard: ShardId,
+        tables: &[Arc<TableName>],
+    ) -> Result<BTreeSet<LockSpace>, TxnError> {
+        let mut all = BTreeSet::new();
+        for name in tables {
+            if let UndoRequirement::Locking(children) =
+                self.undo(control, catalog, shard, name).await?
+            {
+                all.extend(children);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Whether a table is known to use a nontransactional engine.
+    pub async fn is_nontransactional(
+        &self,
+        control: &Control,
+        catalog: &Catalog,
+        shard: ShardId,
+        name: &Arc<TableName>,
+    ) -> bool {
+        matches!(
+            self.undo(control, catalog, shard, name).await,
+            Ok(UndoRequirement::Nontransactional)
+        )
+    }
+
+    async fn undo(
+        &self,
+        control: &Control,
+        catalog: &Catalog,
+        shard: ShardId,
+        name: &Arc<TableName>,
+    ) -> Result<UndoRequirement, TxnError> {
+        let key = (shard, name.clone());
+        if let Some(known) = self.tables.lock().get(&key)
+            && known.epoch == catalog.planned
+            && known.at.elapsed() < CHECK_AGE
+        {
+            return Ok(known.undo.clone());
+        }
+        let undo = check(control, catalog, shard, &name.database, &name.table).await?;
+        let mut tables = self.tables.lock();
+        if tables.len() >= CHECKED_MAX {
+            tables.clear();
+        }
+        tables.insert(
+            key,
+            CachedUndoCheck { epoch: catalog.planned, at: Instant::now(), undo: undo.clone() },
+        );
+        Ok(undo)
+    }
+}
+
+async fn check(
+    control: &Control,
+    catalog: &Catalog,
+    shard: ShardId,
+    database: &str,
+    table: &str,
+) -> Result<UndoRequirement, TxnError> {
+    let lost =
+        |error: ControlError| TxnError::Unreachable(catalog.shard_name(shard), error.to_string());
+    let found = match read(control, shard, database, table).await {
+        Ok(found) => found,
+        Err(DefinitionError::Control(error)) => return Err(lost(error)),
+        Err(DefinitionError::Undo(error)) => return Err(refusal(&error)),
+    };
+    if NONTRANSACTIONAL.iter().any(|engine| engine.eq_ignore_ascii_case(&found.engine)) {
+        return Ok(UndoRequirement::Nontransactional);
+    }
+    found.check().map_err(|error| refusal(&error))?;
+    let own = space_of(catalog, database, table);
+    let children = control.query(shard, &children_of(database, table)).await.map_err(lost)?;
+    // Only for a broadcast table does every writer go through this check.
+    let is_broadcast =
+        catalog.table(database, table).is_some_and(|table| table.kind == TableKind::Broadcast);
+    let mut spaces = Vec::new();
+    for child in text_rows(children) {
+        let text = |place: usize| child.get(place).and_then(Option::as_deref).unwrap_or_default();
+        let (constraint, child_database, child_table) = (text(0), text(1), text(2));
+        let theirs = space_of(catalog, child_database, child_table);
+        // Writers in other databases might not run lock checks.
+        if let Some(theirs) = theirs.filter(|_| is_broadcast && child_database == database) {
+            spaces.push(theirs);
+        } else if theirs != own || own.is_none() {
+            return Err(TxnError::NotUndoable(
+                format!(
+                    "{database}.{table} is referenced by foreign key {constraint} of \
+                     {child_database}.{child_table}, which its locks do not cover"
+                ),
+                "Put both tables in one colocation group, drop the foreign key, or write this \
+                 table only in single-shard transactions",
+            ));
+        }
+    }
+    Ok(UndoRequirement::Locking(spaces))
+}
+
+fn children_of(database: &str, table: &str) -> String {
+    let text = |name: &str| literal::text("utf8mb4", name.as_bytes());
+    format!(
+        "SELECT CONSTRAINT_NAME, CONSTRAINT_SCHEMA, TABLE_NAME \
+         FROM information_schema.REFERENTIAL_CONSTRAINTS \
+         WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {}",
+        text(database),
+        text(table)
+    )
+}
+
+/// Returns a table's lock space; `None` if the table is not in the catalog.
+fn space_of(catalog: &Catalog, database: &str, table: &str) -> Option<LockSpace> {
+    let table = catalog.databases.get(database)?.tables.get(table)?;
+    Some(match &table.kind {
+        TableKind::Sharded(sharding) => LockSpace::Group(sharding.group),
+        TableKind::Broadcast | TableKind::Single { .. } => LockSpace::Table(table.id),
+    })
+}
+
+fn refusal(error: &UndoError) -> TxnError {
+    let advice = match error {
+        UndoError::NoPrimaryKey { .. } => "Add a primary key to the table",
+        UndoError::Engine { .. } => "Convert the table with ALTER TABLE ... ENGINE=InnoDB",
+        UndoError::SystemVersioned { .. } => {
+            "Drop system versioning, or write the table only in single-shard transactions"
+        }
+        UndoError::Triggers { .. } => {
+            "Drop the triggers, or write the table only in single-shard transactions"
+        }
+        UndoError::Cascades { .. } => {
+            "Change the foreign key actions to RESTRICT, or write the table only in single-shard \
+             transactions"
+        }
+        UndoError::UnsupportedType { .. }
+        | UndoError::NoDefinition { .. }
+        | UndoError::Altered { .. }
+        | UndoError::PartialImage { .. }
+        | UndoError::Value { .. }
+        | UndoError::TooLarge { .. } => "Write the table only in single-shard transactions",
+    };
+    TxnError::NotUndoable(error.to_string(), advice)
+}

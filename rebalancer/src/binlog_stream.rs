@@ -1,0 +1,159 @@
+//! Streams a server's binlog from a given position, and queries its binlog status.
+
+use crate::{
+    error::{MoveError, Side},
+    session::Session,
+};
+use shardline_binlog::{
+    Decoder, Event, Family, TableMap, Transaction, TransactionCollector,
+    control::Checksum,
+    decoder::EventBody,
+    position::Position,
+    request::DumpFlags,
+    transaction::{CollectProgress, TransactionLimits},
+};
+use shardline_mysql::{
+    account::Endpoint, connection::text, stream::BinlogStream, version::status_statement,
+};
+
+/// Limits on one transaction's changes to the moving tables.
+const LIMITS: TransactionLimits = TransactionLimits { rows_max: 5_000_000, bytes_max: 1 << 30 };
+/// Maximum number of binlog files considered when computing the lag in bytes.
+const FILES_MAX: usize = 100_000;
+
+/// Returns a server's identity. A flow's binlog positions are valid only on that server.
+pub(crate) async fn server_name(session: &mut Session, side: Side) -> Result<String, MoveError> {
+    const WHAT: &str = "reading the server's identity";
+    let sql = match session.family() {
+        Family::Mysql => "SELECT @@server_uuid",
+        Family::Mariadb => "SELECT CONCAT(@@hostname, ':', @@port, ':', @@server_id)",
+    };
+    let name = session.one(WHAT, sql).await?.text(0);
+    name.ok_or(MoveError::Answer { side, what: WHAT })
+}
+
+/// Returns the current end of a server's binlog.
+pub(crate) async fn end_of_log(session: &mut Session, side: Side) -> Result<Position, MoveError> {
+    const WHAT: &str = "reading the binlog position";
+    let answer = session.one(WHAT, status_statement(session.version())).await?;
+    let position =
+        || Some(Position { file: answer.text(0)?, offset: answer.text(1)?.parse().ok()? });
+    position().ok_or(MoveError::Answer { side, what: WHAT })
+}
+
+/// Returns the number of binlog bytes between two positions.
+pub(crate) async fn bytes_between(
+    session: &mut Session,
+    from: &Position,
+    to: &Position,
+) -> Result<u64, MoveError> {
+    if from.file == to.file {
+        return Ok(to.offset.saturating_sub(from.offset));
+    }
+    let files = session.one("listing binlog files", "SHOW BINARY LOGS").await?.rows;
+    let mut bytes = to.offset;
+    for row in files.iter().take(FILES_MAX) {
+        let file = text(row, 0).unwrap_or_default();
+        let size: u64 = text(row, 1).and_then(|size| size.parse().ok()).unwrap_or(0);
+        let start = Position { file: file.clone(), offset: 0 };
+        if file == from.file {
+            bytes += size.saturating_sub(from.offset);
+        } else if start > *from && file != to.file && start < *to {
+            bytes += size;
+        }
+    }
+    Ok(bytes)
+}
+
+/// A stream of binlog transactions.
+pub(crate) struct Stream {
+    side: Side,
+    events: BinlogStream,
+    decoder: Decoder,
+    collector: TransactionCollector,
+    file: String,
+    position: Position,
+}
+
+/// An item of a binlog stream.
+pub(crate) enum StreamItem {
+    /// A transaction, and the position after it.
+    Transaction(Transaction, Position),
+    /// The stream advanced to this position without a transaction.
+    Position(Position),
+}
+
+impl Stream {
+    /// Starts streaming at `from`, after checking that the server's identity is `expected`.
+    pub(crate) async fn open(
+        side: Side,
+        endpoint: &Endpoint,
+        expected: &str,
+        from: &Position,
+    ) -> Result<Self, MoveError> {
+        let mut session = Session::open(side, endpoint, "SET NAMES utf8mb4").await?;
+        let found = server_name(&mut session, side).await?;
+        if found != expected {
+            return Err(MoveError::OtherServer { side, expected: expected.to_owned(), found });
+        }
+        let events = BinlogStream::open(session.connection, DumpFlags::default(), from).await;
+        Ok(Self {
+            side,
+            events: events.map_err(|error| MoveError::of_stream(side, from, error))?,
+            decoder: Decoder::new(Checksum::Crc32),
+            collector: TransactionCollector::new(LIMITS),
+            file: from.file.clone(),
+            position: from.clone(),
+        })
+    }
+
+    /// Reads the next item, omitting rows of tables that `wanted` rejects.
+    pub(crate) async fn next(
+        &mut self,
+        wanted: &(dyn Fn(&TableMap) -> bool + Sync),
+    ) -> Result<StreamItem, MoveError> {
+        loop {
+            let event = self.event().await?;
+            let end = event.header.end;
+            let artificial = event.header.flags.is_artificial();
+            let heartbeat = match &event.body {
+                EventBody::Heartbeat(heartbeat) => {
+                    Some(Position { file: heartbeat.file.to_string(), offset: heartbeat.position })
+                }
+                _ => None,
+            };
+            let progress = self.collector.push(event, &|table| wanted(table));
+            let progress =
+                progress.map_err(|error| MoveError::log(self.side, &self.position, &error))?;
+            if end > 0 && !artificial && heartbeat.is_none() {
+                self.position = Position { file: self.file.clone(), offset: u64::from(end) };
+            }
+            match progress {
+                CollectProgress::Transaction(transaction) => {
+                    let offset = u64::from(transaction.end);
+                    let position = Position { file: self.file.clone(), offset };
+                    return Ok(StreamItem::Transaction(transaction, position));
+                }
+                CollectProgress::File(rotate) => {
+                    self.file = rotate.file.to_string();
+                    self.position = Position { file: self.file.clone(), offset: rotate.position };
+                    return Ok(StreamItem::Position(self.position.clone()));
+                }
+                CollectProgress::None => {
+                    // Heartbeats arrive only between transactions.
+                    if let Some(position) = heartbeat.filter(|at| *at > self.position) {
+                        return Ok(StreamItem::Position(position));
+                    }
+                }
+            }
+        }
+    }
+
+    async fn event(&mut self) -> Result<Event, MoveError> {
+        let event = self.events.wait().await;
+        let event =
+            event.map_err(|error| MoveError::of_stream(self.side, &self.position, error))?;
+        let event = self.decoder.decode(event);
+        event.map_err(|error| MoveError::log(self.side, &self.position, &error.into()))
+    }
+}

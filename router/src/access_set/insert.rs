@@ -1,0 +1,159 @@
+//! The keys of the rows that an INSERT or REPLACE creates or conflicts with.
+
+use super::{AccessedRows, KeyOwner, Keys, has_other_unique_keys, primary_key_types, space_of};
+use crate::{
+    bind::{column_index, primary_key},
+    lexer::TokenKind,
+    parse::Pieces,
+    planner::insert::{
+        ColumnSource, InsertForm, Row,
+        bind::shard_key,
+        bindable_value,
+        ids::{RowId, row_ids},
+        listed_columns, syntax,
+    },
+    route::Values,
+    template::BindInput,
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    key::{Key, KeyType, KeyUse, Literal},
+};
+use smallvec::SmallVec;
+use std::ops::Range;
+
+/// The positions of the primary key values in an inserted row.
+#[derive(Debug)]
+pub(crate) struct PrimaryKeyPositions {
+    places: SmallVec<[ColumnSource; 1]>,
+    key_types: SmallVec<[KeyType; 1]>,
+}
+
+impl PrimaryKeyPositions {
+    /// Locates the key of a broadcast or single table. None if other keys may be affected: through
+    /// another unique key, or because an existing row's primary key is reassigned.
+    pub(crate) fn of(
+        table: &Table,
+        pieces: &Pieces<'_>,
+        tail: Range<usize>,
+        place: impl Fn(usize) -> ColumnSource,
+    ) -> Option<Self> {
+        let columns = primary_key(table)?.columns.iter();
+        let columns = columns.map(|name| column_index(table, name));
+        let columns = columns.collect::<Option<SmallVec<[usize; 1]>>>()?;
+        if has_other_unique_keys(table) || reassigns(table, pieces, tail, &columns) {
+            return None;
+        }
+        let places = columns.into_iter().map(place).collect();
+        Some(Self { places, key_types: primary_key_types(table)? })
+    }
+
+    /// Returns a row's primary key; None if the text does not determine it. `id` is the row's
+    /// AUTO_INCREMENT value, if the cluster's sequence manages it.
+    fn key(
+        &self,
+        table: &Table,
+        row: &Row,
+        id: Option<&RowId>,
+        values: &Values<'_>,
+    ) -> Option<Key> {
+        let mut key = Key::new();
+        for (place, key_type) in self.places.iter().zip(&self.key_types) {
+            let is_auto = table.auto_increment == Some(place.column);
+            let literal = match (is_auto, id) {
+                (true, Some(RowId::Generated(id))) => Literal::Integer(i128::from(*id)),
+                (true, Some(RowId::Explicit(id))) => Literal::Integer(*id),
+                _ => values.get(bindable_value(&row.values.get(place.position?)?.1)?)?,
+            };
+            // The server generates the value.
+            if is_auto
+                && id.is_none()
+                && !matches!(literal, Literal::Integer(number) if number != 0)
+            {
+                return None;
+            }
+            key.push(key_type.canonical(&literal, KeyUse::Store).ok()?);
+        }
+        Some(key)
+    }
+}
+
+/// Whether ON DUPLICATE KEY UPDATE assigns one of these columns.
+pub(crate) fn reassigns(
+    table: &Table,
+    pieces: &Pieces<'_>,
+    tail: Range<usize>,
+    columns: &[usize],
+) -> bool {
+    let on = tail.clone().find(|i| pieces.are_words(*i, &["ON", "DUPLICATE", "KEY", "UPDATE"]));
+    let Some(on) = on else { return false };
+    pieces.split_commas(on + 4..tail.end).into_iter().any(|assignment| {
+        let equal = assignment.clone().find(|i| pieces.is(*i, TokenKind::Equal));
+        let name = equal.and_then(|equal| pieces.identifier(equal.checked_sub(1)?));
+        let column = name.and_then(|name| column_index(table, &name));
+        column.is_none_or(|column| columns.contains(&column))
+    })
+}
+
+/// Returns the rows of a cluster-routed INSERT and of its global indexes, using the bound ids.
+pub(crate) fn of_form(
+    form: &InsertForm,
+    input: &BindInput<'_>,
+    values: &Values<'_>,
+) -> Vec<AccessedRows> {
+    let keys = form_keys(form, input, values).unwrap_or(Keys::Unpinned);
+    let own = AccessedRows { space: space_of(&form.table), keys };
+    if form.indexes.is_empty() {
+        return vec![own];
+    }
+    let ids = row_ids(form, input, values).unwrap_or_default();
+    let indexes = form.indexes.iter();
+    let indexes = indexes.map(|index| index.touched(form, values, &ids, input.catalog));
+    [own].into_iter().chain(indexes).collect()
+}
+
+fn form_keys(form: &InsertForm, input: &BindInput<'_>, values: &Values<'_>) -> Option<Keys> {
+    let ids = row_ids(form, input, values).ok()?;
+    // An explicit id may previously have belonged to a row with another shard key.
+    let explicit = || ids.iter().any(|id| matches!(id, RowId::Explicit(_)));
+    if form.id_is_uncovered && (form.reassigns_id || explicit()) {
+        return None;
+    }
+    let rows = form.rows.iter().enumerate();
+    let sharded = form.table.sharding().is_some();
+    let keys = rows.map(|(number, row)| match sharded {
+        true => shard_key(form, row, values, ids.get(number)).ok(),
+        false => form.primary.as_ref()?.key(&form.table, row, ids.get(number), values),
+    });
+    let keys = keys.collect::<Option<Vec<Key>>>()?;
+    let key_types = match &form.primary {
+        Some(primary) => primary.key_types.as_slice(),
+        None => form.key_types.as_slice(),
+    };
+    Some(KeyOwner::of(&form.table).listed(&keys, key_types, input.catalog))
+}
+
+/// Returns the rows of an INSERT into a single table, which is sent to its server unchanged.
+pub(crate) fn of_text(table: &Table, values: &Values<'_>, catalog: &Catalog) -> AccessedRows {
+    let keys = text_keys(table, values, catalog).unwrap_or(Keys::Unpinned);
+    AccessedRows { space: space_of(table), keys }
+}
+
+fn text_keys(table: &Table, values: &Values<'_>, catalog: &Catalog) -> Option<Keys> {
+    let pieces = Pieces::of(values.sql, values.mode).ok()?;
+    let head = syntax::head(&pieces).filter(|head| !head.query)?;
+    let columns = listed_columns(&head, table).ok()?;
+    let (layout, rows) = syntax::body(&pieces, &head, columns.len())?;
+    let place = |column| ColumnSource {
+        column,
+        position: columns.iter().position(|listed| *listed == column),
+        default: None,
+    };
+    let primary = PrimaryKeyPositions::of(table, &pieces, layout.tail, place)?;
+    let keys = rows.iter().map(|row| {
+        let whole = row.values.len() == columns.len();
+        whole.then(|| primary.key(table, row, None, values)).flatten()
+    });
+    let keys = keys.collect::<Option<Vec<Key>>>()?;
+    Some(KeyOwner::of(table).listed(&keys, &primary.key_types, catalog))
+}

@@ -1,0 +1,274 @@
+//! Indirect dependencies of a statement: tables read by stored functions, sequences and named
+//! locks. If not every shard has them, one server runs it. See `docs/internals/query-planning.md`.
+
+use crate::{
+    bind::find_table,
+    expand::{self, shadowed},
+    lexer::{SqlMode, TokenKind},
+    parse::Pieces,
+    plan::{Refusal, TableName},
+    planner::{compute::columns::NeededColumns, functions, named_lock, sequence, session_call},
+    table_refs,
+};
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    function::FunctionDependencies,
+    id::{ShardId, TableId},
+};
+use std::{collections::BTreeSet, mem::take, sync::Arc};
+
+/// The indirect dependencies of one statement. Most statements have none.
+#[derive(Debug, Default)]
+pub(crate) struct CallDependencies {
+    /// What its stored functions use, transitively.
+    pub(crate) uses: FunctionDependencies,
+    /// The base tables in `uses` that exist in the catalog.
+    pub(crate) tables: Vec<Arc<Table>>,
+    /// The views reached, each with its SELECT.
+    pub(crate) views: Vec<(TableName, String)>,
+    /// The sequences that the statement advances or sets.
+    pub(crate) sequences: Vec<Arc<Table>>,
+    pub(crate) locks_names: bool,
+    /// [`Self::views`] includes the views that the statement names directly.
+    pub(crate) has_own_views: bool,
+    reaches_hidden: bool,
+    seen: BTreeSet<TableId>,
+}
+
+/// A database and an object name.
+type Name = (String, String);
+
+/// A pending item of the dependency traversal.
+enum Step<'c> {
+    /// Names to resolve, and the catalog to resolve their tables in.
+    Uses(FunctionDependencies, &'c Catalog),
+    Call(Name),
+    Table(Arc<Table>),
+    /// A view whose dependencies have all been visited.
+    View(TableName, String),
+}
+
+impl CallDependencies {
+    /// Collects a statement's indirect dependencies; None if it has none.
+    pub(crate) fn of(
+        pieces: &Pieces<'_>,
+        catalog: &Catalog,
+        database: Option<&str>,
+    ) -> Option<Box<Self>> {
+        let minds_views = (catalog.under.is_some() || !pieces.mode.utf8)
+            && (pieces.is(0, TokenKind::LeftParen)
+                || pieces.is_any_word(0, &["SELECT", "WITH", "TABLE", "VALUES"]));
+        if !catalog.has_functions() && !functions::has_special_words(pieces) && !minds_views {
+            return None;
+        }
+        let sequences = sequence::calls(pieces).filter(sequence::SequenceCall::changes);
+        let mut called = Self {
+            sequences: sequences
+                .filter_map(|call| call.sequence(pieces, catalog, database))
+                .collect(),
+            locks_names: named_lock::call(pieces).is_some(),
+            ..collect_transitive(calls(pieces, database), catalog)
+        };
+        if minds_views {
+            called.add_views(pieces, catalog, database);
+        }
+        let is_any = called.has_own_views
+            || called.needs_one_server()
+            || !called.uses.tables.is_empty()
+            || called.uses.is_volatile;
+        is_any.then(|| Box::new(called))
+    }
+
+    /// Adds the query's views if one cannot be inlined: a temporary table hides a table that it
+    /// reads, or the session's character set cannot represent its names.
+    fn add_views(&mut self, pieces: &Pieces<'_>, catalog: &Catalog, database: Option<&str>) {
+        let names = table_refs::tables(pieces);
+        let names = names.iter().filter_map(|name| table_refs::named(pieces, name, database));
+        let is_view =
+            |name: &Name| find_table(catalog, &name.0, &name.1).is_some_and(|one| one.is_view());
+        let views = FunctionDependencies {
+            tables: names.filter(is_view).collect(),
+            ..FunctionDependencies::default()
+        };
+        let alone = collect_transitive(views.clone(), catalog);
+        let is_foreign = !pieces.mode.utf8 && alone.views.iter().any(|view| !view.1.is_ascii());
+        if alone.reaches_hidden || is_foreign {
+            // Reading a view requires no privileges on its base tables.
+            let of_functions = self.uses.tables.clone();
+            self.follow(views, catalog);
+            (self.uses.tables, self.has_own_views) = (of_functions, true);
+        }
+    }
+
+    /// Adds `used` and its transitive dependencies.
+    fn follow(&mut self, used: FunctionDependencies, catalog: &Catalog) {
+        let mut open = vec![Step::Uses(used, catalog)];
+        while let Some(step) = open.pop() {
+            match step {
+                Step::Uses(mut used, within) => {
+                    open.extend(take(&mut used.calls).into_iter().map(Step::Call));
+                    let tables = used.tables.iter();
+                    let tables = tables.filter_map(|name| find_table(within, &name.0, &name.1));
+                    open.extend(tables.map(Step::Table));
+                    self.uses.extend(used);
+                }
+                Step::Call(name) if self.uses.calls.insert(name.clone()) => {
+                    let inner = catalog.function(&name.0, &name.1);
+                    open.extend(inner.map(|inner| Step::Uses(inner, catalog)));
+                }
+                Step::Table(table) if self.seen.insert(table.id) => {
+                    self.enter(table, catalog, &mut open)
+                }
+                Step::View(name, select) => self.views.push((name, select)),
+                Step::Call(_) | Step::Table(_) => {}
+            }
+        }
+    }
+
+    fn enter<'c>(&mut self, table: Arc<Table>, catalog: &'c Catalog, open: &mut Vec<Step<'c>>) {
+        let other = shadowed::other_name(&table, catalog);
+        self.reaches_hidden |= other.is_some();
+        let Some(select) = table.view.as_deref().map(expand::select) else {
+            return self.tables.push(table);
+        };
+        let own = || TableName { database: table.database.clone(), table: table.name.clone() };
+        let name = other.unwrap_or_else(own);
+        match Pieces::of(select.as_bytes(), SqlMode::default()) {
+            Ok(pieces) => open.extend([
+                Step::View(name, shadowed::with_other_names(&pieces, catalog)),
+                Step::Uses(
+                    uses(&pieces, &table.database),
+                    catalog.under.as_deref().unwrap_or(catalog),
+                ),
+            ]),
+            // `home` reports the error.
+            Err(_) => open.push(Step::View(name, select.clone())),
+        }
+    }
+
+    /// Whether it needs a table, sequence or named lock that not every shard has.
+    pub(crate) fn needs_one_server(&self) -> bool {
+        self.locks_names
+            || !self.sequences.is_empty()
+            || self.tables.iter().any(|table| !matches!(table.kind, TableKind::Broadcast))
+    }
+
+    /// Refuses multi-shard execution if the statement needs one server.
+    pub(crate) fn check_multi_shard(called: Option<&Self>) -> Result<(), Refusal> {
+        match called.is_some_and(Self::needs_one_server) {
+            true => Err(Refusal::not_supported(
+                "a function in the statement uses tables, a sequence or named locks that are not \
+                 on every shard",
+                "call it in a separate SELECT and use the result in the statement",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the shard that must run the statement, if any.
+    ///
+    /// # Errors
+    /// Its sequences and named locks are on different shards, or a view cannot be tokenized.
+    pub(crate) fn home(&self, catalog: &Catalog) -> Result<Option<ShardId>, Refusal> {
+        for (_, select) in &self.views {
+            Pieces::of(select.as_bytes(), SqlMode::default())?;
+        }
+        let homes = self.sequences.iter().filter_map(|sequence| match sequence.kind {
+            TableKind::Single { shard } => Some(shard),
+            TableKind::Sharded(_) | TableKind::Broadcast => None,
+        });
+        let homes: BTreeSet<_> =
+            homes.chain(named_lock::home(catalog).filter(|_| self.locks_names)).collect();
+        if homes.len() > 1 {
+            return Err(Refusal::not_supported(
+                "the statement's sequences and named locks are on different shards",
+                "recreate the sequences; new ones are placed on the shard of the named locks",
+            ));
+        }
+        Ok(homes.first().copied())
+    }
+}
+
+/// Collects possible function calls: every name followed by `(`, with its database.
+fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> FunctionDependencies {
+    let opens = (1..pieces.len()).filter(|at| pieces.is(*at, TokenKind::LeftParen));
+    let names = opens.filter_map(|end| {
+        let length = if end >= 3 && pieces.is(end - 2, TokenKind::Dot) { 3 } else { 1 };
+        table_refs::named(pieces, &(end - length..end), database)
+    });
+    FunctionDependencies { calls: names.collect(), ..FunctionDependencies::default() }
+}
+
+/// Returns the transitive dependencies of `used`; each view follows the views that it reads.
+fn collect_transitive(used: FunctionDependencies, catalog: &Catalog) -> CallDependencies {
+    let mut all = CallDependencies::default();
+    all.follow(used, catalog);
+    all
+}
+
+/// Returns the direct dependencies of a function or view definition in `database`.
+pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> FunctionDependencies {
+    let tables = table_refs::tables(pieces);
+    let tables: BTreeSet<_> =
+        tables.iter().filter_map(|name| table_refs::named(pieces, name, Some(database))).collect();
+    let NeededColumns { all, names } =
+        if tables.is_empty() { NeededColumns::default() } else { NeededColumns::of(pieces) };
+    FunctionDependencies {
+        tables,
+        calls: calls(pieces, Some(database)).calls,
+        columns: names,
+        all_columns: all,
+        is_volatile: functions::volatile(pieces).is_some(),
+        definer: None,
+    }
+}
+
+/// Whether `sql` may call a stored function that reads tables.
+pub fn reads_tables(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
+    catalog.has_functions()
+        && Pieces::of(sql, mode).is_ok_and(|pieces| {
+            !collect_transitive(calls(&pieces, database), catalog).uses.tables.is_empty()
+        })
+}
+
+/// Whether `sql` may call a stored function whose result differs between servers.
+pub fn is_volatile(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
+    Pieces::of(sql, mode)
+        .is_ok_and(|pieces| collect_transitive(calls(&pieces, database), catalog).uses.is_volatile)
+}
+
+/// Whether any server can evaluate an expression from session variables, without side effects.
+pub fn is_plain_value(
+    sql: &[u8],
+    mode: SqlMode,
+    database: Option<&str>,
+    catalog: &Catalog,
+) -> bool {
+    Pieces::of(sql, mode).is_ok_and(|pieces| {
+        table_refs::tables(&pieces).is_empty()
+            && session_call::all(&pieces, catalog, database).is_empty()
+            && CallDependencies::of(&pieces, catalog, database).is_none()
+            && !functions::assigns_variables(&pieces)
+            && !functions::sets_insert_id(&pieces)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_drivers_set_needs_no_plan() {
+        let is_plain = |sql: &str| {
+            is_plain_value(sql.as_bytes(), SqlMode::default(), None, &Catalog::default())
+        };
+        for sql in
+            ["CONCAT(@@sql_mode, ',X')", "' from '", "DEFAULT", "(SELECT TRIM(',' FROM @old))"]
+        {
+            assert!(is_plain(sql), "{sql}");
+        }
+        for sql in ["(SELECT MAX(a) FROM t)", "ROW_COUNT()", "GET_LOCK('a', 0)", "@a := 1"] {
+            assert!(!is_plain(sql), "{sql}");
+        }
+    }
+}

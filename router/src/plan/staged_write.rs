@@ -1,0 +1,106 @@
+//! Staged writes: a write that cannot be pushed down runs on one server against copies of the rows,
+//! and the resulting changes are applied to the shards.
+
+use super::{Compute, FetchColumn, ShardStatement, TableName};
+use shardline_model::id::{ShardId, TableId};
+
+/// A staged write, with the queries that read back its changes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StagedWrite {
+    /// The statement and its input rows; the rows of its target tables are locked.
+    pub compute: Compute,
+    /// The row changes of each target table.
+    pub outcomes: Vec<RowDelta>,
+    /// It may write rows with keys that the statement does not name.
+    pub wide: bool,
+    /// Why the write could not be pushed down, for EXPLAIN.
+    pub reason: String,
+}
+
+impl StagedWrite {
+    /// Returns the distinct shards that it reads or may write.
+    pub fn shards(&self) -> Vec<ShardId> {
+        let mut shards = self.compute.shards();
+        shards.extend(self.outcomes.iter().flat_map(|outcome| &outcome.shards));
+        shards.sort_unstable();
+        shards.dedup();
+        shards
+    }
+}
+
+/// A global index lookup that runs before a query; each part returns shard numbers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct IndexLookup {
+    /// The index name.
+    pub index: String,
+    /// The lookup query for each shard.
+    pub parts: Vec<ShardStatement>,
+}
+
+/// How to read the row changes of one table. Each query returns the shard number first (0 means all
+/// shards), then column values.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RowDelta {
+    /// The table's name.
+    pub table: TableName,
+    /// The table's id.
+    pub id: TableId,
+    /// The shards that may hold its rows.
+    pub shards: Vec<ShardId>,
+    /// The columns that `changed` and `new` return, in order: all stored columns.
+    pub columns: Vec<FetchColumn>,
+    /// The columns that `gone` returns, in order: the primary key.
+    pub key: Vec<KeyColumn>,
+    /// The AUTO_INCREMENT column that an INSERT fills.
+    pub ids: Option<FilledIds>,
+    /// Statements that save a before-image of the rows.
+    pub keep: Vec<String>,
+    /// Query for the keys of rows that were deleted or whose key changed.
+    pub gone: Option<String>,
+    /// Query for updated rows whose key is unchanged.
+    pub changed: Option<String>,
+    /// Query for rows that were inserted or whose key changed.
+    pub new: Option<String>,
+    /// The name of the global index that the table stores; None for a target table.
+    pub index: Option<String>,
+    /// Some of its rows may not exist yet.
+    pub partial: bool,
+    /// A vanished key may belong to a row whose key was updated, not deleted.
+    pub moves: bool,
+}
+
+impl RowDelta {
+    /// Whether new rows replace existing rows with the same key, as in REPLACE.
+    pub fn replaces(&self) -> bool {
+        !self.moves && self.new.is_some()
+    }
+}
+
+/// A column of a primary key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyColumn {
+    /// The column's name and value encoding.
+    pub column: FetchColumn,
+    /// The character set, for a character column.
+    pub charset: Option<String>,
+}
+
+/// An AUTO_INCREMENT column that the cluster's sequence fills.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilledIds {
+    /// The column name.
+    pub column: String,
+    /// Query that counts the new rows.
+    pub count: String,
+    /// Statements that restore the copy's rows if its engine cannot roll back.
+    pub restore: Vec<String>,
+    /// Query for the largest value outside an id range and the number of values inside it.
+    /// `{first}` and `{end}` stand for the range's bounds.
+    pub given: String,
+    /// Rows may get generated ids, not only explicit ones.
+    pub generates: bool,
+    /// Explicit ids are refused.
+    pub only_generated: bool,
+    /// Query for the next free id, if a server rather than the cluster generates the ids.
+    pub next: Option<ShardStatement>,
+}
