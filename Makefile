@@ -22,19 +22,19 @@ LINTED := CARGO=$(CARGO) RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy
 .PHONY: demo test test-full $(PARTS:%=test-%) check lint bench bench-smoke bench-micro bench-build budget \
 	console package guided deps deps-tests deps-clients deps-console deps-bench build clients
 
-demo: deps ## a running cluster with a small bank, and lines to paste
+demo: deps ## start a demo cluster with sample bank data and print example commands
 	$(CARGO) build --locked $(DEMO_BUILD)
 	$(DEMO_PROGRAM) up --demo $(DEMO_FLAGS)
 
 build:
 	$(CARGO) build --locked --workspace
 
-test: deps-tests lint tests/clients/node/node_modules/ready tests/console/node_modules/ready ## the gate
+test: deps-tests lint tests/clients/node/node_modules/ready tests/console/node_modules/ready ## CI tests
 	$(LINTED) tests/run.py gate
 	cd tests/console && node --test --test-reporter=spec smoke.test.mjs
 	tests/demo.sh target/debug/shardline
 
-test-full: ## everything that `make test` leaves out; each part is also a target, test-PART
+test-full: ## run the suites that `make test` omits; `make test-PART` runs one
 	$(MAKE) -j1 --keep-going $(PARTS:%=test-%)
 
 test-system test-packets test-soak: test-%: deps-tests
@@ -60,16 +60,16 @@ test-console: deps-console console/web/node_modules/ready tests/console/node_mod
 	$(LINTED) $(CARGO) test --locked --workspace --no-run --test system
 	cd tests/console && npm test --silent
 
-test-release: deps-bench ## the build that users get, which has no fault points
+test-release: deps-bench ## test the release build, which has no fault points
 	! $(CARGO) tree --locked -p shardline-console -e normal,features | grep fault-points
 	$(CARGO) clippy --locked -p shardline-console -- -D warnings
 	$(MAKE) -j1 budget bench-smoke
 	tests/demo.sh target/release/shardline
 
-console: deps-console console/web/node_modules/ready ## console/web/dist, which is committed: cargo alone needs no Node
+console: deps-console console/web/node_modules/ready ## rebuild console/web/dist
 	cd console/web && npm run build --silent
 
-check: lint ## the quick part of `make test`: format, lints, unit, golden, property, tidy
+check: lint ## run the fast part of `make test`: format, lints, unit, golden, property, tidy
 	$(LINTED) tests/run.py check
 
 lint: deps-console target/lint/ready .ci/lint/node_modules/ready console/web/node_modules/ready
@@ -77,14 +77,14 @@ lint: deps-console target/lint/ready .ci/lint/node_modules/ready console/web/nod
 	cd console/web && npm run types --silent
 	.ci/lint/run
 
-package: ## a release in target/package: archive and Debian package
+package: ## build the release archive and Debian package in target/package
 	$(CARGO) build --locked --release -p shardline-console
 	console/packaging/package.sh
 
-guided: deps-bench ## target/guided/shardline, built by its own profile: an hour of processor time
+guided: deps-bench ## build target/guided/shardline with profile-guided optimization (1 CPU hour)
 	benchmarks/guided.sh
 
-bench: deps-bench bench-build ## beside the peers, into benchmarks/results: under 40 minutes
+bench: deps-bench bench-build ## benchmark against peers into benchmarks/results (under 40 min)
 	$(BENCH) run --results benchmarks/results $(BENCH_FLAGS)
 	$(BENCH) idle --results benchmarks/results
 	$(BENCH) scaling --results benchmarks/results
@@ -93,17 +93,17 @@ bench: deps-bench bench-build ## beside the peers, into benchmarks/results: unde
 
 bench-smoke budget: BENCH_PROFILE := $(QUICK)
 
-bench-smoke: deps-bench bench-build ## a short run: does everything still answer
+bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that it works
 	$(BENCH) run --smoke
 	$(BENCH) idle --smoke
 	$(BENCH) scaling --smoke
 	$(BENCH) transactions --smoke
 	$(BENCH) moves --smoke
 
-bench-micro: ## of the parts alone
+bench-micro: ## run the microbenchmarks
 	$(CARGO) bench --locked -p shardline-benchmarks
 
-budget: deps-bench bench-build ## instructions of the hot paths against their record
+budget: deps-bench bench-build ## check hot-path instruction counts against their budgets
 	$(BENCH) budget --check --file benchmarks/$(BUDGET) $(BUDGET_FLAGS)
 
 # One after the other: the measured binary must be the one that users build.

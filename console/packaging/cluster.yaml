@@ -1,4 +1,4 @@
-# A cluster on three machines: shardline cluster check, then shardline cluster deploy.
+# Example three-host cluster. Run `shardline cluster check`, then `shardline cluster deploy`.
 # See docs/operations/deploy.md.
 apiVersion: shardline/v1
 cluster: bank

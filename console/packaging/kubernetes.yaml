@@ -1,15 +1,15 @@
-# Three metadata nodes and two proxies. Before it, in the same namespace:
-#   secret shardline-tls      ca.crt, tls.crt, tls.key: made out to shardline-meta-{0,1,2}.shardline-meta, good for
-#                             servers and clients
-#   secret shardline-servers  password: that of the account `shardline` on the database servers
-#   configmap shardline       cluster.yaml, whose shards name their servers
+# Three metadata nodes and two proxies. First create these in the same namespace:
+#   secret shardline-tls      ca.crt, tls.crt, tls.key: valid for server and client authentication,
+#                             issued for shardline-meta-{0,1,2}.shardline-meta
+#   secret shardline-servers  password: for the `shardline` account on the database servers
+#   configmap shardline       cluster.yaml, with the addresses of each shard's servers
 apiVersion: v1
 kind: Service
 metadata:
   name: shardline-meta
 spec:
   clusterIP: None
-  # Nodes find each other before they are ready.
+  # Metadata nodes must discover each other before they are ready.
   publishNotReadyAddresses: true
   selector: {app: shardline-meta}
   ports: [{name: meta, port: 4390}]
@@ -109,7 +109,7 @@ spec:
       labels: {app: shardline-proxy}
     spec:
       securityContext: {fsGroup: 999, runAsNonRoot: true}
-      # Longer than open transactions are waited for.
+      # Must exceed the time that a stopping proxy waits for open transactions.
       terminationGracePeriodSeconds: 30
       containers:
         - name: proxy
@@ -119,7 +119,7 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
-            # Proxies tell each other of their sessions by the address that they listen on.
+            # Proxies query each other's sessions at their listen address, so use the pod IP.
             - {name: SHARDLINE_LISTEN, value: "$(POD_IP):4306"}
             - {name: SHARDLINE_ADMIN_LISTEN, value: "$(POD_IP):4380"}
             - {name: SHARDLINE_ADMIN_TLS_CERT, value: /etc/shardline-tls/tls.crt}

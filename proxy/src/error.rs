@@ -493,7 +493,7 @@ impl SqlError {
     /// SET GLOBAL, which the proxy does not support.
     pub fn global_variable(variable: &str) -> Self {
         Self::not_supported(
-            format!("SET GLOBAL {variable} would change one server and not the cluster"),
+            format!("SET GLOBAL {variable} would change only one server, not the cluster"),
             "set it in the configuration of every shard's server, or use SET SESSION",
         )
     }

@@ -85,7 +85,7 @@ fn check_sequence(catalog: &Catalog, name: &TableName) -> Result<(), Refusal> {
     Err(Refusal::new(
         NOT_SEQUENCE,
         format!("'{}.{}' is not a SEQUENCE", name.database, name.table),
-        "DROP TABLE drops tables",
+        "use DROP TABLE to drop a table",
     ))
 }
 
@@ -295,7 +295,7 @@ fn create_index(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<D
     cursor.accept_any(&["FULLTEXT", "SPATIAL"]);
     if !cursor.accept("INDEX") {
         return Err(Refusal::not_supported(
-            format!("CREATE {} is not known", cursor.describe_next().trim_matches('\'')),
+            format!("CREATE {} is not supported", cursor.describe_next().trim_matches('\'')),
             "see docs/reference/sql.md for the supported DDL statements",
         ));
     }

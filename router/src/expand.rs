@@ -179,7 +179,7 @@ fn refuse_invalid(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal>
     {
         return Err(Refusal::not_supported(
             "a view references a table or column that does not exist",
-            "ALTER VIEW",
+            "fix the definition with ALTER VIEW",
         ));
     }
     Ok(())

@@ -50,7 +50,7 @@ impl Refusal {
         Self::unless(
             Rewrite::ConvertNames,
             "non-ASCII identifiers require a UTF-8 session character set",
-            "SET NAMES utf8mb4, or use names in ASCII",
+            "SET NAMES utf8mb4, or use ASCII identifiers",
         )
     }
 

@@ -98,7 +98,7 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
         return Err(Refusal::new(
             UNKNOWN_VARIABLE,
             format!("Unknown system variable '{name}'"),
-            "SHOW VARIABLES lists those that there are",
+            "SHOW VARIABLES lists the valid names",
         ));
     }
     if last.eq_ignore_ascii_case("pseudo_thread_id") {

@@ -124,7 +124,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<(), Refusal> {
     expanding(context).map_or(Ok(()), |_| {
         Err(Refusal::unless(
             Rewrite::ExpandSearch,
-            "WITH QUERY EXPANSION would search each shard for other words",
+            "WITH QUERY EXPANSION would expand the search differently on each shard",
             "run the two searches separately",
         ))
     })

@@ -56,7 +56,7 @@ const TOKEN_BYTES: usize = 24;
 /// The `shardline` wrapper script for operators, which points the binary at this cluster.
 const WRAPPER_TEXT: &str = "\
 #!/bin/sh
-# The cluster of this host, for whoever may read its token. Variables that are set already win.
+# Runs the CLI on this host's cluster; needs read access to its token. Preset variables win.
 . /etc/shardline/client.sh
 exec /opt/shardline/current/shardline \"$@\"
 ";

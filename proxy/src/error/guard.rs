@@ -86,7 +86,7 @@ impl SqlError {
 
     /// A schema change on a table whose rows are being moved between shards.
     pub fn table_moves(reason: String) -> Self {
-        let hint = "SHOW JOBS says how far it is";
+        let hint = "check the progress with SHOW JOBS";
         Self::not_supported(reason, hint)
     }
 

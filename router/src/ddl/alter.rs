@@ -85,7 +85,7 @@ fn refuse_change(cursor: &Cursor<'_, '_>) -> Result<(), Refusal> {
         None => Ok(()),
         Some(words) => Err(Refusal::not_supported(
             format!(
-                "ALTER TABLE .. {words} is not supported: it exchanges whole tablespaces of one server"
+                "ALTER TABLE .. {words} is not supported: it operates on one server's tablespaces"
             ),
             "move the rows with INSERT and DELETE",
         )),

@@ -261,7 +261,7 @@ fn plan_query(
     only_generated: bool,
 ) -> Result<PlanForm, Refusal> {
     let refusal = Refusal::not_supported(
-        format!("INSERT ... SELECT into '{}' reads or writes several shards", table.name),
+        format!("INSERT ... SELECT into '{}' is a cross-shard statement", table.name),
         "SELECT the rows, then INSERT them with VALUES",
     );
     let rehearsed = || rehearsed(context, table, traits, only_generated, &refusal);

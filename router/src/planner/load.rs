@@ -78,7 +78,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
         return Err(Refusal::new(
             NO_SUCH_TABLE,
             format!("Table '{database}.{}' doesn't exist", clauses.table),
-            "SHOW TABLES lists them",
+            "SHOW TABLES lists the database's tables",
         ));
     };
     context.refuse_index(Some(&table))?;

@@ -102,7 +102,7 @@ fn may_stand_in_statement(assignment: &Assignment) -> Result<(), Refusal> {
     match assignment {
         Assignment::Session { name, .. } if !NOT_IN_STATEMENT.contains(&name.as_str()) => Ok(()),
         _ => Err(Refusal::not_supported(
-            "SET STATEMENT sets what a server does not set for one statement",
+            "this variable cannot be set in SET STATEMENT",
             "use SET SESSION before the statement and restore the value afterwards",
         )),
     }

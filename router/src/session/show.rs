@@ -174,7 +174,7 @@ pub(super) fn recognise(
         return Ok(Recognised::Plan(any_shard(true)));
     }
     Err(Refusal::not_supported(
-        format!("SHOW {} is not known", cursor.describe_next().trim_matches('\'')),
+        format!("SHOW {} is not supported", cursor.describe_next().trim_matches('\'')),
         "see docs/reference/sql.md for the supported SHOW statements",
     ))
 }
@@ -249,7 +249,7 @@ fn grants(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     if cursor.accept("FOR") {
         if cursor.is("CURRENT_ROLE") {
             return Err(Refusal::not_supported(
-                "SHOW GRANTS takes a name here, and not CURRENT_ROLE",
+                "SHOW GRANTS FOR CURRENT_ROLE is not supported",
                 "use the role name, which SELECT CURRENT_ROLE() returns",
             ));
         }

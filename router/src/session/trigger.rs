@@ -92,7 +92,7 @@ pub(super) fn recognise(
         String::from_utf8(bytes.to_vec()).map_err(|_| {
             Refusal::not_supported(
                 "the trigger definition is not valid UTF-8",
-                "SET NAMES utf8mb4 before it",
+                "run SET NAMES utf8mb4 first",
             )
         })
     };

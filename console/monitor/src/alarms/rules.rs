@@ -24,7 +24,7 @@ pub const RULES: &[Rule] = &[
         title: LocalizedText("Server unreachable", "服务器无响应"),
         advice: LocalizedText(
             "Start the server, or check the supervisor journal: shardline shard journal",
-            "启动该服务器，或查看自愈日志：shardline shard journal",
+            "启动该服务器，或查看故障切换日志：shardline shard journal",
         ),
         page: "topology",
         limit: 0,
@@ -69,7 +69,7 @@ pub const RULES: &[Rule] = &[
         title: LocalizedText("Failover or switchover stalled", "主库切换耗时过长"),
         advice: LocalizedText(
             "Check the supervisor journal for the cause: shardline shard journal",
-            "在自愈日志中查看原因：shardline shard journal",
+            "在故障切换日志中查看原因：shardline shard journal",
         ),
         page: "topology",
         limit: 0,

@@ -99,7 +99,7 @@ async fn judge(exec: &Executor, one: &ResultChecksum, other: &ResultChecksum, st
             statement,
             merged,
             computed,
-            "TWO WAYS TO ANSWER A READ DIFFER; please report it with this line"
+            "self-check failed: merged and computed results differ; report this line as a bug"
         );
         let (merged, computed) = (one.digest(), other.digest());
         let evidence = format!("merged = {merged}, computed = {computed}: {statement}");

@@ -79,14 +79,14 @@ impl Session {
         let done = match self.set(assignments).await {
             // A server parses the whole text before it applies the new sql_mode.
             Ok(()) if self.exec.mode != mode => Err(SqlError::not_supported(
-                "SET STATEMENT sets an sql_mode by which the statement behind it is read in another way",
-                "SET SESSION sql_mode before the statement and put it back after it",
+                "SET STATEMENT sets an sql_mode that changes how the statement is parsed",
+                "SET SESSION sql_mode before the statement and restore it afterwards",
             )
             .into()),
             Ok(()) => {
- self.exec.tracked.clear();
- Box::pin(self.statement(statement, None, Instant::now())).await
-}
+                self.exec.tracked.clear();
+                Box::pin(self.statement(statement, None, Instant::now())).await
+            }
             Err(failure) => Err(failure),
         };
         for assignment in assignments {

@@ -146,7 +146,7 @@ impl Session {
                 "{from} contains non-ASCII characters, but the client character set is {}",
                 self.exec.state.names().client()
             ),
-            "SET NAMES utf8mb4, or write the text into PREPARE itself",
+            "SET NAMES utf8mb4, or pass the SQL text to PREPARE as a literal",
         )))
     }
 }

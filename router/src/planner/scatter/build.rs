@@ -124,7 +124,7 @@ impl<'a> ScatterBuilder<'a> {
         let shape = &self.form.shape;
         if shape.rollup {
             return refuse(
-                "WITH ROLLUP over several shards is not supported yet",
+                "WITH ROLLUP is not supported yet in a cross-shard query",
                 "remove WITH ROLLUP and compute the totals in the client",
             );
         }
@@ -160,7 +160,7 @@ impl<'a> ScatterBuilder<'a> {
             let target = self.target(item.expr.clone(), true)?;
             if shape.distinct && matches!(target, KeyTarget::Expr(_)) {
                 return refuse(
-                    "SELECT DISTINCT over several shards is ordered by something that is not selected",
+                    "a cross-shard SELECT DISTINCT is ordered by an unselected expression",
                     "add the ORDER BY expression to the select list",
                 );
             }

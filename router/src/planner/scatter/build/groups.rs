@@ -150,9 +150,9 @@ impl ScatterBuilder<'_> {
             ItemKind::Aggregate(aggregate) => aggregate.clone(),
             ItemKind::AroundAggregate => {
                 return refuse(
-                    "cross-shard groups do not yet support expressions over aggregates, or \
-                     aggregates other than COUNT, SUM, MIN, MAX and AVG",
-                    "select the plain aggregates and compute in the client, or group by the shard key",
+                    "cross-shard groups can merge only plain COUNT, SUM, MIN, MAX, AVG, STDDEV, \
+                     VARIANCE, GROUP_CONCAT and (on MariaDB) BIT_AND, BIT_OR and BIT_XOR",
+                    "compute the expression in the client, or group by the shard key",
                 );
             }
             ItemKind::Constant if one_row && cut => {
