@@ -331,7 +331,7 @@ async fn an_index_is_filled_while_clients_write() -> Result<()> {
     // One that is not unique finds rows too, and is kept.
     let wanted = "SELECT COUNT(*), SUM(n) FROM t WHERE n = 299";
     let plan = sql::rows(&mut one, &format!("EXPLAIN SHARDING {wanted}")).await?;
-    ensure!(plan.iter().any(|row| row[0].contains("that global index number names")), "{plan:?}");
+    ensure!(plan.iter().any(|row| row[0].contains("found in global index number")), "{plan:?}");
     let before = sql::value(&mut one, wanted).await?;
     sql::run(&mut one, &["UPDATE t SET n = 299 WHERE n = 298", "DELETE FROM t WHERE n = 297"])
         .await?;
@@ -416,7 +416,7 @@ async fn a_unique_key_needs_no_shard_key() -> Result<()> {
     }
     let plan =
         sql::rows(&mut one, "EXPLAIN SHARDING SELECT id FROM account WHERE mail = 'z'").await?;
-    ensure!(plan.iter().any(|row| row[0].contains("that global index mail names")), "{plan:?}");
+    ensure!(plan.iter().any(|row| row[0].contains("found in global index mail")), "{plan:?}");
     for (statement, error) in [
         ("ALTER TABLE account ADD COLUMN phone VARCHAR(20) UNIQUE", 1235),
         ("ALTER TABLE account ADD UNIQUE KEY part (note(10))", 1235),

@@ -180,7 +180,7 @@ async fn what_is_damaged_on_purpose_is_found() -> Result<()> {
     anchor.query_drop(format!("BEGIN; {}", packets::decide(names(xid(1)), None).sql())).await?;
     let row = shown(&cluster, xid(1)).await?;
     println!("{row:?}");
-    ensure!(row[3] == "s1,s2" && row[5].contains("never was"), "{row:?}");
+    ensure!(row[3] == "s1,s2" && row[5].contains("was never prepared"), "{row:?}");
 
     // A branch of an aborted transaction that is taken away with its changes still there.
     let key = sql::value(&mut branch, "SELECT MIN(id) FROM bank.account").await?;

@@ -315,6 +315,6 @@ async fn a_server_that_is_too_old_is_refused_by_name() -> Result<()> {
     ];
     let output = run_shardline(words).await?;
     ended_with(&output, 4)?;
-    ensure!(text(&output).contains("5.7.44 and must be MySQL 8.0"), "{}", text(&output));
+    ensure!(text(&output).contains("5.7.44 but must be MySQL 8.0"), "{}", text(&output));
     Ok(())
 }

@@ -146,7 +146,7 @@ async fn without_a_majority(hosts: &Hosts, clients: &Clients) -> Result<()> {
     clients.success_after(WitnessShard::One, Instant::now(), BACK).await?;
     wait::until("the journal says it", BACK, || async {
         let journal = hosts.said("db1", "shardline shard journal -o json")?;
-        ensure!(journal.contains("no majority of the metadata nodes"), "{journal}");
+        ensure!(journal.contains("no quorum of metadata nodes"), "{journal}");
         Ok(())
     })
     .await?;

@@ -60,10 +60,10 @@ async fn the_whole_way(hosts: &Hosts) -> Result<()> {
     fs::write(hosts.folder().join("cluster.yaml"), FILE)?;
 
     let checked = hosts.operate(&["cluster", "check"])?;
-    ensure!(checked.contains("the cluster can be there"), "{checked}");
+    ensure!(checked.contains("all hosts passed the checks"), "{checked}");
     let deployed = hosts.operate(&["cluster", "deploy"])?;
     println!("{deployed}");
-    ensure!(deployed.contains("bank runs on 3 hosts"), "{deployed}");
+    ensure!(deployed.contains("bank is running on 3 hosts"), "{deployed}");
     let addresses = hosts.addresses();
     let mut connection = sql::connect(options(&addresses[1])).await?;
     sql::run(&mut connection, &["CREATE TABLE bank.written (id BIGINT PRIMARY KEY)"]).await?;
@@ -159,7 +159,7 @@ async fn saved_from_a_bad_version(hosts: &Hosts, addresses: &[String]) -> Result
     let output = hosts.operator(&["cluster", "upgrade", "--program", &bad, "--yes"])?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(1), "{}: {said}", output.status);
-    ensure!(said.contains("out of order") && said.contains("ran before"), "{said}");
+    ensure!(said.contains("out of order") && said.contains("all hosts were reverted"), "{said}");
     for host in ["db1", "db2", "db3"] {
         ensure!(version(hosts, host)? == before, "{host} does not run {before}");
     }

@@ -60,7 +60,7 @@ async fn a_server_that_others_run_gets_a_copy() -> Result<()> {
         "INSERT INTO f.entry VALUES (1, 3000, 1)",
     ];
     sql::run(&mut login().await?, &strange).await?;
-    world.journal_says("has a copy of the primary").await?;
+    world.journal_says("was rebuilt from a copy of the primary").await?;
     sql::run(&mut client, &["INSERT INTO f.entry VALUES (1, 3, 1)"]).await?;
     wait::until("it follows again", PATIENCE, || async { has(&mut login().await?, "1,2,3").await })
         .await

@@ -217,7 +217,7 @@ impl FailoverFixture {
         place: WitnessShard,
         within: Duration,
     ) -> Result<bool> {
-        Ok(self.noted(place, within, "was made anew").await? > 0)
+        Ok(self.noted(place, within, "was rebuilt").await? > 0)
     }
 
     /// Counts the shard's journal entries of the last `within` that contain `what`.

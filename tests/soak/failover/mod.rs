@@ -50,7 +50,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     while faults == 0 || Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(random.below(700) as u64 + 300)).await;
         let place = if random.below(2) == 0 { WitnessShard::One } else { WitnessShard::Two };
-        let replaced = world.noted(place, WINDOW, "has taken the place of").await?;
+        let replaced = world.noted(place, WINDOW, " to replace ").await?;
         let fault = match Fault::choose(&mut random) {
             // After eight times within five minutes nobody takes over by itself any more.
             Fault::KillPrimary | Fault::StopPrimary | Fault::FullPrimary if replaced >= 7 => {
@@ -137,7 +137,7 @@ async fn a_switchover_fails_no_statement() -> Result<()> {
     world.healthy().await?;
     world.check(&seen).await?;
     let journal = world.journal().await?;
-    ensure!(journal.contains("as was asked"), "the journal says nothing: {journal}");
+    ensure!(journal.contains("planned switchover"), "the journal says nothing: {journal}");
     let longest = pauses.last().copied().unwrap_or_default();
     ensure!(
         u128::from(longest) < timing::limit_ms(3_000).as_millis(),
@@ -210,7 +210,7 @@ async fn replicas_are_copied_when_the_log_is_gone() -> Result<()> {
     };
     let own = [&stop, open, "INSERT INTO f.entry VALUES (1, 3000, 1)"];
     sql::run(&mut connection, &own).await?;
-    world.journal_says("has a copy of the primary").await?;
+    world.journal_says("was rebuilt from a copy of the primary").await?;
     world.healthy().await?;
     let seen = clients.finish().await?;
     world.check(&seen).await

@@ -21,7 +21,7 @@ async fn no_replica_is_promoted_that_may_lack_something() -> Result<()> {
     // The replica first: it may alone have acknowledged something.
     signal(replica, Signal::STOP)?;
     signal(pid, Signal::STOP)?;
-    world.journal_says("may alone have acknowledged").await?;
+    world.journal_says("may hold the only copy of acknowledged writes").await?;
     ensure!(world.primary("s1").await?.name == primary.name, "it was replaced nevertheless");
     signal(replica, Signal::CONT)?;
     wait::until("the shard works again", PATIENCE, || async {
@@ -82,7 +82,7 @@ async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
         sql::run(&mut connection, &[&stop, open, "REPLACE INTO f.entry VALUES (1, 3000, 1)"]).await
     })
     .await?;
-    world.journal_says("was made anew").await?;
+    world.journal_says("was rebuilt").await?;
     world.healthy().await?;
     wait::until("it has all that the primary has, and nothing else", PATIENCE, || async {
         let mut connection = world.connect(replica).await?;
@@ -107,7 +107,7 @@ async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Re
             .await?;
     }
     world.command(&["failover", "auto"]).await?;
-    let refusal = "none has all that the others have";
+    let refusal = "none has all transactions of the others";
     world.journal_says(refusal).await?;
     // It is tried twice a second.
     tokio::time::sleep(Duration::from_secs(2)).await;

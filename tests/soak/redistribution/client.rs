@@ -273,7 +273,7 @@ impl Client {
                 Ok(()) => break,
                 Err(error) => {
                     if write.rows.len() == 2
-                        && format!("{error:#}").contains("its snapshot does not")
+                        && format!("{error:#}").contains("moved to another shard after its")
                     {
                         self.seen.too_old += 1;
                         continue;

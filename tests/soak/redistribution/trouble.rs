@@ -132,7 +132,7 @@ async fn a_full_disk_is_waited_for() -> Result<()> {
         let mut other = world.cluster.connect(0).await?;
         let told =
             sql::rows(&mut other, "SELECT waits_for, last_error FROM shardline.moves").await?;
-        ensure!(format!("{told:?}").contains("no room left"), "it says {told:?}");
+        ensure!(format!("{told:?}").contains("out of disk space"), "it says {told:?}");
         Ok(())
     })
     .await?;

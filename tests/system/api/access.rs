@@ -196,7 +196,7 @@ async fn a_second_person_approves_exactly_what_was_asked_for() -> Result<()> {
     let (add, other) = (r#"{"name":"s2","local":true}"#, r#"{"name":"s3","local":true}"#);
     let refused = anna.call(port, "POST /shards:add", add).await?;
     let refused = refused.with_code(409, "approval_needed")?;
-    ensure!(refused.body.contains("approval 1 waits"), "{}", refused.body);
+    ensure!(refused.body.contains("approval 1 is pending"), "{}", refused.body);
     anna.call(port, "POST /shards:add", add).await?.with_code(409, "approval_needed")?;
     anna.call(port, "POST /approvals/1:approve", "{}").await?.with_code(403, "own_request")?;
     otto.call(port, "POST /approvals/1:approve", "{}").await?.with_code(403, "forbidden")?;
@@ -219,7 +219,7 @@ async fn a_second_person_approves_exactly_what_was_asked_for() -> Result<()> {
     let mut client = cluster.connect().await?;
     let call = "CALL shardline.rebalance_start('all')";
     let refused = shardline_tests::sql::run(&mut client, &[call]).await.err().context("refused")?;
-    ensure!(format!("{refused:#}").contains("two people"), "{refused:#}");
+    ensure!(format!("{refused:#}").contains("two-person approval"), "{refused:#}");
     // In need the folder's owner ends it alone.
     local.call(port, policy, r#"{"required":false}"#).await?.with_status(200)?;
     anna.call(port, "POST /shards:add", other).await?.with_status(200)?;

@@ -48,7 +48,7 @@ async fn every_change_is_noted_and_a_forged_line_is_found() -> Result<()> {
     line[at]["user"] = json!("somebody.else");
     fs::write(&path, forged.to_string())?;
     let said = ends_with(&cluster, 2, &verify).await?;
-    ensure!(said.contains("line 4"), "{said}");
+    ensure!(said.contains("entry 4"), "{said}");
     let mut cut: Value = log.clone();
     cut["items"].as_array_mut().context("lines")?.remove(at);
     fs::write(&path, cut.to_string())?;

@@ -43,7 +43,10 @@ async fn a_port_with_a_certificate() -> Result<()> {
     let refused = run_shardline(&bare).await?;
     ensure!(refused.status.code() == Some(3), "{refused:?}");
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    ensure!(said.contains("no certificate") && said.contains("--admin-tls-cert"), "{said}");
+    ensure!(
+        said.contains("requires a TLS certificate") && said.contains("--admin-tls-cert"),
+        "{said}"
+    );
 
     arguments.extend(["--admin-listen".into(), format!("127.0.0.1:{}", admin.number()).into()]);
     arguments.extend(["--admin-tls-cert".into(), file("tls/server.pem")]);

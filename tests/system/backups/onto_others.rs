@@ -147,7 +147,7 @@ async fn accounts_and_settings_come_back_where_they_are_wanted() -> Result<()> {
     ensure!(sql::connect(app()).await.is_err(), "nobody wanted the account");
     let again = [&start[..], &["--configuration", "--overwrite", "--yes"]].concat();
     let said = ends_with(&target, 0, &again).await?;
-    ensure!(said.contains("left as they were: account root"), "{said}");
+    ensure!(said.contains("left unchanged: account root"), "{said}");
     let mut client = sql::connect(app()).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM shop.t").await? == "0");
     ensure!(sql::error_of(&mut client, "DELETE FROM shop.t").await? == 1142);
@@ -163,7 +163,7 @@ async fn refused_twice(source: &UpCluster, id: &str, expected: &[Vec<Vec<String>
     let mut client = source.connect().await?;
     let refused = ends_with(source, 5, &["restore", "start", id]).await?;
     ensure!(
-        refused.contains("tables already in shop") && refused.contains("--overwrite"),
+        refused.contains("tables already exist in shop") && refused.contains("--overwrite"),
         "{refused}"
     );
     ends_with(source, 3, &["restore", "start", id, "--overwrite"]).await?;

@@ -142,7 +142,7 @@ async fn a_cluster_comes_back_as_it_was_at_a_second() -> Result<()> {
     ensure!(sum == total, "the accounts have {sum}, not {total}");
 
     let said = ends_with(&source, 5, &["backup", "create", "--at", "2001-01-01 00:00:00"]).await?;
-    ensure!(said.contains("it has 20"), "{said}");
+    ensure!(said.contains("the archive covers 20"), "{said}");
     ends_with(&source, 3, &["backup", "create", "--at", "yesterday"]).await?;
     Ok(())
 }

@@ -70,7 +70,7 @@ pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
         sql::run(&mut pair.sharded, &["INSERT INTO g VALUES (31, 0), (32, 0), (33, 0), (34, 0)"])
             .await?;
         let notes = sql::rows(&mut pair.sharded, "SHOW WARNINGS").await?.concat().concat();
-        ensure!(notes.contains("no transactions") == (engine != "InnoDB"), "{engine}: {notes}");
+        ensure!(notes.contains("not transactional") == (engine != "InnoDB"), "{engine}: {notes}");
     }
     pair.close().await
 }

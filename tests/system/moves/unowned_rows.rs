@@ -266,7 +266,7 @@ async fn rows_of_others_are_never_seen() -> Result<()> {
     write_all(&mut proxy, &mut single).await?;
     let explained = sql::rows(&mut proxy, "EXPLAIN SHARDING SELECT COUNT(*) FROM h").await?;
     let explained = format!("{explained:?}");
-    ensure!(explained.contains("rows of others are left out on s1"), "{explained}");
+    ensure!(explained.contains("unowned rows are filtered out on s1"), "{explained}");
 
     for (name, statement) in [
         ("h", "ALTER TABLE h ADD COLUMN x INT"),

@@ -30,7 +30,7 @@ async fn busy_keys_are_spread_by_what_all_proxies_have_seen() -> Result<()> {
     sql::run(&mut one, &statements).await?;
     let none = sql::rows(&mut one, "CALL shardline.rebalance_plan('all', 'by=load')").await;
     let none = none.err().map(|error| format!("{error:#}")).unwrap_or_default();
-    ensure!(none.contains("was seen"), "{none}");
+    ensure!(none.contains("no recent statement used a shard key"), "{none}");
 
     let values: Vec<String> = (0..200).map(|k| format!("({k}, 0)")).collect();
     sql::run(&mut one, &[&format!("INSERT INTO d.t VALUES {}", values.join(","))]).await?;

@@ -46,7 +46,7 @@ async fn a_refused_server_keeps_everything() -> Result<()> {
     let port = catalog.shards.values().next().context("a shard")?.primary.port;
     let alias = format!("localhost:{port}");
     let said = ends_with(&cluster, 5, &["shard", "add", "twin", "--primary", &alias]).await?;
-    ensure!(said.contains("of shard s1"), "{said}");
+    ensure!(said.contains("in shard s1"), "{said}");
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM a.rates").await? == "1");
 
     ends_with(&cluster, 0, &add).await?;

@@ -46,7 +46,7 @@ async fn plans_are_kept_and_refused_when_they_are_stale() -> Result<()> {
     ends_with(&cluster, 0, &dry).await?;
     sql::run(&mut client, &["CREATE TABLE d.another (id INT NOT NULL PRIMARY KEY)"]).await?;
     let stale = ends_with(&cluster, 5, &["rebalance", "start", file]).await?;
-    ensure!(stale.contains("make a new one"), "{stale}");
+    ensure!(stale.contains("create a new plan"), "{stale}");
 
     let start = [&["rebalance", "start"], &plan[2..], &["--timeout-s", LIMIT_S]].concat();
     ends_with(&cluster, 0, &start).await?;

@@ -62,7 +62,7 @@ async fn a_view_never_reads_a_temporary_table() -> Result<()> {
     sql::run(&mut client, &["BEGIN"]).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "in a transaction");
     let error = client.query_drop("DELETE FROM big").await.err().context("a change")?.to_string();
-    ensure!(error.contains("behind a temporary table"), "{error}");
+    ensure!(error.contains("hidden by a temporary table"), "{error}");
     sql::run(&mut client, &["ALTER TABLE t RENAME TO other"]).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "rows");
     Ok(())

@@ -92,7 +92,7 @@ async fn only_an_aborted_transaction_may_be_resolved_by_hand() -> Result<()> {
     stuck_branch(&mut bench).await?;
     bench.writer.query_drop("DELETE FROM _shardline.gtx").await?;
     let error = bench.proxy.unstick(xid(1), BRANCH, "restore").await.expect_err("undecided");
-    ensure!(error.contains("does not say"), "{error}");
+    ensure!(error.contains("cannot confirm on its anchor shard"), "{error}");
     ensure!(bench.proxy.unstick(xid(1), BRANCH, "drop").await.is_err());
     Ok(())
 }
