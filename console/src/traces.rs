@@ -5,10 +5,8 @@ use serde_json::{Value, json};
 use shardline_admin::secret;
 use shardline_base::{Shutdown, chain};
 use shardline_meta_client::MetaClient;
-use shardline_proxy::{
-    server::handle::ProxyHandle,
-    telemetry::stats::{TraceParent, TracedStatement},
-};
+use shardline_proxy::server::handle::ProxyHandle;
+use shardline_stats::{TraceParent, TracedStatement};
 use std::{sync::Arc, time::Duration};
 
 /// Interval between exports.

@@ -188,7 +188,7 @@ impl ProxyConfig {
             local_infile: false,
             forwarders: Vec::new(),
             auditor: true,
-            slow_from: crate::telemetry::stats::DEFAULT_SLOW_THRESHOLD,
+            slow_from: shardline_stats::DEFAULT_SLOW_THRESHOLD,
             traces_to: None,
             operations: None,
         }

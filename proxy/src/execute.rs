@@ -26,7 +26,7 @@ pub(crate) mod write;
 
 use crate::{
     cluster::{context::Shared, registry::Registration, worker::WorkerSlot},
-    telemetry::{checksum::ResultChecksum, stats::StatementObservation},
+    telemetry::checksum::ResultChecksum,
 };
 use client::Client;
 use diagnostics::Diagnostics;
@@ -37,6 +37,7 @@ use shardline_backend::{
 };
 use shardline_model::catalog::Catalog;
 use shardline_router::{lexer::SqlMode, template::SessionValues};
+use shardline_stats::StatementObservation;
 use shardline_txn::xid::Xid;
 use shardline_wire::{capability::Capabilities, session_track::SessionChange};
 use std::sync::Arc;

@@ -19,10 +19,7 @@ use crate::{
         worker::Workers,
     },
     config::{ClientTls, ProxyConfig},
-    telemetry::{
-        metrics::Metrics,
-        stats::{self, Statistics},
-    },
+    telemetry::metrics::Metrics,
 };
 use arc_swap::ArcSwapOption;
 use clients::{AcceptedSocket, admit};
@@ -33,6 +30,7 @@ use shardline_base::{BackoffConfig, Policy, Shutdown, Tasks};
 use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistration};
 use shardline_model::id::{Epoch, Incarnation};
 use shardline_router::router::{Router, RouterConfig};
+use shardline_stats::{self as stats, Statistics};
 use shardline_txn_driver::{Distributed, audit, deadlock, janitor, setup::SetupError};
 use shardline_wire::{
     auth::Verifiers,

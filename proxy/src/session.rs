@@ -26,12 +26,12 @@ use crate::{
         failure::{ClientLost, Failure},
     },
     execute::{Executor, client::Client},
-    telemetry::stats::StatementEnd,
 };
 use idle::IdleTimer;
 use multibyte::AsciiUnsafeCharset;
 use prepared::Statements;
 use shardline_router::{plan::TableName, router::Scratch};
+use shardline_stats::StatementEnd;
 use shardline_wire::{
     auth::Scramble,
     capability::Capabilities,

@@ -1,5 +1,4 @@
-//! Metrics, statement statistics and result checksums.
+//! Metrics and result checksums. Statement statistics are in `shardline_stats`.
 
 pub(crate) mod checksum;
 pub mod metrics;
-pub mod stats;

@@ -35,8 +35,6 @@ use std::{
     time::Duration,
 };
 
-/// Polling interval for adoptable jobs.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Limit on concurrent self-finishing reshard jobs: draining a shard may create hundreds.
 const TABLES_AT_ONCE: usize = 4;
 

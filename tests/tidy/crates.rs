@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 29] = [
+const ALLOWED: [(&str, &str); 30] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -21,8 +21,9 @@ const ALLOWED: [(&str, &str); 29] = [
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
     ("backend", "base model wire router txn"),
+    ("stats", "model router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
-    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge"),
+    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge stats"),
     ("rebalancer", "BASE wire binlog mysql"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
@@ -39,7 +40,7 @@ const ALLOWED: [(&str, &str); 29] = [
 /// Groups of crates, which `ALLOWED` names in capitals.
 const BASE: &str = "base model meta-client";
 const SERVICES: &str =
-    "wire binlog router mysql proxy rebalancer admin local config backup failover monitor";
+    "wire binlog router mysql stats proxy rebalancer admin local config backup failover monitor";
 
 /// Third-party crates that only the listed crates may use.
 const ROOMS: [(&str, &[&str]); 8] = [

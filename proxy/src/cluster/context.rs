@@ -4,16 +4,13 @@ use super::{
     auto_increment::Sequences, holds::Holds, programs::ProcedureCache, registry::Registry,
     schema_change::SchemaChanges, self_checks::SelfChecks, users::CatalogUsers,
 };
-use crate::{
-    config::ProxyConfig,
-    error::SqlError,
-    telemetry::{metrics::Metrics, stats::Statistics},
-};
+use crate::{config::ProxyConfig, error::SqlError, telemetry::metrics::Metrics};
 use arc_swap::ArcSwapOption;
 use shardline_backend::PoolSet;
 use shardline_meta_client::{MetaClient, ProxyLease};
 use shardline_model::id::ShardId;
 use shardline_router::router::Router;
+use shardline_stats::Statistics;
 use shardline_txn_driver::Distributed;
 use shardline_wire::{auth::Verifiers, server::ServerConfig};
 use std::{sync::Arc, time::Instant};

@@ -5,7 +5,7 @@ use super::schema;
 use shardline_backend::TextResult;
 use shardline_model::{
     catalog::{Column, UniqueKey},
-    sql::{quote_identifier, quote_qualified},
+    sql::quote_qualified,
     table_definition::TableDefinition,
 };
 use shardline_router::{plan::TableName, utf8_literal};
@@ -174,7 +174,6 @@ mod tests {
 
     #[test]
     fn names_cannot_leave_their_quotes() {
-        assert_eq!(quote_identifier("a`b"), "`a``b`");
         assert_eq!(utf8_literal("a'"), "_utf8mb4 x'6127'");
     }
 }

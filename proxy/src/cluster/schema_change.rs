@@ -11,9 +11,10 @@ mod compare;
 mod relocate;
 
 mod drive;
+mod progress;
 pub(crate) mod takeover;
 
-pub(crate) use drive::all_acknowledged;
+pub(crate) use progress::all_acknowledged;
 pub(crate) use settings::of_state;
 pub(crate) use shards::without_counter;
 

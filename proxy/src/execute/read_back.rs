@@ -397,3 +397,15 @@ impl Executor {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_variables_are_found_by_any_spelling() {
+        let sql = b"SELECT @a := 1, @`B``c`, @'d', @@sql_mode, @A";
+        let names = user_variables_of(sql, SqlMode::default());
+        assert_eq!(names, ["a", "b`c", "d"]);
+    }
+}

@@ -4,7 +4,6 @@
 use crate::{
     error::SqlError,
     session::statements::{ddl::admin::check_reshard, show::plan_alone},
-    telemetry::stats::DigestStat,
 };
 use shardline_model::{
     catalog::{Catalog, Table},
@@ -20,6 +19,7 @@ use shardline_router::{
     router::{Router, RouterConfig, Scratch},
     view::SessionView,
 };
+use shardline_stats::DigestStat;
 use std::sync::Arc;
 
 /// Maximum number of digests to replan; the most frequently called come first.

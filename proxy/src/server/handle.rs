@@ -13,14 +13,14 @@ use crate::{
     },
     error::SqlError,
     session::statements::{ddl::admin, show, transactions},
-    telemetry::stats::{DigestStat, Statistics},
 };
 use shardline_meta_client::CallError;
 use shardline_model::id::{Incarnation, JobId, ProxyId};
 use shardline_router::{digest::Digest, lexer::SqlMode, plan::TableName, view::SessionView};
+use shardline_stats::{DigestStat, Statistics};
 use std::{
     borrow::Cow,
-    fmt::{self, Write as _},
+    fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,

@@ -3,13 +3,11 @@
 //! a crash loses little. Readers query all shards and sum the points.
 
 use super::handle::ProxyHandle;
-use crate::{
-    cluster::context::Shared,
-    telemetry::stats::{PersistedMarks, Point, spans, step_of},
-};
+use crate::cluster::context::Shared;
 use futures_util::future::join_all;
 use shardline_base::{Shutdown, unix_s};
 use shardline_model::id::ShardId;
+use shardline_stats::{PersistedMarks, Point, spans, step_of};
 use shardline_txn_driver::control::{Control, ControlError};
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 
@@ -131,7 +129,7 @@ mod tests {
 
     #[test]
     fn points_are_written_as_they_are_read() {
-        let mut times = crate::telemetry::stats::Histogram::default();
+        let mut times = shardline_stats::Histogram::default();
         times.count(Duration::from_millis(3));
         let point = Point { unix_s: 70, seconds: 10, statements: 1, times, ..Point::default() };
         let sql = written(9, &[point.clone(), point.clone()]).unwrap();

@@ -19,7 +19,7 @@ use shardline_operations::{
     },
     view::Listing,
 };
-use shardline_proxy::telemetry::stats::SAMPLED_MINUTES;
+use shardline_stats::SAMPLED_MINUTES;
 use std::sync::Arc;
 
 const READ: AccessRule = AccessRule::Any(&[Scope::Read]);

@@ -19,7 +19,7 @@ use shardline_monitor::inspection::{
         TransactionFacts,
     },
 };
-use shardline_proxy::telemetry::stats::Point;
+use shardline_stats::Point;
 use std::{
     collections::BTreeMap,
     net::IpAddr,

@@ -5,10 +5,8 @@ use super::Statistics;
 use serde::{Serialize, de::DeserializeOwned};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_base::{chain, unix_s};
-use shardline_proxy::{
-    cluster::peers::PeerAnswer,
-    telemetry::stats::{DigestStat, DigestTotals, Point, SlowStatement},
-};
+use shardline_proxy::cluster::peers::PeerAnswer;
+use shardline_stats::{DigestStat, DigestTotals, Point, SlowStatement};
 use std::{
     sync::Arc,
     time::{Duration, Instant},

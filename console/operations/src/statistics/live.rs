@@ -12,8 +12,8 @@ use shardline_proxy::{
         handle::{ProxyHandle, SessionSnapshot},
         plans::ServerPlan,
     },
-    telemetry::stats::{DigestStat, Point, SlowStatement},
 };
+use shardline_stats::{DigestStat, Point, SlowStatement};
 use std::{collections::BTreeMap, time::Duration};
 
 /// MySQL error number for an unknown session id.

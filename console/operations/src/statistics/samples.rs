@@ -3,8 +3,8 @@
 use super::{Statistics, cluster_statistics::parse_peer_answers};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_base::chain;
-use shardline_proxy::telemetry::stats::SampledMinute;
 use shardline_rebalancer::plan::forecast::WeightedSample;
+use shardline_stats::SampledMinute;
 use std::time::Duration;
 
 /// Statement that fetches another proxy's samples.

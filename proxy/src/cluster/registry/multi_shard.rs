@@ -4,10 +4,9 @@
 
 use super::{Activity, Registration, Registry, SessionEntry};
 use parking_lot::Mutex;
-use shardline_model::id::ShardId;
 use shardline_txn::xid::Xid;
 use shardline_txn_driver::open::{
-    BackendThread, BackendThreads, MultiShardTxnView, OpenTransactions, Phase, RunningStatement,
+    BackendThreads, MultiShardTxnView, OpenTransactions, Phase, RunningStatement,
 };
 use std::{
     collections::BTreeMap,
@@ -15,7 +14,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Instant,
 };
 use tokio::sync::Notify;
 
@@ -130,7 +129,10 @@ impl Registry {
 mod tests {
     use super::*;
     use crate::cluster::registry::Kill;
+    use shardline_model::id::ShardId;
+    use shardline_txn_driver::open::BackendThread;
     use smallvec::smallvec;
+    use std::time::Duration;
 
     fn places(shards: &[u32]) -> BackendThreads {
         shards.iter().map(|shard| BackendThread { shard: ShardId(*shard), thread: 7 }).collect()

@@ -5,7 +5,9 @@
 //! transaction is using the tables and new statements are held, so the locks can be released.
 
 use super::{
-    SchemaChangeResult, backfill, compare, relocate,
+    SchemaChangeResult, backfill, compare,
+    progress::{all_acknowledged, is_done_already},
+    relocate,
     shards::{self, Direction, Locks, ShardFailure},
 };
 use crate::{
@@ -14,7 +16,7 @@ use crate::{
 };
 use shardline_backend::TextResult;
 use shardline_base::{Backoff, BackoffConfig};
-use shardline_meta_client::{IncarnationState, ProposeError, RejectionKind, job::JobControl};
+use shardline_meta_client::{ProposeError, RejectionKind, job::JobControl};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, ChangeResult},
@@ -578,25 +580,4 @@ impl SchemaChangeDriver {
     async fn arrive(&self, name: &'static str) -> Result<(), shardline_txn_driver::fault::Fault> {
         point(name, ShardId(0)).await
     }
-}
-
-/// Whether an error means that the shard has already applied, or already undone, the change.
-fn is_done_already(change: &SchemaChange, error: &SqlError, way: Direction) -> bool {
-    match (way, &change.work.told) {
-        (Direction::Forward, ApplyDetection::Again(numbers)) => numbers.contains(&error.number),
-        (Direction::Forward, ApplyDetection::ByDefinition) => false,
-        (Direction::Back, _) => UNDONE_ALREADY.contains(&error.number),
-    }
-}
-
-/// Server errors meaning that there is nothing to undo.
-const UNDONE_ALREADY: [u16; 6] = [1008, 1051, 1060, 1061, 1091, 1146];
-
-/// Whether every proxy has acknowledged the epoch `since` or a newer one.
-pub(crate) async fn all_acknowledged(shared: &Shared, since: Epoch) -> bool {
-    let Ok(status) = shared.meta.cluster_status().await else { return false };
-    let acknowledged =
-        status.leases.iter().all(|lease| lease.acknowledged.is_some_and(|epoch| epoch >= since));
-    let fenced = status.incarnations.iter().all(|one| one.state != IncarnationState::Ended);
-    status.confirmed && status.epoch >= since && acknowledged && fenced
 }

@@ -10,7 +10,7 @@ use crate::{
     },
     execute::{
         diagnostics::Level,
-        read_back::{ONE, ServerPart, first_value, state_error, user_variables_of},
+        read_back::{ONE, ServerPart, first_value, state_error},
         settings::{SELF_CHECK, Settings, boolean},
     },
     session::Session,
@@ -204,17 +204,5 @@ impl Session {
                 _ => {}
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn user_variables_are_found_by_any_spelling() {
-        let sql = b"SELECT @a := 1, @`B``c`, @'d', @@sql_mode, @A";
-        let names = user_variables_of(sql, SqlMode::default());
-        assert_eq!(names, ["a", "b`c", "d"]);
     }
 }

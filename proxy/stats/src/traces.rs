@@ -1,7 +1,7 @@
 //! Buffers traced statements until they are exported to a collector. A client marks a statement
 //! with a W3C trace context comment: `/*traceparent='00-TRACE-SPAN-01'*/`.
 
-use super::slow::ShardTime;
+use crate::slow::ShardTime;
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

@@ -12,7 +12,7 @@ mod traces;
 pub use digests::{DigestStat, DigestTotals};
 pub use histogram::Histogram;
 pub use keys::{SAMPLED_MINUTES, SampledMinute};
-pub(crate) use series::{PersistedMarks, spans, step_of};
+pub use series::{PersistedMarks, spans, step_of};
 pub use series::{Point, SERIES_SPAN};
 pub use slow::{ShardTime, SlowStatement};
 pub use traces::{TraceParent, TracedStatement};
@@ -39,7 +39,7 @@ use traces::Traces;
 /// The default slow statement threshold.
 pub const DEFAULT_SLOW_THRESHOLD: Duration = Duration::from_millis(200);
 /// Interval between points of the time series.
-pub(crate) const POINT_PAUSE: Duration = Duration::from_secs(1);
+pub const POINT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Number of recent points from which the typical p99 latency is computed.
 const USUAL_POINTS: usize = 5;
@@ -79,7 +79,7 @@ pub struct StatementObservation {
 
 impl StatementObservation {
     /// Resets the state for a new statement.
-    pub(crate) fn begin(&mut self, since: Instant) {
+    pub fn begin(&mut self, since: Instant) {
         self.slot = None;
         self.shards.clear();
         self.times.clear();
@@ -88,12 +88,12 @@ impl StatementObservation {
     }
 
     /// Restores the digest of `before`, after other statements ran on its behalf.
-    pub(crate) fn counts_as(&mut self, before: &StatementObservation) {
+    pub fn counts_as(&mut self, before: &StatementObservation) {
         self.slot.clone_from(&before.slot);
     }
 
     /// Records the shards that the plan uses.
-    pub(crate) fn planned(&mut self, plan: &Plan) {
+    pub fn planned(&mut self, plan: &Plan) {
         match plan {
             Plan::Single(Single { target: Target::Shard(shard), .. }) => self.on_shards([*shard]),
             Plan::Scatter(scatter) => self.on_shards(scatter.parts.iter().map(|part| part.shard)),
@@ -109,7 +109,7 @@ impl StatementObservation {
     }
 
     /// Records the statement's shards and keys, if its transaction is sampled.
-    pub(crate) fn reaches(&mut self, template: &Template, input: &BindInput<'_>, plan: &Plan) {
+    pub fn reaches(&mut self, template: &Template, input: &BindInput<'_>, plan: &Plan) {
         let traits = template.traits();
         self.sampling.add(|| {
             let mut observed = StatementObservation::default();
@@ -129,7 +129,7 @@ impl StatementObservation {
     }
 
     /// Records the time at which a shard finished responding.
-    pub(crate) fn answered(&mut self, shard: ShardId) {
+    pub fn answered(&mut self, shard: ShardId) {
         if let Some(since) = self.since.filter(|_| self.times.len() < self.shards.len()) {
             self.times.push((shard, since.elapsed()));
         }
@@ -138,17 +138,22 @@ impl StatementObservation {
 
 /// The outcome and context of a finished statement.
 pub struct StatementEnd<'a> {
-    pub(crate) started: Instant,
-    pub(crate) ended: Instant,
+    /// When the statement began.
+    pub started: Instant,
+    /// When it ended.
+    pub ended: Instant,
     /// The error number, if the statement failed.
-    pub(crate) error: Option<u16>,
-    pub(crate) user: &'a str,
-    pub(crate) host: &'a str,
-    pub(crate) session: u32,
+    pub error: Option<u16>,
+    /// The session's account.
+    pub user: &'a str,
+    /// The client's host.
+    pub host: &'a str,
+    /// The connection id.
+    pub session: u32,
     /// Whether the session is outside a transaction after the statement.
-    pub(crate) outside: bool,
+    pub outside: bool,
     /// The SQL text including literals, if the statement was slow.
-    pub(crate) sample: Option<Arc<str>>,
+    pub sample: Option<Arc<str>>,
 }
 
 impl Statistics {
@@ -172,7 +177,7 @@ impl Statistics {
     }
 
     /// Whether a statement ran on shards and reached the slow threshold.
-    pub(crate) fn was_slow(&self, observed: &StatementObservation, took: Duration) -> bool {
+    pub fn was_slow(&self, observed: &StatementObservation, took: Duration) -> bool {
         took >= self.slow_from && !observed.shards.is_empty()
     }
 
@@ -190,7 +195,7 @@ impl Statistics {
     }
 
     /// Sets the current statement's digest. `of_rows` is true if it reads or writes rows.
-    pub(crate) fn is(
+    pub fn is(
         &self,
         worker: WorkerId,
         observed: &mut StatementObservation,
@@ -207,14 +212,14 @@ impl Statistics {
 
     /// Takes the trace context from a comment in `sql`, if there is one.
     #[inline]
-    pub(crate) fn read_trace_comment(&self, observed: &mut StatementObservation, sql: &[u8]) {
+    pub fn read_trace_comment(&self, observed: &mut StatementObservation, sql: &[u8]) {
         if self.traces.is_some() && observed.trace.is_none() {
             observed.trace = TraceParent::of(sql);
         }
     }
 
     /// Sets the trace context that the client sent separately from the SQL text.
-    pub(crate) fn set_trace(&self, observed: &mut StatementObservation, trace: &str) {
+    pub fn set_trace(&self, observed: &mut StatementObservation, trace: &str) {
         if self.traces.is_some() {
             observed.trace = TraceParent::read(trace);
         }
@@ -226,7 +231,7 @@ impl Statistics {
     }
 
     /// Records a finished command.
-    pub(crate) fn ended(
+    pub fn ended(
         &self,
         worker: WorkerId,
         observed: &mut StatementObservation,
@@ -322,7 +327,7 @@ impl Statistics {
     }
 
     /// Returns the points that `known` does not mark as persisted.
-    pub(crate) fn points_after(&self, known: &PersistedMarks, points_max: usize) -> Vec<Point> {
+    pub fn points_after(&self, known: &PersistedMarks, points_max: usize) -> Vec<Point> {
         self.series.lock().after(known, points_max)
     }
 
@@ -332,7 +337,7 @@ impl Statistics {
     }
 
     /// Returns the current client load and latency.
-    pub(crate) fn load(&self) -> ProxyLoad {
+    pub fn load(&self) -> ProxyLoad {
         let Some((point, usual)) = self.series.lock().usual(USUAL_POINTS) else {
             return ProxyLoad::default();
         };
@@ -347,7 +352,7 @@ impl Statistics {
     }
 
     /// Appends a point with everything counted since the previous one.
-    pub(crate) fn make_point(&self, sessions: u64, running: u64) {
+    pub fn make_point(&self, sessions: u64, running: u64) {
         let mut counters = Counters::default();
         let now = self.unix(Instant::now()).as_secs();
         for worker in &self.workers {

@@ -1,7 +1,7 @@
 //! A time series of statement rates in bounded memory: 1 s resolution for 10 minutes, then 10 s, 1
 //! minute and 10 minutes, up to a week.
 
-use super::histogram::Histogram;
+use crate::histogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -147,11 +147,11 @@ impl Level {
 
 /// The end time of the last persisted point, for each resolution except the finest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PersistedMarks([u64; LEVELS.len() - 1]);
+pub struct PersistedMarks([u64; LEVELS.len() - 1]);
 
 impl PersistedMarks {
     /// Marks `points` as persisted, except those that ended within 2 s of `now` or later.
-    pub(crate) fn add(&mut self, points: &[Point], now: u64) {
+    pub fn add(&mut self, points: &[Point], now: u64) {
         for point in points.iter().filter(|point| point.unix_s + 2 < now) {
             let level = LEVELS.iter().skip(1).position(|(seconds, _)| *seconds == point.seconds);
             if let Some(known) = level.and_then(|level| self.0.get_mut(level)) {
@@ -162,13 +162,13 @@ impl PersistedMarks {
 }
 
 /// Returns the seconds per point of the finest resolution that covers `span`.
-pub(crate) fn step_of(span: Duration) -> u64 {
+pub fn step_of(span: Duration) -> u64 {
     let reaches = |(seconds, points): &&(u64, usize)| seconds * *points as u64 >= span.as_secs();
     LEVELS.iter().find(reaches).unwrap_or(&LEVELS[LEVELS.len() - 1]).0
 }
 
 /// Returns seconds per point and retention in seconds, for each resolution except the finest.
-pub(crate) fn spans() -> impl Iterator<Item = (u64, u64)> {
+pub fn spans() -> impl Iterator<Item = (u64, u64)> {
     LEVELS.iter().skip(1).map(|(seconds, points)| (*seconds, seconds * *points as u64))
 }
 

@@ -1,6 +1,6 @@
 //! Per-digest statistics: each thread's 1,000 most recently used digests, and a total for the rest.
 
-use super::histogram::Histogram;
+use crate::histogram::Histogram;
 use serde::{Deserialize, Serialize};
 use shardline_router::template::StatementDigest;
 use std::{collections::HashMap, hash::BuildHasherDefault, sync::Arc, time::Duration};
