@@ -84,12 +84,12 @@ package: ## build the release archive and Debian package in target/package
 guided: deps-bench ## build target/guided/shardline with profile-guided optimization (1 CPU hour)
 	benchmarks/guided.sh
 
-bench: deps-bench bench-build ## benchmark against peers into benchmarks/results (under 40 min)
-	$(BENCH) run --results benchmarks/results $(BENCH_FLAGS)
-	$(BENCH) idle --results benchmarks/results
-	$(BENCH) scaling --results benchmarks/results
-	$(BENCH) transactions --results benchmarks/results
-	$(BENCH) moves --results benchmarks/results
+bench: deps-bench bench-build ## benchmark against peers into target/bench (under 40 min)
+	$(BENCH) run --results target/bench $(BENCH_FLAGS)
+	$(BENCH) idle --results target/bench
+	$(BENCH) scaling --results target/bench
+	$(BENCH) transactions --results target/bench
+	$(BENCH) moves --results target/bench
 
 bench-smoke budget: BENCH_PROFILE := $(QUICK)
 
