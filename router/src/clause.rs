@@ -300,7 +300,7 @@ fn text_literal(bytes: &[u8]) -> Option<String> {
     if text.contains('\\') || text.contains('\0') {
         return Some(format!("_utf8mb4 0x{}", render::hex(bytes)));
     }
-    Some(quote_standard_string(&text))
+    Some(quote_standard_string(text))
 }
 
 /// Parses an unquoted `2026-01-31 12:00:00`, as SHOW CREATE TABLE prints after DATE or TIMESTAMP.

@@ -46,7 +46,7 @@ impl Executor {
         check: &LockCheck,
     ) -> Result<(), Failure> {
         let run = SingleRun { held: true, ..run };
-        let (mut patience, mut lost_before, mut glances) = (DeadlineBackoff::new(), false, true);
+        let (mut patience, mut lost_before, mut glances) = (DeadlineBackoff::start(), false, true);
         loop {
             let mut connection = self.connection(run.shard).await?;
             let glance =
@@ -149,7 +149,7 @@ impl Executor {
         &mut self,
         checks: &[(ShardId, LockCheck)],
     ) -> Result<(), Failure> {
-        let mut patience = DeadlineBackoff::new();
+        let mut patience = DeadlineBackoff::start();
         for (shard, check) in checks.iter().filter(|(_, check)| *check != LockCheck::default()) {
             while !self.enter_once(*shard, check, &mut patience).await? {}
         }

@@ -412,7 +412,7 @@ impl Executor {
                 ok.last_insert_id = first;
             }
             if run.position == Position::MoreFollow {
-                ok.status = ok.status | Status::MORE_RESULTS;
+                ok.status |= Status::MORE_RESULTS;
             }
             if run.held {
                 // The statement's transaction has ended.

@@ -68,7 +68,7 @@ impl Executor {
         if opened.is_ok() {
             opened = match self.reads_strictly() {
                 true => self.open_behind_barrier(&mut connections).await,
-                false => self.open_until_atomic(&mut connections, DeadlineBackoff::new()).await,
+                false => self.open_until_atomic(&mut connections, DeadlineBackoff::start()).await,
             };
         }
         for connection in connections {

@@ -426,7 +426,7 @@ impl Executor {
         ];
         for (set, flag) in flags {
             if set {
-                status = status | flag;
+                status |= flag;
             }
         }
         status

@@ -28,7 +28,7 @@ pub struct DeadlineBackoff {
 
 impl DeadlineBackoff {
     /// Starts a backoff that ends [`READ_TIMEOUT`] from now.
-    pub fn new() -> Self {
+    pub fn start() -> Self {
         Self::until(Instant::now() + READ_TIMEOUT)
     }
 

@@ -58,7 +58,7 @@ impl OkPacket {
         let track = capabilities.contains(Capabilities::SESSION_TRACK) && !self.session.is_empty();
         let mut status = self.status.difference(Status::SESSION_STATE_CHANGED);
         if track {
-            status = status | Status::SESSION_STATE_CHANGED;
+            status |= Status::SESSION_STATE_CHANGED;
         }
         out.put_u8(lead);
         lenenc::put_integer(out, self.affected_rows);

@@ -275,8 +275,6 @@ async fn read_definition(
         .ok_or_else(|| SqlError::no_such_table(database, name).into())
 }
 
-/// Running statements on shards.
-
 /// Server error numbers for dropping an object that does not exist.
 const NO_DATABASE_TO_DROP: u16 = 1008;
 const NO_TABLE_TO_DROP: u16 = 1051;

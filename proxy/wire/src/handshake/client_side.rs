@@ -185,10 +185,10 @@ impl ClientHandshake {
         let mut capabilities = (wanted & greeting.capabilities) | needed;
         // MariaDB clears LONG_PASSWORD to offer its own extensions; setting it declines them.
         if capabilities.mariadb_bits() == 0 {
-            capabilities = capabilities | Capabilities::LONG_PASSWORD;
+            capabilities |= Capabilities::LONG_PASSWORD;
         }
         if self.credentials.database.is_some() {
-            capabilities = capabilities | Capabilities::CONNECT_WITH_DB;
+            capabilities |= Capabilities::CONNECT_WITH_DB;
         }
         // An unknown default plugin is not an error: the server may switch to a supported one.
         self.plugin = Plugin::named(greeting.plugin.as_bytes()).unwrap_or(Plugin::Native);

@@ -105,7 +105,7 @@ impl HandshakeResponse {
     pub fn decode(payload: &[u8], offered: Capabilities) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         let mut fixed = SslRequest::decode(&mut reader)?;
-        fixed.capabilities = fixed.capabilities & offered;
+        fixed.capabilities &= offered;
         let capabilities = fixed.capabilities;
         let user = reader.null_terminated("user")?.to_vec();
         let auth = if capabilities.contains(Capabilities::PLUGIN_AUTH_LENENC) {
