@@ -19,3 +19,5 @@ mod uptime;
 
 mod audit;
 mod run;
+
+use shardline_sim as random;
