@@ -21,7 +21,7 @@ const ALLOWED: [(&str, &str); 30] = [
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
     ("backend", "base model wire router txn"),
-    ("stats", "model router backend"),
+    ("stats", "BASE router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
     ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge stats"),
     ("rebalancer", "BASE wire binlog mysql"),

@@ -8,11 +8,13 @@
 //! replica that may have acknowledged a write must be trusted, and the new primary must have all
 //! their transactions.
 
+mod cross_zone;
+
 use crate::{
-    cross_zone::CrossZoneAck,
     gtid::GtidHistory,
     probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus, ShardProbe},
 };
+use cross_zone::CrossZoneAck;
 use shardline_admin::server::place;
 use shardline_model::{
     catalog::ServerAddress,

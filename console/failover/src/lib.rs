@@ -9,7 +9,6 @@
 pub mod gtid;
 pub mod probe;
 
-mod cross_zone;
 pub mod group;
 
 #[cfg(test)]

@@ -12,4 +12,4 @@ pub mod receiver;
 
 pub use alarm::{Alarm, Silence};
 pub use evaluator::{AlarmCommand, AlarmEvaluator};
-pub use rule::{Rule, RuleSetting, Signal};
+pub use rule::{Rule, RuleSetting};

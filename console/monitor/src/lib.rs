@@ -2,3 +2,4 @@
 //! notifies receivers.
 pub mod alarms;
 pub mod inspection;
+pub mod signal;

@@ -1,20 +1,13 @@
 //! Detects server restarts and primary changes by comparing consecutive checks. These can complete
 //! before a check observes a failure, so each one raises its own alarm. No I/O.
 
-use super::Signal;
-use crate::inspection::Facts;
+use crate::{
+    inspection::Facts,
+    signal::{Events, Signal},
+};
 use shardline_admin::{server::place, time::format_utc};
 use shardline_model::catalog::Catalog;
 use std::{collections::BTreeMap, ops::RangeInclusive};
-
-/// What happened between two checks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Events {
-    /// Servers that were restarted, by an operator or after a crash.
-    pub restarts: Vec<Signal>,
-    /// Shards whose primary changed.
-    pub new_primaries: Vec<Signal>,
-}
 
 /// Observations from the previous check. Times are seconds on a monotonic clock.
 #[derive(Clone, Debug, Default)]

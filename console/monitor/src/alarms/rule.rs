@@ -1,6 +1,9 @@
 //! Alarm rules: a condition, its threshold, and how long it must hold.
 
-use crate::inspection::{Facts, Level, LocalizedText};
+use crate::{
+    inspection::{Facts, Level, LocalizedText},
+    signal::Signal,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -31,22 +34,6 @@ pub struct Rule {
 impl fmt::Debug for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.id, self.level)
-    }
-}
-
-/// A subject for which a rule's condition currently holds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Signal {
-    /// The affected object.
-    pub subject: String,
-    /// The observed names and values.
-    pub evidence: String,
-}
-
-impl Signal {
-    /// Creates a signal.
-    pub fn new(subject: impl Into<String>, evidence: impl Into<String>) -> Self {
-        Self { subject: subject.into(), evidence: evidence.into() }
     }
 }
 

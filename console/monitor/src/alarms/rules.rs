@@ -1,11 +1,14 @@
 //! The built-in alarm rules. To add a rule, add an entry to [`RULES`].
 
-use super::rule::{Rule, Signal};
-use crate::inspection::{
-    Facts,
-    Level::{High, Low, Medium},
-    LocalizedText,
-    facts::ServerFacts,
+use super::rule::Rule;
+use crate::{
+    inspection::{
+        Facts,
+        Level::{High, Low, Medium},
+        LocalizedText,
+        facts::ServerFacts,
+    },
+    signal::Signal,
 };
 
 /// Minimum number of statements per minute for the error-rate rule to apply.

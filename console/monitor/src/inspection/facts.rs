@@ -47,7 +47,7 @@ pub struct Facts {
     /// The failover policy.
     pub failover: String,
     /// Restarts and changes of primary since the previous check for alarms.
-    pub events: crate::alarms::events::Events,
+    pub events: crate::signal::Events,
 }
 
 /// Facts about a shard.

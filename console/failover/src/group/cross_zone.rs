@@ -3,8 +3,8 @@
 //! survivor can be promoted. The catalog records this mode, and the record is cleared before any
 //! same-zone replica acknowledges again. Part of the [`crate::group`] state machine; no I/O.
 
+use super::Command;
 use crate::{
-    group::Command,
     gtid::GtidHistory,
     probe::{ServerProbe, ServerStatus, ShardProbe},
 };
