@@ -106,11 +106,12 @@ bench-micro: ## run the microbenchmarks
 budget: deps-bench bench-build ## check hot-path instruction counts against their budgets
 	$(BENCH) budget --check --file benchmarks/$(BUDGET) $(BUDGET_FLAGS)
 
-# One after the other: the measured binary must be the one that users build.
+# One after the other: the measured binary must be the one that users build. The second command
+# names both packages so that the libraries keep their features and are not built again.
 bench-build:
 ifeq ($(BENCH_BUILT),)
 	$(CARGO) build $(BENCH_PROFILE) --locked -p shardline-console
-	$(CARGO) build $(BENCH_PROFILE) --locked -p shardline-benchmarks --bin shardline-bench
+	$(CARGO) build $(BENCH_PROFILE) --locked -p shardline-console -p shardline-benchmarks --bin shardline-bench
 endif
 
 %/node_modules/ready: %/package-lock.json | deps-console
