@@ -54,7 +54,7 @@ pub struct Args {
     #[arg(long)]
     pub check: bool,
     /// Write idle.md and idle.json to this directory [default: write no files]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub results: Option<PathBuf>,
 }
 

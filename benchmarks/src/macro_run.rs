@@ -76,7 +76,7 @@ pub struct Args {
     #[arg(long)]
     pub check: bool,
     /// Write macro.md, macro.json and the plots to this directory [default: write no files]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub results: Option<PathBuf>,
 }
 

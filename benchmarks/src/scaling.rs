@@ -30,7 +30,7 @@ pub struct Args {
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100))]
     pub repetitions: u64,
     /// Directory for scaling.md, scaling.json and the plots
-    #[arg(long, default_value = "target/bench", value_name = "FOLDER")]
+    #[arg(long, default_value = "target/bench", value_name = "DIR")]
     pub results: PathBuf,
 }
 

@@ -1,4 +1,4 @@
-//! A connection to one of a move's servers, with multi-statement packets and streamed rows. The
+//! The control connection to one of a move's servers, whose errors name that side of the move. The
 //! caller chooses the session settings; sessions that write rows use [`WRITING`].
 
 use crate::error::{MoveError, Side};

@@ -99,7 +99,7 @@ fn every_key_of_cluster_yaml_and_every_metric_is_documented() -> Result<()> {
 /// block must be in the output of the block before it.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_readme_and_the_tutorial_work() -> Result<()> {
-    let cluster = UpCluster::start(&["--demo"], None).await?;
+    let cluster = UpCluster::start(&["--demo", "--compute", "1"], None).await?;
     // A checkout after `make demo`.
     let directory = tempfile::tempdir()?;
     fs::create_dir_all(directory.path().join("target/release"))?;

@@ -463,7 +463,7 @@ pub struct CompletionArguments {
 #[derive(Args, Clone, Debug)]
 pub struct ManualArguments {
     /// Output directory
-    #[arg(env = "SHARDLINE_FOLDER")]
+    #[arg(env = "SHARDLINE_FOLDER", value_name = "DIR")]
     pub folder: PathBuf,
 }
 

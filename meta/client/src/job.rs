@@ -4,7 +4,7 @@
 //! - **Lease.** A job's record in the catalog names its owner, the incarnation of a proxy. The job
 //!   is the owner's for as long as [`ClusterStatus::owns_jobs`] says so.
 //! - **Progress and cancellation.** A [`JobSet`] lists the jobs of one kind that run in this
-//!   process, and shares their progress and a cancel flag with whoever asks.
+//!   process, and shares their progress and a cancel flag with other tasks.
 //! - **Resume.** For a [`Resumable`] kind, [`resume_orphans`] claims the jobs whose owner is gone by
 //!   compare-and-set, and continues them from their record. A kind that cannot continue, such as a
 //!   backup whose snapshot ended with its process, reports the job as interrupted.

@@ -1,4 +1,5 @@
 //! Session state tracking for state that the proxy sets itself. Servers report their own changes.
+//! Also sends the notes and result sets that the proxy produces.
 
 use super::{
     Executor, Position,

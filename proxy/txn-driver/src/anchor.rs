@@ -137,7 +137,7 @@ pub fn xid_of(bytes: &Bytes) -> Option<Xid> {
     <[u8; 16]>::try_from(bytes.as_ref()).ok().map(Xid::from_bytes)
 }
 
-/// Parses a row of [`sql::check_from_aside`]: a lock holder's xid and anchor. The anchor is `None`
+/// Parses a row of [`sql::find_lock_holders`]: a lock holder's xid and anchor. The anchor is `None`
 /// if the holder's branch row is gone.
 pub fn holder_of(row: &[Option<Bytes>]) -> Option<(Xid, Option<ShardId>)> {
     let [Some(xid), anchor] = row else { return None };

@@ -40,15 +40,15 @@
 //! - **KillAnchor** kills one thread, only after the process list shows that it belongs to the
 //!   incarnation's account, and never while it waits for a replica's acknowledgement: killing it
 //!   then would expose data that a failover can lose.
-//! - **Settle** runs [`sql::fence_branch`]; on error 1062 it runs [`sql::settle_read`], the undo
-//!   and [`sql::settle_end`] as one local transaction. A writer that locks a row to be undone is
-//!   killed: it wrote on top of aborted data, so its own lock check would reject it. `Stuck` rolls
-//!   back and changes nothing.
+//! - **Settle** runs [`sql::fence_branch`]; on error 1062 it runs [`sql::lock_branch_row`], the
+//!   undo and [`sql::finish_compensation`] as one local transaction. A writer that locks a row to
+//!   be undone is killed: it wrote on top of aborted data, so its own lock check would reject it.
+//!   `Stuck` rolls back and changes nothing.
 //! - **Every write runs a lock check** ([`lock_key::LockCheck`]) while
 //!   [`guard::GuardState::checks`] holds, after taking its row locks and before committing. The
 //!   check is in the write's packet if that commits ([`sql::check_and_commit`]); otherwise it runs
-//!   on a control connection at COMMIT ([`sql::check_from_aside`]), and only the commit follows it.
-//!   [`outcome::write_verdict`] decides how to handle a conflict.
+//!   on a control connection at COMMIT ([`sql::find_lock_holders`]), and only the commit follows
+//!   it. [`outcome::write_verdict`] decides how to handle a conflict.
 //! - **Incarnations**: every lease gets a fresh [`xid::Incarnation`] from the metadata service,
 //!   with its own account on the servers, and [`sql::register`] runs on each shard before the first
 //!   write there. When the lease ends, every coordinator receives `Event::Fenced`.

@@ -29,7 +29,7 @@ use std::fmt::Write as _;
 pub const PARTICIPANTS_MAX: usize = 256;
 
 /// The settings of a control connection. Under READ COMMITTED, deleting a missing row takes no gap
-/// lock. The short lock wait timeout is what detects [`crate::outcome::AbortAnswer::Waiting`].
+/// lock. The short lock wait timeout is what detects [`crate::outcome::AbortResult::Waiting`].
 pub const CONTROL_SESSION: [&str; 2] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
     "SET SESSION innodb_lock_wait_timeout = 1, SESSION autocommit = 1, \

@@ -1,5 +1,5 @@
 //! Retries autocommit statements that were fully rolled back after a conflict with another
-//! transaction. A single server would have made them wait instead.
+//! transaction. A single server would have made them wait instead. Also limits nesting.
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
 use crate::{

@@ -1,5 +1,5 @@
 //! SET with values that depend on tables, session state, sequences or locks. An arbitrary server
-//! cannot evaluate them, so they are planned as a query.
+//! cannot evaluate them, so they are planned as a query. Also `SET STATEMENT .. FOR`.
 
 use crate::{
     error::{SqlError, failure::Failure},
