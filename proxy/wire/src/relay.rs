@@ -233,6 +233,7 @@ impl ResponseTracker {
                 if lead < EOF || (lead == EOF && !self.is_end(header)) {
                     self.end.rows += 1;
                     self.pass(header, &mut position);
+                    self.pass_following_rows(bytes, &mut position);
                     continue;
                 }
             }
@@ -265,6 +266,20 @@ impl ResponseTracker {
         self.passing = header.length;
         self.continues = header.length == PAYLOAD_MAX;
         self.end.sequence = header.sequence;
+    }
+
+    /// Passes the rows that directly follow the current one, for as long as `bytes` has their first
+    /// byte. Every other packet is left to [`Self::feed`].
+    fn pass_following_rows(&mut self, bytes: &[u8], position: &mut usize) {
+        while !self.continues
+            && let Some(next) = bytes.get(*position + self.passing..)
+            && next.get(HEADER_LENGTH).is_some_and(|lead| *lead < EOF)
+            && let Some(header) = Header::peek(next).filter(|header| header.length > 0)
+        {
+            *position += self.passing;
+            self.end.rows += 1;
+            self.pass(header, position);
+        }
     }
 
     fn is_end(&self, header: Header) -> bool {
