@@ -145,7 +145,7 @@ async fn write(
             Err(mysql_async::Error::Server(error)) if matches!(error.code, 1213 | 1205 | 1062) => {}
             Err(error) => return Err(error).context(sql),
         }
-        statements.fetch_add(1, Ordering::Relaxed);
+        super::writers::pause(statements.fetch_add(1, Ordering::Relaxed)).await;
     }
     Ok(())
 }

@@ -5,9 +5,12 @@ use crate::mover::{bench::Bench, random::Random};
 use anyhow::Result;
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_tests::sql;
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 use tokio::task::JoinHandle;
 
@@ -82,7 +85,7 @@ impl Writers {
                 let mut random = Random::new(client + 1);
                 while !stop.load(Ordering::Relaxed) {
                     write(&mut connection, &mut random, literal).await?;
-                    statements.fetch_add(1, Ordering::Relaxed);
+                    pause(statements.fetch_add(1, Ordering::Relaxed)).await;
                 }
                 Ok(())
             })
@@ -97,6 +100,14 @@ impl Writers {
             task.await??;
         }
         Ok(())
+    }
+}
+
+/// Slows the clients down as their count of transactions grows. At a fixed rate they could outrun
+/// the change stream of a debug build on a busy machine, and it would never catch up.
+pub(crate) async fn pause(transactions: u64) {
+    if transactions >= 500 {
+        tokio::time::sleep(Duration::from_millis(transactions / 250)).await;
     }
 }
 
