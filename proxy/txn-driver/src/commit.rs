@@ -410,7 +410,7 @@ impl CommitDriver {
         let xid = self.machine.xid();
         match alarm {
             Alarm::CommittedByAnother => {
-                tracing::error!(%xid, "commit protocol violation: a transaction that was given up is committed on \
+                tracing::error!(%xid, "commit protocol violation: an aborted transaction is committed on \
                      its anchor");
             }
             Alarm::Stuck(shard) => {

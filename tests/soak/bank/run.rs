@@ -80,6 +80,9 @@ enum Round {
     Lease,
     /// A server is unresponsive for so long that clients get "outcome unknown" errors.
     Silence,
+    /// Proxy fault points only. Some points need every shard, and on a slow machine one server or
+    /// another is restarting for nearly all of a `Faults` round.
+    Points,
 }
 
 /// The state of the running test.
@@ -139,16 +142,16 @@ impl Day {
         let mut rounds = 0;
         for round in ROUNDS.iter().cycle() {
             rounds += 1;
-            self.round(*round).await?;
+            let is_overtime = begun.elapsed() >= wanted && rounds > 1;
+            self.round(if is_overtime { Round::Points } else { *round }).await?;
             self.calm().await?;
             self.check_tellers().await?;
             let missing = self.hits().missing(times, each);
             if begun.elapsed() >= wanted && missing.is_empty() {
                 break;
             }
-            // A slow machine gets more time for the rare ones.
             // Only a bound on the loop: a busy machine tries fewer points in each round.
-            let most = wanted * 2 + Duration::from_secs(480);
+            let most = wanted * 2 + Duration::from_secs(180);
             ensure!(begun.elapsed() < most, "never reached: {missing:?}{}", self.hits().text());
         }
         println!("{:.0} s, {rounds} rounds, {:?}", begun.elapsed().as_secs_f32(), self.done.0);
@@ -187,13 +190,20 @@ impl Day {
         let other = async {
             match round {
                 Round::Lease => failures::outlast_lease(other).await,
-                Round::Faults | Round::Silence => {
+                Round::Faults | Round::Silence | Round::Points => {
                     failures::proxy(other, &self.logs, second, until).await
                 }
             }
         };
         let one = failures::proxy(one, &self.logs, first, until);
-        let servers = failures::servers(shards, relays, third, until);
+        let servers = async {
+            match round {
+                Round::Points => Ok(Done::default()),
+                Round::Faults | Round::Lease | Round::Silence => {
+                    failures::servers(shards, relays, third, until).await
+                }
+            }
+        };
         let (one, other, servers) = tokio::try_join!(one, other, servers)?;
         [one, other, servers].into_iter().for_each(|done| self.done.merge(done));
         Ok(())
@@ -287,7 +297,7 @@ impl Day {
 
     /// Checks the logs for panics, stuck branches and protocol violations.
     fn logs(&self) -> Result<()> {
-        const BAD: [&str; 3] = ["panicked", "is stuck", "that was given up is committed"];
+        const BAD: [&str; 3] = ["panicked", "is stuck", "commit protocol violation"];
         for log in &self.logs {
             let text = std::fs::read(log)?;
             let text = String::from_utf8_lossy(&text);
