@@ -146,6 +146,10 @@ impl ApiClient {
         let (mut name, mut pending) = (String::new(), Vec::new());
         while let Some(chunk) = response.chunk().await.map_err(lost)? {
             pending.extend_from_slice(&chunk);
+            if pending.len() > ANSWER_BYTES_MAX {
+                let message = format!("GET {path}: an event exceeds 64 MiB");
+                return Err(Failure::new(ExitReason::Failed, message));
+            }
             let whole = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             for line in String::from_utf8_lossy(pending.drain(..whole).as_slice()).lines() {
                 if let Some(event) = line.strip_prefix("event: ") {
