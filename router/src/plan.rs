@@ -243,7 +243,7 @@ pub struct Refusal {
 pub enum Rewrite {
     /// Inline the views that span shards: [`crate::expand`].
     InlineViews,
-    /// Run the first search of `WITH QUERY EXPANSION`: [`crate::search::Expansion`].
+    /// Run the first search of `WITH QUERY EXPANSION`: [`crate::search::QueryExpansion`].
     ExpandSearch,
     /// Replace parameter markers by their values, which the plan contains.
     InlineParameters,

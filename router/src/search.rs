@@ -119,7 +119,7 @@ fn expanding(context: &Context<'_>) -> Option<(FullTextMatch, Arc<Table>)> {
     })
 }
 
-/// Returns [`OF_SEARCH`] if the statement needs query expansion first.
+/// Requests a rewrite if the statement needs query expansion first.
 pub(crate) fn check(context: &Context<'_>) -> Result<(), Refusal> {
     expanding(context).map_or(Ok(()), |_| {
         Err(Refusal::unless(

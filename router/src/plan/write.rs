@@ -15,7 +15,7 @@ pub struct Write {
     pub parts: Vec<ShardStatement>,
     /// For an INSERT, the one-based positions of each shard's rows in the original statement.
     pub rows: BTreeMap<ShardId, Vec<u64>>,
-    /// As in [`Traits`].
+    /// As in [`StatementTraits`](super::StatementTraits).
     pub opens_no_snapshot: bool,
     /// How the affected-row counts are combined.
     pub affected: AffectedRows,

@@ -29,7 +29,7 @@ use smallvec::SmallVec;
 use std::{sync::Arc, time::Instant};
 
 impl Executor {
-    /// Commits the transaction's branches; see [`Session::finish`].
+    /// Commits the transaction's branches; see [`Executor::finish`].
     pub(crate) async fn commit(
         &mut self,
         finish: TransactionEnd,
