@@ -19,6 +19,8 @@ pub mod number {
     pub const INCOMPLETE_ROLLBACK: u16 = 1196;
     /// The note on a cross-shard write of nontransactional tables.
     pub const NOT_ATOMIC: u16 = 1105;
+    /// The warning that a statement copied a large table.
+    pub const TABLE_COPIED: u16 = 9110;
     /// Deadlock; the server rolled the whole transaction back.
     pub const LOCK_DEADLOCK: u16 = 1213;
     /// Lock wait timeout; the server rolled the statement back.

@@ -13,6 +13,7 @@ pub(crate) mod outgoing;
 pub(crate) mod read_back;
 pub(crate) mod relay;
 mod result_limits;
+mod row_choice;
 pub(crate) mod scatter;
 pub(crate) mod settings;
 pub(crate) mod single;

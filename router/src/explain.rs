@@ -3,7 +3,7 @@
 
 use crate::plan::{
     AffectedRows, BitFold, ColumnRef, Compute, Ddl, FullCopyLocation, InsertId, Merge,
-    MergeFunction, OrderKey, Plan, ReferenceScan, Refusal, Scatter, SemiJoinFilter,
+    MergeFunction, OrderKey, Plan, ReferenceScan, Refusal, RowChoice, Scatter, SemiJoinFilter,
     SessionStatement, ShardSql, ShardStatement, Single, SortColumn, StagedWrite, StatementTraits,
     TableName, Target, Write,
 };
@@ -70,6 +70,7 @@ impl Scatter {
     fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         write!(f, "scatter over {}: {}", shards(self.parts.len()), self.reason)?;
         traits(f, self.traits)?;
+        choice(f, "  ", self.choice.as_deref())?;
         parts(f, name, &self.parts)?;
         self.merge.fmt(f)
     }
@@ -85,25 +86,7 @@ impl Compute {
         if let ShardSql::Edited { sql, .. } = &self.statement.sql {
             write!(f, "\n  sql: {}", one_line(sql))?;
         }
-        for fetch in &self.fetches {
-            let TableName { database, table } = &fetch.table;
-            write!(f, "\n  fill {database}.{table}")?;
-            match fetch.whole {
-                FullCopyLocation::Nowhere => {}
-                FullCopyLocation::On(shard) => write!(f, " unless that is {}", name(shard))?,
-                FullCopyLocation::Everywhere => write!(f, " when in a transaction")?,
-            }
-            match fetch.scans.as_slice() {
-                [] => fill(f, name, &fetch.parts)?,
-                [portion] => self.portion(f, name, portion)?,
-                several => {
-                    for (number, portion) in several.iter().enumerate() {
-                        write!(f, "\n    for reference {}", number + 1)?;
-                        self.portion(f, name, portion)?;
-                    }
-                }
-            }
-        }
+        self.explain_fetches(f, name)?;
         for groups in &self.groups {
             let TableName { database, table } = &groups.table;
             write!(f, "\n  fill {database}.{table} with groups")?;
@@ -124,10 +107,18 @@ impl StagedWrite {
         if let ShardSql::Edited { sql, .. } = &self.compute.statement.sql {
             write!(f, "\n  sql: {}", one_line(sql))?;
         }
-        for fetch in &self.compute.fetches {
-            let TableName { database, table } = &fetch.table;
-            write!(f, "\n  fill {database}.{table}")?;
-            fill(f, name, &fetch.parts)?;
+        self.compute.explain_fetches(f, name)?;
+        if let Some(conflicts) = &self.conflicts {
+            let rows = match (&conflicts.known, &conflicts.probe) {
+                (Some(known), _) => known,
+                (None, Some(_)) => {
+                    "those with the keys that the compute node finds in the new rows"
+                }
+                (None, None) => {
+                    "all, because the keys of the new rows cannot be determined in advance"
+                }
+            };
+            write!(f, "\n  lock and add the rows that may conflict: {rows}")?;
         }
         for outcome in &self.outcomes {
             let TableName { database, table } = &outcome.table;
@@ -139,14 +130,51 @@ impl StagedWrite {
 }
 
 impl Compute {
+    fn explain_fetches(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
+        for fetch in &self.fetches {
+            let TableName { database, table } = &fetch.table;
+            write!(f, "\n  fill {database}.{table}")?;
+            match fetch.whole {
+                _ if self.statement.traits.writes => {}
+                FullCopyLocation::Nowhere => {}
+                FullCopyLocation::On(shard) => write!(f, " unless that is {}", name(shard))?,
+                FullCopyLocation::Everywhere => write!(f, " when in a transaction")?,
+            }
+            if fetch.scans.is_empty() {
+                fill(f, name, &fetch.parts)?;
+            }
+            for (number, scan) in fetch.scans.iter().enumerate() {
+                if fetch.scans.len() > 1 {
+                    write!(f, "\n    for reference {}", number + 1)?;
+                }
+                self.portion(f, name, scan)?;
+            }
+        }
+        Ok(())
+    }
+
     fn portion(
         &self,
         f: &mut Formatter<'_>,
         name: Names<'_>,
         portion: &ReferenceScan,
     ) -> fmt::Result {
-        fill(f, name, &portion.parts)?;
-        for SemiJoinFilter { column, of } in &portion.semi_join {
+        let top = portion.top.as_ref().map(|top| top.clauses(false, top.count)).unwrap_or_default();
+        let lock = portion.lock.as_ref().map(|lock| format!(" {lock}")).unwrap_or_default();
+        for part in &portion.parts {
+            write!(f, "\n    {}: {}{top}{lock}", name(part.shard), one_line(&part.sql))?;
+        }
+        if portion.top.as_ref().is_some_and(|top| top.enough.is_some()) {
+            write!(f, "\n    the limit grows until the join returns enough rows")?;
+        }
+        if portion.is_of_functions && !self.calls.is_empty() {
+            write!(
+                f,
+                "\n    if the functions look rows up by a parameter: only those of their arguments"
+            )?;
+        }
+        choice(f, "    ", portion.top.as_ref().and_then(|top| top.choice.as_deref()))?;
+        for SemiJoinFilter { column, of, .. } in &portion.semi_join {
             let Some(fetch) = self.fetches.get(of.fetch) else { continue };
             let Some(other) = fetch.columns.get(of.column) else { continue };
             write!(f, "\n    if few: only {column} among {}.{}", fetch.table.table, other.name)?;
@@ -156,6 +184,12 @@ impl Compute {
         }
         Ok(())
     }
+}
+
+fn choice(f: &mut Formatter<'_>, indent: &str, choice: Option<&RowChoice>) -> fmt::Result {
+    let Some(RowChoice { count, by_key, .. }) = choice else { return Ok(()) };
+    let which = if by_key.is_some() { "unlocked rows" } else { "rows" };
+    write!(f, "\n{indent}first find and lock the first {count} {which} of all shards")
 }
 
 fn fill(f: &mut Formatter<'_>, name: Names<'_>, parts: &[ShardStatement]) -> fmt::Result {
@@ -173,6 +207,7 @@ impl Write {
             AffectedRows::Sum => write!(f, "\n  affected rows: the sum")?,
             AffectedRows::Copies => write!(f, "\n  affected rows: of one copy")?,
         }
+        choice(f, "  ", self.choice.as_deref())?;
         parts(f, name, &self.parts)?;
         for index in &self.indexes {
             write!(f, "\n  then global index {}", index.index)?;

@@ -23,6 +23,7 @@ pub use parse::STACK_BYTES;
 mod pieces;
 pub mod plan;
 mod planner;
+pub use planner::compute::function_reads::{FunctionDefinition, narrow_function_reads};
 pub mod privileges;
 pub mod procedure;
 #[cfg(test)]

@@ -3,25 +3,31 @@
 
 mod account;
 mod compute;
+mod lookup;
 mod merge;
+mod row_choice;
 mod session;
 mod staged_write;
 mod write;
 
 pub use account::{AccountOptions, AccountStatement, Login, LoginMethod, Password, RoleChoice};
 pub use compute::{
-    AliasedCopies, Compute, DERIVED_TABLE, Fetch, FetchColumn, FullCopyLocation, KeyedColumn,
-    MergedGroupsTable, ReferenceScan, SemiJoinFilter, SemiJoinSource, TempTableSpec,
-    UncorrelatedSubquery, ValueEncoding,
+    AliasedCopies, CallArgument, Compute, DERIVED_TABLE, Fetch, FetchColumn, FullCopyLocation,
+    FunctionCall, KeyedColumn, MergedGroupsTable, ReferenceScan, SemiJoinSource, TempTableSpec,
+    TopRows, UncorrelatedSubquery, ValueEncoding,
 };
+pub use lookup::{KeyLiteral, KeyOwner, SemiJoinFilter};
 pub use merge::{
     AggregateColumn, Concatenation, Dispersion, Grouping, Merge, MergeFunction, Moments,
 };
+pub use row_choice::{ChosenRows, KeyedStatements, RowChoice, shard_tag};
 pub use session::{
     Argument, Assignment, Filled, LockedTable, OperationRole, OperationTable, PreparedText,
     ResolveChoice, Routine, RoutineStatement, SessionList, TemporaryTable, TriggerStatement,
 };
-pub use staged_write::{FilledIds, IndexLookup, KeyColumn, RowDelta, StagedWrite};
+pub use staged_write::{
+    ConflictProbe, Conflicts, FilledIds, IndexLookup, KeyColumn, RowDelta, StagedWrite,
+};
 pub use write::{AffectedRows, IndexMaintenance, IndexRows, Write};
 
 use shardline_model::id::{ShardId, TableId};
@@ -116,12 +122,22 @@ pub struct Scatter {
     pub parts: Vec<ShardStatement>,
     /// A parameterized form of the parts, so that it is prepared once and reused.
     pub prepared: Option<Box<PreparedPart>>,
+    /// Finds and locks the rows of a locking read with LIMIT.
+    pub choice: Option<Box<RowChoice>>,
     /// How the shards' results are merged.
     pub merge: Merge,
     /// The statement's side effects.
     pub traits: StatementTraits,
     /// Why one shard was not enough, for EXPLAIN.
     pub reason: String,
+}
+
+impl Scatter {
+    /// Builds an internal read that returns the rows of all parts, in no particular order.
+    pub fn step(parts: Vec<ShardStatement>) -> Self {
+        let (merge, traits, reason) = Default::default();
+        Self { parts, prepared: None, choice: None, merge, traits, reason }
+    }
 }
 
 /// A prepared statement that any shard of a [`Scatter`] may execute instead of its part.
@@ -140,6 +156,17 @@ pub struct ShardStatement {
     pub shard: ShardId,
     /// The SQL text to send.
     pub sql: Vec<u8>,
+}
+
+impl ShardStatement {
+    /// Adds a condition to a query whose WHERE clause, if it has one, starts at byte `head`. `hint`
+    /// follows the table name.
+    pub fn with_condition(&self, head: usize, hint: &str, condition: &[u8]) -> Self {
+        let (head, rest) = self.sql.split_at(head.min(self.sql.len()));
+        let (and, rest) = rest.strip_prefix(b" WHERE ").map_or(("", rest), |rest| (" AND ", rest));
+        let sql = [head, hint.as_bytes(), b" WHERE ", condition, and.as_bytes(), rest].concat();
+        Self { shard: self.shard, sql }
+    }
 }
 
 /// The operator of a bitwise aggregate.

@@ -456,7 +456,14 @@ impl Template {
         if let ([shard], None) = (shards.as_slice(), &form.following) {
             return editor.plan_single(Target::Shard(*shard), form.traits, form.insert_id);
         }
-        if let (false, Err(refusal)) = (form.copies, &form.several) {
+        let pieces = editor.pieces().map_err(BindError::Refused)?;
+        let mut splicer = editor.splicer(&pieces, Vec::new(), true);
+        let choice = form.limited.as_ref().and_then(|limited| {
+            let choice = limited.bind(input, &values, &splicer)?;
+            splicer.edits.push(limited.limit_edit(choice.count));
+            Some(choice)
+        });
+        if let (false, Err(refusal), None) = (form.copies, &form.several, &choice) {
             return otherwise(refusal.clone(), false);
         }
         if shards.is_empty() {
@@ -466,8 +473,6 @@ impl Template {
             );
             return otherwise(refusal, false);
         }
-        let pieces = editor.pieces().map_err(BindError::Refused)?;
-        let splicer = editor.splicer(&pieces, Vec::new(), true);
         let text = |edits| splicer.with(edits).text(0..pieces.len());
         let follows = form.following.as_ref();
         let follows =
@@ -484,6 +489,8 @@ impl Template {
         };
         Ok(Plan::Write(Write {
             opens_no_snapshot: form.traits.opens_no_snapshot,
+            locks_rows: true,
+            choice,
             affected,
             reason,
             follows,

@@ -1,5 +1,5 @@
 //! Tests distributed deadlock detection: a deadlock is found within 1 s and aborts the youngest
-//! transaction. Other waits end at the short lock wait timeout of distributed transactions.
+//! transaction. Other waits last as long as `innodb_lock_wait_timeout` allows.
 
 use crate::accounts;
 use anyhow::{Context, Result, ensure};
@@ -198,81 +198,28 @@ async fn reads_for_update_and_whole_statements_are_seen_too() -> Result<()> {
     Ok(())
 }
 
-/// Returns `innodb_lock_wait_timeout` of the session's connection to a shard.
-async fn lock_wait(bank: &Bank, client: &mut Conn, shard: usize) -> Result<String> {
-    let sql = format!(
-        "SELECT @@innodb_lock_wait_timeout FROM bank.account WHERE id = {}",
-        bank.of_shard[shard]
-    );
-    run::value(client, &sql).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_that_is_no_deadlock_lasts_as_long_as_it_may() -> Result<()> {
     let bank = Bank::start(3).await?;
     let total = bank.total().await?;
     let mut holder = bank.cluster.connect(0).await?;
     run::run(&mut holder, &["BEGIN", &bank.add(0, -5), &bank.add(1, 5)]).await?;
-    // A transaction on its first shard waits as long as servers let it.
+    // An autocommit statement on all shards waits for the default 50 s.
     let mut patient = bank.cluster.connect(1).await?;
-    let (on_first, update) = (bank.add(0, 0), bank.add(0, 1));
-    let patient = tokio::spawn(async move {
-        let begun = Instant::now();
-        run::run(&mut patient, &["BEGIN", &update, "COMMIT"]).await?;
-        anyhow::Ok(begun.elapsed())
-    });
-    // From the second shard on it is three seconds, and only the statement is undone.
+    let ids = format!("{}, {}", bank.of_shard[0], bank.of_shard[1]);
+    let update = format!("UPDATE bank.account SET v = v + 1 WHERE id IN ({ids})");
+    let patient = tokio::spawn(async move { patient.query_drop(update).await });
+    // A transaction waits as long as it has set, and only the statement is undone.
     let mut client = bank.cluster.connect(1).await?;
-    run::run(&mut client, &["BEGIN", &bank.add(2, -1)]).await?;
+    run::run(&mut client, &["SET innodb_lock_wait_timeout = 4", "BEGIN", &bank.add(2, -1)]).await?;
     let begun = Instant::now();
-    let refused = client.query_drop(&on_first).await.err().context("it does not wait")?;
-    let waited = begun.elapsed();
-    println!("{refused} after {waited:?}");
+    let refused = client.query_drop(bank.add(0, 0)).await.err().context("it does not wait")?;
     ensure!(run::error_number(&refused) == TIMEOUT, "{refused}");
-    ensure!((Duration::from_secs(2)..Duration::from_secs(5)).contains(&waited), "{waited:?}");
+    ensure!(begun.elapsed() > Duration::from_millis(3_500), "{:?}", begun.elapsed());
     run::run(&mut client, &[&bank.add(2, 1), "COMMIT"]).await?;
     run::run(&mut holder, &["COMMIT"]).await?;
-    let waited = patient.await??;
-    println!("the patient one waited {waited:?}");
-    ensure!(waited > Duration::from_secs(3), "{waited:?}");
-    ensure!(bank.total().await? == (total.parse::<i64>()? + 1).to_string(), "money is gone");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_short_wait_leaves_no_trace() -> Result<()> {
-    let bank = Bank::start(2).await?;
-    let mut client = bank.cluster.connect(0).await?;
-    for round in 0..2 {
-        run::run(&mut client, &["BEGIN", &bank.add(0, -1)]).await?;
-        ensure!(lock_wait(&bank, &mut client, 0).await? == "50", "one shard is no reason");
-        client.query_drop(bank.add(1, 1)).await?;
-        ensure!(lock_wait(&bank, &mut client, 1).await? == "3", "on the second shard");
-        ensure!(lock_wait(&bank, &mut client, 0).await? == "3", "on the first one from then on");
-        client.query_drop(if round == 0 { "COMMIT" } else { "ROLLBACK" }).await?;
-        let mut other = bank.cluster.connect(0).await?;
-        for shard in [0, 1] {
-            for client in [&mut client, &mut other] {
-                ensure!(lock_wait(&bank, client, shard).await? == "50", "it leaks");
-            }
-        }
-    }
-    // What a client has set counts when it is less, and comes back when it is more.
-    for (set, short) in [("1", "1"), ("20", "3")] {
-        client.query_drop(format!("SET innodb_lock_wait_timeout = {set}")).await?;
-        run::run(&mut client, &["BEGIN", &bank.add(0, -1), &bank.add(1, 1)]).await?;
-        ensure!(lock_wait(&bank, &mut client, 1).await? == short, "{set} became something else");
-        client.query_drop("COMMIT").await?;
-        ensure!(lock_wait(&bank, &mut client, 1).await? == set, "{set} is lost");
-    }
-    // Set inside such a transaction.
-    run::run(&mut client, &["BEGIN", &bank.add(0, -1), &bank.add(1, 1)]).await?;
-    client.query_drop("SET innodb_lock_wait_timeout = 30").await?;
-    for shard in [0, 1] {
-        ensure!(lock_wait(&bank, &mut client, shard).await? == "3", "set inside");
-    }
-    client.query_drop("COMMIT").await?;
-    ensure!(lock_wait(&bank, &mut client, 0).await? == "30", "set inside is lost");
+    patient.await??;
+    ensure!(bank.total().await? == (total.parse::<i64>()? + 2).to_string(), "money is gone");
     Ok(())
 }
 

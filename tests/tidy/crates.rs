@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 30] = [
+const ALLOWED: [(&str, &str); 31] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -17,13 +17,14 @@ const ALLOWED: [(&str, &str); 30] = [
     ("txn", "model"),
     ("sim", "model txn"),
     ("merge", "router wire"),
+    ("compute", "model router"),
     ("meta-client", "base model"),
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
     ("backend", "base model wire router txn"),
     ("stats", "BASE router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
-    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge stats"),
+    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge compute stats"),
     ("rebalancer", "BASE wire binlog mysql"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),

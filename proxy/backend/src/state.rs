@@ -8,7 +8,7 @@ mod restore;
 pub use literal::{LiteralError, SqlLiteral, system_variable_literal, user_variable_literal};
 pub use restore::{NotRestorable, Restore, RestoreCommand, diff};
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum number of session variables that one session may change.
 pub const VARIABLES_MAX: usize = 512;
@@ -25,11 +25,6 @@ const ALIASES: [(&str, &str); 3] = [
     ("tx_read_only", "transaction_read_only"),
     ("identity", "last_insert_id"),
 ];
-/// The variable that limits a row lock wait, in seconds.
-pub const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
-/// The lock wait limit under [`LockWaits::Short`], in seconds.
-const SHORT_LOCK_WAIT_S: u64 = 3;
-
 /// Variables that no statement can reset. A connection that has set one is not reused.
 const NOT_RESTORABLE: [&str; 7] = [
     "gtid_next",
@@ -134,21 +129,10 @@ pub enum StateError {
     TooManyBytes,
 }
 
-/// How long a session's statements wait for row locks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LockWaits {
-    /// As set in the session or on the server.
-    #[default]
-    AsSet,
-    /// 3 s, or less if the session or server sets less. Used by multi-shard transactions, whose
-    /// waits may be deadlocks that no server can detect.
-    Short,
-}
-
 /// The settings of a session, or those applied on a backend connection. Copy-on-write: a clone only
 /// increments a reference count.
 #[derive(Clone, Debug)]
-pub struct SessionState(Arc<Settings>, LockWaits, Privileged);
+pub struct SessionState(Arc<Settings>, Privileged);
 
 /// Whether the backend account's privileged role is active.
 type Privileged = bool;
@@ -170,9 +154,7 @@ pub struct Settings {
 
 impl PartialEq for SessionState {
     fn eq(&self, other: &Self) -> bool {
-        self.1 == other.1
-            && self.2 == other.2
-            && (Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0)
+        self.1 == other.1 && (Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0)
     }
 }
 
@@ -189,45 +171,17 @@ impl SessionState {
             next_transaction: None,
             bytes: 0,
         };
-        SessionState(Arc::new(settings), LockWaits::AsSet, false)
+        SessionState(Arc::new(settings), false)
     }
 
     /// Activates the backend account's privileged role for the next statement, or deactivates it.
     pub fn set_privileged(&mut self, privileged: bool) {
-        self.2 = privileged;
+        self.1 = privileged;
     }
 
     /// Whether the privileged role is active.
     pub fn is_privileged(&self) -> bool {
-        self.2
-    }
-
-    /// Sets the lock wait mode, without changing the session's own `innodb_lock_wait_timeout`.
-    pub fn set_lock_waits(&mut self, waits: LockWaits) {
-        self.1 = waits;
-    }
-
-    /// How long statements wait for row locks.
-    pub fn lock_waits(&self) -> LockWaits {
         self.1
-    }
-
-    /// The effective `innodb_lock_wait_timeout`, as a SQL expression.
-    fn lock_wait(&self) -> Cow<'_, str> {
-        let set = self.variable(LOCK_WAIT_TIMEOUT).map(SqlLiteral::as_str);
-        match (self.1, set) {
-            (LockWaits::AsSet, None) => "DEFAULT".into(),
-            (LockWaits::AsSet, Some(set)) => set.into(),
-            (LockWaits::Short, None) => {
-                // Without the cast, MySQL types LEAST as a decimal.
-                let least = format!("LEAST({SHORT_LOCK_WAIT_S},@@global.{LOCK_WAIT_TIMEOUT})");
-                format!("CAST({least} AS UNSIGNED)").into()
-            }
-            (LockWaits::Short, Some(set)) => {
-                let less = set.parse().is_ok_and(|seconds: u64| seconds <= SHORT_LOCK_WAIT_S);
-                if less { set.into() } else { SHORT_LOCK_WAIT_S.to_string().into() }
-            }
-        }
     }
 
     /// The current database.

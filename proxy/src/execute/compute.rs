@@ -6,22 +6,16 @@
 //! tables and the single tables homed there; outside a transaction these need no copy.
 
 pub(super) mod answer;
-mod definition;
 mod fill;
 mod groups;
-mod keys;
-pub(super) mod literal;
+mod materialize;
 mod recheck;
 mod rows;
 pub(super) mod scratch;
 
 pub(crate) use scratch::expected_rows;
 
-use self::{
-    fill::LoadTarget,
-    keys::{FetchOrder, KEYS_MAX, ScanAction},
-    scratch::{ComputeConnection, MANY_ROWS},
-};
+use self::scratch::ComputeConnection;
 use super::{
     relay::ColumnOverrides,
     single::SingleRun,
@@ -33,8 +27,7 @@ use crate::{
     execute::Executor,
 };
 use shardline_model::id::ShardId;
-use shardline_router::plan::{Compute, Fetch, FullCopyLocation};
-use std::time::Instant;
+use shardline_router::plan::Compute;
 use tokio::sync::SemaphorePermit;
 
 impl Executor {
@@ -104,7 +97,8 @@ impl Executor {
         run: SingleRun<'_>,
     ) -> Result<(), Failure> {
         let shown = self.fill_at_once(plan, scratch).await?;
-        if !self.transaction.is_transactional() {
+        // Replacing a stored function waits for the catalog snapshots that are in use.
+        if !self.transaction.is_transactional() && plan.calls.is_empty() {
             // All rows are fetched, so a later cutover cannot affect the result.
             self.in_use = None;
         }
@@ -176,7 +170,7 @@ impl Executor {
         if self.transaction.is_transactional() {
             return self.fill_all(plan, scratch, true).await;
         }
-        if plan.fetches.len() + plan.groups.len() < 2
+        if plan.fetches.len() + plan.groups.len() + plan.calls.len() < 2
             && plan.fetches.iter().all(|fetch| fetch.scans.len() < 2)
         {
             return self.fill_all(plan, scratch, false).await;
@@ -196,88 +190,4 @@ impl Executor {
         }
         filled
     }
-
-    /// Creates and loads all tables. Returns the column definitions to report to the client.
-    async fn fill_all(
-        &mut self,
-        plan: &Compute,
-        scratch: &mut ComputeConnection,
-        transactional: bool,
-    ) -> Result<ColumnOverrides, Failure> {
-        let mut order = FetchOrder::new(&plan.fetches, self.keeps_one_snapshot());
-        // Estimate before the temporary tables shadow the real ones.
-        match plan.shards().first() {
-            // A dedicated compute node has no rows to estimate from.
-            Some(with_rows) if self.catalog().is_compute_node(scratch.shard()) => {
-                let mut connection = self.connection_outside_transaction(*with_rows).await?;
-                scratch.estimate_by(&mut connection, &mut order, &self.state).await?;
-            }
-            _ => scratch.estimate(&mut order).await?,
-        }
-        let shard = scratch.shard();
-        // Another connection sees neither uncommitted changes nor temporary tables. Small tables
-        // are copied too: semi-join filter values must not change before the statement runs.
-        let is_few = |place| order.has(place) && order.expected(place) <= KEYS_MAX as f64;
-        let is_there = |(place, fetch): (usize, &Fetch)| match fetch.whole {
-            FullCopyLocation::Nowhere => false,
-            FullCopyLocation::On(home) => home == shard && !transactional && !is_few(place),
-            FullCopyLocation::Everywhere => !transactional,
-        };
-        let there = plan.fetches.iter().enumerate();
-        let there = there.map(|one| is_there(one) && !self.is_temporary(&one.1.table));
-        let there: Vec<bool> = there.collect();
-        let plain: Vec<bool> = (0..there.len()).map(|place| !order.has(place)).collect();
-        for (place, fetch) in in_creation_order(plan).filter(|(place, _)| !there[*place]) {
-            let many = order.expected(place) >= MANY_ROWS;
-            self.create_substitute_table(fetch, scratch, many).await?;
-        }
-        while let Some((place, expected)) = order.next() {
-            let ScanAction::Fetch(parts) = order.take(place) else { continue };
-            if there[place.0] {
-                continue;
-            }
-            let fetch = &plan.fetches[place.0];
-            let (begun, before) = (Instant::now(), scratch.rows());
-            let mut gathering = order.gathering(place);
-            let filling = LoadTarget { fetch, expected, gathering: &mut gathering };
-            self.fill_with(&parts, filling, scratch).await?;
-            order.done(place, gathering);
-            let (came, took) = (scratch.rows() - before, begun.elapsed());
-            let (table, portion) = (&fetch.table.table, place.1);
-            tracing::debug!(table, portion, expected, came, ?took, "materialized rows");
-        }
-        for (place, fetch) in plan.fetches.iter().enumerate() {
-            if plain[place] && !there[place] {
-                self.fill(fetch, scratch).await?;
-            }
-        }
-        let mut shown = ColumnOverrides::Own;
-        for groups in &plan.groups {
-            self.finish_filling(scratch).await?;
-            shown = self.fill_groups(groups, scratch).await?;
-        }
-        self.finish_filling(scratch).await?;
-        scratch.derive(plan, &self.state_without_transaction()).await?;
-        Ok(shown)
-    }
-
-    /// Creates an empty temporary table that shadows the real one. `many` omits unused keys.
-    pub(super) async fn create_substitute_table(
-        &mut self,
-        fetch: &Fetch,
-        scratch: &mut ComputeConnection,
-        many: bool,
-    ) -> Result<(), Failure> {
-        match self.copy_of_temporary(&fetch.table).await? {
-            Some(make) => scratch.make_as(fetch, &make).await,
-            None => scratch.create_table(fetch, many).await,
-        }
-    }
-}
-
-/// Returns the indexed fetches, starting with those modeled on a table that another will shadow.
-pub(super) fn in_creation_order(plan: &Compute) -> impl Iterator<Item = (usize, &Fetch)> {
-    let mut fetches: Vec<_> = plan.fetches.iter().enumerate().collect();
-    fetches.sort_by_key(|(_, fetch)| fetch.temp_table.of.is_none());
-    fetches.into_iter()
 }

@@ -12,8 +12,7 @@ use bytes::Bytes;
 use shardline_backend::{
     BackendConnection, BackendError, TextLimits, TextResult,
     state::{
-        LOCK_WAIT_TIMEOUT, LockWaits, Names, SessionState, SqlLiteral, StateError,
-        system_variable_literal, user_variable_literal,
+        Names, SessionState, SqlLiteral, StateError, system_variable_literal, user_variable_literal,
     },
 };
 use shardline_model::sql::{quote_identifier, quote_standard_string};
@@ -173,12 +172,7 @@ impl ServerPart {
             tracked.extend(connection.query_ok(sql.as_bytes()).await?.session);
         }
         let (state, mode) = self.read_back(connection, state.clone()).await?;
-        let mut applied = state.clone();
-        if self.variables.iter().any(|name| name == LOCK_WAIT_TIMEOUT) {
-            // The client's value was applied as is, even in a multi-shard transaction.
-            applied.set_lock_waits(LockWaits::AsSet);
-        }
-        connection.note_applied(applied);
+        connection.note_applied(state.clone());
         Ok((state, mode))
     }
 

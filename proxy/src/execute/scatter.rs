@@ -1,6 +1,8 @@
 //! Executes `Scatter` plans: the parts run on their shards concurrently, and their rows are merged
 //! as a stream. Nothing is read from a shard until the merge needs it.
 
+mod send;
+
 use super::{
     Position,
     answer::{Protocol, header_packets},
@@ -21,7 +23,7 @@ use bytes::Bytes;
 use shardline_backend::PooledConnection;
 use shardline_merge::{MergeError, MergeLimits, Merger, NeededSource, RowFormat, Step};
 use shardline_model::id::ShardId;
-use shardline_router::plan::{Scatter, ShardStatement};
+use shardline_router::plan::Scatter;
 use shardline_wire::{
     ConnectionError, ErrPacket, OkPacket,
     column::{self, ColumnDefinition},
@@ -84,62 +86,19 @@ impl Executor {
         if plan.traits.writes {
             return Err(SqlError::internal("a scatter plan must not write").into());
         }
-        let prepared = with_parameters(plan, statement);
+        let chosen = match plan.choice.as_deref() {
+            Some(choice) => Box::pin(self.narrow_read(choice, &plan.parts)).await?,
+            None => None,
+        };
+        let prepared = with_parameters(plan, statement).filter(|_| chosen.is_none());
         let outgoing = |sql| prepared.unwrap_or_else(|| Outgoing::literal(sql, protocol, true));
-        let mut sources = self.send_parts(&plan.parts, outgoing).await?;
+        let mut sources = self
+            .send_parts(chosen.as_ref().unwrap_or(&plan.parts), outgoing, plan.traits.locks)
+            .await?;
         let merged = self.merge(plan, protocol, position, &mut sources).await;
         let closed = self.close_sources(sources, merged.is_ok()).await;
         merged?;
         closed
-    }
-
-    /// Sends all parts before waiting for any response. `outgoing` wraps each part's SQL.
-    pub(super) async fn send_parts<'a>(
-        &mut self,
-        parts: &'a [ShardStatement],
-        outgoing: impl Fn(&'a [u8]) -> Outgoing<'a>,
-    ) -> Result<Sources, Failure> {
-        let mut order: Vec<usize> = (0..parts.len()).collect();
-        order.sort_by_key(|part| parts[*part].shard);
-        let mut connections: Vec<Option<PooledConnection>> = Vec::new();
-        connections.resize_with(parts.len(), || None);
-        let mut taken = Ok(());
-        for part in order {
-            match self.connection(parts[part].shard).await {
-                Ok(connection) => connections[part] = Some(connection),
-                Err(failure) => {
-                    taken = Err(failure);
-                    break;
-                }
-            }
-        }
-        let (mut sources, mut entries) = (Sources::default(), Vec::with_capacity(parts.len()));
-        for (part, connection) in parts.iter().zip(connections) {
-            let Some(mut connection) = connection else { continue };
-            let shard = connection.shard();
-            if taken.is_ok() {
-                match self.send_entered(&mut connection, Access::READ, outgoing(&part.sql)).await {
-                    Ok(entry) => entries.push(entry),
-                    Err(failure) => taken = Err(self.lost_part(&mut connection, failure).await),
-                }
-            }
-            let (ended, failed) = (taken.is_err(), taken.is_err());
-            let head_read = false;
-            sources.all.push(Source { shard, connection, warnings: 0, head_read, ended, failed });
-        }
-        for (source, entry) in sources.all.iter_mut().zip(entries) {
-            if let Err(failure) = self.read_entry(&mut source.connection, entry).await {
-                (source.ended, source.failed) = (true, true);
-                taken = taken.and(Err(self.lost_part(&mut source.connection, failure).await));
-            }
-        }
-        match taken {
-            Ok(()) => Ok(sources),
-            Err(failure) => {
-                self.close_sources(sources, false).await?;
-                Err(failure)
-            }
-        }
     }
 
     /// Returns the client's error for a part that failed before or during its response.

@@ -1,9 +1,10 @@
-//! Executes `Rehearse` plans (staged writes), which cannot be pushed down to the shards. The rows
+//! Executes staged writes, which cannot be pushed down to the shards. The rows
 //! needed are locked on their shards and copied to temporary tables on a compute node, as for a
 //! `Compute` plan. The statement runs there unchanged. Its row changes are then applied to the
 //! shards by primary key in the same transaction, and the client gets the compute node's response.
 
 mod batch;
+mod conflicts;
 mod ids;
 mod index_maintenance;
 mod row_delta;
@@ -27,6 +28,7 @@ use shardline_backend::{
 };
 use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{InsertId, StagedWrite};
+use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::{
     Capabilities,
     relay::{EndKind, ResponseSummary},
@@ -47,6 +49,8 @@ struct StagedApply<'a> {
     plan: &'a StagedWrite,
     note: &'a WriteSetEntry,
     steps: WriteSteps,
+    /// Whether an upsert locks only rows that exist, and no gaps.
+    is_optimistic: bool,
 }
 
 impl Executor {
@@ -61,12 +65,29 @@ impl Executor {
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         let own = !self.transaction.is_transactional();
+        let around = self.in_use.replace(catalog);
         if own {
             self.transaction.begin_statement();
         }
-        let applying = StagedApply { plan, note, steps: WriteSteps::new(own) };
-        let rehearsed = self.stage_and_apply(applying, &run, shards).await;
-        drop(catalog);
+        // The statement must be able to run again, unseen by the client.
+        let is_optimistic = plan.conflicts.is_some()
+            && !self.is_temporary(&plan.compute.fetches[0].table)
+            && !(run.traits.returns_rows
+                || run.traits.assigns_variables
+                || plan.compute.stays_home);
+        let attempt =
+            |is_optimistic| StagedApply { plan, note, steps: WriteSteps::new(own), is_optimistic };
+        let mut rehearsed =
+            self.stage_and_apply(attempt(is_optimistic), &run, shards.clone()).await;
+        // Another transaction may have inserted one of the keys in the meantime.
+        if is_optimistic
+            && matches!(&rehearsed, Err(Failure::Sql(error)) if error.number == DUPLICATE)
+            && if own { self.restart_statement().await } else { self.transaction.is_open() }
+        {
+            self.diagnostics.clear();
+            rehearsed = Box::pin(self.stage_and_apply(attempt(false), &run, shards)).await;
+        }
+        self.in_use = around;
         let rehearsed = if own { self.end_statement(rehearsed).await? } else { rehearsed? };
         self.finish_staged_response(&run, rehearsed).await
     }
@@ -80,13 +101,14 @@ impl Executor {
         let plan = applying.plan;
         let shared = self.shared.clone();
         let _turn = self.acquire_compute_permit(&shared).await?;
-        for fetch in plan.compute.fetches.iter().filter(|fetch| fetch.locked) {
-            for part in &fetch.parts {
-                self.written.note(part.shard, applying.note)?;
-            }
+        let locked =
+            plan.compute.fetches.iter().filter(|fetch| fetch.locked).map(|fetch| &fetch.parts);
+        for part in locked.chain(plan.conflicts.iter().map(|conflicts| &conflicts.parts)).flatten()
+        {
+            self.written.note(part.shard, applying.note)?;
         }
         let mut scratch = self.open_scratch(&plan.compute, shards).await?;
-        let rehearsed = self.stage_on(&mut scratch, plan, run).await;
+        let rehearsed = self.stage_on(&mut scratch, &applying, run).await;
         let applied = match rehearsed {
             Ok(rehearsed) => {
                 let ResponseSummary { affected_rows, rows, .. } = rehearsed.forwarded.end;
@@ -116,16 +138,15 @@ impl Executor {
     async fn stage_on(
         &mut self,
         scratch: &mut ComputeConnection,
-        plan: &StagedWrite,
+        applying: &StagedApply<'_>,
         run: &SingleRun<'_>,
     ) -> Result<StagedResponse, Failure> {
-        for (_, fetch) in super::compute::in_creation_order(&plan.compute) {
-            self.create_substitute_table(fetch, scratch, false).await?;
+        let plan = applying.plan;
+        self.fill_all(&plan.compute, scratch, true).await?;
+        if let Some(conflicts) = &plan.conflicts {
+            self.fill_conflicts(plan, conflicts, applying.is_optimistic, scratch).await?;
+            self.finish_filling(scratch).await?;
         }
-        for fetch in &plan.compute.fetches {
-            self.fill(fetch, scratch).await?;
-        }
-        self.finish_filling(scratch).await?;
         for (number, outcome) in plan.outcomes.iter().enumerate() {
             if outcome.keep.is_empty() {
                 continue;
@@ -134,7 +155,6 @@ impl Executor {
                 quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}"));
             scratch.keep(name, &outcome.keep).await?;
         }
-        scratch.derive(&plan.compute, &self.state_without_transaction()).await?;
         let outgoing = scratch.outgoing(&plan.compute, run.outgoing);
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.reserve_ids(scratch, plan, &run).await?;

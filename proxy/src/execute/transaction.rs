@@ -234,6 +234,13 @@ impl Transaction {
         self.open = Some(open);
     }
 
+    /// Replaces the implicit transaction by a new one, and returns how to roll the old one back.
+    fn restart_statement(&mut self) -> TransactionEnd {
+        let finish = self.finish(Verb::Rollback, Chain::Yes);
+        self.open.iter_mut().for_each(|open| open.of_statement = true);
+        finish
+    }
+
     /// Whether nothing has to be sent on the shard's connection before the next statement.
     pub(crate) fn is_entered(&self, shard: ShardId) -> bool {
         match &self.open {

@@ -12,13 +12,16 @@ use super::{
     },
 };
 use crate::{
-    error::failure::{BackendFailure, Failure},
+    error::{
+        failure::{BackendFailure, Failure},
+        number,
+    },
     execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
 use shardline_model::{catalog::Catalog, id::ShardId};
-use shardline_router::plan::{AffectedRows, InsertId, Write};
+use shardline_router::plan::{AffectedRows, ChosenRows, InsertId, ShardStatement, Write};
 use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::{OkPacket, Status, command::Command};
 use std::{collections::BTreeSet, sync::Arc};
@@ -35,6 +38,20 @@ pub(crate) enum RollbackMethod {
     Savepoint,
     /// To the savepoint that an earlier step set on the shard.
     LastSavepoint,
+}
+
+/// Makes a MariaDB statement fail instead of waiting for a row lock. MySQL has no such setting.
+const NO_WAIT: &[u8] = b"SET STATEMENT innodb_lock_wait_timeout=0 FOR ";
+
+/// How the parts of a write take their locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LockOrder {
+    /// All shards at once.
+    Together,
+    /// All shards at once, failing if a row is locked.
+    WithoutWaiting,
+    /// Shard by shard, so that two such statements cannot deadlock across shards.
+    ByShard,
 }
 
 /// The shards that one statement has written so far.
@@ -113,12 +130,22 @@ impl Executor {
         catalog: &Catalog,
     ) -> Result<(Vec<OkPacket>, InsertId), Failure> {
         let found = self.read_index_entries_before(plan).await?;
-        let done = self.write_parts(plan, |shard| steps.undone(shard), true).await?;
+        let narrowed;
+        let plan = match plan.choice.as_deref() {
+            Some(choice) => {
+                let chosen = ChosenRows::Counts(Box::pin(self.lock_first_rows(choice)).await?);
+                let parts = choice.narrow(&plan.parts, &chosen);
+                narrowed = Write { parts, locks_rows: false, choice: None, ..plan.clone() };
+                &narrowed
+            }
+            None => plan,
+        };
+        let done = self.write_in_lock_order(plan, &steps).await?;
         steps.wrote(plan);
         let rest = async {
             for rows in &plan.indexes {
                 let write = Write::step(rows.parts.clone());
-                let written = self.write_parts(&write, |shard| steps.undone(shard), false).await;
+                let written = self.write_parts(&write, |shard| steps.undone(shard)).await;
                 written.map_err(|failure| of_index(failure, &rows.index))?;
                 steps.wrote(&write);
             }
@@ -132,6 +159,30 @@ impl Executor {
             self.undo_steps(&steps).await;
         }
         Ok((done, rest?))
+    }
+
+    /// Runs the client's statement on its shards. Row locks cannot be released before a transaction
+    /// ends, so only an implicit one can try all shards at once and then start again in order.
+    async fn write_in_lock_order(
+        &mut self,
+        plan: &Write,
+        steps: &WriteSteps,
+    ) -> Result<Vec<OkPacket>, Failure> {
+        let (lines, undone) = (LinesByShard::default(), |shard| steps.undone(shard));
+        // Index maintenance has already locked the rows.
+        if !plan.locks_rows || plan.parts.len() < 2 || !plan.follows.is_empty() {
+            return self.write_portions(plan, &lines, undone, true, LockOrder::Together).await;
+        }
+        if steps.own && self.mode.is_mariadb() {
+            let tried =
+                self.write_portions(plan, &lines, undone, true, LockOrder::WithoutWaiting).await;
+            let is_locked = matches!(&tried, Err(Failure::Sql(error)) if error.number == number::LOCK_WAIT_TIMEOUT);
+            if !is_locked || !self.restart_statement().await {
+                return tried;
+            }
+            self.diagnostics.clear();
+        }
+        self.write_portions(plan, &lines, undone, true, LockOrder::ByShard).await
     }
 
     /// Returns the plan's insert id or, for offered ids, the first one that a new row used.
@@ -203,82 +254,80 @@ impl Executor {
         &mut self,
         plan: &Write,
         undone: impl Fn(ShardId) -> RollbackMethod,
-        warns: bool,
     ) -> Result<Vec<OkPacket>, Failure> {
-        self.write_portions(plan, &LinesByShard::default(), undone, warns).await
+        self.write_portions(plan, &LinesByShard::default(), undone, false, LockOrder::Together)
+            .await
     }
 
-    /// Like [`Session::write_parts`], but each part may also read lines of a LOAD DATA file.
-    pub(super) async fn write_portions(
+    /// Like [`Self::write_parts`], but each part may also read lines of a LOAD DATA file.
+    async fn write_portions(
         &mut self,
         plan: &Write,
         scans: &LinesByShard,
         undone: impl Fn(ShardId) -> RollbackMethod,
         warns: bool,
+        order: LockOrder,
     ) -> Result<Vec<OkPacket>, Failure> {
-        let mut parts: Vec<_> = plan.parts.iter().collect();
-        // Every statement acquires its connections in the same order, to avoid deadlocks.
-        parts.sort_by_key(|part| part.shard);
-        let mut connections = Vec::with_capacity(parts.len());
-        for part in &parts {
-            match self.connection(part.shard).await {
-                Ok(connection) => connections.push(connection),
-                Err(failure) => {
-                    connections.into_iter().for_each(|idle| self.hold_or_release(idle));
-                    return Err(failure);
-                }
-            }
-        }
-        let (mut running, mut answered) = (Vec::new(), Vec::new());
-        for (part, mut connection) in parts.iter().zip(connections) {
-            match self.send_write(&mut connection, &part.sql, undone(part.shard)).await {
-                Ok(entry) => running.push(SentPart { sql: &part.sql, connection, entry }),
-                Err(failure) => {
-                    answered.push(AnsweredPart {
-                        sql: &part.sql,
-                        connection,
-                        answer: Err(failure),
-                    });
-                }
-            }
-        }
-        if !scans.is_empty() {
-            running = self.distribute_lines(running, &mut answered, scans).await?;
-        }
+        let mut waiting: Vec<_> =
+            plan.parts.iter().zip(self.connections_of(&plan.parts).await?).collect();
+        waiting.sort_by_key(|(part, _)| part.shard);
         let numbers = |shard: ShardId| match scans.get(shard) {
             Some(portion) => &portion.numbers[..],
             None => plan.rows.get(&shard).map(Vec::as_slice).unwrap_or_default(),
         };
-        let (mut noted, first) = (false, self.diagnostics.len());
-        for SentPart { sql, mut connection, entry } in running {
-            let answer = match self.read_entry(&mut connection, entry).await {
-                Err(failure) => Err(failure),
-                Ok(()) => match self.read_next_ok_watched(&mut connection).await {
-                    Ok(Ok(ok)) => Ok(ok),
-                    Ok(Err(error)) => Err(BackendFailure::Told(error)),
-                    Err(WatchFailure::Backend(failure)) => Err(failure),
-                    Err(WatchFailure::Client(lost)) => return Err(lost.into()),
-                },
-            };
-            if let Ok(ok) = &answer
-                && warns
-                && ok.warnings > 0
+        let (mut answered, first) = (Vec::<AnsweredPart<'_>>::new(), self.diagnostics.len());
+        while !waiting.is_empty() && answered.iter().all(|part| part.answer.is_ok()) {
+            let count = if order == LockOrder::ByShard { 1 } else { waiting.len() };
+            let mut running = Vec::new();
+            for (ShardStatement { shard, sql }, mut connection) in waiting.drain(..count) {
+                match self.send_write(&mut connection, sql, undone(*shard), order).await {
+                    Ok(entry) => running.push(SentPart { sql, connection, entry }),
+                    Err(error) => {
+                        answered.push(AnsweredPart { sql, connection, answer: Err(error) })
+                    }
+                }
+            }
+            if !scans.is_empty() {
+                running = self.distribute_lines(running, &mut answered, scans).await?;
+            }
+            for sent in running {
                 // All copies of a broadcast table give the same warnings.
-                && (!noted || plan.affected == AffectedRows::Sum)
-            {
-                noted = true;
-                let before = self.diagnostics.len();
-                self.fetch_warnings(&mut connection, ok.warnings).await;
-                self.diagnostics.renumber(before, numbers(connection.shard()));
+                let warns = warns && (answered.is_empty() || plan.affected == AffectedRows::Sum);
+                let numbers = warns.then(|| numbers(sent.connection.shard()));
+                answered.push(self.read_part(plan, sent, numbers).await?);
             }
-            if answer.is_ok() && plan.load.as_ref().is_some_and(|load| load.assigns_variables) {
-                self.read_back_variables(&mut connection, sql).await?;
-            }
-            answered.push(AnsweredPart { sql, connection, answer });
         }
+        waiting.into_iter().for_each(|(_, idle)| self.hold_or_release(idle));
         self.diagnostics.order_by_rows(first);
         earliest_error_first(&mut answered, numbers);
         self.settle_parts(plan, answered, undone).await
+    }
+
+    /// Reads a part's response and, given the positions of its rows, its warnings.
+    async fn read_part<'a>(
+        &mut self,
+        plan: &Write,
+        SentPart { sql, mut connection, entry }: SentPart<'a>,
+        numbers: Option<&[u64]>,
+    ) -> Result<AnsweredPart<'a>, Failure> {
+        let answer = match self.read_entry(&mut connection, entry).await {
+            Err(failure) => Err(failure),
+            Ok(()) => match self.read_next_ok_watched(&mut connection).await {
+                Ok(Ok(ok)) => Ok(ok),
+                Ok(Err(error)) => Err(BackendFailure::Told(error)),
+                Err(WatchFailure::Backend(failure)) => Err(failure),
+                Err(WatchFailure::Client(lost)) => return Err(lost.into()),
+            },
+        };
+        if let (Ok(OkPacket { warnings: count @ 1.., .. }), Some(numbers)) = (&answer, numbers) {
+            let before = self.diagnostics.len();
+            self.fetch_warnings(&mut connection, *count).await;
+            self.diagnostics.renumber(before, numbers);
+        }
+        if answer.is_ok() && plan.load.as_ref().is_some_and(|load| load.assigns_variables) {
+            self.read_back_variables(&mut connection, sql).await?;
+        }
+        Ok(AnsweredPart { sql, connection, answer })
     }
 
     /// Runs one step of a LOAD DATA statement.
@@ -288,7 +337,9 @@ impl Executor {
         scans: &LinesByShard,
         steps: &mut WriteSteps,
     ) -> Result<Vec<OkPacket>, Failure> {
-        let done = self.write_portions(plan, scans, |shard| steps.undone(shard), true).await?;
+        let done = self
+            .write_portions(plan, scans, |shard| steps.undone(shard), true, LockOrder::Together)
+            .await?;
         steps.wrote(plan);
         Ok(done)
     }
@@ -298,11 +349,14 @@ impl Executor {
         connection: &mut PooledConnection,
         sql: &[u8],
         undone: RollbackMethod,
+        order: LockOrder,
     ) -> Result<QueuedPreamble, BackendFailure> {
         let mut entry = self.queue_entry(connection, Access::WRITE, sql).await?;
         if undone == RollbackMethod::Savepoint {
             self.queue_before(connection, &mut entry, &savepoint_sql(SAVEPOINT));
         }
+        let prefixed = (order == LockOrder::WithoutWaiting).then(|| [NO_WAIT, sql].concat());
+        let sql = prefixed.as_deref().unwrap_or(sql);
         connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
         connection.flush().await?;
         Ok(entry)

@@ -1,9 +1,15 @@
 //! Compute plans: queries that one server runs on rows fetched from the shards.
 
 use super::{
-    InsertId, Scatter, ShardSql, ShardStatement, Single, StatementTraits, TableName, Target,
+    InsertId, RowChoice, Scatter, SemiJoinFilter, ShardSql, ShardStatement, Single,
+    StatementTraits, TableName, Target,
 };
-use shardline_model::{catalog::UniqueKey, id::ShardId};
+use shardline_model::{
+    catalog::{Column, UniqueKey},
+    id::ShardId,
+    key::Literal,
+    sql::quote_identifier,
+};
 use std::ops::Range;
 
 /// A read that cannot be answered by merging shard results. The relevant rows of its tables are
@@ -14,6 +20,8 @@ pub struct Compute {
     pub statement: Single,
     /// The rows to fetch, per table.
     pub fetches: Vec<Fetch>,
+    /// Its calls of stored functions that read tables, if their arguments may narrow those fetches.
+    pub calls: Vec<FunctionCall>,
     /// Views read by its stored functions, with their SELECTs. A view cannot see temporary tables,
     /// so each is materialized as one, in this order.
     pub views: Vec<(TableName, String)>,
@@ -27,6 +35,24 @@ pub struct Compute {
     pub apart: Option<AliasedCopies>,
     /// Uncorrelated subqueries that can run first; the statement is then replanned.
     pub first: Vec<UncorrelatedSubquery>,
+}
+
+/// One call of a stored function.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FunctionCall {
+    /// The function's name.
+    pub function: TableName,
+    /// What is known about each argument.
+    pub arguments: Vec<Option<CallArgument>>,
+}
+
+/// The source of an argument's values.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CallArgument {
+    /// A literal or parameter.
+    Value(Literal<'static>),
+    /// A fetched column, with its definition.
+    Column(SemiJoinSource, Column),
 }
 
 /// An uncorrelated subquery.
@@ -58,6 +84,7 @@ impl Compute {
         Self {
             statement,
             fetches: Vec::new(),
+            calls: Vec::new(),
             views: Vec::new(),
             home: None,
             stays_home: false,
@@ -120,6 +147,12 @@ pub struct Fetch {
     pub unkeyed: Vec<String>,
     /// The query for each shard, selecting all relevant rows.
     pub parts: Vec<ShardStatement>,
+    /// Length in bytes of each query's text before its conditions.
+    pub head: usize,
+    /// Whether the queries need a LIMIT that overrides the session's `sql_select_limit`.
+    pub needs_limit: bool,
+    /// The locking clause that `parts` end with, if any.
+    pub lock: Option<String>,
     /// One scan per reference to the table, used if other tables' rows can narrow it. All scans of
     /// one table read the same snapshot.
     pub scans: Vec<ReferenceScan>,
@@ -127,6 +160,29 @@ pub struct Fetch {
     pub locked: bool,
     /// The columns whose indexes may matter to the statement; None means any column.
     pub keyed_columns: Option<Vec<KeyedColumn>>,
+}
+
+impl Fetch {
+    /// Describes a temporary table whose rows come from elsewhere.
+    pub fn of_columns(table: TableName, columns: Vec<FetchColumn>) -> Self {
+        Self {
+            table,
+            temp_table: TempTableSpec::default(),
+            whole: FullCopyLocation::Nowhere,
+            shown: Vec::new(),
+            columns,
+            complete: true,
+            unique: Vec::new(),
+            unkeyed: Vec::new(),
+            parts: Vec::new(),
+            head: 0,
+            needs_limit: false,
+            lock: None,
+            scans: Vec::new(),
+            locked: false,
+            keyed_columns: None,
+        }
+    }
 }
 
 /// How the temporary table of a [`Fetch`] differs from the real table.
@@ -154,23 +210,50 @@ pub struct KeyedColumn {
 /// The scan for one reference to a table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReferenceScan {
-    /// The query for each shard.
+    /// The query for each shard, up to the end of its conditions.
     pub parts: Vec<ShardStatement>,
-    /// Length in bytes of each query's text before its conditions.
-    pub head: usize,
+    /// The locking clause, if any.
+    pub lock: Option<String>,
+    /// Set if only the first rows are needed.
+    pub top: Option<TopRows>,
+    /// Its conditions fix a unique key or the shard key, so it is expected to return few rows.
+    pub is_keyed: bool,
+    /// It stands for the references in stored functions, and is the last scan of its table.
+    pub is_of_functions: bool,
     /// Number of the statement's own conditions that filter the scan.
     pub filters: usize,
     /// Semi-join filters from other scans.
     pub semi_join: Vec<SemiJoinFilter>,
 }
 
-/// A semi-join filter: keeps rows whose integer column matches a value from another scan.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SemiJoinFilter {
-    /// The filtered column's name.
-    pub column: String,
-    /// The column that supplies the values.
-    pub of: SemiJoinSource,
+/// The limit of a scan whose statement needs only the first rows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopRows {
+    /// The sort columns, each with whether it is descending.
+    pub order: Vec<(String, bool)>,
+    /// The number of rows that the statement needs, including those that OFFSET skips.
+    pub count: u64,
+    /// Set if joins or other conditions may discard rows. The scan is then repeated with growing
+    /// limits, until this query on the fetched rows returns a row.
+    pub enough: Option<Vec<u8>>,
+    /// Finds and locks the rows of a locking scan.
+    pub choice: Option<Box<RowChoice>>,
+}
+
+impl TopRows {
+    /// Renders ORDER BY, in the given or in the opposite direction, and LIMIT.
+    pub fn clauses(&self, is_reversed: bool, limit: u64) -> String {
+        format!("{} LIMIT {limit}", self.order_by(is_reversed))
+    }
+
+    pub(crate) fn order_by(&self, is_reversed: bool) -> String {
+        let keys = self.order.iter().enumerate().map(|(number, (column, descending))| {
+            let start = if number == 0 { " ORDER BY " } else { "," };
+            let direction = if *descending != is_reversed { " DESC" } else { "" };
+            format!("{start}{}{direction}", quote_identifier(column))
+        });
+        keys.collect()
+    }
 }
 
 /// A column of a [`ReferenceScan`].

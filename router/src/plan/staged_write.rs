@@ -9,6 +9,8 @@ use shardline_model::id::{ShardId, TableId};
 pub struct StagedWrite {
     /// The statement and its input rows; the rows of its target tables are locked.
     pub compute: Compute,
+    /// For an upsert, how to fetch only the target's rows that the new ones conflict with.
+    pub conflicts: Option<Conflicts>,
     /// The row changes of each target table.
     pub outcomes: Vec<RowDelta>,
     /// It may write rows with keys that the statement does not name.
@@ -26,6 +28,35 @@ impl StagedWrite {
         shards.dedup();
         shards
     }
+}
+
+/// Finds the existing rows that an upsert's new rows conflict with.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Conflicts {
+    /// The locking queries for all rows of the target, which is the first of [`Compute::fetches`].
+    pub parts: Vec<ShardStatement>,
+    /// The condition for those rows, if the statement's literals determine it.
+    pub known: Option<String>,
+    /// Otherwise, how a server computes their key values. Without either, all rows are fetched.
+    pub probe: Option<ConflictProbe>,
+    /// The text after a [shard tag](super::shard_tag) of a query for primary keys, up to WHERE.
+    pub select_keys: String,
+    /// Whether a unique key has a string column, of which it may cover only a prefix.
+    pub may_have_prefix: bool,
+}
+
+/// Stores an upsert's new rows in a table without keys, to learn their unique key values.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConflictProbe {
+    /// The quoted name of that temporary table.
+    pub table: String,
+    /// The statement that creates it.
+    pub create: String,
+    /// The INSERT that fills it, under the session's settings.
+    pub fill: Vec<u8>,
+    /// For each unique key, its columns and a query for their values. As in [`RowDelta`], the
+    /// shard number comes first.
+    pub keys: Vec<(Vec<KeyColumn>, String)>,
 }
 
 /// A global index lookup that runs before a query; each part returns shard numbers.

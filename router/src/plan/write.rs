@@ -1,6 +1,6 @@
 //! Pushed-down writes and their global index maintenance.
 
-use super::{InsertId, KeyColumn, RowDelta, ShardStatement};
+use super::{InsertId, KeyColumn, RowChoice, RowDelta, ShardStatement};
 use crate::load::Load;
 use shardline_model::{catalog::Table, id::ShardId};
 use std::{
@@ -17,6 +17,10 @@ pub struct Write {
     pub rows: BTreeMap<ShardId, Vec<u64>>,
     /// As in [`StatementTraits`](super::StatementTraits).
     pub opens_no_snapshot: bool,
+    /// The parts may wait for locks on existing rows, so the shards must be locked in order.
+    pub locks_rows: bool,
+    /// Finds and locks the rows of an UPDATE or DELETE with LIMIT. It must run first.
+    pub choice: Option<Box<RowChoice>>,
     /// How the affected-row counts are combined.
     pub affected: AffectedRows,
     /// Where its insert id comes from.
@@ -40,6 +44,8 @@ impl Write {
             parts,
             rows: BTreeMap::new(),
             opens_no_snapshot: false,
+            locks_rows: false,
+            choice: None,
             affected: AffectedRows::Sum,
             insert_id: InsertId::None,
             taken: None,

@@ -4,51 +4,55 @@
 //! used, it fetches the whole table.
 //!
 //! Each table reference needs only the rows that are on the shards its shard key selects and that
-//! satisfy the top-level WHERE conjuncts on that reference alone. A table gets the union of the
-//! rows that its references need.
+//! satisfy the conjuncts on that reference alone, often only those with a join partner, and
+//! sometimes only the first few. A table gets the union of the rows that its references need.
 
+mod access;
 mod aliased_copies;
+mod calls;
 pub(crate) mod columns;
+pub(crate) mod comparison;
+mod derived_columns;
 mod fetch;
 mod filter;
+mod from_clause;
+pub(crate) mod function_reads;
 mod local_semi_join;
-mod lock;
+pub(crate) mod lock;
 mod predicate_analysis;
+mod pushdown;
 mod render;
 mod search;
 mod table_selector;
+mod top_rows;
 mod uncorrelated;
 
 use super::{ownership_filter, staged_write::WriteTarget};
 use crate::{
-    bind::{BoundColumn, BoundStatement},
+    bind::BoundStatement,
     call_dependencies::CallDependencies,
     lexer::TokenKind,
     parse::{self, Pieces, into_variables},
     plan::{
-        self, Compute, FetchColumn, InsertId, Plan, Refusal, Single, StatementTraits, TableName,
-        Target,
+        self, Compute, FetchColumn, InsertId, Plan, Refusal, ShardStatement, Single,
+        StatementTraits, TableName, Target,
     },
     planner::{
         Context,
         compute::{
-            columns::{NeededColumns, is_integer},
-            fetch::FetchBuilder,
-            filter::Filter,
-            lock::FetchLock,
-            render::RenderContext,
-            search::FullTextSearch,
+            columns::NeededColumns, fetch::FetchBuilder, filter::Filter, lock::FetchLock,
+            render::RenderContext, search::FullTextSearch,
         },
-        functions, modify,
+        modify,
         scatter::ScatterForm,
+        shape,
     },
-    route::{KeyPredicates, TableRoute, Values},
+    route::Values,
     splice::Edit,
-    template::{BindError, Editor},
+    template::{BindError, BindInput, Editor},
 };
+use access::{ReferencedTables, TableAccess, references};
 use aliased_copies::TableReferences;
-use local_semi_join::LocalSemiJoin;
-use predicate_analysis::{PredicateAnalysis, PredicateAnalyzer};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind, UniqueKey},
     id::ShardId,
@@ -63,17 +67,18 @@ use table_selector::TableSelector;
 
 /// Maximum number of tables materialized for one statement.
 const TABLES_MAX: usize = 1_024;
-/// Maximum number of semi-join filters per table reference.
-const LINKS_MAX: usize = 16;
 
 /// Template of a statement that runs on one server, on materialized rows.
 #[derive(Debug)]
 pub(crate) struct ComputeForm {
     tables: Vec<FetchedTable>,
+    calls: Vec<calls::CallForm>,
     /// See [`Compute::views`].
     views: Vec<(TableName, String)>,
     /// Token ranges copied into the fetch queries, starting with the subqueries of filters.
     texts: Vec<Range<usize>>,
+    /// The index in `texts` of the FROM and WHERE clauses, if an inexact limit needs them.
+    joined_rows: Option<usize>,
     /// Edits that replace the parts of the statement that were pushed down.
     edits: Vec<Edit>,
     replaces_parameter: bool,
@@ -116,28 +121,6 @@ struct FetchedTable {
     distinct: bool,
 }
 
-/// The rows that one table reference needs.
-#[derive(Debug)]
-struct TableAccess {
-    /// `None` if the table is not sharded.
-    route: Option<TableRoute>,
-    filters: Vec<Filter>,
-    /// Semi-joins with colocated or broadcast tables, evaluated on the shards.
-    near: Vec<LocalSemiJoin>,
-    links: Vec<SemiJoinLink>,
-}
-
-/// A semi-join filter: `column` must equal a value in the rows of another reference.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct SemiJoinLink {
-    column: usize,
-    /// Index of the source table in the form; `reference` indexes that table's references.
-    table: usize,
-    reference: usize,
-    /// Index of the source column.
-    semi_join: usize,
-}
-
 impl ComputeForm {
     /// Builds the form of a parsed query.
     ///
@@ -155,6 +138,14 @@ impl ComputeForm {
         let mut form = Self::of_tables(pieces, catalog, tables, facts.called.as_deref(), traits)?;
         form.texts = found.subqueries;
         form.names = TableReferences::of(pieces, statement, facts, &form.tables);
+        let mut tops = form.tables.iter().flat_map(|one| &one.references).flat_map(|one| &one.top);
+        if tops.any(|top| !top.is_exact)
+            && facts.called.is_none()
+            && let Some(shape) = shape::of(pieces).filter(|shape| !shape.into)
+        {
+            form.joined_rows = Some(form.texts.len());
+            form.texts.push(shape.list_end..shape.filter_end);
+        }
         if !traits.assigns_variables && !traits.locks && facts.called.is_none() {
             form.first = uncorrelated::queries(pieces, facts, catalog);
         }
@@ -180,6 +171,7 @@ impl ComputeForm {
             let keyed_columns = keyed_columns.map(|(_, column, shown)| (*column, *shown)).collect();
             fetched.keyed_columns = found.keyed_columns.is_some().then_some(keyed_columns);
         }
+        form.find_calls(pieces, facts, catalog);
         Ok(form.with_pushdowns(pieces))
     }
 
@@ -226,7 +218,33 @@ impl ComputeForm {
             fetched.columns = columns::all(&fetched.table)?;
             fetched.complete = true;
         }
+        form.find_calls(pieces, facts, context.catalog);
         Ok(form.with_pushdowns(pieces))
+    }
+
+    /// Fetches only the rows of an upsert's target, the first table, that the statement reads. The
+    /// caller adds those that conflict. Returns false if all rows are needed anyway.
+    pub(crate) fn leave_conflicts_out(&mut self) -> bool {
+        let target = self.tables.first_mut().filter(|it| !it.is_called && it.searches.is_empty());
+        target.map(|target| target.whole = false).is_some()
+    }
+
+    /// The locking queries for all rows of the first table.
+    pub(crate) fn all_rows(
+        &self,
+        values: &Values<'_>,
+        input: &BindInput<'_>,
+    ) -> Vec<ShardStatement> {
+        let (written, catalog) = (RenderContext { values, texts: &[] }, input.catalog);
+        let builder = FetchBuilder {
+            form: self,
+            written,
+            catalog,
+            input,
+            select_limit: None,
+            joined_rows: None,
+        };
+        builder.all_rows(&self.tables[0])
     }
 
     /// Pushes down the clauses that temporary tables do not support.
@@ -238,7 +256,7 @@ impl ComputeForm {
         self
     }
 
-    /// Builds the plan for one execution; `met` is as in [`FetchBuilder`].
+    /// Builds the plan for one execution.
     ///
     /// # Errors
     /// The SQL text cannot be tokenized.
@@ -248,7 +266,6 @@ impl ComputeForm {
         catalog: &Catalog,
         editor: &Editor<'_>,
         select_limit: Option<u64>,
-        met: Option<String>,
     ) -> Result<Compute, Refusal> {
         let (sql, apart) = (
             editor.single(self.edits.clone(), self.replaces_parameter)?,
@@ -269,11 +286,18 @@ impl ComputeForm {
             }
         };
         let written = RenderContext { values, texts: &texts };
-        let fetches = FetchBuilder { form: self, written, catalog, select_limit, met }.fetches();
+        // The query that counts the joined rows has none of the statement's rewrites.
+        let is_rewritten = !self.edits.is_empty() || (apart.is_some() && !values.mode.is_mariadb());
+        let joined_rows = self.joined_rows.filter(|_| !is_rewritten).map(|at| texts[at].as_slice());
+        let input = editor.input;
+        let fetches =
+            FetchBuilder { form: self, written, catalog, input, select_limit, joined_rows }
+                .fetches();
         let (home, groups, first) = (self.home, Vec::new(), Vec::new());
         Ok(Compute {
             statement,
             fetches,
+            calls: self.calls.iter().map(|call| call.bind(values)).collect(),
             views: self.views.clone(),
             home,
             stays_home: home.is_some(),
@@ -309,8 +333,13 @@ impl ComputeForm {
             needed.names.extend(called.uses.columns.iter().cloned());
         }
         let mut fetched = Vec::with_capacity(tables.len());
-        for (table, references, choice) in tables {
+        for (table, mut references, choice) in tables {
             let is_called = choice.is_none() && of_functions.iter().any(|one| one.id == table.id);
+            if is_called {
+                // The function's rows could tie with the first ones.
+                references.iter_mut().for_each(|reference| reference.top = None);
+                references.push(TableAccess { is_of_functions: true, ..TableAccess::default() });
+            }
             let unowned_filter = match ownership_filter::of_table(&table, "", catalog) {
                 Some(unowned_filter) => unowned_filter,
                 None if table.sharding().is_none() => BTreeMap::new(),
@@ -329,7 +358,7 @@ impl ComputeForm {
                 complete,
                 unique: Vec::new(),
                 references,
-                whole: is_called,
+                whole: false,
                 lock: None,
                 choice,
                 has_periods: false,
@@ -345,8 +374,10 @@ impl ComputeForm {
         let views = called.map(|called| called.views.clone()).unwrap_or_default();
         Ok(Self {
             tables: fetched,
+            calls: Vec::new(),
             views,
             texts,
+            joined_rows: None,
             edits,
             replaces_parameter,
             home,
@@ -355,87 +386,6 @@ impl ComputeForm {
             first,
         })
     }
-}
-
-/// Tables with their references. A reference with a `TableSelector` gets its own entry.
-type ReferencedTables = Vec<(Arc<Table>, Vec<TableAccess>, Option<TableSelector>)>;
-
-/// Collects the table references of a parsed statement and analyzes its conditions.
-fn references(
-    pieces: &Pieces<'_>,
-    statement: &Statement,
-    facts: &BoundStatement,
-    unread: Option<usize>,
-) -> Result<(ReferencedTables, PredicateAnalysis), Refusal> {
-    // A variable assignment may depend on every row scanned, so no filter is pushed down.
-    let assigns = (0..pieces.len()).any(|at| pieces.is(at, TokenKind::Assign));
-    let found = match assigns || functions::sets_insert_id(pieces) {
-        true => PredicateAnalysis::nothing(facts),
-        false => PredicateAnalyzer::find(statement, facts, pieces),
-    };
-    let mut tables = ReferencedTables::new();
-    let mut places = Vec::with_capacity(facts.instances.len());
-    for (instance, bound) in facts.instances.iter().enumerate() {
-        let Some(table) = &bound.table else {
-            // Every server has its own built-in tables, which describe the same schema.
-            if bound.is_built_in {
-                places.push(None);
-                continue;
-            }
-            return Err(Refusal::not_supported(
-                format!("table '{}.{}' is not in the catalog", bound.database, bound.name),
-                "query it in a separate statement",
-            ));
-        };
-        let route = bound.sharding().map(|sharding| TableRoute {
-            group: sharding.group,
-            pins: KeyPredicates::of_shard_key(facts, instance, table, sharding),
-        });
-        let (filters, near) =
-            (found.filters[instance].clone(), LocalSemiJoin::of(facts, &found, instance));
-        // A table that a write may modify must keep its own name.
-        let is_read_only = matches!(statement, Statement::Query(_)) || bound.scope > 0;
-        let choice = TableSelector::of(pieces, bound).filter(|_| is_read_only);
-        let shared = tables.iter().position(|one| one.0.id == table.id && one.2.is_none());
-        let place = match shared.filter(|_| choice.is_none()) {
-            Some(place) => place,
-            None => {
-                tables.push((table.clone(), Vec::new(), choice));
-                tables.len() - 1
-            }
-        };
-        let references = &mut tables[place].1;
-        let is_read = unread != Some(instance);
-        places.push(is_read.then_some((place, references.len())));
-        if is_read {
-            references.push(TableAccess { route, filters, near, links: Vec::new() });
-        }
-    }
-    for (instance, place) in places.iter().enumerate() {
-        let Some((table, reference)) = *place else { continue };
-        tables[table].1[reference].links = links(facts, &found, instance, &places);
-    }
-    Ok((tables, found))
-}
-
-/// Finds one reference's semi-join filters. `places` has each (table, reference) index.
-fn links(
-    facts: &BoundStatement,
-    found: &PredicateAnalysis,
-    instance: usize,
-    places: &[Option<(usize, usize)>],
-) -> Vec<SemiJoinLink> {
-    let integer = |bound: BoundColumn| facts.definition(bound).is_some_and(is_integer);
-    let columns = facts.instances[instance].table.iter().flat_map(|table| 0..table.columns.len());
-    let columns = columns.map(|column| BoundColumn { instance, column });
-    let links = columns.filter(|column| integer(*column)).flat_map(|column| {
-        let sources = found.sources(column).into_iter().filter(|source| integer(*source));
-        sources.filter_map(move |source| {
-            let (table, reference) = (*places.get(source.instance)?)?;
-            Some(SemiJoinLink { column: column.column, table, reference, semi_join: source.column })
-        })
-    });
-    links.take(LINKS_MAX).collect()
 }
 
 impl ComputeForm {
@@ -511,9 +461,8 @@ pub(crate) fn bind(
     select_limit: Option<u64>,
     editor: &Editor<'_>,
 ) -> Result<Plan, BindError> {
-    let compute = form
-        .bind_compute(values, catalog, editor, select_limit, None)
-        .map_err(BindError::Refused)?;
+    let compute =
+        form.bind_compute(values, catalog, editor, select_limit).map_err(BindError::Refused)?;
     let statement = Single { insert_id: InsertId::None, ..compute.statement };
     let home = compute.home.or_else(|| {
         form.tables.iter().find_map(|fetched| match fetched.table.kind {

@@ -26,7 +26,6 @@ use crate::{
     route::{Route, Values},
     template::{FixedTargetForm, PlanForm},
 };
-use conflicts::ConflictKeys;
 use global_index::InsertIndex;
 use shardline_model::{
     catalog::{Column, Table, TableKind},
@@ -218,11 +217,7 @@ pub(crate) fn rehearsed(
     };
     let changed = vec![WriteTarget { table: table.clone(), how }];
     let reason = refusal.reason.clone();
-    let mut form = StagedWriteForm::of(context, &statement, &facts, changed, traits, reason)?;
-    if handles_duplicates(pieces) {
-        form.met = ConflictKeys::of(pieces, context.catalog, table);
-    }
-    Ok(form)
+    StagedWriteForm::of(context, &statement, &facts, changed, traits, reason)
 }
 
 /// Whether the statement handles duplicate keys: REPLACE, IGNORE or ON DUPLICATE KEY UPDATE.
@@ -300,6 +295,7 @@ fn plan_query(
         insert_id,
         copies: false,
         several,
+        limited: None,
         key_assignments: Vec::new(),
         table: table.name.clone(),
         access: AccessSetForm::of_tables([table.as_ref()]),

@@ -3,6 +3,7 @@
 
 use super::{
     ownership_filter::{OwnershipFilter, WherePosition},
+    row_choice::LimitedForm,
     staged_write::{
         StagedFallback, StagedWriteForm, WriteKind, WriteTarget,
         index_maintenance::IndexMaintenanceForm,
@@ -40,6 +41,8 @@ pub(crate) struct ModifyForm {
     pub(crate) copies: bool,
     /// `Err`, with the reason, if it cannot be pushed down to multiple shards.
     pub(crate) several: Result<(), Refusal>,
+    /// Set if only its LIMIT prevents that, so that choosing the rows first is enough.
+    pub(crate) limited: Option<Box<LimitedForm>>,
     pub(crate) key_assignments: Vec<KeyAssignment>,
     /// The table's name, for the plan's reason text.
     pub(crate) table: String,
@@ -158,7 +161,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
         .is_some_and(|index| !pieces.is(index + 2, crate::lexer::TokenKind::RightParen));
     let access = write_set(context, &facts, &statement, &targets);
     let table = targets.first().map(|i| facts.instances[*i].name.clone()).unwrap_or_default();
-    let several = check_several(&facts, returning, limited)
+    let several = check_several(&facts, returning)
         .and_then(|()| functions::refuse_variable_assignment(assigns_variables))
         .and_then(|()| CallDependencies::check_multi_shard(facts.called.as_deref()))
         .and_then(|()| functions::refuse_stateful_functions(pieces));
@@ -171,6 +174,16 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
         }
         Err(refusal) => (Err(refusal), OwnershipFilter::default()),
     };
+    let (several, limited) = match several {
+        Ok(()) if limited => {
+            let refusal = Refusal::not_supported(
+                "LIMIT in a cross-shard UPDATE or DELETE would apply to each shard separately",
+                "add a shard key value to the WHERE clause, or identify the rows by primary key",
+            );
+            (Err(refusal), LimitedForm::of_write(pieces, &facts).map(Box::new))
+        }
+        several => (several, None),
+    };
     let otherwise = match (&several, key_assignments.first()) {
         (Err(refusal), _) => Some(Box::new(rehearsed(refusal))),
         (Ok(()), Some(assignment)) => Some(Box::new(rehearsed(&assignment.refusal()))),
@@ -178,6 +191,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     };
     Ok(PlanForm::Modify(ModifyForm {
         several,
+        limited,
         unowned_filter,
         otherwise,
         traits,
@@ -301,7 +315,7 @@ fn update_targets(facts: &BoundStatement, update: &Update) -> Option<Vec<usize>>
     Some(targets)
 }
 
-fn assigned(facts: &BoundStatement, target: &AssignmentTarget) -> Option<BoundColumn> {
+pub(crate) fn assigned(facts: &BoundStatement, target: &AssignmentTarget) -> Option<BoundColumn> {
     let AssignmentTarget::ColumnName(name) = target else { return None };
     let parts: Option<Vec<&str>> =
         name.0.iter().map(|part| Some(part.as_ident()?.value.as_str())).collect();
@@ -401,18 +415,12 @@ pub(crate) fn refuse_volatile(context: &Context<'_>) -> Result<(), Refusal> {
     }
 }
 
-fn check_several(facts: &BoundStatement, returning: bool, limited: bool) -> Result<(), Refusal> {
+fn check_several(facts: &BoundStatement, returning: bool) -> Result<(), Refusal> {
     let refuse = |reason: &str, hint: &str| Err(Refusal::not_supported(reason, hint));
     if facts.selects > 0 || own(facts).len() != 1 {
         return refuse(
             "a cross-shard UPDATE or DELETE references multiple tables or has subqueries",
             "specify a shard key value for every table, or SELECT first and modify one table",
-        );
-    }
-    if limited {
-        return refuse(
-            "LIMIT in a cross-shard UPDATE or DELETE would apply to each shard separately",
-            "add a shard key value to the WHERE clause, or identify the rows by primary key",
         );
     }
     if returning {

@@ -4,13 +4,14 @@
 //! The changes are found by comparing the rows, by primary key, with a second copy taken before the
 //! statement. The planner therefore does not need to know what the statement means.
 
+mod conflicts;
 mod index;
 pub(crate) mod index_maintenance;
 
 use super::{
     Context,
     compute::{ComputeForm, columns},
-    insert::{conflicts::ConflictKeys, id_is_uncovered},
+    insert::id_is_uncovered,
     modify,
 };
 use crate::{
@@ -24,6 +25,7 @@ use crate::{
     splice::utf8_literal,
     template::{BindError, Editor},
 };
+use conflicts::ConflictsForm;
 use index::TargetIndex;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
@@ -42,7 +44,7 @@ pub(crate) struct StagedWriteForm {
     /// The global indexes of the target tables.
     indexes: Vec<TargetIndex>,
     /// The rows that inserted rows can conflict with; `None` if any can, or none are inserted.
-    pub(crate) met: Option<ConflictKeys>,
+    conflicts: Option<ConflictsForm>,
     pub(crate) traits: StatementTraits,
     pub(crate) access: AccessSetForm,
     reason: String,
@@ -127,12 +129,17 @@ impl StagedWriteForm {
         let tables = targets.iter().map(|target| target.table.as_ref());
         let tables = tables.chain(indexes.iter().map(|index| index.own.as_ref()));
         let access = AccessSetForm::of_tables(tables);
-        let compute = ComputeForm::of_write(context, statement, facts, traits, &targets)?;
+        let mut compute = ComputeForm::of_write(context, statement, facts, traits, &targets)?;
+        let upsert =
+            targets.first().filter(|target| matches!(target.how, WriteKind::Upsert { .. }));
+        let conflicts =
+            upsert.and_then(|it| ConflictsForm::of(context.pieces, context.catalog, facts, it));
+        let conflicts = conflicts.filter(|_| compute.leave_conflicts_out());
         Ok(Self {
             compute,
             targets,
             indexes,
-            met: None,
+            conflicts,
             traits,
             access,
             reason,
@@ -148,8 +155,7 @@ impl StagedWriteForm {
         editor: &Editor<'_>,
         wide: bool,
     ) -> Result<Plan, BindError> {
-        let met = self.met.as_ref().and_then(|met| met.condition(values));
-        let compute = self.compute.bind_compute(values, catalog, editor, None, met);
+        let compute = self.compute.bind_compute(values, catalog, editor, None);
         let compute = compute.map_err(BindError::Refused)?;
         let outcomes = self.targets.iter().enumerate();
         let outcomes =
@@ -160,6 +166,7 @@ impl StagedWriteForm {
         let outcomes = outcomes.chain(indexes).collect::<Result<Vec<_>, Refusal>>();
         Ok(Plan::StagedWrite(Box::new(StagedWrite {
             compute,
+            conflicts: self.conflicts.as_ref().map(|it| it.bind(&self.compute, values, editor)),
             outcomes: outcomes.map_err(BindError::Refused)?,
             wide,
             reason: self.reason.clone(),
@@ -259,14 +266,7 @@ impl WriteTarget {
 
     fn key(&self, columns: &[FetchColumn]) -> Vec<KeyColumn> {
         let names = primary_key(&self.table).map(|key| key.columns.as_slice()).unwrap_or_default();
-        let of = |name: &String| {
-            let column = columns.iter().find(|column| same_name(&column.name, name))?.clone();
-            let definition = self.table.column(name)?;
-            let charset = definition.collation.as_deref();
-            let charset = charset.and_then(|name| name.split('_').next()).map(str::to_owned);
-            Some(KeyColumn { column, charset })
-        };
-        names.iter().filter_map(of).collect()
+        key_columns(&self.table, names, columns)
     }
 
     fn ids(&self, copies: &StagedCopies<'_>, allows_ids: bool) -> Option<FilledIds> {
@@ -421,6 +421,17 @@ impl<'a> StagedCopies<'a> {
             _ => format!("FROM {own} a"),
         }
     }
+}
+
+/// Describes the named columns, which are among `columns`, for use in conditions.
+fn key_columns(table: &Table, names: &[String], columns: &[FetchColumn]) -> Vec<KeyColumn> {
+    let of = |name: &String| {
+        let column = columns.iter().find(|column| same_name(&column.name, name))?.clone();
+        let collation = table.column(name)?.collation.as_deref();
+        let charset = collation.and_then(|name| name.split('_').next()).map(str::to_owned);
+        Some(KeyColumn { column, charset })
+    };
+    names.iter().filter_map(of).collect()
 }
 
 /// SQL expression for the shard that owns a row whose columns are qualified by `prefix`.

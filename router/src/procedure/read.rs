@@ -36,6 +36,18 @@ pub fn read(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     reader.whole()
 }
 
+/// Compiles `CREATE .. FUNCTION` for analysis. RETURN becomes an assignment, so the program must not
+/// be run.
+pub(crate) fn read_function(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
+    let tokens = Lexer::tokenize(sql, mode)?;
+    let at = (0..tokens.len()).find(|index| tokens.is_keyword(*index, "FUNCTION"));
+    let index = at.map_or(tokens.len(), |at| at + 1);
+    let mut reader = ProcedureParser::new(Cursor { tokens: &tokens, index });
+    reader.is_function = true;
+    reader.head()?;
+    reader.whole()
+}
+
 /// Compiles a client's CALL into a one-instruction program.
 ///
 /// # Errors
@@ -55,6 +67,7 @@ struct ProcedureParser<'t, 'a> {
     open: usize,
     /// Current statement nesting depth.
     depth: usize,
+    is_function: bool,
 }
 
 /// The declarations of one block.
@@ -98,6 +111,7 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
             labels: Vec::new(),
             open: 0,
             depth: 0,
+            is_function: false,
         }
     }
 
@@ -176,6 +190,10 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
             self.declare(name, kind);
             self.procedure.parameters.push(direction);
             self.cursor.accept_kind(TokenKind::Comma);
+        }
+        if self.is_function {
+            // Shardline gives every function the characteristic SQL SECURITY.
+            self.until(&["READS", "MODIFIES", "NO", "CONTAINS", "DETERMINISTIC", "SQL"]);
         }
         loop {
             if self.cursor.accept("COMMENT") {

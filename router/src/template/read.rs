@@ -4,8 +4,8 @@ use super::{BindError, BindInput, Editor, PlanForm, Template, parts};
 use crate::{
     plan::{Compute, InsertId, Plan, Refusal, Scatter, ShardSql, Target},
     planner::{
-        self, compute::ComputeForm, derived, functions, grouped, into, scatter::build,
-        select::ReadForm, union,
+        self, compute::ComputeForm, derived, functions, grouped, into, row_choice::LimitedForm,
+        scatter::build, select::ReadForm, union,
     },
     route::{Destination, Values},
 };
@@ -169,7 +169,13 @@ impl Template {
             .collect();
         let unowned_filter = scatter.unowned_filter.reason(shards.iter().copied());
         let prepared = unowned_filter.is_empty().then(|| built.prepared(&scatter.shape)).flatten();
+        // The facts omit subqueries that are pushed down.
+        let is_alone =
+            || form.traits.locks && (1..pieces.len()).all(|at| !pieces.is_word(at, "SELECT"));
+        let limited = (built.merge.limit.is_some() && is_alone())
+            .then(|| LimitedForm::of_read(&pieces, scatter));
         Ok(Plan::Scatter(Scatter {
+            choice: limited.flatten().and_then(|it| it.bind(input, &values, &built.splicer)),
             prepared: prepared.map(Box::new),
             parts: parts(shards, &scatter.unowned_filter, |edits| built.text(edits)),
             merge: built.merge,

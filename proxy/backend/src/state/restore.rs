@@ -1,7 +1,7 @@
 //! Computes the commands that change a connection's state to a session's. They are sent in the same
 //! write as the session's own command.
 
-use super::{LOCK_WAIT_TIMEOUT, SessionState};
+use super::SessionState;
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 
@@ -113,14 +113,8 @@ pub fn diff(applied: &SessionState, wanted: &SessionState) -> Result<Restore, No
 /// an alias of the same variable wins.
 fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
     let mut list = String::new();
-    // This value depends on the transaction as well as on the session's setting.
-    let lock_wait = wanted.lock_wait();
-    if applied.lock_wait() != lock_wait {
-        push_assignment(&mut list, format_args!("@@session.{LOCK_WAIT_TIMEOUT}={lock_wait}"));
-    }
-    let is_usual = |name: &str| name != LOCK_WAIT_TIMEOUT;
     let (applied, wanted) = (applied.settings(), wanted.settings());
-    for name in applied.variables.keys().filter(|name| is_usual(name)) {
+    for name in applied.variables.keys() {
         if wanted.variables.contains_key(name) {
             continue;
         }
@@ -129,7 +123,7 @@ fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
             false => push_assignment(&mut list, format_args!("@@session.{name}=DEFAULT")),
         }
     }
-    for (name, value) in wanted.variables.iter().filter(|(name, _)| is_usual(name)) {
+    for (name, value) in &wanted.variables {
         if applied.variables.get(name) != Some(value) {
             push_assignment(&mut list, format_args!("@@session.{name}={value}"));
         }

@@ -6,6 +6,7 @@ use super::{
     super::single::{Attempt, ForwardedResponse, SingleRun, broken_off},
     scratch::ComputeConnection,
 };
+use crate::error::number;
 use crate::{
     error::{
         SqlError,
@@ -14,7 +15,7 @@ use crate::{
     execute::Executor,
 };
 use bytes::Bytes;
-use shardline_backend::state::{LockWaits, SessionState};
+use shardline_backend::state::SessionState;
 use shardline_router::plan::InsertId;
 use shardline_wire::{
     Capabilities, OkPacket,
@@ -50,7 +51,6 @@ impl Executor {
             state.set_variable_default("autocommit");
         }
         state.set_next_transaction(None);
-        state.set_lock_waits(LockWaits::AsSet);
         state
     }
 
@@ -113,6 +113,7 @@ impl Executor {
             SqlError::internal(format!("cannot decode the response from a shard: {error}"))
         })?;
         ok.status = self.status(run.position);
+        ok.warnings = ok.warnings.saturating_add(self.diagnostics.has(number::TABLE_COPIED).into());
         let capabilities = self.client.capabilities;
         self.client.connection.queue_with(|out| match rows {
             true => response::encode_rows_end(&ok, capabilities, out),

@@ -3,15 +3,15 @@
 
 use super::{
     super::{outgoing::Outgoing, scatter::Sources},
-    keys::KeyCollector,
     scratch::{ComputeConnection, PendingLoad},
 };
 use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{Executor, transaction::branches::WatchFailure},
+    error::{SqlError, failure::Failure, number::TABLE_COPIED},
+    execute::{Executor, diagnostics::Level, transaction::branches::WatchFailure},
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
+use shardline_compute::keys::KeyCollector;
 use shardline_router::plan::{Fetch, ShardStatement};
 use shardline_wire::row::TextRow;
 use std::time::Instant;
@@ -19,21 +19,22 @@ use std::time::Instant;
 /// Maximum number of rows read from one shard before moving to the next.
 const ROWS_AHEAD: usize = 256;
 
+/// Row count from which copying a whole table gets a warning.
+const LARGE_TABLE_ROWS: usize = 100_000;
+
 /// The destination of the rows being fetched.
 pub(super) struct LoadTarget<'a> {
     pub(super) fetch: &'a Fetch,
     /// Estimated number of rows; 0 if unknown.
     pub(super) expected: f64,
+    /// Whether the table may already have some of the rows.
+    pub(super) may_repeat: bool,
     pub(super) gathering: &'a mut KeyCollector,
 }
 
 impl LoadTarget<'_> {
     fn look_at(&mut self, row: &Bytes) {
-        if self.gathering.is_over() {
-            return;
-        }
-        let last = self.gathering.columns().last().unwrap_or_default();
-        for (column, value) in TextRow::new(row).take(last + 1).enumerate() {
+        for (column, value) in TextRow::new(row).take(self.gathering.width()).enumerate() {
             self.gathering.note(column, value.ok().flatten());
         }
     }
@@ -47,8 +48,20 @@ impl Executor {
         scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
         let gathering = &mut KeyCollector::default();
-        let filling = LoadTarget { fetch, expected: 0.0, gathering };
+        let filling = LoadTarget { fetch, expected: 0.0, may_repeat: false, gathering };
         self.fill_with(&fetch.parts, filling, scratch).await
+    }
+
+    /// Fetches the rows of `parts`, except those that the temporary table already has.
+    pub(in crate::execute) async fn fill_more(
+        &mut self,
+        fetch: &Fetch,
+        parts: &[ShardStatement],
+        scratch: &mut ComputeConnection,
+    ) -> Result<(), Failure> {
+        let gathering = &mut KeyCollector::default();
+        let filling = LoadTarget { fetch, expected: 0.0, may_repeat: true, gathering };
+        self.fill_with(parts, filling, scratch).await
     }
 
     /// Runs `parts` on the shards and loads their rows into the temporary table.
@@ -76,10 +89,23 @@ impl Executor {
         filling: LoadTarget<'_>,
         scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
-        let (table, before) = (&filling.fetch.table.table, scratch.rows());
-        let mut sources = self.send_parts(parts, Outgoing::Query).await?;
+        let (fetch, before) = (filling.fetch, scratch.rows);
+        let mut sources =
+            self.send_parts(parts, Outgoing::Query, filling.fetch.lock.is_some()).await?;
         let fetched = self.stream_fetched_rows(filling, scratch, &mut sources).await;
-        tracing::trace!(table, rows = scratch.rows() - before, "fetched rows");
+        let (table, rows) = (&fetch.table.table, scratch.rows - before);
+        tracing::trace!(table, rows, "fetched rows");
+        let is_whole = |part: &ShardStatement| !part.sql[fetch.head..].starts_with(b" WHERE ");
+        if rows >= LARGE_TABLE_ROWS
+            && parts.iter().any(is_whole)
+            && !self.diagnostics.has(TABLE_COPIED)
+        {
+            let text = format!(
+                "The statement copied {rows} rows of table '{table}' to one server, because no \
+                 condition or join key narrows it; see EXPLAIN SHARDING"
+            );
+            self.diagnostics.push(Level::Warning, TABLE_COPIED, text);
+        }
         // The statement itself will repeat any warning raised by a pushed-down condition.
         sources.forget_warnings();
         let closed = self.close_sources(sources, fetched.is_ok()).await;
@@ -101,7 +127,7 @@ impl Executor {
                 );
             }
         }
-        scratch.begin(filling.fetch, filling.expected);
+        scratch.begin(filling.fetch, filling.expected, filling.may_repeat);
         while sources.any_left() {
             let mut came = false;
             for index in 0..sources.len() {

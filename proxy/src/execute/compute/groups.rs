@@ -9,9 +9,7 @@ use crate::{
     execute::{Executor, answer::Protocol},
 };
 use shardline_backend::state::{Names, SessionState, StateError};
-use shardline_router::plan::{
-    DERIVED_TABLE, Fetch, FetchColumn, FullCopyLocation, MergedGroupsTable, ValueEncoding,
-};
+use shardline_router::plan::{DERIVED_TABLE, Fetch, FetchColumn, MergedGroupsTable, ValueEncoding};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
     value::ColumnType,
@@ -42,7 +40,9 @@ impl Executor {
         groups: &MergedGroupsTable,
         scratch: &mut ComputeConnection,
     ) -> Result<ColumnOverrides, Failure> {
-        let mut sources = self.send_parts(&groups.scatter.parts, Outgoing::Query).await?;
+        let mut sources = self
+            .send_parts(&groups.scatter.parts, Outgoing::Query, groups.scatter.traits.locks)
+            .await?;
         let fetched = self.load_merged_groups(groups, scratch, &mut sources).await;
         let closed = self.close_sources(sources, fetched.is_ok()).await;
         let mut columns = fetched?;
@@ -68,21 +68,8 @@ impl Executor {
         let mut merger = self.open_merger(&groups.scatter, Protocol::Text, sources).await?;
         let definitions = merger.visible_columns().unwrap_or_default().to_vec();
         let columns = definitions.iter().map(column).collect();
-        let fetch = Fetch {
-            table: groups.table.clone(),
-            temp_table: Default::default(),
-            whole: FullCopyLocation::Nowhere,
-            shown: Vec::new(),
-            columns,
-            unique: Vec::new(),
-            complete: true,
-            parts: Vec::new(),
-            scans: Vec::new(),
-            locked: false,
-            unkeyed: Vec::new(),
-            keyed_columns: None,
-        };
-        scratch.begin(&fetch, 0.0);
+        let fetch = Fetch::of_columns(groups.table.clone(), columns);
+        scratch.begin(&fetch, 0.0, false);
         while let Some(row) = self.next_merged(&mut merger, sources).await? {
             if scratch.push(&fetch, &row)? {
                 self.ship(scratch).await?;

@@ -1,14 +1,12 @@
 //! Batches rows for the temporary tables: as INSERTs, or as LOAD DATA lines if there are many.
 
-use super::{
-    literal,
-    scratch::{ComputeConnection, PendingLoad, unreadable},
-};
+use super::scratch::{ComputeConnection, PendingLoad, unreadable};
 use crate::{
     cluster::schema::full_name,
     error::{SqlError, failure::Failure},
 };
 use bytes::Bytes;
+use shardline_compute::literal;
 use shardline_model::sql::quote_identifier;
 use shardline_router::plan::Fetch;
 use shardline_wire::{command::Command, row::TextRow};
@@ -52,8 +50,7 @@ impl ComputeConnection {
     }
 
     fn begin_insert(&mut self, fetch: &Fetch) {
-        // A row needed by two references to the table may be fetched twice.
-        let ignore = if fetch.scans.len() > 1 { "IGNORE " } else { "" };
+        let ignore = if self.lines.is_none() { "IGNORE " } else { "" };
         let names = fetch.columns.iter().map(|column| quote_identifier(&column.name));
         let names: Vec<String> = names.collect();
         let table = full_name(&fetch.table);
@@ -74,11 +71,6 @@ impl ComputeConnection {
              narrow the WHERE clause, or raise limits.{name}"
         ))
         .into())
-    }
-
-    /// Returns the number of rows fetched so far.
-    pub(super) fn rows(&self) -> usize {
-        self.rows
     }
 
     /// Whether the batch has unsent rows.

@@ -1,6 +1,5 @@
 //! The compute node connection on which a statement's temporary tables are created and loaded.
 
-use super::{definition, keys::FetchOrder};
 use crate::{
     cluster::schema::full_name,
     config::Limits,
@@ -14,14 +13,12 @@ use shardline_backend::{
     BackendError, PooledConnection, TextLimits,
     state::{Names, SessionState, SqlLiteral, StateError},
 };
+use shardline_compute::{definition, fetch_order::MANY_ROWS};
 use shardline_model::{catalog::UniqueKey, id::ShardId, sql::quote_identifier};
 use shardline_router::plan::{
     Compute, Fetch, FetchColumn, KeyedColumn, MergedGroupsTable, TableName, ValueEncoding,
 };
 use std::{collections::BTreeMap, time::Instant};
-
-/// Row count from which it pays to drop unused keys and to use LOAD DATA instead of INSERT.
-pub(super) const MANY_ROWS: f64 = 1_000.0;
 
 /// Rows sent on the connection whose response has not been read yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -162,37 +159,10 @@ impl ComputeConnection {
         Ok(state)
     }
 
-    /// Gets the server's row estimate for each scan. Estimates only tune how rows are fetched; they
-    /// never affect the result.
-    pub(super) async fn estimate(&mut self, order: &mut FetchOrder<'_>) -> Result<(), Failure> {
-        let estimated = estimate(&mut self.connection, order).await;
-        estimated.map_err(|error| self.failure(error))?;
-        self.ask_for_files(order).await
-    }
-
-    /// Gets row estimates from `other`, for a compute node that stores no rows.
-    pub(super) async fn estimate_by(
-        &mut self,
-        other: &mut PooledConnection,
-        order: &mut FetchOrder<'_>,
-        session: &SessionState,
-    ) -> Result<(), Failure> {
-        let state = self.filling_state(true, session)?;
-        let estimated = match other.apply(&state).await {
-            Ok(()) => estimate(other, order).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = estimated {
-            // If the shard is down, the fetch that follows reports it.
-            tracing::debug!(%error, "cannot get a row estimate from a shard");
-            other.poison();
-        }
-        self.ask_for_files(order).await
-    }
-
-    async fn ask_for_files(&mut self, order: &FetchOrder<'_>) -> Result<(), Failure> {
+    /// Asks whether the server accepts LOAD DATA LOCAL.
+    pub(super) async fn ask_for_files(&mut self) -> Result<(), Failure> {
         // MySQL disables LOAD DATA LOCAL by default. Some column types need INSERT regardless.
-        if order.is_long() && self.connection.server_version().contains("MariaDB") {
+        if self.connection.server_version().contains("MariaDB") {
             let sql = b"SELECT @@GLOBAL.local_infile";
             let answer = self.connection.query_rows(sql, TextLimits::default()).await;
             let rows = answer.map_err(|error| self.failure(error))?.rows;
@@ -202,12 +172,13 @@ impl ComputeConnection {
         Ok(())
     }
 
-    /// Starts loading a table, choosing LOAD DATA or INSERT from the estimated `rows`.
-    pub(super) fn begin(&mut self, fetch: &Fetch, rows: f64) {
+    /// Starts loading a table, choosing LOAD DATA or INSERT from the estimated `rows`. With
+    /// `may_repeat`, rows that the table already has are skipped.
+    pub(super) fn begin(&mut self, fetch: &Fetch, rows: f64, may_repeat: bool) {
         let fits = |column: &FetchColumn| column.carried != ValueEncoding::Code;
         let as_file = self.takes_files && rows >= MANY_ROWS && fetch.columns.iter().all(fits);
         self.load = as_file.then(|| load_sql(fetch));
-        self.lines = (fetch.scans.len() < 2).then_some(0);
+        self.lines = (!may_repeat).then_some(0);
     }
 
     /// Creates an empty temporary table that shadows the real one.
@@ -256,7 +227,7 @@ impl ComputeConnection {
 
     /// Runs `sql` and returns whether the server accepted it. Used to try Aria, which loads many
     /// rows in about 2/3 of the time but has lower limits on key and row length.
-    async fn tries(&mut self, sql: &str) -> Result<bool, Failure> {
+    pub(in crate::execute) async fn tries(&mut self, sql: &str) -> Result<bool, Failure> {
         match self.connection.query_ok(sql.as_bytes()).await {
             Ok(_) => Ok(true),
             Err(BackendError::Server { .. }) => Ok(false),
@@ -422,6 +393,20 @@ impl ComputeConnection {
         Ok(())
     }
 
+    /// Deletes rows of a temporary table; `clauses` may choose which.
+    pub(super) async fn delete_from(
+        &mut self,
+        fetch: &Fetch,
+        clauses: &str,
+    ) -> Result<(), Failure> {
+        let name = full_name(&fetch.table);
+        // Without a temporary table of that name, the statement would reach the real one.
+        if !self.tables.contains(&name) {
+            return Err(SqlError::internal(format!("table {name} has no temporary copy")).into());
+        }
+        self.run(&format!("DELETE FROM {name}{clauses}")).await
+    }
+
     /// Creates the table from a rewritten definition. Fails with `why` if there is none.
     async fn create_from_definition(
         &mut self,
@@ -498,21 +483,6 @@ impl ComputeConnection {
 /// error value (index 0), which only non-strict modes store.
 pub(crate) fn takes_strictly(columns: &[FetchColumn]) -> bool {
     columns.iter().all(|column| column.carried != ValueEncoding::Code)
-}
-
-/// Records the server's row estimate for each pending scan.
-async fn estimate(
-    connection: &mut PooledConnection,
-    order: &mut FetchOrder<'_>,
-) -> Result<(), BackendError> {
-    for (place, query) in order.queries() {
-        match expected_rows(connection, query).await {
-            Ok(rows) => order.estimate(place, rows),
-            Err(BackendError::Server { .. }) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
 }
 
 /// Returns EXPLAIN's row estimate for a single-table query.

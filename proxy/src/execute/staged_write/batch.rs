@@ -1,7 +1,8 @@
 //! Builds the multi-row statements that apply a staged write's changes to one shard. No I/O.
 
-use crate::{cluster::schema::full_name, error::SqlError, execute::compute::literal};
+use crate::{cluster::schema::full_name, error::SqlError};
 use data_encoding::HEXLOWER;
+use shardline_compute::literal;
 use shardline_model::sql::quote_identifier;
 use shardline_router::plan::{FetchColumn, KeyColumn, RowDelta, ValueEncoding};
 

@@ -67,8 +67,7 @@ impl Executor {
         Ok(std::mem::replace(&mut self.state, writing))
     }
 
-    pub(super) fn end_writing(&mut self, mut own: SessionState) {
-        own.set_lock_waits(self.state.lock_waits());
+    pub(super) fn end_writing(&mut self, own: SessionState) {
         self.state = own;
     }
 
@@ -218,7 +217,7 @@ impl Executor {
             parts.push(ShardStatement { shard, sql: batch.finish(step, outcome) });
         }
         let write = Write::step(parts);
-        let done = self.write_parts(&write, |shard| writing.steps.undone(shard), false).await;
+        let done = self.write_parts(&write, |shard| writing.steps.undone(shard)).await;
         let done = done.map_err(|failure| match &outcome.index {
             Some(index) => of_index(failure, index),
             None => failure,

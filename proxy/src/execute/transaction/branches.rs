@@ -316,6 +316,18 @@ impl Executor {
         finished
     }
 
+    /// Rolls back a statement's implicit transaction and begins it again, with the same
+    /// characteristics and write set. Returns false if it has ended or has left changes behind.
+    pub(crate) async fn restart_statement(&mut self) -> bool {
+        if !self.transaction.is_transactional() {
+            return false;
+        }
+        let finish = self.transaction.restart_statement();
+        let rolled_back = self.finish_plainly(&finish).await;
+        self.ended();
+        rolled_back.is_ok() && !self.diagnostics.has(number::INCOMPLETE_ROLLBACK)
+    }
+
     /// Sends a plain COMMIT or ROLLBACK to all branches in parallel.
     pub(super) async fn finish_plainly(&mut self, finish: &TransactionEnd) -> Result<(), Failure> {
         let mut sent: SmallVec<[PooledConnection; 4]> = SmallVec::new();

@@ -1,13 +1,12 @@
 //! Tracks multi-shard transactions. From its second shard on, a transaction is published in the
-//! session registry and its row lock waits are kept short, because no server can detect a
-//! cross-shard deadlock. A single-shard transaction costs only a counter.
+//! session registry, because no server can detect a cross-shard deadlock.
+//! A single-shard transaction costs only a counter.
 
 use super::{Chain, Verb};
 use crate::{
     error::{SqlError, failure::Failure, number},
     execute::Executor,
 };
-use shardline_backend::state::LockWaits;
 use shardline_model::id::ShardId;
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
 use std::time::Instant;
@@ -63,9 +62,6 @@ impl Executor {
         if self.multi_shard.places.len() < 2 {
             return;
         }
-        if !self.transaction.is_read_only() {
-            self.state.set_lock_waits(LockWaits::Short);
-        }
         self.multi_shard.shown = true;
         let begun = self.multi_shard.begun.unwrap_or_else(Instant::now);
         let places = self.multi_shard.places.clone();
@@ -102,7 +98,6 @@ impl Executor {
         if self.multi_shard.begun.is_some() || !self.multi_shard.places.is_empty() {
             self.multi_shard = MultiShardTxn::default();
         }
-        self.state.set_lock_waits(LockWaits::AsSet);
     }
 
     /// Handles a statement killed as a deadlock victim: rolls back its transaction and returns the

@@ -22,11 +22,8 @@ pub(crate) fn is_on_several(plan: &Plan) -> bool {
         Plan::Write(write) => write.parts.len() > 1 || write.load.is_some(),
         // Existing rows get the default of a new column.
         Plan::Ddl(ddl) => matches!(ddl.kind, DdlKind::AlterTable { .. }),
-        Plan::Single(_)
-        | Plan::StagedWrite(_)
-        | Plan::Session(_)
-        | Plan::Rewrite(..)
-        | Plan::Refuse(_) => false,
+        Plan::StagedWrite(write) => write.conflicts.as_ref().is_some_and(|it| it.probe.is_some()),
+        Plan::Single(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,
     }
 }
 

@@ -117,7 +117,7 @@ pub(crate) fn all(table: &Table) -> Result<Vec<FetchColumn>, Refusal> {
     stored.map(|column| fetch_column(table, column)).collect()
 }
 
-fn kind(column: &Column) -> &str {
+pub(super) fn kind(column: &Column) -> &str {
     let text = column.column_type.as_str();
     text.split(|letter: char| !letter.is_ascii_alphanumeric()).next().unwrap_or_default()
 }
@@ -126,11 +126,6 @@ fn kind(column: &Column) -> &str {
 fn needs_value(column: &Column) -> bool {
     !column.nullable
         && ["geom", "point", "linestring", "polygon"].iter().any(|part| kind(column).contains(part))
-}
-
-/// Whether the column has an integer type.
-pub(super) fn is_integer(column: &Column) -> bool {
-    matches!(kind(column), "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "integer")
 }
 
 /// The encoding of a column's values; `None` if the type is not known to round-trip.

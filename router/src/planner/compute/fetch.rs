@@ -1,19 +1,27 @@
 //! Builds the fetch queries for the shards. Each table gets one for the rows of all its references
-//! and, if there are semi-join filters, one per reference, to be narrowed at run time.
+//! and, if there are semi-join filters or limits, one per reference, to be narrowed at run time.
 
-use super::{ComputeForm, FetchLock, FetchedTable, TableAccess, columns, render::RenderContext};
+use super::{
+    ComputeForm, FetchLock, FetchedTable,
+    access::{TableAccess, identifies_row},
+    columns,
+    comparison::key_literal,
+    render::RenderContext,
+};
 use crate::{
     expand::shadowed,
     plan::{
-        Fetch, FullCopyLocation, KeyedColumn, ReferenceScan, SemiJoinFilter, SemiJoinSource,
-        ShardStatement, TableName, TempTableSpec,
+        Fetch, FullCopyLocation, KeyOwner, KeyedColumn, ReferenceScan, SemiJoinFilter,
+        SemiJoinSource, ShardStatement, TableName, TempTableSpec, TopRows,
     },
+    planner::row_choice::FirstRows,
     route::ShardSet,
+    template::BindInput,
 };
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     id::ShardId,
-    sql::quote_identifier,
+    sql::{quote_identifier, quote_qualified},
 };
 use std::collections::BTreeSet;
 
@@ -23,14 +31,17 @@ pub(super) struct FetchBuilder<'a> {
     pub(super) written: RenderContext<'a>,
     pub(super) catalog: &'a Catalog,
     pub(super) select_limit: Option<u64>,
-    /// Filter for a table that is fetched only to detect duplicate keys.
-    pub(super) met: Option<String>,
+    pub(super) input: &'a BindInput<'a>,
+    /// The query's FROM and WHERE clauses; without them, inexact limits are ignored.
+    pub(super) joined_rows: Option<&'a [u8]>,
 }
 
 impl FetchBuilder<'_> {
     pub(super) fn fetches(&self) -> Vec<Fetch> {
         let tables = &self.form.tables;
-        let tied = tables.iter().flat_map(|table| &table.references).any(|r| !r.links.is_empty());
+        let mut references = tables.iter().flat_map(|table| &table.references);
+        let tied = references.any(|one| !one.links.is_empty() || one.top.is_some())
+            || !self.form.calls.is_empty();
         tables.iter().map(|fetched| self.fetch(fetched, tied)).collect()
     }
 
@@ -63,7 +74,10 @@ impl FetchBuilder<'_> {
             complete: fetched.complete,
             unique: fetched.unique.clone(),
             unkeyed: if fetched.distinct { keys_left_out(&fetched.table) } else { Vec::new() },
-            parts: self.parts(fetched, &references),
+            parts: self.finished(fetched, self.parts(fetched, &references)),
+            head: self.select(fetched).len(),
+            needs_limit: self.select_limit.is_some(),
+            lock: fetched.lock.as_ref().map(|lock| lock.sql().to_owned()),
             scans: if tied { self.reference_scans(fetched) } else { Vec::new() },
             locked: fetched.lock == Some(FetchLock::Update),
             keyed_columns: fetched.keyed_columns.as_ref().map(|keyed_columns| {
@@ -77,19 +91,77 @@ impl FetchBuilder<'_> {
 
     /// One scan per reference, or a combined scan if rows could not be deduplicated.
     fn reference_scans(&self, fetched: &FetchedTable) -> Vec<ReferenceScan> {
-        let head = self.select(fetched).len();
-        if !fetched.can_fetch_per_reference() {
-            let references: Vec<&TableAccess> = fetched.references.iter().collect();
-            let parts = self.parts(fetched, &references);
-            return vec![ReferenceScan { parts, head, filters: 0, semi_join: Vec::new() }];
-        }
-        let portion = |reference: &TableAccess| ReferenceScan {
-            parts: self.parts(fetched, &[reference]),
-            head,
-            filters: reference.filters.len(),
-            semi_join: self.semi_join_filters(fetched, reference),
+        let scan = |references: &[&TableAccess]| ReferenceScan {
+            parts: self.parts(fetched, references),
+            lock: fetched.lock.as_ref().map(|lock| lock.sql().to_owned()),
+            top: None,
+            is_keyed: false,
+            is_of_functions: false,
+            filters: 0,
+            semi_join: Vec::new(),
         };
-        fetched.references.iter().map(portion).collect()
+        if !fetched.can_fetch_per_reference() {
+            return vec![scan(&fetched.references.iter().collect::<Vec<_>>())];
+        }
+        let of_reference = |reference: &TableAccess| {
+            let scan = scan(&[reference]);
+            let own = reference.lock.as_ref().map(|lock| lock.sql().to_owned());
+            let lock = scan.lock.clone().map(|lock| own.unwrap_or(lock));
+            let is_fixed = |column: usize| {
+                reference
+                    .filters
+                    .iter()
+                    .any(|one| one.fixed().is_some_and(|(own, _)| own == column))
+            };
+            let key = fetched.table.sharding().map(|sharding| &sharding.key_columns);
+            ReferenceScan {
+                top: self.top_rows(fetched, reference, lock.as_deref()),
+                lock,
+                is_keyed: identifies_row(&fetched.table, is_fixed)
+                    || key.is_some_and(|key| key.iter().copied().all(is_fixed)),
+                is_of_functions: reference.is_of_functions,
+                filters: reference.filters.len(),
+                semi_join: self.semi_join_filters(fetched, reference),
+                ..scan
+            }
+        };
+        fetched.references.iter().map(of_reference).collect()
+    }
+
+    fn top_rows(
+        &self,
+        fetched: &FetchedTable,
+        reference: &TableAccess,
+        lock: Option<&str>,
+    ) -> Option<TopRows> {
+        let (form, table) = (reference.top.as_ref()?, &fetched.table);
+        let mut counts = form.count.iter().map(|value| self.written.values.count(*value));
+        let count = counts.try_fold(0, |sum: u64, count| sum.checked_add(count?))?;
+        let order = form.order.iter().map(|(at, down)| (table.columns[*at].name.clone(), *down));
+        let mut top = TopRows { order: order.collect(), count, enough: None, choice: None };
+        if !form.is_exact {
+            let limit = format!(" LIMIT {},1", count.checked_sub(1)?);
+            top.enough = Some([b"SELECT 1 ", self.joined_rows?, limit.as_bytes()].concat());
+            return Some(top);
+        }
+        // The limit is exact only if the shards apply every filter.
+        reference.filters.iter().try_for_each(|one| one.sql(table, &self.written).map(drop))?;
+        if let Some(lock) = lock.filter(|_| fetched.choice.is_none()) {
+            let from = quote_qualified(&table.database, &table.name).into_bytes();
+            let head = [&self.select(fetched)[..], b" FORCE INDEX (PRIMARY) WHERE "].concat();
+            let rows = FirstRows {
+                table,
+                name: from.clone(),
+                from,
+                condition: self.condition(fetched, &[reference]),
+                order_by: top.order_by(false).into_bytes(),
+                count,
+                lock,
+                around: [head, format!("LIMIT {count} {lock}").into_bytes()],
+            };
+            top.choice = rows.choice(self.input, self.written.values.mode);
+        }
+        Some(top)
     }
 
     fn semi_join_filters(
@@ -99,21 +171,46 @@ impl FetchBuilder<'_> {
     ) -> Vec<SemiJoinFilter> {
         let semi_join = reference.links.iter().filter_map(|link| {
             let other = &self.form.tables[link.table];
-            let name = &other.table.columns.get(link.semi_join)?.name;
+            let source = other.table.columns.get(link.semi_join)?;
             let of = SemiJoinSource {
                 fetch: link.table,
                 portion: if other.can_fetch_per_reference() { link.reference } else { 0 },
-                column: other.columns.iter().position(|column| column.name == *name)?,
+                column: other.columns.iter().position(|column| column.name == source.name)?,
             };
             Some(SemiJoinFilter {
                 column: fetched.table.columns.get(link.column)?.name.clone(),
                 of,
+                literal: key_literal(source)?,
+                owner: key_owner(&fetched.table, link.column, self.catalog),
+                is_scalar: link.is_scalar,
             })
         });
         semi_join.collect()
     }
 
-    /// The per-shard queries for the rows that any of `references` needs.
+    pub(super) fn all_rows(&self, fetched: &FetchedTable) -> Vec<ShardStatement> {
+        self.finished(fetched, self.parts(fetched, &[&TableAccess::default()]))
+    }
+
+    /// Appends the clauses that follow the conditions.
+    fn finished(
+        &self,
+        fetched: &FetchedTable,
+        mut parts: Vec<ShardStatement>,
+    ) -> Vec<ShardStatement> {
+        for ShardStatement { sql, .. } in &mut parts {
+            if self.select_limit.is_some() {
+                // `sql_select_limit` applies only to the client's result.
+                sql.extend_from_slice(format!(" LIMIT {}", u64::MAX).as_bytes());
+            }
+            if let Some(lock) = &fetched.lock {
+                sql.extend_from_slice(format!(" {}", lock.sql()).as_bytes());
+            }
+        }
+        parts
+    }
+
+    /// The per-shard queries, up to the end of WHERE, for the rows that any of `references` needs.
     fn parts(&self, fetched: &FetchedTable, references: &[&TableAccess]) -> Vec<ShardStatement> {
         let head = self.select(fetched);
         let condition = self.condition(fetched, references);
@@ -124,13 +221,6 @@ impl FetchBuilder<'_> {
             for (number, text) in conditions.into_iter().flatten().enumerate() {
                 sql.extend_from_slice(if number > 0 { b" AND " } else { b" WHERE " });
                 sql.extend_from_slice(&text);
-            }
-            if self.select_limit.is_some() {
-                // `sql_select_limit` applies only to the client's result.
-                sql.extend_from_slice(format!(" LIMIT {}", u64::MAX).as_bytes());
-            }
-            if let Some(lock) = &fetched.lock {
-                sql.extend_from_slice(format!(" {}", lock.sql()).as_bytes());
             }
             ShardStatement { shard, sql }
         };
@@ -172,7 +262,9 @@ impl FetchBuilder<'_> {
             return BTreeSet::new();
         }
         match &fetched.table.kind {
-            TableKind::Sharded(sharding) if fetched.whole => {
+            TableKind::Sharded(sharding)
+                if fetched.whole || references.iter().any(|one| one.route.is_none()) =>
+            {
                 let group = self.catalog.groups.get(&sharding.group);
                 group.map(|group| group.placement.shards()).unwrap_or_default()
             }
@@ -196,13 +288,6 @@ impl FetchBuilder<'_> {
 
     /// The filter for the rows that any of `references` needs; `None` if one needs all rows.
     fn condition(&self, fetched: &FetchedTable, references: &[&TableAccess]) -> Option<Vec<u8>> {
-        if fetched.whole && fetched.references.is_empty() {
-            let met = self
-                .met
-                .as_ref()
-                .filter(|_| fetched.lock == Some(FetchLock::Update) && !fetched.is_called);
-            return met.map(|met| met.clone().into_bytes());
-        }
         let mut either: Vec<Vec<u8>> = Vec::new();
         for reference in references.iter().filter(|_| !fetched.whole) {
             let terms = reference.filters.iter();
@@ -227,6 +312,13 @@ impl FetchBuilder<'_> {
     }
 }
 
+/// Maps a column's values to shards, if it is the table's whole shard key.
+pub(super) fn key_owner(table: &Table, column: usize, catalog: &Catalog) -> Option<KeyOwner> {
+    let sharding = table.sharding().filter(|it| it.key_columns == [column])?;
+    let group = catalog.groups.get(&sharding.group)?.clone();
+    Some(KeyOwner { group, key_type: table.key_types().ok()?.pop()? })
+}
+
 /// Unique keys to drop when key columns are not fetched. AUTO_INCREMENT keys fill themselves.
 fn keys_left_out(table: &Table) -> Vec<String> {
     let numbered = table.auto_increment.and_then(|column| table.columns.get(column));
@@ -238,14 +330,7 @@ fn keys_left_out(table: &Table) -> Vec<String> {
 
 impl FetchedTable {
     /// Whether each reference can be fetched separately, with a key to deduplicate the rows.
-    fn can_fetch_per_reference(&self) -> bool {
-        let never_null = |name: &String| {
-            let mut columns = self.table.columns.iter();
-            columns.any(|column| column.name.eq_ignore_ascii_case(name) && !column.nullable)
-        };
-        let mut keys = self.table.unique_keys.iter();
-        !self.whole
-            && self.lock.is_none()
-            && (self.references.len() == 1 || keys.any(|key| key.columns.iter().all(never_null)))
+    pub(super) fn can_fetch_per_reference(&self) -> bool {
+        !self.whole && (self.references.len() == 1 || identifies_row(&self.table, |_| true))
     }
 }

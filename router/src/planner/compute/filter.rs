@@ -42,6 +42,8 @@ pub(super) enum Filter {
     /// A column, by its index in the table.
     Column(usize),
     Value(ValueRef),
+    /// A value that must be a character string; with any other, the filter is dropped.
+    Text(ValueRef),
     /// A typed literal such as `DATE '..'`: its keyword and the literal's ordinal.
     Typed(&'static str, u32),
     /// `INTERVAL value unit`.
@@ -70,6 +72,59 @@ pub(super) enum Filter {
     Subquery(usize, usize),
 }
 
+impl Filter {
+    /// Rewrites a filter that only compares columns with values, and so treats equal values alike.
+    /// `map` returns each column's new index and whether it has a collation. `None` for any other
+    /// filter.
+    pub(super) fn by_value(&self, map: &dyn Fn(usize) -> Option<(usize, bool)>) -> Option<Self> {
+        let column = |filter: &Self| match filter {
+            Self::Column(column) => map(*column).map(|(new, is_text)| (Self::Column(new), is_text)),
+            _ => None,
+        };
+        let value = |filter: &Self, is_text: bool| match filter {
+            Self::Value(value) | Self::Text(value) if is_text => Some(Self::Text(*value)),
+            Self::Value(_) | Self::Typed(..) if !is_text => Some(filter.clone()),
+            _ => None,
+        };
+        let pair = |left, sign, right| Self::Pair(Box::new(left), sign, Box::new(right));
+        Some(match self {
+            Self::Pair(left, word @ ("AND" | "OR"), right) => {
+                pair(left.by_value(map)?, *word, right.by_value(map)?)
+            }
+            Self::Pair(left, sign @ ("=" | "<>" | "<" | "<=" | ">" | ">="), right) => {
+                match (column(left), column(right)) {
+                    (Some((left, is_text)), _) => pair(left, *sign, value(right, is_text)?),
+                    (_, Some((right, is_text))) => pair(value(left, is_text)?, *sign, right),
+                    (None, None) => return None,
+                }
+            }
+            Self::Between { negated, of } => {
+                let (own, is_text) = column(&of[0])?;
+                let of = Box::new([own, value(&of[1], is_text)?, value(&of[2], is_text)?]);
+                Self::Between { negated: *negated, of }
+            }
+            Self::In { negated, of, list } => {
+                let (own, is_text) = column(of)?;
+                let list = list.iter().map(|one| value(one, is_text)).collect::<Option<_>>()?;
+                Self::In { negated: *negated, of: Box::new(own), list }
+            }
+            _ => return None,
+        })
+    }
+
+    /// The column and the value of a filter `column = value`.
+    pub(super) fn fixed(&self) -> Option<(usize, ValueRef)> {
+        let Self::Pair(left, "=", right) = self else { return None };
+        match (&**left, &**right) {
+            (Self::Column(column), Self::Value(value) | Self::Text(value))
+            | (Self::Value(value) | Self::Text(value), Self::Column(column)) => {
+                Some((*column, *value))
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Converts one conjunct to a [`Filter`].
 pub(super) struct FilterReader<'a> {
     facts: &'a BoundStatement,
@@ -77,7 +132,12 @@ pub(super) struct FilterReader<'a> {
     scope: usize,
     /// The only table reference that the conjunct involves, once known.
     pub(super) instance: Option<usize>,
+    /// If set, it resolves all names, so that they can refer to the columns of derived tables.
+    pub(super) resolver: Option<Resolver<'a>>,
 }
+
+/// Maps a column reference to a base table's column.
+pub(super) type Resolver<'a> = &'a dyn Fn(&Expr) -> Option<BoundColumn>;
 
 pub(super) fn bare(mut expr: &Expr) -> &Expr {
     while let Expr::Nested(inner) = expr {
@@ -94,7 +154,7 @@ impl<'a> FilterReader<'a> {
         scope: usize,
         instance: Option<usize>,
     ) -> Self {
-        Self { facts, pieces, scope, instance }
+        Self { facts, pieces, scope, instance, resolver: None }
     }
 
     pub(super) fn condition(&mut self, expr: &Expr, depth: usize) -> Option<Filter> {
@@ -236,9 +296,13 @@ impl<'a> FilterReader<'a> {
 
     /// Resolves a column that belongs to the scope's own tables.
     fn column(&mut self, expr: &Expr) -> Option<Filter> {
-        let parts = column_parts(bare(expr), self.pieces)?;
-        let BoundColumn { instance, column } = self.facts.column(self.scope, &parts)?;
-        let own = self.facts.instances.get(instance)?.scope == self.scope;
+        let resolved = match self.resolver {
+            Some(resolver) => resolver(expr),
+            None => self.facts.column(self.scope, &column_parts(bare(expr), self.pieces)?),
+        };
+        let BoundColumn { instance, column } = resolved?;
+        let own =
+            self.resolver.is_some() || self.facts.instances.get(instance)?.scope == self.scope;
         let same = *self.instance.get_or_insert(instance) == instance;
         (own && same).then_some(Filter::Column(column))
     }

@@ -2,7 +2,11 @@
 //! references that its columns must equal. Rows that fail these cannot affect the result.
 //! Unrecognized conditions restrict nothing.
 
-use super::filter::{Filter, FilterReader, bare};
+use super::{
+    comparison::{can_filter, compare_alike},
+    filter::{Filter, FilterReader, bare},
+    from_clause::{FromClause, JoinKind},
+};
 use crate::{
     bind::{
         AggregateFinder, BoundColumn, BoundStatement, column_parts, filterable_item, only_item,
@@ -13,10 +17,10 @@ use crate::{
     planner::functions,
     walk::Walk,
 };
-use shardline_model::catalog::{Table, TableKind};
+use shardline_model::catalog::{Column, Table, TableKind};
 use sqlparser::ast::{
-    BinaryOperator, Expr, GroupByExpr, Join, JoinConstraint, JoinOperator, Query, Select,
-    SelectItem, SetExpr, Statement, TableFactor, Visitor,
+    BinaryOperator, Expr, GroupByExpr, Query, Select, SelectItem, SetExpr, Statement, TableFactor,
+    Visitor,
 };
 use std::{
     collections::BTreeSet,
@@ -39,6 +43,8 @@ pub(super) struct PredicateAnalysis {
     /// The filters of each table reference.
     pub(super) filters: Vec<Vec<Filter>>,
     pub(super) ties: Vec<ColumnEquality>,
+    /// Equalities with scalar subqueries; see [`crate::plan::SemiJoinFilter::is_scalar`].
+    pub(super) scalar_ties: Vec<ColumnEquality>,
     /// Token ranges of the subqueries that [`Filter::Subquery`] indexes.
     pub(super) subqueries: Vec<Range<usize>>,
     /// Columns whose indexes may be needed, as (reference, column, selected). The flag is false if
@@ -52,8 +58,21 @@ impl PredicateAnalysis {
     /// An empty result, which restricts nothing.
     pub(super) fn nothing(facts: &BoundStatement) -> Self {
         let filters = facts.instances.iter().map(|_| Vec::new()).collect();
-        let asked = BTreeSet::new();
-        Self { filters, ties: Vec::new(), subqueries: Vec::new(), keyed_columns: None, asked }
+        let (ties, scalar_ties, subqueries, asked) = Default::default();
+        Self { filters, ties, scalar_ties, subqueries, keyed_columns: None, asked }
+    }
+
+    pub(super) fn tie(&mut self, of: BoundColumn, to: BoundColumn) {
+        let tie = ColumnEquality { of, to };
+        if self.ties.len() < EQUALITIES_MAX && !self.ties.contains(&tie) {
+            self.ties.push(tie);
+        }
+    }
+
+    pub(super) fn filter(&mut self, instance: usize, filter: Filter) {
+        if let Some(filters) = self.filters.get_mut(instance).filter(|all| !all.contains(&filter)) {
+            filters.push(filter);
+        }
     }
 
     /// Column pairs that are equal between two references in both directions. A row that changes
@@ -71,18 +90,24 @@ impl PredicateAnalysis {
         equal
     }
 
-    /// Columns of other references that `of` must equal, transitively.
-    pub(super) fn sources(&self, of: BoundColumn) -> Vec<BoundColumn> {
+    /// Columns of other references whose values can filter `of`, directly or transitively.
+    pub(super) fn sources(&self, facts: &BoundStatement, of: BoundColumn) -> Vec<BoundColumn> {
+        let holds = |tie: &ColumnEquality, test: fn(&Column, &Column) -> bool| {
+            facts.definition(tie.of).zip(facts.definition(tie.to)).is_some_and(|(a, b)| test(a, b))
+        };
         let mut reached = vec![of];
         let mut next = 0;
         while let Some(column) = reached.get(next).copied() {
             next += 1;
-            for tie in self.ties.iter().filter(|tie| tie.of == column) {
+            for tie in self.ties.iter().filter(|tie| tie.of == column && holds(tie, compare_alike))
+            {
                 if !reached.contains(&tie.to) {
                     reached.push(tie.to);
                 }
             }
         }
+        let direct = self.ties.iter().filter(|tie| tie.of == of && !holds(tie, compare_alike));
+        reached.extend(direct.filter(|tie| holds(tie, can_filter)).map(|tie| tie.to));
         reached.retain(|column| column.instance != of.instance);
         reached
     }
@@ -121,7 +146,7 @@ struct InSubqueryCandidate {
     alone: bool,
 }
 
-fn address<T>(of: &T) -> usize {
+pub(super) fn address<T>(of: &T) -> usize {
     std::ptr::from_ref(of).addr()
 }
 
@@ -151,16 +176,10 @@ impl<'a> PredicateAnalyzer<'a> {
             found,
         };
         // Scope 0 belongs to the write itself.
-        let selection = match statement {
-            Statement::Update(update) => Some(&update.selection),
-            Statement::Delete(delete) => Some(&delete.selection),
-            Statement::Insert(_) => Some(&None),
-            _ => None,
-        };
-        if let Some(selection) = selection {
+        if !matches!(statement, Statement::Query(_)) {
             finder.next = 1;
             finder.open.push(0);
-            selection.iter().for_each(|condition| finder.look_through(condition, 0));
+            FromClause::of_write(statement).into_iter().for_each(|from| finder.look_at(&from, 0));
         }
         // This visitor never breaks.
         let _ = statement.walk(&mut finder);
@@ -193,20 +212,7 @@ impl Visitor for PredicateAnalyzer<'_> {
                 _ => self.found.keyed_columns = None,
             }
         }
-        select.selection.iter().for_each(|condition| self.look_through(condition, scope));
-        for join in select.from.iter().flat_map(|tree| &tree.joins) {
-            match &join.join_operator {
-                JoinOperator::Join(JoinConstraint::On(condition))
-                | JoinOperator::Inner(JoinConstraint::On(condition)) => {
-                    self.look_through(condition, scope);
-                }
-                JoinOperator::Left(JoinConstraint::On(condition))
-                | JoinOperator::LeftOuter(JoinConstraint::On(condition)) => {
-                    self.look_at_supplied(join, condition, scope);
-                }
-                _ => {}
-            }
-        }
+        self.look_at(&FromClause::of_select(select), scope);
         ControlFlow::Continue(())
     }
 
@@ -253,6 +259,18 @@ impl Visitor for PredicateAnalyzer<'_> {
 }
 
 impl PredicateAnalyzer<'_> {
+    /// Analyzes the WHERE and ON conditions of a scope.
+    fn look_at(&mut self, from: &FromClause<'_>, scope: usize) {
+        from.selection.iter().for_each(|condition| self.look_through(condition, scope));
+        for table in from.tables() {
+            match (table.kind, table.on()) {
+                (JoinKind::Inner, Some(condition)) => self.look_through(condition, scope),
+                (JoinKind::Left, Some(on)) => self.look_at_supplied(table.factor, on, scope),
+                _ => {}
+            }
+        }
+    }
+
     /// Analyzes a condition that every row of `scope` must satisfy.
     fn look_through(&mut self, condition: &Expr, scope: usize) {
         for term in and_terms(condition) {
@@ -306,18 +324,8 @@ impl PredicateAnalyzer<'_> {
     }
 
     fn filter(&mut self, instance: usize, filter: Filter) {
-        if !self.is_supplied(instance)
-            && let Some(filters) = self.found.filters.get_mut(instance)
-            && !filters.contains(&filter)
-        {
-            filters.push(filter);
-        }
-    }
-
-    fn tie(&mut self, of: BoundColumn, to: BoundColumn) {
-        let tie = ColumnEquality { of, to };
-        if self.found.ties.len() < EQUALITIES_MAX && !self.found.ties.contains(&tie) {
-            self.found.ties.push(tie);
+        if !self.is_supplied(instance) {
+            self.found.filter(instance, filter);
         }
     }
 
@@ -373,21 +381,21 @@ impl PredicateAnalyzer<'_> {
             return;
         }
         if !own {
-            self.tie(inner, other);
+            self.found.tie(inner, other);
         }
         let around = self.open.iter().rev().nth(1).copied();
         let is_around = || self.facts.instances.get(other.instance).map(|one| one.scope) == around;
         if (own || (self.needed.contains(&scope) && is_around()))
             && !self.is_supplied(other.instance)
         {
-            self.tie(other, inner);
-            self.tie(inner, other);
+            self.found.tie(other, inner);
+            self.found.tie(inner, other);
         }
     }
 
     /// Analyzes the ON condition of a LEFT JOIN whose right side is a base table.
-    fn look_at_supplied(&mut self, join: &Join, condition: &Expr, scope: usize) {
-        let TableFactor::Table { name, alias, .. } = &join.relation else { return };
+    fn look_at_supplied(&mut self, factor: &TableFactor, condition: &Expr, scope: usize) {
+        let TableFactor::Table { name, alias, .. } = factor else { return };
         let last = name.0.last().and_then(|part| part.as_ident()).map(|ident| &ident.value);
         let Some(name) = alias.as_ref().map(|alias| &alias.name.value).or(last) else { return };
         let named =
@@ -413,9 +421,9 @@ impl PredicateAnalyzer<'_> {
             let both = (self.column(scope, left), self.column(scope, right));
             let (Some((left, _)), Some((right, _))) = both else { continue };
             if left.instance == instance && right.instance != instance {
-                self.tie(left, right);
+                self.found.tie(left, right);
             } else if right.instance == instance && left.instance != instance {
-                self.tie(right, left);
+                self.found.tie(right, left);
             }
         }
     }
@@ -440,8 +448,8 @@ impl PredicateAnalyzer<'_> {
         };
         let whole = whole.filter(|inner| is_term || (never_null(*inner) && never_null(outer)));
         let any = inner(only_item(subquery)).filter(|_| is_term);
-        whole.into_iter().for_each(|inner| self.tie(inner, outer));
-        any.into_iter().for_each(|inner| self.tie(outer, inner));
+        whole.into_iter().for_each(|inner| self.found.tie(inner, outer));
+        any.into_iter().for_each(|inner| self.found.tie(outer, inner));
         if is_term && let Some(pieces) = self.subquery_behind(column) {
             let at = address(expr);
             self.chosen.push(InSubqueryCandidate {

@@ -29,6 +29,12 @@ impl Filter {
                 text.extend_from_slice(quote_identifier(name).as_bytes());
             }
             Self::Value(value) => write_value(*value, values, text)?,
+            Self::Text(value) => {
+                let mut literal = Vec::new();
+                write_value(*value, values, &mut literal)?;
+                // A number, a binary string or an introducer would change the comparison.
+                text.extend_from_slice(literal.starts_with(b"'").then_some(&literal)?);
+            }
             Self::Typed(word, ordinal) => {
                 text.extend_from_slice(word.as_bytes());
                 write_value(

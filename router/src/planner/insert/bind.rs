@@ -101,6 +101,8 @@ pub(crate) fn bind(
         parts,
         rows: placed.into_iter().map(|(shard, rows)| (shard, numbered(rows))).collect(),
         opens_no_snapshot: form.traits.opens_no_snapshot,
+        locks_rows: form.may_keep_rows || pieces.is_word(0, "REPLACE"),
+        choice: None,
         affected,
         insert_id,
         reason,

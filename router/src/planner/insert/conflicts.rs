@@ -1,13 +1,7 @@
 //! Finds the existing rows that an INSERT may conflict with, from its unique key values.
 
 use super::{ColumnSource, Row, listed_columns, place_of, row_value, syntax};
-use crate::{
-    access_set::insert::reassigns,
-    bind::{column_index, same_name},
-    parse::Pieces,
-    route::Values,
-    splice::utf8_literal,
-};
+use crate::{bind::column_index, parse::Pieces, route::Values, splice::utf8_literal};
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     key::{KeyType, KeyUse, Literal},
@@ -26,22 +20,10 @@ pub(crate) struct ConflictKeys {
 
 impl ConflictKeys {
     /// Locates the key values; `None` if the SQL text does not determine the conflicting rows.
-    pub(super) fn of(pieces: &Pieces<'_>, catalog: &Catalog, table: &Arc<Table>) -> Option<Self> {
+    pub(crate) fn of(pieces: &Pieces<'_>, catalog: &Catalog, table: &Arc<Table>) -> Option<Self> {
         let head = syntax::head(pieces).filter(|head| !head.query)?;
         let columns = listed_columns(&head, table).ok()?;
-        let (layout, rows) = syntax::body(pieces, &head, columns.len())?;
-        // IGNORE skips an update that would duplicate another row's key, so that row is needed too.
-        let ignores = (1..4).any(|index| pieces.is_word(index, "IGNORE"));
-        let keyed = |column: &usize| {
-            let name = &table.columns[*column].name;
-            let own = table.unique_keys.iter().map(|key| &key.columns);
-            let over_shards = catalog.unique_global_indexes(table.id).map(|index| &index.columns);
-            own.chain(over_shards).flatten().any(|one| same_name(one, name))
-        };
-        let keyed: Vec<usize> = (0..table.columns.len()).filter(keyed).collect();
-        if ignores && reassigns(table, pieces, layout.tail, &keyed) {
-            return None;
-        }
+        let (_, rows) = syntax::body(pieces, &head, columns.len())?;
         let place = |name: &String| {
             let place = place_of(table, &columns, &rows, column_index(table, name)?);
             let column = Column { nullable: false, ..table.columns[place.column].clone() };

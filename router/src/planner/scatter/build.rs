@@ -27,7 +27,7 @@ use std::ops::Range;
 
 /// The SQL for the shards, and how their results are merged.
 pub(crate) struct BuiltScatter<'a> {
-    splicer: Splicer<'a>,
+    pub(crate) splicer: Splicer<'a>,
     end: usize,
     pub(crate) merge: Merge,
 }

@@ -140,7 +140,14 @@ impl Union<'_> {
         }
         parts.iter_mut().for_each(|part| part.sql.extend_from_slice(&tail));
         let reason = "each shard computes the UNION of its own rows".into();
-        Some(Scatter { parts, prepared: None, merge, traits: self.form.traits, reason })
+        Some(Scatter {
+            parts,
+            prepared: None,
+            choice: None,
+            merge,
+            traits: self.form.traits,
+            reason,
+        })
     }
 
     /// Adds ORDER BY and LIMIT to the merge, and returns their SQL for the shards.

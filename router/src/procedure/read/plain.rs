@@ -1,6 +1,7 @@
 //! Procedure statements other than blocks and loops.
 
 use super::{ConditionValue, Instruction, ProcedureParser, SqlTemplate, find, same};
+use crate::procedure::VariableType;
 use crate::{
     cursor::Cursor,
     lexer::TokenKind,
@@ -61,6 +62,12 @@ impl ProcedureParser<'_, '_> {
             "GET DIAGNOSTICS",
         ]) {
             return self.diagnose();
+        }
+        if self.is_function && self.cursor.accept("RETURN") {
+            let value = self.until(&[]);
+            let (value, variable) =
+                (self.expression(value)?, self.declare(String::new(), VariableType::Any));
+            return self.add(Instruction::Set { variable, value }).map(drop);
         }
         if self.cursor.is("RETURN") || self.cursor.is("DECLARE") {
             return Err(self.cursor.unexpected("a statement"));

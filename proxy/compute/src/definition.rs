@@ -16,12 +16,7 @@ const OF_VERSIONS: [(&str, &str); 3] = [
 /// Converts SHOW CREATE TABLE output (`shown`, one column or key per line) into CREATE TEMPORARY
 /// TABLE `full_name`. Returns `None` if it is not a table. With `has_periods` the table accepts all
 /// row versions; without `checks` it accepts rows that lack some columns.
-pub(super) fn temporary(
-    shown: &str,
-    full_name: &str,
-    has_periods: bool,
-    checks: bool,
-) -> Option<String> {
+pub fn temporary(shown: &str, full_name: &str, has_periods: bool, checks: bool) -> Option<String> {
     let mut lines = shown.lines();
     let first = lines.next()?;
     if !first.starts_with("CREATE TABLE ") || !first.ends_with(" (") {

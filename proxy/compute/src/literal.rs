@@ -7,10 +7,10 @@ use shardline_router::plan::ValueEncoding;
 /// A value that is invalid for its column's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a shard returned a value that is invalid for its column type")]
-pub(in crate::execute) struct InvalidValue;
+pub struct InvalidValue;
 
 /// Appends a value as an SQL literal; `None` is NULL.
-pub(crate) fn write(
+pub fn write(
     carried: ValueEncoding,
     value: Option<&[u8]>,
     out: &mut Vec<u8>,
@@ -45,7 +45,7 @@ pub(crate) fn write(
 }
 
 /// Appends a value as a field of a tab-separated, newline-terminated LOAD DATA file.
-pub(super) fn write_field(
+pub fn write_field(
     carried: ValueEncoding,
     value: Option<&[u8]>,
     out: &mut Vec<u8>,

@@ -1,0 +1,266 @@
+//! Creates a plan's temporary tables and fetches their rows, in the order that [`FetchOrder`] picks.
+
+use super::{
+    fill::LoadTarget,
+    scratch::{ComputeConnection, expected_rows},
+};
+use crate::{
+    cluster::schema::full_name,
+    error::{SqlError, failure::Failure},
+    execute::{Executor, relay::ColumnOverrides},
+};
+use shardline_backend::{BackendError, TextLimits};
+use shardline_compute::{
+    fetch_order::{FetchOrder, MANY_ROWS, ScanAction, ScanId},
+    keys::BATCH_MAX,
+};
+use shardline_model::id::ShardId;
+use shardline_router::{
+    FunctionDefinition, narrow_function_reads,
+    plan::{Compute, Fetch, FullCopyLocation, TopRows},
+};
+use shardline_txn_driver::open::BackendThread;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+/// A scan with an inexact limit, of whose table more rows may be needed.
+struct TruncatedScan<'p> {
+    fetch: &'p Fetch,
+    top: &'p TopRows,
+    limit: u64,
+    rows: u64,
+}
+
+impl Executor {
+    /// Creates and loads all tables. Returns the column definitions to report to the client.
+    pub(in crate::execute) async fn fill_all(
+        &mut self,
+        plan: &Compute,
+        scratch: &mut ComputeConnection,
+        transactional: bool,
+    ) -> Result<ColumnOverrides, Failure> {
+        let narrowed = Box::pin(self.with_narrowed_calls(plan, scratch.shard())).await;
+        let plan = narrowed.as_ref().unwrap_or(plan);
+        let mut order = FetchOrder::new(&plan.fetches, self.keeps_one_snapshot());
+        // Estimate before the temporary tables shadow the real ones.
+        if !order.assume_estimates() {
+            self.estimate_scans(plan, &mut order, scratch).await?;
+        }
+        let expected = order.expected();
+        if expected.iter().any(|(rows, _)| *rows >= MANY_ROWS) {
+            scratch.ask_for_files().await?;
+        }
+        // Another connection sees neither uncommitted changes nor temporary tables. Few rows are
+        // copied anyway if they supply lookup keys, which must not change before the statement runs.
+        let is_there = |(place, fetch): &(usize, &Fetch)| {
+            let (rows, is_reduced) = expected[*place];
+            let supplies_keys =
+                order.has(*place) && order.is_source(*place) && rows <= BATCH_MAX as f64;
+            let is_local = match fetch.whole {
+                FullCopyLocation::Nowhere => false,
+                FullCopyLocation::On(home) => home == scratch.shard() && !supplies_keys,
+                FullCopyLocation::Everywhere => !(supplies_keys && is_reduced),
+            };
+            is_local && !transactional && !self.is_temporary(&fetch.table)
+        };
+        let (there, mut copied): (Vec<_>, Vec<_>) =
+            plan.fetches.iter().enumerate().partition(is_there);
+        there.iter().for_each(|(place, _)| order.skip(*place));
+        // A table that is modeled on another must be created before that one is shadowed.
+        copied.sort_by_key(|(_, fetch)| fetch.temp_table.of.is_none());
+        for (place, fetch) in &copied {
+            match self.copy_of_temporary(&fetch.table).await? {
+                Some(make) => scratch.make_as(fetch, &make).await?,
+                None => scratch.create_table(fetch, expected[*place].0 >= MANY_ROWS).await?,
+            }
+        }
+        for (_, fetch) in copied.iter().filter(|(at, _)| !order.has(*at)) {
+            self.fill(fetch, scratch).await?;
+        }
+        self.fill_scans(plan, order, scratch).await?;
+        let mut shown = ColumnOverrides::Own;
+        for groups in &plan.groups {
+            self.finish_filling(scratch).await?;
+            shown = self.fill_groups(groups, scratch).await?;
+        }
+        self.finish_filling(scratch).await?;
+        scratch.derive(plan, &self.state_without_transaction()).await?;
+        Ok(shown)
+    }
+
+    /// Returns the plan with only those rows for its stored functions that their arguments select.
+    async fn with_narrowed_calls(&self, plan: &Compute, shard: ShardId) -> Option<Compute> {
+        let mut definitions = BTreeMap::new();
+        for name in plan.calls.iter().map(|call| &call.function).collect::<BTreeSet<_>>() {
+            let sql = format!("SHOW CREATE FUNCTION {}", full_name(name));
+            let row = self.shared.distributed.control.query(shard, &sql).await.ok()?.rows.pop()?;
+            let text = |column: usize| std::str::from_utf8(row.get(column)?.as_deref()?).ok();
+            let mut mode = self.mode.changed_to(text(1)?).ok()?;
+            (mode.utf8, mode.utf8_names) = (true, true);
+            let (create, database_collation) = (text(2)?.into(), text(5)?.to_owned());
+            definitions.insert(name, FunctionDefinition { create, mode, database_collation });
+        }
+        let catalog =
+            self.in_use.as_ref().filter(|it| !definitions.is_empty() && it.under.is_none())?;
+        Some(Compute {
+            fetches: narrow_function_reads(plan, &definitions, catalog)?,
+            ..plan.clone()
+        })
+    }
+
+    /// Gets each scan's row estimate from a server that stores some of its rows. Estimates only tune
+    /// how rows are fetched; they never affect the result.
+    async fn estimate_scans(
+        &mut self,
+        plan: &Compute,
+        order: &mut FetchOrder<'_>,
+        scratch: &mut ComputeConnection,
+    ) -> Result<(), Failure> {
+        for (place, part) in order.queries() {
+            let is_local = order.scan(place).parts.iter().any(|part| part.shard == scratch.shard())
+                || (plan.fetches[place.0].whole == FullCopyLocation::Everywhere);
+            let rows = match is_local {
+                true => match expected_rows(&mut scratch.connection, &part.sql).await {
+                    Ok(rows) => Some(rows),
+                    Err(BackendError::Server { .. }) => None,
+                    Err(error) => return Err(scratch.failure(error)),
+                },
+                false => self.estimate_on(part.shard, &part.sql, scratch).await?,
+            };
+            rows.into_iter().for_each(|rows| order.estimate(place, rows));
+        }
+        Ok(())
+    }
+
+    async fn estimate_on(
+        &mut self,
+        shard: ShardId,
+        query: &[u8],
+        scratch: &ComputeConnection,
+    ) -> Result<Option<f64>, Failure> {
+        let mut connection = self.connection_outside_transaction(shard).await?;
+        let estimated = async {
+            connection.apply(scratch.connection.applied()).await?;
+            expected_rows(&mut connection, query).await
+        };
+        // If the shard is down, the fetch that follows reports it.
+        Ok(estimated.await.ok())
+    }
+
+    /// Fetches the pending scans, with growing limits until the statement has enough rows.
+    async fn fill_scans(
+        &mut self,
+        plan: &Compute,
+        mut order: FetchOrder<'_>,
+        scratch: &mut ComputeConnection,
+    ) -> Result<(), Failure> {
+        let before = (scratch.rows, scratch.bytes);
+        while let Some(truncated) = self.fill_once(plan, order.clone(), scratch).await? {
+            self.finish_filling(scratch).await?;
+            match self.has_enough_rows(plan, &truncated, scratch).await? {
+                Some(true) => break,
+                Some(false) => order.grow(scratch.rows - before.0),
+                None => order.lift_limit(),
+            }
+            for (_, fetch) in plan.fetches.iter().enumerate().filter(|(place, _)| order.has(*place))
+            {
+                scratch.delete_from(fetch, "").await?;
+            }
+            (scratch.rows, scratch.bytes) = before;
+        }
+        Ok(())
+    }
+
+    async fn fill_once<'p>(
+        &mut self,
+        plan: &'p Compute,
+        mut order: FetchOrder<'p>,
+        scratch: &mut ComputeConnection,
+    ) -> Result<Option<TruncatedScan<'p>>, Failure> {
+        let mut truncated = None;
+        while let Some((place, expected)) = order.next() {
+            let (fetch, limit) = (&plan.fetches[place.0], order.limit(place));
+            let (begun, before) = (Instant::now(), scratch.rows);
+            self.fill_scan(fetch, &mut order, (place, expected), scratch).await?;
+            let (rows, took) = ((scratch.rows - before) as u64, begun.elapsed());
+            tracing::debug!(
+                table = fetch.table.table,
+                ?place,
+                expected,
+                rows,
+                ?took,
+                "materialized rows"
+            );
+            if let Some((top, limit)) =
+                limit.filter(|(top, limit)| top.enough.is_some() && rows >= *limit)
+            {
+                truncated = Some(TruncatedScan { fetch, top, limit, rows });
+            }
+        }
+        Ok(truncated)
+    }
+
+    async fn fill_scan(
+        &mut self,
+        fetch: &Fetch,
+        order: &mut FetchOrder<'_>,
+        (place, expected): (ScanId, f64),
+        scratch: &mut ComputeConnection,
+    ) -> Result<(), Failure> {
+        let ScanAction::Fetch(rounds) = order.take(place) else { return Ok(()) };
+        let choice = order.scan(place).top.as_ref().and_then(|top| top.choice.as_deref());
+        let mut gathering = order.gathering(place);
+        for mut parts in rounds {
+            if let Some(choice) = choice {
+                parts = Box::pin(self.narrow_read(choice, &parts)).await?.unwrap_or(parts);
+            }
+            // A row that two references need is fetched twice.
+            let may_repeat = fetch.scans.len() > 1;
+            let filling = LoadTarget { fetch, expected, may_repeat, gathering: &mut gathering };
+            self.fill_with(&parts, filling, scratch).await?;
+        }
+        order.done(place, gathering);
+        Ok(())
+    }
+
+    /// Reduces a truncated table to its first rows over all shards, and returns whether those yield
+    /// the whole result. `None` if the check fails; the statement then reports any error itself.
+    async fn has_enough_rows(
+        &mut self,
+        plan: &Compute,
+        TruncatedScan { fetch, top, limit, rows }: &TruncatedScan<'_>,
+        scratch: &mut ComputeConnection,
+    ) -> Result<Option<bool>, Failure> {
+        if rows > limit && !top.order.is_empty() {
+            scratch.delete_from(fetch, &top.clauses(true, rows - limit)).await?;
+        }
+        let query = top.enough.as_deref().unwrap_or_default();
+        self.try_in_session(plan, query, scratch).await
+    }
+
+    /// Runs a statement made from the client's text on the temporary tables, under the session's
+    /// settings. Returns whether it returned a row, or `None` if the server rejected it.
+    pub(in crate::execute) async fn try_in_session(
+        &mut self,
+        plan: &Compute,
+        sql: &[u8],
+        scratch: &mut ComputeConnection,
+    ) -> Result<Option<bool>, Failure> {
+        let (state, connection) = (self.state_without_transaction(), &mut scratch.connection);
+        let place = BackendThread { shard: connection.shard(), thread: connection.thread_id() };
+        let run = async {
+            connection.apply(&state).await?;
+            connection.query_rows(sql, TextLimits::default()).await
+        };
+        let found = match self.working(&[place], run).await? {
+            (_, true) => return Err(SqlError::interrupted().into()),
+            (Ok(result), _) => Some(!result.rows.is_empty()),
+            (Err(BackendError::Server { .. }), _) => None,
+            (Err(error), _) => return Err(scratch.failure(error)),
+        };
+        scratch.prepare_to_fill(plan, &self.state).await?;
+        Ok(found)
+    }
+}

@@ -1,0 +1,82 @@
+//! The step that finds and locks the first rows of a table, before a locking statement with LIMIT.
+//! Without it, every shard would lock as many rows as the whole statement needs.
+
+use super::{KeyLiteral, Scatter, ShardStatement};
+use shardline_model::id::ShardId;
+use std::collections::BTreeMap;
+
+/// How to find the first rows of one table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RowChoice {
+    /// The number of rows wanted, including those that OFFSET skips.
+    pub count: u64,
+    /// Selects a [`shard_tag`] and the `key` of each matching row. The parts end before LIMIT.
+    pub candidates: Scatter,
+    /// The primary key; empty if there is none whose values can be written as literals.
+    pub key: Vec<(String, KeyLiteral)>,
+    /// The locking clause.
+    pub lock: String,
+    /// Set for SKIP LOCKED, where rows are locked by primary key.
+    pub by_key: Option<KeyedStatements>,
+}
+
+/// The statements for rows that are chosen by primary key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyedStatements {
+    /// The text after the tag and before the keys, of the query that locks candidates.
+    pub lock: Vec<u8>,
+    /// The final statement's text before and after the condition on the keys.
+    pub around: [Vec<u8>; 2],
+}
+
+/// The rows that a [`RowChoice`] has locked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChosenRows {
+    /// This many of each shard's first rows.
+    Counts(BTreeMap<ShardId, u64>),
+    /// The rows that match these conditions.
+    Keys(BTreeMap<ShardId, Vec<Vec<u8>>>),
+}
+
+/// Starts a query whose first column names the shard, as four big-endian bytes.
+pub fn shard_tag(shard: ShardId) -> String {
+    format!("SELECT x'{:08x}'", shard.0)
+}
+
+impl RowChoice {
+    /// Restricts a statement's parts, which have `LIMIT count`, to the chosen rows. One part always
+    /// remains, so that a server checks the statement and describes its result.
+    pub fn narrow(&self, parts: &[ShardStatement], chosen: &ChosenRows) -> Vec<ShardStatement> {
+        let narrowed = |part: &ShardStatement, is_last_resort: bool| {
+            let sql = match (chosen, &self.by_key) {
+                (ChosenRows::Counts(counts), _) => {
+                    let count = counts.get(&part.shard).or(is_last_resort.then_some(&1))?;
+                    self.with_limit(&part.sql, *count)
+                }
+                (ChosenRows::Keys(keys), Some(KeyedStatements { around: [head, tail], .. })) => {
+                    let keys = keys.get(&part.shard).map(|keys| keys.join(&b" OR "[..]));
+                    let keys = keys.or_else(|| is_last_resort.then(|| b"FALSE".to_vec()))?;
+                    [head.as_slice(), &keys, b" ", tail].concat()
+                }
+                (ChosenRows::Keys(_), None) => part.sql.clone(),
+            };
+            Some(ShardStatement { shard: part.shard, sql })
+        };
+        let mut kept: Vec<_> = parts.iter().filter_map(|part| narrowed(part, false)).collect();
+        if kept.is_empty() {
+            kept.extend(parts.first().and_then(|part| narrowed(part, true)));
+        }
+        kept
+    }
+
+    /// Only a locking clause can follow the statement's LIMIT, so the last match is the right one.
+    fn with_limit(&self, sql: &[u8], count: u64) -> Vec<u8> {
+        let old = format!("LIMIT {}", self.count);
+        match sql.windows(old.len()).rposition(|text| text == old.as_bytes()) {
+            Some(at) => {
+                [&sql[..at], format!("LIMIT {count}").as_bytes(), &sql[at + old.len()..]].concat()
+            }
+            None => sql.to_vec(),
+        }
+    }
+}
