@@ -54,6 +54,11 @@ impl Random {
         low + self.below(usize::try_from(high - low + 1).unwrap_or(1)) as i64
     }
 
+    /// Returns one of the values.
+    pub fn pick<'a, T>(&mut self, values: &'a [T]) -> &'a T {
+        &values[self.below(values.len())]
+    }
+
     /// Returns true with a probability of `chance` percent.
     pub fn percent(&mut self, chance: usize) -> bool {
         self.below(100) < chance

@@ -2,6 +2,7 @@
 //! server and through Shardline.
 //!
 //! - `SHARDLINE_SEED` repeats a run, and `SHARDLINE_STATEMENTS` sets its length.
+//! - `SHARDLINE_ORACLE_CASES` sets the number of cases for the cost and lock oracles.
 //! - `SHARDLINE_COMPARE` sets the number of writes between comparisons of all tables.
 //! - `SHARDLINE_CASES` selects case files, such as `write,views,write`.
 //! - `SHARDLINE_EVERY=1` runs all statements of the servers' own tests instead of one in four.
@@ -22,11 +23,14 @@ mod change;
 mod expression;
 mod query;
 mod select;
+mod small;
 
 mod cases;
 mod collations;
 mod corpus;
+mod cost;
 mod ids;
+mod locks;
 mod privileges;
 mod reads;
 mod refused;
@@ -93,6 +97,18 @@ async fn generated(shards: usize) -> Result<()> {
 async fn what_one_server_denies_is_denied() -> Result<()> {
     let count = usize::try_from(number("SHARDLINE_STATEMENTS", STATEMENTS as u64))?;
     privileges::run(&pair::Bench::start(2).await?, number("SHARDLINE_SEED", 1), count).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_statements_cost_what_they_touch() -> Result<()> {
+    let (seed, count) = (number("SHARDLINE_SEED", 1), number("SHARDLINE_ORACLE_CASES", 200));
+    judge("cost", &cost::run(&pair::Bench::start(3).await?, seed, count).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_statements_lock_what_they_touch() -> Result<()> {
+    let (seed, count) = (number("SHARDLINE_SEED", 1), number("SHARDLINE_ORACLE_CASES", 200));
+    judge("locks", &locks::run(&pair::Bench::start(3).await?, seed, count).await?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

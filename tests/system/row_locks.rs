@@ -1,0 +1,169 @@
+//! Tests that sessions which do not hinder each other on one server do not on several shards.
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{Cluster, ClusterConfig, random::number, sql};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use tokio::sync::Barrier;
+
+/// A cluster with the table `d.jobs`, whose rows are numbered from 1.
+async fn with_jobs(rows: u64) -> Result<Cluster> {
+    let config = ClusterConfig { shards: 3, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    let table = "CREATE TABLE d.jobs (id INT PRIMARY KEY, state INT NOT NULL DEFAULT 0, \
+        KEY (state, id)) SHARD BY HASH (id)";
+    sql::run(&mut client, &["CREATE DATABASE d", table]).await?;
+    for ids in Vec::from_iter(1..=rows).chunks(10_000) {
+        let values = Vec::from_iter(ids.iter().map(|id| format!("({id})"))).join(",");
+        client.query_drop(format!("INSERT INTO d.jobs (id) VALUES {values}")).await?;
+    }
+    Ok(cluster)
+}
+
+fn take(count: u64) -> String {
+    format!(
+        "SELECT id FROM d.jobs WHERE state = 0 ORDER BY id LIMIT {count} FOR UPDATE SKIP LOCKED"
+    )
+}
+
+async fn begin(cluster: &Cluster) -> Result<Conn> {
+    let mut client = cluster.connect(0).await?;
+    client.query_drop("BEGIN").await?;
+    Ok(client)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_worker_gets_the_next_unlocked_rows() -> Result<()> {
+    let cluster = with_jobs(212).await?;
+    let mut workers = Vec::new();
+    // The last but one has to look beyond its first candidates.
+    for (count, expected) in [(5, 1..6), (5, 6..11), (190, 11..201), (10, 201..211), (5, 211..213)]
+    {
+        let mut worker = begin(&cluster).await?;
+        let ids: Vec<u64> = worker.query(take(count)).await?;
+        ensure!(ids == Vec::from_iter(expected), "{ids:?}");
+        workers.push(worker);
+    }
+    ensure!(begin(&cluster).await?.query::<u64, _>(take(1)).await?.is_empty());
+    // A transaction sees its own rows, whether locked, changed or new.
+    let own = ["UPDATE d.jobs SET state = 1 WHERE id = 2", "INSERT INTO d.jobs VALUES (0, 0)"];
+    sql::run(&mut workers[0], &own).await?;
+    let ids: Vec<u64> = workers[0].query(take(3)).await?;
+    ensure!(ids == [0, 1, 3], "{ids:?}");
+    Ok(())
+}
+
+/// `SHARDLINE_QUEUE_ROWS` sets the queue's length; the rate is printed for each third of the jobs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_hands_out_each_job_once() -> Result<()> {
+    let (rows, jobs) = (number("SHARDLINE_QUEUE_ROWS", 480), number("SHARDLINE_QUEUE_JOBS", 480));
+    let cluster = with_jobs(rows).await?;
+    let mut done = BTreeSet::new();
+    for _ in 0..3 {
+        let (mut workers, begun) = (Vec::new(), Instant::now());
+        for _ in 0..16 {
+            let mut worker = cluster.connect(0).await?;
+            workers.push(tokio::spawn(async move {
+                let mut own = Vec::new();
+                for _ in 0..jobs / 48 {
+                    worker.query_drop("BEGIN").await?;
+                    // Near the end, the last jobs may be locked for a moment by those who lost them.
+                    let Some(id): Option<u64> = worker.query_first(take(1)).await? else {
+                        continue;
+                    };
+                    let finish = format!("UPDATE d.jobs SET state = 1 WHERE id = {id}");
+                    sql::run(&mut worker, &[&finish, "COMMIT"]).await?;
+                    own.push(id);
+                }
+                anyhow::Ok(own)
+            }));
+        }
+        for worker in workers {
+            for id in worker.await?? {
+                ensure!(done.insert(id), "job {id} was handed out twice");
+            }
+        }
+        println!("{:.0} jobs/s of {rows} rows", (jobs / 3) as f64 / begun.elapsed().as_secs_f64());
+    }
+    ensure!(done.len() as u64 + 48 > jobs, "only {} jobs were done", done.len());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_waits_for_a_row_that_may_come_back() -> Result<()> {
+    let cluster = with_jobs(30).await?;
+    let (mut holder, mut client) = (begin(&cluster).await?, begin(&cluster).await?);
+    holder.query_drop("DELETE FROM d.jobs WHERE id <= 12").await?;
+    let update = "UPDATE d.jobs SET state = 1 ORDER BY id LIMIT 12";
+    client.query_drop("SET innodb_lock_wait_timeout = 1").await?;
+    let error = client.query_drop(update).await.err().context("it did not wait")?;
+    ensure!(sql::error_number(&error) == Some(1205), "{error}");
+    client.query_drop("SET innodb_lock_wait_timeout = 50").await?;
+    let rollback = async {
+        // Usually the UPDATE is waiting by now; if not, the result is the same.
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        holder.query_drop("ROLLBACK").await
+    };
+    tokio::try_join!(client.query_drop(update), rollback)?;
+    let changed: Vec<u64> =
+        client.query("SELECT id FROM d.jobs WHERE state = 1 ORDER BY id").await?;
+    ensure!(changed == Vec::from_iter(1..=12), "{changed:?}");
+    Ok(())
+}
+
+/// Runs the statements in two sessions at once, 25 times. `{n}` differs in every run.
+async fn race(cluster: &Cluster, statements: &'static [&'static str]) -> Result<()> {
+    let (gate, mut sessions) = (Arc::new(Barrier::new(2)), tokio::task::JoinSet::new());
+    for session in 0..2 {
+        let (mut client, gate) = (cluster.connect(0).await?, gate.clone());
+        sessions.spawn(async move {
+            for round in 0..25 {
+                gate.wait().await;
+                for text in statements {
+                    let text = text.replace("{n}", &(round * 2 + session).to_string());
+                    let text = text.replace("{round}", &round.to_string());
+                    client.query_drop(&text).await.context(text)?;
+                }
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(done) = sessions.join_next().await {
+        done??;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_are_locked_in_one_order_do_not_deadlock() -> Result<()> {
+    let cluster = with_jobs(12).await?;
+    // The first cross-shard commit raises the guard.
+    cluster.connect(0).await?.query_drop("UPDATE d.jobs SET state = 1").await?;
+    const LOCK: &str = "SELECT * FROM d.jobs WHERE id IN (1, 3, 4) ORDER BY id FOR UPDATE";
+    const CHANGE: &str = "UPDATE d.jobs SET state = state + 1 WHERE id IN (1, 3, 4)";
+    race(&cluster, &["BEGIN", LOCK, CHANGE, "COMMIT"]).await?;
+    race(&cluster, &["BEGIN", CHANGE, "COMMIT"]).await?;
+    race(&cluster, &[CHANGE]).await?;
+    let states = "SELECT DISTINCT state FROM d.jobs WHERE id IN (1, 3, 4)";
+    ensure!(cluster.connect(0).await?.query::<u64, _>(states).await? == [151]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upserts_by_a_global_key_lock_no_gaps() -> Result<()> {
+    let cluster = with_jobs(12).await?;
+    let mut client = cluster.connect(0).await?;
+    let table = "CREATE TABLE d.u (id INT AUTO_INCREMENT PRIMARY KEY, e VARCHAR(20), n INT, \
+        UNIQUE (e)) SHARD BY HASH (id)";
+    sql::run(&mut client, &[table, "UPDATE d.jobs SET state = 1"]).await?;
+    const OWN: &str = "INSERT INTO d.u (e, n) VALUES ('e{n}', 1) ON DUPLICATE KEY UPDATE n = n + 1";
+    const SAME: &str =
+        "INSERT INTO d.u (e, n) VALUES ('s{round}', 1) ON DUPLICATE KEY UPDATE n = n + 1";
+    race(&cluster, &["BEGIN", OWN, "COMMIT"]).await?;
+    race(&cluster, &[SAME]).await?;
+    let counts = "SELECT LEFT(e, 1), n, COUNT(*) FROM d.u GROUP BY 1, 2 ORDER BY 1, 2";
+    let counts = sql::rows(&mut client, counts).await?;
+    ensure!(counts == [["e", "1", "50"], ["s", "2", "25"]], "{counts:?}");
+    Ok(())
+}

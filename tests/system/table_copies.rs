@@ -1,0 +1,48 @@
+//! Tests what a client learns when a statement needs a whole table on the compute node.
+
+use anyhow::{Result, ensure};
+use mysql_async::prelude::Queryable;
+use shardline_tests::{Cluster, ClusterConfig, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copying_a_large_table_is_a_warning() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    let table = "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)";
+    sql::run(&mut client, &["CREATE DATABASE d", table]).await?;
+    for ids in Vec::from_iter(0..100_000).chunks(20_000) {
+        let values = Vec::from_iter(ids.iter().map(|id| format!("({id})"))).join(",");
+        client.query_drop(format!("INSERT INTO d.t VALUES {values}")).await?;
+    }
+    let ranks = "SELECT MAX(r) FROM (SELECT RANK() OVER (ORDER BY id) r FROM d.t";
+    ensure!(sql::value(&mut client, &format!("{ranks}) x")).await? == "100000");
+    ensure!(client.get_warnings() == 1);
+    let warnings = sql::rows(&mut client, "SHOW WARNINGS").await?.concat();
+    ensure!(
+        warnings[1] == "9110" && warnings[2].contains("100000 rows of table 't'"),
+        "{warnings:?}"
+    );
+    ensure!(sql::value(&mut client, &format!("{ranks} WHERE id < 5) x")).await? == "5");
+    ensure!(client.get_warnings() == 0);
+    Ok(())
+}
+
+/// Values that differ after the prefix conflict too, so the keys of the new rows do not find them.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upsert_finds_conflicts_in_a_prefix_key() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    let statements = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.s (id INT PRIMARY KEY, name VARCHAR(9)) SHARD BY HASH (id)",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, name VARCHAR(9), n INT, UNIQUE (name(2))) BROADCAST",
+        "INSERT INTO d.s VALUES (2, 'abx'), (3, 'aby'), (4, 'abz')",
+        "INSERT INTO d.t VALUES (1, 'abc', 0)",
+        "INSERT INTO d.t SELECT id, name, 0 FROM d.s ON DUPLICATE KEY UPDATE n = n + 1",
+    ];
+    sql::run(&mut client, &statements).await?;
+    ensure!(sql::rows(&mut client, "SELECT * FROM d.t").await? == [["1", "abc", "3"]]);
+    Ok(())
+}
