@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_tests::{Cluster, ClusterConfig, sql, wait};
+use shardline_tests::{Cluster, ClusterConfig, sql};
 use std::time::Duration;
 
 const ROWS: i64 = 300;
@@ -43,19 +43,12 @@ fn expected() -> Vec<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_meets_the_tables_of_another_statement() -> Result<()> {
     let cluster = start("limits: {shard_connections_max: 6}\n").await?;
-    let position = |server: usize| {
-        let shard = cluster.shards[server].connect();
-        async move { sql::rows(&mut shard.await?, "SHOW MASTER STATUS").await }
-    };
-    // What the transaction that filled the table has locked is forgotten a while later.
-    let before = wait::until("the shards are at rest", Duration::from_secs(20), async || {
-        let before = [position(0).await?, position(1).await?, position(2).await?];
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let after = [position(0).await?, position(1).await?, position(2).await?];
-        ensure!(before == after, "{before:?} {after:?}");
-        Ok(after)
-    })
-    .await?;
+    let mut binlogs = Vec::new();
+    for shard in &cluster.shards {
+        let mut server = shard.connect().await?;
+        let status = sql::rows(&mut server, "SHOW MASTER STATUS").await?.concat();
+        binlogs.push((server, format!("SHOW BINLOG EVENTS IN '{}' FROM {}", status[0], status[1])));
+    }
     let mut sessions = Vec::new();
     for number in 0..8 {
         let mut client = client(&cluster).await?;
@@ -81,8 +74,17 @@ async fn nobody_meets_the_tables_of_another_statement() -> Result<()> {
     for session in sessions {
         session.await??;
     }
-    let after = [position(0).await?, position(1).await?, position(2).await?];
-    ensure!(before == after, "the binlogs have something of it: {before:?} {after:?}");
+    for (mut server, events) in binlogs {
+        for event in sql::rows(&mut server, &events).await? {
+            // The records of the transaction that filled the table are purged in the background.
+            let is_expected = match (event[2].as_str(), event[5].as_str()) {
+                ("Table_map", table) => table.contains("(_shardline."),
+                ("Query", statement) => ["BEGIN", "COMMIT"].contains(&statement),
+                _ => true,
+            };
+            ensure!(is_expected, "a read was written to the binary log: {event:?}");
+        }
+    }
     Ok(())
 }
 
