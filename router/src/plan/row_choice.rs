@@ -54,9 +54,11 @@ impl RowChoice {
                     self.with_limit(&part.sql, *count)
                 }
                 (ChosenRows::Keys(keys), Some(KeyedStatements { around: [head, tail], .. })) => {
-                    let keys = keys.get(&part.shard).map(|keys| keys.join(&b" OR "[..]));
-                    let keys = keys.or_else(|| is_last_resort.then(|| b"FALSE".to_vec()))?;
-                    [head.as_slice(), &keys, b" ", tail].concat()
+                    let none = vec![b"FALSE".to_vec()];
+                    let keys = keys.get(&part.shard).or(is_last_resort.then_some(&none))?;
+                    // MySQL may scan the primary key instead, and must then stop at the last row.
+                    let tail = self.with_limit(tail, keys.len() as u64);
+                    [head.as_slice(), &keys.join(&b" OR "[..]), b" ", &tail].concat()
                 }
                 (ChosenRows::Keys(_), None) => part.sql.clone(),
             };
