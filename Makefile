@@ -89,6 +89,8 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (unde
 	$(BENCH) idle --results target/bench
 	$(BENCH) scaling --results target/bench
 	$(BENCH) transactions --results target/bench
+	$(BENCH) statements --results target/bench
+	$(BENCH) tpch --results target/bench
 	$(BENCH) moves --results target/bench
 
 bench-smoke budget: BENCH_PROFILE := $(QUICK)
@@ -98,6 +100,8 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) idle --smoke
 	$(BENCH) scaling --smoke
 	$(BENCH) transactions --smoke
+	$(BENCH) statements --smoke
+	$(BENCH) tpch --smoke
 	$(BENCH) moves --smoke
 
 bench-micro: ## run the microbenchmarks

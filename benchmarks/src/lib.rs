@@ -10,6 +10,8 @@ pub mod peers;
 mod random;
 pub mod scaling;
 pub mod scatter;
+pub mod statements;
+pub mod tpch;
 pub mod transactions;
 
 use anyhow::Context;

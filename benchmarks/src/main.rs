@@ -2,7 +2,9 @@
 //! arguments and a `run` function.
 
 use clap::{Parser, Subcommand};
-use shardline_benchmarks::{budget, idle, macro_run, moves, peers, scaling, scatter, transactions};
+use shardline_benchmarks::{
+    budget, idle, macro_run, moves, peers, scaling, scatter, statements, tpch, transactions,
+};
 use std::process::ExitCode;
 
 /// The allocator of the `shardline` binary, whose instructions are counted here.
@@ -34,6 +36,10 @@ enum Verb {
     Scaling(scaling::Args),
     /// Measure the cost of distributed transactions, and of their lock check on other writes
     Transactions(transactions::Args),
+    /// Measure small statements on two table sizes, beside a single server
+    Statements(statements::Args),
+    /// Compare the TPC-H queries on three shards with a single server
+    Tpch(tpch::Args),
     /// Measure the copy speed of data moves and their effect on client latency
     Moves(moves::Args),
 }
@@ -47,6 +53,8 @@ fn main() -> ExitCode {
         Verb::Budget(args) => budget::run(args),
         Verb::Scaling(args) => scaling::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Transactions(args) => transactions::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Tpch(args) => tpch::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Moves(args) => moves::run(args).map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|error| {

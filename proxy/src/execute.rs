@@ -3,13 +3,16 @@
 
 pub(crate) mod answer;
 mod aside;
+pub(crate) mod block;
 pub(crate) mod checked;
 pub(crate) mod client;
 pub(crate) mod committed;
 pub(crate) mod compute;
 pub(crate) mod diagnostics;
 pub(crate) mod load;
+mod lock_order;
 pub(crate) mod outgoing;
+pub(crate) mod profile;
 pub(crate) mod read_back;
 pub(crate) mod relay;
 mod result_limits;
@@ -94,6 +97,9 @@ pub(crate) struct Executor {
     pub(crate) observed: StatementObservation,
     /// The checksum of the running statement's result, during a self-check.
     pub(crate) result_checksum: Option<Box<ResultChecksum>>,
+    /// The running statement's steps, during EXPLAIN ANALYZE SHARDING.
+    pub(crate) profile: Option<Box<profile::Profile>>,
+    no_wait: lock_order::NoWait,
     /// Changes of session state that the next OK packet reports.
     pub(crate) tracked: Vec<SessionChange>,
 }
@@ -135,6 +141,8 @@ impl Executor {
             diagnostics: Diagnostics::default(),
             observed: StatementObservation::default(),
             result_checksum: None,
+            profile: None,
+            no_wait: lock_order::NoWait::Forbidden,
             tracked: Vec::new(),
             shared,
             client,
@@ -156,6 +164,7 @@ impl Executor {
             session_track: has(Capabilities::SESSION_TRACK),
             extended_metadata: has(Capabilities::EXTENDED_METADATA),
             database: self.state.database().is_some(),
+            kept_tables: false,
         }
     }
 

@@ -160,6 +160,7 @@ impl ProxyConfig {
             metrics: Metrics::default(),
             statistics,
             programs: Default::default(),
+            memos: Default::default(),
             self_checks: SelfChecks::default(),
             wire,
             peer,
@@ -330,7 +331,7 @@ impl Proxy {
 /// Starts the proxy's background tasks. Each is restarted if it panics.
 fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
     type Start = fn(Arc<Shared>, Shutdown) -> BoxFuture<'static, ()>;
-    let all: [(&str, Start); 14] = [
+    let all: [(&str, Start); 15] = [
         ("pools", |shared, stop| Box::pin(shared.pools.clone().run(stop))),
         ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
         ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),
@@ -349,6 +350,9 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
                 shared.registry.clone(),
                 stop,
             ))
+        }),
+        ("guard waiters", |shared, stop| {
+            Box::pin(crate::cluster::guard_waiters::run(shared, stop))
         }),
         ("auditor", |shared, stop| Box::pin(audit::follow::run(shared.distributed.clone(), stop))),
         ("statistics", |shared, stop| Box::pin(record_points(shared, stop))),

@@ -3,9 +3,9 @@
 
 use crate::plan::{
     AffectedRows, BitFold, ColumnRef, Compute, Ddl, FullCopyLocation, InsertId, Merge,
-    MergeFunction, OrderKey, Plan, ReferenceScan, Refusal, RowChoice, Scatter, SemiJoinFilter,
-    SessionStatement, ShardSql, ShardStatement, Single, SortColumn, StagedWrite, StatementTraits,
-    TableName, Target, Write,
+    MergeFunction, OrderKey, Plan, ReferenceScan, Refusal, RowChoice, RowLocator, Scatter,
+    SemiJoinFilter, SessionStatement, ShardSql, ShardStatement, Single, SortColumn, StagedWrite,
+    StatementTraits, TableName, Target, Write,
 };
 use shardline_model::{catalog::Catalog, id::ShardId};
 use std::fmt::{self, Display, Formatter};
@@ -70,6 +70,7 @@ impl Scatter {
     fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         write!(f, "scatter over {}: {}", shards(self.parts.len()), self.reason)?;
         traits(f, self.traits)?;
+        locator(f, self.locator.as_deref())?;
         choice(f, "  ", self.choice.as_deref())?;
         parts(f, name, &self.parts)?;
         self.merge.fmt(f)
@@ -83,6 +84,9 @@ impl Compute {
             None => write!(f, "compute on the server of any shard")?,
         }
         traits(f, self.statement.traits)?;
+        if !self.reason.is_empty() {
+            write!(f, "\n  because {}", self.reason)?;
+        }
         if let ShardSql::Edited { sql, .. } = &self.statement.sql {
             write!(f, "\n  sql: {}", one_line(sql))?;
         }
@@ -174,16 +178,24 @@ impl Compute {
             )?;
         }
         choice(f, "    ", portion.top.as_ref().and_then(|top| top.choice.as_deref()))?;
-        for SemiJoinFilter { column, of, .. } in &portion.semi_join {
+        for SemiJoinFilter { column, of, index, .. } in &portion.semi_join {
             let Some(fetch) = self.fetches.get(of.fetch) else { continue };
             let Some(other) = fetch.columns.get(of.column) else { continue };
             write!(f, "\n    if few: only {column} among {}.{}", fetch.table.table, other.name)?;
             if fetch.scans.len() > 1 {
                 write!(f, " for reference {}", of.portion + 1)?;
             }
+            if let Some(index) = index {
+                write!(f, ", on the shards found in global index {}", index.name)?;
+            }
         }
         Ok(())
     }
+}
+
+fn locator(f: &mut Formatter<'_>, locator: Option<&RowLocator>) -> fmt::Result {
+    let Some(RowLocator { key, .. }) = locator else { return Ok(()) };
+    write!(f, "\n  in a transaction, only on the shards that have the values of key {key}")
 }
 
 fn choice(f: &mut Formatter<'_>, indent: &str, choice: Option<&RowChoice>) -> fmt::Result {
@@ -207,11 +219,18 @@ impl Write {
             AffectedRows::Sum => write!(f, "\n  affected rows: the sum")?,
             AffectedRows::Copies => write!(f, "\n  affected rows: of one copy")?,
         }
+        locator(f, self.locator.as_deref())?;
         choice(f, "  ", self.choice.as_deref())?;
         parts(f, name, &self.parts)?;
         for index in &self.indexes {
             write!(f, "\n  then global index {}", index.index)?;
             parts(f, name, &index.parts)?;
+        }
+        if self.upsert.is_some() {
+            write!(
+                f,
+                "\n  as a staged write if a global index conflicts, or only some rows are new"
+            )?;
         }
         for follow in &self.follows {
             write!(

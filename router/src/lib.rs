@@ -14,7 +14,7 @@ pub mod expand;
 mod explain;
 #[cfg(test)]
 mod golden;
-pub mod lexer;
+pub use shardline_lexer as lexer;
 pub mod load;
 pub mod naming;
 mod parse;

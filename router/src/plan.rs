@@ -16,11 +16,11 @@ pub use compute::{
     FunctionCall, KeyedColumn, MergedGroupsTable, ReferenceScan, SemiJoinSource, TempTableSpec,
     TopRows, UncorrelatedSubquery, ValueEncoding,
 };
-pub use lookup::{KeyLiteral, KeyOwner, SemiJoinFilter};
+pub use lookup::{IndexRoute, KeyLiteral, KeyOwner, SemiJoinFilter, timestamp_condition};
 pub use merge::{
     AggregateColumn, Concatenation, Dispersion, Grouping, Merge, MergeFunction, Moments,
 };
-pub use row_choice::{ChosenRows, KeyedStatements, RowChoice, shard_tag};
+pub use row_choice::{ChosenRows, KeyedStatements, RowChoice, RowLocator, shard_tag};
 pub use session::{
     Argument, Assignment, Filled, LockedTable, OperationRole, OperationTable, PreparedText,
     ResolveChoice, Routine, RoutineStatement, SessionList, TemporaryTable, TriggerStatement,
@@ -28,7 +28,7 @@ pub use session::{
 pub use staged_write::{
     ConflictProbe, Conflicts, FilledIds, IndexLookup, KeyColumn, RowDelta, StagedWrite,
 };
-pub use write::{AffectedRows, IndexMaintenance, IndexRows, Write};
+pub use write::{AffectedRows, IndexMaintenance, IndexRows, UpsertAttempt, Write};
 
 use shardline_model::id::{ShardId, TableId};
 use std::ops::Range;
@@ -124,6 +124,8 @@ pub struct Scatter {
     pub prepared: Option<Box<PreparedPart>>,
     /// Finds and locks the rows of a locking read with LIMIT.
     pub choice: Option<Box<RowChoice>>,
+    /// Finds the shards of a locking read by unique key.
+    pub locator: Option<Box<RowLocator>>,
     /// How the shards' results are merged.
     pub merge: Merge,
     /// The statement's side effects.
@@ -136,7 +138,7 @@ impl Scatter {
     /// Builds an internal read that returns the rows of all parts, in no particular order.
     pub fn step(parts: Vec<ShardStatement>) -> Self {
         let (merge, traits, reason) = Default::default();
-        Self { parts, prepared: None, choice: None, merge, traits, reason }
+        Self { parts, prepared: None, choice: None, locator: None, merge, traits, reason }
     }
 }
 
@@ -543,4 +545,6 @@ pub enum SessionStatement {
     ReadOperations { tables: Vec<OperationTable> },
     /// `EXPLAIN SHARDING statement`: the byte range of the inner statement.
     ExplainSharding { statement: Range<usize> },
+    /// `EXPLAIN ANALYZE SHARDING statement`, which runs the statement in that byte range.
+    AnalyzeSharding { statement: Range<usize> },
 }

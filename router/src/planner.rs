@@ -15,6 +15,7 @@ pub(crate) mod modify;
 pub(crate) mod named_lock;
 pub(crate) mod ownership_filter;
 pub(crate) mod row_choice;
+pub(crate) mod row_locator;
 pub(crate) mod scatter;
 pub(crate) mod select;
 pub(crate) mod sequence;

@@ -446,7 +446,8 @@ impl PrivilegeCollector<'_> {
                     }
                 }
             }
-            SessionStatement::ExplainSharding { statement } => {
+            SessionStatement::ExplainSharding { statement }
+| SessionStatement::AnalyzeSharding { statement } => {
                 self.of_text(sql.get(statement.clone()).unwrap_or_default())?;
             }
             // The condition is checked when it runs as a query.

@@ -5,6 +5,7 @@
 mod digits;
 mod integer_expr;
 mod kind;
+mod outline;
 pub mod read;
 #[cfg(test)]
 mod tests;
@@ -13,10 +14,11 @@ mod text;
 pub use digits::with_digits;
 pub use integer_expr::IntegerExpr;
 pub use kind::{Charset, NativeValues, VariableType};
+pub use outline::{Outline, ProgramSql, TransactionControl};
 pub use read::{read, read_call};
 pub use text::{Part, SqlTemplate, ValueForm};
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 /// A compiled stored procedure.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -29,6 +31,17 @@ pub struct Procedure {
     pub cursors: Vec<SqlTemplate>,
     /// The instructions. Execution ends after the last one.
     pub code: Vec<Instruction>,
+    /// The body's text; `None` if it cannot be taken out of its definition.
+    pub body: Option<Body>,
+}
+
+/// The source text of a procedure's body, which a server can run as an anonymous block.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Body {
+    /// One statement, usually `BEGIN .. END`.
+    pub text: Vec<u8>,
+    /// The byte range of its last COMMIT statement.
+    pub last_commit: Option<Range<usize>>,
 }
 
 /// A parameter mode.

@@ -162,8 +162,15 @@ fn plan(
     };
     // DDL is never cached: a comment, which the digest ignores, may hold a sharding clause.
     let keep = digest.literals.is_empty() && matches!(plan, Plan::Session(_) | Plan::Single(_));
+    // These hold byte ranges of the text.
     let keep = keep
-        && !matches!(plan, Plan::Session(crate::plan::SessionStatement::ExplainSharding { .. }));
+        && !matches!(
+            plan,
+            Plan::Session(
+                crate::plan::SessionStatement::ExplainSharding { .. }
+                    | crate::plan::SessionStatement::AnalyzeSharding { .. }
+            )
+        );
     Ok((fixed(plan, AccessSet::default(), digest), keep))
 }
 

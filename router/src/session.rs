@@ -281,7 +281,19 @@ fn explain(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Recogn
     }
     cursor.index += 1;
     if !analyze && cursor.accept_any(&["SHARDING", "ROUTE"]) {
-        return explain_sharding(cursor);
+        let statement = explained(cursor)?;
+        return Ok(Recognised::Plan(Plan::Session(SessionStatement::ExplainSharding {
+            statement,
+        })));
+    }
+    if !analyze && cursor.accept("ANALYZE SHARDING") {
+        let statement = explained(cursor)?;
+        return match is_planned(cursor.tokens, cursor.index) {
+            true => {
+                Ok(Recognised::Plan(Plan::Session(SessionStatement::AnalyzeSharding { statement })))
+            }
+            false => Err(cursor.unexpected("SELECT, INSERT, REPLACE, UPDATE or DELETE")),
+        };
     }
     if cursor.accept("FORMAT") {
         cursor.accept_kind(TokenKind::Equal);
@@ -308,7 +320,8 @@ pub(crate) fn is_planned(tokens: &Tokens<'_>, first: usize) -> bool {
         || verbs.iter().any(|verb| tokens.is_keyword(first, verb))
 }
 
-fn explain_sharding(cursor: &mut Cursor<'_, '_>) -> Result<Recognised, Refusal> {
+/// Returns the byte range of the statement after EXPLAIN SHARDING.
+fn explained(cursor: &mut Cursor<'_, '_>) -> Result<std::ops::Range<usize>, Refusal> {
     if cursor.accept("FORMAT") {
         return Err(Refusal::not_supported(
             "EXPLAIN SHARDING does not support FORMAT",
@@ -318,6 +331,5 @@ fn explain_sharding(cursor: &mut Cursor<'_, '_>) -> Result<Recognised, Refusal> 
     let (Some(first), Some(last)) = (cursor.tokens.get(cursor.index), cursor.tokens.last()) else {
         return Err(cursor.unexpected("a statement"));
     };
-    let statement = Span { start: first.span.start, end: last.span.end }.range();
-    Ok(Recognised::Plan(Plan::Session(SessionStatement::ExplainSharding { statement })))
+    Ok(Span { start: first.span.start, end: last.span.end }.range())
 }

@@ -63,8 +63,8 @@ pub struct SessionValues {
     pub current_role: Option<String>,
     /// `sql_select_limit`, when the session has set it.
     pub select_limit: Option<u64>,
-    /// A merge failed before its first row, so the statement falls back to a compute plan.
-    pub is_unmerged: bool,
+    /// A merge or an upsert attempt was abandoned, so the statement needs a compute node.
+    pub falls_back: bool,
     /// FOUND_ROWS().
     pub found_rows: u64,
     /// ROW_COUNT().
@@ -491,6 +491,7 @@ impl Template {
             opens_no_snapshot: form.traits.opens_no_snapshot,
             locks_rows: true,
             choice,
+            locator: form.locator.as_ref().and_then(|locator| locator.bind(&values)),
             affected,
             reason,
             follows,

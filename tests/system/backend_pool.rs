@@ -23,6 +23,7 @@ use std::{
 const SHARD: ShardId = ShardId(1);
 /// The connection class of a modern client's session without a default database.
 pub(crate) const PLAIN: ConnClass = ConnClass {
+    kept_tables: false,
     deprecate_eof: true,
     found_rows: false,
     session_track: false,

@@ -38,6 +38,7 @@ mod servers;
 mod session_state;
 mod sessions;
 mod sql;
+mod statement_steps;
 mod sysbench;
 mod system_tables;
 mod table_copies;

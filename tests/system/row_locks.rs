@@ -2,8 +2,12 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_tests::{Cluster, ClusterConfig, random::number, sql};
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use shardline_tests::{Cluster, ClusterConfig, random::number, sql, wait};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::sync::Barrier;
 
 /// A cluster with the table `d.jobs`, whose rows are numbered from 1.
@@ -102,7 +106,7 @@ async fn a_limit_waits_for_a_row_that_may_come_back() -> Result<()> {
     client.query_drop("SET innodb_lock_wait_timeout = 50").await?;
     let rollback = async {
         // Usually the UPDATE is waiting by now; if not, the result is the same.
-        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
         holder.query_drop("ROLLBACK").await
     };
     tokio::try_join!(client.query_drop(update), rollback)?;
@@ -165,5 +169,95 @@ async fn upserts_by_a_global_key_lock_no_gaps() -> Result<()> {
     let counts = "SELECT LEFT(e, 1), n, COUNT(*) FROM d.u GROUP BY 1, 2 ORDER BY 1, 2";
     let counts = sql::rows(&mut client, counts).await?;
     ensure!(counts == [["e", "1", "50"], ["s", "2", "25"]], "{counts:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locking_a_row_by_a_unique_key_locks_nothing_on_other_shards() -> Result<()> {
+    let cluster = with_jobs(12).await?;
+    let table = "CREATE TABLE d.u (id INT AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL, e VARCHAR(9), \
+        n INT, UNIQUE (e)) SHARD BY HASH (k)";
+    let fill = "INSERT INTO d.u (k, e) SELECT id, CONCAT('e', id) FROM d.jobs ORDER BY id";
+    sql::run(&mut cluster.connect(0).await?, &[table, fill]).await?;
+    for (statement, shards) in [
+        ("SELECT * FROM d.u WHERE e = 'E5' FOR UPDATE", 1),
+        ("SELECT * FROM d.u WHERE id = 5 LOCK IN SHARE MODE", 1),
+        ("UPDATE d.u SET n = 1 WHERE id = 5 AND n > 0", 1),
+        ("DELETE FROM d.u WHERE id = 5 AND n > 0", 1),
+        // A value that no row has must stay absent everywhere.
+        ("SELECT * FROM d.u WHERE e = 'none' FOR UPDATE", 3),
+    ] {
+        let mut client = begin(&cluster).await?;
+        client.query_drop(statement).await?;
+        let mut locking = 0;
+        for shard in &cluster.shards {
+            let mut direct = shard.connect().await?;
+            sql::run(&mut direct, &["SET innodb_lock_wait_timeout = 1", "BEGIN"]).await?;
+            let probes = ["INSERT INTO d.u VALUES (999, 0, 'none', 0)", "DELETE FROM d.u"];
+            let (mut waits, gaps) = (false, (1..=12).map(|id| format!("({id}, 0, 'e{id}', 0)")));
+            let gaps = format!("INSERT IGNORE INTO d.u VALUES {}", Vec::from_iter(gaps).join(","));
+            for probe in [probes[0], &gaps, probes[1]] {
+                waits = waits || direct.query_drop(probe).await.is_err();
+            }
+            direct.query_drop("ROLLBACK").await?;
+            locking += u32::from(waits);
+        }
+        ensure!(locking == shards, "locks on {locking} shards: {statement}");
+        client.query_drop("ROLLBACK").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_cross_shard_commit_succeeds_although_sessions_wait_for_its_rows() -> Result<()> {
+    let cluster =
+        Cluster::start(ClusterConfig { shards: 3, meta: 1, ..ClusterConfig::default() }).await?;
+    let mut holder = cluster.connect(0).await?;
+    let table = "CREATE TABLE d.t (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)";
+    sql::run(&mut holder, &["CREATE DATABASE d", table]).await?;
+    for id in 1..=9 {
+        holder.query_drop(format!("INSERT INTO d.t VALUES ({id}, 0)")).await?;
+    }
+    sql::run(&mut holder, &["BEGIN", "UPDATE d.t SET n = 1"]).await?;
+    let waiters: [(usize, &[&str], &[&str]); 5] = [
+        (0, &["UPDATE d.t SET n = n + 10 WHERE id = 1"], &[]),
+        (1, &["UPDATE d.t SET n = n + 10 WHERE id IN (2, 3, 4)"], &[]),
+        (0, &["BEGIN", "INSERT INTO d.t VALUES (5, 0) ON DUPLICATE KEY UPDATE n = n + 10"], &[]),
+        (1, &["BEGIN", "SELECT n FROM d.t WHERE id = 6 FOR UPDATE"], &["1"]),
+        (
+            0,
+            &["BEGIN", "SELECT n FROM d.t WHERE id IN (7, 8, 9) LOCK IN SHARE MODE"],
+            &["1", "1", "1"],
+        ),
+    ];
+    let mut waiting = tokio::task::JoinSet::new();
+    for (proxy, statements, expected) in waiters {
+        let mut client = cluster.connect(proxy).await?;
+        waiting.spawn(async move {
+            let mut rows = Vec::new();
+            for statement in statements {
+                rows = sql::rows(&mut client, statement).await?.concat();
+            }
+            ensure!(rows == expected, "{statements:?}: {rows:?}");
+            Ok(client.query_drop("COMMIT").await?)
+        });
+    }
+    wait::until("all statements wait", Duration::from_secs(30), || async {
+        let mut count = 0;
+        for shard in &cluster.shards {
+            let status = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
+            count +=
+                sql::rows(&mut shard.connect().await?, status).await?[0][1].parse::<usize>()?;
+        }
+        ensure!(count == waiters.len(), "{count} wait");
+        Ok(())
+    })
+    .await?;
+    holder.query_drop("COMMIT").await?;
+    while let Some(done) = waiting.join_next().await {
+        done??;
+    }
+    let all: Vec<u64> = holder.query("SELECT n FROM d.t ORDER BY id").await?;
+    ensure!(all == [11, 11, 11, 11, 11, 1, 1, 1, 1], "{all:?}");
     Ok(())
 }

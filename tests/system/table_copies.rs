@@ -25,6 +25,9 @@ async fn copying_a_large_table_is_a_warning() -> Result<()> {
     );
     ensure!(sql::value(&mut client, &format!("{ranks} WHERE id < 5) x")).await? == "5");
     ensure!(client.get_warnings() == 0);
+    let counted = "SELECT statement FROM shardline.top_sql WHERE table_copies = 1";
+    let counted = sql::rows(&mut client, counted).await?.concat();
+    ensure!(matches!(&counted[..], [text] if !text.contains("WHERE")), "{counted:?}");
     Ok(())
 }
 

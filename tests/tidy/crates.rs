@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 31] = [
+const ALLOWED: [(&str, &str); 33] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -13,7 +13,8 @@ const ALLOWED: [(&str, &str); 31] = [
     ("model", ""),
     ("wire", ""),
     ("binlog", ""),
-    ("router", "model"),
+    ("lexer", "model"),
+    ("router", "model lexer"),
     ("txn", "model"),
     ("sim", "model txn"),
     ("merge", "router wire"),
@@ -24,7 +25,8 @@ const ALLOWED: [(&str, &str); 31] = [
     ("backend", "base model wire router txn"),
     ("stats", "BASE router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
-    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge compute stats"),
+    ("error", "wire router txn-driver"),
+    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge compute stats error"),
     ("rebalancer", "BASE wire binlog mysql"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),

@@ -101,7 +101,7 @@ const SESSIONS: [(&str, bool); 10] = [
     ("statement", false),
     ("pinned_by", false),
 ];
-const TOP_SQL: [(&str, bool); 12] = [
+const TOP_SQL: [(&str, bool); 13] = [
     ("digest", false),
     ("database_name", false),
     ("statement", false),
@@ -114,6 +114,7 @@ const TOP_SQL: [(&str, bool); 12] = [
     ("max_us", true),
     ("shards_touched", true),
     ("last_unix_s", true),
+    ("table_copies", true),
 ];
 const SLOW_SQL: [(&str, bool); 9] = [
     ("unix_s", true),
@@ -288,6 +289,7 @@ impl Operations {
                 some(one.max_us),
                 some(format!("{:.3}", one.shards_touched)),
                 some(one.last_unix_s),
+                some(one.table_copies),
             ]
         };
         all.unwrap_or_default().items.into_iter().map(row).collect()

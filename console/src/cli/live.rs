@@ -478,12 +478,23 @@ fn digests(all: &[DigestView]) -> String {
             us(one.p99_us),
             us(Some(one.max_us)),
             format!("{:.1}", one.shards_touched),
+            count(one.table_copies),
             maybe(one.database.as_ref()),
             cut(one.text.as_deref()),
         ]
     };
-    let header =
-        ["DIGEST", "CALLS", "ERRORS", "MEAN", "P99", "MAX", "SHARDS", "DATABASE", "STATEMENT"];
+    let header = [
+        "DIGEST",
+        "CALLS",
+        "ERRORS",
+        "MEAN",
+        "P99",
+        "MAX",
+        "SHARDS",
+        "COPIES",
+        "DATABASE",
+        "STATEMENT",
+    ];
     rows(&header, all.iter().map(row))
 }
 

@@ -15,11 +15,14 @@ pub struct ConnClass {
     /// A default database is selected. No command deselects it, so a session without one needs a
     /// connection without one; a session with one can use either.
     pub database: bool,
+    /// Temporary tables of earlier statements hide real ones. Only a compute plan can use such a
+    /// connection, but it can use one without them too.
+    pub kept_tables: bool,
 }
 
 impl ConnClass {
     /// The number of classes.
-    pub const COUNT: usize = 32;
+    pub const COUNT: usize = 64;
 
     /// Returns the class's index, which is below [`ConnClass::COUNT`].
     pub fn index(self) -> usize {
@@ -28,17 +31,24 @@ impl ConnClass {
             | usize::from(self.session_track) << 2
             | usize::from(self.database) << 3
             | usize::from(self.extended_metadata) << 4
+            | usize::from(self.kept_tables) << 5
     }
 
     /// Whether a connection of this class can serve a session of class `wanted`.
     pub fn serves(self, wanted: ConnClass) -> bool {
-        self == wanted || (ConnClass { database: true, ..self } == wanted)
+        wanted.served_by().any(|class| class == self)
     }
 
     /// The classes whose connections can serve a session of this class, best first.
     pub(crate) fn served_by(self) -> impl Iterator<Item = ConnClass> {
         let without = self.database.then_some(ConnClass { database: false, ..self });
-        std::iter::once(self).chain(without)
+        let plain = self.kept_tables.then_some(ConnClass { kept_tables: false, ..self });
+        let fresh = (self.database && self.kept_tables).then_some(ConnClass {
+            database: false,
+            kept_tables: false,
+            ..self
+        });
+        [Some(self), without, plain, fresh].into_iter().flatten()
     }
 }
 

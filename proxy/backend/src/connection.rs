@@ -2,11 +2,13 @@
 //! another session may reuse it. It runs the proxy's own small commands; the session queues and
 //! relays client commands through [`BackendConnection::wire`].
 
+mod restore;
+
 use crate::{
-    BackendError, ConnClass, Login,
+    BackendError, ConnClass, KeptTables, Login,
     abort::SocketRegistration,
     packet::PacketSessionState,
-    state::{Names, RestoreCommand, SessionState, diff},
+    state::{Names, SessionState},
     statements::{BackendStatement, BackendStatementCache, SharedStatementCount},
 };
 use bytes::Bytes;
@@ -69,6 +71,7 @@ pub struct BackendConnection {
     statements: BackendStatementCache,
     /// The connection has temporary tables.
     scratch: bool,
+    kept_tables: KeptTables,
     pub(super) told: PacketSessionState,
     /// The account that the connection is logged in with.
     login: Option<Login>,
@@ -91,7 +94,7 @@ impl BackendConnection {
         BackendConnection {
             shard,
             name,
-            opened_class: ConnClass { database: false, ..class },
+            opened_class: ConnClass { database: false, kept_tables: false, ..class },
             connection: opened.connection,
             capabilities: opened.capabilities,
             thread_id: opened.thread_id,
@@ -104,6 +107,7 @@ impl BackendConnection {
             characteristics_pending: false,
             statements: BackendStatementCache::new(statements_max),
             scratch: false,
+            kept_tables: KeptTables::default(),
             told: PacketSessionState::default(),
             login: None,
             cuttable: None,
@@ -164,9 +168,18 @@ impl BackendConnection {
         &self.applied
     }
 
-    /// The pool class: the handshake's class, plus whether a database is currently selected.
+    /// The pool class: the handshake's class, plus what the connection has acquired since.
     pub fn class(&self) -> ConnClass {
-        ConnClass { database: self.applied.database().is_some(), ..self.opened_class }
+        ConnClass {
+            database: self.applied.database().is_some(),
+            kept_tables: !self.kept_tables.tables.is_empty(),
+            ..self.opened_class
+        }
+    }
+
+    /// The temporary tables that stay on the connection when it returns to the pool.
+    pub fn kept_tables(&mut self) -> &mut KeptTables {
+        &mut self.kept_tables
     }
 
     /// The underlying connection, for queueing a client's command and relaying the response.
@@ -300,89 +313,6 @@ impl BackendConnection {
             SocketRef::Tcp(stream) => stream.try_write(&QUIT),
             SocketRef::Unix(stream) => stream.try_write(&QUIT),
         };
-    }
-}
-
-/// Session state.
-impl BackendConnection {
-    /// Queues the commands that change the applied state to `wanted`. The caller must add a command
-    /// to the same write and then call [`Self::finish_restore`]. Nearly free if the state is
-    /// already applied.
-    ///
-    /// # Errors
-    /// No command can reach that state; use another connection.
-    pub fn queue_restore(&mut self, wanted: &SessionState) -> Result<(), BackendError> {
-        let mut restore = diff(&self.applied, wanted)
-            .map_err(|source| BackendError::NotRestorable { name: self.name.clone(), source })?;
-        if let Some(role) = self.login.as_ref().and_then(|login| login.role.as_deref()) {
-            let is_mariadb = self.server_version().contains("MariaDB");
-            restore.change_role(role, &self.applied, wanted, is_mariadb);
-        }
-        if restore.is_empty() {
-            // Share the state, so that the next check only compares pointers.
-            self.applied = wanted.clone();
-            return Ok(());
-        }
-        self.mark_answering();
-        for command in &restore.commands {
-            let command = match command {
-                RestoreCommand::InitDb(name) => Command::InitDb(name.as_bytes()),
-                RestoreCommand::Query(text) => Command::Query(text.as_bytes()),
-            };
-            self.connection.set_sequence(0);
-            self.connection.queue_with(|out| command.encode(out));
-        }
-        self.characteristics_pending |= wanted.next_transaction().is_some();
-        let mut applied = wanted.clone();
-        applied.set_next_transaction(None);
-        self.restoring = Some((restore.commands.len(), applied));
-        Ok(())
-    }
-
-    /// Whether responses to [`Self::queue_restore`] are outstanding.
-    pub fn is_restoring(&self) -> bool {
-        self.restoring.is_some()
-    }
-
-    /// Reads the responses to [`Self::queue_restore`] after the flush, and sets the sequence id for
-    /// the response to the following command. Not cancel-safe: cancelling loses the connection.
-    ///
-    /// # Errors
-    /// The server rejected a setting; the connection is then unusable.
-    pub async fn finish_restore(&mut self) -> Result<(), BackendError> {
-        // The sequence id that follows the session's own command.
-        self.after_command = self.connection.sequence();
-        let Some((answers, applied)) = self.restoring.take() else { return Ok(()) };
-        for _ in 0..answers {
-            self.connection.set_sequence(1);
-            match self.read_ok().await {
-                Ok(ok) => self.status = ok.status,
-                Err(BackendError::Server { name, error }) => {
-                    self.poison();
-                    return Err(BackendError::Restore { name, error });
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        self.connection.set_sequence(self.after_command);
-        self.applied = applied;
-        Ok(())
-    }
-
-    /// Applies `wanted` in a separate round trip, after which any client SQL may be sent. Not
-    /// cancel-safe.
-    ///
-    /// # Errors
-    /// As [`Self::queue_restore`] and [`Self::finish_restore`].
-    pub async fn apply(&mut self, wanted: &SessionState) -> Result<(), BackendError> {
-        self.disable_multi_statements().await?;
-        self.queue_restore(wanted)?;
-        if self.is_restoring() {
-            self.flush().await?;
-            self.finish_restore().await?;
-            self.condition = ResponseState::Quiet;
-        }
-        Ok(())
     }
 }
 
@@ -559,7 +489,7 @@ impl BackendConnection {
         Ok(definitions.into())
     }
 
-    fn mark_answering(&mut self) {
+    pub(super) fn mark_answering(&mut self) {
         if self.condition == ResponseState::Quiet {
             self.condition = ResponseState::Answering;
         }

@@ -3,12 +3,14 @@
 //! and session state are pure and make the decisions; the rest does I/O.
 
 mod abort;
+mod batch;
 mod class;
 pub mod config;
 pub mod connect;
 mod connection;
 mod failover_wait;
 mod health;
+mod kept_tables;
 mod logins;
 mod open;
 mod overflow;
@@ -22,8 +24,10 @@ mod result;
 pub mod state;
 mod statements;
 
+pub use batch::{SentBatch, StatementBatch};
 pub use class::{ConnClass, ConnRequest, QueuePriority, WorkerId};
 pub use connection::BackendConnection;
+pub use kept_tables::{KeptTable, KeptTables};
 pub use logins::{Login, LoginFuture, LoginProvider};
 pub use overflow::OverflowPermit;
 pub use packet::PacketResponse;

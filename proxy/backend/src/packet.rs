@@ -11,7 +11,7 @@ use shardline_txn::sql::{LockReads, OPEN_HANDLE, Packet, StatementRole};
 use shardline_wire::{ErrPacket, Status, command::Command, response::ERR};
 
 /// COM_SET_OPTION values that enable and disable multi-statements.
-const MULTI_ON: u16 = 0;
+pub(super) const MULTI_ON: u16 = 0;
 const MULTI_OFF: u16 = 1;
 /// ER_UNKNOWN_TABLE: the HANDLER is not open.
 const UNKNOWN_TABLE: u16 = 1109;
@@ -22,7 +22,7 @@ pub(super) struct PacketSessionState {
     /// [`OPEN_HANDLE`] has run.
     handle: bool,
     /// Multi-statements are enabled.
-    several: bool,
+    pub(super) several: bool,
     /// Multi-statements must be disabled after each packet.
     briefly: bool,
 }
@@ -199,7 +199,7 @@ impl BackendConnection {
     }
 
     /// Reads the response to COM_SET_OPTION: an EOF or OK packet with no useful content.
-    async fn read_option(&mut self) -> Result<(), BackendError> {
+    pub(super) async fn read_option(&mut self) -> Result<(), BackendError> {
         self.wire().set_sequence(1);
         let payload = self.read().await?;
         if payload.first() == Some(&ERR) {
@@ -211,7 +211,7 @@ impl BackendConnection {
 
 /// Whether a server with multi-statements enabled might find more than one statement in `sql`. The
 /// server strips trailing semicolons and whitespace before parsing.
-fn may_hold_several(sql: &[u8]) -> bool {
+pub(super) fn may_hold_several(sql: &[u8]) -> bool {
     let ends = |byte: &u8| *byte == b';' || byte.is_ascii_whitespace();
     let end = sql.iter().rposition(|byte| !ends(byte)).unwrap_or(0);
     memchr::memchr(b';', &sql[..end]).is_some()

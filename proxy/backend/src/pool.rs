@@ -505,6 +505,14 @@ impl PooledConnection {
         self.pass.as_ref().map(Arc::downgrade)
     }
 
+    /// Whether the pool has opened as many connections as it may.
+    pub fn is_pool_full(&self) -> bool {
+        self.pool.as_ref().is_none_or(|pool| {
+            let state = &pool.core.lock().state;
+            state.idle() + state.lent() >= state.limits().connections_max
+        })
+    }
+
     /// Closes the connection instead of returning it.
     pub fn discard(mut self) {
         self.poison();

@@ -67,6 +67,14 @@ impl BackendConnection {
         limits: TextLimits,
     ) -> Result<TextResult, BackendError> {
         self.send(Command::Query(sql)).await?;
+        self.read_rows(limits).await
+    }
+
+    /// Reads the rows of a statement that was sent.
+    ///
+    /// # Errors
+    /// As [`Self::query_rows`].
+    pub async fn read_rows(&mut self, limits: TextLimits) -> Result<TextResult, BackendError> {
         let (result, ok) = self.read_one_result(&mut RemainingLimits::new(limits)).await?;
         if ok.status.contains(Status::MORE_RESULTS) {
             return Err(self.unexpected("multiple result sets"));

@@ -1,7 +1,7 @@
 //! Chooses the order in which a compute plan's tables are fetched, and narrows each scan: to the
 //! keys that earlier scans returned, and to its first rows if the statement has a limit.
 
-use crate::keys::{BATCH_MAX, KeyCollector, Keys, in_rounds};
+use crate::keys::{BATCH_MAX, KeyCollector, Keys, any_of, in_rounds};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{
     Fetch, ReferenceScan, SemiJoinFilter, SemiJoinSource, ShardStatement, TopRows,
@@ -16,6 +16,8 @@ const ROWS_OF_KEY: f64 = 8.0;
 const FILTERED: f64 = 0.3;
 /// Assumed row count when the server gives no estimate.
 const ROWS_UNKNOWN: f64 = 1e6;
+/// An inexact limit below this is always worth another attempt.
+const CHEAP_LIMIT: f64 = 128.0;
 /// The factor by which an inexact limit grows.
 const GROWTH: u64 = 4;
 
@@ -114,8 +116,9 @@ impl<'p> FetchOrder<'p> {
         }
         let limit = top.count.checked_add(top.count / 4 + 2)?.checked_mul(self.growth?)?;
         let saves = 2.0 * (limit as f64) * scan.parts.len() as f64 <= *self.waiting.get(&place)?;
-        // The first attempt is cheap, and estimates for small tables are unreliable.
-        (saves || (self.growth == Some(1) && (limit as f64) < MANY_ROWS)).then_some((top, limit))
+        // Small attempts are cheap, and estimates for small tables are unreliable.
+        let cheap = if self.growth == Some(1) { MANY_ROWS } else { CHEAP_LIMIT };
+        (saves || (limit as f64) < cheap).then_some((top, limit))
     }
 
     /// Raises the inexact limit after an attempt that fetched `rows` in all. If few of them came
@@ -211,6 +214,26 @@ impl<'p> FetchOrder<'p> {
         lists.dedup_by_key(|(filter, _)| &filter.column);
         lists.sort_by_key(|(_, keys)| keys.values.len());
         lists
+    }
+
+    /// Returns a query on a global index for the shards that a pending scan needs, if its keys are
+    /// too few to be on most of them.
+    pub fn index_lookup(&self, place: ScanId) -> Option<Vec<ShardStatement>> {
+        let (scan, lists) = (self.scan(place), self.lists(place));
+        if scan.lock.is_some() || lists.iter().any(|(filter, _)| filter.owner.is_some()) {
+            return None;
+        }
+        lists.into_iter().find_map(|(filter, keys)| {
+            let index =
+                filter.index.as_ref().filter(|_| 2 * keys.values.len() < scan.parts.len())?;
+            let (column, owner) = ("k1".to_owned(), Some(index.owner.clone()));
+            let entries = SemiJoinFilter { column, owner, ..filter.clone() };
+            let part = |(shard, lists): (ShardId, Vec<Vec<u8>>)| ShardStatement {
+                shard,
+                sql: [index.query.as_bytes(), &any_of(&lists)].concat(),
+            };
+            Some(keys.conditions(&entries, &index.shards)?.into_iter().map(part).collect())
+        })
     }
 
     /// Removes a scan from the pending set and returns what must be fetched for it.

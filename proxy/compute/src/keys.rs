@@ -2,13 +2,15 @@
 
 use foldhash::HashSet;
 use shardline_model::{id::ShardId, sql::quote_identifier};
-use shardline_router::plan::{SemiJoinFilter, ShardStatement};
+use shardline_router::plan::{KeyLiteral, SemiJoinFilter, ShardStatement, timestamp_condition};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum number of values in one IN list.
 pub const BATCH_MAX: usize = 60_000;
 /// Maximum total size of one IN list's values. As literals they fit the smallest common packet.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of TIMESTAMP values in one condition; each needs a range.
+const RANGES_MAX: usize = 4_000;
 /// Maximum number of distinct values collected from one column.
 const KEYS_MAX: usize = 1_000_000;
 /// Maximum total size of those values.
@@ -81,7 +83,13 @@ impl Keys {
         }
         let size = self.values.len().div_ceil(self.bytes.div_ceil(BATCH_BYTES_MAX).max(1));
         let condition = |values: &[&[u8]]| {
-            let mut sql = format!("{} IN ", quote_identifier(&filter.column)).into_bytes();
+            let column = quote_identifier(&filter.column);
+            if filter.literal == KeyLiteral::Timestamp {
+                let range = |value: &&[u8]| Some(timestamp_condition(&column, value)?.into_bytes());
+                let ranges = values.iter().map(range).collect::<Option<Vec<_>>>();
+                return Some(any_of(&ranges.filter(|_| values.len() <= RANGES_MAX)?));
+            }
+            let mut sql = format!("{column} IN ").into_bytes();
             for (number, value) in values.iter().enumerate() {
                 sql.push(if number > 0 { b',' } else { b'(' });
                 filter.literal.write(value, &mut sql)?;

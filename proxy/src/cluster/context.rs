@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) statistics: Statistics,
     /// The cache of compiled stored procedures.
     pub(crate) programs: ProcedureCache,
+    /// Cached answers of the servers.
+    pub(crate) memos: super::memos::Memos,
     /// The self-check ratio and results.
     pub(crate) self_checks: SelfChecks,
     /// Handshake and authentication settings.

@@ -1,22 +1,24 @@
 //! The registry of this proxy's sessions: cluster-unique connection ids, each session's activity,
 //! and the kill switch that lets one session kill another.
 
+mod kill;
 mod multi_shard;
 
+pub use kill::{Kill, KillSwitch};
+
 use crate::error::SqlError;
-use atomic_waker::AtomicWaker;
 use multi_shard::MultiShardTxns;
 use parking_lot::Mutex;
 use shardline_model::id::{Epoch, ShardId};
+use shardline_txn_driver::open::{BackendThread, OpenTransactions};
 use smallvec::SmallVec;
 use std::{
     borrow::Cow,
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU8, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
-    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
@@ -61,6 +63,8 @@ pub struct SessionEntry {
     writing: AtomicBool,
     /// Bit set of [`TABLES`] and [`LOCKS`].
     pins: AtomicU8,
+    /// The shard and the thread id of the connection that got its latest statement; 0 for none.
+    backend: AtomicU64,
 }
 
 /// Temporary tables pin a backend connection.
@@ -158,6 +162,7 @@ impl Registry {
             branches: Mutex::default(),
             writing: AtomicBool::new(false),
             pins: AtomicU8::new(0),
+            backend: AtomicU64::new(0),
         });
         sessions.by_id.insert(id, entry.clone());
         Ok(Registration { registry: self.clone(), entry })
@@ -200,6 +205,31 @@ impl Registry {
         entries.iter().map(|entry| entry.view(&name)).collect()
     }
 
+    /// Lists the sessions whose command began before `moment`, once for each backend connection on
+    /// which it may be waiting.
+    pub(crate) fn running_since_before(
+        &self,
+        moment: Instant,
+    ) -> Vec<(Arc<SessionEntry>, BackendThread)> {
+        let entries: Vec<_> = self.sessions.lock().by_id.values().cloned().collect();
+        let (transactions, mut found) = (self.multi_shard(), Vec::new());
+        for entry in entries {
+            let activity = entry.activity.lock();
+            if activity.command == SLEEP || activity.since > moment {
+                continue;
+            }
+            let packed = entry.backend.load(Ordering::Relaxed);
+            let latest =
+                BackendThread { shard: ShardId((packed >> 32) as u32), thread: packed as u32 };
+            let own = transactions.iter().filter(|view| view.session == entry.id);
+            let places = own.flat_map(|view| view.places.iter().copied());
+            found.extend(
+                places.chain((packed != 0).then_some(latest)).map(|it| (entry.clone(), it)),
+            );
+        }
+        found
+    }
+
     /// How many sessions run a statement.
     pub fn running(&self) -> usize {
         let sessions = self.sessions.lock();
@@ -230,6 +260,11 @@ impl SessionEntry {
         if self.is_writing() != writing {
             self.writing.store(writing, Ordering::SeqCst);
         }
+    }
+
+    /// Records the connection that a statement is being sent on.
+    pub(crate) fn set_backend(&self, BackendThread { shard, thread }: BackendThread) {
+        self.backend.store(u64::from(shard.0) << 32 | u64::from(thread), Ordering::Relaxed);
     }
 
     /// Records whether temporary tables and named locks pin backend connections.
@@ -341,105 +376,6 @@ impl SessionEntry {
     }
 }
 
-/// The kind of kill requested for a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kill {
-    /// KILL QUERY: abort the running statement.
-    Query,
-    /// KILL CONNECTION: close the connection.
-    Connection,
-}
-
-/// Signals a kill or a drain to a session. Any task may trigger it, but only the session's own task
-/// waits on it, so waiting needs no lock.
-#[derive(Debug, Default)]
-pub struct KillSwitch {
-    state: AtomicU8,
-    /// Whether the query was killed because its transaction is a deadlock victim.
-    deadlock: AtomicBool,
-    draining: AtomicBool,
-    waiting: AtomicWaker,
-}
-
-const KILL_NONE: u8 = 0;
-const KILL_QUERY: u8 = 1;
-const KILL_CONNECTION: u8 = 2;
-
-impl KillSwitch {
-    /// Requests a kill and wakes the session.
-    pub fn throw(&self, kill: Kill) {
-        let state = match kill {
-            Kill::Query => KILL_QUERY,
-            Kill::Connection => KILL_CONNECTION,
-        };
-        self.state.fetch_max(state, Ordering::SeqCst);
-        self.waiting.wake();
-    }
-
-    /// Kills the running statement and marks its transaction as a deadlock victim.
-    pub fn throw_deadlock(&self) {
-        self.deadlock.store(true, Ordering::SeqCst);
-        self.throw(Kill::Query);
-    }
-
-    /// Whether the transaction is a deadlock victim and must roll back.
-    pub fn is_deadlock(&self) -> bool {
-        self.deadlock.load(Ordering::SeqCst)
-    }
-
-    /// Signals that the proxy is shutting down.
-    pub fn drain(&self) {
-        self.draining.store(true, Ordering::SeqCst);
-        self.waiting.wake();
-    }
-
-    /// Whether the proxy is shutting down.
-    pub fn is_draining(&self) -> bool {
-        self.draining.load(Ordering::SeqCst)
-    }
-
-    /// Returns the pending kill request, if any.
-    pub fn state(&self) -> Option<Kill> {
-        match self.state.load(Ordering::SeqCst) {
-            KILL_NONE => None,
-            KILL_QUERY => Some(Kill::Query),
-            _ => Some(Kill::Connection),
-        }
-    }
-
-    /// Clears a KILL QUERY that arrived while the session was idle. Call when a statement starts.
-    pub fn rearm(&self) {
-        if self.state.load(Ordering::Relaxed) == KILL_QUERY {
-            self.deadlock.store(false, Ordering::SeqCst);
-            let (old, new) = (KILL_QUERY, KILL_NONE);
-            let _ = self.state.compare_exchange(old, new, Ordering::SeqCst, Ordering::SeqCst);
-        }
-    }
-
-    /// Registers `cx` to be woken by the next kill or drain. Check the state afterwards.
-    pub fn watch(&self, cx: &Context<'_>) {
-        self.waiting.register(cx.waker());
-    }
-
-    /// Waits for KILL CONNECTION. Cancel-safe.
-    pub async fn connection_killed(&self) {
-        std::future::poll_fn(|cx| {
-            self.watch(cx);
-            if self.state() == Some(Kill::Connection) { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-    }
-
-    /// Waits for any kill request. Cancel-safe.
-    pub async fn thrown(&self) -> Kill {
-        std::future::poll_fn(|cx| {
-            self.watch(cx);
-            self.state().map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -481,17 +417,5 @@ mod tests {
         assert_eq!(registry.running(), 0);
         drop(session);
         assert_eq!(registry.connected(), 0);
-    }
-
-    #[tokio::test]
-    async fn a_kill_of_an_idle_query_is_void_and_of_a_connection_is_not() {
-        let switch = KillSwitch::default();
-        switch.throw(Kill::Query);
-        switch.rearm();
-        assert_eq!(switch.state(), None);
-        switch.throw(Kill::Connection);
-        switch.throw(Kill::Query);
-        switch.rearm();
-        assert_eq!(switch.thrown().await, Kill::Connection);
     }
 }

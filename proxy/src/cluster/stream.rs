@@ -17,6 +17,11 @@ pub(crate) async fn open_rows(
     let sql = sql.as_bytes();
     connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
     connection.flush().await?;
+    skip_columns(connection).await
+}
+
+/// Reads the response to a query up to its first row.
+pub(crate) async fn skip_columns(connection: &mut BackendConnection) -> Result<(), BackendFailure> {
     let head = packet(connection).await?;
     let count = column::decode_count(&head);
     let count = count.map_err(|error| BackendFailure::Lost(error.to_string()))?;

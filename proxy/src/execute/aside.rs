@@ -5,10 +5,13 @@ use crate::{
     error::failure::{BackendFailure, Failure},
     execute::Executor,
 };
+use bytes::Bytes;
 use shardline_backend::{PooledConnection, TextLimits, TextResult};
 use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_router::plan::ShardStatement;
 use shardline_wire::OkPacket;
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
 
 impl Executor {
     pub(crate) async fn on_shard(
@@ -62,13 +65,24 @@ impl Executor {
         sql: &[u8],
     ) -> Result<TextResult, Failure> {
         let mut connection = self.connection(shard).await?;
-        let asked = async {
-            connection.apply(&self.state).await?;
-            let limits = TextLimits::default();
-            Ok::<_, BackendFailure>(connection.query_rows(sql, limits).await?)
-        };
-        let asked = asked.await;
-        self.put_back(connection, asked).await
+        let asked = connection.query_under(&self.state, sql, TextLimits::default()).await;
+        self.put_back(connection, asked.map_err(BackendFailure::from)).await
+    }
+
+    /// Returns the shards that a global index lookup finds; `None` if an entry maps to no shard.
+    pub(crate) async fn shards_in_index(
+        &mut self,
+        lookup: &[ShardStatement],
+    ) -> Result<Option<BTreeSet<ShardId>>, Failure> {
+        self.step(|it| format!("read the global index on {}", it.shard_names(lookup)));
+        let mut owners = Vec::new();
+        for part in lookup {
+            let sql = String::from_utf8_lossy(&part.sql);
+            owners.extend(self.query_shard(part.shard, &sql).await?.rows.into_iter().flatten());
+        }
+        self.count_rows(owners.len() as u64);
+        let shard = |owner: Option<Bytes>| std::str::from_utf8(&owner?).ok()?.parse().ok();
+        Ok(owners.into_iter().map(|owner| shard(owner).map(ShardId)).collect())
     }
 }
 

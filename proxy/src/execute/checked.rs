@@ -47,6 +47,7 @@ impl Executor {
         run: SingleRun<'_>,
         check: &LockCheck,
     ) -> Result<(), Failure> {
+        self.step(|it| format!("run the statement on {}, and commit", it.shard_name(run.shard)));
         let until = Instant::now() + LOCK_TIMEOUT;
         loop {
             let mut connection = self.connection(run.shard).await?;

@@ -10,7 +10,7 @@ use crate::{
 use bytes::Bytes;
 use shardline_wire::{
     capability::Capabilities,
-    connection::{Connection, ConnectionError},
+    connection::{Connection, ConnectionError, Overflow},
     response::{ErrPacket, OkPacket},
 };
 use std::{
@@ -22,6 +22,9 @@ use std::{
 /// socket, and a disconnect goes unnoticed until it is read.
 const READ_AHEAD_MAX: usize = 64 * 1024;
 
+/// Maximum bytes of output that are held while a statement is stopped for a restart.
+const RESTART_BYTES_MAX: usize = 1 << 20;
+
 /// A connected client.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -29,9 +32,39 @@ pub(crate) struct Client {
     pub(crate) connection: Connection,
     /// Capabilities negotiated in the handshake.
     pub(crate) capabilities: Capabilities,
+    pub(crate) restart: Restart,
+}
+
+/// Whether the running statement can be stopped and run again without the client noticing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Restart {
+    #[default]
+    Impossible,
+    /// It has sent nothing. This many bytes were queued when it began.
+    Possible { unsent: usize },
+    /// It is being stopped, and its output is held.
+    Begun,
 }
 
 impl Client {
+    /// Whether the running statement is restartable and has produced no output.
+    pub(super) fn may_restart(&self) -> bool {
+        self.restart == Restart::Possible { unsent: self.connection.unsent() }
+    }
+
+    /// Holds the statement's output until the session knows whether it was stopped in time.
+    pub(super) fn begin_restart(&mut self) {
+        self.connection.hold(RESTART_BYTES_MAX, Overflow::Send);
+        self.restart = Restart::Begun;
+    }
+
+    /// Records that output is being sent.
+    pub(super) fn note_output(&mut self) {
+        if self.restart != Restart::Begun {
+            self.restart = Restart::Impossible;
+        }
+    }
+
     /// Queues an OK packet.
     pub(crate) fn queue_ok(&mut self, ok: &OkPacket) {
         let capabilities = self.capabilities;
@@ -58,6 +91,7 @@ impl Client {
 
     /// Sends the queued packets. Fails on write timeout or KILL CONNECTION.
     pub(crate) async fn flush(&mut self, kill: &KillSwitch) -> Result<(), ClientLost> {
+        self.note_output();
         guarded(self.connection.flush(), kill).await
     }
 
@@ -67,6 +101,7 @@ impl Client {
         packets: &[u8],
         kill: &KillSwitch,
     ) -> Result<(), ClientLost> {
+        self.note_output();
         guarded(self.connection.send_raw(packets), kill).await
     }
 

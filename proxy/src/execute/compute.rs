@@ -6,14 +6,15 @@
 //! tables and the single tables homed there; outside a transaction these need no copy.
 
 pub(super) mod answer;
+pub(crate) mod estimate;
 mod fill;
 mod groups;
 mod materialize;
 mod recheck;
 mod rows;
 pub(super) mod scratch;
-
-pub(crate) use scratch::expected_rows;
+mod table_set;
+mod tables;
 
 use self::scratch::ComputeConnection;
 use super::{
@@ -26,6 +27,7 @@ use crate::{
     error::{SqlError, failure::Failure},
     execute::Executor,
 };
+use shardline_backend::{ConnClass, ConnRequest};
 use shardline_model::id::ShardId;
 use shardline_router::plan::Compute;
 use tokio::sync::SemaphorePermit;
@@ -49,7 +51,6 @@ impl Executor {
             let mut scratch = self.open_scratch(plan, shards.clone()).await?;
             let answered = self.compute_on(&mut scratch, plan, run).await;
             match &answered {
-                Ok(()) | Err(Failure::Forwarded) => scratch.clear().await,
                 // The node held only copies and the plan is still valid: retry on another server.
                 Err(Failure::Sql(error)) if again && scratch.is_lost() && self.in_use.is_some() => {
                     tracing::warn!(%error, "lost the compute node; retrying on another server");
@@ -58,8 +59,8 @@ impl Executor {
                     again = false;
                     continue;
                 }
-                // Closing the connection drops its tables and stops any running statement.
-                Err(_) => scratch.give_up(),
+                Err(Failure::Client(_)) => scratch.give_up(),
+                _ => scratch.release(),
             }
             return answered;
         }
@@ -74,8 +75,8 @@ impl Executor {
     ) -> Result<(), Failure> {
         let had_locks = self.named_locks.is_any();
         let connection = self.connection_of_locks(home).await?;
-        let mut scratch = ComputeConnection::new(connection, &self.shared.config.limits);
-        let mut answered = scratch.prepare_to_fill(plan, &self.state).await;
+        let mut scratch = ComputeConnection::new(connection, &self.shared.config.limits, None);
+        let mut answered = scratch.prepare_to_fill(plan, &self.state);
         if answered.is_ok() {
             answered = self.compute_on(&mut scratch, plan, run).await;
         }
@@ -97,14 +98,18 @@ impl Executor {
         run: SingleRun<'_>,
     ) -> Result<(), Failure> {
         let shown = self.fill_at_once(plan, scratch).await?;
+        let (shard, outgoing) = (scratch.shard(), scratch.outgoing(plan, run.outgoing));
+        let run = SingleRun { shard, outgoing, held: true, shown: &shown, ..run };
+        self.step(|it| format!("run the statement on {}", it.shard_name(shard)));
+        let is_numbered =
+            scratch.send_statement(&self.state_without_transaction(), outgoing).await?;
         // Replacing a stored function waits for the catalog snapshots that are in use.
         if !self.transaction.is_transactional() && plan.calls.is_empty() {
             // All rows are fetched, so a later cutover cannot affect the result.
             self.in_use = None;
         }
-        let (shard, outgoing) = (scratch.shard(), scratch.outgoing(plan, run.outgoing));
-        let run = SingleRun { shard, outgoing, held: true, shown: &shown, ..run };
-        self.answer_from(scratch, run).await
+        let forwarded = self.forward_from(scratch, &run, is_numbered).await?;
+        self.finish_compute_response(scratch, &run, forwarded).await
     }
 
     /// Waits for a permit that limits the number of concurrent compute plans.
@@ -140,18 +145,17 @@ impl Executor {
             !catalog.is_joining(*shard) && (!plan.stays_home || plan.home == Some(*shard))
         });
         shards.sort_by_key(|shard| (plan.home != Some(*shard), !catalog.is_compute_node(*shard)));
+        let keeps_tables = plan.is_self_contained && catalog.under.is_none();
+        let (planned, wanted) = (keeps_tables.then_some(catalog.planned), self.wanted());
+        let class = ConnClass { kept_tables: keeps_tables, ..wanted.class };
         let mut unreachable = SqlError::no_shards();
         for shard in shards {
-            match self.connection_outside_transaction(shard).await {
+            match self.checkout(shard, ConnRequest { class, ..wanted }).await {
                 Ok(connection) => {
                     let limits = &self.shared.config.limits;
-                    let mut scratch = ComputeConnection::new(connection, limits);
-                    match scratch.prepare_to_fill(plan, &self.state).await {
-                        Ok(()) => return Ok(scratch),
-                        Err(Failure::Sql(error)) if scratch.is_lost() => unreachable = error,
-                        Err(failure) => return Err(failure),
-                    }
-                    scratch.give_up();
+                    let mut scratch = ComputeConnection::new(connection, limits, planned);
+                    scratch.prepare_to_fill(plan, &self.state)?;
+                    return Ok(scratch);
                 }
                 Err(Failure::Sql(error)) if error.is_unreachable_shard() => unreachable = error,
                 Err(failure) => return Err(failure),
@@ -185,6 +189,10 @@ impl Executor {
         // A failure may already have ended the transaction.
         if self.transaction.is_transactional() {
             let finish = self.transaction.finish(Verb::Rollback, Chain::No);
+            if !plan.statement.traits.locks && !self.temporary.is_any() {
+                self.finish_in_background(&finish);
+                return filled;
+            }
             let finished = self.finish(finish).await;
             return filled.and_then(|filled| finished.map(|()| filled));
         }

@@ -125,7 +125,7 @@ impl ActiveRelay {
                         return Poll::Ready(FastPathResult::Failed(lost));
                     }
                     kill.watch(cx);
-                    let thrown = kill.state().is_some();
+                    let thrown = kill.state().is_some() || kill.wants_restart();
                     return if thrown { Poll::Ready(FastPathResult::Stuck) } else { Poll::Pending };
                 }
             }
@@ -226,6 +226,7 @@ impl ActiveRelay {
 
     fn forwarded(&mut self, count: usize, backend: &mut Connection, client: &mut Client) {
         backend.consume(count);
+        client.note_output();
         self.due -= count;
         let whole = self.due == 0 && self.tracker.is_between_packets();
         self.sent = if whole { RelayProgress::Packets } else { RelayProgress::Broken };
@@ -365,12 +366,13 @@ pub(crate) enum Interruption {
     Lost(ClientLost),
 }
 
-/// Waits for a kill or the client's hang-up. Cancel-safe.
+/// Waits for a kill or the client's hang-up. A restart request counts as KILL QUERY. Cancel-safe.
 pub(crate) async fn interruption(
     client: &mut Client,
     kill: &KillSwitch,
     query_kill_wanted: bool,
 ) -> Interruption {
+    let may_restart = query_kill_wanted && client.may_restart();
     tokio::select! {
         biased;
         error = client.hung_up() => Interruption::Lost(ClientLost::Connection(error)),
@@ -378,6 +380,10 @@ pub(crate) async fn interruption(
             Kill::Query => Interruption::Query,
             Kill::Connection => Interruption::Lost(ClientLost::Killed),
         },
+        () = kill.restart_requested(), if may_restart => {
+            client.begin_restart();
+            Interruption::Query
+        }
         () = kill.connection_killed(), if !query_kill_wanted => {
             Interruption::Lost(ClientLost::Killed)
         }

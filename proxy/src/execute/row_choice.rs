@@ -1,4 +1,5 @@
-//! Finds and locks the first rows of a sharded table, for a locking statement with LIMIT.
+//! Finds and locks a statement's rows before it runs: the first rows of a sharded table, or those
+//! with given values of a unique key.
 
 use super::{
     Executor, answer::Protocol, compute::scratch::unreadable, outgoing::Outgoing, scatter::Sources,
@@ -6,7 +7,7 @@ use super::{
 use crate::error::{SqlError, failure::Failure};
 use shardline_backend::state::SqlLiteral;
 use shardline_compute::row_choice::{self, Counts, TaggedRow};
-use shardline_router::plan::{ChosenRows, RowChoice, Scatter, ShardStatement};
+use shardline_router::plan::{ChosenRows, RowChoice, RowLocator, Scatter, ShardStatement};
 use shardline_wire::row::TextRow;
 use std::{collections::BTreeSet, mem};
 
@@ -17,6 +18,38 @@ const SPARE_ROWS: u64 = 32;
 const ATTEMPTS_MAX: u32 = 64;
 
 impl Executor {
+    /// Locks the rows that a unique key identifies, and returns the parts for their shards. `None`
+    /// if one is missing: every shard must then lock the gap where it would be.
+    pub(super) async fn locate(
+        &mut self,
+        locator: Option<&RowLocator>,
+        parts: &[ShardStatement],
+    ) -> Result<Option<Vec<ShardStatement>>, Failure> {
+        // Other locks end with the statement.
+        match locator.filter(|_| parts.len() > 1 && self.transaction.is_of_client()) {
+            Some(locator) => Box::pin(self.lock_by_unique_key(locator, parts)).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn lock_by_unique_key(
+        &mut self,
+        locator: &RowLocator,
+        parts: &[ShardStatement],
+    ) -> Result<Option<Vec<ShardStatement>>, Failure> {
+        self.step(|_| format!("find and lock the rows by key {}", locator.key));
+        let all = parts.iter().map(|part| locator.part(part.shard, locator.count as u64 + 1, ""));
+        let found = self.peek(&Scatter::step(all.collect())).await?;
+        if found.len() != locator.count {
+            return Ok(None);
+        }
+        let counts = row_choice::counts(&found);
+        let locking = counts.iter().map(|(shard, rows)| locator.part(*shard, *rows, &locator.lock));
+        let locked = self.tagged_rows(&Scatter::step(locking.collect()), true).await?;
+        let own = parts.iter().filter(|part| counts.contains_key(&part.shard));
+        Ok((locked.len() == locator.count).then(|| own.cloned().collect()))
+    }
+
     /// Returns a locking read's parts for exactly the rows that it needs, which are then locked.
     /// `None` if the parts are as good as they are.
     pub(super) async fn narrow_read(
@@ -36,6 +69,7 @@ impl Executor {
 
     /// Locks the first rows, waiting for other transactions, and returns how many each shard has.
     pub(super) async fn lock_first_rows(&mut self, choice: &RowChoice) -> Result<Counts, Failure> {
+        self.step(|_| format!("find and lock the first {} rows", choice.count));
         let mut suggested = None;
         if choice.count > 1 {
             suggested = Some(row_choice::counts(&self.peek_first(choice, choice.count).await?));
@@ -57,6 +91,7 @@ impl Executor {
         &mut self,
         choice: &RowChoice,
     ) -> Result<Option<ChosenRows>, Failure> {
+        self.step(|_| format!("find and lock the first {} unlocked rows", choice.count));
         let wanted = usize::try_from(choice.count).unwrap_or(usize::MAX);
         let (mut held, mut tried) = (Vec::new(), BTreeSet::new());
         let (mut window, mut is_all) = (choice.count + SPARE_ROWS, false);
@@ -118,6 +153,8 @@ impl Executor {
         waits: bool,
     ) -> Result<Vec<TaggedRow>, Failure> {
         let mut sources = self.send_parts(&scatter.parts, Outgoing::Query, waits).await?;
+        // The query locks its rows, or runs outside the transaction.
+        sources.opens_no_snapshot = true;
         let rows = self.read_tagged(scatter, &mut sources).await;
         // The statement itself will repeat any warning raised by its condition.
         sources.forget_warnings();

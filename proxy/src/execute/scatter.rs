@@ -6,6 +6,7 @@ mod send;
 use super::{
     Position,
     answer::{Protocol, header_packets},
+    lock_order::NoWait,
     outgoing::{Outgoing, Parameters},
     relay::{FLUSH_BYTES, Interruption, interruption},
     single::spawn_kill,
@@ -57,6 +58,9 @@ pub(super) struct Sources {
     /// KILL QUERY requests in flight. A connection is not reused until its kill completes, or the
     /// kill could hit the next statement.
     kills: Vec<tokio::task::JoinHandle<()>>,
+    /// Whether the parts lock every row that they read. A transaction without a snapshot can send
+    /// its lock check together with its commit.
+    pub(super) opens_no_snapshot: bool,
 }
 
 impl Sources {
@@ -86,15 +90,18 @@ impl Executor {
         if plan.traits.writes {
             return Err(SqlError::internal("a scatter plan must not write").into());
         }
-        let chosen = match plan.choice.as_deref() {
-            Some(choice) => Box::pin(self.narrow_read(choice, &plan.parts)).await?,
-            None => None,
+        let chosen = match (self.locate(plan.locator.as_deref(), &plan.parts).await?, &plan.choice)
+        {
+            (Some(parts), _) => Some(parts),
+            (None, Some(choice)) => Box::pin(self.narrow_read(choice, &plan.parts)).await?,
+            (None, None) => None,
         };
+        let parts = chosen.as_ref().unwrap_or(&plan.parts);
+        self.step(|it| format!("read from {} and merge", it.shard_names(parts)));
         let prepared = with_parameters(plan, statement).filter(|_| chosen.is_none());
         let outgoing = |sql| prepared.unwrap_or_else(|| Outgoing::literal(sql, protocol, true));
-        let mut sources = self
-            .send_parts(chosen.as_ref().unwrap_or(&plan.parts), outgoing, plan.traits.locks)
-            .await?;
+        let mut sources = self.send_parts(parts, outgoing, plan.traits.locks).await?;
+        sources.opens_no_snapshot = plan.traits.opens_no_snapshot;
         let merged = self.merge(plan, protocol, position, &mut sources).await;
         let closed = self.close_sources(sources, merged.is_ok()).await;
         merged?;
@@ -188,7 +195,7 @@ impl Executor {
             merger.columns(index, &columns).map_err(|error| match error {
                 // A NULL user variable keeps its last type, which can differ between connections.
                 MergeError::ColumnsDiffer { .. } | MergeError::NeedsServer => {
-                    SqlError::unmerged(error.to_string()).into()
+                    SqlError::needs_fallback(error.to_string()).into()
                 }
                 error => merge_error(error),
             })?;
@@ -207,7 +214,7 @@ impl Executor {
                 match matches!(error, MergeError::NotSorted { .. })
                     || (merger.depends_on_order() && is_too_large(&error))
                 {
-                    true => SqlError::unmerged(error.to_string()).into(),
+                    true => SqlError::needs_fallback(error.to_string()).into(),
                     false => merge_error(error),
                 }
             });
@@ -341,6 +348,7 @@ impl Executor {
     ) -> Result<Option<Bytes>, Failure> {
         let capabilities = sources.all[index].connection.capabilities();
         if !response::ends_rows(&payload, capabilities) {
+            self.count_rows(1);
             return Ok(Some(payload));
         }
         let decoded = response::decode_rows_end(&payload, capabilities);
@@ -427,7 +435,8 @@ impl Executor {
     ) -> Result<(), Failure> {
         let mut outcome = Ok(());
         let transactional = self.transaction.is_transactional();
-        if !succeeded && transactional && sources.kills.is_empty() {
+        let may_wait = self.no_wait != NoWait::Used;
+        if !succeeded && transactional && may_wait && sources.kills.is_empty() {
             self.kill_parts(&mut sources);
         }
         let killed = !sources.kills.is_empty();
@@ -460,7 +469,8 @@ impl Executor {
             if source.warnings > 0 && succeeded {
                 self.fetch_warnings(&mut source.connection, source.warnings).await;
             }
-            outcome = outcome.and(self.leave(source.connection, Access::READ, source.failed).await);
+            let access = Access { writes: false, opens_snapshot: !sources.opens_no_snapshot };
+            outcome = outcome.and(self.leave(source.connection, access, source.failed).await);
         }
         outcome
     }
@@ -510,7 +520,7 @@ pub(super) async fn drain(
 
 fn too_late(failure: Failure) -> Failure {
     match failure {
-        Failure::Sql(error) if error.is_merge_fallback() => SqlError::internal(format!(
+        Failure::Sql(error) if error.is_fallback() => SqlError::internal(format!(
             "{}. Hint: servers sort long strings by a prefix only; use ORDER BY LEFT(column, 200)",
             error.message_text()
         ))

@@ -99,6 +99,7 @@ pub(crate) enum Attempt {
 impl Executor {
     /// Runs a statement on one shard and forwards the response.
     pub(crate) async fn run_single(&mut self, run: SingleRun<'_>) -> Result<(), Failure> {
+        self.step(|it| format!("run the statement on {}", it.shard_name(run.shard)));
         let access = run.access();
         // A read that loses its connection before the response starts is retried once on a fresh
         // connection. In a transaction there is no other connection to use.
@@ -178,6 +179,15 @@ impl Executor {
             let mut relaying = run.relay(connection).begin();
             return self.follow(connection, run, &mut relaying).await;
         }
+        self.forward_renumbered(connection, run).await
+    }
+
+    /// Like [`Self::forward_answer`], for a response that may start at any sequence id.
+    pub(super) async fn forward_renumbered(
+        &mut self,
+        connection: &mut PooledConnection,
+        run: &SingleRun<'_>,
+    ) -> Attempt {
         let forwarded = Box::pin(self.forward_numbered(connection, run)).await;
         conclude_attempt(connection, forwarded)
     }
@@ -306,6 +316,7 @@ impl Executor {
             relay.run_numbered(connection.wire(), client, kill, run.shown, interrupt).await;
         self.await_kill(connection, killing, run.traits.locks_names).await;
         let (end, payload) = relayed?;
+        self.count_rows(end.rows.max(end.affected_rows));
         let error = ErrPacket::decode(&payload).ok().filter(|_| end.kind == EndKind::Err);
         Ok(ForwardedResponse { end, held: Some(payload), error, warnings: None })
     }

@@ -11,9 +11,9 @@ mod row_delta;
 
 use super::{
     Executor,
-    compute::{answer, scratch::ComputeConnection},
+    compute::scratch::ComputeConnection,
     read_back::{read_insert_id, sets_insert_id},
-    single::{Attempt, ForwardedResponse, SingleRun},
+    single::{ForwardedResponse, SingleRun},
     transaction::{Access, write_set::WriteSetEntry},
     write::WriteSteps,
 };
@@ -77,8 +77,13 @@ impl Executor {
                 || plan.compute.stays_home);
         let attempt =
             |is_optimistic| StagedApply { plan, note, steps: WriteSteps::new(own), is_optimistic };
+        self.allow_no_wait(own);
         let mut rehearsed =
             self.stage_and_apply(attempt(is_optimistic), &run, shards.clone()).await;
+        if self.restart_in_order(&rehearsed).await {
+            let again = self.stage_and_apply(attempt(is_optimistic), &run, shards.clone());
+            rehearsed = Box::pin(again).await;
+        }
         // Another transaction may have inserted one of the keys in the meantime.
         if is_optimistic
             && matches!(&rehearsed, Err(Failure::Sql(error)) if error.number == DUPLICATE)
@@ -120,16 +125,15 @@ impl Executor {
         };
         match &applied {
             // The connection is marked as having the full session state, but has only part.
-            Ok(_) if run.traits.assigns_variables => scratch.give_up(),
-            Ok(_) => match scratch.run("ROLLBACK").await {
-                Ok(()) => scratch.clear().await,
-                Err(_) => scratch.give_up(),
-            },
-            // Closing the connection drops its tables and stops any running statement.
-            Err(_) => {
-                scratch.give_up();
-                self.undo_steps(&applying.steps).await;
+            _ if run.traits.assigns_variables => scratch.give_up(),
+            Err(Failure::Client(_)) => scratch.give_up(),
+            _ => {
+                scratch.defer("ROLLBACK");
+                scratch.release();
             }
+        }
+        if applied.is_err() {
+            self.undo_steps(&applying.steps).await;
         }
         applied
     }
@@ -148,22 +152,23 @@ impl Executor {
             self.finish_filling(scratch).await?;
         }
         for (number, outcome) in plan.outcomes.iter().enumerate() {
-            if outcome.keep.is_empty() {
-                continue;
-            }
+            let Some(fill) = &outcome.keep else { continue };
             let name =
                 quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}"));
-            scratch.keep(name, &outcome.keep).await?;
+            scratch.copy_table(&name, &outcome.table, fill).await?;
         }
+        // The client may see output from here on, so the statement cannot start again.
+        self.allow_no_wait(false);
+        self.step(|it| format!("run the statement on {}", it.shard_name(scratch.shard())));
         let outgoing = scratch.outgoing(&plan.compute, run.outgoing);
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.reserve_ids(scratch, plan, &run).await?;
         // Only temporary tables may be written, apart from a sequence.
         let access = if plan.compute.stays_home { "WRITE" } else { "ONLY" };
-        scratch.run(&format!("START TRANSACTION READ {access}")).await?;
+        scratch.defer(&format!("START TRANSACTION READ {access}"));
         let sets_id = sets_insert_id(run.outgoing.sql());
         if sets_id {
-            scratch.run(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id)).await?;
+            scratch.defer(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id));
         }
         let forwarded = self.forward_staged(scratch, &run).await?;
         let capabilities = scratch.connection.capabilities();
@@ -179,7 +184,7 @@ impl Executor {
                 .map_err(|error| scratch.failure(error))?,
             false => None,
         };
-        scratch.prepare_to_fill(&plan.compute, &self.state).await?;
+        scratch.prepare_to_fill(&plan.compute, &self.state)?;
         let insert_id = self.check_ids(scratch, plan, numbered, &forwarded.end).await?;
         Ok(StagedResponse { forwarded, capabilities, insert_id, last_insert_id })
     }
@@ -200,18 +205,8 @@ impl Executor {
         scratch: &mut ComputeConnection,
         run: &SingleRun<'_>,
     ) -> Result<ForwardedResponse, Failure> {
-        let state = self.staging_state()?;
-        let sent = answer::send(scratch, &state, run).await;
-        sent.map_err(|failure| scratch.failure(failure))?;
-        let forwarded = match self.forward_answer(&mut scratch.connection, run).await {
-            Attempt::Answered(forwarded) => forwarded,
-            Attempt::ServerError(error) => return Err(error.into()),
-            Attempt::Lost(reason, sent) => {
-                let failure = scratch.failure(BackendFailure::Lost(reason));
-                return Err(super::single::broken_off(sent, failure));
-            }
-            Attempt::Client(lost) => return Err(lost.into()),
-        };
+        let is_numbered = scratch.send_statement(&self.staging_state()?, run.outgoing).await?;
+        let forwarded = self.forward_from(scratch, run, is_numbered).await?;
         match (&forwarded.error, forwarded.end.kind) {
             (Some(error), _) => Err(server_error(error).into()),
             (None, EndKind::Err) => {
@@ -255,14 +250,14 @@ impl Executor {
     ) -> Result<Vec<Vec<Option<Bytes>>>, Failure> {
         let mut connection = self.connection(shard).await?;
         let asked = async {
-            let entry = self.queue_entry(&mut connection, Access::READ, sql).await?;
-            connection.flush().await?;
+            let entry = self.send_batched(&mut connection, Access::READ, None, sql).await?;
             self.read_entry(&mut connection, entry).await?;
-            Ok::<_, BackendFailure>(connection.query_rows(sql, limits).await?)
+            Ok::<_, BackendFailure>(connection.read_rows(limits).await?)
         };
         match asked.await {
             Ok(result) => {
                 self.leave(connection, Access::READ, false).await?;
+                self.count_rows(result.rows.len() as u64);
                 Ok(result.rows)
             }
             Err(BackendFailure::Told(error)) => {

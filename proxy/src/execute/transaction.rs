@@ -8,6 +8,7 @@
 mod barrier_wait;
 pub(crate) mod branches;
 pub(crate) mod commit;
+mod ending;
 pub(super) mod freshness;
 pub(crate) mod multi_shard;
 pub(super) mod named_lock;
@@ -159,6 +160,11 @@ impl Transaction {
             .is_some_and(|open| !open.of_statement && (open.explicit || !open.branches.is_empty()))
     }
 
+    /// Whether statements run in a transaction of the client's, which outlasts them.
+    pub(crate) fn is_of_client(&self) -> bool {
+        self.open.as_ref().map_or(!self.autocommit, |open| !open.of_statement)
+    }
+
     /// Whether the open transaction was begun READ ONLY.
     pub(crate) fn is_read_only(&self) -> bool {
         self.open
@@ -206,6 +212,12 @@ impl Transaction {
     /// The shards that were written, in the order of their first write.
     pub(crate) fn writers(&self) -> &[ShardId] {
         self.open.as_ref().map(|open| open.writers.as_slice()).unwrap_or_default()
+    }
+
+    /// Whether SET TRANSACTION applies to the open or the next transaction.
+    pub(crate) fn has_characteristics(&self) -> bool {
+        let own = self.open.as_ref().map_or(&self.next, |open| &open.characteristics);
+        *own != Characteristics::default()
     }
 
     /// Whether SET TRANSACTION made the next transaction SERIALIZABLE.

@@ -1,10 +1,13 @@
 //! Executes `Write` plans: a statement's parts run atomically on several shards. Outside a
 //! transaction, the statement runs in an implicit one.
 
+mod upsert;
+
 use super::{
     Position,
     diagnostics::{add_infos, renumber},
     load::LinesByShard,
+    lock_order::NO_WAIT,
     transaction::{
         Access, Chain, Verb,
         branches::{QueuedPreamble, WatchFailure},
@@ -12,10 +15,7 @@ use super::{
     },
 };
 use crate::{
-    error::{
-        failure::{BackendFailure, Failure},
-        number,
-    },
+    error::failure::{BackendFailure, Failure},
     execute::Executor,
 };
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use shardline_backend::PooledConnection;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::{AffectedRows, ChosenRows, InsertId, ShardStatement, Write};
 use shardline_txn_driver::control::DUPLICATE;
-use shardline_wire::{OkPacket, Status, command::Command};
+use shardline_wire::{OkPacket, Status};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The savepoint that a statement inside a transaction rolls back to if one of its parts fails.
@@ -39,9 +39,6 @@ pub(crate) enum RollbackMethod {
     /// To the savepoint that an earlier step set on the shard.
     LastSavepoint,
 }
-
-/// Makes a MariaDB statement fail instead of waiting for a row lock. MySQL has no such setting.
-const NO_WAIT: &[u8] = b"SET STATEMENT innodb_lock_wait_timeout=0 FOR ";
 
 /// How the parts of a write take their locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +113,11 @@ impl Executor {
         if own {
             self.transaction.begin_statement();
         }
-        let written = self.write_with_indexes(plan, WriteSteps::new(own), &catalog).await;
+        self.allow_no_wait(own);
+        let mut written = self.write_with_indexes(plan, WriteSteps::new(own), &catalog).await;
+        if self.restart_in_order(&written).await {
+            written = Box::pin(self.write_with_indexes(plan, WriteSteps::new(own), &catalog)).await;
+        }
         drop(catalog);
         let (done, insert_id) = if own { self.end_statement(written).await? } else { written? };
         self.answer_write(plan, &done, insert_id, position)
@@ -129,6 +130,8 @@ impl Executor {
         mut steps: WriteSteps,
         catalog: &Catalog,
     ) -> Result<(Vec<OkPacket>, InsertId), Failure> {
+        let located = Box::pin(self.on_located_shards(plan)).await?;
+        let plan = located.as_ref().unwrap_or(plan);
         let found = self.read_index_entries_before(plan).await?;
         let narrowed;
         let plan = match plan.choice.as_deref() {
@@ -140,13 +143,18 @@ impl Executor {
             }
             None => plan,
         };
-        let done = self.write_in_lock_order(plan, &steps).await?;
+        let done = self.write_in_lock_order(plan, &steps).await;
+        let done = done.map_err(|failure| upsert::or_staged(plan, failure))?;
         steps.wrote(plan);
         let rest = async {
-            for rows in &plan.indexes {
-                let write = Write::step(rows.parts.clone());
+            for rows in upsert::new_entries(plan, &done)? {
+                self.step(|it| {
+                    format!("write global index {} on {}", rows.index, it.shard_names(&rows.parts))
+                });
+                let write = Write::of_rows(rows.parts.clone());
                 let written = self.write_parts(&write, |shard| steps.undone(shard)).await;
-                written.map_err(|failure| of_index(failure, &rows.index))?;
+                written
+                    .map_err(|failure| upsert::or_staged(plan, of_index(failure, &rows.index)))?;
                 steps.wrote(&write);
             }
             for (follow, before) in plan.follows.iter().zip(found) {
@@ -161,28 +169,38 @@ impl Executor {
         Ok((done, rest?))
     }
 
-    /// Runs the client's statement on its shards. Row locks cannot be released before a transaction
-    /// ends, so only an implicit one can try all shards at once and then start again in order.
+    /// Returns the plan for only the shards that have its rows, if a unique key identifies them.
+    async fn on_located_shards(&mut self, plan: &Write) -> Result<Option<Write>, Failure> {
+        let parts = self.locate(plan.locator.as_deref(), &plan.parts).await?;
+        // Each part has the whole LIMIT.
+        let Some(parts) = parts.filter(|parts| parts.len() == 1 || plan.choice.is_none()) else {
+            return Ok(None);
+        };
+        let mut follows = plan.follows.clone();
+        for follow in &mut follows {
+            follow.before.retain(|read| parts.iter().any(|part| part.shard == read.shard));
+        }
+        Ok(Some(Write { parts, follows, locks_rows: false, choice: None, ..plan.clone() }))
+    }
+
+    /// Runs the client's statement on its shards.
     async fn write_in_lock_order(
         &mut self,
         plan: &Write,
         steps: &WriteSteps,
     ) -> Result<Vec<OkPacket>, Failure> {
-        let (lines, undone) = (LinesByShard::default(), |shard| steps.undone(shard));
+        self.step(|it| format!("write on {}", it.shard_names(&plan.parts)));
         // Index maintenance has already locked the rows.
-        if !plan.locks_rows || plan.parts.len() < 2 || !plan.follows.is_empty() {
-            return self.write_portions(plan, &lines, undone, true, LockOrder::Together).await;
-        }
-        if steps.own && self.mode.is_mariadb() {
-            let tried =
-                self.write_portions(plan, &lines, undone, true, LockOrder::WithoutWaiting).await;
-            let is_locked = matches!(&tried, Err(Failure::Sql(error)) if error.number == number::LOCK_WAIT_TIMEOUT);
-            if !is_locked || !self.restart_statement().await {
-                return tried;
-            }
-            self.diagnostics.clear();
-        }
-        self.write_portions(plan, &lines, undone, true, LockOrder::ByShard).await
+        let needs_order = plan.locks_rows && plan.parts.len() > 1 && plan.follows.is_empty();
+        let order = match self.begin_locking(needs_order) {
+            true => LockOrder::WithoutWaiting,
+            false if needs_order => LockOrder::ByShard,
+            false => LockOrder::Together,
+        };
+        let (lines, undone) = (LinesByShard::default(), |shard| steps.undone(shard));
+        let done = self.write_portions(plan, &lines, undone, true, order).await?;
+        self.allow_no_wait(false);
+        Ok(done)
     }
 
     /// Returns the plan's insert id or, for offered ids, the first one that a new row used.
@@ -351,15 +369,10 @@ impl Executor {
         undone: RollbackMethod,
         order: LockOrder,
     ) -> Result<QueuedPreamble, BackendFailure> {
-        let mut entry = self.queue_entry(connection, Access::WRITE, sql).await?;
-        if undone == RollbackMethod::Savepoint {
-            self.queue_before(connection, &mut entry, &savepoint_sql(SAVEPOINT));
-        }
+        let savepoint = (undone == RollbackMethod::Savepoint).then(|| savepoint_sql(SAVEPOINT));
         let prefixed = (order == LockOrder::WithoutWaiting).then(|| [NO_WAIT, sql].concat());
         let sql = prefixed.as_deref().unwrap_or(sql);
-        connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
-        connection.flush().await?;
-        Ok(entry)
+        self.send_batched(connection, Access::WRITE, savepoint.as_deref(), sql).await
     }
 
     /// Returns the connections to the transaction, successful parts first: a failed part may end
@@ -393,6 +406,7 @@ impl Executor {
                     let wrote = may_have_written(sql, &ok);
                     let opens_snapshot = !plan.opens_no_snapshot;
                     let access = Access { writes: wrote, opens_snapshot };
+                    self.count_rows(ok.affected_rows);
                     done.push(ok);
                     self.leave(connection, access, false).await
                 }

@@ -147,7 +147,8 @@ async fn log_in(
         registration.set_host(client.to_string());
     }
     let capabilities = accepted.login.capabilities;
-    let client = Client { connection: accepted.connection, capabilities };
+    let client =
+        Client { connection: accepted.connection, capabilities, restart: Default::default() };
     let admitted = AuthenticatedClient {
         client,
         registration,

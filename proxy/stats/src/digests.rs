@@ -37,6 +37,9 @@ pub struct DigestStat {
     pub shards: u64,
     /// Calls on more than one shard.
     pub several_shards: u64,
+    /// Calls that copied a large table whole.
+    #[serde(default)]
+    pub table_copies: u64,
     /// Time of the first call, in Unix seconds.
     pub first_unix_s: u64,
     /// Time of the last call, in Unix seconds.
@@ -76,6 +79,7 @@ impl DigestStat {
         self.longest = self.longest.max(other.longest);
         self.shards += other.shards;
         self.several_shards += other.several_shards;
+        self.table_copies += other.table_copies;
         self.times.add(&other.times);
     }
 }
@@ -183,6 +187,12 @@ impl DigestTable {
             }
             None => self.other.count(took, failed, shards, second),
         }
+    }
+
+    /// Counts a call that copied a large table whole.
+    pub(super) fn count_table_copy(&mut self, slot: Slot) {
+        let stat = self.digests.get_mut(slot.place as usize).filter(|stat| stat.id == slot.key);
+        stat.unwrap_or(&mut self.other).table_copies += 1;
     }
 
     /// Returns the id, text and database of a slot's digest; `None` if it was evicted.

@@ -75,6 +75,7 @@ pub struct StatementObservation {
     /// The sampling state of the enclosing transaction.
     sampling: Sampling,
     trace: Option<TraceParent>,
+    has_copied_table: bool,
 }
 
 impl StatementObservation {
@@ -84,6 +85,7 @@ impl StatementObservation {
         self.shards.clear();
         self.times.clear();
         self.trace = None;
+        self.has_copied_table = false;
         self.since = Some(since);
     }
 
@@ -126,6 +128,11 @@ impl StatementObservation {
     fn on_shards(&mut self, shards: impl IntoIterator<Item = ShardId>) {
         self.shards.clear();
         self.shards.extend(shards);
+    }
+
+    /// Records that the statement copied a large table whole.
+    pub fn copied_table(&mut self) {
+        self.has_copied_table = true;
     }
 
     /// Records the time at which a shard finished responding.
@@ -251,6 +258,9 @@ impl Statistics {
         let shards = observed.shards.len() as u64;
         let second = self.unix(end.ended).as_secs();
         counted.digests.count(slot, took, failed, shards, second);
+        if observed.has_copied_table {
+            counted.digests.count_table_copy(slot);
+        }
         let parent = observed.trace.take();
         if took < self.slow_from && parent.is_none() {
             return;

@@ -136,7 +136,7 @@ impl Distributed {
     /// Commits a transaction atomically on all its shards.
     pub async fn commit(self: &Arc<Self>, xid: Xid, commit: CommitRequest) -> CommitResult {
         let drive = CommitDriver::new(self.clone(), xid, commit);
-        match tokio::spawn(drive.run()).await {
+        match shardline_wire::meter::spawn(drive.run()).await {
             Ok(done) => done,
             // The task ended with the proxy; other proxies resolve what it left behind.
             Err(_) => {

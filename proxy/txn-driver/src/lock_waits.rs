@@ -75,6 +75,11 @@ impl Control {
         Ok(look.waits.clone())
     }
 
+    /// Returns the connections that wait for a row lock on a shard.
+    pub async fn waiting_threads(&self, shard: ShardId) -> Result<Vec<u32>, ControlError> {
+        Ok(self.lock_waits(shard).await?.iter().map(|wait| wait.waiter.thread).collect())
+    }
+
     async fn look_at_waits(&self, shard: ShardId) -> Result<Arc<[LockWait]>, ControlError> {
         let mut connection = self.connection(shard).await?;
         let mariadb = connection.server_version().contains("MariaDB");

@@ -2,6 +2,7 @@
 //! transfers packets without interpreting them.
 
 use crate::{
+    meter,
     packet::{self, Deframer, FrameError, HEADER_LENGTH, Header, PAYLOAD_MAX},
     slab::{self, SLAB_LENGTH},
     spool::Spool,
@@ -273,6 +274,7 @@ impl Connection {
             slab::give_back(std::mem::take(&mut self.received));
         }
         let count = ready!(polled).map_err(reading)?;
+        meter::received(count);
         self.read_length = match count {
             _ if count == room => (self.read_length * 2).min(READ_MAX),
             _ if count < self.read_length / 2 => SLAB_LENGTH,
@@ -414,6 +416,7 @@ impl Connection {
             if count == 0 {
                 return Poll::Ready(Err(writing(io::ErrorKind::WriteZero.into())));
             }
+            meter::sent(count);
             if count == self.unsent.len() {
                 break;
             }

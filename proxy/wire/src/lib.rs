@@ -29,6 +29,7 @@ pub mod handshake;
 pub mod client;
 pub mod compressed;
 pub mod connection;
+pub mod meter;
 pub mod outbox;
 pub mod proxy_protocol;
 pub mod server;

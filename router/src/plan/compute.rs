@@ -35,6 +35,10 @@ pub struct Compute {
     pub apart: Option<AliasedCopies>,
     /// Uncorrelated subqueries that can run first; the statement is then replanned.
     pub first: Vec<UncorrelatedSubquery>,
+    /// It reads no tables but those of `fetches`, so other temporary tables cannot affect it.
+    pub is_self_contained: bool,
+    /// Why the shards' results cannot simply be merged, for EXPLAIN.
+    pub reason: String,
 }
 
 /// One call of a stored function.
@@ -91,6 +95,8 @@ impl Compute {
             groups,
             apart: None,
             first: Vec::new(),
+            is_self_contained: false,
+            reason: "the statement has expressions or clauses over merged rows".into(),
         }
     }
 
@@ -153,6 +159,8 @@ pub struct Fetch {
     pub needs_limit: bool,
     /// The locking clause that `parts` end with, if any.
     pub lock: Option<String>,
+    /// As in [`StatementTraits`]: the queries lock every row that they read.
+    pub opens_no_snapshot: bool,
     /// One scan per reference to the table, used if other tables' rows can narrow it. All scans of
     /// one table read the same snapshot.
     pub scans: Vec<ReferenceScan>,
@@ -178,6 +186,7 @@ impl Fetch {
             head: 0,
             needs_limit: false,
             lock: None,
+            opens_no_snapshot: false,
             scans: Vec::new(),
             locked: false,
             keyed_columns: None,
@@ -236,6 +245,9 @@ pub struct TopRows {
     /// Set if joins or other conditions may discard rows. The scan is then repeated with growing
     /// limits, until this query on the fetched rows returns a row.
     pub enough: Option<Vec<u8>>,
+    /// Set if the table also holds the rows of other references, and so cannot be trimmed to its
+    /// first rows. The query is then `enough`, the scan's limit, and this text.
+    pub after_limit: Option<String>,
     /// Finds and locks the rows of a locking scan.
     pub choice: Option<Box<RowChoice>>,
 }

@@ -20,6 +20,8 @@ pub struct SemiJoinFilter {
     pub literal: KeyLiteral,
     /// Set if the filtered column is the table's whole shard key.
     pub owner: Option<KeyOwner>,
+    /// Set if a global index has the filtered column as its key.
+    pub index: Option<Arc<IndexRoute>>,
     /// The source is a scalar subquery. The filter does not apply if that may return several rows,
     /// because it could hide the error.
     pub is_scalar: bool,
@@ -38,6 +40,12 @@ pub enum KeyLiteral {
     Date,
     /// A TIME, UUID or network address.
     Quoted,
+    /// A floating-point number.
+    Float,
+    /// A string that is compared with a number. Only short integers have a literal.
+    Digits,
+    /// A TIMESTAMP, as Unix time. It has no literal; see [`timestamp_condition`].
+    Timestamp,
 }
 
 /// Maps the values of a single-column shard key to their shards.
@@ -47,6 +55,19 @@ pub struct KeyOwner {
     pub group: Arc<ColocationGroup>,
     /// The type of the table's key column.
     pub key_type: KeyType,
+}
+
+/// Finds the shards that have rows with given values, in a single-column global index.
+#[derive(Clone, Debug, PartialEq)]
+pub struct IndexRoute {
+    /// The index name.
+    pub name: String,
+    /// The query for shard numbers, up to a condition on the column `k1`.
+    pub query: String,
+    /// Maps a value to the shard that has its entries.
+    pub owner: KeyOwner,
+    /// The shards of the index.
+    pub shards: Vec<ShardId>,
 }
 
 impl KeyLiteral {
@@ -61,6 +82,15 @@ impl KeyLiteral {
             Self::Number => sql.extend_from_slice(plain()?),
             Self::Text(charset) => sql.extend_from_slice(hex(charset).as_bytes()),
             Self::Binary => sql.extend_from_slice(hex("binary").as_bytes()),
+            Self::Float => {
+                let number: f64 = std::str::from_utf8(value).ok()?.parse().ok()?;
+                sql.extend(number.is_finite().then(|| format!("{number:e}"))?.bytes());
+            }
+            // Servers compare a string with a number as DOUBLE, which has 15 exact digits.
+            Self::Digits if value.len() <= 15 && value.iter().all(u8::is_ascii_digit) => {
+                sql.extend_from_slice(plain()?)
+            }
+            Self::Digits | Self::Timestamp => return None,
             Self::Date if !is_valid_date(value) => return None,
             Self::Date | Self::Quoted => sql.extend([b"'", plain()?, b"'"].concat()),
         }
@@ -69,8 +99,27 @@ impl KeyLiteral {
 
     /// Whether different bytes are always different values. A collation may equate them.
     pub fn is_exact(&self) -> bool {
-        !matches!(self, Self::Text(_))
+        !matches!(self, Self::Text(_) | Self::Float | Self::Digits | Self::Timestamp)
     }
+}
+
+/// Returns a condition that matches a TIMESTAMP value in any session time zone. Within 3 hours of a
+/// daylight saving change, where a local time can be ambiguous, it matches 3 hours on either side.
+pub fn timestamp_condition(column: &str, unix_time: &[u8]) -> Option<String> {
+    const MARGIN_S: u32 = 10_800;
+    let time = std::str::from_utf8(unix_time).ok()?;
+    let (seconds, fraction) = time.split_once('.').unwrap_or((time, ""));
+    let seconds: u32 = seconds.parse().ok()?;
+    let is_inside = (2 * MARGIN_S..i32::MAX as u32 - 2 * MARGIN_S).contains(&seconds);
+    if !is_inside || !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let (before, after) = (seconds - MARGIN_S, seconds + MARGIN_S);
+    let margin =
+        format!("{MARGIN_S}*(FROM_UNIXTIME({after})<>FROM_UNIXTIME({before})+INTERVAL 6 HOUR)");
+    Some(format!(
+        "{column} BETWEEN FROM_UNIXTIME({time}-{margin}) AND FROM_UNIXTIME({time}+{margin})"
+    ))
 }
 
 /// Zero dates and dates such as February 30 are stored under some SQL modes only.
@@ -85,7 +134,7 @@ impl KeyOwner {
     pub fn of(&self, literal: &KeyLiteral, value: &[u8]) -> Option<ShardId> {
         let text = || std::str::from_utf8(value).ok();
         let value = match literal {
-            KeyLiteral::Number => match text()?.parse() {
+            KeyLiteral::Number | KeyLiteral::Digits => match text()?.parse() {
                 Ok(number) => Literal::Integer(number),
                 Err(_) => Literal::Decimal(text()?.into()),
             },
@@ -95,6 +144,7 @@ impl KeyOwner {
             }
             KeyLiteral::Binary => Literal::Bytes(value.into()),
             KeyLiteral::Date | KeyLiteral::Quoted => Literal::Text(text()?.into()),
+            KeyLiteral::Float | KeyLiteral::Timestamp => return None,
         };
         let key = self.key_type.canonical(&value, KeyUse::Compare).ok()?;
         self.group.placement.owner(&[key], std::slice::from_ref(&self.key_type))
@@ -116,6 +166,12 @@ mod tests {
         assert_eq!(written(&KeyLiteral::Text("latin1".into()), "'").unwrap(), "_latin1 x'27'");
         assert_eq!(written(&KeyLiteral::Number, "-1.50").unwrap(), "-1.50");
         assert_eq!(written(&KeyLiteral::Quoted, "1' OR '1"), None);
+        assert_eq!(written(&KeyLiteral::Float, "0.5").unwrap(), "5e-1");
+        assert_eq!(written(&KeyLiteral::Digits, "012").unwrap(), "012");
+        for inexact in ["", "1e3", "12abc", "9007199254740993"] {
+            assert_eq!(written(&KeyLiteral::Digits, inexact), None);
+        }
+        assert_eq!(timestamp_condition("t", b"1800000000.0)"), None);
     }
 
     #[test]

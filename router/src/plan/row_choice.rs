@@ -1,5 +1,5 @@
-//! The step that finds and locks the first rows of a table, before a locking statement with LIMIT.
-//! Without it, every shard would lock as many rows as the whole statement needs.
+//! The steps that find and lock a statement's rows before it runs. Without them, every shard would
+//! lock as many rows as a LIMIT allows, or the gap in which a unique value would be.
 
 use super::{KeyLiteral, Scatter, ShardStatement};
 use shardline_model::id::ShardId;
@@ -18,6 +18,27 @@ pub struct RowChoice {
     pub lock: String,
     /// Set for SKIP LOCKED, where rows are locked by primary key.
     pub by_key: Option<KeyedStatements>,
+}
+
+/// How to find the shards of rows that a unique key identifies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RowLocator {
+    /// The key's name.
+    pub key: String,
+    /// The number of key values.
+    pub count: usize,
+    /// The FROM and WHERE clauses for the rows with these values.
+    pub query: String,
+    /// The locking clause.
+    pub lock: String,
+}
+
+impl RowLocator {
+    /// Returns one shard's query for a [`shard_tag`] per row, with the locking clause `lock`.
+    pub fn part(&self, shard: ShardId, limit: u64, lock: &str) -> ShardStatement {
+        let sql = format!("{}{} LIMIT {limit} {lock}", shard_tag(shard), self.query);
+        ShardStatement { shard, sql: sql.into_bytes() }
+    }
 }
 
 /// The statements for rows that are chosen by primary key.

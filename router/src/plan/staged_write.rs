@@ -84,8 +84,8 @@ pub struct RowDelta {
     pub key: Vec<KeyColumn>,
     /// The AUTO_INCREMENT column that an INSERT fills.
     pub ids: Option<FilledIds>,
-    /// Statements that save a before-image of the rows.
-    pub keep: Vec<String>,
+    /// The statement that saves a before-image of the rows, in a table like the copy.
+    pub keep: Option<String>,
     /// Query for the keys of rows that were deleted or whose key changed.
     pub gone: Option<String>,
     /// Query for updated rows whose key is unchanged.

@@ -1,6 +1,6 @@
 //! Pushed-down writes and their global index maintenance.
 
-use super::{InsertId, KeyColumn, RowChoice, RowDelta, ShardStatement};
+use super::{InsertId, KeyColumn, RowChoice, RowDelta, RowLocator, ShardStatement};
 use crate::load::Load;
 use shardline_model::{catalog::Table, id::ShardId};
 use std::{
@@ -21,6 +21,10 @@ pub struct Write {
     pub locks_rows: bool,
     /// Finds and locks the rows of an UPDATE or DELETE with LIMIT. It must run first.
     pub choice: Option<Box<RowChoice>>,
+    /// Finds the shards of an UPDATE or DELETE by unique key.
+    pub locator: Option<Box<RowLocator>>,
+    /// Set if the parts may keep existing rows, whose entries in `indexes` are then not needed.
+    pub upsert: Option<UpsertAttempt>,
     /// How the affected-row counts are combined.
     pub affected: AffectedRows,
     /// Where its insert id comes from.
@@ -46,6 +50,8 @@ impl Write {
             opens_no_snapshot: false,
             locks_rows: false,
             choice: None,
+            locator: None,
+            upsert: None,
             affected: AffectedRows::Sum,
             insert_id: InsertId::None,
             taken: None,
@@ -54,6 +60,11 @@ impl Write {
             indexes: Vec::new(),
             follows: Vec::new(),
         }
+    }
+
+    /// Builds such a step from statements that contain only literals.
+    pub fn of_rows(parts: Vec<ShardStatement>) -> Self {
+        Self { opens_no_snapshot: true, ..Self::step(parts) }
     }
 
     /// Returns the shards that it may write.
@@ -73,6 +84,23 @@ impl Write {
             self.statements().filter(|_| self.follows.is_empty() && self.taken.is_none());
         statements.next().filter(|_| statements.next().is_none())
     }
+}
+
+/// An upsert that is pushed down although its table has global indexes. Its parts see only
+/// conflicts on the primary key. If a global index then reports a duplicate, or only some rows are
+/// new, it is rolled back and runs as a staged write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpsertAttempt {
+    /// INSERT IGNORE.
+    Ignores,
+    /// ON DUPLICATE KEY UPDATE.
+    Updates,
+}
+
+impl UpsertAttempt {
+    /// The insert id that a part reports if one of its rows existed. The affected-row count cannot
+    /// tell: under CLIENT_FOUND_ROWS it is 1 for a new row and for an unchanged one.
+    pub const CONFLICT_ID: u64 = i64::MAX as u64 - 1;
 }
 
 /// New rows of a global index.

@@ -89,6 +89,8 @@ pub(crate) struct ComputeForm {
     traits: StatementTraits,
     /// Uncorrelated subqueries to evaluate before the statement.
     first: Vec<uncorrelated::UncorrelatedSubqueryForm>,
+    /// See [`Compute::is_self_contained`].
+    is_self_contained: bool,
 }
 
 /// A table to materialize on the compute node.
@@ -137,6 +139,7 @@ impl ComputeForm {
         let (tables, found) = references(pieces, statement, facts, None)?;
         let mut form = Self::of_tables(pieces, catalog, tables, facts.called.as_deref(), traits)?;
         form.texts = found.subqueries;
+        form.is_self_contained = is_self_contained(facts);
         form.names = TableReferences::of(pieces, statement, facts, &form.tables);
         let mut tops = form.tables.iter().flat_map(|one| &one.references).flat_map(|one| &one.top);
         if tops.any(|top| !top.is_exact)
@@ -196,6 +199,7 @@ impl ComputeForm {
         }
         let mut form =
             Self::of_tables(pieces, context.catalog, tables, facts.called.as_deref(), traits)?;
+        form.is_self_contained = is_self_contained(facts);
         // Target references keep the table's name, unless one table is a target twice.
         let changed = modify::targets(facts, statement).unwrap_or_else(|| vec![0]);
         if changed.len() == targets.len() {
@@ -304,6 +308,8 @@ impl ComputeForm {
             groups,
             apart,
             first,
+            is_self_contained: self.is_self_contained,
+            reason: String::new(),
         })
     }
 
@@ -384,6 +390,7 @@ impl ComputeForm {
             names,
             traits,
             first,
+            is_self_contained: false,
         })
     }
 }
@@ -432,6 +439,12 @@ impl ComputeForm {
         }
         Ok(form.with_pushdowns(pieces))
     }
+}
+
+/// Whether the statement reads no system table, view or sequence.
+fn is_self_contained(facts: &BoundStatement) -> bool {
+    facts.instances.iter().all(|instance| instance.table.is_some())
+        && facts.called.as_ref().is_none_or(|it| it.views.is_empty() && it.sequences.is_empty())
 }
 
 /// Refuses queries that a compute plan cannot run.

@@ -7,6 +7,7 @@ pub(crate) mod global_index;
 pub(crate) mod ids;
 mod pushdown;
 pub(crate) mod syntax;
+mod upsert;
 
 use super::{
     ownership_filter::OwnershipFilter,
@@ -33,6 +34,7 @@ use shardline_model::{
 };
 use std::{ops::Range, sync::Arc};
 use syntax::{InsertHead, ValueSource};
+use upsert::UpsertForm;
 
 /// Template of an INSERT for which Shardline routes the rows or generates the ids.
 #[derive(Debug)]
@@ -62,6 +64,8 @@ pub(crate) struct InsertForm {
     pub(crate) ids_only_generated: bool,
     /// The global indexes to maintain.
     pub(crate) indexes: Vec<InsertIndex>,
+    /// Set if the statement handles duplicate keys although there are global indexes.
+    pub(crate) upsert: Option<UpsertForm>,
     /// The route of the tables that subqueries read.
     pub(crate) others: Route,
     pub(crate) returning: bool,
@@ -146,7 +150,13 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     context.refuse_index(Some(&table))?;
     let others = others(context, &head)?;
     let only_generated = !context.view.allow_explicit_ids && id_is_uncovered(&table);
-    if context.is_indexed(Some(&table)) && (head.query || handles_duplicates(pieces)) {
+    let is_upsert = context.is_indexed(Some(&table)) && handles_duplicates(pieces);
+    // A generated id conflicts with no row, so an upsert with one is about another key.
+    let names_id = |id| listed_columns(&head, &table).is_ok_and(|listed| listed.contains(&id));
+    let upsert = (is_upsert && table.auto_increment.is_none_or(names_id))
+        .then(|| UpsertForm::of(pieces, context.catalog, &table))
+        .flatten();
+    if context.is_indexed(Some(&table)) && (head.query || (is_upsert && upsert.is_none())) {
         let reason = "the table's global indexes must be updated";
         let refusal = Refusal::not_supported(reason, "simplify the syntax");
         let form = rehearsed(context, &table, traits, only_generated, &refusal)?;
@@ -176,6 +186,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
             Ok(PlanForm::StagedWrite(Box::new(form)))
         }
         plan_values => plan_values.map(|mut form| {
+            form.upsert = upsert;
             form.traits.inserts_one_row = form.rows.len() == 1
                 && !returning
                 && !handles_duplicates(pieces)
@@ -296,6 +307,7 @@ fn plan_query(
         copies: false,
         several,
         limited: None,
+        locator: None,
         key_assignments: Vec::new(),
         table: table.name.clone(),
         access: AccessSetForm::of_tables([table.as_ref()]),
@@ -391,6 +403,7 @@ fn plan_values(
             [table.as_ref()].into_iter().chain(indexes.iter().map(|index| index.own.as_ref())),
         ),
         indexes,
+        upsert: None,
         database: context.view.database.map(Into::into),
         others,
         table,

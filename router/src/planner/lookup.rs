@@ -5,14 +5,14 @@ use crate::{
     bind::{BoundStatement, same_name},
     conjunct::{KeySlot, of_columns},
     parse::Pieces,
-    plan::{IndexLookup, ShardStatement},
+    plan::{IndexLookup, IndexRoute, KeyOwner, ShardStatement},
     route::{KeyPredicates, Values},
 };
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Column, Table},
     global_index::GlobalIndex,
     predicate,
-    sql::quote_identifier,
+    sql::{quote_identifier, quote_qualified},
 };
 use sqlparser::ast::Expr;
 use std::{collections::BTreeMap, sync::Arc};
@@ -67,20 +67,7 @@ impl LookupForm {
             return None;
         }
         let own = self.own.group(catalog)?;
-        let rows = self.table.group(catalog)?;
-        let there = |name: &str| {
-            let mut pairs = self.index.pairs();
-            let found = pairs.find(|(source, _)| same_name(source, name));
-            found.map(|(_, there)| quote_identifier(&there))
-        };
-        let names = self.table.key_column_names();
-        let names: Vec<String> = names.into_iter().map(there).collect::<Option<_>>()?;
-        let types = self.table.key_types().ok()?;
-        let mut owner = "CASE".to_owned();
-        for shard in rows.placement.shards() {
-            let condition = predicate::sql_of(&rows.placement, &types, &names, shard);
-            owner.push_str(&format!(" WHEN {condition} THEN {}", shard.0));
-        }
+        let query = shards_query(&self.table, &self.index, catalog)?;
         let mut conditions: BTreeMap<_, Vec<String>> = BTreeMap::new();
         for key in &keys {
             let shard = own.placement.owner(key, &self.pins.key_types)?;
@@ -92,16 +79,47 @@ impl LookupForm {
                 .collect();
             conditions.entry(shard).or_default().push(format!("({})", equal.join(" AND ")));
         }
-        let (database, name) =
-            (quote_identifier(&self.own.database), quote_identifier(&self.own.name));
         let part = |(shard, conditions): (_, Vec<String>)| {
-            let sql = format!(
-                "SELECT DISTINCT {owner} ELSE -1 END FROM {database}.{name} WHERE {}",
-                conditions.join(" OR ")
-            );
+            let sql = format!("{query}{}", conditions.join(" OR "));
             ShardStatement { shard, sql: sql.into_bytes() }
         };
         let index = self.index.name.clone();
         Some(Box::new(IndexLookup { index, parts: conditions.into_iter().map(part).collect() }))
     }
+}
+
+impl IndexRoute {
+    /// Returns the route through a global index on just this column, if there is one.
+    pub(crate) fn of(table: &Table, column: &Column, catalog: &Catalog) -> Option<Arc<Self>> {
+        let index = catalog.global_indexes_of(table.id).find(|index| {
+            !index.filling && matches!(&index.columns[..], [name] if same_name(name, &column.name))
+        })?;
+        let own = catalog.table_by_id(index.table)?;
+        let group = own.group(catalog)?.clone();
+        Some(Arc::new(Self {
+            name: index.name.clone(),
+            query: shards_query(table, index, catalog)?,
+            shards: group.placement.shards().into_iter().collect(),
+            owner: KeyOwner { group, key_type: own.key_types().ok()?.pop()? },
+        }))
+    }
+}
+
+/// Builds the query for the shards of the rows that index entries point to, up to its condition.
+fn shards_query(table: &Table, index: &GlobalIndex, catalog: &Catalog) -> Option<String> {
+    let (own, placement) = (catalog.table_by_id(index.table)?, &table.group(catalog)?.placement);
+    let there = |name: &str| {
+        let found = index.pairs().find(|(source, _)| same_name(source, name));
+        found.map(|(_, there)| quote_identifier(&there))
+    };
+    let names: Vec<String> =
+        table.key_column_names().into_iter().map(there).collect::<Option<_>>()?;
+    let types = table.key_types().ok()?;
+    let mut owner = "CASE".to_owned();
+    for shard in placement.shards() {
+        let condition = predicate::sql_of(placement, &types, &names, shard);
+        owner.push_str(&format!(" WHEN {condition} THEN {}", shard.0));
+    }
+    let name = quote_qualified(&own.database, &own.name);
+    Some(format!("SELECT DISTINCT {owner} ELSE -1 END FROM {name} WHERE "))
 }

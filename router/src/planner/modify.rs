@@ -4,6 +4,7 @@
 use super::{
     ownership_filter::{OwnershipFilter, WherePosition},
     row_choice::LimitedForm,
+    row_locator::LocatorForm,
     staged_write::{
         StagedFallback, StagedWriteForm, WriteKind, WriteTarget,
         index_maintenance::IndexMaintenanceForm,
@@ -43,6 +44,8 @@ pub(crate) struct ModifyForm {
     pub(crate) several: Result<(), Refusal>,
     /// Set if only its LIMIT prevents that, so that choosing the rows first is enough.
     pub(crate) limited: Option<Box<LimitedForm>>,
+    /// The step that finds the shards of rows that a unique key identifies.
+    pub(crate) locator: Option<Box<LocatorForm>>,
     pub(crate) key_assignments: Vec<KeyAssignment>,
     /// The table's name, for the plan's reason text.
     pub(crate) table: String,
@@ -192,6 +195,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     Ok(PlanForm::Modify(ModifyForm {
         several,
         limited,
+        locator: LocatorForm::of(context.catalog, &facts, pieces, condition(&statement)),
         unowned_filter,
         otherwise,
         traits,
@@ -271,15 +275,14 @@ fn write_set(
     statement: &Statement,
     targets: &[usize],
 ) -> AccessSetForm {
-    let (selection, change) = match statement {
+    let change = match statement {
         Statement::Update(update) => {
-            let columns = update.assignments.iter().map(|a| assigned(facts, &a.target));
-            (update.selection.as_ref(), Change::Update(columns.collect()))
+            Change::Update(update.assignments.iter().map(|a| assigned(facts, &a.target)).collect())
         }
-        Statement::Delete(delete) => (delete.selection.as_ref(), Change::Delete),
-        _ => (None, Change::Update(None)),
+        Statement::Delete(_) => Change::Delete,
+        _ => Change::Update(None),
     };
-    let condition = selection.filter(|_| own(facts).len() == 1);
+    let condition = condition(statement).filter(|_| own(facts).len() == 1);
     let pieces = context.pieces;
     AccessSetForm::of_choice(&RowSelection {
         facts,
@@ -288,6 +291,15 @@ fn write_set(
         condition,
         change,
     })
+}
+
+/// The WHERE condition of an UPDATE or DELETE.
+fn condition(statement: &Statement) -> Option<&Expr> {
+    match statement {
+        Statement::Update(update) => update.selection.as_ref(),
+        Statement::Delete(delete) => delete.selection.as_ref(),
+        _ => None,
+    }
 }
 
 /// The table references of the outermost statement.

@@ -72,7 +72,7 @@ pub(crate) fn prepare(
     });
     if windows {
         return Err(Refusal::not_supported(
-            "cross-shard window functions are not supported yet",
+            "the cross-shard query has a window function",
             "add a shard key value to the WHERE clause",
         ));
     }

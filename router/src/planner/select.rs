@@ -14,6 +14,7 @@ use crate::{
         Context,
         compute::ComputeForm,
         lookup::LookupForm,
+        row_locator::LocatorForm,
         scatter::{self, ScatterForm, item::Item},
         shape,
     },
@@ -38,6 +39,8 @@ pub(crate) struct ReadForm {
     pub(crate) access: AccessSetForm,
     /// The global index lookup that narrows down the shards to query.
     pub(crate) lookup: Option<Box<LookupForm>>,
+    /// The step that finds the shards of a locking read by unique key.
+    pub(crate) locator: Option<Box<LocatorForm>>,
     /// The session's database, for planning a derived table separately.
     pub(crate) database: Option<Box<str>>,
     /// Whether a compute plan must materialize all tables rather than split the query.
@@ -132,6 +135,9 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
         }
         Ok(_) | Err(_) => None,
     };
+    let locator = scatter.as_ref().ok().filter(|_| locks && !apart);
+    let locator = locator
+        .and_then(|form| LocatorForm::of(context.catalog, &form.facts, pieces, condition(query)));
     let database = context.view.database.filter(|_| scatter.is_err()).map(Box::from);
     Ok(PlanForm::Read(ReadForm {
         route,
@@ -141,6 +147,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
         nameless,
         access,
         lookup,
+        locator,
         database,
         is_indivisible: is_called,
         offset,
@@ -208,13 +215,13 @@ fn scatter_form(
     }
     if facts.has_set_operation {
         return Err(Refusal::not_supported(
-            "cross-shard UNION, EXCEPT and INTERSECT are not supported yet",
+            "the query has a cross-shard UNION, EXCEPT or INTERSECT",
             "run the SELECTs separately, or specify a shard key value in each",
         ));
     }
     if facts.selects != 1 || query.with.is_some() {
         return Err(Refusal::not_supported(
-            "cross-shard subqueries and derived tables are not supported yet",
+            "the query has a cross-shard subquery or derived table",
             "specify a shard key value at every level, or join on the shard key",
         ));
     }
@@ -226,7 +233,7 @@ fn scatter_form(
 
 fn no_plain_select() -> Refusal {
     Refusal::not_supported(
-        "this form of cross-shard SELECT is not supported yet",
+        "the cross-shard query is not one plain SELECT",
         "write one plain SELECT without outer parentheses",
     )
 }

@@ -243,7 +243,7 @@ impl WriteTarget {
             shards: self.shards(catalog),
             key: self.key(&columns),
             ids: self.ids(&copies, allows_ids),
-            keep: if is_compared { copies.keep() } else { Vec::new() },
+            keep: is_compared.then(|| copies.copy(&copies.own, &copies.kept)),
             gone: gone.filter(|_| changes),
             changed: changed.filter(|_| updates),
             new: match self.how {
@@ -357,11 +357,6 @@ impl<'a> StagedCopies<'a> {
             same_key: same(true).unwrap_or_else(|| "TRUE".into()),
             same_rest: same(false),
         }
-    }
-
-    fn keep(&self) -> Vec<String> {
-        let (own, kept) = (&self.own, &self.kept);
-        vec![format!("CREATE TEMPORARY TABLE {kept} LIKE {own}"), self.copy(own, kept)]
     }
 
     fn restore(&self) -> Vec<String> {

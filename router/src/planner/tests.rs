@@ -58,7 +58,7 @@ pub(crate) fn session() -> SessionValues {
         read_consistency: "local",
         read_from: "primary",
         select_limit: None,
-        is_unmerged: false,
+        falls_back: false,
     }
 }
 

@@ -155,6 +155,7 @@ fn plan_full_fetch(
         nameless,
         access,
         lookup: None,
+        locator: None,
         is_indivisible: context.called().is_some(),
         offset: None,
     }

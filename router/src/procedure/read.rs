@@ -5,7 +5,7 @@ mod declare;
 mod plain;
 
 use super::{
-    ConditionValue, Handler, Instruction, ParameterMode, Procedure, SqlTemplate, Variable,
+    Body, ConditionValue, Handler, Instruction, ParameterMode, Procedure, SqlTemplate, Variable,
     VariableType,
     text::{self, expression},
 };
@@ -68,6 +68,8 @@ struct ProcedureParser<'t, 'a> {
     /// Current statement nesting depth.
     depth: usize,
     is_function: bool,
+    /// The tokens of the last COMMIT statement.
+    last_commit: Option<Range<usize>>,
 }
 
 /// The declarations of one block.
@@ -112,12 +114,25 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
             open: 0,
             depth: 0,
             is_function: false,
+            last_commit: None,
         }
     }
 
     /// Parses one statement that must span the rest of the text.
     fn whole(mut self) -> Result<Procedure, Refusal> {
+        let first = self.cursor.index;
         self.statement()?;
+        let (text, start) = (self.cursor.source(first), self.cursor.span_from(first).range().start);
+        // The text could start or end inside an executable comment.
+        let is_whole = [&b"/*!"[..], b"/*M!"]
+            .iter()
+            .all(|opening| memchr::memmem::find(self.cursor.tokens.sql, opening).is_none());
+        let last_commit = self.last_commit.take().map(|tokens| {
+            let at_end = Cursor { tokens: self.cursor.tokens, index: tokens.end };
+            let bytes = at_end.span_from(tokens.start).range();
+            bytes.start - start..bytes.end - start
+        });
+        self.procedure.body = is_whole.then(|| Body { text: text.to_vec(), last_commit });
         self.cursor.accept_kind(TokenKind::Semicolon);
         match self.cursor.at_end() {
             true => Ok(self.procedure),

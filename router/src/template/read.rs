@@ -131,7 +131,11 @@ impl Template {
             (None, Err(_)) => return Err(BindError::Refused(refusal)),
         };
         let compute = compute.as_ref().map_err(|refusal| BindError::Refused(refusal.clone()))?;
-        planner::compute::bind(compute, &values, input.catalog, limit, editor)
+        let mut plan = planner::compute::bind(compute, &values, input.catalog, limit, editor)?;
+        if let Plan::Compute(compute) = &mut plan {
+            compute.reason = refusal.reason;
+        }
+        Ok(plan)
     }
 
     fn bind_scatter(
@@ -154,7 +158,7 @@ impl Template {
         let splicer = editor.splicer(&pieces, Vec::new(), true);
         let built = build::build(scatter, &pieces, values, splicer, input.session.select_limit)
             .map_err(BindError::Refused)?;
-        if input.session.is_unmerged {
+        if input.session.falls_back {
             return Err(BindError::Refused(Refusal::not_supported(
                 "cannot merge the results from the shards",
                 "narrow the query with a WHERE clause",
@@ -176,6 +180,7 @@ impl Template {
             .then(|| LimitedForm::of_read(&pieces, scatter));
         Ok(Plan::Scatter(Scatter {
             choice: limited.flatten().and_then(|it| it.bind(input, &values, &built.splicer)),
+            locator: form.locator.as_ref().and_then(|locator| locator.bind(&values)),
             prepared: prepared.map(Box::new),
             parts: parts(shards, &scatter.unowned_filter, |edits| built.text(edits)),
             merge: built.merge,

@@ -50,6 +50,8 @@ const FILES: &[(&str, &str)] = &[
     ("conditions", include_str!("cases/conditions.sql")),
     ("shown", include_str!("cases/shown.sql")),
     ("names", include_str!("cases/names.sql")),
+    ("upserts", include_str!("cases/upserts.sql")),
+    ("pushed", include_str!("cases/pushed.sql")),
     ("insert_id", include_str!("cases/insert_id.sql")),
 ];
 

@@ -284,7 +284,7 @@ impl Parts {
     }
 
     fn locking_reads(&self) -> Vec<(&'static str, String)> {
-        let Self { a, b, at, x, y, few, from, first, join, .. } = self;
+        let Self { a, b, at, x, y, few, from, first, join, n, .. } = self;
         let (own, on) =
             (format!("SELECT a.{at}, a.v FROM {a} a"), format!("{b} b ON b.{y} = a.{x}"));
         vec![
@@ -292,6 +292,10 @@ impl Parts {
             ("locked first rows", format!("{own} WHERE {from} {first} FOR UPDATE")),
             ("locked page", format!("{own} WHERE {from} {first} OFFSET 2 LOCK IN SHARE MODE")),
             ("first unlocked rows", format!("{own} WHERE {from} {first} FOR UPDATE SKIP LOCKED")),
+            (
+                "locked row by a global key",
+                format!("SELECT id, v FROM customers WHERE email = 'c{n}@example.test' FOR UPDATE"),
+            ),
             ("locked join", format!("{own} {join} {on} WHERE {few} FOR UPDATE")),
             (
                 "locked first of a join",
@@ -364,6 +368,18 @@ impl Parts {
                 "upsert by a global key",
                 format!(
                     "INSERT INTO customers (id, email) VALUES {mail} ON DUPLICATE KEY UPDATE v = 10"
+                ),
+                "customers",
+            ),
+            (
+                "UPDATE by a global key",
+                format!("UPDATE customers SET v = 10 WHERE email = 'c{n}@example.test'"),
+                "customers",
+            ),
+            (
+                "upsert by the primary key",
+                format!(
+                    "INSERT INTO customers (id, email) VALUES ({n}, 'p{n}') ON DUPLICATE KEY UPDATE v = 10"
                 ),
                 "customers",
             ),

@@ -10,7 +10,6 @@ use shardline_tests::{
     sql,
     tpch::{self, Layout},
 };
-use std::time::{Duration, Instant};
 
 /// Scale factor: about 12,000 line items.
 const SCALE: f64 = 0.002;
@@ -31,7 +30,6 @@ pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
         for insert in tpch::fill(scale) {
             pair.set(&insert).await?;
         }
-        let mut took = [Duration::ZERO; 2];
         for (number, query) in (1..).zip(tpch::queries()) {
             let statement = Statement {
                 ordered: true,
@@ -46,16 +44,7 @@ pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
             if rows == 0 && (scale <= SCALE || number != 11) {
                 pair.seen.differences.push(format!("{database} {number}: it says nothing"));
             }
-            // One after the other, for the times.
-            for (took, connection) in took.iter_mut().zip([&mut pair.plain, &mut pair.sharded]) {
-                let begun = Instant::now();
-                sql::rows(connection, query).await?;
-                *took += begun.elapsed();
-                eprint!("{:>7.1} ", begun.elapsed().as_secs_f64() * 1e3);
-            }
-            eprintln!("ms: {database} {number}, {rows} rows");
         }
-        eprintln!("{database}: {:?}, one server {:?}", took[1], took[0]);
         pair.both(&[&format!("DROP DATABASE {database}")]).await?;
         seen.add(pair.close().await?);
     }

@@ -138,6 +138,9 @@ pub struct DigestView {
     pub shards_touched: f64,
     /// Number of cross-shard executions.
     pub several_shards: u64,
+    /// Number of executions that copied a whole table of at least 100,000 rows.
+    #[serde(default)]
+    pub table_copies: u64,
     /// Time of the first execution, in Unix seconds.
     pub first_unix_s: u64,
     /// Time of the last execution, in Unix seconds.
@@ -414,6 +417,7 @@ fn digest(stat: &DigestStat, texts: bool) -> DigestView {
         max_us: stat.longest.as_micros() as u64,
         shards_touched: stat.shards as f64 / stat.calls.max(1) as f64,
         several_shards: stat.several_shards,
+        table_copies: stat.table_copies,
         first_unix_s: stat.first_unix_s,
         last_unix_s: stat.last_unix_s,
     }

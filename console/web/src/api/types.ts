@@ -74,7 +74,7 @@ export interface SqlSession {
 }
 export interface Digest {
   id: string; database: string | null; text: string | null; calls: number; errors: number; total_us: number; mean_us: number;
-  p50_us: number | null; p99_us: number | null; max_us: number; shards_touched: number; several_shards: number;
+  p50_us: number | null; p99_us: number | null; max_us: number; shards_touched: number; several_shards: number; table_copies: number;
 }
 export interface Digests extends Listing<Digest> { since_unix_s: number; other: Digest | null }
 export interface ServerPlan { shard: string; statement: string; columns: string[]; rows: (string | null)[][]; problem: string | null }

@@ -58,6 +58,7 @@ function Top(): JSX.Element {
     { key: "p50", label: "p50", end: true, cell: (one) => micros(one.p50_us) },
     { key: "p99", label: "p99", end: true, cell: (one) => micros(one.p99_us) },
     { key: "shards", label: t("sql.shards"), end: true, cell: (one) => (one.shards_touched > 1.05 ? <Badge tone="warn" icon="topology">{number(one.shards_touched, 1)}</Badge> : one.shards_touched === 0 ? <span class="muted">–</span> : number(one.shards_touched, 1)) },
+    { key: "copies", label: t("sql.table_copies"), end: true, cell: (one) => (one.table_copies > 0 ? <Badge tone="warn">{number(one.table_copies)}</Badge> : <span class="muted">0</span>) },
     { key: "errors", label: t("figure.errors"), end: true, cell: (one) => (one.errors > 0 ? <Badge tone="bad">{number(one.errors)}</Badge> : <span class="muted">0</span>) },
   ];
   const tools = (

@@ -13,6 +13,7 @@ fn portion(rest: &str, semi_join: &[(&str, ScanId, usize)]) -> ReferenceScan {
         of: SemiJoinSource { fetch: *fetch, portion: *portion, column: *of },
         literal: KeyLiteral::Number,
         owner: None,
+        index: None,
         is_scalar: false,
     });
     let (parts, semi_join) = ((1..=2).map(part).collect(), semi_join.collect());
@@ -110,7 +111,13 @@ fn a_scalar_subquery_with_two_rows_filters_nothing() {
 #[test]
 fn an_inexact_limit_grows_until_it_is_pointless() {
     let enough = Some(b"SELECT 1".to_vec());
-    let top = TopRows { order: vec![("k".into(), true)], count: 8, enough, choice: None };
+    let top = TopRows {
+        order: vec![("k".into(), true)],
+        count: 8,
+        enough,
+        after_limit: None,
+        choice: None,
+    };
     let fetches = [fetch(vec![ReferenceScan { top: Some(top), ..portion("", &[]) }])];
     let mut order = FetchOrder::new(&fetches, true);
     order.estimate((0, 0), 1_000.0);

@@ -24,24 +24,28 @@ use shardline_wire::{
 };
 
 impl Executor {
-    pub(super) async fn answer_from(
+    /// Forwards the response to [`ComputeConnection::send_statement`], except its last packet.
+    pub(in crate::execute) async fn forward_from(
         &mut self,
         scratch: &mut ComputeConnection,
-        run: SingleRun<'_>,
-    ) -> Result<(), Failure> {
-        let state = self.state_without_transaction();
-        let sent = send(scratch, &state, &run).await;
-        sent.map_err(|failure| scratch.failure(failure))?;
-        let forwarded = match self.forward_answer(&mut scratch.connection, &run).await {
-            Attempt::Answered(forwarded) => forwarded,
-            Attempt::ServerError(error) => return Err(error.into()),
-            Attempt::Lost(reason, sent) => {
-                let failure = scratch.failure(BackendFailure::Lost(reason));
-                return Err(broken_off(sent, failure));
-            }
-            Attempt::Client(lost) => return Err(lost.into()),
+        run: &SingleRun<'_>,
+        is_numbered: bool,
+    ) -> Result<ForwardedResponse, Failure> {
+        let attempt = match is_numbered {
+            true => self.forward_answer(&mut scratch.connection, run).await,
+            false => self.forward_renumbered(&mut scratch.connection, run).await,
         };
-        self.finish_compute_response(scratch, &run, forwarded).await
+        match attempt {
+            Attempt::Answered(forwarded) => {
+                scratch.unread = 0;
+                Ok(forwarded)
+            }
+            Attempt::ServerError(error) => Err(error.into()),
+            Attempt::Lost(reason, sent) => {
+                Err(broken_off(sent, scratch.failure(BackendFailure::Lost(reason))))
+            }
+            Attempt::Client(lost) => Err(lost.into()),
+        }
     }
 
     /// Returns the session state without its transaction-related settings.
@@ -54,7 +58,7 @@ impl Executor {
         state
     }
 
-    async fn finish_compute_response(
+    pub(super) async fn finish_compute_response(
         &mut self,
         scratch: &mut ComputeConnection,
         run: &SingleRun<'_>,
@@ -121,21 +125,4 @@ impl Executor {
         });
         Ok(())
     }
-}
-
-/// Applies `state` to the connection and sends the statement.
-pub(crate) async fn send(
-    scratch: &mut ComputeConnection,
-    state: &SessionState,
-    run: &SingleRun<'_>,
-) -> Result<(), BackendFailure> {
-    let connection = &mut scratch.connection;
-    connection.apply(state).await?;
-    let number = match run.outgoing.needs_preparation() {
-        Some(sql) => connection.prepare(sql).await?.id,
-        None => 0,
-    };
-    run.outgoing.queue(connection, number)?;
-    connection.flush().await?;
-    Ok(())
 }

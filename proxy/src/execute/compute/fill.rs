@@ -90,8 +90,10 @@ impl Executor {
         scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
         let (fetch, before) = (filling.fetch, scratch.rows);
+        self.step(|it| format!("fetch {} from {}", fetch.table.table, it.shard_names(parts)));
         let mut sources =
             self.send_parts(parts, Outgoing::Query, filling.fetch.lock.is_some()).await?;
+        sources.opens_no_snapshot = fetch.opens_no_snapshot;
         let fetched = self.stream_fetched_rows(filling, scratch, &mut sources).await;
         let (table, rows) = (&fetch.table.table, scratch.rows - before);
         tracing::trace!(table, rows, "fetched rows");
@@ -100,6 +102,7 @@ impl Executor {
             && parts.iter().any(is_whole)
             && !self.diagnostics.has(TABLE_COPIED)
         {
+            self.observed.copied_table();
             let text = format!(
                 "The statement copied {rows} rows of table '{table}' to one server, because no \
                  condition or join key narrows it; see EXPLAIN SHARDING"
@@ -145,8 +148,15 @@ impl Executor {
                 self.wait_until(scratch.deadline, sources).await?;
             }
         }
-        // Flush now: the next table's rows need a different statement.
-        if scratch.has_batch() {
+        self.end_table(scratch).await
+    }
+
+    /// Sends or defers the last rows of a table, since the next one needs a different statement.
+    pub(super) async fn end_table(
+        &mut self,
+        scratch: &mut ComputeConnection,
+    ) -> Result<(), Failure> {
+        if scratch.has_batch() && !scratch.defer_batch() {
             self.ship(scratch).await?;
         }
         scratch.end_lines().await
@@ -169,6 +179,7 @@ impl Executor {
     pub(super) async fn ship(&mut self, scratch: &mut ComputeConnection) -> Result<(), Failure> {
         if scratch.sent != PendingLoad::Lines {
             self.finish_filling(scratch).await?;
+            scratch.sync().await?;
         }
         if scratch.deadline <= Instant::now() {
             return Err(too_slow());
@@ -182,7 +193,7 @@ impl Executor {
         scratch.send_batch().await
     }
 
-    /// Waits until the last batch is stored.
+    /// Waits until the last batch that was sent is stored.
     pub(in crate::execute) async fn finish_filling(
         &mut self,
         scratch: &mut ComputeConnection,

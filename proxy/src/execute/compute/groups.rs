@@ -23,6 +23,7 @@ impl Executor {
         groups: &MergedGroupsTable,
         scratch: &mut ComputeConnection,
     ) -> Result<ColumnOverrides, Failure> {
+        self.step(|it| format!("merge the rows of {}", it.shard_names(&groups.scatter.parts)));
         // The CREATE statement contains the client's SQL, so it needs the session's state.
         let state = self.state_without_transaction();
         scratch.create_groups_table(groups, &state).await?;
@@ -75,9 +76,7 @@ impl Executor {
                 self.ship(scratch).await?;
             }
         }
-        if scratch.has_batch() {
-            self.ship(scratch).await?;
-        }
+        self.end_table(scratch).await?;
         Ok(definitions)
     }
 }

@@ -1,15 +1,16 @@
 //! Creates a plan's temporary tables and fetches their rows, in the order that [`FetchOrder`] picks.
 
-use super::{
-    fill::LoadTarget,
-    scratch::{ComputeConnection, expected_rows},
-};
+use super::{fill::LoadTarget, scratch::ComputeConnection};
 use crate::{
-    cluster::schema::full_name,
+    cluster::{
+        memos::{DefinitionRow, SchemaVersion},
+        schema::full_name,
+    },
+    config::ReadConsistency,
     error::{SqlError, failure::Failure},
     execute::{Executor, relay::ColumnOverrides},
 };
-use shardline_backend::{BackendError, TextLimits};
+use shardline_backend::TextLimits;
 use shardline_compute::{
     fetch_order::{FetchOrder, MANY_ROWS, ScanAction, ScanId},
     keys::BATCH_MAX,
@@ -17,7 +18,7 @@ use shardline_compute::{
 use shardline_model::id::ShardId;
 use shardline_router::{
     FunctionDefinition, narrow_function_reads,
-    plan::{Compute, Fetch, FullCopyLocation, TopRows},
+    plan::{Compute, Fetch, FullCopyLocation, TableName, TopRows},
 };
 use shardline_txn_driver::open::BackendThread;
 use std::{
@@ -44,9 +45,8 @@ impl Executor {
         let narrowed = Box::pin(self.with_narrowed_calls(plan, scratch.shard())).await;
         let plan = narrowed.as_ref().unwrap_or(plan);
         let mut order = FetchOrder::new(&plan.fetches, self.keeps_one_snapshot());
-        // Estimate before the temporary tables shadow the real ones.
         if !order.assume_estimates() {
-            self.estimate_scans(plan, &mut order, scratch).await?;
+            self.estimate_scans(plan, &mut order, scratch.shard()).await?;
         }
         let expected = order.expected();
         if expected.iter().any(|(rows, _)| *rows >= MANY_ROWS) {
@@ -67,13 +67,17 @@ impl Executor {
         };
         let (there, mut copied): (Vec<_>, Vec<_>) =
             plan.fetches.iter().enumerate().partition(is_there);
-        there.iter().for_each(|(place, _)| order.skip(*place));
+        for (place, fetch) in there {
+            order.skip(place);
+            scratch.reveal(&fetch.table);
+        }
+        self.step(|_| "create temporary tables".into());
         // A table that is modeled on another must be created before that one is shadowed.
         copied.sort_by_key(|(_, fetch)| fetch.temp_table.of.is_none());
         for (place, fetch) in &copied {
             match self.copy_of_temporary(&fetch.table).await? {
                 Some(make) => scratch.make_as(fetch, &make).await?,
-                None => scratch.create_table(fetch, expected[*place].0 >= MANY_ROWS).await?,
+                None => scratch.provide_table(fetch, expected[*place].0 >= MANY_ROWS).await?,
             }
         }
         for (_, fetch) in copied.iter().filter(|(at, _)| !order.has(*at)) {
@@ -94,8 +98,7 @@ impl Executor {
     async fn with_narrowed_calls(&self, plan: &Compute, shard: ShardId) -> Option<Compute> {
         let mut definitions = BTreeMap::new();
         for name in plan.calls.iter().map(|call| &call.function).collect::<BTreeSet<_>>() {
-            let sql = format!("SHOW CREATE FUNCTION {}", full_name(name));
-            let row = self.shared.distributed.control.query(shard, &sql).await.ok()?.rows.pop()?;
+            let row = self.function_definition(name, shard).await?;
             let text = |column: usize| std::str::from_utf8(row.get(column)?.as_deref()?).ok();
             let mut mode = self.mode.changed_to(text(1)?).ok()?;
             (mode.utf8, mode.utf8_names) = (true, true);
@@ -110,43 +113,17 @@ impl Executor {
         })
     }
 
-    /// Gets each scan's row estimate from a server that stores some of its rows. Estimates only tune
-    /// how rows are fetched; they never affect the result.
-    async fn estimate_scans(
-        &mut self,
-        plan: &Compute,
-        order: &mut FetchOrder<'_>,
-        scratch: &mut ComputeConnection,
-    ) -> Result<(), Failure> {
-        for (place, part) in order.queries() {
-            let is_local = order.scan(place).parts.iter().any(|part| part.shard == scratch.shard())
-                || (plan.fetches[place.0].whole == FullCopyLocation::Everywhere);
-            let rows = match is_local {
-                true => match expected_rows(&mut scratch.connection, &part.sql).await {
-                    Ok(rows) => Some(rows),
-                    Err(BackendError::Server { .. }) => None,
-                    Err(error) => return Err(scratch.failure(error)),
-                },
-                false => self.estimate_on(part.shard, &part.sql, scratch).await?,
-            };
-            rows.into_iter().for_each(|rows| order.estimate(place, rows));
+    /// Returns the row of SHOW CREATE FUNCTION.
+    async fn function_definition(&self, name: &TableName, shard: ShardId) -> Option<DefinitionRow> {
+        let (known, version) =
+            (&self.shared.memos.functions, SchemaVersion::of(self.in_use.as_ref()?));
+        if let Some(row) = known.get(version, name) {
+            return Some(row);
         }
-        Ok(())
-    }
-
-    async fn estimate_on(
-        &mut self,
-        shard: ShardId,
-        query: &[u8],
-        scratch: &ComputeConnection,
-    ) -> Result<Option<f64>, Failure> {
-        let mut connection = self.connection_outside_transaction(shard).await?;
-        let estimated = async {
-            connection.apply(scratch.connection.applied()).await?;
-            expected_rows(&mut connection, query).await
-        };
-        // If the shard is down, the fetch that follows reports it.
-        Ok(estimated.await.ok())
+        let sql = format!("SHOW CREATE FUNCTION {}", full_name(name));
+        let row = self.shared.distributed.control.query(shard, &sql).await.ok()?.rows.pop()?;
+        known.put(version, name.clone(), row.clone());
+        Some(row)
     }
 
     /// Fetches the pending scans, with growing limits until the statement has enough rows.
@@ -166,7 +143,7 @@ impl Executor {
             }
             for (_, fetch) in plan.fetches.iter().enumerate().filter(|(place, _)| order.has(*place))
             {
-                scratch.delete_from(fetch, "").await?;
+                scratch.delete_from(fetch, "")?;
             }
             (scratch.rows, scratch.bytes) = before;
         }
@@ -202,6 +179,10 @@ impl Executor {
         Ok(truncated)
     }
 
+    fn has_lasting_snapshots(&self) -> bool {
+        self.transaction.is_of_client() || self.settings.read_consistency != ReadConsistency::Local
+    }
+
     async fn fill_scan(
         &mut self,
         fetch: &Fetch,
@@ -209,7 +190,14 @@ impl Executor {
         (place, expected): (ScanId, f64),
         scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
-        let ScanAction::Fetch(rounds) = order.take(place) else { return Ok(()) };
+        // The snapshots of a client's transaction may be older than the index.
+        let lookup = order.index_lookup(place).filter(|_| !self.has_lasting_snapshots());
+        let ScanAction::Fetch(mut rounds) = order.take(place) else { return Ok(()) };
+        if let Some(lookup) = lookup
+            && let Some(shards) = self.shards_in_index(&lookup).await?
+        {
+            rounds.iter_mut().for_each(|parts| parts.retain(|part| shards.contains(&part.shard)));
+        }
         let choice = order.scan(place).top.as_ref().and_then(|top| top.choice.as_deref());
         let mut gathering = order.gathering(place);
         for mut parts in rounds {
@@ -225,19 +213,22 @@ impl Executor {
         Ok(())
     }
 
-    /// Reduces a truncated table to its first rows over all shards, and returns whether those yield
-    /// the whole result. `None` if the check fails; the statement then reports any error itself.
+    /// Returns whether the first rows of a truncated table, over all shards, yield the whole
+    /// result. `None` if the check fails; the statement then reports any error itself.
     async fn has_enough_rows(
         &mut self,
         plan: &Compute,
         TruncatedScan { fetch, top, limit, rows }: &TruncatedScan<'_>,
         scratch: &mut ComputeConnection,
     ) -> Result<Option<bool>, Failure> {
-        if rows > limit && !top.order.is_empty() {
-            scratch.delete_from(fetch, &top.clauses(true, rows - limit)).await?;
+        self.step(|_| format!("check whether {limit} rows of {} are enough", fetch.table.table));
+        let mut query = top.enough.clone().unwrap_or_default();
+        if let Some(rest) = &top.after_limit {
+            query.extend(format!("{limit}{rest}").bytes());
+        } else if rows > limit && !top.order.is_empty() {
+            scratch.delete_from(fetch, &top.clauses(true, rows - limit))?;
         }
-        let query = top.enough.as_deref().unwrap_or_default();
-        self.try_in_session(plan, query, scratch).await
+        self.try_in_session(plan, &query, scratch).await
     }
 
     /// Runs a statement made from the client's text on the temporary tables, under the session's
@@ -248,19 +239,17 @@ impl Executor {
         sql: &[u8],
         scratch: &mut ComputeConnection,
     ) -> Result<Option<bool>, Failure> {
-        let (state, connection) = (self.state_without_transaction(), &mut scratch.connection);
-        let place = BackendThread { shard: connection.shard(), thread: connection.thread_id() };
-        let run = async {
-            connection.apply(&state).await?;
-            connection.query_rows(sql, TextLimits::default()).await
-        };
-        let found = match self.working(&[place], run).await? {
-            (_, true) => return Err(SqlError::interrupted().into()),
-            (Ok(result), _) => Some(!result.rows.is_empty()),
-            (Err(BackendError::Server { .. }), _) => None,
-            (Err(error), _) => return Err(scratch.failure(error)),
-        };
-        scratch.prepare_to_fill(plan, &self.state).await?;
+        let place =
+            BackendThread { shard: scratch.shard(), thread: scratch.connection.thread_id() };
+        scratch.defer_state(&self.state_without_transaction())?;
+        let run = scratch.query_after_deferred(sql, TextLimits::default());
+        let (result, is_killed) = self.working(&[place], run).await?;
+        if is_killed {
+            scratch.connection.poison();
+            return Err(SqlError::interrupted().into());
+        }
+        let found = scratch.unless_rejected(result)?.map(|result| !result.rows.is_empty());
+        scratch.prepare_to_fill(plan, &self.state)?;
         Ok(found)
     }
 }

@@ -32,14 +32,10 @@ impl Executor {
         }
         let state = self.state_without_transaction();
         let sql = scratch.outgoing(plan, run.outgoing).sql();
-        let connection = &mut scratch.connection;
-        let answer = async {
-            connection.apply(&state).await?;
-            connection.query_rows(sql, TextLimits::default()).await
-        };
-        match answer.await {
+        scratch.defer_state(&state)?;
+        match scratch.query_after_deferred(sql, TextLimits::default()).await {
             Ok(answer) => {
-                scratch.clear().await;
+                scratch.release();
                 let mut result_checksum = like.again();
                 for row in &answer.rows {
                     result_checksum.add_values(row.iter().map(|value| value.as_deref()));

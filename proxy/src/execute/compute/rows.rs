@@ -78,6 +78,16 @@ impl ComputeConnection {
         !self.batch.is_empty()
     }
 
+    /// Defers the batch if it is an INSERT and the deferred statements stay small.
+    pub(super) fn defer_batch(&mut self) -> bool {
+        let fits = self.load.is_none() && self.deferred.bytes() + self.batch.len() < BATCH_BYTES;
+        if fits {
+            self.deferred.push(&self.batch);
+            self.batch.clear();
+        }
+        fits
+    }
+
     /// Sends LOAD DATA, if this table uses it. If true, the server's file request comes next.
     pub(super) async fn begin_lines(&mut self) -> Result<bool, Failure> {
         let Some(load) = self.load.take() else { return Ok(false) };

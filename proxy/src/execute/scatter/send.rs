@@ -3,9 +3,10 @@
 
 use super::{Source, Sources};
 use crate::{
-    error::failure::Failure,
+    error::failure::{BackendFailure, Failure},
     execute::{
         Executor,
+        lock_order::NO_WAIT,
         outgoing::Outgoing,
         transaction::{Access, branches::QueuedPreamble},
     },
@@ -29,6 +30,8 @@ impl Executor {
         // Outside a transaction, each shard releases its locks without waiting for the others.
         let in_order = self.transaction.is_transactional()
             && (locks || self.transaction.reads_lock(self.state.is_serializable()));
+        let no_wait = self.begin_locking(in_order && parts.len() > 1);
+        let in_order = in_order && !no_wait;
         let connections = self.connections_of(parts).await?;
         let (mut sources, mut entries) = (Sources::default(), Vec::with_capacity(parts.len()));
         let mut taken = Ok(());
@@ -37,7 +40,7 @@ impl Executor {
                 self.hold_or_release(connection);
                 continue;
             }
-            match self.send_entered(&mut connection, Access::READ, outgoing(&part.sql)).await {
+            match self.send_part(&mut connection, outgoing(&part.sql), no_wait).await {
                 Ok(entry) => entries.push((index, entry)),
                 Err(failure) => taken = Err(self.lost_part(&mut connection, failure).await),
             }
@@ -67,6 +70,19 @@ impl Executor {
                 Err(failure)
             }
         }
+    }
+
+    async fn send_part(
+        &mut self,
+        connection: &mut PooledConnection,
+        outgoing: Outgoing<'_>,
+        no_wait: bool,
+    ) -> Result<QueuedPreamble, BackendFailure> {
+        let Outgoing::Query(sql) = outgoing else {
+            return self.send_entered(connection, Access::READ, outgoing).await;
+        };
+        let prefixed = no_wait.then(|| [NO_WAIT, sql].concat());
+        self.send_batched(connection, Access::READ, None, prefixed.as_deref().unwrap_or(sql)).await
     }
 
     /// Returns a connection for each part. They are acquired in shard order, so that two statements

@@ -6,10 +6,11 @@
 
 use super::batch::condition;
 use crate::{
+    cluster::memos::SchemaVersion,
     error::failure::Failure,
     execute::{Executor, compute::scratch::ComputeConnection},
 };
-use shardline_backend::{BackendError, TextLimits};
+use shardline_backend::TextLimits;
 use shardline_compute::keys::{any_of, in_rounds};
 use shardline_model::{id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{
@@ -36,7 +37,7 @@ impl Executor {
     ) -> Result<(), Failure> {
         let fetch = &plan.compute.fetches[0];
         let conditions = match (&conflicts.known, &conflicts.probe) {
-            _ if conflicts.may_have_prefix && has_prefix_key(fetch, scratch).await? => None,
+            _ if conflicts.may_have_prefix && self.has_prefix_key(fetch, scratch).await? => None,
             (Some(known), _) => Some(
                 conflicts
                     .parts
@@ -78,6 +79,7 @@ impl Executor {
     ) -> Result<Conditions, Failure> {
         let lock = fetch.lock.as_ref().map_or(0, |lock| lock.len() + 1);
         let mut found = Conditions::new();
+        self.step(|_| format!("find the conflicting rows of {}", fetch.table.table));
         for mut parts in queries(&conflicts.parts, fetch.head, "", conditions) {
             for ShardStatement { shard, sql } in &mut parts {
                 let head = shard_tag(*shard) + &conflicts.select_keys;
@@ -100,10 +102,13 @@ impl Executor {
         conflicts: &Conflicts,
         scratch: &mut ComputeConnection,
     ) -> Result<Option<Conditions>, Failure> {
-        if !scratch.tries(&probe.create).await? {
+        self.step(|_| "compute the keys of the new rows".into());
+        if !scratch
+            .provide_like(&probe.table, &plan.compute.fetches[0].table, &probe.create)
+            .await?
+        {
             return Ok(None);
         }
-        scratch.keep(probe.table.clone(), &[]).await?;
         if self.try_in_session(&plan.compute, &probe.fill, scratch).await?.is_none() {
             return Ok(None);
         }
@@ -114,10 +119,9 @@ impl Executor {
                 rows_max: usize::MAX,
                 bytes_max: self.shared.config.limits.compute_bytes_max,
             };
-            let rows = match scratch.connection.query_rows(query.as_bytes(), limits).await {
-                Ok(result) if result.rows.len() <= KEYS_MAX => result.rows,
-                Ok(_) | Err(BackendError::Server { .. }) => return Ok(None),
-                Err(error) => return Err(scratch.failure(error)),
+            let rows = match scratch.try_query(query.as_bytes(), limits).await? {
+                Some(result) if result.rows.len() <= KEYS_MAX => result.rows,
+                _ => return Ok(None),
             };
             for row in rows {
                 let mut values = row.iter().map(Option::as_deref);
@@ -137,14 +141,24 @@ impl Executor {
         }
         Ok(Some(conditions))
     }
-}
 
-/// Whether a unique key covers only a prefix of a column, so that unequal values can conflict.
-async fn has_prefix_key(fetch: &Fetch, scratch: &mut ComputeConnection) -> Result<bool, Failure> {
-    let table = quote_qualified(&fetch.table.database, &fetch.table.table);
-    let sql = format!("SHOW INDEX FROM {table} WHERE Non_unique = 0 AND Sub_part IS NOT NULL");
-    let keys = scratch.connection.query_rows(sql.as_bytes(), TextLimits::default()).await;
-    Ok(!keys.map_err(|error| scratch.failure(error))?.rows.is_empty())
+    /// Whether a unique key covers only a prefix of a column, so that unequal values can conflict.
+    async fn has_prefix_key(
+        &self,
+        fetch: &Fetch,
+        scratch: &mut ComputeConnection,
+    ) -> Result<bool, Failure> {
+        let known = &self.shared.memos.prefix_keys;
+        let version = self.in_use.as_deref().filter(|it| it.under.is_none()).map(SchemaVersion::of);
+        if let Some(has_one) = version.and_then(|version| known.get(version, &fetch.table)) {
+            return Ok(has_one);
+        }
+        let table = quote_qualified(&fetch.table.database, &fetch.table.table);
+        let sql = format!("SHOW INDEX FROM {table} WHERE Non_unique = 0 AND Sub_part IS NOT NULL");
+        let has_one = !scratch.query(&sql).await?.rows.is_empty();
+        version.into_iter().for_each(|version| known.put(version, fetch.table.clone(), has_one));
+        Ok(has_one)
+    }
 }
 
 /// Adds the conditions to `parts`, in batches.

@@ -5,16 +5,12 @@ use crate::{
     error::{SqlError, failure::Failure},
     execute::{
         Executor,
-        compute::{
-            answer,
-            scratch::{ComputeConnection, unreadable},
-        },
+        compute::scratch::{ComputeConnection, unreadable},
         scatter::drain,
         single::SingleRun,
         transaction::branches::WatchFailure,
     },
 };
-use shardline_backend::TextLimits;
 use shardline_model::sql::quote_qualified;
 use shardline_router::plan::{FilledIds, InsertId, RowDelta, StagedWrite};
 use shardline_wire::relay::ResponseSummary;
@@ -64,8 +60,8 @@ impl Executor {
         };
         let (database, table) = (&outcome.table.database, &outcome.table.table);
         let name = quote_qualified(database, table);
-        scratch.run(&format!("ALTER TABLE {name} AUTO_INCREMENT={}", range.start)).await?;
-        scratch.reopen(&outcome.table).await?;
+        scratch.defer(&format!("ALTER TABLE {name} AUTO_INCREMENT={}", range.start));
+        scratch.reopen(&outcome.table);
         Ok(Some(range))
     }
 
@@ -77,10 +73,8 @@ impl Executor {
         ids: &FilledIds,
         run: &SingleRun<'_>,
     ) -> Result<u64, Failure> {
-        scratch.run("START TRANSACTION READ ONLY").await?;
-        let state = self.staging_state()?;
-        let sent = answer::send(scratch, &state, run).await;
-        sent.map_err(|failure| scratch.failure(failure))?;
+        scratch.defer("START TRANSACTION READ ONLY");
+        scratch.send_statement(&self.staging_state()?, run.outgoing).await?;
         let tried = if run.traits.returns_rows {
             let drained = drain(&mut scratch.connection, false, usize::MAX).await;
             if drained.is_err() {
@@ -90,7 +84,7 @@ impl Executor {
             }
             1
         } else {
-            match self.read_ok_watched(&mut scratch.connection).await {
+            match self.read_next_ok_watched(&mut scratch.connection).await {
                 Ok(Ok(ok)) => records(&ok.info),
                 // The real run reports the same error.
                 Ok(Err(_)) => 0,
@@ -98,16 +92,14 @@ impl Executor {
                 Err(WatchFailure::Client(lost)) => return Err(lost.into()),
             }
         };
-        scratch.prepare_to_fill(&plan.compute, &self.state).await?;
-        let asked = scratch.connection.query_rows(ids.count.as_bytes(), TextLimits::default());
-        let rows = asked.await.map_err(|error| scratch.failure(error))?.rows;
+        scratch.unread = 0;
+        scratch.prepare_to_fill(&plan.compute, &self.state)?;
+        let rows = scratch.query(&ids.count).await?.rows;
         let new = number(rows.first().and_then(|row| row.first())).ok_or_else(unreadable)?;
         let ended = scratch.connection.query_ok(b"ROLLBACK").await;
         // A warning means that the storage engine is nontransactional.
         if ended.map_err(|error| scratch.failure(error))?.warnings > 0 {
-            for sql in &ids.restore {
-                scratch.run(sql).await?;
-            }
+            ids.restore.iter().for_each(|sql| scratch.defer(sql));
         }
         Ok(new.max(tried))
     }
@@ -126,8 +118,7 @@ impl Executor {
         let range = range.unwrap_or(0..0);
         let sql = ids.given.replace("{first}", &range.start.to_string());
         let sql = sql.replace("{end}", &range.end.to_string());
-        let asked = scratch.connection.query_rows(sql.as_bytes(), TextLimits::default()).await;
-        let rows = asked.map_err(|error| scratch.failure(error))?.rows;
+        let rows = scratch.query(&sql).await?.rows;
         let row = rows.first();
         let given = row.and_then(|row| row.first()?.as_deref());
         let generated = number(row.and_then(|row| row.get(1))).ok_or_else(unreadable)?;

@@ -35,6 +35,7 @@ impl Executor {
     ) -> Result<Vec<IndexEntries>, Failure> {
         let mut all = Vec::with_capacity(plan.follows.len());
         for follow in &plan.follows {
+            self.step(|_| "lock the rows and read their index entries".into());
             all.push(self.read_index_entries(&follow.before).await?);
         }
         Ok(all)
@@ -60,6 +61,9 @@ impl Executor {
         steps: &mut WriteSteps,
         catalog: &Catalog,
     ) -> Result<(), Failure> {
+        self.step(|_| {
+            format!("update global index {}", follow.outcome.index.as_deref().unwrap_or(""))
+        });
         let after = match &follow.after {
             Some(head) => self.read_index_entries(&reread_queries(follow, head, &before)?).await?,
             None => IndexEntries::default(),

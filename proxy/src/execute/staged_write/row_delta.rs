@@ -7,7 +7,7 @@ use super::{
     batch::{Batch, RowChangeKind},
 };
 use crate::{
-    cluster::stream::{next_row, open_rows},
+    cluster::stream::{next_row, skip_columns},
     error::{SqlError, failure::Failure},
     execute::{
         Executor,
@@ -102,19 +102,25 @@ impl Executor {
         affected: u64,
     ) -> Result<(), Failure> {
         let outcomes = &applying.plan.outcomes;
-        let mut added_or_deleted = 0;
-        for step in [RowChangeKind::Gone, RowChangeKind::Changed, RowChangeKind::New] {
-            for outcome in outcomes {
+        let kinds = [RowChangeKind::Gone, RowChangeKind::Changed, RowChangeKind::New];
+        let steps = kinds.into_iter().flat_map(|step| {
+            outcomes.iter().filter_map(move |outcome| {
                 let sql = match step {
                     RowChangeKind::Gone => &outcome.gone,
                     RowChangeKind::Changed => &outcome.changed,
                     RowChangeKind::New => &outcome.new,
                 };
-                let Some(sql) = sql else { continue };
-                let rows = self.apply(applying, scratch, outcome, step, sql).await?;
-                if step != RowChangeKind::Changed && outcome.index.is_none() {
-                    added_or_deleted += rows;
-                }
+                Some(((step, outcome), sql.as_deref()?))
+            })
+        });
+        let (steps, queries): (Vec<_>, Vec<_>) = steps.unzip();
+        self.step(|_| "write the changed rows to the shards".into());
+        scratch.send_queries(&queries).await?;
+        let mut added_or_deleted = 0;
+        for (step, outcome) in steps {
+            let rows = self.apply(applying, scratch, outcome, step).await?;
+            if step != RowChangeKind::Changed && outcome.index.is_none() {
+                added_or_deleted += rows;
             }
         }
         // REPLACE also deletes a row when the new one has the same keys.
@@ -124,16 +130,15 @@ impl Executor {
         }
     }
 
-    /// Applies the rows that one query returns, and returns their count.
+    /// Applies the rows of the next query, and returns their count.
     async fn apply(
         &mut self,
         applying: &mut StagedApply<'_>,
         scratch: &mut ComputeConnection,
         outcome: &RowDelta,
         step: RowChangeKind,
-        sql: &str,
     ) -> Result<u64, Failure> {
-        let opened = open_rows(&mut scratch.connection, sql).await;
+        let opened = skip_columns(&mut scratch.connection).await;
         opened.map_err(|failure| scratch.failure(failure))?;
         let mut batches = Batches::new();
         let (mut bytes, mut rows) = (0, 0);
@@ -158,6 +163,7 @@ impl Executor {
                 }
             }
         }
+        scratch.unread -= 1;
         self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
         Ok(rows)
     }
@@ -216,7 +222,7 @@ impl Executor {
             expected.push(batch.rows);
             parts.push(ShardStatement { shard, sql: batch.finish(step, outcome) });
         }
-        let write = Write::step(parts);
+        let write = Write::of_rows(parts);
         let done = self.write_parts(&write, |shard| writing.steps.undone(shard)).await;
         let done = done.map_err(|failure| match &outcome.index {
             Some(index) => of_index(failure, index),

@@ -1,22 +1,21 @@
 //! A session's backend connections: checks them out of the pools, applies the session's state and
 //! transaction to them, holds them while they are branches, and returns them.
 
-use super::{Access, BranchAction, BranchStatus, TransactionEnd, Verb};
+use super::{Access, BranchAction, BranchStatus, Verb};
 use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, ClientLost, Failure, server_error},
-        number,
     },
     execute::{
         Executor,
-        diagnostics::Level,
         relay::{Interruption, interruption},
         single::spawn_kill,
     },
 };
 use shardline_backend::{
     BackendConnection, BackendError, ConnRequest, OverflowPermit, PooledConnection, QueuePriority,
+    SentBatch, StatementBatch,
 };
 use shardline_model::id::ShardId;
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
@@ -64,6 +63,8 @@ impl Branches {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct QueuedPreamble {
     preamble: usize,
+    /// Set if the preamble and the statement are one batch.
+    batch: Option<SentBatch>,
 }
 
 impl Executor {
@@ -92,9 +93,16 @@ impl Executor {
         &mut self,
         shard: ShardId,
     ) -> Result<PooledConnection, Failure> {
-        let wanted = self.wanted();
-        let shared = self.shared.clone();
-        if let Some(idle) = shared.pools.try_checkout(shard, wanted) {
+        self.checkout(shard, self.wanted()).await
+    }
+
+    /// Like [`Self::connection_outside_transaction`], for any class of connection.
+    pub(in crate::execute) async fn checkout(
+        &mut self,
+        shard: ShardId,
+        wanted: ConnRequest,
+    ) -> Result<PooledConnection, Failure> {
+        if let Some(idle) = self.shared.pools.try_checkout(shard, wanted) {
             return Ok(idle);
         }
         Box::pin(self.new_connection(shard, wanted)).await
@@ -133,7 +141,7 @@ impl Executor {
         if taken.is_err() && home != shard {
             // The replica is unavailable: fall back to the primary.
             self.seen.ask_primary();
-            return Box::pin(self.connection_outside_transaction(home)).await;
+            return Box::pin(self.checkout(home, wanted)).await;
         }
         taken.map_err(|error| match BackendFailure::from(error) {
             BackendFailure::Told(error) => error.into(),
@@ -151,12 +159,7 @@ impl Executor {
         access: Access,
         text: &[u8],
     ) -> Result<QueuedPreamble, BackendFailure> {
-        if !connection.wire().buffered().is_empty() {
-            // Unread bytes would be mistaken for this statement's response.
-            connection.poison();
-            return Err(BackendFailure::Lost("the server sent unsolicited data".into()));
-        }
-        self.enter(connection.shard(), connection.thread_id());
+        self.begin_entry(connection)?;
         connection.expect(text).await?;
         connection.queue_restore(&self.state)?;
         // An autocommit write cannot be rolled back, so it is sent only once the state is known to
@@ -173,7 +176,52 @@ impl Executor {
         for sql in &preamble {
             connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
         }
-        Ok(QueuedPreamble { preamble: preamble.len() })
+        Ok(QueuedPreamble { preamble: preamble.len(), batch: None })
+    }
+
+    fn begin_entry(&mut self, connection: &mut BackendConnection) -> Result<(), BackendFailure> {
+        if !connection.wire().buffered().is_empty() {
+            // Unread bytes would be mistaken for this statement's response.
+            connection.poison();
+            return Err(BackendFailure::Lost("the server sent unsolicited data".into()));
+        }
+        self.enter(connection.shard(), connection.thread_id());
+        Ok(())
+    }
+
+    /// Sends the preamble, `before` and a statement, in one batch if possible. The statement's
+    /// response may then start at any sequence id.
+    pub(crate) async fn send_batched(
+        &mut self,
+        connection: &mut BackendConnection,
+        access: Access,
+        before: Option<&[u8]>,
+        sql: &[u8],
+    ) -> Result<QueuedPreamble, BackendFailure> {
+        if connection.can_batch(sql) {
+            return self.send_in_batch(connection, before, sql).await;
+        }
+        let mut entry = self.queue_entry(connection, access, sql).await?;
+        before.into_iter().for_each(|before| self.queue_before(connection, &mut entry, before));
+        connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
+        connection.flush().await?;
+        Ok(entry)
+    }
+
+    /// Like [`Self::send_batched`], for SQL that is known to be one statement.
+    pub(in crate::execute) async fn send_in_batch(
+        &mut self,
+        connection: &mut BackendConnection,
+        before: Option<&[u8]>,
+        sql: &[u8],
+    ) -> Result<QueuedPreamble, BackendFailure> {
+        self.begin_entry(connection)?;
+        let mut batch = StatementBatch::default();
+        connection.restore_in(&mut batch, &self.state)?;
+        let preamble = self.transaction.preamble(connection.shard());
+        preamble.iter().map(Vec::as_slice).chain(before).for_each(|sql| batch.push(sql));
+        batch.push(sql);
+        Ok(QueuedPreamble { preamble: 0, batch: Some(connection.send_batch(batch).await?) })
     }
 
     /// Queues one more statement before the client's.
@@ -193,7 +241,7 @@ impl Executor {
         connection: &mut BackendConnection,
         entry: QueuedPreamble,
     ) -> Result<(), BackendFailure> {
-        if !connection.is_restoring() && entry.preamble == 0 {
+        if !connection.is_restoring() && entry.preamble == 0 && entry.batch.is_none() {
             connection.finish_restore().await?;
             connection.response_resumes();
             return Ok(());
@@ -206,6 +254,9 @@ impl Executor {
         connection: &mut BackendConnection,
         entry: QueuedPreamble,
     ) -> Result<(), BackendFailure> {
+        if let Some(batch) = entry.batch {
+            return Ok(connection.read_batch(batch, 1).await?);
+        }
         connection.finish_restore().await?;
         for _ in 0..entry.preamble {
             if let Err(error) = read_ok(connection).await? {
@@ -295,96 +346,6 @@ impl Executor {
                 SqlError::transaction_lost(&name, &reason).into()
             }
             None => SqlError::shard_lost(&name, &reason, access.writes).into(),
-        }
-    }
-
-    /// Commits or rolls back all branches. The written branches determine the result.
-    pub(crate) async fn finish(&mut self, finish: TransactionEnd) -> Result<(), Failure> {
-        let written = std::mem::take(&mut self.written);
-        let temporary = self.temporary.is_among(&finish.writers);
-        self.ends(finish.verb);
-        let finished = match finish.verb {
-            Verb::Commit => Box::pin(self.commit(finish, written)).await,
-            Verb::Rollback => self.finish_plainly(&finish).await,
-        };
-        if temporary && finished.is_err() {
-            // Temporary tables are in no binlog, so they cannot be compensated.
-            self.temporary.lose();
-        }
-        self.ended();
-        self.settings.lower();
-        finished
-    }
-
-    /// Rolls back a statement's implicit transaction and begins it again, with the same
-    /// characteristics and write set. Returns false if it has ended or has left changes behind.
-    pub(crate) async fn restart_statement(&mut self) -> bool {
-        if !self.transaction.is_transactional() {
-            return false;
-        }
-        let finish = self.transaction.restart_statement();
-        let rolled_back = self.finish_plainly(&finish).await;
-        self.ended();
-        rolled_back.is_ok() && !self.diagnostics.has(number::INCOMPLETE_ROLLBACK)
-    }
-
-    /// Sends a plain COMMIT or ROLLBACK to all branches in parallel.
-    pub(super) async fn finish_plainly(&mut self, finish: &TransactionEnd) -> Result<(), Failure> {
-        let mut sent: SmallVec<[PooledConnection; 4]> = SmallVec::new();
-        let mut outcome = Ok(());
-        for shard in finish.readers.iter().chain(&finish.writers).copied() {
-            let Some(mut connection) = self.branches.take(shard) else { continue };
-            let sql = finish.verb.sql();
-            connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
-            let flushed = connection.flush().await;
-            match flushed {
-                Ok(()) => sent.push(connection),
-                Err(error) => {
-                    outcome = outcome.and(self.finish_error(finish, shard, error));
-                }
-            }
-        }
-        for mut connection in sent {
-            let shard = connection.shard();
-            match read_ok(&mut connection).await {
-                Ok(Ok(ok)) if finish.verb == Verb::Rollback && ok.warnings > 0 => {
-                    self.warn_of_incomplete_rollback()
-                }
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => {
-                    connection.poison();
-                    if finish.writers.contains(&shard) {
-                        outcome = Err(error.into());
-                    }
-                }
-                Err(error) => outcome = outcome.and(self.finish_error(finish, shard, error)),
-            }
-        }
-        outcome
-    }
-
-    /// A statement with this warning is never retried, since it would be applied twice.
-    pub(crate) fn warn_of_incomplete_rollback(&mut self) {
-        if !self.diagnostics.has(number::INCOMPLETE_ROLLBACK) {
-            let text = "Some non-transactional changed tables couldn't be rolled back";
-            self.diagnostics.push(Level::Warning, number::INCOMPLETE_ROLLBACK, text);
-        }
-    }
-
-    /// Maps a connection error at transaction end. It matters only when committing a written
-    /// branch.
-    pub(super) fn finish_error(
-        &self,
-        finish: &TransactionEnd,
-        shard: ShardId,
-        error: BackendError,
-    ) -> Result<(), Failure> {
-        let reason = BackendFailure::from(error).into_reason();
-        match finish.verb {
-            Verb::Commit if finish.writers.contains(&shard) => {
-                Err(SqlError::commit_unknown(&self.shard_name(shard), &reason).into())
-            }
-            Verb::Commit | Verb::Rollback => Ok(()),
         }
     }
 

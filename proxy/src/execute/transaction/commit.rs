@@ -10,6 +10,7 @@ use crate::{
     },
     execute::Executor,
 };
+use futures_util::future::join_all;
 use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_txn::{
@@ -58,7 +59,11 @@ impl Executor {
     ) -> Result<(), Failure> {
         let catalog = self.catalog();
         if is_guarded(&catalog, written.databases()) {
-            let checks: SmallVec<[_; 2]> = written.checked().collect();
+            // A statement may not have reached all the shards that its plan listed.
+            let mut checks: SmallVec<[_; 2]> = written.checked().collect();
+            checks.retain(|(shard, _)| {
+                finish.readers.contains(shard) || finish.writers.contains(shard)
+            });
             if let [(shard, check)] = checks.as_slice()
                 && finish.writers.contains(shard)
                 && !finish.stale.contains(shard)
@@ -67,10 +72,11 @@ impl Executor {
             {
                 return done;
             }
-            for (shard, check) in checks {
+            let free =
+                join_all(checks.iter().map(|(shard, check)| self.is_free(*shard, check))).await;
+            for ((shard, _), is_free) in checks.into_iter().zip(free) {
                 let is_reader = finish.readers.contains(&shard);
-                if !self.is_free(shard, &check).await || is_reader && !self.end_reader(shard).await
-                {
+                if !is_free || is_reader && !self.end_reader(shard).await {
                     if Box::pin(self.wrote_no_transactional_table(finish, written)).await {
                         break;
                     }

@@ -46,6 +46,7 @@ impl Executor {
 
     /// Records that a statement is about to be sent on this connection, which is checked out.
     pub(crate) fn enter(&mut self, shard: ShardId, thread: u32) {
+        self.registration.set_backend(BackendThread { shard, thread });
         if !self.transaction.is_transactional() {
             return;
         }

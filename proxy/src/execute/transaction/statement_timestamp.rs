@@ -8,7 +8,7 @@ use crate::{
     },
     execute::Executor,
 };
-use shardline_backend::state::SqlLiteral;
+use shardline_backend::{StatementBatch, state::SqlLiteral};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{DdlKind, Plan};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -61,7 +61,12 @@ impl Executor {
             }
             let mut state = connection.applied().clone();
             state.set_variable_default(TIMESTAMP);
-            if let Err(error) = Box::pin(connection.apply(&state)).await {
+            let mut batch = StatementBatch::default();
+            let reset = async {
+                connection.restore_in(&mut batch, &state)?;
+                connection.run_batch(batch).await
+            };
+            if let Err(error) = Box::pin(reset).await {
                 // Closing the connection rolls the branch back.
                 drop(self.branches.take(*shard));
                 let reason = BackendFailure::from(error).into_reason();

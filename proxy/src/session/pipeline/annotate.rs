@@ -1,6 +1,6 @@
 //! Annotates a plan with what its execution needs, while the template and values are available.
 
-use super::{planned::AnnotatedPlan, self_check};
+use super::{large_statement, planned::AnnotatedPlan, self_check};
 use crate::{
     error::failure::Failure,
     execute::{
@@ -13,10 +13,13 @@ use crate::{
     },
     session::Session,
 };
+use shardline_model::catalog::Catalog;
 use shardline_router::{
     plan::{Plan, Single, Target},
+    router::Scratch,
     template::{BindInput, Template},
 };
+use std::sync::Arc;
 
 impl Session {
     /// Builds the annotated plan.
@@ -80,6 +83,36 @@ impl Session {
         });
         let note = WriteSetEntry { databases: databases.into(), touches, reads: false };
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
+    }
+
+    /// Plans a statement of a procedure's body without running it, and passes `accept` the plan and
+    /// its write set entry. Returns whether it needs the privileged role; `None` if it cannot run
+    /// inside a block.
+    pub(crate) fn plan_in_block(
+        &self,
+        sql: &[u8],
+        catalog: &Arc<Catalog>,
+        accept: impl FnOnce(&Plan, &dyn Fn() -> WriteSetEntry) -> Option<()>,
+    ) -> Option<bool> {
+        let mut scratch = Scratch::new();
+        let is_small = sql.len() < large_statement::BYTES_MIN;
+        let template = is_small.then(|| self.template_of_any(sql, catalog, &mut scratch))?.ok()?;
+        if template.rewrite().is_some() || self.may_meet_moves(&template) {
+            return None;
+        }
+        let is_privileged = self.check_template(&template, sql, catalog).ok()?;
+        let (literals, session) = (scratch.literals(), &self.exec.values);
+        let input = BindInput { sql, literals, params: None, session, catalog, ids: None };
+        let plan = template.bind(&input).ok()?;
+        if matches!(&plan, Plan::Single(single) if self.asks_of_server(single, sql)) {
+            return None;
+        }
+        let note = || WriteSetEntry {
+            databases: template.touched_databases().into(),
+            touches: Some(template.touches(&input)),
+            reads: false,
+        };
+        accept(&plan, &note).map(|()| is_privileged)
     }
 
     /// Runs a statement on one shard. `note` is kept for COMMIT, or under autocommit checked now.

@@ -3,6 +3,7 @@
 //! only after it ends. See [`crate::cluster::holds`].
 
 use super::planned::{PlanObstacle, PlannedStatement};
+use crate::execute::block::Block;
 use crate::{
     cluster::holds::{HELD_STATEMENT_MAX, ObservedHold, SCHEMA_HELD_STATEMENT_MAX},
     error::{SqlError, failure::Failure},
@@ -82,6 +83,17 @@ impl Session {
             self.entered.push((shard, epoch));
             self.exec.registration.set_branches(&self.entered);
         }
+    }
+
+    /// Like [`Self::enter_shards`], for a block, which may begin a transaction.
+    pub(crate) fn enter_block(&mut self, block: &Block, epoch: Epoch) {
+        if !block.notes.is_empty() {
+            self.exec.registration.set_writing(true);
+        }
+        if self.exec.transaction.is_transactional() {
+            self.exec.count_statement(Instant::now());
+        }
+        self.enter_shard(block.shard, epoch);
     }
 
     /// Syncs the recorded shards with the transaction's branches after a command.

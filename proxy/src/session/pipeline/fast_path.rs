@@ -16,6 +16,7 @@ use crate::{
 use shardline_backend::PooledConnection;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{InsertId, Single, Target};
+use shardline_txn_driver::open::BackendThread;
 use shardline_wire::{
     Status,
     relay::{EndKind, EndPacket, RequestKind},
@@ -83,6 +84,7 @@ impl Session {
             self.exec.hold_or_release(connection);
             return None;
         }
+        self.exec.registration.set_backend(BackendThread { shard, thread: connection.thread_id() });
         let relay = Relay {
             request: RequestKind::Query,
             capabilities: connection.capabilities(),

@@ -10,6 +10,7 @@ use crate::{
     error::{SqlError, failure::Failure, number},
     execute::{
         Position,
+        client::Restart,
         outgoing::Outgoing,
         relay::{ColumnOverrides, FastPathResult},
         single::SingleRun,
@@ -74,7 +75,10 @@ impl Session {
         if let Ok(AnnotatedPlan { plan, .. }) = &planned.plan {
             self.enter_shards(plan, planned.catalog.epoch);
         }
-        if let Ok(AnnotatedPlan { plan: Plan::Single(single), note, reading, .. }) = &planned.plan
+        self.allow_restart(&planned);
+        let was_open = self.exec.transaction.is_open();
+        let done = if let Ok(AnnotatedPlan { plan: Plan::Single(single), note, reading, .. }) =
+            &planned.plan
             && reading.as_deref().is_none_or(ReadPreparation::is_plain)
             && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
         {
@@ -94,9 +98,14 @@ impl Session {
                 return self.end_fast_path(running);
             }
             let run = single_run(single, running.shard(), &statement);
-            return Box::pin(self.continue_on_slow_path(running, quick, run)).await;
+            Box::pin(self.continue_on_slow_path(running, quick, run)).await
+        } else {
+            Box::pin(self.carry_out(planned, statement)).await
+        };
+        match std::mem::take(&mut self.exec.client.restart) {
+            Restart::Begun => Box::pin(self.finish_restart(done, statement, was_open)).await,
+            Restart::Impossible | Restart::Possible { .. } => done,
         }
-        Box::pin(self.carry_out(planned, statement)).await
     }
 
     /// Fails a statement for lack of a lease. COMMIT and ROLLBACK still roll back: clients assume

@@ -1,13 +1,14 @@
 //! Retries autocommit statements that were fully rolled back after a conflict with another
-//! transaction. A single server would have made them wait instead. Also limits nesting.
+//! transaction. A single server would have made them wait instead. Also restarts statements on
+//! request, and limits nesting.
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
 use crate::{
     error::{SqlError, failure::Failure, number},
-    execute::statement::Statement,
-    session::Session,
+    execute::{client::Restart, statement::Statement},
+    session::{Session, statements::procedure::inner::last_error},
 };
-use shardline_router::plan::{Plan, Single};
+use shardline_router::plan::{Plan, Single, StatementTraits};
 use std::{
     hash::{BuildHasher, RandomState},
     time::{Duration, Instant},
@@ -46,6 +47,54 @@ impl PlannedStatement {
 }
 
 impl Session {
+    /// Records whether the statement can be killed and run again: a kill must undo all its effects.
+    pub(super) fn allow_restart(&mut self, planned: &PlannedStatement) {
+        let traits = match planned.plan.as_ref().map(|noted| &noted.plan) {
+            // A write that reads other tables may already have changed a nontransactional one.
+            Ok(Plan::Single(Single { traits, .. })) => {
+                Some(*traits).filter(|traits| !traits.writes || traits.opens_no_snapshot)
+            }
+            Ok(Plan::Scatter(scatter)) => Some(scatter.traits),
+            Ok(Plan::Compute(compute)) => Some(compute.statement.traits),
+            Ok(Plan::Write(write)) => write.load.is_none().then(StatementTraits::default),
+            Ok(Plan::StagedWrite(write)) => Some(write.compute.statement.traits),
+            _ => None,
+        };
+        self.exec.registration.kill.forget_restart();
+        let client = &mut self.exec.client;
+        client.restart = match traits.is_some_and(|it| !it.assigns_variables && !it.locks_names) {
+            true => Restart::Possible { unsent: client.connection.unsent() },
+            false => Restart::Impossible,
+        };
+    }
+
+    /// Runs a statement again if it was stopped for a restart; otherwise releases its output.
+    pub(super) async fn finish_restart(
+        &mut self,
+        done: Result<(), Failure>,
+        statement: Statement<'_>,
+        was_open: bool,
+    ) -> Result<(), Failure> {
+        let held = self.exec.client.connection.take_held();
+        let error = match &done {
+            Err(Failure::Sql(error)) => Some(error.number),
+            Err(Failure::Forwarded) => last_error(held.packets.clone()).map(|error| error.code),
+            Ok(()) | Err(Failure::Client(_)) => None,
+        };
+        if error == Some(number::QUERY_INTERRUPTED)
+            && !held.overflown
+            && self.exec.registration.kill.state().is_none()
+            && !self.exec.diagnostics.has(number::INCOMPLETE_ROLLBACK)
+            && (self.exec.transaction.is_open() || !was_open)
+        {
+            self.exec.shared.metrics.count_retry();
+            return Box::pin(self.statement(statement, None, Instant::now())).await;
+        }
+        self.exec.client.connection.queue_raw(&held.packets);
+        self.exec.client.connection.set_sequence(held.sequence);
+        done
+    }
+
     /// Runs a planned statement, retrying when safe. If a failure ends the transaction, the error
     /// says so, whatever its cause; otherwise the client's next write would run outside it.
     pub(crate) async fn carry_out(
@@ -65,16 +114,6 @@ impl Session {
         }
     }
 
-    /// Reruns a query whose merge was abandoned as a compute plan.
-    async fn run_as_compute_fallback(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
-        self.exec.shared.metrics.unmerged();
-        self.exec.values.is_unmerged = true;
-        let planned = self.planned(&statement, None);
-        let done = self.run_planned_once(planned, statement).await;
-        self.exec.values.is_unmerged = false;
-        done
-    }
-
     async fn run_with_retries(
         &mut self,
         mut planned: PlannedStatement,
@@ -85,16 +124,25 @@ impl Session {
         // A statement that contains other statements never runs twice.
         let is_plain = !planned.may_end_transaction();
         let began = Instant::now();
-        let mut repeats = 0;
+        let (mut repeats, mut falls_back) = (0, false);
         loop {
+            let is_read = !planned.is_silent_write();
             let done = self.run_planned_once(planned, statement).await;
+            self.exec.values.falls_back = false;
             if let Err(Failure::Sql(error)) = &done
-                && error.is_merge_fallback()
+                && error.is_fallback()
                 && is_plain
+                && !falls_back
                 && (self.exec.transaction.is_open() || !was_open)
             {
-                tracing::debug!(%error, "merge abandoned; falling back to a compute plan");
-                return Box::pin(self.run_as_compute_fallback(statement)).await;
+                tracing::debug!(%error, "falling back to a compute node");
+                if is_read {
+                    self.exec.shared.metrics.unmerged();
+                }
+                falls_back = true;
+                self.exec.values.falls_back = true;
+                planned = self.planned(&statement, None);
+                continue;
             }
             let kill = &self.exec.registration.kill;
             let is_victim = kill.is_deadlock();
@@ -122,6 +170,7 @@ impl Session {
             tracing::debug!(outcome = ?done, repeats, "retrying a statement");
             let pause = RandomState::new().hash_one(repeats) % most;
             tokio::time::sleep(Duration::from_millis(pause)).await;
+            self.exec.values.falls_back = falls_back;
             planned = self.planned(&statement, None);
         }
     }

@@ -1,15 +1,23 @@
 //! EXPLAIN SHARDING: a plan's text form, plus estimates of the rows fetched to the compute node.
+//! EXPLAIN ANALYZE SHARDING: the measured steps of one execution.
 
 use super::show::explain_statement;
 use crate::{
     error::failure::Failure,
-    execute::{answer::Table, compute::expected_rows},
+    execute::{
+        answer::{Protocol, Table},
+        profile::Profile,
+    },
     session::Session,
 };
 use shardline_router::{
     plan::{Fetch, TableName},
     privileges,
 };
+use shardline_wire::connection::Overflow;
+
+/// Bytes of an analyzed statement's result that are buffered before they are discarded.
+const DISCARDED_BYTES: usize = 64 << 10;
 
 impl Session {
     /// Explains a statement without running it. Sequence values in the plan are placeholders.
@@ -42,20 +50,26 @@ impl Session {
         Ok(table)
     }
 
+    /// Runs a statement, discards its result, and returns its steps.
+    pub(super) async fn analyze(&mut self, sql: &[u8]) -> Result<Table, Failure> {
+        let profile = Box::new(Profile::new());
+        let meter = profile.meter.clone();
+        self.exec.profile = Some(profile);
+        let run = self.held(sql, Protocol::Text, DISCARDED_BYTES, Overflow::Drop);
+        let done = meter.measure(run).await;
+        let profile = self.exec.profile.take();
+        done?;
+        Ok(profile.map_or_else(Profile::header, |profile| profile.table()))
+    }
+
     async fn estimate(&mut self, fetch: &Fetch) -> Result<Option<f64>, Failure> {
-        let (state, mut all) = (self.exec.state_without_transaction(), 0.0);
+        let mut all = 0.0;
         for part in &fetch.parts {
-            let mut connection = match self.exec.connection_outside_transaction(part.shard).await {
-                Ok(connection) => connection,
+            match self.exec.estimate_on(part.shard, &part.sql).await {
+                Ok(Some(rows)) => all += rows,
                 Err(Failure::Sql(error)) if error.is_unreachable_shard() => return Ok(None),
-                Err(failure) => return Err(failure),
-            };
-            let asked = async {
-                connection.apply(&state).await?;
-                expected_rows(&mut connection, &part.sql).await
-            };
-            let Ok(rows) = asked.await else { return Ok(None) };
-            all += rows;
+                other => return other,
+            }
         }
         Ok(Some(all))
     }

@@ -1,12 +1,15 @@
 //! CALL. The proxy interprets the procedure and runs its statements like the client's own, so they
-//! see the whole cluster and join the client's transaction. The shards store the definitions.
+//! see the whole cluster and join the client's transaction. If they all go to one shard, that shard
+//! runs the body instead. The shards store the definitions.
 
 pub(crate) mod context;
 pub(crate) mod convert;
 mod frame;
-mod inner;
+pub(crate) mod inner;
+mod pushdown;
 
 use crate::{
+    cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure, number},
     execute::{answer::Protocol, diagnostics::Level, statement::Statement},
     session::Session,
@@ -21,10 +24,15 @@ use shardline_router::{
     },
 };
 use shardline_wire::column::ColumnDefinition;
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// Instructions between checks for KILL and client disconnect.
 const STEPS: u32 = 512;
+/// The longest call that counts as short.
+const SHORT_CALL: Duration = Duration::from_millis(250);
 
 /// Why an instruction did not complete.
 pub(crate) enum ProcedureStepError {
@@ -409,14 +417,14 @@ impl Session {
             }
         }
         let before = self.enter_context(&definition, &name)?;
-        self.called.push(name);
+        self.called.push(name.clone());
         let mut frame = Frame::new(procedure.clone());
         let kinds = procedure.variables.iter().map(|variable| self.conversion(&variable.kind));
         frame.conversions = kinds.collect();
         self.prepare_conversions(&frame).await;
         let run = async {
             self.put(&mut frame, given).await?;
-            self.run_program(&mut frame, protocol).await.map_err(ProcedureStepError::Ended)
+            self.run_body(&name, &mut frame, protocol).await
         };
         let run = run.await;
         self.called.pop();
@@ -440,6 +448,27 @@ impl Session {
                     self.put(caller, vec![(target, cell)]).await?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Runs a body on one shard if possible. A block keeps its catalog until it ends, and so delays
+    /// schema changes; one with a loop is therefore pushed down only if it is known to be short.
+    async fn run_body(
+        &mut self,
+        name: &TableName,
+        frame: &mut Frame,
+        protocol: Protocol,
+    ) -> Result<(), ProcedureStepError> {
+        let (version, began) = (SchemaVersion::of(&self.exec.catalog()), Instant::now());
+        let has_loop = frame.procedure.has_loop();
+        let is_short = !has_loop || self.exec.shared.memos.short_loops.get(version, name).is_some();
+        match is_short.then(|| self.pushdown(frame, protocol)).flatten() {
+            Some(pushed) => Box::pin(self.run_pushed(frame, pushed)).await?,
+            None => self.run_program(frame, protocol).await.map_err(ProcedureStepError::Ended)?,
+        }
+        if has_loop && began.elapsed() < SHORT_CALL {
+            self.exec.shared.memos.short_loops.put(version, name.clone(), ());
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::trigger;
 use crate::{
-    cluster::schema_change::all_acknowledged,
+    cluster::{memos::announce_routine_change, schema_change::all_acknowledged},
     error::{SqlError, failure::Failure},
     session::Session,
 };
@@ -38,6 +38,17 @@ impl Session {
         sql: &[u8],
     ) -> Result<(), Failure> {
         self.exec.commit_implicitly().await?;
+        let changed = self.change_routine(statement, sql).await;
+        // A failed statement may have replaced the routine on some shards.
+        announce_routine_change(&self.exec.shared).await;
+        changed
+    }
+
+    async fn change_routine(
+        &mut self,
+        statement: &RoutineStatement,
+        sql: &[u8],
+    ) -> Result<(), Failure> {
         let catalog = self.exec.catalog();
         if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
             let what = format!(

@@ -14,6 +14,7 @@ use crate::{
     execute::{
         Position,
         answer::{Protocol, Table},
+        profile::Profile,
         statement::Statement,
         transaction::{Chain, Verb, release_sql, rollback_to_sql, savepoint_sql},
     },
@@ -222,6 +223,10 @@ impl Session {
             SessionStatement::ReadOperations { tables } => {
                 return self.read_operations(sql, &tables, protocol, position).await;
             }
+            SessionStatement::AnalyzeSharding { statement } => {
+                let table = Box::pin(self.analyze(sql.get(statement).unwrap_or_default())).await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
             SessionStatement::ExplainSharding { statement } => {
                 let inner = sql.get(statement).unwrap_or_default();
                 let table = Box::pin(self.explain(inner)).await?;
@@ -293,6 +298,7 @@ impl Session {
             SessionStatement::ShowCreateTable { .. } => {
                 Table::of_text(&["Table", "Create Table"]).columns
             }
+            SessionStatement::AnalyzeSharding { .. } => Profile::header().columns,
             SessionStatement::ExplainSharding { .. } => Table::of_text(&["Plan"]).columns,
             SessionStatement::Use { .. }
             | SessionStatement::Set { .. }

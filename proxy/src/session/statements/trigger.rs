@@ -2,7 +2,7 @@
 //! the permanent, configured account; Shardline's own row changes use it too, and fire none.
 
 use crate::{
-    cluster::context::Shared,
+    cluster::{context::Shared, memos::SchemaVersion},
     error::{SqlError, failure::Failure},
     session::Session,
 };
@@ -246,19 +246,28 @@ pub(crate) async fn check_none(
     tables: &[&TableName],
     why: &str,
 ) -> Result<(), SqlError> {
+    // CREATE TRIGGER locks its table, which changes the schema version before and after.
+    let (known, version) =
+        (&shared.memos.without_triggers, SchemaVersion::of(&shared.meta.catalog()));
+    if tables.iter().all(|table| known.get(version, table).is_some()) {
+        return Ok(());
+    }
     let one = |table: &&TableName| {
         let (database, name) = (utf8_literal(&table.database), utf8_literal(&table.table));
         format!("(event_object_schema = {database} AND event_object_table = {name})")
     };
-    let tables: Vec<String> = tables.iter().map(one).collect();
+    let conditions: Vec<String> = tables.iter().map(one).collect();
     let sql = format!(
         "SELECT trigger_name, event_object_table FROM information_schema.triggers WHERE {} LIMIT 1",
-        tables.join(" OR ")
+        conditions.join(" OR ")
     );
     let found = shared.distributed.control.query(shard, &sql).await;
     let found = found
         .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))?;
-    let Some(row) = found.rows.first() else { return Ok(()) };
+    let Some(row) = found.rows.first() else {
+        tables.iter().for_each(|table| known.put(version, (*table).clone(), ()));
+        return Ok(());
+    };
     let name = |index: usize| {
         let name = row.get(index).and_then(Option::as_ref);
         name.map_or_else(String::new, |name| String::from_utf8_lossy(name).into_owned())

@@ -208,8 +208,8 @@ fn drop_unsafe_limits(tables: &mut ReferencedTables, inserts: bool) {
                 (link.table, link.reference) == (place, number) && !is_own(of, link)
             });
             (references.len() == 1 && !(inserts && place == 0))
-                || top.is_exact
-                    && (top.is_extreme || identifies_row(table, is_sorted) || !has_partners)
+                || identifies_row(table, is_sorted)
+                || top.is_exact && (top.is_extreme || !has_partners)
         };
         let safe: Vec<bool> = references.iter().enumerate().map(is_safe).collect();
         for (reference, _) in tables[place].1.iter_mut().zip(safe).filter(|(_, safe)| !safe) {

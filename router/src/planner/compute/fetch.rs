@@ -5,13 +5,14 @@ use super::{
     ComputeForm, FetchLock, FetchedTable,
     access::{TableAccess, identifies_row},
     columns,
-    comparison::key_literal,
+    comparison::lookup_literal,
+    filter::Filter,
     render::RenderContext,
 };
 use crate::{
     expand::shadowed,
     plan::{
-        Fetch, FullCopyLocation, KeyOwner, KeyedColumn, ReferenceScan, SemiJoinFilter,
+        Fetch, FullCopyLocation, IndexRoute, KeyOwner, KeyedColumn, ReferenceScan, SemiJoinFilter,
         SemiJoinSource, ShardStatement, TableName, TempTableSpec, TopRows,
     },
     planner::row_choice::FirstRows,
@@ -49,6 +50,7 @@ impl FetchBuilder<'_> {
         let Table { database, name, columns, kind, .. } = fetched.table.as_ref();
         let shown = columns.iter().filter(|column| !column.invisible);
         let references: Vec<&TableAccess> = fetched.references.iter().collect();
+        let mut filters = fetched.references.iter().flat_map(|reference| &reference.filters);
         let real = TableName { database: database.clone(), table: name.clone() };
         let renamed = fetched.choice.as_ref().and_then(|choice| choice.renamed.clone());
         let hidden = shadowed::other_name(&fetched.table, self.catalog);
@@ -78,6 +80,9 @@ impl FetchBuilder<'_> {
             head: self.select(fetched).len(),
             needs_limit: self.select_limit.is_some(),
             lock: fetched.lock.as_ref().map(|lock| lock.sql().to_owned()),
+            opens_no_snapshot: fetched.lock.is_some()
+                && fetched.searches.is_empty()
+                && !filters.any(|filter| matches!(filter, Filter::Subquery(..))),
             scans: if tied { self.reference_scans(fetched) } else { Vec::new() },
             locked: fetched.lock == Some(FetchLock::Update),
             keyed_columns: fetched.keyed_columns.as_ref().map(|keyed_columns| {
@@ -138,10 +143,22 @@ impl FetchBuilder<'_> {
         let mut counts = form.count.iter().map(|value| self.written.values.count(*value));
         let count = counts.try_fold(0, |sum: u64, count| sum.checked_add(count?))?;
         let order = form.order.iter().map(|(at, down)| (table.columns[*at].name.clone(), *down));
-        let mut top = TopRows { order: order.collect(), count, enough: None, choice: None };
+        let mut top = TopRows {
+            order: order.collect(),
+            count,
+            enough: None,
+            after_limit: None,
+            choice: None,
+        };
         if !form.is_exact {
             let limit = format!(" LIMIT {},1", count.checked_sub(1)?);
-            top.enough = Some([b"SELECT 1 ", self.joined_rows?, limit.as_bytes()].concat());
+            if fetched.references.len() == 1 {
+                top.enough = Some([b"SELECT 1 ", self.joined_rows?, limit.as_bytes()].concat());
+            } else {
+                let (query, keys) = self.joined_with_first_rows(table, reference, &top)?;
+                top.enough = Some(query);
+                top.after_limit = Some(format!(") `first` USING ({keys}){limit}"));
+            }
             return Some(top);
         }
         // The limit is exact only if the shards apply every filter.
@@ -164,6 +181,32 @@ impl FetchBuilder<'_> {
         Some(top)
     }
 
+    /// Joins the query's rows with the first rows of a reference, whose order is unique. Returns
+    /// the text up to the number of those rows, and the join columns.
+    fn joined_with_first_rows(
+        &self,
+        table: &Table,
+        reference: &TableAccess,
+        top: &TopRows,
+    ) -> Option<(Vec<u8>, String)> {
+        let names: BTreeSet<_> = top.order.iter().map(|(name, _)| quote_identifier(name)).collect();
+        let alias = quote_identifier(&reference.top.as_ref()?.name);
+        let list = |prefix: &str| -> String {
+            names.iter().map(|name| format!("{prefix}{name}")).collect::<Vec<_>>().join(",")
+        };
+        let (keys, full) = (list(""), quote_qualified(&table.database, &table.name));
+        let mut sql = format!("SELECT 1 FROM (SELECT {} ", list(&format!("{alias}."))).into_bytes();
+        sql.extend_from_slice(self.joined_rows?);
+        sql.extend(format!(") `joined` JOIN (SELECT {keys} FROM {full} WHERE TRUE").bytes());
+        // A subquery would see only part of its tables. Leaving it out can only count too few rows.
+        let filters = reference.filters.iter().filter(|one| !matches!(one, Filter::Subquery(..)));
+        for filter in filters.filter_map(|one| one.sql(table, &self.written)) {
+            sql.extend([b" AND ", filter.as_slice()].concat());
+        }
+        sql.extend(format!("{} LIMIT ", top.order_by(false)).bytes());
+        Some((sql, keys))
+    }
+
     fn semi_join_filters(
         &self,
         fetched: &FetchedTable,
@@ -172,16 +215,18 @@ impl FetchBuilder<'_> {
         let semi_join = reference.links.iter().filter_map(|link| {
             let other = &self.form.tables[link.table];
             let source = other.table.columns.get(link.semi_join)?;
+            let filtered = fetched.table.columns.get(link.column)?;
             let of = SemiJoinSource {
                 fetch: link.table,
                 portion: if other.can_fetch_per_reference() { link.reference } else { 0 },
                 column: other.columns.iter().position(|column| column.name == source.name)?,
             };
             Some(SemiJoinFilter {
-                column: fetched.table.columns.get(link.column)?.name.clone(),
+                column: filtered.name.clone(),
                 of,
-                literal: key_literal(source)?,
+                literal: lookup_literal(filtered, source)?,
                 owner: key_owner(&fetched.table, link.column, self.catalog),
+                index: IndexRoute::of(&fetched.table, filtered, self.catalog),
                 is_scalar: link.is_scalar,
             })
         });

@@ -3,7 +3,7 @@
 
 use super::{
     access::identifies_row,
-    comparison::{can_filter, key_literal},
+    comparison::{key_literal, lookup_literal},
     fetch::key_owner,
     predicate_analysis::PredicateAnalyzer,
 };
@@ -14,8 +14,7 @@ use crate::{
     parse::{self, Pieces},
     plan::{CallArgument, Compute, Fetch, KeyLiteral, ReferenceScan, SemiJoinFilter, TableName},
     procedure::{
-        Charset, Instruction, NativeValues, Part, Procedure, SqlTemplate, Target, VariableType,
-        read::read_function,
+        Charset, NativeValues, Outline, Part, ProgramSql, Target, VariableType, read::read_function,
     },
     table_refs,
 };
@@ -83,10 +82,10 @@ fn reads_of(
     catalog: &Catalog,
 ) -> Option<Vec<FunctionRead>> {
     let program = read_function(&function.create, function.mode).ok()?;
-    let (statements, assigned) = statements_of(&program)?;
+    let Outline { statements, assigned } = program.outline()?;
     let mut reads = Vec::new();
-    for (start, template) in statements {
-        let (mut sql, mut variables) = (start.as_bytes().to_vec(), Vec::new());
+    for ProgramSql { prefix, template, .. } in statements {
+        let (mut sql, mut variables) = (prefix.as_bytes().to_vec(), Vec::new());
         for part in &template.parts {
             match part {
                 Part::Sql(text) => sql.extend_from_slice(text),
@@ -110,8 +109,8 @@ fn reads_of(
                     return None;
                 };
                 let variable = *variables.get(index as usize)?;
-                let is_argument =
-                    variable < program.parameters.len() && !assigned.contains(&variable);
+                let is_argument = variable < program.parameters.len()
+                    && !assigned.contains(&Target::Local(variable));
                 let kind = as_column(&program.variables[variable].kind, function)?;
                 is_argument.then_some((column, variable, kind))
             });
@@ -119,47 +118,6 @@ fn reads_of(
         }
     }
     Some(reads)
-}
-
-/// Each piece of SQL in a program, with the text that makes it a statement.
-type Statements<'p> = Vec<(&'static str, &'p SqlTemplate)>;
-
-/// Returns a program's SQL and the variables that it assigns; `None` if it calls a procedure.
-fn statements_of(program: &Procedure) -> Option<(Statements<'_>, Vec<usize>)> {
-    let mut statements: Statements<'_> = program.cursors.iter().map(|query| ("", query)).collect();
-    let mut assigned = Vec::new();
-    let local = |target: &Target| match target {
-        Target::Local(variable) => Some(*variable),
-        Target::User(_) => None,
-    };
-    for instruction in &program.code {
-        match instruction {
-            Instruction::Run(statement) => statements.push(("", statement)),
-            Instruction::Select { query, into } => {
-                statements.push(("", query));
-                assigned.extend(into.iter().filter_map(local));
-            }
-            Instruction::Set { variable, value } => {
-                statements.push(("SELECT ", value));
-                assigned.push(*variable);
-            }
-            Instruction::Unless { condition, .. } => statements.push(("SELECT ", condition)),
-            Instruction::Fetch { into, .. } => assigned.extend(into),
-            Instruction::Diagnose(asked) => {
-                assigned.extend(asked.iter().filter_map(|it| local(&it.0)))
-            }
-            Instruction::Call { .. } => return None,
-            Instruction::Jump { .. }
-            | Instruction::Enter { .. }
-            | Instruction::Leave
-            | Instruction::Handled
-            | Instruction::Open(_)
-            | Instruction::Close(_)
-            | Instruction::Signal { .. }
-            | Instruction::NoCase => {}
-        }
-    }
-    Some((statements, assigned))
 }
 
 /// Describes an integer or string parameter as a column, to compare its type with others.
@@ -210,7 +168,8 @@ fn scans_of(
     read.keys.iter().find_map(|(position, parameter, kind)| {
         let (column, owner) =
             (&read.table.columns[*position], key_owner(&read.table, *position, catalog));
-        let own = key_literal(kind).filter(|_| can_filter(column, kind))?;
+        let own =
+            key_literal(kind).filter(|_| lookup_literal(column, kind) == key_literal(kind))?;
         let of_value = |literal: &KeyLiteral, value: &[u8]| {
             let mut condition = format!("{}=", quote_identifier(&column.name)).into_bytes();
             literal.write(value, &mut condition)?;
@@ -250,8 +209,14 @@ fn scans_of(
                     return None;
                 }
                 let (column, owner) = (column.name.clone(), owner.clone());
-                let filter =
-                    SemiJoinFilter { column, of: *of, literal: own, owner, is_scalar: false };
+                let filter = SemiJoinFilter {
+                    column,
+                    of: *of,
+                    literal: own,
+                    owner,
+                    index: None,
+                    is_scalar: false,
+                };
                 scans.push(ReferenceScan { semi_join: vec![filter], ..whole.clone() });
                 Some(scans)
             }

@@ -26,6 +26,8 @@ const ONE: ValueRef = ValueRef::Boolean(true);
 /// Template of [`crate::plan::TopRows`].
 #[derive(Clone, Debug)]
 pub(super) struct TopRowsForm {
+    /// The reference's alias or table name.
+    pub(super) name: String,
     /// The sort columns, each with whether it is descending.
     pub(super) order: Vec<(usize, bool)>,
     /// LIMIT and OFFSET.
@@ -215,6 +217,7 @@ impl TopRowsFinder<'_> {
         let is_exact = tables[1..].iter().all(|table| table.kind == JoinKind::Left)
             && from.selection.into_iter().flat_map(and_terms).all(is_pushed);
         let order = keys.iter().map(|(key, descending)| (key.column, *descending)).collect();
-        Some((instance, TopRowsForm { order, count, is_exact, is_extreme: false }))
+        let name = facts.instances[instance].name.clone();
+        Some((instance, TopRowsForm { name, order, count, is_exact, is_extreme: false }))
     }
 }

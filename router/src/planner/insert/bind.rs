@@ -29,7 +29,12 @@ pub(crate) fn bind(
     values: &Values<'_>,
     editor: &Editor<'_>,
 ) -> Result<Plan, BindError> {
-    let ids = row_ids(form, input, values)?;
+    let ids = row_ids(form, input, values);
+    let generates = matches!(ids, Err(BindError::NeedsIds { .. }));
+    if form.upsert.is_some() && (generates || input.session.falls_back) {
+        return refused("the table's global indexes must be updated", "simplify the syntax");
+    }
+    let ids = ids?;
     let insert_id = insert_id(form, &ids);
     let edits = id_edits(form, &ids);
     let one_row = match form.indexes.as_slice() {
@@ -76,10 +81,9 @@ pub(crate) fn bind(
     let splicer = editor.splicer(&pieces, edits, true);
     let mut parts = Vec::with_capacity(placed.len());
     for (shard, rows) in &placed {
-        parts.push(ShardStatement {
-            shard: *shard,
-            sql: part(form, &pieces, rows, &splicer, values),
-        });
+        let mut sql = part(form, &pieces, rows, &splicer, values);
+        sql.extend(form.upsert.iter().flat_map(|upsert| upsert.suffix.bytes()));
+        parts.push(ShardStatement { shard: *shard, sql });
     }
     let indexes = form.indexes.iter();
     let indexes = indexes.map(|index| index.rows(form, values, &ids, input.catalog, &each));
@@ -103,6 +107,8 @@ pub(crate) fn bind(
         opens_no_snapshot: form.traits.opens_no_snapshot,
         locks_rows: form.may_keep_rows || pieces.is_word(0, "REPLACE"),
         choice: None,
+        locator: None,
+        upsert: form.upsert.as_ref().map(|upsert| upsert.kind),
         affected,
         insert_id,
         reason,

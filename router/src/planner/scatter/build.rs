@@ -124,7 +124,7 @@ impl<'a> ScatterBuilder<'a> {
         let shape = &self.form.shape;
         if shape.rollup {
             return refuse(
-                "WITH ROLLUP is not supported yet in a cross-shard query",
+                "the cross-shard query has WITH ROLLUP",
                 "remove WITH ROLLUP and compute the totals in the client",
             );
         }

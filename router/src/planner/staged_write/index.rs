@@ -136,7 +136,7 @@ impl TargetIndex {
                 .map(|pair| KeyColumn { column: there(pair), charset: charset(table, pair.0) })
                 .collect(),
             ids: None,
-            keep: Vec::new(),
+            keep: None,
             gone: None,
             changed: None,
             new: None,

@@ -144,6 +144,7 @@ impl Union<'_> {
             parts,
             prepared: None,
             choice: None,
+            locator: None,
             merge,
             traits: self.form.traits,
             reason,

@@ -79,6 +79,9 @@ impl ProcedureParser<'_, '_> {
         if statement.is_empty() {
             return Err(self.cursor.unexpected("a statement"));
         }
+        if self.cursor.tokens.is_keyword(statement.start, "COMMIT") {
+            self.last_commit = Some(statement.clone());
+        }
         if reads && let Some(select) = self.select(statement.clone())? {
             return self.add(select).map(drop);
         }

@@ -1,7 +1,16 @@
 //! The execution context of a procedure: its definition, and the settings it was created with.
 
 use super::{ProcedureStepError, frame::Frame};
-use crate::{cluster::programs::KNOWN_MAX, error::SqlError, execute::Position, session::Session};
+use crate::{
+    cluster::{
+        memos::{DefinitionRow, SchemaVersion},
+        programs::KNOWN_MAX,
+    },
+    error::SqlError,
+    execute::Position,
+    session::Session,
+};
+use bytes::Bytes;
 use shardline_backend::state::{Names, SqlLiteral};
 use shardline_model::{definer::Definer, sql::quote_qualified};
 use shardline_router::{definer::Clauses, lexer::SqlMode, plan::TableName, procedure::Procedure};
@@ -49,14 +58,30 @@ impl Session {
         }
     }
 
-    /// Fetches a procedure's current definition from a shard.
+    async fn definition_row(
+        &mut self,
+        name: &TableName,
+    ) -> Result<DefinitionRow, ProcedureStepError> {
+        let version = SchemaVersion::of(&self.exec.catalog());
+        if let Some(row) = self.exec.shared.memos.procedures.get(version, name) {
+            return Ok(row);
+        }
+        let full = quote_qualified(&name.database, &name.table);
+        let mut shown = self.rows(format!("SHOW CREATE PROCEDURE {full}").as_bytes()).await?;
+        let row = shown.rows.pop().unwrap_or_default();
+        if row.get(2).is_some_and(Option::is_some) {
+            let own = row.iter().map(|value| value.as_deref().map(Bytes::copy_from_slice));
+            self.exec.shared.memos.procedures.put(version, name.clone(), own.collect());
+        }
+        Ok(row)
+    }
+
+    /// Returns a procedure's current definition.
     pub(super) async fn definition(
         &mut self,
         name: &TableName,
     ) -> Result<ProcedureDefinition, ProcedureStepError> {
-        let full = quote_qualified(&name.database, &name.table);
-        let row = self.rows(format!("SHOW CREATE PROCEDURE {full}").as_bytes()).await?;
-        let row = row.rows.into_iter().next().unwrap_or_default();
+        let row = self.definition_row(name).await?;
         let text = |index: usize| {
             let value = row.get(index).cloned().flatten()?;
             Some(String::from_utf8_lossy(&value).into_owned())

@@ -1,16 +1,24 @@
-//! Runs the statements inside a procedure, buffering each response until its fate is known.
+//! Runs the statements inside a procedure, buffering each response until its fate is known, or has
+//! one shard run them all.
 
-use super::{ProcedureStepError, convert::Cell};
+use super::{
+    ProcedureStepError,
+    convert::Cell,
+    frame::Frame,
+    pushdown::{self, BodyPlan, Pushdown},
+};
 use crate::{
+    config::ReadConsistency,
     error::{
         SqlError,
         failure::{Failure, server_error},
     },
-    execute::{Position, answer::Protocol, statement::Statement},
+    execute::{Position, answer::Protocol, statement::Statement, transaction::commit::is_guarded},
     session::Session,
 };
 use bytes::{Buf, Bytes, BytesMut};
-use shardline_backend::{TextResult, state::Names};
+use shardline_backend::{TextResult, config::ReadFrom, state::Names};
+use shardline_router::procedure::Target;
 use shardline_wire::{
     Capabilities, ErrPacket,
     column::{self, ColumnDefinition},
@@ -45,6 +53,80 @@ impl Session {
         self.exec.client.connection.set_sequence(held.sequence);
         let sent = self.exec.client.flush(&self.exec.registration.kill).await;
         sent.map_err(|lost| ProcedureStepError::Ended(lost.into()))
+    }
+
+    /// Returns the block that runs the procedure's body on one shard, if that is possible now.
+    pub(super) fn pushdown(&mut self, frame: &Frame, protocol: Protocol) -> Option<Pushdown> {
+        let (catalog, exec) = (self.exec.catalog(), &self.exec);
+        let database = catalog.databases.get(exec.state.database()?)?;
+        let is_plain = exec.mode.is_mariadb()
+            && catalog.barrier.is_none()
+            // The variables of a block get the database's current collation.
+            && database.collation == self.text_collation
+            && !exec.temporary.is_any()
+            && !exec.named_locks.is_any()
+            && exec.settings.read_consistency == ReadConsistency::Local
+            && exec.settings.read_from == ReadFrom::Primary
+            && exec.state.variable("completion_type").is_none()
+            && !exec.state.is_serializable()
+            && !exec.transaction.has_characteristics();
+        let (mut body, mut is_privileged) = (BodyPlan::default(), false);
+        for (at, sql) in pushdown::statements(frame).filter(|_| is_plain)? {
+            let instruction = (at, &frame.procedure.code[at]);
+            is_privileged |=
+                self.plan_in_block(&sql, &catalog, |plan, note| body.add(instruction, plan, note))?;
+        }
+        let takes_rows = protocol == Protocol::Text
+            && self.exec.client.capabilities.contains(Capabilities::MULTI_RESULTS);
+        if body.returns_rows && !takes_rows {
+            return None;
+        }
+        let is_guarded = body.notes().iter().any(|note| is_guarded(&catalog, &note.databases));
+        let pushed = body.finish(frame, self.exec.transaction.is_transactional(), is_guarded)?;
+        self.enter_block(&pushed.block, catalog.epoch);
+        self.exec.state.set_privileged(is_privileged);
+        self.exec.in_use = Some(catalog);
+        Some(pushed)
+    }
+
+    /// Runs the block that [`Self::pushdown`] returned, and assigns the output parameters.
+    pub(super) async fn run_pushed(
+        &mut self,
+        frame: &mut Frame,
+        Pushdown { block, outputs, needs_commit }: Pushdown,
+    ) -> Result<(), ProcedureStepError> {
+        let names = match outputs.is_empty() {
+            true => None,
+            false => Some(self.read_utf8().inspect_err(|_| self.exec.in_use = None)?),
+        };
+        if names.is_some() {
+            self.exec.client.connection.hold(ROWS_BYTES_MAX, Overflow::Drop);
+        }
+        self.exec.diagnostics.clear();
+        let affected = self.exec.run_block(&block).await;
+        // The commit takes a newer catalog, and may wait for this one to be released.
+        self.exec.in_use = None;
+        let held = names.map(|names| {
+            self.exec.state.set_names(names);
+            self.exec.client.connection.take_held()
+        });
+        let mut done = affected.map(|affected| self.affected += affected);
+        if done.is_err() && self.exec.registration.kill.is_deadlock() {
+            done = self.exec.handle_deadlock(done).await;
+            self.exec.registration.kill.rearm();
+        } else if done.is_ok() && needs_commit {
+            done = self.exec.commit_implicitly().await;
+        }
+        self.sync_entered_shards();
+        done.map_err(ProcedureStepError::Ended)?;
+        let Some(held) = held else { return Ok(()) };
+        let unreadable =
+            || SqlError::internal("cannot decode the output parameters of a procedure");
+        let TextResult { columns, mut rows } =
+            decoded(held.packets, self.exec.client.capabilities).ok_or_else(unreadable)?;
+        let cells = columns.into_iter().zip(rows.pop().ok_or_else(unreadable)?);
+        let cells = cells.map(|(column, value)| Cell { column, value });
+        self.put(frame, outputs.into_iter().map(Target::Local).zip(cells).collect()).await
     }
 
     /// Switches results to UTF-8. Returns the character sets to restore.
@@ -152,7 +234,7 @@ fn next(packets: &mut BytesMut) -> Option<Bytes> {
     Some(packets.split_to(length).freeze())
 }
 
-fn last_error(mut packets: BytesMut) -> Option<ErrPacket> {
+pub(crate) fn last_error(mut packets: BytesMut) -> Option<ErrPacket> {
     let mut last = None;
     while let Some(payload) = next(&mut packets) {
         last = Some(payload);

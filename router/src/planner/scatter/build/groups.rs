@@ -21,13 +21,13 @@ impl ScatterBuilder<'_> {
         let shape = &self.form.shape;
         if shape.having.is_some() {
             return refuse(
-                "HAVING on cross-shard groups is not supported yet",
+                "HAVING filters cross-shard groups",
                 "filter the groups in the client, or group by the shard key",
             );
         }
         if shape.distinct {
             return refuse(
-                "DISTINCT with cross-shard groups is not supported yet",
+                "DISTINCT applies to cross-shard groups",
                 "remove DISTINCT, or group by the shard key",
             );
         }

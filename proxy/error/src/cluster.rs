@@ -149,7 +149,7 @@ impl SqlError {
     }
 
     /// Whether a conflict or a lost connection rolled the whole transaction back.
-    pub(crate) fn is_retryable_rollback(&self) -> bool {
+    pub fn is_retryable_rollback(&self) -> bool {
         ["transaction_aborted", "stands_on_undecided", "transaction_lost"].contains(&self.metric)
     }
 
@@ -238,7 +238,7 @@ impl SqlError {
     }
 
     /// Converts a statement error into one that reports a rollback of the whole transaction.
-    pub(crate) fn with_its_transaction(self) -> Self {
+    pub fn with_its_transaction(self) -> Self {
         match self.retry {
             RetryClass::Transaction => self,
             RetryClass::Never | RetryClass::Statement | RetryClass::Unknown => {
@@ -252,7 +252,7 @@ impl SqlError {
     }
 
     /// A transaction that was rolled back on all shards before it prepared anything.
-    pub(super) fn rolled_back(kind: &'static str, why: &str) -> Self {
+    pub(crate) fn rolled_back(kind: &'static str, why: &str) -> Self {
         Self::new(
             number::LOCK_DEADLOCK,
             b"40001",

@@ -1,6 +1,6 @@
 //! Token types. A token holds no text, only a kind and a byte span in the statement.
 
-use crate::lexer::SqlMode;
+use crate::SqlMode;
 use std::{borrow::Cow, ops::Deref, ops::Range};
 
 /// A range of bytes of the statement.
@@ -14,11 +14,13 @@ pub struct Span {
 
 impl Span {
     /// Converts the span to an index range.
+    #[inline]
     pub fn range(self) -> Range<usize> {
         self.start as usize..self.end as usize
     }
 
     /// Returns the span's bytes in `sql`.
+    #[inline]
     pub fn of(self, sql: &[u8]) -> &[u8] {
         &sql[self.range()]
     }
@@ -132,6 +134,7 @@ pub enum TokenKind {
 
 impl TokenKind {
     /// Whether it is a literal that the digest replaces.
+    #[inline]
     pub fn is_literal(self) -> bool {
         matches!(
             self,
@@ -205,22 +208,25 @@ fn is_encoded_name(kind: TokenKind, text: &[u8]) -> bool {
 
 impl<'a> Tokens<'a> {
     /// The kind of token `index`; None after the last one.
+    #[inline]
     pub fn kind(&self, index: usize) -> Option<TokenKind> {
         self.tokens.get(index).map(|token| token.kind)
     }
 
     /// The bytes of token `index`; empty after the last one.
+    #[inline]
     pub fn text(&self, index: usize) -> &'a [u8] {
         self.tokens.get(index).map_or(&[], |token| token.span.of(self.sql))
     }
 
     /// Whether token `index` is this unquoted word, ignoring case.
+    #[inline]
     pub fn is_keyword(&self, index: usize, keyword: &str) -> bool {
         self.tokens.get(index).is_some_and(|token| is_keyword(self.sql, *token, keyword))
     }
 
     /// Whether an identifier has non-ASCII characters in a character set other than UTF-8.
-    pub(crate) fn has_encoded_names(&self) -> bool {
+    pub fn has_encoded_names(&self) -> bool {
         !self.mode.utf8_names
             && !self.sql.is_ascii()
             && self.tokens.iter().any(|token| is_encoded_name(token.kind, token.span.of(self.sql)))
@@ -258,6 +264,7 @@ impl<'a> Tokens<'a> {
 }
 
 /// Whether `token` is this unquoted word, ignoring case.
+#[inline]
 pub fn is_keyword(sql: &[u8], token: Token, keyword: &str) -> bool {
     token.kind == TokenKind::Word && token.span.of(sql).eq_ignore_ascii_case(keyword.as_bytes())
 }

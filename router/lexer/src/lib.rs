@@ -12,7 +12,7 @@ pub mod token;
 
 pub use literal::{LiteralKind, LiteralSpan};
 pub use mode::{SqlMode, SqlModeError};
-pub(crate) use scanner::Scanner;
+pub use scanner::Scanner;
 pub use token::{Comment, CommentKind, Span, Token, TokenKind, Tokens};
 
 /// Maximum statement length in bytes; `max_allowed_packet` is smaller.

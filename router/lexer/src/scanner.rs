@@ -1,7 +1,7 @@
 //! Scans one token at a time. The tokenizer and the digest share it, so they cannot disagree. It
 //! follows the server's lexer and returns a [`LexError`] where that would report a syntax error.
 
-use crate::lexer::{
+use crate::{
     Comment, CommentKind, LexError, SQL_BYTES_MAX, Span, SqlMode, Token, TokenKind, charset,
 };
 use memchr::{memchr, memchr2, memmem};
@@ -33,7 +33,8 @@ fn has(byte: u8, class: u8) -> bool {
     CLASS[byte as usize] & class != 0
 }
 
-pub(crate) struct Scanner<'a> {
+/// Reads one token at a time, without allocating.
+pub struct Scanner<'a> {
     sql: &'a [u8],
     position: usize,
     mode: SqlMode,
@@ -47,7 +48,9 @@ pub(crate) struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    pub(crate) fn new(sql: &'a [u8], mode: SqlMode) -> Result<Self, LexError> {
+    /// Starts at the first byte of `sql`.
+    #[inline]
+    pub fn new(sql: &'a [u8], mode: SqlMode) -> Result<Self, LexError> {
         if sql.len() > SQL_BYTES_MAX {
             return Err(LexError::TooLong);
         }
@@ -75,10 +78,7 @@ impl<'a> Scanner<'a> {
 
     /// Skips whitespace and comments; true when there were any.
     #[inline]
-    pub(crate) fn skip_trivia(
-        &mut self,
-        comments: &mut impl FnMut(Comment),
-    ) -> Result<bool, LexError> {
+    pub fn skip_trivia(&mut self, comments: &mut impl FnMut(Comment)) -> Result<bool, LexError> {
         let start = self.position;
         loop {
             match self.peek(0) {
@@ -173,7 +173,7 @@ impl<'a> Scanner<'a> {
     /// Returns the next token. Whitespace and comments must already be skipped.
     // Every statement's digest calls this for each token, and the compiler does not inline it.
     #[inline(always)]
-    pub(crate) fn token(&mut self) -> Result<Option<Token>, LexError> {
+    pub fn token(&mut self) -> Result<Option<Token>, LexError> {
         let start = self.position;
         let Some(&byte) = self.sql.get(start) else {
             return match self.executable {

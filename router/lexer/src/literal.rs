@@ -1,6 +1,6 @@
 //! Locations and values of literals.
 
-use crate::lexer::{Scanner, Span, SqlMode, TokenKind};
+use crate::{Scanner, Span, SqlMode, TokenKind};
 use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_model::key::Literal;
 use std::borrow::Cow;
@@ -41,6 +41,7 @@ pub enum LiteralKind {
 impl LiteralSpan {
     /// Evaluates the literal. None if it is too large for its kind, or if it cannot be decoded in
     /// its introducer's character set.
+    #[inline]
     pub fn value<'a>(&self, sql: &'a [u8], mode: SqlMode) -> Option<Literal<'a>> {
         let text = self.span.of(sql);
         match self.kind {

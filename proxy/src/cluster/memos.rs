@@ -1,0 +1,113 @@
+//! Short-lived caches of what statements would otherwise ask the servers each time: routine
+//! definitions, table properties that the catalog lacks, and row estimates.
+
+use super::context::Shared;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
+use shardline_router::plan::TableName;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+/// Maximum number of entries in one cache.
+const ENTRIES_MAX: usize = 4_096;
+/// How long an entry is used. This bounds the effect of changes that are not announced: growing
+/// tables, and routines replaced on a server directly or through a proxy of an earlier release.
+const LIFETIME: Duration = Duration::from_secs(5);
+/// The kind and name of the catalog record that is rewritten whenever a routine changes.
+const ROUTINES: (&str, &str) = ("routines", "version");
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// A row of SHOW CREATE PROCEDURE or SHOW CREATE FUNCTION.
+pub(crate) type DefinitionRow = Vec<Option<Bytes>>;
+
+/// Identifies the definitions of all tables and routines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SchemaVersion {
+    planned: Epoch,
+    routines: Option<Epoch>,
+}
+
+impl SchemaVersion {
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        let record = catalog.records.get(ROUTINES.0).and_then(|all| all.get(ROUTINES.1));
+        Self { planned: catalog.planned, routines: record.map(|record| record.version) }
+    }
+}
+
+/// One cache. An entry is valid for the schema version from before it was read.
+pub(crate) struct Memo<K, V>(Mutex<BTreeMap<K, (SchemaVersion, Instant, V)>>);
+
+impl<K, V> Default for Memo<K, V> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Ord, V: Clone> Memo<K, V> {
+    pub(crate) fn get(&self, version: SchemaVersion, key: &K) -> Option<V> {
+        let entries = self.0.lock();
+        let (known, since, value) = entries.get(key)?;
+        (*known == version && since.elapsed() < LIFETIME).then(|| value.clone())
+    }
+
+    pub(crate) fn put(&self, version: SchemaVersion, key: K, value: V) {
+        let mut entries = self.0.lock();
+        if entries.len() >= ENTRIES_MAX {
+            entries.clear();
+        }
+        entries.insert(key, (version, Instant::now(), value));
+    }
+}
+
+/// All caches of a proxy.
+#[derive(Default)]
+pub(crate) struct Memos {
+    pub(crate) procedures: Memo<TableName, DefinitionRow>,
+    pub(crate) functions: Memo<TableName, DefinitionRow>,
+    /// The procedures with loops that have recently finished quickly.
+    pub(crate) short_loops: Memo<TableName, ()>,
+    /// The tables that have no triggers.
+    pub(crate) without_triggers: Memo<TableName, ()>,
+    /// Whether a table has a unique key on a column prefix.
+    pub(crate) prefix_keys: Memo<TableName, bool>,
+    /// The estimated rows of a query.
+    pub(crate) estimates: Memo<Vec<u8>, f64>,
+}
+
+/// Returns once no proxy uses a cached definition from before this call. If they cannot all be told,
+/// that is when the entries have expired.
+pub(crate) async fn announce_routine_change(shared: &Shared) {
+    let announced = async {
+        let epoch = next_routines_version(shared).await;
+        while !is_known_to_all(shared, epoch).await {
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    if tokio::time::timeout(LIFETIME, announced).await.is_err() {
+        tracing::info!("a routine change has not been acknowledged by every proxy");
+    }
+}
+
+async fn next_routines_version(shared: &Shared) -> Epoch {
+    loop {
+        let from = SchemaVersion::of(&shared.meta.catalog()).routines;
+        let (kind, name) = (ROUTINES.0.to_owned(), ROUTINES.1.to_owned());
+        match shared.meta.propose(Change::PutRecord { kind, name, from, text: "{}".into() }).await {
+            Ok(applied) => return applied.epoch,
+            Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
+                tokio::time::sleep(PAUSE).await;
+            }
+            Err(_) => tokio::time::sleep(LIFETIME).await,
+        }
+    }
+}
+
+async fn is_known_to_all(shared: &Shared, epoch: Epoch) -> bool {
+    shared.meta.cluster_status().await.is_ok_and(|status| {
+        status.leases.len() < 2 || status.leases.iter().all(|lease| lease.admits_by >= Some(epoch))
+    })
+}

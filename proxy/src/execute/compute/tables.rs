@@ -1,0 +1,345 @@
+//! Creates a statement's temporary tables on the compute node, or reuses those that the connection
+//! has kept. A table is created in its own round trips, so that no statement is ever sent to a real
+//! table in its place.
+
+use super::scratch::{ComputeConnection, unset};
+use crate::{
+    cluster::schema::full_name,
+    error::{
+        SqlError,
+        failure::{Failure, server_error},
+    },
+};
+use shardline_backend::{BackendError, TextLimits, state::SessionState};
+use shardline_compute::definition;
+use shardline_model::{catalog::UniqueKey, sql::quote_identifier};
+use shardline_router::plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName};
+use std::collections::BTreeMap;
+
+impl ComputeConnection {
+    /// Provides an empty temporary table that shadows the real one. One for `many` rows lacks keys.
+    pub(super) async fn provide_table(&mut self, fetch: &Fetch, many: bool) -> Result<(), Failure> {
+        let Fetch { temp_table, unique, unkeyed, locked, shown, .. } = fetch;
+        let full = full_name(&fetch.table);
+        let signature =
+            (!many).then(|| format!("{:?}", (temp_table, unique, unkeyed, locked, shown)));
+        if !self.reuse(&full, signature.as_deref()) {
+            temp_table.of.iter().for_each(|real| self.reveal(real));
+            self.sync().await?;
+            self.create_table(fetch, many).await?;
+            self.tables.add(full, signature);
+        } else if *locked {
+            self.reopen(&fetch.table);
+        }
+        Ok(())
+    }
+
+    /// Provides the empty table `name`, which `create` models on the temporary table `of`. Returns
+    /// false if the server rejects that statement.
+    pub(in crate::execute) async fn provide_like(
+        &mut self,
+        name: &str,
+        of: &TableName,
+        create: &str,
+    ) -> Result<bool, Failure> {
+        let signature = self.tables.signature(&full_name(of)).map(|of| format!("{create}{of}"));
+        if !self.reuse(name, signature.as_deref()) {
+            if !self.tries(create).await? {
+                return Ok(false);
+            }
+            self.tables.add(name.to_owned(), signature);
+        }
+        Ok(true)
+    }
+
+    /// Provides an empty copy of a temporary table, and defers the statement that fills it.
+    pub(in crate::execute) async fn copy_table(
+        &mut self,
+        name: &str,
+        of: &TableName,
+        fill: &str,
+    ) -> Result<(), Failure> {
+        let create = format!("CREATE TEMPORARY TABLE {name} LIKE {}", full_name(of));
+        if !self.provide_like(name, of, &create).await? {
+            // Run it again for the server's error.
+            self.run(&create).await?;
+            self.tables.add(name.to_owned(), None);
+        }
+        self.defer(fill);
+        Ok(())
+    }
+
+    /// Takes a kept table into use if it has this signature, and otherwise drops it.
+    fn reuse(&mut self, name: &str, signature: Option<&str>) -> bool {
+        let is_reused = self.tables.reuse(name, signature);
+        if !is_reused && self.tables.forget(name) {
+            self.defer(&format!("DROP TEMPORARY TABLE {name}"));
+        }
+        is_reused
+    }
+
+    /// Drops any kept table that hides this real one.
+    pub(super) fn reveal(&mut self, table: &TableName) {
+        self.reuse(&full_name(table), None);
+    }
+
+    async fn create_table(&mut self, fetch: &Fetch, many: bool) -> Result<(), Failure> {
+        let full = full_name(&fetch.table);
+        let real = full_name(fetch.temp_table.of.as_ref().unwrap_or(&fetch.table));
+        self.tables.begin_creating();
+        // MySQL can neither skip CHECK constraints nor rename a table if their names would clash.
+        if fetch.temp_table.has_periods
+            || (self.reads_once() && self.definition(&real).await?.contains(" CHECK ("))
+        {
+            let why = SqlError::internal(format!("cannot read the definition of table {real}"));
+            self.create_from_definition(&real, fetch, why).await?;
+            return self.finish_table(fetch, &full).await;
+        }
+        let aside = TableName {
+            database: fetch.table.database.clone(),
+            table: "_shardline_scratch".to_owned(),
+        };
+        let aside = full_name(&aside);
+        let make = format!("CREATE TEMPORARY TABLE {aside} LIKE {real}");
+        match self.connection.query_ok(make.as_bytes()).await {
+            Ok(_) => {
+                let useless = match &fetch.keyed_columns {
+                    Some(keyed_columns) if many => self.useless_keys(&aside, keyed_columns).await?,
+                    _ => String::new(),
+                };
+                let unique = self.global_unique_key_clauses(fetch);
+                let alter = format!("ALTER TABLE {aside} RENAME {full}{useless}{unique}");
+                let quicker = many && fetch.keyed_columns.is_some() && !self.reads_once();
+                if !(quicker && self.tries(&format!("{alter}, ENGINE=Aria")).await?) {
+                    self.run(&alter).await?;
+                }
+            }
+            Err(BackendError::Server { error, .. }) => {
+                let made = self.create_from_definition(&real, fetch, server_error(&error)).await;
+                made.map_err(|failure| uncopied(&fetch.table, failure))?;
+            }
+            Err(error) => return Err(self.failure(error)),
+        }
+        self.finish_table(fetch, &full).await
+    }
+
+    /// Runs `sql` and returns whether the server accepted it. Used to try Aria, which loads many
+    /// rows in about 2/3 of the time but has lower limits on key and row length.
+    async fn tries(&mut self, sql: &str) -> Result<bool, Failure> {
+        Ok(self.try_query(sql.as_bytes(), TextLimits::default()).await?.is_some())
+    }
+
+    /// Returns ALTER TABLE clauses that make keys unique if a global index enforces that.
+    fn global_unique_key_clauses(&self, fetch: &Fetch) -> String {
+        let there = if self.reads_once() { "" } else { "IF EXISTS " };
+        let key = |key: &UniqueKey| {
+            let name = quote_identifier(&key.name);
+            let columns = key.columns.iter().map(|column| quote_identifier(column));
+            let columns = columns.collect::<Vec<_>>().join(",");
+            format!(", DROP KEY {there}{name}, ADD UNIQUE KEY {name} ({columns})")
+        };
+        fetch.unique.iter().map(key).collect()
+    }
+
+    /// Returns ALTER TABLE clauses that drop keys unused by comparisons and by result metadata.
+    async fn useless_keys(
+        &mut self,
+        table: &str,
+        keyed_columns: &[KeyedColumn],
+    ) -> Result<String, Failure> {
+        let sql = format!("SHOW INDEX FROM {table}");
+        let answer = self.query(&sql).await?;
+        let place = |name: &str| {
+            answer.columns.iter().position(|column| column.name.as_ref() == name.as_bytes())
+        };
+        let places = [place("Key_name"), place("Non_unique"), place("Column_name")];
+        let [Some(key), Some(shared), Some(column)] = places else { return Ok(String::new()) };
+        let mut keys: BTreeMap<String, Vec<Option<String>>> = BTreeMap::new();
+        for row in &answer.rows {
+            let text = |place: usize| {
+                let value = row.get(place)?.as_deref()?;
+                Some(String::from_utf8_lossy(value).into_owned())
+            };
+            if text(shared).as_deref() == Some("1") {
+                keys.entry(text(key).unwrap_or_default()).or_default().push(text(column));
+            }
+        }
+        // An index on an expression may be used by anything.
+        let is_used = |columns: &Vec<Option<String>>| {
+            let mut columns = columns.iter().enumerate();
+            columns.any(|(place, column)| {
+                column.as_ref().is_none_or(|column| {
+                    let same = |one: &&KeyedColumn| one.column.eq_ignore_ascii_case(column);
+                    keyed_columns.iter().filter(same).any(|one| one.shown || place == 0)
+                })
+            })
+        };
+        let useless = keys.iter().filter(|(_, columns)| !is_used(columns));
+        Ok(useless.map(|(name, _)| format!(", DROP KEY {}", quote_identifier(name))).collect())
+    }
+
+    /// Creates the temporary table with the given CREATE statement.
+    pub(super) async fn make_as(&mut self, fetch: &Fetch, make: &str) -> Result<(), Failure> {
+        let full = full_name(&fetch.table);
+        self.tables.begin_creating();
+        self.run(make).await?;
+        self.finish_table(fetch, &full).await?;
+        self.tables.add(full, None);
+        Ok(())
+    }
+
+    async fn finish_table(&mut self, fetch: &Fetch, full: &str) -> Result<(), Failure> {
+        for column in &fetch.temp_table.searches {
+            self.run(&format!("ALTER TABLE {full} ADD {column} DOUBLE INVISIBLE")).await?;
+        }
+        if !fetch.unkeyed.is_empty() {
+            let key = |name: &String| match name.as_str() {
+                "PRIMARY" => "DROP PRIMARY KEY".to_owned(),
+                name => format!("DROP KEY {}", quote_identifier(name)),
+            };
+            let keys: Vec<String> = fetch.unkeyed.iter().map(key).collect();
+            self.run(&format!("ALTER TABLE {full} {}", keys.join(", "))).await?;
+        }
+        if fetch.locked && !(fetch.unique.is_empty() && fetch.temp_table.searches.is_empty()) {
+            self.reopen(&fetch.table);
+        }
+        // The table definition may have changed since the statement was planned.
+        let sql = format!("SELECT * FROM {full} LIMIT 0");
+        let shown = self.query(&sql).await?.columns;
+        let names = || shown.iter().map(|column| column.name.as_ref());
+        match names().eq(fetch.shown.iter().map(String::as_bytes)) {
+            true => {}
+            false => {
+                let reason = format!("table '{}' is being altered", fetch.table.table);
+                return Err(SqlError::not_supported(reason, "retry the statement").into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes MariaDB reopen a temporary table by referencing it twice. After ALTER TABLE, computed
+    /// defaults and ON UPDATE do not apply until the table is reopened.
+    pub(in crate::execute) fn reopen(&mut self, table: &TableName) {
+        if !self.reads_once() {
+            let name = full_name(table);
+            self.defer(&format!("DO EXISTS (SELECT 1 FROM {name} a, {name} b WHERE FALSE)"));
+        }
+    }
+
+    /// Creates the table of groups under the session's state, then prepares to load it.
+    pub(super) async fn create_groups_table(
+        &mut self,
+        groups: &MergedGroupsTable,
+        session: &SessionState,
+    ) -> Result<(), Failure> {
+        self.make_in_session(&groups.table, &groups.make, session).await?;
+        let mut state = self.filling_state(true, session)?;
+        // Timestamps arrive in the session's time zone.
+        match session.variable("time_zone").cloned() {
+            Some(zone) => state.set_variable("time_zone", zone).map_err(unset)?,
+            None => state.set_variable_default("time_zone"),
+        }
+        self.defer_state(&state)
+    }
+
+    async fn make_in_session(
+        &mut self,
+        table: &TableName,
+        make: &[u8],
+        session: &SessionState,
+    ) -> Result<(), Failure> {
+        let mut making = session.clone();
+        for name in ["transaction_read_only", "default_tmp_storage_engine"] {
+            making.set_variable_default(name);
+        }
+        self.defer_state(&making)?;
+        let made = self.query_after_deferred(make, TextLimits::default()).await;
+        made.map_err(|error| self.failure(error))?;
+        self.tables.add(full_name(table), None);
+        Ok(())
+    }
+
+    /// Creates the tables derived from the loaded ones: self-join copies and materialized views.
+    pub(in crate::execute) async fn derive(
+        &mut self,
+        plan: &Compute,
+        session: &SessionState,
+    ) -> Result<(), Failure> {
+        if let Some(apart) = plan.apart.as_ref().filter(|_| self.reads_once()) {
+            for (fetch, copy) in &apart.copies {
+                self.copy(&plan.fetches[*fetch], copy).await?;
+            }
+        }
+        for (view, select) in &plan.views {
+            // IGNORE: what is a warning in a query would be an error when storing its rows.
+            let make = format!("CREATE TEMPORARY TABLE {} IGNORE AS {select}", full_name(view));
+            let mut making = session.clone();
+            making.set_names(session.names().with_utf8_client());
+            self.make_in_session(view, make.as_bytes(), &making).await?;
+            self.prepare_to_fill(plan, session)?;
+        }
+        Ok(())
+    }
+
+    async fn copy(&mut self, of: &Fetch, copy: &TableName) -> Result<(), Failure> {
+        let (full, from) = (full_name(copy), full_name(&of.table));
+        let names = of.columns.iter().map(|column| quote_identifier(&column.name));
+        let names = names.collect::<Vec<_>>().join(",");
+        let fill = format!("INSERT INTO {full} ({names}) SELECT {names} FROM {from}");
+        self.copy_table(&full, &of.table, &fill).await
+    }
+
+    /// Deletes rows of a temporary table; `clauses` may choose which.
+    pub(super) fn delete_from(&mut self, fetch: &Fetch, clauses: &str) -> Result<(), Failure> {
+        let name = full_name(&fetch.table);
+        // Without a temporary table of that name, the statement would reach the real one.
+        if !self.tables.is_in_use(&name) {
+            return Err(SqlError::internal(format!("table {name} has no temporary copy")).into());
+        }
+        self.defer(&format!("DELETE FROM {name}{clauses}"));
+        Ok(())
+    }
+
+    /// Creates the table from a rewritten definition. Fails with `why` if there is none.
+    async fn create_from_definition(
+        &mut self,
+        real: &str,
+        fetch: &Fetch,
+        why: SqlError,
+    ) -> Result<(), Failure> {
+        let (full, shown) = (full_name(&fetch.table), self.definition(real).await?);
+        self.run(
+            &definition::temporary(&shown, &full, fetch.temp_table.has_periods, fetch.locked)
+                .ok_or(why)?,
+        )
+        .await?;
+        match self.global_unique_key_clauses(fetch).strip_prefix(',') {
+            Some(unique) => self.run(&format!("ALTER TABLE {full}{unique}")).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the output of SHOW CREATE TABLE, or an empty string if it is not UTF-8.
+    async fn definition(&mut self, table: &str) -> Result<String, Failure> {
+        let show = format!("SHOW CREATE TABLE {table}");
+        let rows = self.query(&show).await?.rows;
+        let shown = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
+        Ok(shown.and_then(|text| String::from_utf8(text.into()).ok()).unwrap_or_default())
+    }
+}
+
+/// Converts a server's failure to create a temporary copy of a table into error 1235.
+fn uncopied(table: &TableName, failure: Failure) -> Failure {
+    match failure {
+        Failure::Sql(error) if error.is_from_server() => SqlError::not_supported(
+            format!(
+                "cannot create a temporary copy of table '{}' for a cross-shard statement: {}",
+                table.table,
+                error.message_text()
+            ),
+            "add a shard key value to the WHERE clause so that the statement runs on one shard",
+        )
+        .into(),
+        other => other,
+    }
+}

@@ -1,0 +1,154 @@
+//! Decides whether one shard can run a procedure's whole body, and builds the anonymous block for
+//! it. A server cannot CALL the procedure itself, because the definer's account exists only in the
+//! catalog. No I/O: the session plans the statements.
+
+use super::frame::Frame;
+use crate::execute::{block::Block, transaction::write_set::WriteSetEntry};
+use shardline_model::{id::ShardId, sql::quote_identifier};
+use shardline_router::{
+    plan::{InsertId, Plan, SessionStatement, ShardSql, Single, Target},
+    procedure::{self, Instruction, Outline, ParameterMode, Part, ProgramSql, TransactionControl},
+};
+
+/// Maximum number of statements and expressions; each is planned for every call.
+const STATEMENTS_MAX: usize = 256;
+/// Stands for a variable whose value is unknown. No route can be derived from it.
+const UNKNOWN: &[u8] = b" ABS(0) ";
+
+/// A body that one shard can run.
+pub(super) struct Pushdown {
+    pub(super) block: Block,
+    /// The OUT and INOUT parameters. If there are any, the block ends by selecting them.
+    pub(super) outputs: Vec<usize>,
+    /// Whether the block leaves its COMMIT to the session, for the lock check.
+    pub(super) needs_commit: bool,
+}
+
+/// What the plans of a body's statements have in common.
+#[derive(Default)]
+pub(super) struct BodyPlan {
+    shard: Option<ShardId>,
+    /// The instructions that may write or lock rows.
+    locking: Vec<usize>,
+    writes: bool,
+    notes: Vec<WriteSetEntry>,
+    control: TransactionControl,
+    pub(super) returns_rows: bool,
+}
+
+/// Returns each statement of the body with its instruction's index. Parameters that the body never
+/// assigns are replaced by their values.
+pub(super) fn statements(frame: &Frame) -> Option<Vec<(usize, Vec<u8>)>> {
+    let Outline { statements, assigned } = frame.procedure.outline()?;
+    let sets_user_variable = assigned.iter().any(|it| matches!(it, procedure::Target::User(_)));
+    if sets_user_variable || statements.len() > STATEMENTS_MAX {
+        return None;
+    }
+    let is_known = |variable: usize| {
+        variable < frame.procedure.parameters.len()
+            && !assigned.contains(&procedure::Target::Local(variable))
+    };
+    let text = |ProgramSql { at, prefix, template }| {
+        let mut template = template.clone();
+        for part in &mut template.parts {
+            if matches!(part, Part::Value(variable, _) if !is_known(*variable)) {
+                *part = Part::Sql(UNKNOWN.to_vec());
+            }
+        }
+        (at, [prefix.as_bytes(), &frame.written(&template)].concat())
+    };
+    let sql =
+        statements.into_iter().filter(|it| it.template.simple.is_none() || it.prefix.is_empty());
+    Some(sql.map(text).collect())
+}
+
+impl BodyPlan {
+    /// Adds the plan of the instruction `at`; `None` if it needs the proxy or another shard.
+    pub(super) fn add(
+        &mut self,
+        (at, instruction): (usize, &Instruction),
+        plan: &Plan,
+        note: impl FnOnce() -> WriteSetEntry,
+    ) -> Option<()> {
+        use SessionStatement::{Begin, Commit, Rollback};
+        let list = match plan {
+            Plan::Session(Begin { read_only: false, consistent_snapshot: false }) => {
+                &mut self.control.begins
+            }
+            Plan::Session(Commit { chain: false, release: false }) => &mut self.control.commits,
+            Plan::Session(Rollback { chain: false, release: false }) => &mut self.control.rollbacks,
+            Plan::Single(Single {
+                target,
+                sql: ShardSql::Unchanged,
+                traits,
+                insert_id: InsertId::None,
+            }) if !traits.assigns_variables && !traits.locks_names => {
+                if let Target::Shard(shard) = *target {
+                    (*self.shard.get_or_insert(shard) == shard).then_some(())?;
+                }
+                self.returns_rows |=
+                    traits.returns_rows && matches!(instruction, Instruction::Run(_));
+                self.writes |= traits.writes;
+                if !traits.writes && !traits.locks {
+                    return Some(());
+                }
+                self.notes.push(note());
+                &mut self.locking
+            }
+            _ => return None,
+        };
+        list.push(at);
+        Some(())
+    }
+
+    /// The write set entries of the statements that write or lock.
+    pub(super) fn notes(&self) -> &[WriteSetEntry] {
+        &self.notes
+    }
+
+    /// Builds the block. With `is_guarded`, a write must not commit without a lock check.
+    pub(super) fn finish(
+        self,
+        frame: &Frame,
+        in_transaction: bool,
+        is_guarded: bool,
+    ) -> Option<Pushdown> {
+        let procedure = &frame.procedure;
+        let body = procedure.body.as_ref()?;
+        // After a deadlock, a handler could continue outside the transaction.
+        if in_transaction
+            && (self.control != TransactionControl::default() || procedure.handles_errors())
+        {
+            return None;
+        }
+        let (mut text, needs_commit) = (body.text.clone(), is_guarded && !in_transaction);
+        if needs_commit {
+            let transaction = procedure.sole_transaction(&self.control)?;
+            self.locking.iter().all(|at| transaction.contains(at)).then_some(())?;
+            text.splice(body.last_commit.clone()?, *b"DO 0");
+        }
+        let (mut sql, mut outputs, mut selected) =
+            (b"BEGIN NOT ATOMIC ".to_vec(), Vec::new(), Vec::new());
+        for (number, mode) in procedure.parameters.iter().enumerate() {
+            let name = quote_identifier(&procedure.variables[number].name);
+            let (kind, value) =
+                (&frame.conversions[number].as_ref()?.declared, frame.values[number].typed());
+            sql.extend(format!("DECLARE {name} {kind} DEFAULT {value}; ").bytes());
+            if *mode != ParameterMode::In {
+                outputs.push(number);
+                selected.push(name);
+            }
+        }
+        sql.extend(text);
+        if !outputs.is_empty() {
+            sql.extend(format!("; SELECT {}", selected.join(",")).bytes());
+        }
+        sql.extend(b"; END");
+        let block = Block { shard: self.shard?, sql, writes: self.writes, notes: self.notes };
+        (outputs.is_empty() || !self.returns_rows).then_some(Pushdown {
+            block,
+            outputs,
+            needs_commit,
+        })
+    }
+}

@@ -1,0 +1,164 @@
+//! Tests the round trips and rows of small statements, as EXPLAIN ANALYZE SHARDING measures them.
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{Cluster, ClusterConfig, sql};
+
+const ROWS: u64 = 2_000;
+
+/// Tables `a` and `b` with the same rows. Each column's values are unique, apart from the last two.
+async fn with_tables(proxies: usize) -> Result<(Cluster, Conn)> {
+    let config = ClusterConfig { shards: 3, meta: 1, proxies, ..ClusterConfig::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+    let row = |n: u64| {
+        let (time, rare) = (1_790_000_000 + n * 86_400, u64::from(n == 7));
+        format!(
+            "({n}, {n} % {ROWS} + 1, 'm{n}', '0{n}', FROM_UNIXTIME({time}), {n} / 7e0, {n}, \
+             '2000-01-01' + INTERVAL {n} DAY, day, 2000 + {rare}, 1 + {rare}, 0)"
+        )
+    };
+    let rows = Vec::from_iter((1..=ROWS).map(row)).join(",");
+    for name in ["a", "b"] {
+        let create = format!(
+            "CREATE TABLE {name} (id INT PRIMARY KEY, next INT, mail VARCHAR(20) UNIQUE, \
+             digits VARCHAR(9), seen TIMESTAMP NULL, ratio DOUBLE, flags BIT(16), day DATE, \
+             noon DATETIME, born YEAR, kind ENUM('common', 'rare'), n INT, KEY (seen)) \
+             SHARD BY HASH (id)"
+        );
+        sql::run(&mut client, &[create, format!("INSERT INTO {name} VALUES {rows}")]).await?;
+    }
+    Ok((cluster, client))
+}
+
+struct Steps {
+    names: Vec<String>,
+    rows: u64,
+    round_trips: u64,
+}
+
+async fn analyze(client: &mut Conn, statement: &str) -> Result<Steps> {
+    let mut steps: Vec<(String, u64, u64, u64, u64)> =
+        client.query(format!("EXPLAIN ANALYZE SHARDING {statement}")).await?;
+    let (total, rows, bytes, round_trips, _) = steps.pop().context("no steps")?;
+    let sum = steps.iter().fold((0, 0), |sum, step| (sum.0 + step.1, sum.1 + step.2));
+    ensure!(total == "total" && sum == (rows, bytes) && bytes > 0, "{steps:?}");
+    Ok(Steps { names: steps.into_iter().map(|step| step.0).collect(), rows, round_trips })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_joins_and_upserts_take_at_most_five_round_trips() -> Result<()> {
+    let (_cluster, mut client) = with_tables(1).await?;
+    for statement in [
+        "SELECT a.id, b.mail FROM a JOIN b ON b.id = a.next WHERE a.id IN (1, 2, 3, 4)",
+        "SELECT a.id, b.n FROM a JOIN b ON b.mail = a.mail WHERE a.id IN (1, 2, 3, 4)",
+        "SELECT a.id, b.mail FROM a LEFT JOIN b ON b.id = a.next ORDER BY a.id DESC LIMIT 10",
+        "INSERT INTO a (id, mail) VALUES (7, 'm7') ON DUPLICATE KEY UPDATE n = n + 1",
+    ] {
+        // The first runs open connections and create the temporary tables.
+        let mut least = u64::MAX;
+        for _ in 0..20 {
+            least = least.min(analyze(&mut client, statement).await?.round_trips);
+        }
+        ensure!((1..=5).contains(&least), "{least} round trips: {statement}");
+    }
+    ensure!(sql::value(&mut client, "SELECT n FROM a WHERE id = 7").await? == "20");
+    ensure!(sql::error_of(&mut client, "EXPLAIN ANALYZE SHARDING SELECT x FROM a").await? == 1054);
+    ensure!(sql::error_of(&mut client, "EXPLAIN ANALYZE SHARDING DROP TABLE a").await? == 1064);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joins_on_every_comparable_type_fetch_only_matching_rows() -> Result<()> {
+    let (_cluster, mut client) = with_tables(1).await?;
+    let same = ["mail", "seen", "ratio", "flags", "born", "kind"].map(|column| (column, column));
+    for (own, other) in same.into_iter().chain([("digits", "id"), ("day", "noon"), ("noon", "day")])
+    {
+        let join = format!("SELECT b.id FROM a JOIN b ON b.{other} = a.{own} WHERE a.id = 7");
+        ensure!(sql::rows(&mut client, &join).await? == [["7"]], "{join}");
+        let Steps { names, rows, .. } = analyze(&mut client, &join).await?;
+        ensure!(rows < 10, "{rows} rows in {names:?}: {join}");
+        let uses_index = names.iter().any(|name| name.starts_with("read the global index"));
+        let last_fetch =
+            names.iter().rfind(|name| name.starts_with("fetch b")).context("no fetch")?;
+        ensure!(
+            uses_index == (own == "mail") && !(uses_index && last_fetch.contains(',')),
+            "{names:?}"
+        );
+    }
+    let own = "SELECT x.id FROM a x JOIN a y ON y.id = x.next AND y.id % 2 ORDER BY x.id LIMIT 3";
+    ensure!(sql::rows(&mut client, own).await?.concat() == ["2", "4", "6"]);
+    let rows = analyze(&mut client, own).await?.rows;
+    ensure!(rows < ROWS / 4, "{rows} rows");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timestamp_in_the_repeated_hour_finds_its_partner() -> Result<()> {
+    let (cluster, mut client) = with_tables(1).await?;
+    const CHANGE: u64 = 1_700_000_000;
+    for shard in &cluster.shards {
+        let zone = [
+            "INSERT INTO mysql.time_zone VALUES (9000, 'N')".to_owned(),
+            "INSERT INTO mysql.time_zone_name VALUES ('Test/Autumn', 9000)".to_owned(),
+            "INSERT INTO mysql.time_zone_transition_type VALUES (9000, 0, 0, 0, 'W'), (9000, 1, 3600, 1, 'S')".to_owned(),
+            format!("INSERT INTO mysql.time_zone_transition VALUES (9000, 1000, 1), (9000, {CHANGE}, 0)"),
+        ];
+        sql::run(&mut shard.connect().await?, &zone).await?;
+    }
+    client.query_drop("SET time_zone = '+00:00'").await?;
+    for (table, id, time) in [("a", 1, CHANGE + 1_800), ("b", 2, CHANGE + 1_800)] {
+        client
+            .query_drop(format!("UPDATE {table} SET seen = FROM_UNIXTIME({time}) WHERE id = {id}"))
+            .await?;
+    }
+    client.query_drop("SET time_zone = 'Test/Autumn'").await?;
+    // Without the compute node's own index, whose search key would be a local time too.
+    let join = "SELECT b.id FROM a JOIN b IGNORE INDEX (seen) ON b.seen = a.seen WHERE a.id = 1";
+    ensure!(sql::rows(&mut client, join).await? == [["2"]]);
+    Ok(())
+}
+
+/// Returns how many commands that read table `a` the shards get for a statement of the client.
+async fn commands(cluster: &Cluster, client: &mut Conn, statement: &str) -> Result<u64> {
+    let mut servers = Vec::new();
+    for shard in &cluster.shards {
+        servers.push(shard.connect().await?);
+    }
+    let start = ["SET GLOBAL log_output = 'TABLE'", "SET GLOBAL general_log = 1"];
+    for server in &mut servers {
+        sql::run(server, &["SET GLOBAL general_log = 0", "TRUNCATE mysql.general_log"]).await?;
+        sql::run(server, &start).await?;
+    }
+    client.query_drop(statement).await?;
+    let mut count = 0;
+    for server in &mut servers {
+        let logged = "SELECT COUNT(*) FROM mysql.general_log WHERE argument REGEXP 'FROM[ ]a '";
+        count += sql::value(server, logged).await?.parse::<u64>()?;
+    }
+    Ok(count)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_procedure_on_one_shard_is_one_command_and_can_be_replaced() -> Result<()> {
+    let (cluster, mut client) = with_tables(2).await?;
+    let step = "SELECT n INTO v FROM a WHERE id = k; UPDATE a SET n = v + 1 WHERE id = k; ";
+    let create = |steps: usize| {
+        let body = step.repeat(steps);
+        format!(
+            "CREATE PROCEDURE p(k INT) BEGIN DECLARE v INT; START TRANSACTION; {body}COMMIT; END"
+        )
+    };
+    let mut other = cluster.connect(1).await?;
+    sql::run(&mut client, &[&create(4), "CALL p(7)"]).await?;
+    other.query_drop("CALL d.p(7)").await?;
+    let count = commands(&cluster, &mut client, "CALL p(7)").await?;
+    let is_mariadb = sql::value(&mut client, "SELECT VERSION()").await?.contains("MariaDB");
+    // MySQL has no anonymous blocks.
+    ensure!(count == if is_mariadb { 1 } else { 4 }, "{count} commands");
+    sql::run(&mut client, &["DROP PROCEDURE p", &create(1)]).await?;
+    other.query_drop("CALL d.p(7)").await?;
+    ensure!(sql::value(&mut client, "SELECT n FROM a WHERE id = 7").await? == "13");
+    Ok(())
+}
