@@ -10,8 +10,9 @@ use anyhow::Result;
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{random::Random, sql};
 
-/// The two table sizes.
-const ROWS: [i64; 2] = [300, 3_000];
+/// The table sizes. The last one only confirms a growth: at the second, a shard may still prefer a
+/// table scan to 150 index lookups.
+const ROWS: [i64; 3] = [300, 3_000, 30_000];
 /// The growth in rows that counts. A scan of one table adds several times as much.
 const GROWTH_MIN: u64 = 1_000;
 
@@ -38,6 +39,19 @@ async fn measured(client: &mut Conn, servers: &mut [Conn], case: &Case) -> Resul
     Ok(after - before)
 }
 
+/// Returns how much more work the shards do for a case in the second database than in the first.
+async fn growth([small, large]: [&mut Pair; 2], shards: &mut [Conn], case: &Case) -> Result<u64> {
+    let mut growth = u64::MAX;
+    // Background tasks read rows too, but not during every attempt.
+    for _ in 0..3 {
+        if growth >= GROWTH_MIN {
+            let few = measured(&mut small.sharded, shards, case).await?;
+            growth = measured(&mut large.sharded, shards, case).await?.saturating_sub(few);
+        }
+    }
+    Ok(growth)
+}
+
 /// Compares the two sides' responses, and the changed table.
 async fn compare(pair: &mut Pair, case: &Case) -> Result<()> {
     pair.both(&["BEGIN"]).await?;
@@ -60,29 +74,37 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: u64) -> Result<Seen> {
     for shard in &bench.cluster.shards {
         shards.push(shard.connect().await?);
     }
-    let mut random = Random::part(seed, 29);
+    let (mut random, mut largest) = (Random::part(seed, 29), None);
     for _ in 0..count {
         let near = random.between(100, 200);
         let case = small::case(&mut random, near);
         compare(&mut small, &case).await?;
-        let mut growth = u64::MAX;
-        // Background tasks read rows too, but not during every attempt.
-        for _ in 0..3 {
-            if growth >= GROWTH_MIN {
-                let few = measured(&mut small.sharded, &mut shards, &case).await?;
-                growth =
-                    measured(&mut large.sharded, &mut shards, &case).await?.saturating_sub(few);
-            }
+        if growth([&mut small, &mut large], &mut shards, &case).await? < GROWTH_MIN
+            || small::is_exempt("cost", &case)
+        {
+            continue;
         }
-        if growth >= GROWTH_MIN && !small::is_exempt("cost", &case) {
-            let few = measured(&mut small.plain, &mut plain, &case).await?;
-            let many = measured(&mut large.plain, &mut plain, &case).await?;
-            if many.saturating_sub(few) < GROWTH_MIN / 4 {
-                let text =
-                    format!("{}: {}\n  {growth} more rows in larger tables", case.form, case.sql);
-                small.seen.differences.push(text);
-            }
+        let few = measured(&mut small.plain, &mut plain, &case).await?;
+        let many = measured(&mut large.plain, &mut plain, &case).await?;
+        if many.saturating_sub(few) >= GROWTH_MIN / 4 {
+            continue;
         }
+        let largest = match &mut largest {
+            Some(pair) => pair,
+            None => {
+                let pair = largest.insert(bench.pair().await?);
+                small::create(pair, ROWS[2]).await?;
+                pair
+            }
+        };
+        let more = growth([&mut small, largest], &mut shards, &case).await?;
+        if more >= GROWTH_MIN {
+            let text = format!("{}: {}\n  {more} more rows in larger tables", case.form, case.sql);
+            small.seen.differences.push(text);
+        }
+    }
+    if let Some(pair) = largest {
+        pair.close().await?;
     }
     large.close().await?;
     small.close().await
