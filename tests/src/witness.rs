@@ -175,7 +175,11 @@ impl Clients {
             seen: WitnessReport::default(),
         };
         let stop = self.stop.clone();
-        let run = async move { client.run(stop).await.with_context(|| format!("client {number}")) };
+        let run = async move {
+            let seen = client.run(stop).await.with_context(|| format!("client {number}"));
+            // A test that fails while it waits for a write never joins this client.
+            seen.inspect_err(|error| println!("{error:#}"))
+        };
         self.running.push(spawn(Box::pin(run)));
     }
 
@@ -195,7 +199,7 @@ impl Clients {
                 return Ok(Instant::now());
             }
             if self.running.iter().any(JoinHandle::is_finished) {
-                bail!("a client has ended");
+                bail!("a client has ended; its error is in the output");
             }
             match tokio::time::timeout_at(deadline.into(), successes.changed()).await {
                 Ok(changed) => changed.context("the clients are gone")?,
