@@ -1,14 +1,12 @@
 //! Plan execution: forwards one shard's response unchanged, merges rows from several shards or
 //! materializes them on a compute node, and runs writes on each shard they affect.
 
-pub(crate) mod answer;
 mod aside;
 pub(crate) mod block;
 pub(crate) mod checked;
 pub(crate) mod client;
 pub(crate) mod committed;
 pub(crate) mod compute;
-pub(crate) mod diagnostics;
 pub(crate) mod load;
 mod lock_order;
 pub(crate) mod outgoing;
@@ -27,6 +25,8 @@ mod strict;
 mod tracking;
 pub(crate) mod transaction;
 pub(crate) mod write;
+
+pub(crate) use shardline_results::{answer, diagnostics};
 
 use crate::{
     cluster::{context::Shared, registry::Registration, worker::WorkerSlot},
@@ -100,6 +100,8 @@ pub(crate) struct Executor {
     /// The running statement's steps, during EXPLAIN ANALYZE SHARDING.
     pub(crate) profile: Option<Box<profile::Profile>>,
     no_wait: lock_order::NoWait,
+    /// The user variables that the stored functions of the last such statement name.
+    pub(crate) function_variables: String,
     /// Changes of session state that the next OK packet reports.
     pub(crate) tracked: Vec<SessionChange>,
 }
@@ -143,6 +145,7 @@ impl Executor {
             result_checksum: None,
             profile: None,
             no_wait: lock_order::NoWait::Forbidden,
+            function_variables: String::new(),
             tracked: Vec::new(),
             shared,
             client,

@@ -68,7 +68,8 @@ pub(crate) struct Session {
     known_rights: Option<pipeline::privileges::CachedExemption>,
     /// Disables evaluating the running statement's uncorrelated subqueries first.
     answers_whole: bool,
-    /// The running statement has its views inlined, and their privileges are already checked.
+    /// The running statement was derived from one whose privileges are already checked, as by
+    /// inlining its views.
     views_inlined: bool,
     /// The authentication challenge from the handshake, for COM_CHANGE_USER.
     scramble: Scramble,
@@ -78,6 +79,9 @@ pub(crate) struct Session {
     table_lock: Option<statements::lock_tables::HeldLock>,
     /// The stack of running procedures, innermost last.
     called: Vec<TableName>,
+    /// The stored functions that the proxy is interpreting.
+    functions: Vec<TableName>,
+    row_by_row: pipeline::row_by_row::RowByRow,
     /// How many statements and procedure calls are running inside one another.
     nesting: u16,
     /// Rows that the running CALL has changed.
@@ -133,6 +137,8 @@ impl Session {
             wide: None,
             table_lock: None,
             called: Vec::new(),
+            functions: Vec::new(),
+            row_by_row: Default::default(),
             nesting: 0,
             affected: 0,
             text_collation: String::new(),

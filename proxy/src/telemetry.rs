@@ -1,4 +1,5 @@
 //! Metrics and result checksums. Statement statistics are in `shardline_stats`.
 
-pub(crate) mod checksum;
 pub mod metrics;
+
+pub(crate) use shardline_results::checksum;

@@ -292,7 +292,6 @@ impl MoveError {
     pub(crate) fn row(error: &UndoError) -> Self {
         let table = match error {
             UndoError::NoDefinition { table }
-            | UndoError::NoPrimaryKey { table }
             | UndoError::Engine { table, .. }
             | UndoError::SystemVersioned { table }
             | UndoError::Triggers { table, .. }

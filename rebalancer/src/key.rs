@@ -37,17 +37,17 @@ pub(crate) fn canonical_part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPar
     }
     let text = std::str::from_utf8(stored).ok()?;
     let literal = match key_type {
-        KeyType::Integer { .. } => Literal::Integer(text.parse().ok()?),
+        KeyType::Integer { .. } | KeyType::Enum(..) => Literal::Integer(text.parse().ok()?),
         KeyType::Decimal { .. } => Literal::Decimal(Cow::Borrowed(text)),
         KeyType::Text { .. } | KeyType::Collated(..) | KeyType::Uuid => {
             Literal::Text(Cow::Borrowed(text))
         }
         KeyType::Binary { .. } => return None,
-        KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } => {
+        KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } | KeyType::Timestamp(_) => {
             Literal::Temporal(Cow::Borrowed(text))
         }
     };
-    key_type.canonical(&literal, KeyUse::Store).ok()
+    key_type.canonical_in_utc(&literal).ok()
 }
 
 /// Converts a row image value to the bytes that a SELECT would return.

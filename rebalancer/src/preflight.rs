@@ -99,7 +99,9 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
             findings.extend(schema::check_table(table, spec));
             findings.extend(schema::check_same_definition(&mut source, &mut target, spec).await?);
             let group = if units.is_reshard() { &[][..] } else { &known[..] };
-            findings.extend(schema::check_foreign_keys(&mut source, spec, group).await?);
+            if !spec.proxies_enforce_keys {
+                findings.extend(schema::check_foreign_keys(&mut source, spec, group).await?);
+            }
         }
         if findings.iter().all(|finding| finding.code != "schema") {
             if spec.needs_transfer(Direction::Forward) {

@@ -23,6 +23,9 @@ pub struct TableSpec {
     pub table: String,
     /// The shard key columns, in order.
     pub key_columns: Vec<String>,
+    /// Whether the proxies know its foreign keys, and so enforce them and run their cascades while
+    /// its rows move.
+    pub proxies_enforce_keys: bool,
 }
 
 impl TableSpec {

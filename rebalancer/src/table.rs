@@ -226,8 +226,7 @@ impl Table {
                 self.plain_text(row.iter().map(|value| value.unwrap_or_default()))
             }
             WorkerPartitioning::ShardKey => {
-                let key = row.get(keys..).unwrap_or_default().iter();
-                let key = key.map(|value| value.unwrap_or_default());
+                let key = row.get(keys..).unwrap_or_default().iter().copied();
                 let key = self.shard_key_of(key, units, &CanonicalValues::new())?;
                 hash::canonical_text(&key, units.types())
             }
@@ -247,13 +246,14 @@ impl Table {
 
     fn shard_key_of<'a>(
         &self,
-        values: impl Iterator<Item = &'a [u8]>,
+        values: impl Iterator<Item = Option<&'a [u8]>>,
         units: &Membership,
         weighed: &CanonicalValues,
     ) -> Result<Key, MoveError> {
         let columns = self.shard_key.iter().zip(units.types()).zip(values).enumerate();
         columns
             .map(|(index, ((place, key_type), value))| {
+                let Some(value) = value else { return Ok(key_type.null_substitute()) };
                 let asked = || weighed.get(&(index, value.to_vec())).cloned();
                 let part = key_type.server_collation().and_then(|_| asked());
                 part.or_else(|| key::canonical_part(key_type, value)).ok_or_else(|| {
@@ -290,12 +290,9 @@ impl Table {
         units: &Membership,
         weighed: &CanonicalValues,
     ) -> Result<Key, MoveError> {
-        let stored: Vec<_> = self
-            .shard_key
-            .iter()
-            .map(|place| key::selected_bytes(&values[*place]).unwrap_or_default())
-            .collect();
-        self.shard_key_of(stored.iter().map(|value| &**value), units, weighed)
+        let stored: Vec<_> =
+            self.shard_key.iter().map(|place| key::selected_bytes(&values[*place])).collect();
+        self.shard_key_of(stored.iter().map(|value| value.as_deref()), units, weighed)
     }
 
     /// Returns the index of the apply worker for a row image with shard key `key`.

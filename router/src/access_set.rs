@@ -103,6 +103,17 @@ impl AccessSet {
         self
     }
 
+    /// Adds all rows of a table that a server may write on the statement's behalf.
+    pub fn add_table(&mut self, table: &Table) {
+        if !self.databases.iter().any(|name| **name == *table.database) {
+            self.databases.push(database(table));
+        }
+        if table.kind != TableKind::Broadcast {
+            self.tables.push(name_of(table));
+        }
+        self.add(space_of(table), Keys::Unpinned);
+    }
+
     fn add(&mut self, space: RowKeySpace, keys: Keys) {
         match self.rows.iter_mut().find(|rows| rows.space == space) {
             None => self.rows.push(AccessedRows { space, keys }),

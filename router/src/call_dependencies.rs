@@ -75,7 +75,8 @@ impl CallDependencies {
         let is_any = called.has_own_views
             || called.needs_one_server()
             || !called.uses.tables.is_empty()
-            || called.uses.is_volatile;
+            || called.uses.is_volatile
+            || called.uses.has_side_effects();
         is_any.then(|| Box::new(called))
     }
 
@@ -219,7 +220,7 @@ pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> FunctionDependencies 
         columns: names,
         all_columns: all,
         is_volatile: functions::volatile(pieces).is_some(),
-        definer: None,
+        ..FunctionDependencies::default()
     }
 }
 
@@ -251,6 +252,13 @@ pub fn is_plain_value(
             && !functions::assigns_variables(&pieces)
             && !functions::sets_insert_id(&pieces)
     })
+}
+
+/// Whether a stored function, or one that it calls, has side effects.
+pub(crate) fn has_side_effects(name: &Name, catalog: &Catalog) -> bool {
+    let call =
+        FunctionDependencies { calls: [name.clone()].into(), ..FunctionDependencies::default() };
+    collect_transitive(call, catalog).uses.has_side_effects()
 }
 
 #[cfg(test)]

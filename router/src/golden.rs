@@ -208,6 +208,7 @@ fn catalog() -> Catalog {
         auto_increment: None,
         view: None,
         definer: None,
+        details: None,
     };
     let sharding = Sharding { group: GroupId(1), key_columns: vec![1] };
     let tables = [

@@ -1,9 +1,7 @@
 //! Routes the lines of a LOAD DATA LOCAL INFILE to shards. Lines are forwarded unchanged, so the
 //! servers parse them as usual; only ids from the cluster's sequence are inserted.
 
-mod lines;
-
-pub use lines::{Format, Line, LineSplitter, Value};
+pub use crate::lexer::lines::{Format, Line, LineSplitter, Value};
 
 use crate::{lexer::SqlMode, plan::Refusal, planner::insert::bind::no_owner};
 use data_encoding::HEXLOWER;
@@ -27,8 +25,10 @@ pub struct Load {
     pub skipped: u64,
     /// Fields are read into user variables.
     pub assigns_variables: bool,
-    /// Set if lines must be converted to INSERT rows because shards cannot load them directly.
+    /// How to load the lines with INSERT statements instead, if the statement allows that.
     pub rows: Option<LoadRows>,
+    /// Whether that is the only way, whatever foreign keys and triggers the table has.
+    pub needs_rows: bool,
     /// Routing information; None unless the table is sharded.
     pub(crate) home: Option<LoadRouting>,
     /// The AUTO_INCREMENT column, when the cluster's sequence fills it.
@@ -194,7 +194,8 @@ impl Load {
             let column = table.column(column)?;
             let collation = column.collation.as_deref().map(quote_identifier);
             let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
-            columns.push_str(&format!(", {name} {}{collation} NOT NULL", column.column_type));
+            let null = if column.nullable { "NULL" } else { "NOT NULL" };
+            columns.push_str(&format!(", {name} {}{collation} {null}", column.column_type));
         }
         let keys = format!("{}.`_shardline_load_keys`", quote_identifier(&table.database));
         let owner = predicate::owner_sql(&group.placement, types, &names);

@@ -28,7 +28,7 @@ pub use session::{
 pub use staged_write::{
     ConflictProbe, Conflicts, FilledIds, IndexLookup, KeyColumn, RowDelta, StagedWrite,
 };
-pub use write::{AffectedRows, IndexMaintenance, IndexRows, UpsertAttempt, Write};
+pub use write::{AffectedRows, IndexMaintenance, IndexRows, UpsertAttempt, Write, WriteEffects};
 
 use shardline_model::id::{ShardId, TableId};
 use std::ops::Range;
@@ -235,7 +235,7 @@ pub enum InsertId {
     Offered {
         /// The first id.
         first: u64,
-        /// Number of ids.
+        /// The length of the range from the first id to the last.
         count: u64,
         /// The statement has `LAST_INSERT_ID(expr)`.
         is_set: bool,
@@ -278,6 +278,12 @@ pub enum Rewrite {
     InlineParameters,
     /// Convert the text to UTF-8, so that its names can be looked up.
     ConvertNames,
+    /// Split a write into statements on single rows: [`crate::write_statement`].
+    RowByRow,
+    /// Run a write with `foreign_key_checks` off: [`WriteEffects::needs_checks_off`].
+    SkipChecks,
+    /// Run the stored functions with side effects first: [`crate::side_effects`].
+    CallFunctions,
 }
 
 /// A schema change. The sharding clauses are already removed from `sql`.

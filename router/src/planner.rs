@@ -71,6 +71,7 @@ pub(crate) fn plan(
     if let Some(called) = &called {
         called.home(catalog)?;
     }
+    let side_effects = crate::side_effects::SideEffects::of(&pieces, called.as_deref())?;
     let of_locks = named_lock::call(&pieces).map(|call| named_lock::plan(&context, call));
     let form = match of_locks.transpose()?.flatten() {
         Some(form) => form,
@@ -80,7 +81,7 @@ pub(crate) fn plan(
         None => context.form()?,
     };
     let holds = Holds::of(&context, &form);
-    Ok(Template::new(form, calls, &pieces, holds))
+    Ok(Template::new(form, calls, &pieces, holds).calling(side_effects))
 }
 
 impl Context<'_> {

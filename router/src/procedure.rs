@@ -2,6 +2,7 @@
 //! whole cluster rather than one shard. Control flow becomes jumps, and each SQL statement becomes
 //! text with placeholders for variables. No I/O.
 
+mod anchored;
 mod digits;
 mod integer_expr;
 mod kind;
@@ -11,6 +12,7 @@ pub mod read;
 mod tests;
 mod text;
 
+pub use anchored::with_declared_types;
 pub use digits::with_digits;
 pub use integer_expr::IntegerExpr;
 pub use kind::{Charset, NativeValues, VariableType};
@@ -97,6 +99,9 @@ pub enum Instruction {
     Open(usize),
     /// FETCH.
     Fetch { cursor: usize, into: Vec<usize> },
+    /// FETCH into the fields of a row whose columns are the cursor's. At the end of the rows, a FOR
+    /// loop jumps to `end` instead of raising NOT FOUND.
+    FetchFields { cursor: usize, into: Vec<(String, usize)>, end: Option<usize> },
     /// CLOSE.
     Close(usize),
     /// CALL; a `database` of None means the calling procedure's database.

@@ -17,6 +17,16 @@ pub const NO_SUCH_TABLE: u16 = 1146;
 pub const EMPTY_QUERY: u16 = 1065;
 
 impl Refusal {
+    /// Returns the rewrite after which the statement could be planned.
+    pub fn rewrite(&self) -> Option<Rewrite> {
+        self.rewrite
+    }
+
+    /// Marks a write as one that the session can run row by row.
+    pub(crate) fn unless_row_by_row(self) -> Self {
+        Self { rewrite: Some(Rewrite::RowByRow), ..self }
+    }
+
     /// A refusal with a MySQL error number, its reason, and what to do instead.
     pub fn new(code: u16, reason: impl Into<String>, hint: impl Into<String>) -> Self {
         Self { code, reason: reason.into(), hint: hint.into(), rewrite: None }
@@ -31,6 +41,7 @@ impl Refusal {
             Rewrite::ExpandSearch => 1191,
             Rewrite::InlineParameters => 1210,
             Rewrite::ConvertNames => 1300,
+            Rewrite::RowByRow | Rewrite::SkipChecks | Rewrite::CallFunctions => NOT_SUPPORTED,
         };
         Self { rewrite: Some(rewrite), ..Self::new(code, reason, hint) }
     }

@@ -8,6 +8,8 @@ use crate::{
 
 /// Shardline's internal schema on every shard.
 pub const OWN_SCHEMA: &str = "_shardline";
+/// The user variable that keeps a server from firing triggers, because the proxy fires them.
+pub const ROW_BY_ROW: &str = "_shardline_96024_70213";
 /// The schema name's parts around its `i`. Servers lowercase U+0130 to `i`, so any non-ASCII
 /// character in that position may match.
 const AROUND_I: (&[u8], &[u8]) = (b"_shardl", b"ne");
@@ -74,6 +76,10 @@ pub(crate) fn names(tokens: &Tokens<'_>) -> Result<(), Refusal> {
                 let text = tokens.text(index);
                 text.get(1..text.len().saturating_sub(1)).unwrap_or_default()
             }
+            Some(TokenKind::UserVariable) if is_row_by_row(tokens.text(index)) => {
+                let reason = format!("the variable @{ROW_BY_ROW} is reserved");
+                return Err(Refusal::not_supported(reason, "use another name"));
+            }
             _ => continue,
         };
         if is_own_schema(text) && !is_conversion(tokens, index) {
@@ -121,6 +127,13 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
 
 /// ER_UNKNOWN_SYSTEM_VARIABLE.
 const UNKNOWN_VARIABLE: u16 = 1193;
+
+/// Whether a user variable may be [`ROW_BY_ROW`]. Only its digits are compared, because servers
+/// ignore case, accents and some escapes in names.
+fn is_row_by_row(token: &[u8]) -> bool {
+    let digits = |name: &[u8]| name.iter().copied().filter(u8::is_ascii_digit).collect::<Vec<_>>();
+    token.len() > ROW_BY_ROW.len() && digits(token) == digits(ROW_BY_ROW.as_bytes())
+}
 
 #[cfg(test)]
 mod tests {

@@ -221,7 +221,8 @@ fn range_owners(
     low: Option<&Bound>,
     high: Option<&Bound>,
 ) -> Option<BTreeSet<ShardId>> {
-    let first = key_types.first()?;
+    // An ENUM is compared as a string, but placed by its position.
+    let first = key_types.first().filter(|first| !matches!(first, KeyType::Enum(..)))?;
     // A NULL bound matches nothing.
     let (mut null, mut inexact) = (false, false);
     let mut part = |bound: Option<&Bound>| -> ops::Bound<KeyPart> {

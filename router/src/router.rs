@@ -197,6 +197,15 @@ fn prefixed(
         true => single_shard(tokens, statement, view, catalog),
         false => Ok(None),
     };
+    // The session must know the settings under which foreign keys and triggers apply.
+    let has_effects = |name: &Arc<crate::plan::TableName>| {
+        catalog.table(&name.database, &name.table).is_some_and(|table| catalog.has_effects(table))
+    };
+    let found = found.map(|found| {
+        found.filter(|(_, touches, _)| {
+            prefix != Prefix::Set || !touches.tables.iter().any(has_effects)
+        })
+    });
     match (found, prefix) {
         (Ok(Some((mut single, mut touches, mut waits))), _) => {
             if prefix == Prefix::Explain {

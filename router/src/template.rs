@@ -1,6 +1,8 @@
 //! Templates: a statement is planned once per digest, then bound to the literals and parameters of
 //! each execution. Binding a single-shard statement with one integer key does not allocate.
 
+use crate::plan::{TableName, WriteEffects};
+use crate::side_effects::SideEffects;
 use crate::{
     access_set::{self, AccessSet, AccessSetForm},
     conjunct::ValueRef,
@@ -65,6 +67,8 @@ pub struct SessionValues {
     pub select_limit: Option<u64>,
     /// A merge or an upsert attempt was abandoned, so the statement needs a compute node.
     pub falls_back: bool,
+    /// `auto_increment_increment` and `auto_increment_offset`, if the session has set one of them.
+    pub id_series: Option<(u64, u64)>,
     /// FOUND_ROWS().
     pub found_rows: u64,
     /// ROW_COUNT().
@@ -172,6 +176,8 @@ pub struct Template {
     /// The required privileges, computed on first use.
     needs: OnceLock<Box<[PrivilegeRequirement]>>,
     reads_clock: OnceLock<bool>,
+    effects: OnceLock<Option<Box<WriteEffects>>>,
+    side_effects: Option<Box<SideEffects>>,
 }
 
 impl Template {
@@ -192,8 +198,20 @@ impl Template {
         };
         let (parameter_count, mode) = (pieces.parameters, pieces.mode);
         let digest = StatementDigest::default();
-        let (needs, reads_clock) = Default::default();
-        Self { digest, form, calls, parameter_count, mode, traits, holds, needs, reads_clock }
+        let (needs, reads_clock, effects) = Default::default();
+        Self {
+            digest,
+            form,
+            calls,
+            parameter_count,
+            mode,
+            traits,
+            holds,
+            needs,
+            reads_clock,
+            effects,
+            side_effects: None,
+        }
     }
 
     /// Wraps a finished plan, as for DDL and session statements. The template is valid only for
@@ -223,7 +241,21 @@ impl Template {
             holds,
             needs: OnceLock::new(),
             reads_clock: OnceLock::new(),
+            effects: OnceLock::new(),
+            side_effects: None,
         }
+    }
+
+    /// Attaches the side effects of the stored functions that it calls.
+    pub(crate) fn calling(mut self, side_effects: Option<Box<SideEffects>>) -> Self {
+        self.traits.writes |= side_effects.as_ref().is_some_and(|it| it.writes);
+        Self { side_effects, ..self }
+    }
+
+    /// Returns the side effects of the stored functions that it calls.
+    #[inline]
+    pub fn side_effects(&self) -> Option<&SideEffects> {
+        self.side_effects.as_deref()
     }
 
     /// Attaches the digest used in statistics.
@@ -306,6 +338,20 @@ impl Template {
         })
     }
 
+    /// Returns the effects of a write, which `analyze` computes on first use.
+    #[inline]
+    pub fn effects(
+        &self,
+        analyze: impl FnOnce(&[Arc<TableName>]) -> Option<WriteEffects>,
+    ) -> Option<&WriteEffects> {
+        self.effects.get_or_init(|| analyze(self.written_tables()).map(Box::new)).as_deref()
+    }
+
+    /// Returns the tables that it writes.
+    pub fn written_tables(&self) -> &[Arc<TableName>] {
+        &self.access_set_form().written
+    }
+
     /// Number of `?` parameters.
     pub fn parameter_count(&self) -> usize {
         self.parameter_count
@@ -366,7 +412,15 @@ impl Template {
     ///
     /// # Errors
     /// [`BindError::NeedsIds`] if ids must be reserved first, or [`BindError::Refused`].
+    #[inline]
     pub fn bind(&self, input: &BindInput<'_>) -> Result<Plan, BindError> {
+        match &self.side_effects {
+            None => self.bind_form(input),
+            Some(effects) => effects.apply(self.bind_form(input)?).map_err(BindError::Refused),
+        }
+    }
+
+    fn bind_form(&self, input: &BindInput<'_>) -> Result<Plan, BindError> {
         let values = self.values(input);
         let editor = Editor { template: self, input };
         match &self.form {
@@ -393,7 +447,11 @@ impl Template {
         editor: &Editor<'_>,
     ) -> Result<Plan, BindError> {
         let refusal = match planner::insert::bind::bind(form, input, values, editor) {
-            Err(BindError::Refused(refusal)) if refusal.is_sharding_limit() => refusal,
+            Err(BindError::Refused(refusal))
+                if refusal.is_sharding_limit() && refusal.rewrite.is_none() =>
+            {
+                refusal
+            }
             // IGNORE supplies a default for a missing or NULL key.
             Err(BindError::Refused(refusal @ Refusal { code: 1048 | 1364, .. }))
                 if form.may_keep_rows =>

@@ -80,6 +80,7 @@ async fn the_released_shardline_tables_are_read_and_used() -> Result<()> {
         id: "m12".into(),
         owner: "i2".into(),
         tables: vec![TableSpec {
+            proxies_enforce_keys: false,
             database: "bank".into(),
             table: "account".into(),
             key_columns: vec!["id".into()],

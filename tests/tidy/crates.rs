@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 33] = [
+const ALLOWED: [(&str, &str); 36] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -19,6 +19,9 @@ const ALLOWED: [(&str, &str); 33] = [
     ("sim", "model txn"),
     ("merge", "router wire"),
     ("compute", "model router"),
+    ("ddl", "model lexer router error"),
+    ("results", "model wire router backend error"),
+    ("rowwise", "model router error"),
     ("meta-client", "base model"),
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
@@ -26,7 +29,10 @@ const ALLOWED: [(&str, &str); 33] = [
     ("stats", "BASE router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
     ("error", "wire router txn-driver"),
-    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge compute stats error"),
+    (
+        "proxy",
+        "BASE wire binlog mysql router txn backend txn-driver merge compute stats error ddl results rowwise",
+    ),
     ("rebalancer", "BASE wire binlog mysql"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),

@@ -3,6 +3,7 @@
 
 mod access;
 mod collations;
+mod details;
 mod global_index;
 mod moves;
 mod record;
@@ -102,6 +103,9 @@ impl Catalog {
             }
             Change::FinalizeUpgrade(_, version) => self.version = self.version.max(*version),
             Change::CorrectCollations(_, correction) => self.correct_collations(correction)?,
+            Change::ChangeDetails(_, database, name, change) => {
+                self.change_details((database, name), change)?;
+            }
             Change::SetRules(rules) => self.set_rules(rules)?,
             Change::PutUser(user) => self.put_user(user)?,
             Change::DropUser { name } => {
@@ -346,6 +350,7 @@ impl Catalog {
             auto_increment: definition.auto_increment,
             view: definition.view.clone(),
             definer: definition.definer.clone(),
+            details: None,
         };
         validate::definition(&table)?;
         let mut group = None;
@@ -361,7 +366,7 @@ impl Catalog {
                 let sharding = self.shard_table(&table, &declared)?;
                 group = Some(sharding.group);
                 table.kind = TableKind::Sharded(sharding);
-                validate::unique_keys(&table)?;
+                validate::unique_keys(self, &table)?;
             }
         }
         self.last_ids.table += 1;
@@ -436,7 +441,7 @@ impl Catalog {
                     }
                 })?;
             }
-            validate::unique_keys(&table)?;
+            validate::unique_keys(self, &table)?;
             validate::check_key_types(self, &table, &names)?;
         }
         self.check_indexed_columns(&old, columns, &table)?;

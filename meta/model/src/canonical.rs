@@ -11,6 +11,7 @@
 //! | binary | stored | - | - | yes | yes | - |
 //! | temporal | `YYYYMMDD[hhmmss]` | - | - | strict | - | strict |
 //! | UUID | - | - | - | 32 hex digits, standard hyphens or none | 16 bytes | - |
+//! | ENUM | a position | - | - | a value, as declared | - | - |
 
 use crate::{
     collation,
@@ -52,6 +53,17 @@ impl KeyType {
             KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } => {
                 self.temporal(literal)
             }
+            KeyType::Enum(_, values) => match literal {
+                Literal::Text(text) => {
+                    values.iter().position(|value| value == text).map(|at| at + 1)
+                }
+                Literal::Integer(position) => {
+                    usize::try_from(*position).ok().filter(|at| (1..=values.len()).contains(at))
+                }
+                _ => None,
+            }
+            .map(|position| KeyPart::Integer(position as i128)),
+            KeyType::Timestamp(_) => None,
             KeyType::Uuid => match literal {
                 Literal::Text(text) => uuid::parse(text).map(|bytes| KeyPart::Bytes(bytes.into())),
                 Literal::Bytes(bytes) => {
@@ -65,6 +77,23 @@ impl KeyType {
             value: literal.to_string(),
             column_type: self.to_string(),
         })
+    }
+
+    /// Returns the canonical value of a literal that does not come from a session, such as a range
+    /// bound. A TIMESTAMP is in UTC or Unix time.
+    ///
+    /// # Errors
+    /// As for [`KeyType::canonical`].
+    pub fn canonical_in_utc(&self, literal: &Literal<'_>) -> Result<KeyPart, KeyError> {
+        let number = match (self, literal) {
+            (KeyType::Timestamp(_) | KeyType::Enum(..), Literal::Integer(number)) => Some(*number),
+            (KeyType::Timestamp(_), Literal::Text(text) | Literal::Temporal(text)) => {
+                temporal::unix_seconds(text).map(i128::from)
+            }
+            _ => None,
+        };
+        let part = number.map(KeyPart::Integer).filter(|part| self.holds(part));
+        part.map_or_else(|| self.canonical(literal, KeyUse::Store), Ok)
     }
 
     fn text(&self, literal: &Literal<'_>, usage: KeyUse) -> Option<KeyPart> {

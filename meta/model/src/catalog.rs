@@ -1,6 +1,7 @@
 //! The catalog: shards, databases, tables, placements, rules and users. This is the
 //! Raft state; a proxy holds an immutable snapshot of it.
 
+use crate::details::TableDetails;
 use crate::{
     access::Access,
     barrier::Barrier,
@@ -168,6 +169,9 @@ pub struct Table {
     /// underlying tables need no privileges.
     #[serde(default, with = "Since::<3>")]
     pub definer: Option<Definer>,
+    /// Its foreign keys and triggers. None for a view, and until they are read from the servers.
+    #[serde(default, with = "Since::<4>")]
+    pub details: Option<Arc<TableDetails>>,
 }
 
 impl Table {
@@ -205,7 +209,8 @@ pub struct Sharding {
 pub struct Column {
     /// The name as declared; compared case-insensitively.
     pub name: String,
-    /// The type as `information_schema.columns.column_type` prints it, lower case.
+    /// The type as `information_schema.columns.column_type` prints it; lower case except for the
+    /// values of an ENUM or SET.
     pub column_type: String,
     /// The collation of a character column.
     pub collation: Option<String>,

@@ -5,6 +5,7 @@ mod error;
 
 pub use error::ChangeError;
 
+use crate::details::DetailsChange;
 use crate::{
     access::{ApiToken, AuditNote, ConsoleUser},
     catalog::{Catalog, Column, ServerAddress, ShardStatus, TableRule, UniqueKey, User},
@@ -418,6 +419,8 @@ pub enum Change {
     /// Records the actual collations of columns. The enclosing schema change first moves the rows
     /// to their new shards.
     CorrectCollations(Requires<3>, CollationCorrection),
+    /// Updates the foreign keys, triggers or deferred colocation of a database's table.
+    ChangeDetails(Requires<4>, String, String, DetailsChange),
 }
 
 impl Change {
@@ -445,6 +448,7 @@ impl Change {
             Change::SetCluster { .. }
             | Change::FinalizeUpgrade(..)
             | Change::CorrectCollations(..)
+            | Change::ChangeDetails(..)
             | Change::AddShard { .. }
             | Change::JoinShard { .. }
             | Change::SetApart { .. }

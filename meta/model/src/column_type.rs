@@ -29,20 +29,11 @@ impl KeyType {
     /// Returns the key type of a column.
     ///
     /// # Errors
-    /// The column is nullable or generated, or its type cannot be a shard key.
+    /// The column's type cannot be a shard key.
     pub fn of_column(column: &Column) -> Result<KeyType, KeyTypeError> {
         let refuse = |reason: String, fix: &str| {
             Err(KeyTypeError { column: column.name.clone(), reason, fix: fix.to_owned() })
         };
-        if column.nullable {
-            return refuse("it is nullable".to_owned(), "declare it NOT NULL");
-        }
-        if column.generated {
-            return refuse(
-                "it is a generated column, so INSERT does not supply its value".to_owned(),
-                "declare it as an ordinary column that the application sets",
-            );
-        }
         let column_type = column.column_type.trim().to_ascii_lowercase();
         let parsed = TypeText::parse(&column_type);
         let unsigned = parsed.has("unsigned") || parsed.has("zerofill");
@@ -65,6 +56,8 @@ impl KeyType {
             "datetime" => Ok(KeyType::DateTime { fsp: parsed.fsp() }),
             "time" => Ok(KeyType::Time { fsp: parsed.fsp() }),
             "uuid" => Ok(KeyType::Uuid),
+            "timestamp" => Ok(KeyType::Timestamp(Requires)),
+            "enum" => Ok(KeyType::Enum(Requires, enum_values(&column.column_type))),
             _ => refuse(format!("its type is {column_type}"), fix_for(parsed.name)),
         }
     }
@@ -73,16 +66,36 @@ impl KeyType {
 fn fix_for(type_name: &str) -> &'static str {
     match type_name {
         "float" | "double" | "real" => "declare it DECIMAL or an integer type",
-        "timestamp" => "declare it DATETIME, which does not depend on the session's time zone",
-        "enum" | "set" | "tinytext" | "text" | "mediumtext" | "longtext" | "json" => {
-            "declare it VARCHAR"
-        }
+        "set" | "tinytext" | "text" | "mediumtext" | "longtext" | "json" => "declare it VARCHAR",
         "tinyblob" | "blob" | "mediumblob" | "longblob" | "bit" => "declare it VARBINARY",
         "inet4" | "inet6" => "declare it VARBINARY(16)",
         _ => {
-            "choose a column of an integer, DECIMAL, CHAR, VARCHAR, BINARY, VARBINARY, DATE, DATETIME, TIME or UUID type"
+            "choose a column of an integer, DECIMAL, CHAR, VARCHAR, BINARY, VARBINARY, DATE, DATETIME, TIMESTAMP, TIME, ENUM or UUID type"
         }
     }
+}
+
+/// Returns the values of `enum('a','b')`. Servers double a quote, and escape other characters.
+fn enum_values(column_type: &str) -> Vec<String> {
+    let mut values = Vec::new();
+    let mut rest = column_type.chars().peekable();
+    while rest.any(|next| next == '\'') {
+        let mut value = String::new();
+        while let Some(next) = rest.next() {
+            match next {
+                '\'' if rest.next_if_eq(&'\'').is_none() => break,
+                '\\' => value.extend(rest.next().map(|escaped| match escaped {
+                    'n' => '\n',
+                    'r' => '\r',
+                    '0' => '\0',
+                    other => other,
+                })),
+                other => value.push(other),
+            }
+        }
+        values.push(value);
+    }
+    values
 }
 
 fn integer(bits: u32, unsigned: bool) -> KeyType {

@@ -23,6 +23,15 @@ pub struct FunctionDependencies {
     pub all_columns: bool,
     /// Whether the function may return different results on different servers.
     pub is_volatile: bool,
+    /// Whether the function may change or lock rows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub writes: bool,
+    /// Whether the function uses session functions, procedures or something else that only a proxy has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_proxy: bool,
+    /// The user variables that the function names, as written.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub variables: BTreeSet<String>,
     /// None while it is being replaced, and if Shardline 0.2 or earlier created it. The invoker's
     /// privileges apply then.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -37,6 +46,14 @@ impl FunctionDependencies {
         self.columns.extend(other.columns);
         self.all_columns |= other.all_columns;
         self.is_volatile |= other.is_volatile;
+        self.writes |= other.writes;
+        self.variables.extend(other.variables);
+        self.needs_proxy |= other.needs_proxy;
+    }
+
+    /// Whether it cannot run on copies of its tables' rows.
+    pub fn has_side_effects(&self) -> bool {
+        self.writes || self.needs_proxy || !self.variables.is_empty()
     }
 }
 

@@ -12,8 +12,8 @@ use std::{cmp::Ordering, fmt};
 
 /// The properties of a shard-key column's type that placement depends on.
 ///
-/// Shard-key columns are NOT NULL. Types not listed here (FLOAT, TIMESTAMP, ENUM, JSON, TEXT)
-/// cannot be shard keys.
+/// Types not listed here (FLOAT, JSON, TEXT) cannot be shard keys. A NULL is placed like the type's
+/// [`KeyType::null_substitute`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum KeyType {
     /// TINYINT to BIGINT, YEAR, BOOL.
@@ -66,6 +66,11 @@ pub enum KeyType {
     Uuid,
     /// CHAR and VARCHAR under any other collation.
     Collated(Requires<3>, CollatedType),
+    /// ENUM with these values. The key is the value's position, from 1.
+    Enum(Requires<4>, Vec<String>),
+    /// TIMESTAMP. The key is Unix time in whole seconds. A literal depends on the session's time
+    /// zone, so only a server can compute its key.
+    Timestamp(Requires<4>),
 }
 
 /// A string column whose collation's weights come from the servers.
@@ -220,7 +225,9 @@ impl KeyType {
         match (self, other) {
             (KeyType::Integer { .. }, KeyType::Integer { .. })
             | (KeyType::Date, KeyType::Date)
+            | (KeyType::Timestamp(_), KeyType::Timestamp(_))
             | (KeyType::Uuid, KeyType::Uuid) => true,
+            (KeyType::Enum(_, a), KeyType::Enum(_, b)) => a.starts_with(b) || b.starts_with(a),
             (KeyType::Decimal { scale: a, .. }, KeyType::Decimal { scale: b, .. })
             | (KeyType::DateTime { fsp: a }, KeyType::DateTime { fsp: b })
             | (KeyType::Time { fsp: a }, KeyType::Time { fsp: b }) => a == b,
@@ -244,7 +251,9 @@ impl KeyType {
                 | KeyType::DateTime { .. }
                 | KeyType::Time { .. }
                 | KeyType::Uuid
-                | KeyType::Collated(..),
+                | KeyType::Collated(..)
+                | KeyType::Enum(..)
+                | KeyType::Timestamp(_),
                 _,
             ) => false,
         }
@@ -268,6 +277,9 @@ impl KeyType {
             (KeyType::Binary { bytes_max, .. }, KeyType::Binary { bytes_max: length, .. }) => {
                 *bytes_max = (*bytes_max).max(*length);
             }
+            (KeyType::Enum(_, own), KeyType::Enum(_, other)) if own.len() < other.len() => {
+                own.clone_from(other);
+            }
             (KeyType::Collated(_, own), KeyType::Collated(_, other)) => {
                 own.chars_max = own.chars_max.max(other.chars_max);
                 if other.collation.charset() == "utf8mb4" {
@@ -289,6 +301,25 @@ impl KeyType {
             )
         };
         self.colocates_with(new) && new.covering(self) == *new && is_padded(self) == is_padded(new)
+    }
+
+    /// Returns the value that stands for NULL in placements: 0, the empty string or the first date.
+    pub fn null_substitute(&self) -> KeyPart {
+        match self {
+            KeyType::Integer { .. } | KeyType::Enum(..) | KeyType::Timestamp(_) => {
+                KeyPart::Integer(0)
+            }
+            KeyType::Decimal { .. } => KeyPart::Decimal(0),
+            KeyType::Text { .. } => KeyPart::Text(Vec::new()),
+            KeyType::Collated(_, column) => column.collation.empty_text().into(),
+            KeyType::Binary { bytes_max, fixed } => {
+                KeyPart::Bytes(vec![0; if *fixed { *bytes_max as usize } else { 0 }])
+            }
+            KeyType::Uuid => KeyPart::Bytes(vec![0; uuid::BYTES]),
+            KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } => {
+                KeyPart::Temporal(temporal::parse(self, "1000-01-01").unwrap_or(0))
+            }
+        }
     }
 
     /// Whether the type is CHAR or VARCHAR.
@@ -325,6 +356,10 @@ impl KeyType {
                 KeyPart::Temporal(value),
             ) => temporal::is_canonical(self, *value),
             (KeyType::Uuid, KeyPart::Bytes(bytes)) => uuid::is_storable(bytes),
+            (KeyType::Enum(_, values), KeyPart::Integer(position)) => {
+                usize::try_from(*position).is_ok_and(|position| position <= values.len())
+            }
+            (KeyType::Timestamp(_), KeyPart::Integer(seconds)) => *seconds >= 0,
             (KeyType::Collated(_, column), KeyPart::Collated(_, value)) => {
                 value.text.chars().count() <= column.chars_max as usize
             }
@@ -337,7 +372,9 @@ impl KeyType {
                 | KeyType::DateTime { .. }
                 | KeyType::Time { .. }
                 | KeyType::Uuid
-                | KeyType::Collated(..),
+                | KeyType::Collated(..)
+                | KeyType::Enum(..)
+                | KeyType::Timestamp(_),
                 _,
             ) => false,
         }
@@ -392,6 +429,8 @@ impl fmt::Display for KeyType {
             KeyType::DateTime { fsp } => write!(f, "DATETIME({fsp})"),
             KeyType::Time { fsp } => write!(f, "TIME({fsp})"),
             KeyType::Uuid => write!(f, "UUID"),
+            KeyType::Enum(_, values) => write!(f, "ENUM({})", values.join(",")),
+            KeyType::Timestamp(_) => write!(f, "TIMESTAMP"),
             KeyType::Collated(_, CollatedType { collation, chars_max, padded_char }) => {
                 let name = if *padded_char { "CHAR" } else { "VARCHAR" };
                 write!(f, "{name}({chars_max}) COLLATE {}", collation.name())

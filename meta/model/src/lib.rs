@@ -16,6 +16,7 @@ pub mod change;
 mod collation;
 pub mod column_type;
 pub mod definer;
+pub mod details;
 pub mod function;
 pub mod global_index;
 pub mod guard;

@@ -77,6 +77,34 @@ impl Catalog {
     }
 }
 
+impl Column {
+    /// Returns the type of a variable that holds the column's values.
+    pub fn variable_type(&self) -> String {
+        let declared = match self.type_name() {
+            "enum" | "set" | "json" | "uuid" | "inet4" | "inet6" => "longtext",
+            "bit" => "bigint unsigned",
+            "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring"
+            | "multipolygon" | "geometrycollection" | "geomcollection" | "vector" => "longblob",
+            _ => self.column_type.split(" /*").next().unwrap_or_default(),
+        };
+        match &self.collation {
+            Some(collation) => {
+                let charset = collation.split('_').next().unwrap_or_default();
+                format!("{declared} CHARACTER SET {charset} COLLATE {collation}")
+            }
+            None => declared.to_owned(),
+        }
+    }
+
+    /// Returns the type without its arguments and attributes, such as `varchar`.
+    pub fn type_name(&self) -> &str {
+        self.column_type
+            .split(|letter: char| !letter.is_ascii_alphanumeric())
+            .next()
+            .unwrap_or_default()
+    }
+}
+
 impl Table {
     /// Looks up a column by case-insensitive name.
     pub fn column(&self, name: &str) -> Option<&Column> {

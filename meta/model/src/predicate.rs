@@ -5,7 +5,8 @@
 //! Each column is reduced to the text that [`crate::hash::canonical_text`] produces. Integers and
 //! decimals get `+ 0` (ZEROFILL prints leading zeros), PAD SPACE strings are right-trimmed,
 //! `general_ci` strings become `WEIGHT_STRING`, and other columns are used as they are. Parts of a
-//! composite key are cast to BINARY so that character sets do not mix.
+//! composite key are cast to BINARY so that character sets do not mix. A NULL counts as the type's
+//! [`KeyType::null_substitute`].
 
 use crate::{
     hash,
@@ -31,11 +32,12 @@ pub fn sql_of(
     columns: &[String],
     shard: ShardId,
 ) -> String {
-    match placement {
-        Placement::Hash(map) => hash_condition(map, types, columns, shard),
+    let condition = match placement {
+        Placement::Hash(map) => return hash_condition(map, types, columns, shard),
         Placement::Range(units) => range_condition(units, types, columns, shard),
         Placement::List(map) => list_condition(map, types, columns, shard),
-    }
+    };
+    with_null(condition, columns, placement.owner(&null_key(types), types) == Some(shard))
 }
 
 /// Returns an SQL expression for the number of the shard that owns a row, or -1 if none does.
@@ -56,6 +58,7 @@ pub fn units_sql(units: &Units, types: &[KeyType], columns: &[&str]) -> String {
 
 /// Like [`units_sql`], but `columns` are SQL expressions, such as qualified names.
 pub fn units_sql_of(units: &Units, types: &[KeyType], columns: &[String]) -> String {
+    let has_null = || units.contains(&null_key(types), types);
     match units {
         Units::Slots(runs) => {
             let slot = slot_expression(types, columns);
@@ -66,19 +69,59 @@ pub fn units_sql_of(units: &Units, types: &[KeyType], columns: &[String]) -> Str
         }
         Units::Interval { start, end } => {
             let bound = |key: &Option<Key>| key.as_ref().map(|key| tuple(key, types));
-            interval_condition(bound(start).as_deref(), bound(end).as_deref(), &row(columns))
-                .map_or_else(|| TRUE.to_owned(), |condition| format!("({condition})"))
+            let row = operands(types, columns);
+            interval_condition(bound(start).as_deref(), bound(end).as_deref(), &row).map_or_else(
+                || TRUE.to_owned(),
+                |condition| with_null(format!("({condition})"), columns, has_null()),
+            )
         }
         Units::Values(keys) if keys.is_empty() => FALSE.to_owned(),
         Units::OtherValues { but } if but.is_empty() => TRUE.to_owned(),
-        Units::Values(keys) => format!("({} IN ({}))", row(columns), tuples(keys, types)),
-        Units::OtherValues { but } => {
-            format!("({} NOT IN ({}))", row(columns), tuples(but, types))
+        Units::Values(keys) | Units::OtherValues { but: keys } => {
+            let not = if matches!(units, Units::Values(_)) { "" } else { "NOT " };
+            let condition =
+                format!("({} {not}IN ({}))", operands(types, columns), tuples(keys, types));
+            with_null(condition, columns, has_null())
         }
     }
 }
 
-/// Returns the SQL expression for a row's slot: `(CRC32(..) MOD 16384)`.
+fn null_key(types: &[KeyType]) -> Key {
+    types.iter().map(KeyType::null_substitute).collect()
+}
+
+/// Makes a condition on one column true or false for NULL, in a way that can use an index.
+fn with_null(condition: String, columns: &[String], is_included: bool) -> String {
+    match columns {
+        _ if condition == TRUE || condition == FALSE => condition,
+        // IS NULL would also match a zero date.
+        [column] if is_included => format!("({condition} OR {column} <=> NULL)"),
+        [column] => format!("({condition} AND {column} IS NOT NULL)"),
+        _ => condition,
+    }
+}
+
+/// Returns the row of values that are compared with range bounds and listed keys.
+fn operands(types: &[KeyType], columns: &[String]) -> String {
+    let each = types.iter().zip(columns).map(|(key_type, column)| {
+        let value = match key_type {
+            KeyType::Enum(..) | KeyType::Timestamp(_) => text_expression(key_type, column),
+            _ => column.clone(),
+        };
+        let null = literal_sql(&key_type.null_substitute(), key_type);
+        match key_type {
+            _ if columns.len() == 1 => value,
+            KeyType::Date => format!("IFNULL({value}, DATE {null})"),
+            KeyType::DateTime { .. } => format!("IFNULL({value}, TIMESTAMP {null})"),
+            KeyType::Time { .. } => format!("IFNULL({value}, TIME {null})"),
+            KeyType::Uuid => format!("IFNULL({value}, CAST({null} AS UUID))"),
+            _ => format!("IFNULL({value}, {null})"),
+        }
+    });
+    row(&each.collect::<Vec<_>>())
+}
+
+/// Returns the SQL expression for a row's slot, `CRC32(..) MOD 16384`.
 pub fn slot_sql(types: &[KeyType], columns: &[&str]) -> String {
     let columns: Vec<String> = columns.iter().map(|column| quote_identifier(column)).collect();
     slot_expression(types, &columns)
@@ -129,26 +172,27 @@ fn hash_condition(map: &SlotMap, types: &[KeyType], columns: &[String], shard: S
 }
 
 fn slot_expression(types: &[KeyType], columns: &[String]) -> String {
-    let text = match (types, columns) {
-        ([key_type], [column]) => text_expression(key_type, column),
-        _ => {
-            let parts: Vec<String> = types
-                .iter()
-                .zip(columns)
-                .map(|(key_type, column)| {
-                    let bytes = format!("CAST({} AS BINARY)", text_expression(key_type, column));
-                    format!("CAST(LENGTH({bytes}) AS BINARY), x'3A', {bytes}")
-                })
-                .collect();
-            format!("CONCAT({})", parts.join(", "))
-        }
-    };
-    format!("(CRC32({text}) MOD {SLOTS})")
+    if let ([key_type], [column]) = (types, columns) {
+        let (text, null) =
+            (text_expression(key_type, column), hash::slot_of(&null_key(types), types));
+        return format!("IFNULL(CRC32({text}) MOD {SLOTS}, {})", null.0);
+    }
+    let parts = types.iter().zip(columns).map(|(key_type, column)| {
+        let key_type = std::slice::from_ref(key_type);
+        let null = hex(&hash::canonical_text(&null_key(key_type), key_type));
+        let bytes =
+            format!("IFNULL(CAST({} AS BINARY), {null})", text_expression(&key_type[0], column));
+        format!("CAST(LENGTH({bytes}) AS BINARY), x'3A', {bytes}")
+    });
+    format!("(CRC32(CONCAT({})) MOD {SLOTS})", parts.collect::<Vec<_>>().join(", "))
 }
 
 fn text_expression(key_type: &KeyType, column: &str) -> String {
     match key_type {
-        KeyType::Integer { .. } | KeyType::Decimal { .. } => format!("{column} + 0"),
+        KeyType::Integer { .. } | KeyType::Decimal { .. } | KeyType::Enum(..) => {
+            format!("{column} + 0")
+        }
+        KeyType::Timestamp(_) => format!("IFNULL(FLOOR(UNIX_TIMESTAMP({column})), 0)"),
         KeyType::Text { collation, .. } => match collation {
             KeyCollation::Bin => format!("RTRIM({column})"),
             KeyCollation::NopadBin => column.to_owned(),
@@ -186,7 +230,7 @@ fn range_condition(
         }
         let end = units[index].less_than.as_ref().map(|key| tuple(key, types));
         if owner == shard {
-            match interval_condition(start.as_deref(), end.as_deref(), &row(columns)) {
+            match interval_condition(start.as_deref(), end.as_deref(), &operands(types, columns)) {
                 None => return TRUE.to_owned(),
                 Some(condition) => conditions.push(condition),
             }
@@ -219,8 +263,8 @@ fn list_condition(map: &ListMap, types: &[KeyType], columns: &[String], shard: S
     match (values.is_empty(), is_default) {
         (true, true) => TRUE.to_owned(),
         (true, false) => FALSE.to_owned(),
-        (false, true) => format!("({} NOT IN ({}))", row(columns), values.join(", ")),
-        (false, false) => format!("({} IN ({}))", row(columns), values.join(", ")),
+        (false, true) => format!("({} NOT IN ({}))", operands(types, columns), values.join(", ")),
+        (false, false) => format!("({} IN ({}))", operands(types, columns), values.join(", ")),
     }
 }
 

@@ -2,6 +2,7 @@
 //! and the catalog changes to apply once all shards are done. A proxy that takes over a change
 //! finds everything here, except each shard's progress, which it reads from the shard.
 
+use crate::version::Since;
 use crate::{
     catalog::{Catalog, ColocationGroup, Column},
     change::Change,
@@ -86,6 +87,9 @@ pub struct SchemaWork {
     pub also: Vec<String>,
     /// Rows to backfill into another table before the change ends, while both are in use.
     pub fill: Option<SchemaFill>,
+    /// Further backfills, run after `fill`.
+    #[serde(default, with = "Since::<4>")]
+    pub more_fills: Vec<SchemaFill>,
     /// The catalog changes, applied in a single epoch.
     pub changes: Vec<Change>,
 }

@@ -137,6 +137,15 @@ impl ServerCollation {
     }
 }
 
+impl ServerCollation {
+    /// Returns the empty string, whose weight string is empty under every collation.
+    pub(crate) fn empty_text(self) -> CollatedText {
+        let bare =
+            || CollatedText { text: String::new(), sort_key: Vec::new(), hashed: Vec::new() };
+        self.look_up("").unwrap_or_else(bare)
+    }
+}
+
 impl fmt::Debug for ServerCollation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())

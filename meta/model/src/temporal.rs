@@ -36,6 +36,8 @@ pub(crate) fn parse(key_type: &KeyType, text: &str) -> Option<i64> {
         | KeyType::Text { .. }
         | KeyType::Collated(..)
         | KeyType::Binary { .. }
+        | KeyType::Enum(..)
+        | KeyType::Timestamp(_)
         | KeyType::Uuid => None,
     }
 }
@@ -52,6 +54,20 @@ pub(crate) fn parse_integer(key_type: &KeyType, value: i128) -> Option<i64> {
     };
     let days = pack_date(date / 10_000, date / 100 % 100, date % 100)?;
     Some(days * DAY_US + clock(time / 10_000, time / 100 % 100, time % 100, 23)?)
+}
+
+/// Parses a UTC datetime as Unix time in whole seconds. The zero date is 0.
+pub(crate) fn unix_seconds(text: &str) -> Option<i64> {
+    if text.starts_with("0000-00-00") {
+        return Some(0);
+    }
+    let value = parse_datetime(text, 6)?;
+    let days = value.div_euclid(DAY_US);
+    let (year, month, day) = (days / (13 * 32), days / 32 % 13, days % 32);
+    // Years that start in March end with their leap day.
+    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
+    Some((days - 719_469) * 86_400 + value.rem_euclid(DAY_US) / SECOND_US)
 }
 
 /// Whether `value` is a packed value that [`parse`] can return for the type.
@@ -83,6 +99,8 @@ pub(crate) fn print(key_type: &KeyType, value: i64, text: &mut String) {
         | KeyType::Text { .. }
         | KeyType::Collated(..)
         | KeyType::Binary { .. }
+        | KeyType::Enum(..)
+        | KeyType::Timestamp(_)
         | KeyType::Uuid => return,
     };
     if fsp > 0 {

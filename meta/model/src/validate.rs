@@ -1,6 +1,7 @@
 //! Validation of table definitions, shard keys, colocation and placements, both for single changes
 //! and for a whole catalog ([`Catalog::validate`]).
 
+use crate::details::DETAILS_VERSION;
 use crate::{
     apply::{check_limit, check_name, unknown},
     catalog::{Catalog, Table, TableKind},
@@ -95,15 +96,29 @@ pub(crate) fn shard_key(
 }
 
 /// Checks that every unique key of a sharded table contains the shard key. A key on the
-/// AUTO_INCREMENT column alone is exempt, because the cluster's sequence keeps it unique.
-pub(crate) fn unique_keys(table: &Table) -> Result<(), ChangeError> {
+/// AUTO_INCREMENT column alone is exempt, because the cluster's sequence keeps it unique. So is the
+/// primary key, which stays on the shards and also gets a global index.
+pub(crate) fn unique_keys(catalog: &Catalog, table: &Table) -> Result<(), ChangeError> {
     let shard_key = table.key_column_names();
+    let is_current = catalog.version >= DETAILS_VERSION;
+    let mut columns = shard_key.iter().filter_map(|name| table.column(name));
+    if let Some(column) = columns.find(|one| !is_current && (one.nullable || one.generated)) {
+        return Err(ChangeError::BadKey {
+            table: table.name.clone(),
+            reason: format!(
+                "column '{}' is nullable or generated; finish the upgrade with `shardline cluster \
+                 finalize` first",
+                column.name
+            ),
+        });
+    }
     for key in &table.unique_keys {
         let contains = |name: &&str| lookup::position_of_name(&key.columns, name).is_some();
         let is_sequence = key.columns.len() == 1
             && table.auto_increment.is_some()
             && table.column_index(&key.columns[0]) == table.auto_increment;
-        if !is_sequence && !shard_key.iter().all(contains) {
+        let is_exempt = is_sequence || (is_current && key.name == "PRIMARY");
+        if !is_exempt && !shard_key.iter().all(contains) {
             return Err(ChangeError::UniqueKey {
                 table: table.name.clone(),
                 shard_key: shard_key.join(", "),
@@ -359,7 +374,7 @@ impl Catalog {
             TableKind::Sharded(sharding) => {
                 let names: Vec<String> =
                     table.key_column_names().iter().map(|name| (*name).to_owned()).collect();
-                unique_keys(table)?;
+                unique_keys(self, table)?;
                 check_key_types(self, table, &names)?;
                 let Some(group) = table.group(self) else {
                     return Err(unknown("colocation group", &sharding.group.to_string()));

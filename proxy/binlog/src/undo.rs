@@ -7,9 +7,9 @@
 //! changed since: roll back and report both images. After each statement, [`UndoStatement::verify`]
 //! must count one row, which proves that the row was restored byte for byte.
 //!
-//! Tables with no primary key, with triggers or with cascading foreign keys are rejected. An undo
-//! would fire the triggers again, and cascades are either not logged (MariaDB) or logged in an
-//! order that cannot be reversed (MySQL 9.6 and later).
+//! Tables with triggers or with cascading foreign keys are rejected. An undo would fire the triggers
+//! again, and cascades are either not logged (MariaDB) or logged in an order that cannot be reversed
+//! (MySQL 9.6 and later). Without a primary key, a row is any one of the rows that equal it.
 
 pub mod definition;
 mod expression;
@@ -25,12 +25,13 @@ pub use sql_type::SqlType;
 
 /// Session settings for undo statements. Strict mode is off because stored values may be invalid
 /// under the current SQL mode (`0000-00-00`, `2026-02-31`, an ENUM's empty value). 0 is a real
-/// value in AUTO_INCREMENT columns. Timestamps are written and compared in UTC.
+/// value in AUTO_INCREMENT columns. Timestamps are written and compared in UTC. A row's
+/// parent may be on another shard.
 pub const SESSION: [&str; 4] = [
     "SET NAMES utf8mb4",
     "SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'",
     "SET SESSION time_zone = '+00:00'",
-    "SET SESSION sql_safe_updates = 0, foreign_key_checks = 1, unique_checks = 1",
+    "SET SESSION sql_safe_updates = 0, foreign_key_checks = 0, unique_checks = 1",
 ];
 
 /// The statement that undoes one row change.
@@ -53,12 +54,6 @@ pub enum UndoError {
     /// The caller has no definition for the table.
     #[error("{table}: no such table")]
     NoDefinition {
-        /// The table, as `database.table`.
-        table: String,
-    },
-    /// The table has no primary key, so its rows cannot be identified.
-    #[error("{table} has no primary key")]
-    NoPrimaryKey {
         /// The table, as `database.table`.
         table: String,
     },

@@ -340,6 +340,8 @@ impl SqlError {
 }
 
 /// Errors about statements.
+const EXPLICIT_ID: &str = "this statement cannot check explicit values of column";
+
 impl SqlError {
     /// Converts a planner refusal, appending its hint to the message.
     pub fn refused(refusal: &Refusal) -> Self {
@@ -349,6 +351,33 @@ impl SqlError {
             format!("{}. Hint: {}", refusal.reason.trim_end_matches('.'), refusal.hint)
         };
         Self::new(refusal.code, sqlstate_of(refusal.code), "refused", RetryClass::Never, message)
+    }
+
+    /// A staged write found explicit AUTO_INCREMENT values, which it cannot check across shards.
+    pub fn explicit_id(column: &str) -> Self {
+        Self::not_supported(
+            format!("{EXPLICIT_ID} '{column}' across shards"),
+            "omit the column or RETURNING",
+        )
+    }
+
+    /// Whether this is [`SqlError::explicit_id`].
+    pub fn is_explicit_id(&self) -> bool {
+        !self.is_from_server() && self.message.starts_with(EXPLICIT_ID.as_bytes())
+    }
+
+    /// A trigger or function writes the table of the statement that invoked it.
+    pub fn table_in_use(table: &str) -> Self {
+        let text = format!(
+            "Can't update table '{table}' in stored function/trigger because it is already used by \
+             statement which invoked this stored function/trigger"
+        );
+        Self::of_program(1442, b"HY000", &text)
+    }
+
+    /// A table's foreign keys or triggers changed while a statement was waiting to write it.
+    pub fn table_definition_changed() -> Self {
+        Self::of_program(1412, b"HY000", "Table definition has changed, please retry transaction")
     }
 
     /// An unsupported statement, with the reason and a workaround.

@@ -1,9 +1,12 @@
 //! Allocates AUTO_INCREMENT values from per-table blocks reserved from the cluster's sequences. The
 //! values of one call are consecutive, as drivers expect within a statement.
 
+use super::memos::announce;
 use crate::error::SqlError;
 use shardline_meta_client::{MetaClient, ReserveError};
+use shardline_model::id::Epoch;
 use shardline_model::id::TableId;
+use std::time::Duration;
 use std::{collections::HashMap, ops::Range, sync::Arc};
 use tokio::sync::Mutex;
 
@@ -14,11 +17,21 @@ pub struct Sequences {
     tables: parking_lot::Mutex<HashMap<TableId, Arc<Mutex<Block>>>>,
 }
 
+/// The kind of the catalog records that make proxies discard their blocks. Tables share them.
+const REVOCATIONS: &str = "id-revocations";
+const REVOCATION_RECORDS: u64 = 256;
+/// How long a statement waits for the other proxies to discard their blocks.
+const REVOKE_MAX: Duration = Duration::from_secs(15);
+
 /// The unused part of a table's block: `next..end`.
 #[derive(Debug, Default)]
 struct Block {
     next: u64,
     end: u64,
+    /// The version of the table's [`REVOCATIONS`] record that it is known to be newer than.
+    seen: Option<Epoch>,
+    /// No other proxy has reserved values below this.
+    claimed: u64,
 }
 
 /// The effect of explicit ids on a sequence.
@@ -67,12 +80,13 @@ impl Sequences {
     pub async fn take(&self, table: TableId, count: u64) -> Result<Range<u64>, SqlError> {
         let block = self.block_of(table);
         let mut block = block.lock().await;
+        self.discard_if_revoked(table, &mut block);
         if let Some(range) = block.take(count) {
             return Ok(range);
         }
         let wanted = self.block.max(count);
         let range = self.meta.reserve(table, wanted, None).await.map_err(reserve_error)?;
-        *block = Block { next: range.start, end: range.end };
+        (block.next, block.end) = (range.start, range.end);
         block
             .take(count)
             .ok_or_else(|| SqlError::internal("the reserved AUTO_INCREMENT block is too small"))
@@ -81,7 +95,9 @@ impl Sequences {
     /// Non-blocking [`Sequences::take`]. Returns `None` if the local block cannot supply them.
     pub fn take_now(&self, table: TableId, count: u64) -> Option<Range<u64>> {
         let tables = self.tables.lock();
-        tables.get(&table)?.try_lock().ok()?.take(count)
+        let mut block = tables.get(&table)?.try_lock().ok()?;
+        self.discard_if_revoked(table, &mut block);
+        block.take(count)
     }
 
     /// Advances the sequence past `high` if that needs no waiting. If this returns false, call
@@ -101,12 +117,58 @@ impl Sequences {
         let mut block = block.lock().await;
         let Advance::ReserveFrom(first) = block.advance(high) else { return Ok(()) };
         match self.meta.reserve(table, self.block, Some(first)).await {
-            Ok(range) => *block = Block { next: range.start, end: range.end },
+            Ok(range) => (block.next, block.end) = (range.start, range.end),
             // The value fits the column, but the sequence has no values after it.
             Err(ReserveError::Refused(_)) => *block = Block::default(),
             Err(error @ ReserveError::Call(_)) => return Err(reserve_error(error)),
         }
         Ok(())
+    }
+
+    /// Like [`Sequences::advance`], but other proxies do not generate such values afterwards either.
+    ///
+    /// # Errors
+    /// The metadata service or a proxy does not respond.
+    pub async fn claim(&self, table: TableId, high: u64) -> Result<(), SqlError> {
+        self.advance(table, high).await?;
+        let block = self.block_of(table);
+        let mut block = block.lock().await;
+        self.discard_if_revoked(table, &mut block);
+        let end = block.end.max(high.saturating_add(1));
+        if high < block.claimed {
+            return Ok(());
+        }
+        let unavailable = |why: &str| {
+            SqlError::metadata_unavailable("checking explicit AUTO_INCREMENT values", why)
+        };
+        let status =
+            self.meta.cluster_status().await.map_err(|error| unavailable(&error.to_string()))?;
+        if status.leases.len() > 1 {
+            let name = Self::revocation_name(table);
+            let revoked =
+                tokio::time::timeout(REVOKE_MAX, announce(&self.meta, REVOCATIONS, &name)).await;
+            let (before, epoch) =
+                revoked.map_err(|_| unavailable("another proxy does not respond"))?;
+            // Unless another proxy has revoked them too, this proxy's values stay valid.
+            if before == block.seen {
+                block.seen = Some(epoch);
+            }
+        }
+        block.claimed = end;
+        Ok(())
+    }
+
+    fn revocation_name(table: TableId) -> String {
+        (table.0 % REVOCATION_RECORDS).to_string()
+    }
+
+    fn discard_if_revoked(&self, table: TableId, block: &mut Block) {
+        let catalog = self.meta.catalog();
+        let Some(records) = catalog.records.get(REVOCATIONS) else { return };
+        let version = records.get(&Self::revocation_name(table)).map(|record| record.version);
+        if version > block.seen {
+            *block = Block { seen: version, ..Block::default() };
+        }
     }
 
     /// Discards the block of every table for which `exists` returns false.
@@ -135,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_block_gives_consecutive_numbers_until_it_is_short() {
-        let mut block = Block { next: 10, end: 20 };
+        let mut block = Block { next: 10, end: 20, ..Block::default() };
         assert_eq!(block.take(4), Some(10..14));
         assert_eq!(block.take(7), None);
         assert_eq!(block.take(6), Some(14..20));
@@ -145,7 +207,7 @@ mod tests {
 
     #[test]
     fn explicit_numbers_move_the_block_forward() {
-        let mut block = Block { next: 10, end: 20 };
+        let mut block = Block { next: 10, end: 20, ..Block::default() };
         assert_eq!(block.advance(5), Advance::Done);
         assert_eq!(block.advance(12), Advance::Done);
         assert_eq!(block.take(1), Some(13..14));

@@ -4,7 +4,7 @@
 use super::context::Shared;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
 use shardline_router::plan::TableName;
 use std::{
@@ -70,10 +70,12 @@ pub(crate) struct Memos {
     pub(crate) functions: Memo<TableName, DefinitionRow>,
     /// The procedures with loops that have recently finished quickly.
     pub(crate) short_loops: Memo<TableName, ()>,
-    /// The tables that have no triggers.
+    /// The tables that have no triggers that the catalog lacks.
     pub(crate) without_triggers: Memo<TableName, ()>,
     /// Whether a table has a unique key on a column prefix.
     pub(crate) prefix_keys: Memo<TableName, bool>,
+    /// The databases and digests of the row-by-row writes that a server has accepted.
+    pub(crate) valid_writes: Memo<(Option<String>, Vec<u8>), ()>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }
@@ -81,33 +83,31 @@ pub(crate) struct Memos {
 /// Returns once no proxy uses a cached definition from before this call. If they cannot all be told,
 /// that is when the entries have expired.
 pub(crate) async fn announce_routine_change(shared: &Shared) {
-    let announced = async {
-        let epoch = next_routines_version(shared).await;
-        while !is_known_to_all(shared, epoch).await {
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    if tokio::time::timeout(LIFETIME, announced).await.is_err() {
+    if tokio::time::timeout(LIFETIME, announce(&shared.meta, ROUTINES.0, ROUTINES.1)).await.is_err()
+    {
         tracing::info!("a routine change has not been acknowledged by every proxy");
     }
 }
 
-async fn next_routines_version(shared: &Shared) -> Epoch {
-    loop {
-        let from = SchemaVersion::of(&shared.meta.catalog()).routines;
-        let (kind, name) = (ROUTINES.0.to_owned(), ROUTINES.1.to_owned());
-        match shared.meta.propose(Change::PutRecord { kind, name, from, text: "{}".into() }).await {
-            Ok(applied) => return applied.epoch,
+/// Rewrites an empty catalog record, and waits until every proxy has seen that. Returns its previous
+/// version and its new one.
+pub(crate) async fn announce(meta: &MetaClient, kind: &str, name: &str) -> (Option<Epoch>, Epoch) {
+    let (from, epoch) = loop {
+        let from =
+            meta.catalog().records.get(kind).and_then(|all| all.get(name)).map(|it| it.version);
+        let (kind, name) = (kind.to_owned(), name.to_owned());
+        match meta.propose(Change::PutRecord { kind, name, from, text: "{}".into() }).await {
+            Ok(applied) => break (from, applied.epoch),
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
                 tokio::time::sleep(PAUSE).await;
             }
             Err(_) => tokio::time::sleep(LIFETIME).await,
         }
-    }
-}
-
-async fn is_known_to_all(shared: &Shared, epoch: Epoch) -> bool {
-    shared.meta.cluster_status().await.is_ok_and(|status| {
+    };
+    while !meta.cluster_status().await.is_ok_and(|status| {
         status.leases.len() < 2 || status.leases.iter().all(|lease| lease.admits_by >= Some(epoch))
-    })
+    }) {
+        tokio::time::sleep(PAUSE).await;
+    }
+    (from, epoch)
 }

@@ -3,6 +3,7 @@
 use crate::error::SqlError;
 use parking_lot::Mutex;
 use shardline_model::id::ShardId;
+use shardline_router::plan::Routine;
 use shardline_router::{
     lexer::SqlMode,
     procedure::{self, Procedure},
@@ -18,12 +19,21 @@ pub(crate) struct ProcedureCache {
 }
 
 impl ProcedureCache {
-    pub(crate) fn of(&self, text: &[u8], mode: SqlMode) -> Result<Arc<Procedure>, SqlError> {
+    pub(crate) fn of(
+        &self,
+        routine: Routine,
+        text: &[u8],
+        mode: SqlMode,
+    ) -> Result<Arc<Procedure>, SqlError> {
         let key = (mode, text.into());
         if let Some(known) = self.known.lock().get(&key) {
             return Ok(known.clone());
         }
-        let read = procedure::read(text, mode).map_err(|refusal| SqlError::refused(&refusal))?;
+        let read = match routine {
+            Routine::Procedure => procedure::read(text, mode),
+            Routine::Function => procedure::read::read_function(text, mode),
+        };
+        let read = read.map_err(|refusal| SqlError::refused(&refusal))?;
         let read = Arc::new(read);
         let mut known = self.known.lock();
         if known.len() >= KNOWN_MAX {

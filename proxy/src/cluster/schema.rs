@@ -1,14 +1,15 @@
-//! Reads table definitions from a shard's `information_schema` after a schema change. No I/O: this
-//! builds the queries and converts their rows to catalog types.
+//! Reads table definitions from a shard's `information_schema` after a schema change.
 
 use super::schema;
 use shardline_backend::TextResult;
+use shardline_model::{catalog::Table, id::ShardId};
 use shardline_model::{
     catalog::{Column, UniqueKey},
     sql::quote_qualified,
     table_definition::TableDefinition,
 };
 use shardline_router::{plan::TableName, utf8_literal};
+use shardline_txn_driver::control::{Control, ControlError};
 
 /// One row of a text result; None is NULL.
 pub(crate) type TextRow = Vec<Option<String>>;
@@ -82,7 +83,9 @@ pub(crate) fn definition(columns: Vec<TextRow>, keys: Vec<TextRow>) -> Option<De
         let mut values = row.into_iter();
         let mut next = || values.next().flatten();
         let name = next()?;
-        let column_type = next()?.to_lowercase();
+        let column_type = next()?;
+        let has_values = column_type.starts_with("enum(") || column_type.starts_with("set(");
+        let column_type = if has_values { column_type } else { column_type.to_lowercase() };
         let collation = next();
         let nullable = next().is_some_and(|text| text == "YES");
         let default = next();
@@ -130,6 +133,21 @@ pub(crate) const WARNINGS_SQL: &[u8] = b"SHOW WARNINGS";
 
 pub(crate) fn full_name(table: &TableName) -> String {
     quote_qualified(&table.database, &table.table)
+}
+
+/// Returns a table's SHOW CREATE TABLE output on a shard.
+pub(crate) async fn show_create(
+    control: &Control,
+    shard: ShardId,
+    table: &Table,
+) -> Result<String, ControlError> {
+    let sql = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
+    let rows = texts(control.query(shard, &sql).await?);
+    Ok(rows.into_iter().flatten().nth(1).flatten().unwrap_or_default())
+}
+
+pub(crate) fn name_of(table: &Table) -> TableName {
+    TableName { database: table.database.clone(), table: table.name.clone() }
 }
 
 #[cfg(test)]

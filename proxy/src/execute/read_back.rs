@@ -371,8 +371,9 @@ impl Executor {
         sql: &[u8],
     ) -> Result<(), Failure> {
         let mut server = ServerPart::default();
-        for name in user_variables_of(sql, self.mode) {
-            server.user_variables.push(name);
+        let of_functions = std::mem::take(&mut self.function_variables);
+        for text in [sql, of_functions.as_bytes()] {
+            server.user_variables.extend(user_variables_of(text, self.mode));
         }
         let shard = connection.shard();
         if let Err(error) = self.read_back_numbers(connection, sql).await {

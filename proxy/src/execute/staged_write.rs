@@ -35,6 +35,8 @@ use shardline_wire::{
 };
 use std::sync::Arc;
 
+const ID_SERIES: [&str; 2] = ["auto_increment_increment", "auto_increment_offset"];
+
 /// The compute node's response to the statement.
 struct StagedResponse {
     forwarded: ForwardedResponse,
@@ -189,14 +191,23 @@ impl Executor {
         Ok(StagedResponse { forwarded, capabilities, insert_id, last_insert_id })
     }
 
-    /// Returns the session state, with the AUTO_INCREMENT increment and offset set to 1.
+    /// Returns the session state, with the AUTO_INCREMENT increment and offset that the proxy uses.
     fn staging_state(&self) -> Result<SessionState, Failure> {
         let mut state = self.state_without_transaction();
-        for name in ["auto_increment_increment", "auto_increment_offset"] {
-            let set = state.set_variable(name, SqlLiteral::integer(1));
+        let (step, offset) = self.values.id_series.unwrap_or((1, 1));
+        for (name, value) in ID_SERIES.into_iter().zip([step, offset]) {
+            let set = state.set_variable(name, SqlLiteral::integer(value as i64));
             set.map_err(|error| SqlError::internal(error.to_string()))?;
         }
         Ok(state)
+    }
+
+    /// Returns the increment and offset of AUTO_INCREMENT values, if the session has set one.
+    #[inline]
+    pub(crate) fn id_series(&self) -> Option<(u64, u64)> {
+        let [step, offset] =
+            ID_SERIES.map(|name| self.state.variable(name)?.plain_text().parse().ok());
+        step.or(offset).map(|_| (step.unwrap_or(1).max(1), offset.unwrap_or(1)))
     }
 
     /// Runs the statement and forwards its response, except the last packet.

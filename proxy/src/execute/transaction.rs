@@ -14,6 +14,7 @@ pub(crate) mod multi_shard;
 pub(super) mod named_lock;
 mod snapshots;
 pub(crate) mod statement_timestamp;
+mod step_savepoint;
 pub(crate) mod temporary;
 pub(crate) mod write_set;
 
@@ -64,6 +65,8 @@ struct Savepoint {
     name: String,
     /// How many shards had been written when it was set.
     writers: usize,
+    /// The branches that get it with their next statement.
+    unsent: SmallVec<[ShardId; 4]>,
 }
 
 /// What a statement does to the shards it runs on.
@@ -256,7 +259,7 @@ impl Transaction {
     /// Whether nothing has to be sent on the shard's connection before the next statement.
     pub(crate) fn is_entered(&self, shard: ShardId) -> bool {
         match &self.open {
-            Some(open) => open.branches.contains(&shard),
+            Some(open) => open.branches.contains(&shard) && open.unsent(shard).next().is_none(),
             None => self.next.isolation.is_none() && self.next.access.is_none(),
         }
     }
@@ -269,6 +272,7 @@ impl Transaction {
             return statements;
         };
         if open.branches.contains(&shard) {
+            statements.extend(open.unsent(shard).map(|point| savepoint_sql(&point.name)));
             return statements;
         }
         if open.explicit {
@@ -297,6 +301,9 @@ impl Transaction {
         }
         let Some(open) = &mut self.open else { return BranchAction::Release };
         if answer.in_transaction {
+            open.savepoints
+                .iter_mut()
+                .for_each(|point| point.unsent.retain(|other| *other != shard));
             if !open.branches.contains(&shard) {
                 open.branches.push(shard);
             }
@@ -412,7 +419,11 @@ impl Transaction {
                 "remove unused ones with RELEASE SAVEPOINT",
             ));
         }
-        open.savepoints.push(Savepoint { name: name.to_owned(), writers: open.writers.len() });
+        open.savepoints.push(Savepoint {
+            name: name.to_owned(),
+            writers: open.writers.len(),
+            unsent: SmallVec::new(),
+        });
         Ok(true)
     }
 
@@ -456,6 +467,10 @@ pub(crate) enum Chain {
 }
 
 impl OpenTransaction {
+    fn unsent(&self, shard: ShardId) -> impl Iterator<Item = &Savepoint> {
+        self.savepoints.iter().filter(move |point| point.unsent.contains(&shard))
+    }
+
     fn start_transaction(&self) -> Vec<u8> {
         let mut sql = b"START TRANSACTION".to_vec();
         let mut separator = " ";

@@ -60,6 +60,9 @@ pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     let mut left = AbandonedIndexes::default();
     while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
         let Some(lease) = shared.lease.load_full().filter(|one| one.valid()) else { continue };
+        if let Err(error) = ddl::admin::record_details(&shared).await {
+            tracing::debug!(%error, "cannot record the foreign keys of existing tables yet");
+        }
         let abandoned = left.look(&shared.meta.catalog());
         if let Some(index) = abandoned {
             drop_left(&shared, &index, lease.incarnation()).await;

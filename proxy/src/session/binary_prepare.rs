@@ -78,7 +78,13 @@ impl Session {
         };
         match template.rewrite() {
             None => {}
-            Some((Rewrite::ExpandSearch, _)) => {
+            Some((
+                Rewrite::ExpandSearch
+                | Rewrite::RowByRow
+                | Rewrite::SkipChecks
+                | Rewrite::CallFunctions,
+                _,
+            )) => {
                 self.check_text(sql, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }

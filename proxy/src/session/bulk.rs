@@ -1,6 +1,7 @@
 //! COM_STMT_BULK_EXECUTE. A single-row INSERT with many parameter rows becomes one multi-row
 //! INSERT; other DML runs once per parameter row, as on a server.
 
+use super::statements::procedure::inner::inner;
 use super::{
     Session,
     client_charset::{texts_in_utf8, with_texts},
@@ -113,7 +114,7 @@ impl Session {
 
     /// Runs a statement, hiding its response from the client. `None` if it is not an OK packet.
     pub(super) async fn run_silently(&mut self, sql: &[u8]) -> Result<Option<OkPacket>, Failure> {
-        let held = self.held(sql, Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop).await;
+        let held = self.held(inner(sql, Protocol::Text), ANSWER_BYTES_MAX, Overflow::Drop).await;
         let held = held.map_err(Failure::from)?;
         let answer = held.packets.get(HEADER_LENGTH..).unwrap_or_default();
         Ok(OkPacket::decode(answer, self.exec.client.capabilities).ok())

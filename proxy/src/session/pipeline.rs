@@ -13,6 +13,7 @@ mod read_consistency;
 mod replicas;
 mod retry;
 mod rewrite;
+pub(crate) mod row_by_row;
 pub(super) mod row_counts;
 mod sample;
 pub(crate) mod self_check;

@@ -104,7 +104,9 @@ pub(super) async fn of_changes(
         if all.contains_key(&name) {
             continue;
         }
-        let found = read(control, shard, &name.0, &name.1).await?;
+        let mut found = read(control, shard, &name.0, &name.1).await?;
+        // A branch is prepared only if the proxy ran its cascades, and those are logged.
+        found.cascades.clear();
         found.check()?;
         all.insert(name, found);
     }
@@ -120,7 +122,7 @@ fn text_rows(result: TextResult) -> Vec<definition::TextRow> {
 
 impl UndoCheckCache {
     /// Checks, before any branch commits, that a distributed transaction's changes to these tables
-    /// can be compensated. Returns the lock spaces of the child tables of broadcast tables, which
+    /// can be compensated. Returns the lock spaces of their child tables on the same shard, which
     /// the branch must also lock: a parent row cannot be undone once it has a new child.
     ///
     /// # Errors
@@ -193,7 +195,7 @@ async fn check(
 ) -> Result<UndoRequirement, TxnError> {
     let lost =
         |error: ControlError| TxnError::Unreachable(catalog.shard_name(shard), error.to_string());
-    let found = match read(control, shard, database, table).await {
+    let mut found = match read(control, shard, database, table).await {
         Ok(found) => found,
         Err(DefinitionError::Control(error)) => return Err(lost(error)),
         Err(DefinitionError::Undo(error)) => return Err(refusal(&error)),
@@ -201,8 +203,20 @@ async fn check(
     if NONTRANSACTIONAL.iter().any(|engine| engine.eq_ignore_ascii_case(&found.engine)) {
         return Ok(UndoRequirement::Nontransactional);
     }
+    let recorded = catalog.table(database, table).filter(|_| catalog.has_all_details());
+    if recorded.is_some() {
+        found.cascades.clear();
+    }
     found.check().map_err(|error| refusal(&error))?;
     let own = space_of(catalog, database, table);
+    if let Some(parent) = recorded {
+        // The proxy's own checks of the other foreign keys are locking reads, which wait.
+        let children = catalog.children_of(parent).into_iter();
+        let children = children.filter(|(child, key)| key.is_colocated(child, parent));
+        let spaces =
+            children.filter_map(|(child, _)| space_of(catalog, &child.database, &child.name));
+        return Ok(UndoRequirement::Locking(spaces.filter(|space| Some(*space) != own).collect()));
+    }
     let children = control.query(shard, &children_of(database, table)).await.map_err(lost)?;
     // Only for a broadcast table does every writer go through this check.
     let is_broadcast =
@@ -251,7 +265,6 @@ fn space_of(catalog: &Catalog, database: &str, table: &str) -> Option<LockSpace>
 
 fn refusal(error: &UndoError) -> TxnError {
     let advice = match error {
-        UndoError::NoPrimaryKey { .. } => "Add a primary key to the table",
         UndoError::Engine { .. } => "Convert the table with ALTER TABLE ... ENGINE=InnoDB",
         UndoError::SystemVersioned { .. } => {
             "Drop system versioning, or write the table only in single-shard transactions"

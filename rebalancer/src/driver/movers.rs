@@ -58,7 +58,11 @@ impl PairBuilder<'_> {
         let tables = tables.filter_map(|table| {
             let sharding = table.sharding().filter(|sharding| sharding.group == one.group)?;
             let columns = sharding.key_columns.iter().filter_map(|at| table.columns.get(*at));
-            Some(table_spec(table, columns.map(|column| column.name.clone()).collect()))
+            Some(table_spec(
+                self.catalog,
+                table,
+                columns.map(|column| column.name.clone()).collect(),
+            ))
         });
         let (source, target) = (self.shard(one.from)?, self.shard(one.to)?);
         let spec = MoveSpec {
@@ -90,7 +94,7 @@ impl PairBuilder<'_> {
             let spec = MoveSpec {
                 id,
                 owner: self.owner.clone(),
-                tables: vec![table_spec(table, crossing.columns())],
+                tables: vec![table_spec(self.catalog, table, crossing.columns())],
                 key_types: crossing.types(),
                 units: MovedRows::Crossing(crossing),
                 source: self.driver.endpoint(&source.primary),
@@ -116,8 +120,13 @@ impl PairBuilder<'_> {
     }
 }
 
-fn table_spec(table: &Table, key_columns: Vec<String>) -> TableSpec {
-    TableSpec { database: table.database.clone(), table: table.name.clone(), key_columns }
+fn table_spec(catalog: &Catalog, table: &Table, key_columns: Vec<String>) -> TableSpec {
+    TableSpec {
+        database: table.database.clone(),
+        table: table.name.clone(),
+        key_columns,
+        proxies_enforce_keys: catalog.has_all_details(),
+    }
 }
 
 /// Divides the concurrency settings among `pairs`, aiming at the total of two pairs.

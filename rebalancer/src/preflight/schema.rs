@@ -30,7 +30,7 @@ pub(super) fn check_table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
         block(
             "primary_key",
             "the table has no primary key, so its rows cannot be identified".into(),
-            "add a primary key",
+            "add a primary key; ALTER TABLE ... SHARD BY adds an invisible one",
         );
     }
     if definition.system_versioned {
@@ -65,7 +65,9 @@ pub(super) fn check_table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
         let has = |name: &String| key.iter().any(|column| column.eq_ignore_ascii_case(name));
         spec.key_columns.iter().all(has)
     };
-    for key in table.unique_keys.iter().filter(|key| !has_shard_key(key) && key.len() != 1) {
+    // Such a primary key has a global index.
+    let is_unique = |key: &&Vec<String>| key.len() == 1 || **key == definition.primary_key;
+    for key in table.unique_keys.iter().filter(|key| !has_shard_key(key) && !is_unique(key)) {
         block(
             "unique_key",
             format!(
@@ -215,8 +217,12 @@ mod tests {
 
     #[test]
     fn unique_keys_without_the_shard_key() {
-        let spec =
-            TableSpec { database: "d".into(), table: "t".into(), key_columns: vec!["k".into()] };
+        let spec = TableSpec {
+            database: "d".into(),
+            table: "t".into(),
+            key_columns: vec!["k".into()],
+            proxies_enforce_keys: false,
+        };
         let codes = |keys: &[&[&str]]| {
             let found = check_table(&table_of(&["k"], keys), &spec);
             found.into_iter().map(|finding| finding.code).collect::<Vec<_>>()

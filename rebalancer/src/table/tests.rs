@@ -33,7 +33,12 @@ pub(crate) fn table_of(shard_key: &[&str], unique_keys: &[&[&str]]) -> Table {
     };
     let keys = unique_keys.iter().map(|key| key.iter().map(|name| (*name).to_owned()).collect());
     let key_columns = shard_key.iter().map(|name| (*name).to_owned()).collect();
-    let spec = TableSpec { database: "d".into(), table: "t".into(), key_columns };
+    let spec = TableSpec {
+        database: "d".into(),
+        table: "t".into(),
+        key_columns,
+        proxies_enforce_keys: false,
+    };
     Table::of(3, definition, keys.collect(), &spec, &units()).expect("a table")
 }
 

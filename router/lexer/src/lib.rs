@@ -3,6 +3,7 @@
 //! It builds no tree and has no grammar.
 
 pub mod charset;
+pub mod lines;
 pub mod literal;
 pub mod mode;
 mod scanner;

@@ -67,6 +67,10 @@ pub fn literal(part: &KeyPart, key_type: &KeyType) -> String {
             Ok(text) => quote_standard_string(text),
             Err(_) => predicate::literal_sql(part, key_type),
         },
+        KeyPart::Integer(position @ 1..) if let KeyType::Enum(_, values) = key_type => {
+            let value = usize::try_from(position - 1).ok().and_then(|at| values.get(at));
+            value.map_or_else(|| position.to_string(), |value| quote_standard_string(value))
+        }
         KeyPart::Collated(_, value) => quote_standard_string(&value.text),
         KeyPart::Integer(_) | KeyPart::Decimal(_) | KeyPart::Bytes(_) | KeyPart::Temporal(_) => {
             predicate::literal_sql(part, key_type)

@@ -52,6 +52,7 @@ fn with_views() -> Catalog {
             auto_increment: None,
             view: Some(select.into()),
             definer: None,
+            details: None,
         };
         bank.tables.insert(name.into(), Arc::new(view));
     }

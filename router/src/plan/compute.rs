@@ -4,13 +4,10 @@ use super::{
     InsertId, RowChoice, Scatter, SemiJoinFilter, ShardSql, ShardStatement, Single,
     StatementTraits, TableName, Target,
 };
-use shardline_model::{
-    catalog::{Column, UniqueKey},
-    id::ShardId,
-    key::Literal,
-    sql::quote_identifier,
-};
+use shardline_model::global_index::GlobalIndex;
+use shardline_model::{catalog::Column, id::ShardId, key::Literal, sql::quote_identifier};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A read that cannot be answered by merging shard results. The relevant rows of its tables are
 /// materialized on one server, which runs the statement as written.
@@ -148,7 +145,7 @@ pub struct Fetch {
     /// Whether every column that is not fetched may be omitted from an INSERT.
     pub complete: bool,
     /// Globally unique keys, if the statement handles duplicates specially.
-    pub unique: Vec<UniqueKey>,
+    pub unique: Vec<Arc<GlobalIndex>>,
     /// Unique keys to drop from the copy because their columns are not fetched.
     pub unkeyed: Vec<String>,
     /// The query for each shard, selecting all relevant rows.

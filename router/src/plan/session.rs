@@ -1,6 +1,7 @@
 //! Components of the statements that a session executes itself.
 
 use super::{DuplicateHandling, TableName};
+use shardline_model::details::{RowEvent, TriggerOrder};
 use shardline_model::function::FunctionDependencies;
 use std::ops::Range;
 
@@ -79,8 +80,12 @@ pub enum TriggerStatement {
         event: String,
         /// The `NEW` columns that the body assigns.
         assigned: Vec<String>,
-        /// A function in the body whose result differs between servers, if any.
-        unsteady: Option<String>,
+        /// OR REPLACE.
+        or_replace: bool,
+        /// Whether it is a BEFORE trigger, and its event.
+        timing: (bool, RowEvent),
+        /// FOLLOWS or PRECEDES.
+        order: Option<TriggerOrder>,
         /// The trigger body.
         body: String,
     },

@@ -137,3 +137,30 @@ pub struct IndexMaintenance {
     /// The table that holds the index.
     pub own: Arc<Table>,
 }
+
+/// What the foreign keys and triggers of its tables mean for a write.
+#[derive(Clone, Debug, Default)]
+pub struct WriteEffects {
+    /// The proxy must fire a trigger.
+    pub fires_in_proxy: bool,
+    /// The proxy must enforce a foreign key, unless `foreign_key_checks` is off.
+    pub checks_in_proxy: bool,
+    /// A server would look for a parent row that is on another shard, although no key changes.
+    pub needs_checks_off: bool,
+    /// The statement is LOAD DATA.
+    pub is_load: bool,
+    /// A staged write would skip a trigger or a referential action.
+    pub cannot_be_staged: bool,
+    /// A server would run referential actions, which its binary log omits.
+    pub cascades: bool,
+    /// The other tables whose rows a server's triggers and foreign keys use.
+    pub related: Vec<Arc<Table>>,
+}
+
+impl WriteEffects {
+    /// Whether a server handles them within the rows and locks of the write itself.
+    pub fn are_local(&self) -> bool {
+        !(self.fires_in_proxy || self.checks_in_proxy || self.needs_checks_off || self.cascades)
+            && self.related.is_empty()
+    }
+}

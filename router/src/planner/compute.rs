@@ -53,8 +53,9 @@ use crate::{
 };
 use access::{ReferencedTables, TableAccess, references};
 use aliased_copies::TableReferences;
+use shardline_model::global_index::GlobalIndex;
 use shardline_model::{
-    catalog::{Catalog, Table, TableKind, UniqueKey},
+    catalog::{Catalog, Table, TableKind},
     id::ShardId,
 };
 use sqlparser::ast::Statement;
@@ -100,7 +101,7 @@ struct FetchedTable {
     columns: Vec<FetchColumn>,
     complete: bool,
     /// Globally unique keys to create on the copy, when the statement must detect duplicates.
-    unique: Vec<UniqueKey>,
+    unique: Vec<Arc<GlobalIndex>>,
     /// The routing and filters of each reference to the table.
     references: Vec<TableAccess>,
     /// Whether all rows are needed.
@@ -217,7 +218,7 @@ impl ComputeForm {
             if targets[number].how.needs_all() {
                 fetched.whole = true;
                 let indexes = context.catalog.unique_global_indexes(fetched.table.id);
-                fetched.unique = indexes.map(|index| index.key()).collect();
+                fetched.unique = indexes.filter(|index| !index.is_primary()).cloned().collect();
             }
             fetched.columns = columns::all(&fetched.table)?;
             fetched.complete = true;

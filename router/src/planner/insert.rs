@@ -149,7 +149,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     }
     context.refuse_index(Some(&table))?;
     let others = others(context, &head)?;
-    let only_generated = !context.view.allow_explicit_ids && id_is_uncovered(&table);
+    let only_generated = !context.view.allow_explicit_ids && table.relies_on_generated_ids();
     let is_upsert = context.is_indexed(Some(&table)) && handles_duplicates(pieces);
     // A generated id conflicts with no row, so an upsert with one is about another key.
     let names_id = |id| listed_columns(&head, &table).is_ok_and(|listed| listed.contains(&id));
@@ -165,7 +165,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     if let TableKind::Single { shard } = &table.kind {
         let alone =
             others.tables.is_empty() && (others.homes.is_empty() || others.homes == [*shard]);
-        if alone {
+        if alone && !context.is_indexed(Some(&table)) {
             let (insert_id, named_id) =
                 of_single(pieces, &head, &table).unwrap_or((InsertId::FromServer, None));
             return Ok(PlanForm::Fixed(FixedTargetForm {
@@ -364,11 +364,18 @@ fn plan_values(
     }
     let key = table.sharding().map(|s| s.key_columns.iter().copied().map(place).collect());
     let key: Vec<ColumnSource> = key.unwrap_or_default();
+    if key.iter().any(|place| table.columns[place.column].generated) {
+        return Err(Refusal::not_supported("the shard key is a generated column", "use a SELECT"));
+    }
+    let is_served = is_single && table.auto_increment.is_some();
+    if context.is_indexed(Some(&table)) && (is_served || table.kind == TableKind::Broadcast) {
+        return Err(Refusal::not_supported("its global indexes must be updated", "drop them"));
+    }
     if table.sharding().is_none() {
         check_copy(context, &table, &columns, empty)?;
     }
     check_duplicate_key(context, &table, &layout)?;
-    let id_is_uncovered = id_is_uncovered(&table);
+    let id_is_uncovered = table.relies_on_generated_ids();
     let reassigns_id = table
         .auto_increment
         .is_some_and(|id| reassigns(&table, context.pieces, layout.tail.clone(), &[id]));
@@ -474,18 +481,6 @@ pub(crate) fn listed_columns(head: &InsertHead, table: &Table) -> Result<Vec<usi
         })
     };
     names.iter().map(find).collect()
-}
-
-/// Whether a unique key lacks the shard key and relies on generated ids for uniqueness.
-pub(crate) fn id_is_uncovered(table: &Table) -> bool {
-    let (Some(auto), Some(sharding)) = (table.auto_increment, table.sharding()) else {
-        return false;
-    };
-    let is = |column: usize, name: &str| table.columns[column].name.eq_ignore_ascii_case(name);
-    table.unique_keys.iter().any(|key| {
-        let has = |column: usize| key.columns.iter().any(|name| is(column, name));
-        has(auto) && !sharding.key_columns.iter().all(|column| has(*column))
-    })
 }
 
 /// Refuses an INSERT that could make the copies of a broadcast table differ.

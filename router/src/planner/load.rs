@@ -105,6 +105,8 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
         edits.push(fields.list_with(column, &clauses));
     }
     let mut home = None;
+    let is_generated =
+        table.key_column_names().iter().any(|key| table.column(key).is_some_and(|it| it.generated));
     let (shards, affected) = match &table.kind {
         TableKind::Single { shard } => (vec![*shard], AffectedRows::Sum),
         TableKind::Broadcast => {
@@ -114,7 +116,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
         }
         TableKind::Sharded(sharding) => {
             let group = group_of(sharding, context.catalog)?;
-            let key = sharding.key_columns.iter();
+            let key = sharding.key_columns.iter().filter(|_| !is_generated);
             let key = key.map(|column| fields.key_column(*column, context.view.sql_mode));
             let types = table.key_types().map_err(|error| {
                 Refusal::not_supported(
@@ -136,7 +138,10 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
     let reason =
         format!("loads the client's file into {} table {}", kind_name(&table.kind), table.name);
     let assigns_variables = fields.items.contains(&FieldTarget::Variable);
-    let rows = context.is_indexed(Some(table)).then(|| fields.rows(&clauses)).transpose()?;
+    let rows = fields.rows(&clauses);
+    let has_ids = ids.as_ref().is_some_and(|ids| ids.only_generated && ids.field.is_some());
+    let needs_rows = context.is_indexed(Some(table)) || is_generated || (has_ids && rows.is_ok());
+    let rows = if needs_rows { Some(rows?) } else { rows.ok() };
     let format = Format { fields: fields.items.len(), ..clauses.format };
     let skipped = clauses.skipped.map_or(0, |(_, lines)| lines);
     Ok(LoadForm {
@@ -148,6 +153,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
             skipped,
             assigns_variables,
             rows,
+            needs_rows,
             home,
             ids,
         }),
@@ -227,7 +233,7 @@ impl<'a> Fields<'a> {
             return Err(Refusal::not_supported(
                 format!(
                     "LOAD DATA with SET or user variables is not supported for table '{}', which \
-                     has global indexes",
+                     has global indexes or a generated shard key",
                     self.table.name
                 ),
                 "put the values in the file, and add their columns to the column list",
@@ -279,7 +285,8 @@ impl<'a> Fields<'a> {
             table: self.table.id,
             column: definition.name.clone(),
             field,
-            only_generated: !context.view.allow_explicit_ids && insert::id_is_uncovered(self.table),
+            only_generated: !context.view.allow_explicit_ids
+                && self.table.relies_on_generated_ids(),
             mode: context.view.sql_mode,
         })
     }
@@ -298,7 +305,7 @@ impl<'a> Fields<'a> {
                 let key_type = key_type.map_err(|error| {
                     Refusal::not_supported(error.to_string(), "add the column to the column list")
                 })?;
-                KeySource::Default(default_part(&place, &key_type, &name, mode)?)
+                KeySource::Default(default_part(&place, &key_type, definition, mode)?)
             }
         };
         Ok(KeyColumn { name, source })

@@ -41,7 +41,7 @@ impl LookupForm {
         let [instance] = facts.instances.as_slice() else { return None };
         let table = instance.table.as_ref()?;
         let all = catalog.global_indexes_of(table.id);
-        let mut indexes = all.filter(|index| !index.filling).peekable();
+        let mut indexes = all.filter(|index| !index.filling && index.is_whole()).peekable();
         indexes.peek()?;
         let predicates = of_columns(facts, pieces, condition);
         indexes.find_map(|index| {
@@ -92,7 +92,9 @@ impl IndexRoute {
     /// Returns the route through a global index on just this column, if there is one.
     pub(crate) fn of(table: &Table, column: &Column, catalog: &Catalog) -> Option<Arc<Self>> {
         let index = catalog.global_indexes_of(table.id).find(|index| {
-            !index.filling && matches!(&index.columns[..], [name] if same_name(name, &column.name))
+            !index.filling
+                && index.is_whole()
+                && matches!(&index.columns[..], [name] if same_name(name, &column.name))
         })?;
         let own = catalog.table_by_id(index.table)?;
         let group = own.group(catalog)?.clone();

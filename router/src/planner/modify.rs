@@ -23,7 +23,7 @@ use crate::{
     template::PlanForm,
 };
 use shardline_model::{
-    catalog::{Catalog, TableKind},
+    catalog::{Catalog, Column, TableKind},
     id::{GroupId, ShardId},
     key::{KeyType, KeyUse},
 };
@@ -138,7 +138,9 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
             && !assigns_variables
             && !moves_rows(context, &facts, &statement);
         following = match changed.as_slice() {
-            [one] if plain => IndexMaintenanceForm::of(pieces, context.catalog, &facts, one),
+            [one] if plain && one.table.kind != TableKind::Broadcast => {
+                IndexMaintenanceForm::of(pieces, context.catalog, &facts, one)
+            }
             _ => None,
         };
         if following.is_none() {
@@ -225,12 +227,16 @@ fn changes_indexes(
     };
     let changes = |name: &String| {
         let Some(column) = column_index(table, name) else { return true };
-        // A DATETIME column may have ON UPDATE CURRENT_TIMESTAMP.
-        table.columns[column].column_type.starts_with("datetime")
+        may_change_by_itself(&table.columns[column])
             || set.as_ref().is_none_or(|set| set.contains(&BoundColumn { instance, column }))
     };
     let mut indexes = context.catalog.global_indexes_of(table.id);
     indexes.any(|index| index.columns.iter().chain(&index.kept).any(changes))
+}
+
+/// Whether an UPDATE may change a column that it does not assign, as by ON UPDATE.
+pub(crate) fn may_change_by_itself(column: &Column) -> bool {
+    column.generated || ["datetime", "timestamp"].contains(&column.type_name())
 }
 
 /// Whether an UPDATE may change the keys by which global indexes point to rows.
@@ -463,6 +469,15 @@ fn key_assignments(
             }
             continue;
         };
+        let table = facts.instances[bound.instance].table.iter();
+        let keys =
+            table.flat_map(|it| it.key_column_names().into_iter().filter_map(|key| it.column(key)));
+        found.extend(keys.filter(|key| key.generated).map(|key| KeyAssignment {
+            key_type: None,
+            column: key.name.clone(),
+            old: Vec::new(),
+            new: None,
+        }));
         let is_numbered = facts.instances[bound.instance].table.as_ref().is_some_and(|table| {
             table.auto_increment == Some(bound.column)
                 && !matches!(table.kind, TableKind::Single { .. })

@@ -11,7 +11,6 @@ pub(crate) mod index_maintenance;
 use super::{
     Context,
     compute::{ComputeForm, columns},
-    insert::id_is_uncovered,
     modify,
 };
 use crate::{
@@ -191,7 +190,8 @@ fn check(target: &WriteTarget, facts: &BoundStatement) -> Result<(), Refusal> {
                 table.name
             ),
             "add a primary key to the table, or add a shard key value to the WHERE clause",
-        ));
+        )
+        .unless_row_by_row());
     };
     let inexact = |name: &&String| {
         let column = table.column(name);
@@ -309,7 +309,7 @@ impl WriteTarget {
             only_generated: self
                 .how
                 .inserts()
-                .unwrap_or(!allows_ids && id_is_uncovered(&self.table)),
+                .unwrap_or(!allows_ids && self.table.relies_on_generated_ids()),
             next,
         })
     }
@@ -338,7 +338,13 @@ impl<'a> StagedCopies<'a> {
         };
         let same = |wanted: bool| {
             let chosen = columns.iter().filter(|column| is_key(table, &column.name) == wanted);
-            let each: Vec<String> = chosen.map(pair).collect();
+            let generated =
+                table.columns.iter().filter(|it| it.generated && is_key(table, &it.name));
+            let generated = generated.filter(|_| wanted).map(|it| quote_identifier(&it.name));
+            let each: Vec<String> = chosen
+                .map(pair)
+                .chain(generated.map(|name| format!("a.{name}<=>b.{name}")))
+                .collect();
             (!each.is_empty()).then(|| format!("({})", each.join(" AND ")))
         };
         let key = primary_key(table).map(|key| {

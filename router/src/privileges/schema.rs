@@ -161,7 +161,7 @@ impl PrivilegeCollector<'_> {
         }
     }
 
-    /// A trigger runs on the servers, so what its body needs is checked when it is created.
+    /// What a trigger needs on its own row is checked when it is created, the rest when it fires.
     pub(super) fn of_trigger(&mut self, statement: &TriggerStatement, tokens: &Tokens<'_>) {
         self.add(PrivilegeRequirement::BackendRole);
         match statement {

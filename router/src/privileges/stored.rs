@@ -172,8 +172,11 @@ pub(super) fn is_in_subquery(pieces: &Pieces<'_>, index: usize) -> bool {
 fn of_function(uses: FunctionDependencies, catalog: &Catalog) -> Vec<PrivilegeRequirement> {
     let name = |(database, table)| TableName { database, table };
     let tables = uses.tables.into_iter().map(name);
-    let tables =
-        tables.map(|name| PrivilegeRequirement::Table { name, privileges: Privileges::SELECT });
+    // A server would run the writes with the privileges of the proxy's account.
+    let writes = Privileges::INSERT.union(Privileges::UPDATE).union(Privileges::DELETE);
+    let privileges =
+        if uses.writes { writes.union(Privileges::SELECT) } else { Privileges::SELECT };
+    let tables = tables.map(|name| PrivilegeRequirement::Table { name, privileges });
     let calls = uses.calls.into_iter().map(name).filter_map(|name| {
         if name.table.eq_ignore_ascii_case("LOAD_FILE") {
             return Some(PrivilegeRequirement::Everywhere(Privileges::FILE));

@@ -90,9 +90,21 @@ const OTHERS: &[&str] = &[
 ];
 
 impl VariableType {
+    pub(super) fn bigint() -> Self {
+        let plain = NativeValues::Integers(i64::MIN, i64::MAX);
+        Self::Declared { text: "BIGINT".to_owned(), plain, charset: Charset::None }
+    }
+
     /// Reads a type up to one of these words, a comma, a semicolon or a closing parenthesis.
     pub(super) fn read(cursor: &mut Cursor<'_, '_>, ends: &[&str]) -> Result<Self, Refusal> {
         use crate::lexer::TokenKind::{Comma, LeftParen, RightParen, Semicolon};
+        if cursor.accept("TYPE OF") {
+            // The type is put in its place when the routine is called.
+            while cursor.identifier().is_some() && cursor.accept_kind(crate::lexer::TokenKind::Dot)
+            {
+            }
+            return Ok(Self::Any);
+        }
         let first = cursor.index;
         let word = cursor.tokens.text(first).to_ascii_uppercase();
         let word = String::from_utf8_lossy(&word).into_owned();

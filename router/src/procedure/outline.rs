@@ -62,7 +62,7 @@ impl Procedure {
                 Instruction::Diagnose(asked) => {
                     assigned.extend(asked.iter().map(|it| it.0.clone()))
                 }
-                Instruction::Call { .. } => return None,
+                Instruction::Call { .. } | Instruction::FetchFields { .. } => return None,
                 Instruction::Jump { .. }
                 | Instruction::Enter { .. }
                 | Instruction::Leave

@@ -3,6 +3,7 @@
 mod branch;
 mod declare;
 mod plain;
+mod rows;
 
 use super::{
     Body, ConditionValue, Handler, Instruction, ParameterMode, Procedure, SqlTemplate, Variable,
@@ -16,6 +17,8 @@ use crate::{
 };
 use std::{ops::Range, sync::Arc};
 
+/// The jump target of RETURN.
+pub const RETURNED: usize = usize::MAX;
 /// Maximum nesting depth of statements.
 const DEPTH_MAX: usize = 64;
 /// Maximum number of instructions in one procedure.
@@ -36,9 +39,12 @@ pub fn read(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     reader.whole()
 }
 
-/// Compiles `CREATE .. FUNCTION` for analysis. RETURN becomes an assignment, so the program must not
-/// be run.
-pub(crate) fn read_function(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
+/// Compiles `CREATE .. FUNCTION`. RETURN assigns the variable after the parameters, and jumps to
+/// [`RETURNED`].
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_function(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     let tokens = Lexer::tokenize(sql, mode)?;
     let at = (0..tokens.len()).find(|index| tokens.is_keyword(*index, "FUNCTION"));
     let index = at.map_or(tokens.len(), |at| at + 1);
@@ -68,6 +74,8 @@ struct ProcedureParser<'t, 'a> {
     /// Current statement nesting depth.
     depth: usize,
     is_function: bool,
+    /// The variables that are the parameters of each cursor.
+    cursor_parameters: std::collections::BTreeMap<usize, Vec<usize>>,
     /// The tokens of the last COMMIT statement.
     last_commit: Option<Range<usize>>,
 }
@@ -78,6 +86,7 @@ struct Scope {
     variables: Vec<(String, usize)>,
     conditions: Vec<(String, ConditionValue)>,
     cursors: Vec<(String, usize)>,
+    rows: Vec<(String, rows::RowFields)>,
     handlers: Vec<Handler>,
 }
 
@@ -114,6 +123,7 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
             open: 0,
             depth: 0,
             is_function: false,
+            cursor_parameters: Default::default(),
             last_commit: None,
         }
     }
@@ -208,7 +218,13 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
         }
         if self.is_function {
             // Shardline gives every function the characteristic SQL SECURITY.
-            self.until(&["READS", "MODIFIES", "NO", "CONTAINS", "DETERMINISTIC", "SQL"]);
+            let ends = ["READS", "MODIFIES", "NO", "CONTAINS", "DETERMINISTIC", "SQL"];
+            self.cursor.accept("RETURNS");
+            let start = self.cursor.index;
+            let kind = VariableType::read(&mut self.cursor, &ends).unwrap_or(VariableType::Any);
+            self.cursor.index = start;
+            self.until(&ends);
+            self.declare(String::new(), kind);
         }
         loop {
             if self.cursor.accept("COMMENT") {
@@ -252,15 +268,58 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
     }
 
     fn expression(&self, tokens: Range<usize>) -> Result<SqlTemplate, Refusal> {
-        expression(self.source(tokens), self.cursor.tokens.mode, &|name| self.variable(name))
+        self.expression_of(self.source(tokens))
+    }
+
+    fn expression_of(&self, sql: &[u8]) -> Result<SqlTemplate, Refusal> {
+        expression(&self.with_fields(sql), self.cursor.tokens.mode, &|name| self.variable(name))
+    }
+
+    /// Quotes each `row.field` as the one name that its variable has.
+    fn with_fields(&self, sql: &[u8]) -> Vec<u8> {
+        let Ok(tokens) = Lexer::tokenize(sql, self.cursor.tokens.mode) else { return sql.to_vec() };
+        let (mut text, mut copied) = (Vec::new(), 0);
+        for dot in (1..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::Dot)) {
+            let name = tokens
+                .identifier(dot - 1)
+                .zip(tokens.identifier(dot + 1))
+                .map(|(row, field)| format!("{row}.{field}"));
+            let (first, last) =
+                (tokens.get(dot - 1).map(|it| it.span.range()), tokens.get(dot + 1));
+            if let (Some(name), Some(first), Some(last)) =
+                (name, first.filter(|it| it.start >= copied), last)
+                && self.variable(&name).is_some()
+            {
+                text.extend(
+                    [
+                        &sql[copied..first.start],
+                        shardline_model::sql::quote_identifier(&name).as_bytes(),
+                    ]
+                    .concat(),
+                );
+                copied = last.span.range().end;
+            }
+        }
+        [&text, &sql[copied..]].concat()
+    }
+
+    /// Consumes a variable's name, which may be `row.field`.
+    fn variable_name(&mut self) -> Option<String> {
+        let name = self.cursor.identifier()?;
+        match self.cursor.accept_kind(TokenKind::Dot) {
+            true => Some(format!("{name}.{}", self.cursor.identifier()?)),
+            false => Some(name),
+        }
     }
 
     fn sql(&self, sql: &[u8]) -> Result<SqlTemplate, Refusal> {
-        text::statement(sql, self.cursor.tokens.mode, &|name| self.variable(name))
+        text::statement(&self.with_fields(sql), self.cursor.tokens.mode, &|name| {
+            self.variable(name)
+        })
     }
 
     fn query(&self, sql: &[u8]) -> Result<SqlTemplate, Refusal> {
-        text::query(sql, self.cursor.tokens.mode, &|name| self.variable(name))
+        text::query(&self.with_fields(sql), self.cursor.tokens.mode, &|name| self.variable(name))
     }
 
     fn statement(&mut self) -> Result<(), Refusal> {
@@ -320,14 +379,11 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
                 Ok(None)
             });
         }
-        if label.is_some() || self.cursor.is("FOR") {
-            return Err(Refusal::not_supported(
-                format!(
-                    "expected a block or a supported loop near {}",
-                    self.cursor.describe_next()
-                ),
-                "write loops with WHILE, REPEAT or LOOP",
-            ));
+        if self.cursor.accept("FOR") {
+            return self.for_loop(label);
+        }
+        if label.is_some() {
+            return Err(self.cursor.unexpected("a block or a loop"));
         }
         self.plain()
     }

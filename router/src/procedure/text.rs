@@ -56,6 +56,11 @@ impl SqlTemplate {
         SqlTemplate { parts: vec![Part::Sql(sql.to_vec())], simple: None }
     }
 
+    /// The value of a variable.
+    pub(super) fn of_variable(variable: usize) -> Self {
+        SqlTemplate { parts: vec![Part::Value(variable, ValueForm::Typed)], simple: None }
+    }
+
     /// Prepends `sql`.
     pub(super) fn behind(mut self, sql: &[u8]) -> Self {
         self.parts.insert(0, Part::Sql(sql.to_vec()));

@@ -10,9 +10,10 @@ use crate::{
     parse::Pieces,
     plan::{Refusal, Routine, RoutineStatement},
     planner::functions,
-    procedure, table_refs,
+    procedure,
 };
 use shardline_model::function::FunctionDependencies;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// Maximum number of tokens between CREATE and the object type.
@@ -20,11 +21,11 @@ const HEAD_TOKENS_MAX: usize = 12;
 /// The types of stored program.
 const PROGRAMS: [&str; 4] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
 /// Keywords that start a compound statement.
-const COMPOUND: [&str; 5] = ["IF", "CASE", "LOOP", "REPEAT", "WHILE"];
-/// Keywords that make a body change or lock tables, or use something local to one server.
+const COMPOUND: [&str; 6] = ["IF", "CASE", "LOOP", "REPEAT", "WHILE", "FOR"];
+/// Keywords that make a body use something local to one server.
 const OUTSIDE: &[&str] = &[
-    "LOCK", "INSERT", "REPLACE", "UPDATE", "DELETE", "CALL", "LOAD", "OUTFILE", "DUMPFILE",
-    "PREPARE", "EXECUTE", "TABLE", "CREATE", "ALTER", "DROP", "TRUNCATE", "SONAME",
+    "CALL", "LOAD", "OUTFILE", "DUMPFILE", "PREPARE", "EXECUTE", "TABLE", "CREATE", "ALTER",
+    "DROP", "TRUNCATE", "SONAME",
 ];
 
 /// Finds the keyword FUNCTION or PROCEDURE in a CREATE or DROP of a routine.
@@ -96,7 +97,10 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
                 at += usize::from(is_compound(at + 1));
             } else if is(at, "BEGIN")
                 || is(at, "CASE")
-                || (is_compound(at) && begins_statement(at) && !is_call(tokens, at))
+                || (is_compound(at)
+                    && begins_statement(at)
+                    && !is_call(tokens, at)
+                    && (!is(at, "FOR") || is(at + 2, "IN")))
             {
                 depth += 1;
             }
@@ -137,7 +141,10 @@ fn is_call(tokens: &Tokens<'_>, at: usize) -> bool {
 pub(crate) fn is_block(tokens: &Tokens<'_>) -> bool {
     let holds = |index: usize| {
         tokens.is_keyword(index, "BEGIN")
-            || COMPOUND.iter().any(|word| tokens.is_keyword(index, word))
+            || COMPOUND.iter().any(|word| {
+                tokens.is_keyword(index, word)
+                    && (*word != "FOR" || tokens.is_keyword(index + 2, "IN"))
+            })
     };
     is_compound(tokens) || ((is(tokens) || trigger::is(tokens)) && (0..tokens.len()).any(holds))
 }
@@ -203,69 +210,60 @@ fn uses_of(
     from: usize,
     database: &str,
 ) -> Result<FunctionDependencies, Refusal> {
-    check_no_side_effects(tokens, from, "function")?;
+    if (from..tokens.len()).any(|at| tokens.is_keyword(at, "SONAME")) {
+        let reason = "a loadable function must be installed on every server";
+        return Err(Refusal::not_supported(reason, "run CREATE FUNCTION on each of them"));
+    }
     let uses = call_dependencies::uses(&Pieces::from_tokens(tokens), database);
-    match uses.tables.iter().find(|(database, _)| is_system_schema(database)) {
-        Some((database, _)) => Err(Refusal::not_supported(
-            format!("a stored function cannot read {database}, which differs on each server"),
-            "use a stored procedure instead",
-        )),
-        None => Ok(uses),
-    }
+    let SideEffects { writes, needs_proxy, variables } = SideEffects::of(tokens, from);
+    let reads_system = uses.tables.iter().any(|(database, _)| is_system_schema(database));
+    Ok(FunctionDependencies { writes, variables, needs_proxy: needs_proxy || reads_system, ..uses })
 }
 
-/// Refuses a trigger body that accesses anything but its own row.
-pub(super) fn check_trigger_body(tokens: &Tokens<'_>) -> Result<(), Refusal> {
-    check_no_side_effects(tokens, 0, "trigger")?;
-    match table_refs::tables(&Pieces::from_tokens(tokens)).is_empty() {
-        true => Ok(()),
-        false => Err(Refusal::not_supported(
-            "a trigger body cannot read tables: it would see only one shard's rows",
-            "move the logic to a stored procedure or the application",
-        )),
-    }
+/// What the body of a function or trigger does besides computing and reading.
+pub(super) struct SideEffects {
+    /// It changes or locks rows.
+    pub(super) writes: bool,
+    /// It uses the session, or something else that no single server has.
+    pub(super) needs_proxy: bool,
+    /// The user variables that it names.
+    pub(super) variables: BTreeSet<String>,
 }
 
-/// Refuses a body that changes or locks rows, or reads session state (servers see the proxy's).
-fn check_no_side_effects(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), Refusal> {
-    let outside = (from..tokens.len()).find(|&index| {
-        let is = |words: &[&str]| words.iter().any(|word| tokens.is_keyword(index, word));
-        match tokens.kind(index + 1) {
-            // INSERT(), REPLACE() and TRUNCATE() are functions.
-            Some(TokenKind::LeftParen) => {
-                is(&["UPDATE", "MATCH", "NEXTVAL", "LASTVAL", "SETVAL", "LOAD_FILE"])
+impl SideEffects {
+    /// Analyzes the tokens from index `from`.
+    pub(super) fn of(tokens: &Tokens<'_>, from: usize) -> Self {
+        let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+        let is_call = |at: usize| tokens.kind(at + 1) == Some(TokenKind::LeftParen);
+        // INSERT() and REPLACE() are functions.
+        let writes = |at: usize| {
+            is(at, &["UPDATE"])
+                || (is(at, &["FOR"]) && is(at + 1, &["SHARE"]))
+                || (is(at, &["LOCK", "INSERT", "REPLACE", "DELETE"]) && !is_call(at))
+        };
+        let needs_proxy = |at: usize| match is_call(at) {
+            _ if is(at, &["CURRENT_USER", "CURRENT_ROLE"]) => true,
+            true => {
+                is(at, &["MATCH", "NEXTVAL", "LASTVAL", "SETVAL", "LOAD_FILE"])
+                    || functions::is_of_session(tokens.text(at))
             }
-            _ if is(&["FOR"]) => {
-                ["SHARE", "SYSTEM_TIME"].iter().any(|word| tokens.is_keyword(index + 1, word))
-                    || tokens.is_keyword(index.wrapping_sub(1), "VALUE")
+            false => {
+                is(at, OUTSIDE)
+                    || (is(at, &["FOR"])
+                        && (is(at + 1, &["SYSTEM_TIME"]) || is(at.wrapping_sub(1), &["VALUE"])))
+                    || (is(at, &["HANDLER"]) && !is(at + 1, &["FOR"]))
             }
-            // Allow DECLARE .. HANDLER FOR.
-            _ if is(&["HANDLER"]) => !tokens.is_keyword(index + 1, "FOR"),
-            _ => is(OUTSIDE),
+        };
+        let variables =
+            (from..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::UserVariable));
+        let variables =
+            variables.map(|at| String::from_utf8_lossy(tokens.text(at)).into_owned()).collect();
+        Self {
+            variables,
+            writes: (from..tokens.len()).any(writes),
+            needs_proxy: (from..tokens.len()).any(needs_proxy),
         }
-    });
-    if let Some(index) = outside {
-        let word = String::from_utf8_lossy(tokens.text(index)).to_uppercase();
-        return Err(Refusal::not_supported(
-            format!("a {what} body cannot use {word}: it would see only one shard's tables"),
-            "move the logic to a stored procedure or the application",
-        ));
     }
-    let of_session = (from..tokens.len()).find(|&index| {
-        let bare = ["CURRENT_USER", "CURRENT_ROLE"];
-        let called = tokens.kind(index + 1) == Some(TokenKind::LeftParen);
-        tokens.kind(index) == Some(TokenKind::UserVariable)
-            || bare.iter().any(|word| tokens.is_keyword(index, word))
-            || (called && functions::is_of_session(tokens.text(index)))
-    });
-    if let Some(index) = of_session {
-        let word = String::from_utf8_lossy(tokens.text(index)).to_uppercase();
-        return Err(Refusal::not_supported(
-            format!("a {what} body cannot use {word}: shards see only the proxy's session"),
-            "pass the value as an argument or in a column",
-        ));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

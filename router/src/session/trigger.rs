@@ -1,8 +1,13 @@
-//! Parses CREATE and DROP TRIGGER. Every shard runs a table's triggers for its own rows, so a
-//! trigger may access only the current row. Data moves and compensation also write rows and must
-//! not fire triggers, so the body installed on the servers runs only for client accounts.
+//! Parses CREATE and DROP TRIGGER, and analyzes trigger bodies. Every shard has every trigger. Data
+//! moves and compensation must not fire them, nor must a write whose triggers the proxy fires, so
+//! the body on the servers is wrapped in a condition.
 
 use super::{end, routine};
+use crate::{
+    bind::is_system_schema,
+    call_dependencies::{self, CallDependencies},
+    lexer::SqlMode,
+};
 use crate::{
     cursor::Cursor,
     lexer::{Lexer, TokenKind, Tokens},
@@ -10,29 +15,84 @@ use crate::{
     plan::{Refusal, TriggerStatement},
     planner::functions,
 };
-use std::borrow::Cow;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    details::{RowEvent, TriggerOrder},
+};
+use std::{borrow::Cow, sync::Arc};
 
 /// Maximum number of tokens between CREATE and TRIGGER.
 const HEAD_TOKENS_MAX: usize = 12;
 /// Wraps a body on the servers. Client statements run under accounts named `shardline-N`.
-const BEFORE: &str = "BEGIN /*shardline:*/ IF USER() LIKE 'shardline-%' THEN ";
+pub const BEFORE: &str =
+    "BEGIN /*shardline:*/ IF USER() LIKE 'shardline-%' AND @_shardline_96024_70213 IS NULL THEN ";
+/// The prefix before cluster version 4. The catalog does not have such triggers.
+const BEFORE_UNRECORDED: &str = "BEGIN /*shardline:*/ IF USER() LIKE 'shardline-%' THEN ";
 const BEHIND: &str = "; END IF; /*:shardline*/ END";
 
-/// The prefix and suffix that wrap a trigger body on the servers.
-pub const AROUND: [&str; 2] = [BEFORE, BEHIND];
+/// The prefixes and the suffix that wrap a trigger body on the servers.
+pub const AROUND: [&str; 3] = [BEFORE, BEFORE_UNRECORDED, BEHIND];
 
 /// Wraps a body so that it runs only for client statements.
-pub fn wrap_body(body: &str) -> String {
-    format!("{BEFORE}{body}{BEHIND}")
+pub fn wrap_body(body: &str, is_recorded: bool) -> String {
+    format!("{}{body}{BEHIND}", if is_recorded { BEFORE } else { BEFORE_UNRECORDED })
 }
 
 /// Removes the wrapper that [`wrap_body`] adds from a server's trigger text.
 pub fn unwrap_body(text: &str) -> Cow<'_, str> {
-    match text.split_once(BEFORE) {
+    match text.split_once(BEFORE).or_else(|| text.split_once(BEFORE_UNRECORDED)) {
         Some((head, body)) if body.ends_with(BEHIND) => {
             Cow::Owned(format!("{head}{}", &body[..body.len() - BEHIND.len()]))
         }
         _ => Cow::Borrowed(text),
+    }
+}
+
+/// What a trigger body does.
+#[derive(Debug, Default)]
+pub struct BodyTraits {
+    /// The `NEW` columns that it may assign.
+    pub assigned: Vec<String>,
+    /// Whether its result may differ between servers.
+    pub is_volatile: bool,
+    /// Whether it uses what only the proxy has, such as session state, procedures or views.
+    pub needs_proxy: bool,
+    /// Whether it may change or lock rows of `tables`.
+    pub writes: bool,
+    /// The tables that it uses, also through functions.
+    pub tables: Vec<Arc<Table>>,
+}
+
+impl BodyTraits {
+    /// Analyzes the body of a trigger in `database`.
+    pub fn of(body: &str, mode: SqlMode, database: &str, catalog: &Catalog) -> Self {
+        let Ok(tokens) = Lexer::tokenize(body.as_bytes(), mode) else {
+            return Self { needs_proxy: true, ..Self::default() };
+        };
+        let pieces = Pieces::from_tokens(&tokens);
+        let called = CallDependencies::of(&pieces, catalog, Some(database)).unwrap_or_default();
+        let named = call_dependencies::uses(&pieces, database).tables;
+        let tables = named.iter().filter_map(|(database, name)| catalog.table(database, name));
+        let tables: Vec<_> = tables.chain(&called.tables).cloned().collect();
+        let effects = routine::SideEffects::of(&tokens, 0);
+        Self {
+            assigned: assigned(&tokens),
+            is_volatile: called.uses.is_volatile || functions::volatile(&pieces).is_some(),
+            needs_proxy: effects.needs_proxy
+                || called.uses.needs_proxy
+                || !(effects.variables.is_empty() && called.uses.variables.is_empty())
+                || called.locks_names
+                || !(called.sequences.is_empty() && called.views.is_empty())
+                || named.iter().any(|(database, _)| is_system_schema(database))
+                || tables.iter().any(|table| table.is_view()),
+            writes: effects.writes || called.uses.writes,
+            tables,
+        }
+    }
+
+    /// Whether it uses nothing but its own row.
+    pub fn is_row_only(&self) -> bool {
+        !self.needs_proxy && !self.writes && self.tables.is_empty()
     }
 }
 
@@ -63,21 +123,19 @@ pub(super) fn recognise(
         end(&cursor)?;
         return Ok(TriggerStatement::Drop { name, if_exists });
     }
-    if (1..at).any(|index| tokens.is_keyword(index, "REPLACE")) {
-        return Err(Refusal::not_supported(
-            "CREATE OR REPLACE TRIGGER is not supported",
-            "DROP TRIGGER IF EXISTS first",
-        ));
-    }
+    let or_replace = (1..at).any(|index| tokens.is_keyword(index, "REPLACE"));
     let if_not_exists = cursor.accept("IF NOT EXISTS");
     let name = cursor.table(database)?;
     let event = cursor.index;
+    let is_before = cursor.is("BEFORE");
     if !cursor.accept_any(&["BEFORE", "AFTER"]) {
         return Err(cursor.unexpected("BEFORE or AFTER"));
     }
-    if !cursor.accept_any(&["INSERT", "UPDATE", "DELETE"]) {
+    let events =
+        [("INSERT", RowEvent::Insert), ("UPDATE", RowEvent::Update), ("DELETE", RowEvent::Delete)];
+    let Some((_, fires_on)) = events.into_iter().find(|(word, _)| cursor.accept(word)) else {
         return Err(cursor.unexpected("INSERT, UPDATE or DELETE"));
-    }
+    };
     if !cursor.accept("ON") {
         return Err(cursor.unexpected("ON"));
     }
@@ -85,8 +143,14 @@ pub(super) fn recognise(
     if !cursor.accept("FOR EACH ROW") {
         return Err(cursor.unexpected("FOR EACH ROW"));
     }
-    if cursor.accept_any(&["FOLLOWS", "PRECEDES"]) && cursor.identifier().is_none() {
-        return Err(cursor.unexpected("a trigger name"));
+    let (follows, mut order) = (cursor.is("FOLLOWS"), None);
+    if cursor.accept_any(&["FOLLOWS", "PRECEDES"]) {
+        let other = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a trigger name"))?;
+        order = Some(if follows {
+            TriggerOrder::Follows(other)
+        } else {
+            TriggerOrder::Precedes(other)
+        });
     }
     let text = |bytes: &[u8]| {
         String::from_utf8(bytes.to_vec()).map_err(|_| {
@@ -104,10 +168,18 @@ pub(super) fn recognise(
     // A dump taken directly from a shard contains the wrapped body.
     let body = unwrap_body(&body).into_owned();
     let inner = Lexer::tokenize(body.as_bytes(), tokens.mode)?;
-    routine::check_trigger_body(&inner)?;
-    let unsteady = functions::volatile(&Pieces::from_tokens(&inner));
-    let assigned = assigned(&inner);
-    Ok(TriggerStatement::Create { name, table, if_not_exists, event, assigned, unsteady, body })
+    let (assigned, timing) = (assigned(&inner), (is_before, fires_on));
+    Ok(TriggerStatement::Create {
+        name,
+        table,
+        if_not_exists,
+        or_replace,
+        event,
+        timing,
+        order,
+        assigned,
+        body,
+    })
 }
 
 /// Returns the `NEW` columns that a body assigns.
@@ -117,7 +189,8 @@ fn assigned(tokens: &Tokens<'_>) -> Vec<String> {
     };
     let begins = |index: usize| {
         index.checked_sub(1).is_some_and(|before| {
-            tokens.kind(before) == Some(TokenKind::Comma)
+            (tokens.kind(before) == Some(TokenKind::Comma)
+                && matches!(tokens.kind(index + 3), Some(TokenKind::Equal | TokenKind::Assign)))
                 || ["SET", "INTO"].iter().any(|word| tokens.is_keyword(before, word))
         })
     };

@@ -52,6 +52,8 @@ const FILES: &[(&str, &str)] = &[
     ("names", include_str!("cases/names.sql")),
     ("upserts", include_str!("cases/upserts.sql")),
     ("pushed", include_str!("cases/pushed.sql")),
+    ("schemas", include_str!("cases/schemas.sql")),
+    ("programs", include_str!("cases/programs.sql")),
     ("insert_id", include_str!("cases/insert_id.sql")),
 ];
 

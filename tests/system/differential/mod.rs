@@ -3,6 +3,7 @@
 //!
 //! - `SHARDLINE_SEED` repeats a run, and `SHARDLINE_STATEMENTS` sets its length.
 //! - `SHARDLINE_ORACLE_CASES` sets the number of cases for the cost and lock oracles.
+//! - `SHARDLINE_FIRST_SCHEMA` skips to a schema of the test of foreign keys and triggers.
 //! - `SHARDLINE_COMPARE` sets the number of writes between comparisons of all tables.
 //! - `SHARDLINE_CASES` selects case files, such as `write,views,write`.
 //! - `SHARDLINE_EVERY=1` runs all statements of the servers' own tests instead of one in four.
@@ -27,6 +28,7 @@ mod small;
 
 mod cases;
 mod collations;
+mod constraints;
 mod corpus;
 mod cost;
 mod ids;

@@ -72,6 +72,7 @@ impl Bench {
     /// Builds the specification of a move.
     pub(crate) fn spec(&self, case: &Case, id: &str, owner: &str) -> MoveSpec {
         let tables = case.tables.iter().map(|(table, key)| TableSpec {
+            proxies_enforce_keys: false,
             database: "d".into(),
             table: (*table).into(),
             key_columns: vec![(*key).into()],

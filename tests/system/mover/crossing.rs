@@ -64,6 +64,7 @@ fn movers(bench: &Bench, driver: &str) -> Result<Vec<Mover>> {
         let (source, target) = (SHARDS[from], SHARDS[to]);
         let crossing = RowRoute { from: before()?, to: afterwards(), source, target };
         let table = |name: &str| TableSpec {
+            proxies_enforce_keys: false,
             database: "d".into(),
             table: name.into(),
             key_columns: crossing.columns(),

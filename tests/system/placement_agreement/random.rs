@@ -58,6 +58,9 @@ impl Random {
     /// A literal that could be a value of the type.
     pub(super) fn literal(&mut self, key_type: &KeyType) -> Literal<'static> {
         match key_type {
+            KeyType::Enum(..) | KeyType::Timestamp(_) => {
+                unreachable!("the differential cases cover these")
+            }
             KeyType::Integer { min, max } => Literal::Integer(self.integer(*min, *max)),
             KeyType::Decimal { precision, scale, unsigned } => {
                 let limit = 10_i128.pow(u32::from(*precision)) - 1;

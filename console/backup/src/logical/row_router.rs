@@ -31,7 +31,10 @@ impl RowRouter {
         let values = values(row);
         let part = |(place, kind): (&usize, &KeyType)| {
             let text = std::str::from_utf8(values.get(*place)?).ok()?;
-            kind.canonical(&literal_value(text)?, KeyUse::Store).ok()
+            match text {
+                "NULL" => Some(kind.null_substitute()),
+                text => kind.canonical(&literal_value(text)?, KeyUse::Store).ok(),
+            }
         };
         let key: Vec<_> = self.places.iter().zip(&self.types).map(part).collect::<Option<_>>()?;
         self.group.placement.owner(&key, &self.types)

@@ -204,7 +204,12 @@ fn global_indexes(catalog: &Catalog, table: &Table) -> Vec<GlobalIndexEntry> {
         columns: index.columns.clone(),
         repeats: !index.unique,
     };
-    catalog.global_indexes_of(table.id).map(entry).collect()
+    // CREATE TABLE makes the others, which `CREATE INDEX .. GLOBAL` cannot express.
+    let indexes = catalog.global_indexes_of(table.id);
+    indexes
+        .filter(|index| !index.is_primary() && (index.is_whole() || !index.unique))
+        .map(entry)
+        .collect()
 }
 
 /// The next AUTO_INCREMENT value, above that of every existing or deleted row.

@@ -206,7 +206,12 @@ impl Topology {
     ) -> Result<Option<BroadcastCopy>, OperationError> {
         let tables: Vec<TableSpec> = broadcast(catalog)
             .into_iter()
-            .map(|(database, table)| TableSpec { database, table, key_columns: Vec::new() })
+            .map(|(database, table)| TableSpec {
+                proxies_enforce_keys: catalog.has_all_details(),
+                database,
+                table,
+                key_columns: Vec::new(),
+            })
             .collect();
         if tables.is_empty() {
             return Ok(None);

@@ -1,10 +1,11 @@
 //! Catalog changes for global indexes. The base table must exist; its indexed columns are frozen.
 
 use super::{check_limit, unknown};
+use crate::details::DETAILS_VERSION;
 use crate::{
     catalog::{Catalog, Column, Table},
     change::ChangeError,
-    global_index::{GLOBAL_INDEXES_MAX, GlobalIndex, can_be_indexed, row_locator_columns},
+    global_index::{GLOBAL_INDEXES_MAX, GlobalIndex},
     id::TableId,
     key::KeyType,
     placement::Placement,
@@ -29,14 +30,14 @@ impl Catalog {
         if self.is_global_index(of) {
             return wrong("the table is itself a global index");
         }
-        if table.sharding().is_none() {
+        if table.sharding().is_none() && self.version < DETAILS_VERSION {
             return wrong("the table is not sharded; use an ordinary index");
         }
         if self.global_index(&table, &index.name).is_some() {
             return wrong("a global index with this name already exists");
         }
-        if row_locator_columns(&table).as_ref() != Some(&index.kept) {
-            return wrong("the table's primary key or shard key has changed");
+        if !has_primary_key(index, &table) {
+            return wrong("the table's primary key has changed");
         }
         if !is_new && own.group(self).map(|group| &group.placement) != Some(expected) {
             return wrong("the index placement has changed; try again");
@@ -44,8 +45,16 @@ impl Catalog {
         for name in index.columns.iter().chain(&index.kept) {
             let key_type = table.column(name).and_then(|column| KeyType::of_column(column).ok());
             self.check_collations_supported(&table, key_type.as_slice())?;
-            if !table.column(name).is_some_and(can_be_indexed) {
-                return wrong(&format!("column '{name}' cannot be in a global index"));
+            let Some(column) = table.column(name) else {
+                return wrong(&format!("the table has no column '{name}'"));
+            };
+            let is_basic = !column.generated
+                && key_type
+                    .is_some_and(|it| !matches!(it, KeyType::Enum(..) | KeyType::Timestamp(_)));
+            if !is_basic && self.version < DETAILS_VERSION {
+                return wrong(&format!(
+                    "column '{name}' needs cluster version 4; run `shardline cluster finalize`"
+                ));
             }
         }
         let made = GlobalIndex { table: own.id, of, ..index.clone() };
@@ -87,7 +96,7 @@ impl Catalog {
                     return wrong(&format!("it contains column '{name}'; drop the index first"));
                 }
             }
-            if row_locator_columns(new).as_ref() != Some(&index.kept) {
+            if !has_primary_key(index, new) {
                 return wrong("it contains the primary key; drop the index first");
             }
         }
@@ -127,4 +136,8 @@ fn index_error(table: &Table, index: &str, reason: &str) -> ChangeError {
         index: index.to_owned(),
         reason: reason.to_owned(),
     }
+}
+
+fn has_primary_key(index: &GlobalIndex, table: &Table) -> bool {
+    !table.primary_key().is_empty() && index.kept.starts_with(table.primary_key())
 }

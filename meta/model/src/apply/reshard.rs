@@ -110,7 +110,7 @@ impl Catalog {
         }
         let kind = TableKind::Sharded(sharding);
         let spread = Table { kind: kind.clone(), ..table.clone() };
-        validate::unique_keys(&spread)?;
+        validate::unique_keys(self, &spread)?;
         Ok(kind)
     }
 

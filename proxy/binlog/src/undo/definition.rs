@@ -135,9 +135,6 @@ impl TableDefinition {
         if !self.engine.eq_ignore_ascii_case("InnoDB") {
             return Err(UndoError::Engine { table, engine: self.engine.clone() });
         }
-        if self.primary_key.is_empty() {
-            return Err(UndoError::NoPrimaryKey { table });
-        }
         if self.system_versioned {
             return Err(UndoError::SystemVersioned { table });
         }

@@ -146,11 +146,17 @@ impl<'a> MappedTable<'a> {
     }
 
     fn delete(&self, row: &NormalizedRow<'a>) -> Result<String, UndoError> {
-        Ok(format!("DELETE FROM {} WHERE {}", self.table(), self.condition(row)?))
+        Ok(format!("DELETE FROM {} WHERE {}{}", self.table(), self.condition(row)?, self.limit()))
     }
 
     fn count(&self, row: &NormalizedRow<'a>) -> Result<String, UndoError> {
-        Ok(format!("SELECT COUNT(*) FROM {} WHERE {}", self.table(), self.condition(row)?))
+        let count = if self.limit().is_empty() { "COUNT(*)" } else { "LEAST(COUNT(*), 1)" };
+        Ok(format!("SELECT {count} FROM {} WHERE {}", self.table(), self.condition(row)?))
+    }
+
+    /// Returns the clause that picks one of several equal rows.
+    fn limit(&self) -> &'static str {
+        if self.definition.primary_key.is_empty() { " LIMIT 1" } else { "" }
     }
 
     fn insert(&self, row: &NormalizedRow<'_>) -> Result<String, UndoError> {
@@ -181,7 +187,7 @@ impl<'a> MappedTable<'a> {
             return Err(UndoError::Altered { table: self.definition.full_name(), difference });
         }
         let (sets, condition) = (sets.join(", "), self.condition(after)?);
-        Ok(format!("UPDATE {} SET {sets} WHERE {condition}", self.table()))
+        Ok(format!("UPDATE {} SET {sets} WHERE {condition}{}", self.table(), self.limit()))
     }
 
     pub(super) fn overwrite(&self, change: &RowChange) -> Result<Vec<String>, UndoError> {
@@ -190,14 +196,18 @@ impl<'a> MappedTable<'a> {
         if change.after.is_some() {
             let after = self.normalize_row(change.after.as_ref(), change.before.as_ref())?;
             let key = self.key(&after)?;
-            statements.push(format!("DELETE FROM {} WHERE {key}", self.table()));
+            statements.push(format!("DELETE FROM {} WHERE {key}{}", self.table(), self.limit()));
             removed = Some(key);
         }
         if change.before.is_some() {
             let before = self.normalize_row(change.before.as_ref(), None)?;
             let key = self.key(&before)?;
             if removed.as_ref() != Some(&key) {
-                statements.push(format!("DELETE FROM {} WHERE {key}", self.table()));
+                statements.push(format!(
+                    "DELETE FROM {} WHERE {key}{}",
+                    self.table(),
+                    self.limit()
+                ));
             }
             statements.push(self.insert(&before)?);
         }
@@ -232,8 +242,11 @@ impl<'a> MappedTable<'a> {
         })
     }
 
-    /// Builds a predicate that matches on the primary key only.
+    /// Builds a predicate that matches on the primary key only, if there is one.
     fn key(&self, row: &NormalizedRow<'a>) -> Result<String, UndoError> {
+        if self.definition.primary_key.is_empty() {
+            return self.condition(row);
+        }
         let mut conditions = Vec::with_capacity(self.definition.primary_key.len());
         for name in &self.definition.primary_key {
             let (column, value) = self.key_column(row, name)?;

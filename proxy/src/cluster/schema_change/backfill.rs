@@ -206,6 +206,8 @@ impl Backfill<'_> {
         let waits = SqlLiteral::integer(LOCK_WAIT_S);
         let set = state.set_variable("innodb_lock_wait_timeout", waits);
         set.map_err(|error| ShardFailure::Lost(error.to_string()))?;
+        let set = state.set_variable("time_zone", SqlLiteral::from_trusted("'+00:00'"));
+        set.map_err(|error| ShardFailure::Lost(error.to_string()))?;
         let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };
         let wanted = ConnRequest::from(class);
         let connection = self.shared.pools.checkout(shard, wanted).await;

@@ -6,12 +6,20 @@ use crate::cluster::{
     context::Shared,
     schema::{self, texts},
 };
+use shardline_ddl::definition;
 use shardline_model::{
     catalog::{Catalog, Column},
     change::Change,
     schema::SchemaChange,
 };
+use shardline_model::{
+    details::{DETAILS_VERSION, DetailsChange},
+    id::ShardId,
+    version::Requires,
+};
+use shardline_txn_driver::control::Control;
 use shardline_txn_driver::control::ControlError;
+use std::collections::BTreeSet;
 
 /// Returns the changes that make the catalog match the servers. If the catalog rejects one, such as
 /// a changed shard key type, the schema change is rolled back.
@@ -56,8 +64,53 @@ pub(super) async fn corrections(
             corrections.push(correction);
         }
     }
+    corrections.extend(constraints(control, shard, &catalog, change).await?);
     corrections.extend(shards::sequence_restarts(shared, change).await?);
     Ok(corrections)
+}
+
+/// Reads the foreign keys of the tables that the change defines or renames, and of their children.
+async fn constraints(
+    control: &Control,
+    shard: ShardId,
+    catalog: &Catalog,
+    change: &SchemaChange,
+) -> Result<Vec<Change>, ControlError> {
+    let mut after = catalog.clone();
+    if catalog.version < DETAILS_VERSION
+        || change.work.changes.iter().any(|one| after.apply(one).is_err())
+    {
+        return Ok(Vec::new());
+    }
+    let mut tables = BTreeSet::new();
+    for one in &change.work.changes {
+        let (old, new) = match one {
+            Change::CreateTable { table, .. } => (None, after.table(&table.database, &table.name)),
+            Change::ReplaceTable { database, name, .. }
+            | Change::RenameTable { database, name, .. } => {
+                (catalog.table(database, name), after.table(database, name))
+            }
+            _ => continue,
+        };
+        tables.extend(old.iter().chain(&new).map(|table| table.id));
+        tables
+            .extend(old.iter().flat_map(|old| catalog.children_of(old)).map(|(child, _)| child.id));
+    }
+    let mut changes = Vec::new();
+    for table in after.tables().filter(|table| tables.contains(&table.id) && !table.is_view()) {
+        let found = definition::constraints(
+            &schema::show_create(control, shard, table).await?,
+            &table.database,
+        );
+        let (database, name) = (table.database.clone(), table.name.clone());
+        changes.push(Change::ChangeDetails(
+            Requires,
+            database,
+            name,
+            DetailsChange::Constraints(found),
+        ));
+    }
+    Ok(changes)
 }
 
 /// The definition of a new or altered table, as a [`Change::ReplaceTable`].

@@ -319,17 +319,21 @@ impl SchemaChangeDriver {
             self.done.clear();
             return relocate::run(&self.shared, correction, again).await;
         }
-        let Some(rows) = &change.work.fill else { return Ok(()) };
+        let Some(first) = &change.work.fill else { return Ok(()) };
         // All shards have the same schema again, and the backfill may take long.
         self.at_rest = None;
         let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
         let wanted = || self.given_up_by_hand(change).is_none();
-        let (shared, work, shards) = (&*self.shared, &*change.work, shards.copied().collect());
-        backfill::fill(
-            backfill::BackfillRequest { shared, work, shards, again, wanted: &wanted },
-            rows,
-        )
-        .await
+        for rows in std::iter::once(first).chain(&change.work.more_fills) {
+            let (shared, work, shards) =
+                (&*self.shared, &*change.work, shards.clone().copied().collect());
+            backfill::fill(
+                backfill::BackfillRequest { shared, work, shards, again, wanted: &wanted },
+                rows,
+            )
+            .await?;
+        }
+        Ok(())
     }
 
     /// Returns an error if the session or an operator has cancelled the change.

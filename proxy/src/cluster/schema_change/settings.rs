@@ -2,6 +2,7 @@
 
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::schema::SchemaSettings;
+use shardline_router::reserved::ROW_BY_ROW;
 
 /// Captures the session settings that a schema change depends on.
 pub(crate) fn of_state(state: &SessionState) -> SchemaSettings {
@@ -30,6 +31,8 @@ pub(super) fn state_for_undo(settings: &SchemaSettings) -> SessionState {
     let mut state = with_names(settings, Names::utf8mb4());
     // The undo only restores earlier definitions, so foreign keys need no recheck.
     let _ = state.set_variable("foreign_key_checks", SqlLiteral::integer(0));
+    // Nor do the rows that it fills fire triggers.
+    let _ = state.set_user_variable(ROW_BY_ROW, SqlLiteral::integer(1));
     state
 }
 

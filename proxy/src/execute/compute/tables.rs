@@ -12,9 +12,10 @@ use crate::{
 };
 use shardline_backend::{BackendError, TextLimits, state::SessionState};
 use shardline_compute::definition;
-use shardline_model::{catalog::UniqueKey, sql::quote_identifier};
+use shardline_model::{global_index::GlobalIndex, sql::quote_identifier};
 use shardline_router::plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl ComputeConnection {
     /// Provides an empty temporary table that shadows the real one. One for `many` rows lacks keys.
@@ -132,11 +133,9 @@ impl ComputeConnection {
     /// Returns ALTER TABLE clauses that make keys unique if a global index enforces that.
     fn global_unique_key_clauses(&self, fetch: &Fetch) -> String {
         let there = if self.reads_once() { "" } else { "IF EXISTS " };
-        let key = |key: &UniqueKey| {
-            let name = quote_identifier(&key.name);
-            let columns = key.columns.iter().map(|column| quote_identifier(column));
-            let columns = columns.collect::<Vec<_>>().join(",");
-            format!(", DROP KEY {there}{name}, ADD UNIQUE KEY {name} ({columns})")
+        let key = |index: &Arc<GlobalIndex>| {
+            let name = quote_identifier(&index.name);
+            format!(", DROP KEY {there}{name}, ADD UNIQUE KEY {name} ({})", index.key_parts_sql())
         };
         fetch.unique.iter().map(key).collect()
     }

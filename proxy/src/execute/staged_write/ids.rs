@@ -47,6 +47,7 @@ impl Executor {
         if count == 0 {
             return Ok(None);
         }
+        let count = count.saturating_mul(self.values.id_series.map_or(1, |(step, _)| step));
         let range = match &ids.next {
             None => self.shared.clone().sequences.take(outcome.id, count).await?,
             Some(next) => {
@@ -124,16 +125,7 @@ impl Executor {
         let generated = number(row.and_then(|row| row.get(1))).ok_or_else(unreadable)?;
         if let Some(given) = given {
             if ids.only_generated {
-                return Err(SqlError::not_supported(
-                    format!(
-                        "cannot use an explicit value for column '{}': only the cluster's \
-                         sequence keeps it unique across shards",
-                        ids.column
-                    ),
-                    "omit the column, or SET shardline_allow_explicit_ids = 1 and ensure that \
-                     the values are unique",
-                )
-                .into());
+                return Err(SqlError::explicit_id(&ids.column).into());
             }
             let high = std::str::from_utf8(given).ok().and_then(|text| text.parse::<u64>().ok());
             if let (Some(high), None) = (high, &ids.next) {

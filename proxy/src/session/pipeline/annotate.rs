@@ -1,6 +1,10 @@
 //! Annotates a plan with what its execution needs, while the template and values are available.
 
-use super::{large_statement, planned::AnnotatedPlan, self_check};
+use super::{
+    large_statement,
+    planned::{AnnotatedPlan, PlanObstacle},
+    self_check,
+};
 use crate::{
     error::failure::Failure,
     execute::{
@@ -19,6 +23,7 @@ use shardline_router::{
     router::Scratch,
     template::{BindInput, Template},
 };
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 impl Session {
@@ -27,18 +32,24 @@ impl Session {
         &self,
         template: &Template,
         input: &BindInput<'_>,
-        plan: Plan,
-    ) -> AnnotatedPlan {
+        mut plan: Plan,
+    ) -> Result<AnnotatedPlan, PlanObstacle> {
         let reading = self.reads_hold_catalog();
         let reading = reading.then(|| Box::new(self.reading(template, input, &plan)));
         let note = self.note(template, input, &plan);
+        if template.traits().writes {
+            self.check_effects(
+                (template, input.sql, input.catalog),
+                Some((&mut plan, note.as_ref())),
+            )?;
+        }
         let scattered = matches!(&plan, Plan::Scatter(_));
         let lookup = scattered.then(|| template.lookup(input)).flatten();
         let plain = reading.is_none() && lookup.is_none();
         let check =
             if plain { self_check::check(&self.exec, template, input, &plan) } else { None };
         let timed = statement_timestamp::is_on_several(&plan) && template.reads_clock(input);
-        AnnotatedPlan { plan, note, reading, lookup, check, timed }
+        Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed })
     }
 
     /// Returns the write set entry of a statement that writes or locks rows, for COMMIT or for the
@@ -53,7 +64,18 @@ impl Session {
         if !traits.writes && !traits.locks {
             return self.note_of_locking_read(input.catalog);
         }
-        let databases = template.touched_databases();
+        let mut databases: SmallVec<[Arc<str>; 1]> = SmallVec::new();
+        let effects =
+            traits.writes.then(|| self.effects(template, input.sql, input.catalog)).flatten();
+        let related = effects.map_or(&[][..], |effects| &effects.related);
+        let databases = match related {
+            [] => template.touched_databases(),
+            _ => {
+                databases.extend(template.touched_databases().iter().cloned());
+                databases.extend(related.iter().map(|table| table.database.as_str().into()));
+                &databases
+            }
+        };
         let (one, several) = match plan {
             Plan::Single(Single { target: Target::Shard(shard), .. }) => (Some(*shard), false),
             Plan::Write(write) => match write.alone() {
@@ -77,10 +99,13 @@ impl Session {
         if !wanted && !self.exec.transaction.is_transactional() {
             return None;
         }
-        let touches = wanted.then(|| match plan {
+        let mut touches = wanted.then(|| match plan {
             Plan::StagedWrite(plan) if plan.wide => template.touches(input).unpinned(),
             _ => template.touches(input),
         });
+        touches
+            .iter_mut()
+            .for_each(|touches| related.iter().for_each(|table| touches.add_table(table)));
         let note = WriteSetEntry { databases: databases.into(), touches, reads: false };
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
     }
@@ -98,6 +123,12 @@ impl Session {
         let is_small = sql.len() < large_statement::BYTES_MIN;
         let template = is_small.then(|| self.template_of_any(sql, catalog, &mut scratch))?.ok()?;
         if template.rewrite().is_some() || self.may_meet_moves(&template) {
+            return None;
+        }
+        let effects =
+            template.traits().writes.then(|| self.effects(&template, sql, catalog)).flatten();
+        if template.side_effects().is_some() || effects.is_some_and(|effects| !effects.are_local())
+        {
             return None;
         }
         let is_privileged = self.check_template(&template, sql, catalog).ok()?;

@@ -181,13 +181,24 @@ impl Session {
         // Plain inserts fire the shards' triggers; other changes may be applied as different DML.
         if !is_plain_insert(statement.sql, self.exec.mode) {
             let changed = plan.outcomes.iter().map(|outcome| &outcome.table);
-            let copies = "this statement runs as a staged write on copies of the rows, where triggers do \
-                 not fire";
-            trigger::check_none(&self.exec.shared, anywhere, &changed.collect::<Vec<_>>(), copies)
-                .await?;
+            let copies = "this statement is a staged write";
+            trigger::check_all_recorded(
+                &self.exec.shared,
+                anywhere,
+                &changed.collect::<Vec<_>>(),
+                copies,
+            )
+            .await?;
         }
         let run = single_run(&plan.compute.statement, anywhere, statement);
         let note = note.unwrap_or_default();
-        Box::pin(self.exec.run_staged_write(plan, run, shards, &note, catalog)).await
+        match Box::pin(self.exec.run_staged_write(plan, run, shards, &note, catalog)).await {
+            Err(Failure::Sql(error))
+                if error.is_explicit_id() && !plan.compute.statement.traits.returns_rows =>
+            {
+                Box::pin(self.run_row_by_row(*statement, error, self.exec.catalog())).await
+            }
+            done => done,
+        }
     }
 }

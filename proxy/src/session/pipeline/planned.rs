@@ -51,6 +51,7 @@ impl PlanObstacle {
     /// Whether the statement may be a write.
     pub(super) fn may_write(&self) -> bool {
         match self {
+            PlanObstacle::Rewrite(Rewrite::RowByRow, _) => true,
             PlanObstacle::Refused(_) | PlanObstacle::Rewrite(..) | PlanObstacle::SnapshotTooOld => {
                 false
             }

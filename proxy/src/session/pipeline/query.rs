@@ -26,7 +26,9 @@ use shardline_model::{
 };
 use shardline_router::{
     lexer::Lexer,
-    plan::{InsertId, Plan, Refusal, SessionStatement, Single, StatementTraits, Target, Write},
+    plan::{
+        InsertId, Plan, Refusal, Rewrite, SessionStatement, Single, StatementTraits, Target, Write,
+    },
     refusal::NO_SUCH_TABLE,
     router::Scratch,
     sequence_values::SequenceCalls,
@@ -411,6 +413,13 @@ impl Session {
             let privileged = self.check_template(template, statement.sql, catalog);
             self.exec.state.set_privileged(privileged.map_err(PlanObstacle::Refused)?);
         }
+        if template.traits().writes {
+            self.check_effects((template, statement.sql, catalog), None)?;
+            self.exec.values.id_series = self.exec.id_series();
+        }
+        if let Some(called) = template.side_effects() {
+            self.exec.function_variables = called.variables.join(",");
+        }
         let worker = self.exec.worker_slot.worker();
         let of_rows = template.accesses_rows();
         self.exec.shared.statistics.is(worker, &mut self.exec.observed, template.digest(), of_rows);
@@ -432,7 +441,7 @@ impl Session {
                         self.check_moves(template, &input, &plan)?;
                     }
                     self.exec.observed.reaches(template, &input, &plan);
-                    return Ok(self.annotate_plan(template, &input, plan));
+                    return self.annotate_plan(template, &input, plan);
                 }
                 Err(BindError::Refused(refusal)) => return Err(refused(refusal)),
                 Err(BindError::NeedsIds { table, count, above }) => {
@@ -480,7 +489,7 @@ impl Session {
         self.exec.shared.metrics.planned(&plan);
         self.exec.observed.planned(&plan);
         self.exec.observed.reaches(&template, &input, &plan);
-        Ok(self.annotate_plan(&template, &input, plan))
+        self.annotate_plan(&template, &input, plan)
     }
 
     async fn single(
@@ -574,5 +583,10 @@ impl Session {
 }
 
 fn refused(refusal: Refusal) -> PlanObstacle {
-    PlanObstacle::Refused(SqlError::refused(&refusal))
+    match refusal.rewrite() {
+        Some(Rewrite::RowByRow) => {
+            PlanObstacle::Rewrite(Rewrite::RowByRow, SqlError::refused(&refusal))
+        }
+        _ => PlanObstacle::Refused(SqlError::refused(&refusal)),
+    }
 }

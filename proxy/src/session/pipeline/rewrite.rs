@@ -28,6 +28,14 @@ impl Session {
     ) -> Result<(), Failure> {
         match rewrite {
             Rewrite::InlineViews => Box::pin(self.run_with_inlined_views(statement, catalog)).await,
+            Rewrite::RowByRow => Box::pin(self.run_row_by_row(statement, error, catalog)).await,
+            Rewrite::CallFunctions => {
+                Box::pin(self.call_functions(statement, error, catalog)).await
+            }
+            Rewrite::SkipChecks => {
+                drop(catalog);
+                Box::pin(self.run_unchecked(statement)).await
+            }
             Rewrite::ExpandSearch => Box::pin(self.search_twice(statement, catalog)).await,
             Rewrite::InlineParameters if statement.literals.is_none() => {
                 Err(SqlError::refused(&Refusal::syntax(error.message_text(), "")).into())
@@ -81,10 +89,10 @@ impl Session {
         }
         drop(catalog);
         let aside = is_hidden.then(|| std::mem::take(&mut self.exec.temporary));
-        self.views_inlined = true;
+        let was_checked = std::mem::replace(&mut self.views_inlined, true);
         let done =
             self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await;
-        self.views_inlined = false;
+        self.views_inlined = was_checked;
         if let Some(temporary) = aside {
             self.exec.temporary = temporary;
         }

@@ -1,17 +1,15 @@
 //! Schema changes. A statement is analyzed, dry-run on an empty table and registered in the
 //! catalog; a cluster job then applies it on the shards. Modules are listed in reading order.
 
+mod alter_table;
+mod create_table;
 mod prepare;
 
 mod view;
 
 pub(crate) mod global_index;
-pub(super) mod unique;
 
 mod dry_run;
-mod foreign_keys;
-mod inherited_collation;
-mod inverse;
 mod values;
 
 pub(crate) mod admin;
@@ -19,7 +17,7 @@ mod change;
 mod existing;
 pub(super) mod repair;
 mod reshard;
-pub(crate) mod sharding;
+mod reshard_keys;
 
 use super::audit_log::AuditCategory;
 use crate::{
@@ -35,11 +33,9 @@ use crate::{
 };
 use prepare::first_shard;
 use shardline_backend::BackendStatement;
+use shardline_ddl::{definition::Key, foreign_keys, sharding};
 use shardline_model::{
-    catalog::{Catalog, UniqueKey},
-    change::Change,
-    id::ShardId,
-    sql::quote_identifier,
+    catalog::Catalog, change::Change, id::ShardId, sql::quote_identifier,
     table_definition::TableSharding,
 };
 use shardline_router::{
@@ -79,11 +75,15 @@ impl Session {
 
     async fn define(&mut self, ddl: &Ddl, sql: &[u8], position: Position) -> Result<(), Failure> {
         let deadline = change::schema_deadline(&self.exec);
+        admin::record_details(&self.exec.shared).await?;
         let mut affected_rows = 0;
         match &ddl.kind {
             DdlKind::Reshard { table, sharding, background, commented } => {
                 let background = *background;
                 self.reshard(reshard::ReshardSpec { table, sharding, background }).await?;
+                if !background {
+                    self.drop_needless_indexes(table, deadline).await?;
+                }
                 if *commented {
                     let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
                     let comment = Ddl { kind, sql: ddl.sql.clone() };
@@ -147,9 +147,14 @@ impl Session {
             | DdlKind::RenameTables { .. } => self.change_schema(ddl, deadline).await?,
             DdlKind::CreateGlobalIndex { table, name, columns, unique } => {
                 check_database(&table.database)?;
-                let key = UniqueKey { name: name.clone(), columns: columns.clone() };
-                self.add_global_index(table, (&key, *unique), deadline).await?;
+                let parts = columns.iter().map(|column| (column.clone(), 0)).collect();
+                let key =
+                    Key { name: name.clone(), is_unique: *unique, parts, line: String::new() };
+                self.add_global_index(table, &key, deadline).await?;
             }
+        }
+        if let DdlKind::CreateTable { table, .. } = &ddl.kind {
+            Box::pin(self.colocate_awaiting(table, deadline)).await?;
         }
         self.exec.values.row_count = affected_rows as i64;
         let (warnings, session) =
@@ -295,7 +300,7 @@ impl NewTable<'_> {
         catalog: &Catalog,
     ) -> Result<TableSharding, SqlError> {
         if let Some(clause) = self.sharding {
-            return sharding::sharding_from_clause(clause, definition, catalog);
+            return sharding::sharding_from_clause(clause, &definition.columns, catalog);
         }
         let like = self.like.and_then(|like| catalog.table(&like.database, &like.table));
         if let Some(other) = like {
@@ -306,7 +311,7 @@ impl NewTable<'_> {
         };
         let clause = rule::parse(&rule.clause).map_err(|refusal| SqlError::refused(&refusal))?;
         let clause = sharding::in_database(clause, &self.table.database);
-        sharding::sharding_from_clause(&clause, definition, catalog)
+        sharding::sharding_from_clause(&clause, &definition.columns, catalog)
     }
 }
 

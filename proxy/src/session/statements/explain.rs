@@ -1,6 +1,7 @@
 //! EXPLAIN SHARDING: a plan's text form, plus estimates of the rows fetched to the compute node.
 //! EXPLAIN ANALYZE SHARDING: the measured steps of one execution.
 
+use super::procedure::inner::inner;
 use super::show::explain_statement;
 use crate::{
     error::failure::Failure,
@@ -55,7 +56,7 @@ impl Session {
         let profile = Box::new(Profile::new());
         let meter = profile.meter.clone();
         self.exec.profile = Some(profile);
-        let run = self.held(sql, Protocol::Text, DISCARDED_BYTES, Overflow::Drop);
+        let run = self.held(inner(sql, Protocol::Text), DISCARDED_BYTES, Overflow::Drop);
         let done = meter.measure(run).await;
         let profile = self.exec.profile.take();
         done?;

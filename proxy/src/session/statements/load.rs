@@ -78,7 +78,7 @@ impl Session {
         load: &Load,
         statement: Statement<'_>,
     ) -> Result<(), Failure> {
-        let rows = load.rows.as_ref();
+        let rows = load.rows.as_ref().filter(|_| load.needs_rows);
         if statement.protocol == Protocol::Binary {
             return Err(SqlError::not_preparable().into());
         }

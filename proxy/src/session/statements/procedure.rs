@@ -5,6 +5,7 @@
 pub(crate) mod context;
 pub(crate) mod convert;
 mod frame;
+mod inline;
 pub(crate) mod inner;
 mod pushdown;
 
@@ -17,7 +18,7 @@ use crate::{
 use convert::Cell;
 use frame::{Condition, Frame, value::Value};
 use shardline_router::{
-    plan::TableName,
+    plan::{Routine, TableName},
     procedure::{
         self, Argument, DiagnosticsItem, Instruction, ParameterMode, SqlTemplate, Target,
         with_digits,
@@ -172,7 +173,32 @@ impl Session {
                 rows.rows.reverse();
                 frame.cursors.insert(*cursor, rows);
             }
-            Instruction::Fetch { cursor, into } => return self.fetch(frame, *cursor, into).await,
+            Instruction::Fetch { cursor, into } => {
+                return self.fetch(frame, *cursor, into.iter().copied().map(Some).collect()).await;
+            }
+            Instruction::FetchFields { cursor, into, end } => {
+                let rows = frame.cursors.get(cursor);
+                if let (Some(end), true) = (end, rows.is_some_and(|it| it.rows.is_empty())) {
+                    frame.at = *end;
+                    return Ok(());
+                }
+                let columns = rows.map(|it| it.columns.as_slice()).unwrap_or_default();
+                let is_it = |column: &ColumnDefinition, field: &str| {
+                    column.name.eq_ignore_ascii_case(field.as_bytes())
+                };
+                if let Some((field, _)) = into
+                    .iter()
+                    .find(|it| rows.is_some() && !columns.iter().any(|column| is_it(column, &it.0)))
+                {
+                    let text = format!("Row variable does not have a field '{field}'");
+                    return Err(SqlError::of_program(4082, b"HY000", &text).into());
+                }
+                let into: Vec<_> = columns
+                    .iter()
+                    .map(|column| into.iter().find(|it| is_it(column, &it.0)).map(|it| it.1))
+                    .collect();
+                return self.fetch(frame, *cursor, into).await;
+            }
             Instruction::Close(cursor) => {
                 if frame.cursors.remove(cursor).is_none() {
                     return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
@@ -246,7 +272,7 @@ impl Session {
         &mut self,
         frame: &mut Frame,
         cursor: usize,
-        into: &[usize],
+        into: Vec<Option<usize>>,
     ) -> Result<(), ProcedureStepError> {
         let Some(rows) = frame.cursors.get_mut(&cursor) else {
             return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
@@ -260,8 +286,11 @@ impl Session {
         };
         let cells = rows.columns.iter().cloned().zip(row);
         let cells = cells.map(|(column, value)| Cell { column, value });
-        let targets = into.iter().map(|variable| Target::Local(*variable));
-        let fetched = targets.zip(cells).collect();
+        let fetched = into
+            .into_iter()
+            .zip(cells)
+            .filter_map(|(variable, cell)| Some((Target::Local(variable?), cell)));
+        let fetched = fetched.collect();
         self.put(frame, fetched).await
     }
 
@@ -380,7 +409,7 @@ impl Session {
     ) -> Result<(), ProcedureStepError> {
         let shown = format!("{}.{}", name.database, name.table);
         self.check_recursion(&name).await?;
-        let definition = self.definition(&name).await;
+        let definition = self.definition(Routine::Procedure, &name).await;
         // An account without EXECUTE does not learn whether the procedure exists.
         let definer = definition.as_ref().ok().and_then(|found| found.definer.as_ref());
         self.check_execute(&name, definer, &self.exec.catalog())?;
@@ -431,7 +460,9 @@ impl Session {
         self.leave_context(before);
         match run {
             // A handler in the caller may catch it.
-            Err(ProcedureStepError::Ended(Failure::Sql(error))) if !self.is_interrupted(&error) => {
+            Err(ProcedureStepError::Ended(Failure::Sql(error)))
+                if self.can_continue_after(&error) =>
+            {
                 return Err(error.into());
             }
             run => run?,
@@ -463,6 +494,7 @@ impl Session {
         let (version, began) = (SchemaVersion::of(&self.exec.catalog()), Instant::now());
         let has_loop = frame.procedure.has_loop();
         let is_short = !has_loop || self.exec.shared.memos.short_loops.get(version, name).is_some();
+        let is_short = is_short && self.row_by_row.scopes == 0;
         match is_short.then(|| self.pushdown(frame, protocol)).flatten() {
             Some(pushed) => Box::pin(self.run_pushed(frame, pushed)).await?,
             None => self.run_program(frame, protocol).await.map_err(ProcedureStepError::Ended)?,
@@ -491,6 +523,12 @@ impl Session {
             name.table
         );
         Err(SqlError::of_program(1456, b"HY000", &text).into())
+    }
+
+    /// Whether a handler may catch the error. A statement that has lost its transaction must end.
+    fn can_continue_after(&self, error: &SqlError) -> bool {
+        !self.is_interrupted(error)
+            && (self.row_by_row.scopes == 0 || self.exec.transaction.has_begun())
     }
 
     /// Whether the error comes from KILL, which no handler may catch.

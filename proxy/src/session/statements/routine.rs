@@ -7,6 +7,7 @@ use crate::{
     session::Session,
 };
 use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::details::DETAILS_VERSION;
 use shardline_model::{
     function::FunctionDependencies,
     id::{Epoch, ShardId},
@@ -79,6 +80,15 @@ impl Session {
                     self.exec.diagnostics.remove(NO_SUCH_DEFINER);
                     return Ok(());
                 };
+                if uses.has_side_effects() && self.exec.catalog().version < DETAILS_VERSION {
+                    let reason =
+                        "a function that writes or uses session state needs cluster version 4";
+                    return Err(SqlError::not_supported(
+                        reason,
+                        "run `shardline cluster finalize`",
+                    )
+                    .into());
+                }
                 let create = [verb.as_bytes(), text].concat();
                 // A function with this name may already exist, and may remain.
                 let before = self.exec.catalog().function(&name.database, &name.table);

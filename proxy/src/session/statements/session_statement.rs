@@ -179,7 +179,7 @@ impl Session {
                 Box::pin(self.run_audited(AuditCategory::Routines, sql, change)).await?;
             }
             SessionStatement::Trigger(statement) => {
-                let change = async |own: &mut Self| own.trigger_statement(&statement).await;
+                let change = async |own: &mut Self| own.trigger_statement(&statement, sql).await;
                 Box::pin(self.run_audited(AuditCategory::Triggers, sql, change)).await?;
             }
             SessionStatement::ShowDefinitions(shown) => {

@@ -188,15 +188,8 @@ impl Session {
                     self.exec.values.last_insert_id = id.parse().unwrap_or_default();
                     self.exec.state.set_variable_default(name);
                 }
-                ("auto_increment_increment" | "auto_increment_offset", Some("1"))
-                | ("insert_id" | "sql_auto_is_null", Some("0")) => {}
-                (
-                    "auto_increment_increment"
-                    | "auto_increment_offset"
-                    | "insert_id"
-                    | "sql_auto_is_null",
-                    _,
-                ) => {
+                ("insert_id" | "sql_auto_is_null", Some("0")) => {}
+                ("insert_id" | "sql_auto_is_null", _) => {
                     let text =
                         format!("{name} does not apply to the ids of sharded and broadcast tables");
                     self.exec.diagnostics.push(Level::Warning, NOT_SUPPORTED, text);

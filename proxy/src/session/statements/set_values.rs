@@ -1,6 +1,7 @@
 //! SET with values that depend on tables, session state, sequences or locks. An arbitrary server
 //! cannot evaluate them, so they are planned as a query. Also `SET STATEMENT .. FOR`.
 
+use super::procedure::inner::inner;
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{answer::Protocol, statement::Statement},
@@ -60,9 +61,12 @@ impl Session {
             names.iter().map(|name| format!("@{}", quote_identifier(name))).collect();
         let sql = format!("SELECT ({}) INTO {} LIMIT 1", values.join("), ("), names.join(", "));
         let (observed, found_rows) = (self.exec.observed.clone(), self.exec.values.found_rows);
-        let held =
-            Box::pin(self.held(sql.as_bytes(), Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop))
-                .await;
+        let held = Box::pin(self.held(
+            inner(sql.as_bytes(), Protocol::Text),
+            ANSWER_BYTES_MAX,
+            Overflow::Drop,
+        ))
+        .await;
         self.exec.observed.counts_as(&observed);
         self.exec.values.found_rows = found_rows;
         held.map(drop).map_err(Failure::from)

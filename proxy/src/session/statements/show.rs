@@ -1,6 +1,5 @@
 //! SHOW statements that present the cluster as one server, and EXPLAIN SHARDING.
 
-use super::ddl;
 use crate::{
     cluster::{peers::PEER_USER, registry, sessions::is_question},
     error::{
@@ -16,6 +15,7 @@ use crate::{
     session::Session,
 };
 use shardline_backend::{TextLimits, TextResult};
+use shardline_ddl::{row_id, unique};
 use shardline_model::{catalog::Catalog, privileges::Privileges, sql::quote_identifier};
 use shardline_router::{
     clause,
@@ -277,16 +277,21 @@ impl Session {
         let clause =
             shown.and_then(|table| shardline_router::clause::of_table::clause_of(table, &catalog));
         let indexes = shown.into_iter().flat_map(|table| catalog.unique_global_indexes(table.id));
-        let keys: Vec<_> = indexes.map(|index| index.key()).collect();
+        let indexes: Vec<_> = indexes.map(AsRef::as_ref).collect();
+        let hides = shown.is_some_and(|table| self.hides_row_id(table));
         let mut table = Table { columns: result.columns, rows: Vec::new() };
         for row in result.rows {
             let mut row: Vec<_> =
                 row.into_iter().map(|value| value.map(|value| value.to_vec())).collect();
-            if let (Some(clause), Some(Some(text))) = (&clause, row.get_mut(1)) {
-                let carrier = clause::render_as_comment(clause, &name.database);
-                *text = with_carrier(text, &carrier);
-                if let (false, Ok(shown)) = (keys.is_empty(), std::str::from_utf8(text)) {
-                    *text = ddl::unique::shown(shown, &keys).into_bytes();
+            if let Some(Some(text)) = row.get_mut(1) {
+                if let Some(Ok(own)) =
+                    (hides || !indexes.is_empty()).then(|| std::str::from_utf8(text))
+                {
+                    let own = unique::shown(own, indexes.iter().copied());
+                    *text = if hides { row_id::hide(&own) } else { own }.into_bytes();
+                }
+                if let Some(clause) = &clause {
+                    *text = with_carrier(text, &clause::render_as_comment(clause, &name.database));
                 }
             }
             table.rows.push(row);

@@ -1,6 +1,7 @@
 //! SHOW statements for schema objects: one shard's result, adjusted to describe the cluster.
 
 use super::{ddl::global_index::PREFIX, trigger};
+use crate::cluster::peers::PEER_USER;
 use crate::{
     error::failure::Failure,
     execute::{
@@ -11,6 +12,8 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_model::definer::Definer;
+use shardline_model::{catalog, details::ROW_ID, sql::quote_identifier};
+use shardline_router::lexer::Lexer;
 use shardline_router::plan::{ShowTarget, TableName};
 use shardline_wire::column::ColumnDefinition;
 use std::collections::BTreeSet;
@@ -27,7 +30,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let mut table = Table::from(self.query_any_shard(sql).await?);
         match shown {
-            ShowTarget::Triggers => trigger::show_plain(&mut table.rows),
+            ShowTarget::Triggers => self.show_triggers(sql, &mut table),
             ShowTarget::Tables => table.rows.retain(|row| !is_of_index(row)),
             ShowTarget::Indexes(name) => self.show_unique(name, &mut table),
             ShowTarget::Columns(name) => self.show_unique_columns(name, &mut table),
@@ -37,7 +40,57 @@ impl Session {
                 show_definer(uses.and_then(|uses| uses.definer).as_ref(), 2, &mut table);
             }
         }
+        if let ShowTarget::Indexes(name) | ShowTarget::Columns(name) = shown
+            && self
+                .exec
+                .catalog()
+                .table(&name.database, &name.table)
+                .is_some_and(|it| self.hides_row_id(it))
+        {
+            let column = place(&table, b"Column_name").unwrap_or(0);
+            table.rows.retain(|row| {
+                row.get(column).and_then(Option::as_deref) != Some(ROW_ID.as_bytes())
+            });
+        }
         self.exec.answer_table(&table, protocol, position)
+    }
+
+    /// Whether the table has a primary key that Shardline added. Only backups see it.
+    pub(super) fn hides_row_id(&self, table: &catalog::Table) -> bool {
+        table.has_row_id() && self.user != PEER_USER
+    }
+
+    /// Restores the bodies and definers of triggers as they were declared.
+    fn show_triggers(&self, sql: &[u8], table: &mut Table) {
+        trigger::show_plain(&mut table.rows);
+        let (catalog, Ok(tokens)) = (self.exec.catalog(), Lexer::tokenize(sql, self.exec.mode))
+        else {
+            return;
+        };
+        let named = (0..tokens.len())
+            .filter_map(|at| catalog.databases.get(tokens.identifier(at)?.as_ref()));
+        let database = named
+            .chain(self.exec.state.database().and_then(|name| catalog.databases.get(name)))
+            .next();
+        let (definer, create) = (place(table, b"Definer"), place(table, b"SQL Original Statement"));
+        for row in &mut table.rows {
+            let mut triggers =
+                database.iter().flat_map(|it| it.tables.values()).flat_map(|it| it.triggers());
+            let found = triggers
+                .find(|it| row.first().and_then(Option::as_deref) == Some(it.name.as_bytes()));
+            let Some(account) = found.and_then(|it| it.definer.as_ref()) else { continue };
+            if let Some(at) = definer {
+                row[at] = Some(format!("{account}@%").into_bytes());
+            }
+            if let Some(text) = create.and_then(|at| row[at].as_mut())
+                && let Some(at) = memchr::memmem::find(text, b" TRIGGER ")
+            {
+                text.splice(
+                    ..at,
+                    format!("CREATE DEFINER={}@`%`", quote_identifier(account)).into_bytes(),
+                );
+            }
+        }
     }
 
     pub(super) fn show_view_definer(&self, name: &TableName, table: &mut Table) {

@@ -201,6 +201,7 @@ impl Session {
             auto_increment: definition.auto_increment,
             view: None,
             definer: None,
+            details: None,
         }));
         Ok(())
     }

@@ -1,15 +1,23 @@
-//! Trigger DDL. Every shard has each trigger and fires it for client DML. Triggers are created by
-//! the permanent, configured account; Shardline's own row changes use it too, and fire none.
+//! Trigger DDL. Every shard has each trigger, and so has the catalog, for the writes whose triggers
+//! the proxy fires. On the shards, the permanent, configured account creates them.
 
+use super::ddl::admin::record_details;
+use crate::cluster::schema::{TextRow, name_of, texts};
 use crate::{
     cluster::{context::Shared, memos::SchemaVersion},
     error::{SqlError, failure::Failure},
     session::Session,
 };
+use shardline_meta_client::ProposeError;
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,
     sql::{quote_identifier, quote_qualified},
+};
+use shardline_model::{
+    change::Change,
+    details::{DetailsChange, Trigger},
+    version::Requires,
 };
 use shardline_router::{
     call_dependencies,
@@ -18,10 +26,14 @@ use shardline_router::{
     trigger::{unwrap_body, wrap_body},
     utf8_literal,
 };
+use shardline_router::{definer::Clauses, reserved::ROW_BY_ROW, trigger::BodyTraits};
 use shardline_txn_driver::control::{ControlConnection, ControlError};
 
-/// The reason why a table with triggers cannot be resharded.
-pub(super) const RESHARD_REFUSAL: &str = "resharding would not copy it to the new table";
+/// The FROM and WHERE clauses for the triggers from before cluster version 4, or from a server.
+const UNRECORDED: &str =
+    "FROM information_schema.triggers WHERE LOCATE('{mark}', action_statement) = 0";
+const RECREATE: &str =
+    "drop the trigger, and create it again through Shardline at cluster version 4";
 /// The server's `lock_wait_timeout`, in seconds. The cluster's table lock keeps statements away.
 const WAIT_S: u32 = 3;
 
@@ -30,12 +42,10 @@ impl Session {
     pub(super) async fn trigger_statement(
         &mut self,
         statement: &TriggerStatement,
+        sql: &[u8],
     ) -> Result<(), Failure> {
         self.exec.commit_implicitly().await?;
-        if self.table_lock.is_some() {
-            let what = "cannot create or drop a trigger while the session holds table locks";
-            return Err(SqlError::not_supported(what, "run UNLOCK TABLES first").into());
-        }
+        record_details(&self.exec.shared).await?;
         let catalog = self.exec.catalog();
         if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
             let what = format!(
@@ -45,33 +55,145 @@ impl Session {
             return Err(SqlError::not_supported(what, "retry after the shard has joined").into());
         }
         let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
-        match statement {
-            TriggerStatement::Create { name, table, if_not_exists, event, body, .. } => {
+        let (TriggerStatement::Create { name, .. } | TriggerStatement::Drop { name, .. }) =
+            statement;
+        let tables =
+            catalog.databases.get(&name.database).into_iter().flat_map(|it| it.tables.values());
+        let mut tables =
+            tables.filter(|table| table.triggers().iter().any(|it| it.name == name.table));
+        let existing = tables.next().map(|table| name_of(table));
+        let table = match statement {
+            TriggerStatement::Create { table, .. } => {
                 check(&catalog, statement, self.exec.mode)?;
-                calls_no_reader(name, body, self.exec.mode, &catalog)?;
-                drop(catalog);
-                let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
-                let (own, body) = (quote_identifier(&name.table), wrap_body(body));
-                let create = format!("CREATE TRIGGER {condition}{own} {event} {body}");
-                let lock = LockedTable { name: table.clone(), writes: true };
-                self.lock_tables(&[lock], false, None).await?;
-                let made = self.make_trigger(&shards, name, &create, *if_not_exists).await;
-                self.unlock_tables().await?;
-                made
+                Some(table.clone())
             }
-            TriggerStatement::Drop { name, if_exists } => {
-                drop(catalog);
-                let full = quote_qualified(&name.database, &name.table);
-                for (number, shard) in shards.into_iter().enumerate() {
-                    // Once the first shard has dropped it, finish on all the others.
-                    let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
-                    self.exec
-                        .on_shard(shard, format!("DROP TRIGGER {condition}{full}").as_bytes())
-                        .await?;
-                }
-                Ok(())
-            }
+            TriggerStatement::Drop { .. } => existing.clone(),
+        };
+        drop(catalog);
+        // A dump creates triggers while it has their table locked.
+        let lock = table
+            .filter(|_| self.table_lock.is_none())
+            .map(|name| LockedTable { name, writes: true });
+        if let Some(lock) = &lock {
+            self.lock_tables(std::slice::from_ref(lock), false, None).await?;
         }
+        let done = match statement {
+            TriggerStatement::Create { .. } => {
+                self.create_trigger(&shards, statement, sql, existing).await
+            }
+            TriggerStatement::Drop { if_exists, .. } => {
+                self.drop_trigger(&shards, name, *if_exists, existing).await
+            }
+        };
+        if lock.is_some() {
+            self.unlock_tables().await?;
+        }
+        done
+    }
+
+    /// Creates a trigger. `existing` is the table that has a trigger of this name in the catalog.
+    async fn create_trigger(
+        &mut self,
+        shards: &[ShardId],
+        statement: &TriggerStatement,
+        sql: &[u8],
+        mut existing: Option<TableName>,
+    ) -> Result<(), Failure> {
+        let TriggerStatement::Create {
+            name,
+            table,
+            if_not_exists,
+            or_replace,
+            event,
+            timing,
+            order,
+            body,
+            ..
+        } = statement
+        else {
+            return Ok(());
+        };
+        let is_recorded = self.exec.catalog().has_all_details();
+        let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
+        let create = format!(
+            "CREATE TRIGGER {condition}{} {event} {}",
+            quote_identifier(&name.table),
+            wrap_body(body, is_recorded)
+        );
+        let settings = self.cell(b"SELECT @@sql_mode").await?.value.unwrap_or_default();
+        let trigger = Trigger {
+            name: name.table.clone(),
+            is_before: timing.0,
+            event: timing.1,
+            body: body.clone(),
+            sql_mode: String::from_utf8_lossy(&settings).into_owned(),
+            collation: self.trigger_collation().to_owned(),
+            definer: self
+                .definer_of(Clauses::of(sql, self.exec.mode))
+                .and_then(|it| it.runs_as().map(str::to_owned)),
+        };
+        if *or_replace {
+            self.drop_trigger(shards, name, true, existing.take()).await?;
+            self.exec.diagnostics.clear();
+        }
+        let unrecorded = unrecorded(&self.exec.shared, shards[0], &[table]).await?;
+        let is_new = is_recorded
+            && existing.is_none()
+            && unrecorded.iter().all(|(other, _)| *other != name.table);
+        // No shard may fire a trigger that the proxies do not know.
+        if is_new {
+            self.record_trigger(table, DetailsChange::AddTrigger(Box::new(trigger), order.clone()))
+                .await?;
+        }
+        let made = self.make_trigger(shards, name, &create, *if_not_exists).await;
+        if is_new && made.is_err() {
+            self.record_trigger(table, DetailsChange::DropTrigger(name.table.clone())).await?;
+        }
+        made
+    }
+
+    async fn drop_trigger(
+        &mut self,
+        shards: &[ShardId],
+        name: &TableName,
+        if_exists: bool,
+        table: Option<TableName>,
+    ) -> Result<(), Failure> {
+        let full = quote_qualified(&name.database, &name.table);
+        for (number, shard) in shards.iter().enumerate() {
+            // Once it is known to exist, finish on all shards.
+            let condition =
+                if if_exists || number > 0 || table.is_some() { "IF EXISTS " } else { "" };
+            self.exec
+                .on_shard(*shard, format!("DROP TRIGGER {condition}{full}").as_bytes())
+                .await?;
+        }
+        match table {
+            Some(table) => Ok(self
+                .record_trigger(&table, DetailsChange::DropTrigger(name.table.clone()))
+                .await?),
+            None => Ok(()),
+        }
+    }
+
+    async fn record_trigger(
+        &self,
+        table: &TableName,
+        change: DetailsChange,
+    ) -> Result<(), SqlError> {
+        let change =
+            Change::ChangeDetails(Requires, table.database.clone(), table.table.clone(), change);
+        match self.exec.shared.meta.propose(change).await {
+            Ok(_) => Ok(()),
+            Err(ProposeError::Rejected(why)) => Err(SqlError::invalid_sharding(why.to_string())),
+            Err(error) => Err(SqlError::metadata_unavailable("the trigger", &error.to_string())),
+        }
+    }
+
+    fn trigger_collation(&self) -> &str {
+        Some(self.exec.state.names().collation())
+            .filter(|it| it.starts_with("utf8mb4_"))
+            .unwrap_or("utf8mb4_general_ci")
     }
 
     async fn make_trigger(
@@ -127,10 +249,7 @@ impl Session {
             self.exec.state.variable("sql_mode").map_or("@@global.sql_mode", |mode| mode.as_str());
         let settings = format!(
             "SET NAMES utf8mb4 COLLATE {}, sql_mode = {mode}, lock_wait_timeout = {WAIT_S}",
-            match self.exec.state.names().collation() {
-                utf8 if utf8.starts_with("utf8mb4_") => utf8,
-                _ => "utf8mb4_general_ci",
-            }
+            self.trigger_collation(),
         );
         connection.query(&settings).await?;
         connection.query(&format!("USE {}", quote_identifier(&name.database))).await?;
@@ -156,91 +275,55 @@ pub(super) fn show_plain(rows: &mut [Vec<Option<Vec<u8>>>]) {
     }
 }
 
-/// Rejects a trigger that would misplace rows, or make a broadcast table's copies diverge.
+/// Rejects a trigger that the proxy would have to fire but cannot.
 fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Result<(), SqlError> {
-    let TriggerStatement::Create { table, assigned, unsteady, body, .. } = statement else {
+    let TriggerStatement::Create { name, table, body, .. } = statement else { return Ok(()) };
+    let found = catalog.table(&table.database, &table.table);
+    let found = found.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+    let traits = BodyTraits::of(body, mode, &table.database, catalog);
+    let is_key =
+        |name: &String| found.key_column_names().iter().any(|key| key.eq_ignore_ascii_case(name));
+    let is_native = traits.is_row_only()
+        && !traits.assigned.iter().any(is_key)
+        && !(traits.is_volatile && found.kind == TableKind::Broadcast)
+        && catalog.global_indexes_of(found.id).next().is_none();
+    if is_native || catalog.has_all_details() {
         return Ok(());
-    };
-    let Some(found) = catalog.table(&table.database, &table.table) else {
-        return Err(SqlError::no_such_table(&table.database, &table.table));
-    };
-    let refuse = |why: String, hint: &str| Err(SqlError::not_supported(why, hint));
-    let name = &found.name;
-    if catalog.global_indexes_of(found.id).next().is_some() {
-        let why = format!(
-            "table '{name}' has a global index, so its DML runs as staged writes, where \
-                 triggers do not fire"
-        );
-        return refuse(why, "drop the index, or move the trigger's logic to the application");
     }
-    let stored =
-        call_dependencies::is_volatile(body.as_bytes(), mode, Some(&table.database), catalog);
-    match (&found.kind, unsteady.as_deref().or(stored.then_some("a stored function"))) {
-        (TableKind::Sharded(sharding), _) => {
-            let keys = sharding.key_columns.iter().filter_map(|index| found.columns.get(*index));
-            let is_assigned = |key: &str| assigned.iter().any(|one| one.eq_ignore_ascii_case(key));
-            let mut keys = keys.map(|column| column.name.as_str());
-            match keys.find(|key| is_assigned(key)) {
-                Some(key) => refuse(
-                    format!("the trigger assigns '{key}', a shard key column of '{name}'"),
-                    "set the value in the application",
-                ),
-                None => Ok(()),
-            }
-        }
-        (TableKind::Broadcast, Some(function)) => refuse(
-            format!(
-                "'{name}' is a broadcast table, and the result of {function} may differ between \
-                 shards"
-            ),
-            "set the value in the application",
+    Err(SqlError::not_supported(
+        format!(
+            "trigger '{}' must be fired by the proxies, which needs cluster version 4",
+            name.table
         ),
-        (TableKind::Broadcast, None) | (TableKind::Single { .. }, _) => Ok(()),
-    }
+        "finish the upgrade with `shardline cluster finalize`",
+    ))
 }
 
-fn calls_no_reader(
-    name: &TableName,
-    body: &str,
-    mode: SqlMode,
-    catalog: &Catalog,
-) -> Result<(), SqlError> {
-    match call_dependencies::reads_tables(body.as_bytes(), mode, Some(&name.database), catalog) {
-        true => Err(SqlError::not_supported(
-            format!(
-                "trigger '{}' calls a function that reads tables, but would see only one shard's \
-                 rows",
-                name.table
-            ),
-            "move the logic to a procedure or to the application",
-        )),
-        false => Ok(()),
-    }
-}
-
-/// Fails if an existing trigger calls a function that reads tables.
+/// Fails if a trigger that only the servers have calls a function that uses tables.
 pub(super) async fn check_calls(shared: &Shared, shard: ShardId) -> Result<(), SqlError> {
-    let sql =
-        "SELECT trigger_schema, trigger_name, action_statement FROM information_schema.triggers";
-    let found = shared.distributed.control.query(shard, sql).await;
-    let found = found
-        .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))?;
-    found.rows.iter().try_for_each(|row| {
-        let [database, table, body] = [0, 1, 2].map(|index| {
-            let value = row.get(index).and_then(|value| value.as_deref());
-            String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
-        });
-        calls_no_reader(
-            &TableName { database, table },
-            &body,
+    let sql = format!("SELECT trigger_name, trigger_schema, action_statement {UNRECORDED}");
+    let catalog = Catalog::clone(&shared.meta.catalog());
+    for row in query(shared, shard, &sql).await? {
+        let [Some(name), Some(database), Some(body)] = row.as_slice() else { continue };
+        if call_dependencies::reads_tables(
+            body.as_bytes(),
             SqlMode::default(),
-            &shared.meta.catalog(),
-        )
-    })
+            Some(database),
+            &catalog,
+        ) {
+            return Err(SqlError::not_supported(
+                format!(
+                    "trigger '{name}' calls a function that reads tables, but would see only one shard's rows"
+                ),
+                RECREATE,
+            ));
+        }
+    }
+    Ok(())
 }
 
-/// Fails, giving `why` as the reason, if any of these tables has a trigger.
-pub(crate) async fn check_none(
+/// Fails, giving `why` as the reason, if one of these tables has a trigger that the catalog lacks.
+pub(crate) async fn check_all_recorded(
     shared: &Shared,
     shard: ShardId,
     tables: &[&TableName],
@@ -252,41 +335,36 @@ pub(crate) async fn check_none(
     if tables.iter().all(|table| known.get(version, table).is_some()) {
         return Ok(());
     }
+    if let Some((name, table)) = unrecorded(shared, shard, tables).await?.first() {
+        let reason =
+            format!("table '{table}' has trigger '{name}', which only the servers can fire: {why}");
+        return Err(SqlError::not_supported(reason, RECREATE));
+    }
+    tables.iter().for_each(|table| known.put(version, (*table).clone(), ()));
+    Ok(())
+}
+
+/// Returns the names and tables of these tables' triggers that the catalog lacks.
+async fn unrecorded(
+    shared: &Shared,
+    shard: ShardId,
+    tables: &[&TableName],
+) -> Result<Vec<(String, String)>, SqlError> {
     let one = |table: &&TableName| {
         let (database, name) = (utf8_literal(&table.database), utf8_literal(&table.table));
         format!("(event_object_schema = {database} AND event_object_table = {name})")
     };
     let conditions: Vec<String> = tables.iter().map(one).collect();
     let sql = format!(
-        "SELECT trigger_name, event_object_table FROM information_schema.triggers WHERE {} LIMIT 1",
+        "SELECT trigger_name, event_object_table {UNRECORDED} AND ({})",
         conditions.join(" OR ")
     );
-    let found = shared.distributed.control.query(shard, &sql).await;
-    let found = found
-        .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))?;
-    let Some(row) = found.rows.first() else {
-        tables.iter().for_each(|table| known.put(version, (*table).clone(), ()));
-        return Ok(());
-    };
-    let name = |index: usize| {
-        let name = row.get(index).and_then(Option::as_ref);
-        name.map_or_else(String::new, |name| String::from_utf8_lossy(name).into_owned())
-    };
-    Err(SqlError::not_supported(
-        format!("table '{}' has trigger '{}': {why}", name(1), name(0)),
-        "drop the trigger temporarily, or move its logic to the application",
-    ))
+    let rows = query(shared, shard, &sql).await?.into_iter();
+    Ok(rows.filter_map(|mut row| Some((row.swap_remove(0)?, row.pop()??))).collect())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn they_are_known_where_rows_are_undone_and_moved() {
-        assert!(
-            wrap_body("SET NEW.a = 1")
-                .starts_with(shardline_binlog::undo::definition::CLIENT_ONLY_TRIGGER_PREFIX)
-        );
-    }
+async fn query(shared: &Shared, shard: ShardId, sql: &str) -> Result<Vec<TextRow>, SqlError> {
+    let rows = shared.distributed.control.query(shard, &sql.replace("{mark}", ROW_BY_ROW)).await;
+    rows.map(texts)
+        .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))
 }

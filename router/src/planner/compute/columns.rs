@@ -98,7 +98,7 @@ impl NeededColumns {
     }
 }
 
-fn fetch_column(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {
+pub(crate) fn fetch_column(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {
     let carried = value_encoding(column).ok_or_else(|| {
         Refusal::not_supported(
             format!(
@@ -118,8 +118,7 @@ pub(crate) fn all(table: &Table) -> Result<Vec<FetchColumn>, Refusal> {
 }
 
 pub(super) fn kind(column: &Column) -> &str {
-    let text = column.column_type.as_str();
-    text.split(|letter: char| !letter.is_ascii_alphanumeric()).next().unwrap_or_default()
+    column.type_name()
 }
 
 /// Whether no SQL mode gives the column an implicit default: there is no empty geometry.
@@ -155,7 +154,12 @@ pub(super) fn select(table: &Table, column: &FetchColumn, sql: &mut Vec<u8>) {
 pub(crate) fn read(table: &Table, column: &FetchColumn, prefix: &str) -> String {
     let quoted = format!("{prefix}{}", quote_identifier(&column.name));
     let definition = table.columns.iter().find(|one| one.name == column.name);
-    match definition.map(kind).unwrap_or_default() {
+    read_as(definition.map(kind).unwrap_or_default(), column, quoted)
+}
+
+/// Like [`read`], for an expression whose type has this name.
+pub(crate) fn read_as(type_name: &str, column: &FetchColumn, quoted: String) -> String {
+    match type_name {
         // Plain text would round to 6 digits; adding 0 would lose the sign of -0.
         "float" => format!("({quoted}*1e0)"),
         "bit" | "enum" | "set" => format!("CAST({quoted} AS UNSIGNED)"),

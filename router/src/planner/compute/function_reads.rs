@@ -146,7 +146,7 @@ fn as_column(kind: &VariableType, function: &FunctionDefinition) -> Option<Colum
 }
 
 fn integer_range(column: &Column) -> Option<(i128, i128)> {
-    match KeyType::of_column(&Column { nullable: false, ..column.clone() }) {
+    match KeyType::of_column(column) {
         Ok(KeyType::Integer { min, max }) => Some((min, max)),
         _ => None,
     }

@@ -15,6 +15,7 @@ use crate::{
     route::{Destination, Values},
     template::{BindError, BindInput, Editor},
 };
+use shardline_model::{catalog::Column, version::Requires};
 use shardline_model::{
     catalog::{Catalog, ColocationGroup, Sharding, TableKind},
     id::ShardId,
@@ -264,16 +265,21 @@ fn key_part(
     if let (true, Some(RowId::Generated(id))) = (is_auto, id) {
         return store(key_type, &Literal::Integer(i128::from(*id)), column);
     }
+    let definition = &form.table.columns[place.column];
     match place.position.and_then(|p| row.values.get(p)).map(|(_, source)| source) {
         Some(ValueSource::Expression) => Err(Refusal::not_supported(
             format!("the value of shard key column '{column}' is an expression"),
             "use a literal or a parameter",
         )),
         Some(ValueSource::Value(value)) => match values.get(*value) {
+            Some(Literal::Null) if definition.nullable => Ok(key_type.null_substitute()),
+            Some(Literal::Null) if *key_type == KeyType::Timestamp(Requires) => {
+                Err(inexact(column, "NULL may stand for the current time"))
+            }
             Some(literal) => store(key_type, &literal, column),
             None => Err(inexact(column, "the value cannot be parsed")),
         },
-        Some(ValueSource::Default) | None => default_part(place, key_type, column, values.mode),
+        Some(ValueSource::Default) | None => default_part(place, key_type, definition, values.mode),
     }
 }
 
@@ -281,9 +287,16 @@ fn key_part(
 pub(crate) fn default_part(
     place: &ColumnSource,
     key_type: &KeyType,
-    column: &str,
+    definition: &Column,
     mode: SqlMode,
 ) -> Result<KeyPart, Refusal> {
+    let column = definition.name.as_str();
+    if definition.nullable && place.default.as_ref().is_none_or(|it| it.text == "NULL") {
+        return Ok(key_type.null_substitute());
+    }
+    if let (KeyType::Enum(..), None) = (key_type, &place.default) {
+        return Ok(KeyPart::Integer(1));
+    }
     let Some(default) = &place.default else {
         return Err(Refusal::new(
             1364,

@@ -3,7 +3,7 @@
 use super::{ColumnSource, Row, listed_columns, place_of, row_value, syntax};
 use crate::{bind::column_index, parse::Pieces, route::Values, splice::utf8_literal};
 use shardline_model::{
-    catalog::{Catalog, Column, Table},
+    catalog::{Catalog, Table},
     key::{KeyType, KeyUse, Literal},
     predicate::literal_sql,
     sql::quote_identifier,
@@ -26,8 +26,8 @@ impl ConflictKeys {
         let (_, rows) = syntax::body(pieces, &head, columns.len())?;
         let place = |name: &String| {
             let place = place_of(table, &columns, &rows, column_index(table, name)?);
-            let column = Column { nullable: false, ..table.columns[place.column].clone() };
-            Some((place, KeyType::of_column(&column).ok()?))
+            let key_type = KeyType::of_column(&table.columns[place.column]).ok()?;
+            Some((place, key_type))
         };
         let own = table.unique_keys.iter().map(|key| &key.columns);
         let over_shards = catalog.unique_global_indexes(table.id).map(|index| &index.columns);

@@ -10,7 +10,7 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Catalog, Table},
-    global_index::GlobalIndex,
+    global_index::{GlobalIndex, IndexPart},
     key::{Key, KeyType, Literal},
     moves::UnitMove,
     sql::quote_identifier,
@@ -88,6 +88,7 @@ impl InsertIndex {
                     (Literal::Integer(id), None) => {
                         sql.extend_from_slice(id.to_string().as_bytes());
                     }
+                    (Literal::Null, None) => sql.extend_from_slice(b"NULL"),
                     (_, None) => return Err(self.refuse_unknown_value("a value is omitted")),
                 }
             }
@@ -137,13 +138,22 @@ impl InsertIndex {
         id: Option<&RowId>,
     ) -> Result<Option<Key>, Refusal> {
         let mut key = Key::new();
-        for (place, key_type) in self.places.iter().zip(&self.key_types) {
+        for (at, (place, key_type)) in self.places.iter().zip(&self.key_types).enumerate() {
             let column = &form.table.columns[place.column];
             match self.literal(form, row, place, values, id)? {
                 Literal::Null if column.nullable => return Ok(None),
                 // Non-strict modes would store a different value.
                 Literal::Null => {
                     return Err(self.refuse_unknown_value("NULL is given for a NOT NULL column"));
+                }
+                // A value that is no longer than its prefix fits the index table's column.
+                _ if matches!(self.index.part(at), IndexPart::Digest(_) | IndexPart::Text) => {
+                    return Err(self.refuse_unknown_value("a server must compute the entry"));
+                }
+                Literal::Text(text)
+                    if self.index.part(at) != IndexPart::Whole && text.ends_with(' ') =>
+                {
+                    return Err(self.refuse_unknown_value("a server must cut the prefix"));
                 }
                 literal => key.push(store(key_type, &literal, &column.name)?),
             }
@@ -163,6 +173,9 @@ impl InsertIndex {
             (form.table.auto_increment == Some(place.column), id)
         {
             return Ok(Literal::Integer(i128::from(*id)));
+        }
+        if form.table.columns[place.column].generated {
+            return Err(self.refuse_unknown_value("a value is generated"));
         }
         row_value(&form.table, row, place, values).map_err(|why| self.refuse_unknown_value(why))
     }

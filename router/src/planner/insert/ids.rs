@@ -58,27 +58,27 @@ pub(crate) fn row_ids(
     }
     if form.ids_only_generated && ids.iter().any(|id| matches!(id, RowId::Explicit(_))) {
         let column = &form.table.columns[auto.column].name;
-        return refused(
-            format!(
-                "cannot insert an explicit value into '{column}': only generated values are \
-                 guaranteed unique across shards"
-            ),
-            "omit the column, or SET shardline_allow_explicit_ids = 1 and use unique values",
-        );
+        let reason = format!("explicit values of '{column}' must be checked on all shards");
+        let refusal = Refusal::not_supported(reason, "omit the column");
+        return Err(BindError::Refused(refusal.unless_row_by_row()));
     }
     if generated == 0 {
         return Ok(ids);
     }
     let above = ids.iter().filter_map(RowId::explicit).max().unwrap_or(0);
-    let needed = BindError::NeedsIds { table: form.table.id, count: generated, above };
+    let (step, offset) = input.session.id_series.unwrap_or((1, 1));
+    let needed = BindError::NeedsIds { table: form.table.id, count: generated * step, above };
     let range = input.ids.clone().ok_or_else(|| needed.clone())?;
-    if range.end.saturating_sub(range.start) < generated {
+    if range.end.saturating_sub(range.start) < generated * step {
         return Err(needed);
     }
-    check_room(&form.table.columns[auto.column], range.start + generated - 1)?;
+    // Servers ignore an offset above the increment.
+    let offset = if offset > step { 1 } else { offset } % step;
+    let first = range.start + (offset + step - range.start % step) % step;
+    check_room(&form.table.columns[auto.column], first + (generated - 1) * step)?;
     for id in &mut ids {
         if let RowId::Generated(number) = id {
-            *number += range.start;
+            *number = first + *number * step;
         }
     }
     Ok(ids)
@@ -132,12 +132,12 @@ pub(super) fn insert_id(form: &InsertForm, ids: &[RowId]) -> InsertId {
     if let TableKind::Single { .. } = form.table.kind {
         return InsertId::FromServer;
     }
-    let first = ids.iter().find_map(|id| match id {
+    let mut generated = ids.iter().filter_map(|id| match id {
         RowId::Generated(id) => Some(*id),
         RowId::Explicit(_) => None,
     });
-    if let Some(first) = first {
-        let count = ids.iter().filter(|id| matches!(id, RowId::Generated(_))).count() as u64;
+    if let Some(first) = generated.next() {
+        let count = generated.next_back().unwrap_or(first) - first + 1;
         return match form.may_keep_rows {
             true => InsertId::Offered { first, count, is_set: form.sets_id },
             false => InsertId::Generated(first),

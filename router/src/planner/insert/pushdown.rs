@@ -48,6 +48,7 @@ pub(crate) fn is_pushed(
     if over_rows
         || !row_by_row
         || moving
+        || sharding.key_columns.iter().any(|column| table.columns[*column].generated)
         || table.auto_increment.is_some()
         || facts.selects != 1
         || !facts.outer_joins.is_empty()

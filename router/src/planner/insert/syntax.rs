@@ -17,7 +17,7 @@ pub(crate) struct InsertHead {
     /// Token index of the column list's closing parenthesis.
     list_close: Option<usize>,
     /// Token index of VALUES, VALUE, SET, or the start of the query.
-    pub(super) body: usize,
+    pub(crate) body: usize,
     /// Whether the statement is INSERT ... SELECT.
     pub(crate) query: bool,
     set_form: bool,
@@ -100,7 +100,7 @@ fn set_end(pieces: &Pieces<'_>, start: usize) -> usize {
     index
 }
 
-pub(super) fn equal_sign(pieces: &Pieces<'_>, mut range: Range<usize>) -> Option<usize> {
+pub(crate) fn equal_sign(pieces: &Pieces<'_>, mut range: Range<usize>) -> Option<usize> {
     range.find(|i| matches!(pieces.kind(*i), Some(TokenKind::Equal | TokenKind::Assign)))
 }
 

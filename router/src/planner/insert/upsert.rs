@@ -1,7 +1,7 @@
 //! Decides whether an upsert into a table with global indexes can be tried as a pushed-down write.
 //! See [`UpsertAttempt`].
 
-use super::id_is_uncovered;
+use crate::planner::modify::may_change_by_itself;
 use crate::{
     access_set::insert::reassigns,
     bind::{column_index, primary_key},
@@ -27,7 +27,7 @@ impl UpsertForm {
     /// server might check another key before the primary key.
     pub(super) fn of(pieces: &Pieces<'_>, catalog: &Catalog, table: &Table) -> Option<Self> {
         let key = primary_key(table).filter(|_| table.unique_keys.len() == 1)?;
-        if pieces.is_word(0, "REPLACE") || id_is_uncovered(table) {
+        if pieces.is_word(0, "REPLACE") || table.relies_on_generated_ids() {
             return None;
         }
         let all = 0..pieces.len();
@@ -38,8 +38,7 @@ impl UpsertForm {
         let names = catalog.global_indexes_of(table.id).flat_map(|index| index.pairs());
         let indexed: Vec<usize> =
             names.map(|(name, _)| column_index(table, name)).collect::<Option<_>>()?;
-        // A DATETIME column may have ON UPDATE CURRENT_TIMESTAMP.
-        let has_clock = |at: &usize| table.columns[*at].column_type.starts_with("datetime");
+        let has_clock = |at: &usize| may_change_by_itself(&table.columns[*at]);
         if ignores || indexed.iter().any(has_clock) || reassigns(table, pieces, all, &indexed) {
             return None;
         }

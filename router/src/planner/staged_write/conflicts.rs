@@ -43,7 +43,8 @@ impl ConflictsForm {
     ) -> Option<Self> {
         let table = target.table.clone();
         let local = table.unique_keys.iter().map(|key| key.columns.clone());
-        let global = catalog.unique_global_indexes(table.id).map(|index| index.columns.clone());
+        let global = catalog.unique_global_indexes(table.id).filter(|index| !index.is_primary());
+        let global = global.map(|index| index.columns.clone());
         let keys: Vec<Vec<String>> = local.chain(global).collect();
         let keyed = keys.iter().flatten().map(|name| column_index(&table, name));
         let keyed: Vec<usize> = keyed.collect::<Option<_>>()?;
@@ -60,6 +61,9 @@ impl ConflictsForm {
         let ignores = (1..4).any(|index| pieces.is_word(index, "IGNORE"));
         if (ignores && reassigns(&table, pieces, end..pieces.len(), &keyed))
             || keyed.iter().any(|column| table.columns[*column].generated)
+            || catalog
+                .unique_global_indexes(table.id)
+                .any(|index| index.parts.iter().any(|part| part.prefix() > 0))
         {
             return None;
         }

@@ -3,7 +3,6 @@
 
 use super::{StagedCopies, WriteKind, WriteTarget};
 use crate::{
-    bind::{primary_key, same_name},
     plan::{FetchColumn, KeyColumn, Refusal, RowDelta, TableName},
     planner::compute::columns,
 };
@@ -50,29 +49,29 @@ impl TargetIndex {
         let table = changed.table.as_ref();
         let all = columns::all(table)?;
         let copies = StagedCopies::of(table, self.target, &all);
-        let pairs = self.pairs(&all)?;
-        let first = primary_key(table).and_then(|key| key.columns.first()).ok_or_else(missing)?;
-        let first = quote_identifier(first);
+        let first = quote_identifier(table.primary_key().first().ok_or_else(missing)?);
         let key = copies.key.as_ref().ok_or_else(missing)?;
-        let keyed = self.index.identifying_column_count();
-        let same = self.same(table, &pairs);
-        let (own, kept) = (&copies.own, &copies.kept);
+        let (a, b) = (self.entry(table, "a.", catalog)?, self.entry(table, "b.", catalog)?);
+        // Values that are equal only by collation are rewritten.
+        let same: Vec<_> =
+            a.reads.iter().zip(&b.reads).map(|(a, b)| format!("{a}<=>{b}")).collect();
+        let (own, kept, same) = (&copies.own, &copies.kept, same.join(" AND "));
         let gone = format!(
-            "SELECT {},{} FROM {kept} b LEFT JOIN {own} a ON {key} WHERE {} AND (a.{first} IS NULL OR NOT {same})",
-            self.owner(catalog, "b.")?,
-            reads(table, &pairs[..keyed], "b."),
+            "SELECT {},{} FROM {kept} b LEFT JOIN {own} a ON {key} WHERE {} AND (a.{first} IS NULL OR NOT ({same}))",
+            b.owner,
+            b.reads[..self.index.identifying_column_count()].join(","),
             self.present("b."),
         );
         let new = format!(
-            "SELECT {},{} FROM {own} a LEFT JOIN {kept} b ON {key} WHERE {} AND (b.{first} IS NULL OR NOT {same})",
-            self.owner(catalog, "a.")?,
-            reads(table, &pairs, "a."),
+            "SELECT {},{} FROM {own} a LEFT JOIN {kept} b ON {key} WHERE {} AND (b.{first} IS NULL OR NOT ({same}))",
+            a.owner,
+            a.reads.join(","),
             self.present("a."),
         );
         Ok(RowDelta {
             gone: (!changed.how.only_adds()).then_some(gone),
             new: (changed.how != WriteKind::Delete).then_some(new),
-            ..self.base_delta(table, &pairs, catalog)?
+            ..self.base_delta(a.columns, catalog)?
         })
     }
 
@@ -82,10 +81,11 @@ impl TargetIndex {
         table: &Table,
         catalog: &Catalog,
     ) -> Result<(RowDelta, String), Refusal> {
-        let all = columns::all(table)?;
-        let pairs = self.pairs(&all)?;
-        let (owner, values) = (self.owner(catalog, "")?, reads(table, &pairs, ""));
-        Ok((self.base_delta(table, &pairs, catalog)?, format!("SELECT {owner},{values} FROM ")))
+        let Entry { owner, reads, columns } = self.entry(table, "", catalog)?;
+        Ok((
+            self.base_delta(columns, catalog)?,
+            format!("SELECT {owner},{} FROM ", reads.join(",")),
+        ))
     }
 
     /// The number of indexed columns.
@@ -95,46 +95,40 @@ impl TargetIndex {
 
     /// The base table's primary key columns, which follow the indexed columns.
     pub(super) fn found_by(&self, table: &Table) -> Result<Vec<KeyColumn>, Refusal> {
-        let all = columns::all(table)?;
-        let primary = primary_key(table).map(|key| key.columns.len()).ok_or_else(missing)?;
-        let pairs = self.pairs(&all)?;
-        let keys = pairs.into_iter().skip(self.index.columns.len()).take(primary);
-        Ok(keys
-            .map(|(column, _)| KeyColumn {
-                column: column.clone(),
-                charset: charset(table, column),
-            })
-            .collect())
+        Ok(super::key_columns(table, table.primary_key(), &columns::all(table)?))
     }
 
-    /// The base table's columns that the index stores, with their names in the index table.
-    fn pairs<'c>(&self, all: &'c [FetchColumn]) -> Result<Vec<(&'c FetchColumn, String)>, Refusal> {
-        let source = |name: &str| all.iter().find(|column| same_name(&column.name, name));
-        let pairs = self.index.pairs();
-        pairs.map(|(name, there)| Ok((source(name).ok_or_else(missing)?, there))).collect()
+    /// Builds the SQL for a row's entry, over base columns qualified by `prefix`.
+    fn entry(&self, table: &Table, prefix: &str, catalog: &Catalog) -> Result<Entry, Refusal> {
+        let group = self.own.group(catalog).ok_or_else(missing)?;
+        let types = self.own.key_types().map_err(|_| missing())?;
+        let values = self.index.entry(table, prefix).ok_or_else(missing)?;
+        let keys: Vec<String> = values.iter().take(types.len()).map(|it| it.1.clone()).collect();
+        let owner = predicate::owner_sql(&group.placement, &types, &keys);
+        let mut entry = Entry { owner, reads: Vec::new(), columns: Vec::new() };
+        for (column, value) in values {
+            let fetched = columns::fetch_column(table, &column)?;
+            entry.reads.push(columns::read_as(column.type_name(), &fetched, value));
+            entry.columns.push(fetched);
+        }
+        Ok(entry)
     }
 
     /// Describes how index rows are written, without the queries that find the changes.
     fn base_delta(
         &self,
-        table: &Table,
-        pairs: &[(&FetchColumn, String)],
+        columns: Vec<FetchColumn>,
         catalog: &Catalog,
     ) -> Result<RowDelta, Refusal> {
         let group = self.own.group(catalog).ok_or_else(missing)?;
-        let there = |(column, name): &(&FetchColumn, String)| FetchColumn {
-            name: name.clone(),
-            carried: column.carried,
-        };
-        let key_columns = pairs.iter().take(self.index.identifying_column_count());
+        let key = columns.iter().take(self.index.identifying_column_count());
+        let key: Vec<String> = key.map(|column| column.name.clone()).collect();
         Ok(RowDelta {
             table: TableName { database: self.own.database.clone(), table: self.own.name.clone() },
             id: self.own.id,
             shards: group.placement.shards().into_iter().collect(),
-            columns: pairs.iter().map(there).collect(),
-            key: key_columns
-                .map(|pair| KeyColumn { column: there(pair), charset: charset(table, pair.0) })
-                .collect(),
+            key: super::key_columns(&self.own, &key, &columns),
+            columns,
             ids: None,
             keep: None,
             gone: None,
@@ -146,21 +140,6 @@ impl TargetIndex {
         })
     }
 
-    /// SQL expression for an index row's shard, over base columns qualified by `prefix`.
-    fn owner(&self, catalog: &Catalog, prefix: &str) -> Result<String, Refusal> {
-        let group = self.own.group(catalog).ok_or_else(missing)?;
-        let types = self.own.key_types().map_err(|_| missing())?;
-        let names = self.index.columns.iter();
-        let names: Vec<String> =
-            names.map(|name| format!("{prefix}{}", quote_identifier(name))).collect();
-        let mut text = "CASE".to_owned();
-        for shard in group.placement.shards() {
-            let condition = predicate::sql_of(&group.placement, &types, &names, shard);
-            text.push_str(&format!(" WHEN {condition} THEN {}", shard.0));
-        }
-        Ok(text + " ELSE -1 END")
-    }
-
     /// SQL condition that a row has an index entry: no indexed column is NULL.
     fn present(&self, prefix: &str) -> String {
         let names = self.index.columns.iter();
@@ -168,26 +147,15 @@ impl TargetIndex {
             names.map(|name| format!("{prefix}{} IS NOT NULL", quote_identifier(name))).collect();
         format!("({})", each.join(" AND "))
     }
-
-    /// SQL condition that the index row is unchanged. Values equal only by collation are rewritten.
-    fn same(&self, table: &Table, pairs: &[(&FetchColumn, String)]) -> String {
-        let each = pairs.iter().map(|(column, _)| {
-            let read = |prefix| columns::read(table, column, prefix);
-            format!("{}<=>{}", read("a."), read("b."))
-        });
-        format!("({})", each.collect::<Vec<_>>().join(" AND "))
-    }
 }
 
-/// The character set of a string column.
-fn charset(table: &Table, column: &FetchColumn) -> Option<String> {
-    let collation = table.column(&column.name)?.collation.as_deref()?;
-    collation.split('_').next().map(str::to_owned)
-}
-
-fn reads(table: &Table, pairs: &[(&FetchColumn, String)], prefix: &str) -> String {
-    let each = pairs.iter().map(|(column, _)| columns::read(table, column, prefix));
-    each.collect::<Vec<_>>().join(",")
+/// The SQL for the index entry of a base table row.
+struct Entry {
+    /// The number of the shard that owns the entry.
+    owner: String,
+    /// The value of each of `columns`.
+    reads: Vec<String>,
+    columns: Vec<FetchColumn>,
 }
 
 fn missing() -> Refusal {

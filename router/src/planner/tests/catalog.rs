@@ -62,6 +62,7 @@ impl Builder {
             auto_increment: auto.then_some(0),
             view: (name == "rich").then(|| RICH.to_owned()),
             definer: None,
+            details: None,
             columns,
         });
     }

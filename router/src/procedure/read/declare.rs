@@ -1,8 +1,6 @@
 //! DECLARE of variables, conditions, cursors and handlers.
 
-use super::{
-    ConditionValue, Handler, Instruction, ProcedureParser, SqlTemplate, VariableType, find,
-};
+use super::{ConditionValue, Handler, Instruction, ProcedureParser, SqlTemplate, find};
 use crate::{lexer::TokenKind, plan::Refusal, procedure::IntegerExpr};
 
 impl ProcedureParser<'_, '_> {
@@ -12,10 +10,18 @@ impl ProcedureParser<'_, '_> {
             return self.handler(exits);
         }
         let first = self.name("a name")?;
-        if self.cursor.accept("CURSOR FOR") {
+        if self.cursor.accept("CURSOR") {
+            let has_list = self.cursor.kind() == Some(TokenKind::LeftParen);
+            let parameters = if has_list { self.typed_list()? } else { Vec::new() };
+            self.expect("FOR")?;
+            self.scopes.push(super::Scope::default());
+            let parameters =
+                parameters.into_iter().map(|(name, kind)| self.declare(name, kind)).collect();
             let query = self.until(&[]);
             let query = self.query(self.source(query))?;
+            self.scopes.pop();
             let cursor = self.procedure.cursors.len();
+            self.cursor_parameters.insert(cursor, parameters);
             self.procedure.cursors.push(query);
             if let Some(scope) = self.scopes.last_mut() {
                 scope.cursors.push((first, cursor));
@@ -33,7 +39,32 @@ impl ProcedureParser<'_, '_> {
         while self.cursor.accept_kind(TokenKind::Comma) {
             names.push(self.name("a variable name")?);
         }
-        let kind = VariableType::read(&mut self.cursor, &["DEFAULT"])?;
+        let (is_row, count) = (self.cursor.is("ROW"), names.len());
+        // The default cannot see the variables themselves.
+        self.scopes.push(super::Scope::default());
+        let variables = self.declare_typed(names)?;
+        let declared = self.scopes.pop().unwrap_or_default();
+        self.declare_defaults(&variables, is_row.then_some(count))?;
+        if let Some(scope) = self.scopes.last_mut() {
+            scope.variables.extend(declared.variables);
+            scope.rows.extend(declared.rows);
+        }
+        Ok(())
+    }
+
+    /// Compiles the DEFAULT clause of variables, or of the fields of this many rows.
+    fn declare_defaults(
+        &mut self,
+        variables: &[usize],
+        rows: Option<usize>,
+    ) -> Result<(), Refusal> {
+        if let Some(rows) = rows.filter(|_| self.cursor.accept("DEFAULT")) {
+            let start = self.cursor.index;
+            return variables.chunks((variables.len() / rows).max(1)).try_for_each(|fields| {
+                self.cursor.index = start;
+                self.assign_row(fields)
+            });
+        }
         let value = match self.cursor.accept("DEFAULT") {
             true => {
                 let value = self.until(&[]);
@@ -44,8 +75,7 @@ impl ProcedureParser<'_, '_> {
                 ..SqlTemplate::plain(b"NULL")
             },
         };
-        for name in names {
-            let variable = self.declare(name, kind.clone());
+        for variable in variables.iter().copied() {
             self.add(Instruction::Set { variable, value: value.clone() })?;
         }
         Ok(())

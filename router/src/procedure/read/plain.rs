@@ -1,7 +1,7 @@
 //! Procedure statements other than blocks and loops.
 
+use super::rows::RowFields;
 use super::{ConditionValue, Instruction, ProcedureParser, SqlTemplate, find, same};
-use crate::procedure::VariableType;
 use crate::{
     cursor::Cursor,
     lexer::TokenKind,
@@ -28,8 +28,7 @@ impl ProcedureParser<'_, '_> {
             return self.set();
         }
         if self.cursor.accept("OPEN") {
-            let cursor = self.opened()?;
-            return self.add(Instruction::Open(cursor)).map(drop);
+            return self.open_cursor().map(drop);
         }
         if self.cursor.accept("CLOSE") {
             let cursor = self.opened()?;
@@ -40,7 +39,11 @@ impl ProcedureParser<'_, '_> {
             self.cursor.accept("FROM");
             let cursor = self.opened()?;
             self.expect("INTO")?;
-            let mut into = Vec::new();
+            let (start, mut into) = (self.cursor.index, Vec::new());
+            if let Some(RowFields::ByName(into)) = self.row() {
+                return self.add(Instruction::FetchFields { cursor, into, end: None }).map(drop);
+            }
+            self.cursor.index = start;
             for target in self.targets()? {
                 match target {
                     Target::Local(variable) => into.push(variable),
@@ -65,9 +68,9 @@ impl ProcedureParser<'_, '_> {
         }
         if self.is_function && self.cursor.accept("RETURN") {
             let value = self.until(&[]);
-            let (value, variable) =
-                (self.expression(value)?, self.declare(String::new(), VariableType::Any));
-            return self.add(Instruction::Set { variable, value }).map(drop);
+            let (value, variable) = (self.expression(value)?, self.procedure.parameters.len());
+            self.add(Instruction::Set { variable, value })?;
+            return self.add(Instruction::Jump { to: super::RETURNED, leave: 0 }).map(drop);
         }
         if self.cursor.is("RETURN") || self.cursor.is("DECLARE") {
             return Err(self.cursor.unexpected("a statement"));
@@ -119,7 +122,7 @@ impl ProcedureParser<'_, '_> {
             let inner = quote.and_then(|quote| name.strip_prefix(quote)?.strip_suffix(quote));
             return Ok(Target::User(inner.unwrap_or(name).to_owned()));
         }
-        let name = self.name("a variable")?;
+        let name = self.variable_name().ok_or_else(|| self.cursor.unexpected("a variable"))?;
         let variable = self.variable(&name);
         variable.map(Target::Local).ok_or_else(|| {
             Refusal::syntax(
@@ -130,6 +133,9 @@ impl ProcedureParser<'_, '_> {
     }
 
     fn targets(&mut self) -> Result<Vec<Target>, Refusal> {
+        if let Some(RowFields::InOrder(fields)) = self.row() {
+            return Ok(fields.into_iter().map(Target::Local).collect());
+        }
         let mut targets = vec![self.target()?];
         while self.cursor.accept_kind(TokenKind::Comma) {
             targets.push(self.target()?);
@@ -137,7 +143,7 @@ impl ProcedureParser<'_, '_> {
         Ok(targets)
     }
 
-    fn opened(&mut self) -> Result<usize, Refusal> {
+    pub(super) fn opened(&mut self) -> Result<usize, Refusal> {
         let name = self.name("a cursor")?;
         let found = find(&self.scopes, |scope| &scope.cursors, &name).copied();
         found.ok_or_else(|| {
@@ -167,9 +173,16 @@ impl ProcedureParser<'_, '_> {
                 let text = [b"SET ", self.source(start..all.end)].concat();
                 return self.add(Instruction::Run(SqlTemplate::plain(&text))).map(drop);
             };
+            let after = std::mem::replace(&mut self.cursor.index, start);
+            if let Some(RowFields::InOrder(fields)) = self.row() {
+                self.cursor.index = equals + 1;
+                self.assign_row(&fields)?;
+                self.cursor.index = after;
+                continue;
+            }
+            let name = self.variable_name().filter(|_| self.cursor.index == equals);
+            self.cursor.index = after;
             let value = self.expression(equals + 1..end);
-            let name =
-                (equals == start + 1).then(|| self.cursor.tokens.identifier(start)).flatten();
             if let Some(variable) = name.and_then(|name| self.variable(&name)) {
                 self.add(Instruction::Set { variable, value: value? })?;
                 continue;

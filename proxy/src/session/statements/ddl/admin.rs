@@ -7,6 +7,7 @@ use super::{
     reshard::{self, check, create_and_start_job, create_job},
     sharding,
 };
+use crate::cluster::schema::{name_of, show_create};
 use crate::{
     cluster::{
         context::Shared,
@@ -14,13 +15,19 @@ use crate::{
         schema_change::{self, of_state},
     },
     error::SqlError,
-    session::statements::trigger,
 };
 use shardline_backend::state::{Names, SessionState};
+use shardline_ddl::definition::constraints;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     catalog::Catalog, change::Change, id::JobId, sql::quote_identifier,
     table_definition::TableSharding,
+};
+use shardline_model::{
+    catalog::Table,
+    details::{DETAILS_VERSION, DetailsChange},
+    schema::ApplyDetection,
+    version::Requires,
 };
 use shardline_router::{
     plan::{ShardingClause, TableName},
@@ -104,16 +111,20 @@ pub(super) async fn make(
 
 /// Starts the job that reshards a table, as `ALTER TABLE .. ASYNC` does.
 pub(crate) async fn start_reshard(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     table: &TableName,
     clause: &str,
 ) -> Result<JobId, SqlError> {
     let clause = rule::parse(clause).map_err(|refusal| SqlError::refused(&refusal))?;
     let clause = sharding::in_database(clause, &table.database);
     let deadline = Instant::now() + WAIT_MAX;
-    let first = shared.meta.catalog().shards.keys().next().copied();
-    let first = first.ok_or_else(SqlError::no_shards)?;
-    trigger::check_none(shared, first, &[table], trigger::RESHARD_REFUSAL).await?;
+    record_details(shared).await?;
+    let attempt = || prepared(&shared.meta.catalog(), table, &clause);
+    let (_, declared) = crate::cluster::collations::with_weights(shared, attempt).await?;
+    if let TableSharding::Sharded { columns, .. } = &declared {
+        super::values::check_key(columns, &definition_text(shared, table).await?.1)?;
+    }
+    super::reshard_keys::prepare(shared, table, &declared).await?;
     loop {
         let at_rest = shared.schema_changes.at_rest.read().await;
         let catalog = shared.meta.catalog();
@@ -123,24 +134,6 @@ pub(crate) async fn start_reshard(
                 crate::cluster::collations::with_weights(shared, attempt).await?;
             // The job waits until all older catalog snapshots are released.
             drop(catalog);
-            if let TableSharding::Sharded { columns, .. } = &declared {
-                let shown = shared
-                    .distributed
-                    .control
-                    .query(
-                        first,
-                        &format!("SHOW CREATE TABLE {}", crate::cluster::schema::full_name(table)),
-                    )
-                    .await;
-                let shown = shown.map_err(|error| {
-                    SqlError::shard_unreachable(&first.to_string(), &error.to_string())
-                })?;
-                crate::cluster::schema::texts(shown)
-                    .iter()
-                    .flatten()
-                    .flatten()
-                    .try_for_each(|text| super::values::check_key(columns, text))?;
-            }
             return create_and_start_job(&shared.meta, create, declared).await;
         }
         drop((at_rest, catalog));
@@ -179,9 +172,48 @@ fn prepared(
         unique_keys: found.unique_keys.clone(),
         auto_increment: found.auto_increment,
     };
-    let declared = sharding::sharding_from_clause(clause, &definition, catalog)?;
+    let declared = sharding::sharding_from_clause(clause, &definition.columns, catalog)?;
     let create =
         create_job(found, reshard::ReshardSpec { table, sharding: clause, background: true });
     check(catalog, &create, &declared)?;
     Ok((create, declared))
+}
+
+/// Returns a table and its SHOW CREATE TABLE output.
+pub(super) async fn definition_text(
+    shared: &Shared,
+    name: &TableName,
+) -> Result<(Arc<Table>, String), SqlError> {
+    let catalog = Catalog::clone(&shared.meta.catalog());
+    let table = catalog.table(&name.database, &name.table);
+    let table = table.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))?;
+    let shard = super::prepare::first_shard(&catalog)?;
+    let text = show_create(&shared.distributed.control, shard, table).await;
+    let text = text.map_err(|error| {
+        SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
+    })?;
+    Ok((table.clone(), text))
+}
+
+/// Adds the foreign keys of all tables from before cluster version 4 to the catalog, in one step.
+pub(crate) async fn record_details(shared: &Arc<Shared>) -> Result<(), SqlError> {
+    let catalog = Catalog::clone(&shared.meta.catalog());
+    if catalog.version < DETAILS_VERSION || catalog.has_all_details() {
+        return Ok(());
+    }
+    let mut wanted =
+        super::prepare::of_objects(Default::default(), b"DO 0 /* record the foreign keys */");
+    wanted.told = ApplyDetection::Again(Vec::new());
+    wanted.back = Some("DO 0".to_owned());
+    for table in catalog.tables_without_details() {
+        let (_, text) = definition_text(shared, &name_of(table)).await?;
+        let change = DetailsChange::FirstConstraints(constraints(&text, &table.database));
+        wanted.changes.push(Change::ChangeDetails(
+            Requires,
+            table.database.clone(),
+            table.name.clone(),
+            change,
+        ));
+    }
+    make(shared, &SessionState::new(Names::utf8mb4(), None), wanted, Catalog::has_all_details).await
 }

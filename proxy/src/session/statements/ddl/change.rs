@@ -1,7 +1,13 @@
 //! The session's side of a schema change: it registers the change in the catalog and waits for the
 //! driver. If another change holds the same objects, it waits for that and prepares again.
 
-use super::{check_not_moving, prepare::PreparedDdl, reshard};
+use super::{
+    alter_table::NewForeignKey,
+    check_not_moving,
+    prepare::{self, PreparedDdl},
+    reshard, reshard_keys,
+};
+use crate::{cluster::schema::name_of, execute::diagnostics::Level};
 use crate::{
     cluster::{
         schema::full_name,
@@ -20,7 +26,12 @@ use shardline_model::{
         ApplyDetection, NewSchemaChange, SchemaFill, SchemaObject, SchemaSettings, SchemaWork,
     },
 };
+use shardline_model::{details::DetailsChange, table_definition::ColocateWith, version::Requires};
 use shardline_router::plan::{Ddl, TableName};
+use shardline_router::{
+    clause::of_table::clause_of,
+    plan::{LockedTable, ShardingClause},
+};
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -45,7 +56,11 @@ pub(super) struct SchemaChangeSpec {
     pub(super) back: Option<String>,
     pub(super) told: ApplyDetection,
     pub(super) also: Vec<String>,
-    pub(super) fill: Option<SchemaFill>,
+    pub(super) fills: Vec<SchemaFill>,
+    /// Whether the shards must not check foreign keys, because parent rows are on other shards.
+    pub(super) is_unchecked: bool,
+    /// The new foreign keys that the proxy must check for the existing rows.
+    pub(super) new_keys: Vec<NewForeignKey>,
     pub(super) changes: Vec<Change>,
     /// Prerequisite tables, created first by separate schema changes.
     pub(super) first: Vec<(TableName, SchemaChangeSpec)>,
@@ -55,7 +70,14 @@ pub(super) struct SchemaChangeSpec {
 
 impl SchemaChangeSpec {
     /// Converts the change into the form that the catalog accepts.
-    pub(super) fn asked_by(self, owner: Incarnation, settings: SchemaSettings) -> NewSchemaChange {
+    pub(super) fn asked_by(
+        self,
+        owner: Incarnation,
+        mut settings: SchemaSettings,
+    ) -> NewSchemaChange {
+        if self.is_unchecked {
+            settings.variables.push(("foreign_key_checks".to_owned(), "0".to_owned()));
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let SchemaChangeSpec {
             objects,
@@ -65,14 +87,16 @@ impl SchemaChangeSpec {
             back,
             told,
             also,
-            fill,
+            fills,
             changes,
             ..
         } = self;
         let mut summary = String::from_utf8_lossy(&forward).into_owned();
         let cut = summary.floor_char_boundary(SUMMARY_BYTES_MAX);
         summary.truncate(cut);
-        let work = SchemaWork { forward, back, told, settings, also, fill, changes };
+        let mut fills = fills.into_iter();
+        let (fill, more_fills) = (fills.next(), fills.collect());
+        let work = SchemaWork { forward, back, told, settings, also, fill, more_fills, changes };
         let created_unix_s = now.as_secs();
         NewSchemaChange { objects, tables, online, work, owner, summary, created_unix_s }
     }
@@ -99,20 +123,134 @@ impl Session {
                 PreparedDdl::Unique(table, keys) => {
                     drop(catalog);
                     for key in &keys {
-                        Box::pin(self.add_global_index(&table, (key, true), deadline)).await?;
+                        Box::pin(self.add_global_index(&table, key, deadline)).await?;
                     }
                     return Ok(());
                 }
             };
             // The driver waits until this catalog snapshot is released.
             drop(catalog);
-            if self.apply_with_index_tables(*wanted, deadline).await? {
+            if self.apply_with_foreign_keys(*wanted, deadline).await? {
                 return Ok(());
             }
         }
     }
 
-    /// Like [`Session::made`], but also creates prerequisite tables and drops obsolete ones.
+    /// Checks existing rows against new cross-shard foreign keys, and applies the change, while no
+    /// other session can write their tables.
+    async fn apply_with_foreign_keys(
+        &mut self,
+        mut wanted: SchemaChangeSpec,
+        deadline: Instant,
+    ) -> Result<bool, Failure> {
+        let keys = std::mem::take(&mut wanted.new_keys);
+        let locks = !keys.is_empty() && self.table_lock.is_none();
+        if locks {
+            let names: BTreeSet<_> = keys.iter().flat_map(|key| key.tables.clone()).collect();
+            let tables: Vec<_> =
+                names.into_iter().map(|name| LockedTable { name, writes: true }).collect();
+            self.lock_tables(&tables, false, None).await?;
+        }
+        let applied = async {
+            for NewForeignKey { orphans, error, .. } in keys {
+                let was_checked = std::mem::replace(&mut self.views_inlined, true);
+                let found = Box::pin(self.rows(orphans.as_bytes())).await;
+                self.views_inlined = was_checked;
+                self.exec.commit_implicitly().await?;
+                self.sync_entered_shards();
+                if !found?.rows.is_empty() {
+                    return Err(error.into());
+                }
+            }
+            self.apply_with_index_tables(wanted, deadline).await
+        };
+        let applied = applied.await;
+        if locks {
+            self.unlock_tables().await?;
+        }
+        applied
+    }
+
+    /// Colocates the tables whose COLOCATE clause names a table that has just been created.
+    pub(super) async fn colocate_awaiting(
+        &mut self,
+        new: &TableName,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let awaited =
+            Some(ColocateWith { database: new.database.clone(), table: new.table.clone() });
+        let catalog = self.exec.catalog();
+        let waiting = catalog
+            .tables()
+            .filter(|it| it.details.as_ref().is_some_and(|it| it.awaited == awaited));
+        let waiting: Vec<TableName> = waiting.map(|table| name_of(table)).collect();
+        drop(catalog);
+        for table in waiting {
+            match self.colocate(&table, new, deadline).await {
+                Err(Failure::Sql(error)) => {
+                    let text = format!(
+                        "{} is not colocated with this table: {}",
+                        full_name(&table),
+                        error.message_text()
+                    );
+                    self.exec.diagnostics.push(Level::Warning, error.number, text);
+                }
+                done => done?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn colocate(
+        &mut self,
+        table: &TableName,
+        with: &TableName,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let change = |change| {
+            Change::ChangeDetails(Requires, table.database.clone(), table.table.clone(), change)
+        };
+        loop {
+            let catalog = Catalog::clone(&self.exec.catalog());
+            let Some(found) = catalog.table(&table.database, &table.table) else { return Ok(()) };
+            let is_alike = catalog.check(&change(DetailsChange::JoinAwaited)).is_ok();
+            let group =
+                |table: &shardline_model::catalog::Table| table.sharding().map(|it| it.group);
+            let members = catalog.tables().filter(|other| is_alike && group(other) == group(found));
+            let sql = format!("DO 0 /* colocate a table with table {} */", found.id);
+            let wanted = SchemaChangeSpec {
+                tables: members.map(|member| member.id).collect(),
+                told: ApplyDetection::Again(Vec::new()),
+                changes: vec![change(if is_alike {
+                    DetailsChange::JoinAwaited
+                } else {
+                    DetailsChange::Await(None)
+                })],
+                ..prepare::of_table(table, None, sql.as_bytes())
+            };
+            if !apply(&mut self.exec, wanted, deadline).await? {
+                continue;
+            }
+            let colocate = Some(with.clone());
+            let sharding = match clause_of(found, &catalog).filter(|_| !is_alike) {
+                Some(ShardingClause::Hash { columns, .. }) => {
+                    ShardingClause::Hash { columns, colocate }
+                }
+                Some(ShardingClause::Range { columns, .. }) => {
+                    ShardingClause::Range { columns, units: Vec::new(), colocate }
+                }
+                Some(ShardingClause::List { columns, .. }) => {
+                    ShardingClause::List { columns, units: Vec::new(), default: None, colocate }
+                }
+                _ => return Ok(()),
+            };
+            return self
+                .reshard(reshard::ReshardSpec { table, sharding: &sharding, background: false })
+                .await;
+        }
+    }
+
+    /// Like [`apply`], but also creates prerequisite tables and drops obsolete ones.
     async fn apply_with_index_tables(
         &mut self,
         mut wanted: SchemaChangeSpec,
@@ -207,18 +345,11 @@ impl Session {
                 .collect();
             drop(catalog);
             let (database, name) = (table.database.clone(), table.table.clone());
+            let sql = format!("DROP TABLE {}", full_name(table));
             let wanted = SchemaChangeSpec {
-                objects: BTreeSet::from([object(table)]),
-                tables: BTreeSet::from([found]),
-                online: false,
-                forward: format!("DROP TABLE {}", full_name(table)).into_bytes(),
-                back: None,
                 told: ApplyDetection::Again(vec![super::NO_TABLE_TO_DROP]),
-                also: Vec::new(),
-                fill: None,
                 changes: vec![Change::DropTable { database, name }],
-                first: Vec::new(),
-                behind: Vec::new(),
+                ..prepare::of_table(table, Some(found), sql.as_bytes())
             };
             if apply(&mut self.exec, wanted, deadline).await? {
                 self.forget_sequences();
@@ -236,10 +367,13 @@ impl Session {
         wanted: super::reshard::ReshardSpec<'_>,
     ) -> Result<(), Failure> {
         let shared = self.exec.shared.clone();
+        let declared = reshard::validate(&mut self.exec, wanted).await?;
+        let prepared = reshard_keys::prepare(&shared, wanted.table, &declared);
+        Box::pin(prepared).await?;
         let (at_rest, catalog) = self.exec.begin_schema_change(&shared).await?;
         let check = catalog.check_table_not_moving(&wanted.table.database, &wanted.table.table);
         check.map_err(|error| SqlError::table_moves(error.to_string()))?;
-        let job: JobId = reshard::begin_reshard(&mut self.exec, &catalog, wanted).await?;
+        let job: JobId = reshard::begin_reshard(&shared.meta, &catalog, wanted, declared).await?;
         // The job waits until all older catalog snapshots are released.
         drop::<(_, std::sync::Arc<Catalog>)>((at_rest, catalog));
         match wanted.background {

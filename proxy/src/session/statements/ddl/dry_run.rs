@@ -2,11 +2,7 @@
 //! new catalog entry and the rollback SQL, and catch invalid changes, before any real table
 //! changes.
 
-use super::{
-    foreign_keys::{self, ForeignKey},
-    inherited_collation,
-    inverse::{self, AlterDiff},
-};
+use super::foreign_keys::{self, ForeignKey};
 use crate::{
     cluster::schema::Definition,
     error::{SqlError, failure::Failure},
@@ -14,6 +10,10 @@ use crate::{
     session::statements::ddl,
 };
 use shardline_backend::state::SqlLiteral;
+use shardline_ddl::{
+    inherited_collation,
+    inverse::{self, AlterDiff},
+};
 use shardline_model::{
     catalog::{Catalog, Column},
     id::ShardId,
@@ -65,7 +65,9 @@ pub(super) async fn dry_run_create(
     })?;
     keys.extend(foreign_keys::keys(crate::cluster::schema::texts(leading)));
     let keys = keys.into_iter().map(|key| key.of_copy(&copy, table)).collect();
-    Ok((definition, keys, text))
+    // The server derives the names of constraints from the table's.
+    let prefix = |name: &str| format!("CONSTRAINT `{}_", name.replace('`', "``"));
+    Ok((definition, keys, text.replace(&prefix(&copy.table), &prefix(&table.table))))
 }
 
 /// Dry-runs an ALTER of an existing table.
@@ -93,7 +95,9 @@ pub(super) async fn dry_run_alter(
     let made = in_own_schema(exec, "TABLE", shard, &[&copy, &moved], made).await;
     let (definition, keys, before, after) =
         made.map_err(|failure| renamed(renamed(failure, &copy, table), &moved, now))?;
-    foreign_keys::check(&keys, catalog, afterwards, table)?;
+    if !catalog.has_all_details() {
+        foreign_keys::check(&keys, catalog, afterwards, table)?;
+    }
     let mut difference =
         inverse::difference(&crate::cluster::schema::full_name(table), &before, &after);
     if renames {

@@ -1,25 +1,24 @@
 //! Prepares each kind of schema change: its SQL, rollback SQL, objects and catalog changes.
 
 use super::{
-    NewTable,
+    NewTable, alter_table,
     change::{SchemaChangeSpec, object},
-    check_database,
-    dry_run::{self, AlterDryRun},
-    existing, foreign_keys, global_index, rename, replacement, unique, values,
+    check_database, create_table, dry_run, existing, global_index, rename,
 };
 use crate::{
-    cluster::{collations, schema::full_name},
+    cluster::{peers::PEER_USER, schema::full_name},
     error::{SqlError, failure::Failure},
     session::Session,
 };
+use shardline_ddl::definition::{self, Key};
 use shardline_model::{
-    catalog::{Catalog, UniqueKey},
+    catalog::Catalog,
     change::Change,
     id::{ShardId, TableId},
     schema::{ApplyDetection, SchemaObject},
     sql::quote_identifier,
-    table_definition::TableSharding,
 };
+use shardline_router::lexer::SqlMode;
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +29,7 @@ pub(super) enum PreparedDdl {
     /// Nothing to do; the session has added a note that says why.
     Answered,
     /// The statement only adds unique keys that need global indexes.
-    Unique(TableName, Vec<UniqueKey>),
+    Unique(TableName, Vec<Key>),
 }
 
 /// Placeholder for the collation that the servers report once they have created the database.
@@ -85,10 +84,13 @@ impl Session {
                     return Ok(PreparedDdl::Answered);
                 }
                 let wanted = NewTable { table, sharding: sharding.as_ref(), like: like.as_ref() };
-                self.prepare_create_table(catalog, wanted, sql).await?
+                // A restore brings each definition as the shards had it.
+                let adds_row_id = self.user != PEER_USER;
+                create_table::prepare(&mut self.exec, catalog, wanted, sql, adds_row_id).await?
             }
             DdlKind::AlterTable { table, renamed } => {
-                return self.prepare_alter_table(catalog, table, renamed.as_ref(), sql).await;
+                return alter_table::prepare(&mut self.exec, catalog, table, renamed.as_ref(), sql)
+                    .await;
             }
             DdlKind::TruncateTable { table } => {
                 check_database(&table.database)?;
@@ -123,8 +125,8 @@ impl Session {
             DdlKind::DropGlobalIndex { table, name } => {
                 let text =
                     dry_run::definition_text(&mut self.exec, first_shard(catalog)?, table).await?;
-                if text.contains(&format!("\n  KEY {} (", quote_identifier(name))) {
-                    return self.prepare_alter_table(catalog, table, None, sql).await;
+                if definition::keys(&text).iter().any(|key| key.name.eq_ignore_ascii_case(name)) {
+                    return alter_table::prepare(&mut self.exec, catalog, table, None, sql).await;
                 }
                 global_index::dropped(catalog, table, name)?
             }
@@ -144,169 +146,17 @@ impl Session {
         };
         Ok(PreparedDdl::Change(Box::new(wanted)))
     }
-
-    async fn prepare_create_table(
-        &mut self,
-        catalog: &Catalog,
-        wanted: NewTable<'_>,
-        sql: &[u8],
-    ) -> Result<SchemaChangeSpec, Failure> {
-        let table = wanted.table;
-        let shard = first_shard(catalog)?;
-        let (mut definition, keys, text) =
-            dry_run::dry_run_create(&mut self.exec, shard, table, sql).await?;
-        let sharding =
-            collations::with_weights(&self.exec.shared, || wanted.sharding(&definition, catalog))
-                .await?;
-        let sharding = foreign_keys::beside(sharding, &keys, catalog, table);
-        let mut made = of_table(table, None, sql);
-        let mut over_shards = Vec::new();
-        if let TableSharding::Sharded { columns, .. } = &sharding {
-            values::check_key(columns, &text)?;
-            let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
-            over_shards = unique::take_global_keys(&mut definition, &shard_key);
-            if !over_shards.is_empty() {
-                let plain = Self::plain_definition(&text, &over_shards)?;
-                made.forward = format!("CREATE TABLE {} {plain}", full_name(table)).into_bytes();
-            }
-            let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
-            let like = like.into_iter().flat_map(|like| catalog.unique_global_indexes(like.id));
-            over_shards.extend(like.map(|index| index.key()));
-        }
-        made.objects.extend(wanted.like.map(object));
-        if let TableSharding::Sharded { colocate: Some(with), .. } = &sharding {
-            made.objects.insert(SchemaObject::Table(with.database.clone(), with.table.clone()));
-        }
-        let auto_increment = definition.auto_increment;
-        let table_definition = definition.named(&table.database, &table.table);
-        let change = Change::CreateTable { table: table_definition, sharding };
-        let mut after = catalog.clone();
-        let applied = after.apply(&change);
-        applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
-        foreign_keys::check(&keys, &after, table, table)?;
-        made.back = Some(format!("DROP TABLE IF EXISTS {}", full_name(table)));
-        made.changes = vec![change];
-        let new = after.table(&table.database, &table.table).cloned();
-        if let Some(new) = new.filter(|_| !over_shards.is_empty()) {
-            global_index::check_cascades(&table.table, &text)?;
-            self.index_new_table(&mut made, &mut after, &new, &over_shards).await?;
-        }
-        let added = after.groups.values().filter(|group| !catalog.groups.contains_key(&group.id));
-        let key_types: Vec<_> = added.flat_map(|group| group.key_types.clone()).collect();
-        collations::prepare(&self.exec.shared, &key_types).await?;
-        made.changes.extend(self.asked_number(table, auto_increment, sql));
-        Ok(made)
-    }
-
-    async fn prepare_alter_table(
-        &mut self,
-        catalog: &Catalog,
-        table: &TableName,
-        renamed: Option<&TableName>,
-        sql: &[u8],
-    ) -> Result<PreparedDdl, Failure> {
-        check_database(&table.database)?;
-        let id = known(catalog, table)?;
-        let now = renamed.unwrap_or(table);
-        check_database(&now.database)?;
-        if now != table && catalog.table(&now.database, &now.table).is_some() {
-            return Err(SqlError::table_exists(&now.table).into());
-        }
-        let shard = first_shard(catalog)?;
-        let mut rehearsed =
-            dry_run::dry_run_alter(&mut self.exec, catalog, shard, (table, now), sql).await?;
-        let shard_key = catalog.table_by_id(id).map(|table| table.key_column_names());
-        if let Some(shard_key) = shard_key.filter(|names| !names.is_empty()) {
-            values::check_key(&shard_key, &rehearsed.texts.1)?;
-            let new = unique::take_global_keys(&mut rehearsed.definition, &shard_key);
-            if !new.is_empty() {
-                return added_alone(table, new, &rehearsed);
-            }
-        }
-        let mut wanted = of_table(table, Some(id), sql);
-        let (before, after) = &rehearsed.texts;
-        for index in catalog.global_indexes_of(id) {
-            global_index::check_cascades(&table.table, after)?;
-            let key = index.key();
-            if !unique::has_plain(before, &key) || unique::has_plain(after, &key) {
-                continue;
-            }
-            if unique::has_renamed(before, after, &key) {
-                return Err(SqlError::not_supported(
-                    format!("global index '{}' cannot be renamed", key.name),
-                    "drop the index and add it again under the new name",
-                )
-                .into());
-            }
-            wanted.changes.push(Change::DropGlobalIndex { table: index.table });
-            if let Some(own) = catalog.table_by_id(index.table) {
-                let own_name =
-                    TableName { database: own.database.clone(), table: own.name.clone() };
-                wanted.objects.insert(object(&own_name));
-                wanted.tables.insert(own.id);
-                wanted.behind.push(own_name);
-            }
-        }
-        if now != table {
-            wanted.objects.insert(object(now));
-            wanted.changes.push(rename(table, now));
-        }
-        let mut restart = self.asked_number(now, rehearsed.definition.auto_increment, sql);
-        if let Some(old) = catalog.table_by_id(id) {
-            values::check_key_stays(old, &rehearsed.definition)?;
-            values::check_new_columns(&mut self.exec, old, &rehearsed.definition).await?;
-            if old.auto_increment.is_none() && rehearsed.definition.auto_increment.is_some() {
-                // AUTO_INCREMENT continues after the highest existing value.
-                restart.get_or_insert_with(|| restarted(now, 1));
-            }
-        }
-        wanted.changes.push(replacement(now, rehearsed.definition));
-        wanted.back = rehearsed.difference.back;
-        wanted.online =
-            rehearsed.difference.only_speed && restart.is_none() && wanted.behind.is_empty();
-        wanted.changes.extend(restart);
-        Ok(PreparedDdl::Change(Box::new(wanted)))
-    }
-
-    /// Returns the shards' table definition, with plain indexes for the global unique keys.
-    fn plain_definition(text: &str, keys: &[UniqueKey]) -> Result<String, SqlError> {
-        unique::plain(text, keys).map_err(|name| {
-            SqlError::not_supported(
-                format!(
-                    "unique key '{name}' does not include the shard key, so it must consist of \
-                     full columns only"
-                ),
-                "add the shard key to it, or index full columns",
-            )
-        })
-    }
-
-    /// Returns the change that restarts the table's sequence at the statement's AUTO_INCREMENT.
-    fn asked_number(&self, table: &TableName, column: Option<usize>, sql: &[u8]) -> Option<Change> {
-        column?;
-        dry_run::asked_counter(sql, self.exec.mode).map(|next| restarted(table, next))
-    }
 }
 
-/// Requires that an ALTER that adds global unique keys changes nothing else.
-fn added_alone(
+/// Returns the change that restarts the table's sequence at the statement's AUTO_INCREMENT.
+pub(super) fn asked_number(
     table: &TableName,
-    keys: Vec<UniqueKey>,
-    rehearsed: &AlterDryRun,
-) -> Result<PreparedDdl, Failure> {
-    let (before, after) = &rehearsed.texts;
-    if unique::adds_alone(before, after, &keys) {
-        return Ok(PreparedDdl::Unique(table.clone(), keys));
-    }
-    let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
-    Err(SqlError::not_supported(
-        format!(
-            "cannot add unique keys without the shard key ({}) together with other changes",
-            names.join(", ")
-        ),
-        "add them in a separate statement, on full columns: ALTER TABLE .. ADD UNIQUE (columns)",
-    )
-    .into())
+    column: Option<usize>,
+    sql: &[u8],
+    mode: SqlMode,
+) -> Option<Change> {
+    column?;
+    dry_run::asked_counter(sql, mode).map(|next| restarted(table, next))
 }
 
 /// Builds the schema change that creates a database with this statement.
@@ -337,7 +187,9 @@ pub(super) fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaC
         back: None,
         told: ApplyDetection::ByDefinition,
         also: Vec::new(),
-        fill: None,
+        fills: Vec::new(),
+        is_unchecked: false,
+        new_keys: Vec::new(),
         changes: Vec::new(),
         first: Vec::new(),
         behind: Vec::new(),
@@ -379,11 +231,11 @@ fn renamed_tables(
     Ok(wanted)
 }
 
-fn restarted(table: &TableName, next: u64) -> Change {
+pub(super) fn restarted(table: &TableName, next: u64) -> Change {
     Change::RestartSequence { database: table.database.clone(), name: table.table.clone(), next }
 }
 
-fn known(catalog: &Catalog, table: &TableName) -> Result<TableId, SqlError> {
+pub(super) fn known(catalog: &Catalog, table: &TableName) -> Result<TableId, SqlError> {
     let found = catalog.table(&table.database, &table.table);
     let found = found.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
     if found.is_view() {

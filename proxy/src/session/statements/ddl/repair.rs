@@ -121,7 +121,8 @@ async fn check_movable(
             ));
         }
         let why = "it would fire for the relocated rows";
-        trigger::check_none(&exec.shared, prepare::first_shard(catalog)?, &[&name], why).await?;
+        trigger::check_all_recorded(&exec.shared, prepare::first_shard(catalog)?, &[&name], why)
+            .await?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::{
     cluster::schema::{full_name, texts},
     error::{SqlError, failure::Failure},
     execute::{Executor, diagnostics::Level},
-    session::statements::{ddl, trigger},
+    session::statements::ddl,
 };
 use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{
@@ -48,20 +48,19 @@ pub(super) struct ReshardSpec<'a> {
     pub(super) background: bool,
 }
 
-/// Creates the reshard job. No rows have moved when this returns.
-pub(super) async fn begin_reshard(
+/// Checks a request before anything changes, and returns the new distribution.
+pub(super) async fn validate(
     exec: &mut Executor,
-    catalog: &Catalog,
     wanted: ReshardSpec<'_>,
-) -> Result<JobId, Failure> {
+) -> Result<TableSharding, Failure> {
+    let catalog = &Catalog::clone(&exec.catalog());
     let TableName { database, table: name } = wanted.table;
     check_database(database)?;
     let table = catalog.table(database, name).cloned();
     let table = table.ok_or_else(|| SqlError::no_such_table(database, name))?;
     let first = catalog.shards.keys().next().copied().ok_or_else(SqlError::no_shards)?;
-    trigger::check_none(&exec.shared, first, &[wanted.table], trigger::RESHARD_REFUSAL).await?;
     let definition = ddl::read_definition(exec, first, wanted.table).await?;
-    let declared = || sharding::sharding_from_clause(wanted.sharding, &definition, catalog);
+    let declared = || sharding::sharding_from_clause(wanted.sharding, &definition.columns, catalog);
     let declared = crate::cluster::collations::with_weights(&exec.shared, declared).await?;
     if let TableSharding::Sharded { columns, .. } = &declared {
         super::values::check_key(
@@ -74,7 +73,20 @@ pub(super) async fn begin_reshard(
     if !wanted.background {
         check_small(exec, wanted, &owners).await?;
     }
-    Ok(create_and_start_job(&exec.shared.meta, create, declared).await?)
+    Ok(declared)
+}
+
+/// Creates the reshard job. No rows have moved when this returns.
+pub(super) async fn begin_reshard(
+    meta: &MetaClient,
+    catalog: &Catalog,
+    wanted: ReshardSpec<'_>,
+    declared: TableSharding,
+) -> Result<JobId, SqlError> {
+    let TableName { database, table } = wanted.table;
+    let table =
+        catalog.table(database, table).ok_or_else(|| SqlError::no_such_table(database, table))?;
+    create_and_start_job(meta, create_job(table, wanted), declared).await
 }
 
 /// Rejects a synchronous reshard of a large table.
@@ -205,6 +217,9 @@ pub(super) fn check(
     declared: &TableSharding,
 ) -> Result<BTreeSet<ShardId>, SqlError> {
     let mut trial = catalog.clone();
+    if let Change::CreateJob { kind: JobKind::Full { table }, .. } = create {
+        super::reshard_keys::assume_prepared(&mut trial, *table);
+    }
     let tried = trial.apply(create).and_then(|applied| {
         let job = applied.job.unwrap_or_default();
         trial.apply(&Change::BeginReshard { job, sharding: declared.clone() })

@@ -1,6 +1,7 @@
 //! The execution context of a procedure: its definition, and the settings it was created with.
 
 use super::{ProcedureStepError, frame::Frame};
+use crate::execute::Executor;
 use crate::{
     cluster::{
         memos::{DefinitionRow, SchemaVersion},
@@ -12,20 +13,63 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SqlLiteral};
+use shardline_model::{catalog::Table, details::Trigger};
 use shardline_model::{definer::Definer, sql::quote_qualified};
-use shardline_router::{definer::Clauses, lexer::SqlMode, plan::TableName, procedure::Procedure};
+use shardline_router::trigger::BodyTraits;
+use shardline_router::{
+    definer::Clauses,
+    lexer::SqlMode,
+    plan::{Routine, TableName},
+    procedure::{Procedure, with_declared_types},
+};
 use shardline_wire::{OkPacket, status::Status};
 use std::sync::Arc;
 
 /// A procedure, and the settings it was created with.
 pub(super) struct ProcedureDefinition {
     pub(super) procedure: Arc<Procedure>,
-    sql_mode: String,
-    mode: SqlMode,
-    collation: String,
+    pub(super) sql_mode: String,
+    pub(super) mode: SqlMode,
+    pub(super) collation: String,
     pub(super) database_collation: String,
     /// None if a backend account defined it, as in Shardline 0.2 and earlier.
     pub(super) definer: Option<Definer>,
+}
+
+impl ProcedureDefinition {
+    /// Compiles a trigger, given as the procedure `text`.
+    pub(super) fn of_trigger(
+        exec: &Executor,
+        table: &Table,
+        trigger: &Trigger,
+        text: &[u8],
+    ) -> Result<Self, SqlError> {
+        let mode = exec.mode.changed_to(&trigger.sql_mode).map_err(|error| {
+            SqlError::not_supported(
+                error.to_string(),
+                "recreate the trigger with a different sql_mode",
+            )
+        })?;
+        let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, exec.catalog());
+        // A trigger that uses only its row needs no account, wherever it runs.
+        let needs_account = |account: &&String| {
+            catalog.users.contains_key(*account)
+                || !BodyTraits::of(&trigger.body, mode, &table.database, &catalog).is_row_only()
+        };
+        let account = trigger.definer.as_ref().filter(needs_account);
+        Ok(Self {
+            procedure: exec.shared.programs.of(Routine::Procedure, text, mode)?,
+            sql_mode: trigger.sql_mode.clone(),
+            mode,
+            collation: trigger.collation.clone(),
+            database_collation: catalog
+                .databases
+                .get(&table.database)
+                .map(|it| it.collation.clone())
+                .unwrap_or_default(),
+            definer: account.map(|account| Clauses::default().or_default(account)),
+        })
+    }
 }
 
 /// The session settings to restore when a procedure returns.
@@ -60,18 +104,25 @@ impl Session {
 
     async fn definition_row(
         &mut self,
+        routine: Routine,
         name: &TableName,
     ) -> Result<DefinitionRow, ProcedureStepError> {
         let version = SchemaVersion::of(&self.exec.catalog());
-        if let Some(row) = self.exec.shared.memos.procedures.get(version, name) {
+        let shared = self.exec.shared.clone();
+        let known = match routine {
+            Routine::Procedure => &shared.memos.procedures,
+            Routine::Function => &shared.memos.functions,
+        };
+        if let Some(row) = known.get(version, name) {
             return Ok(row);
         }
         let full = quote_qualified(&name.database, &name.table);
-        let mut shown = self.rows(format!("SHOW CREATE PROCEDURE {full}").as_bytes()).await?;
+        let mut shown =
+            self.rows(format!("SHOW CREATE {} {full}", routine.word()).as_bytes()).await?;
         let row = shown.rows.pop().unwrap_or_default();
         if row.get(2).is_some_and(Option::is_some) {
             let own = row.iter().map(|value| value.as_deref().map(Bytes::copy_from_slice));
-            self.exec.shared.memos.procedures.put(version, name.clone(), own.collect());
+            known.put(version, name.clone(), own.collect());
         }
         Ok(row)
     }
@@ -79,15 +130,17 @@ impl Session {
     /// Returns a procedure's current definition.
     pub(super) async fn definition(
         &mut self,
+        routine: Routine,
         name: &TableName,
     ) -> Result<ProcedureDefinition, ProcedureStepError> {
-        let row = self.definition_row(name).await?;
+        let row = self.definition_row(routine, name).await?;
         let text = |index: usize| {
             let value = row.get(index).cloned().flatten()?;
             Some(String::from_utf8_lossy(&value).into_owned())
         };
         let (Some(sql_mode), Some(create)) = (text(1), text(2)) else {
-            let missing = format!("PROCEDURE {}.{} does not exist", name.database, name.table);
+            let missing =
+                format!("{} {}.{} does not exist", routine.word(), name.database, name.table);
             return Err(SqlError::of_program(1305, b"42000", &missing).into());
         };
         let mode = self.exec.mode.changed_to(&sql_mode).map_err(|error| {
@@ -97,9 +150,13 @@ impl Session {
             )
         })?;
         let clauses = Clauses::of(create.as_bytes(), mode);
+        let mut create = create.into_bytes();
+        if create.windows(7).any(|words| words.eq_ignore_ascii_case(b"TYPE OF")) {
+            create = with_declared_types(&create, mode, &name.database, &self.exec.catalog());
+        }
         Ok(ProcedureDefinition {
             definer: clauses.account.is_some().then(|| clauses.or_default("")),
-            procedure: self.exec.shared.programs.of(create.as_bytes(), mode)?,
+            procedure: self.exec.shared.programs.of(routine, &create, mode)?,
             sql_mode,
             mode,
             collation: text(4).unwrap_or_else(|| self.exec.state.names().collation().to_owned()),

@@ -15,12 +15,15 @@ use crate::{
 use bytes::Bytes;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
+use shardline_model::catalog::Column;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     procedure::{Charset, Target, Variable, VariableType, with_digits},
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
+use shardline_rowwise::Value as RowValue;
 use shardline_txn_driver::setup::Readiness;
+use shardline_wire::column::BINARY_CHARSET;
 use shardline_wire::{
     column::ColumnDefinition,
     value::{ColumnType, Layout},
@@ -72,7 +75,63 @@ impl Cell {
         self.as_sql(&VariableType::Any).map(|value| value.typed().to_owned())
     }
 
-    fn as_sql(&self, kind: &VariableType) -> Result<Value, SqlError> {
+    /// Converts a result value that is in UTF-8 unless it is binary.
+    pub(crate) fn value_of(column: &ColumnDefinition, value: Option<&[u8]>) -> RowValue {
+        let Some(value) = value else { return RowValue::Null };
+        let text = || String::from_utf8_lossy(value).into_owned();
+        match (column.kind.layout(), column.kind) {
+            (Some(Layout::Int1 | Layout::Int2 | Layout::Int4 | Layout::Int8), _) => {
+                RowValue::Number(
+                    text().parse::<i128>().map_or_else(|_| text(), |it| it.to_string()),
+                )
+            }
+            (Some(Layout::Float | Layout::Double), _) if !value.contains(&b'e') => {
+                RowValue::Number(text() + "e0")
+            }
+            (Some(Layout::Float | Layout::Double), _)
+            | (_, ColumnType::Decimal | ColumnType::NewDecimal) => RowValue::Number(text()),
+            (Some(Layout::Bytes), _)
+                if column.charset == BINARY_CHARSET && column.kind != ColumnType::Json =>
+            {
+                RowValue::Binary(value.to_vec())
+            }
+            _ => RowValue::Text(text()),
+        }
+    }
+
+    /// Converts a value for a table's column, which has the column's type if `is_stored`.
+    pub(super) fn of_value(value: RowValue, column: &Column, is_stored: bool) -> Self {
+        let typed = |kind, text: String| Cell {
+            column: ColumnDefinition { kind, ..ColumnDefinition::text("v", 64) },
+            value: Some(text.into()),
+        };
+        match value {
+            RowValue::Null => Cell::integer(None),
+            RowValue::Number(text) => match text.parse::<i64>() {
+                Ok(number) if !column.column_type.contains("unsigned") => {
+                    Cell::integer(Some(number))
+                }
+                _ if text.parse::<u64>().is_ok() => {
+                    Cell { column: ColumnDefinition::integer("v", true), value: Some(text.into()) }
+                }
+                _ if text.contains('e') => typed(ColumnType::Double, text),
+                _ => typed(ColumnType::NewDecimal, text),
+            },
+            RowValue::Text(text) => match column.type_name() {
+                "date" if is_stored => typed(ColumnType::Date, text),
+                "datetime" | "timestamp" if is_stored => typed(ColumnType::DateTime, text),
+                "time" if is_stored => typed(ColumnType::Time, text),
+                _ => Cell::text(Some(text.into_bytes())),
+            },
+            RowValue::Binary(bytes) => {
+                let mut cell = Cell::text(Some(bytes));
+                cell.column.charset = BINARY_CHARSET;
+                cell
+            }
+        }
+    }
+
+    pub(super) fn as_sql(&self, kind: &VariableType) -> Result<Value, SqlError> {
         let collation = match kind {
             VariableType::Declared { charset: Charset::Written { collation }, .. } => {
                 collation.as_deref()
@@ -140,6 +199,7 @@ impl Session {
             };
             let Some(declared) = frame.procedure.variables.get(variable) else { continue };
             let value = cell.as_sql(&declared.kind)?;
+            frame.assigned.insert(variable);
             if is_of(&declared.kind, &cell.column, cell.value.as_deref()) {
                 frame.values[variable] = value;
             } else {

@@ -6,7 +6,10 @@ pub(crate) mod value;
 use crate::error::SqlError;
 use shardline_backend::TextResult;
 use shardline_router::procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm};
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 use value::Value;
 
 /// One call of a procedure.
@@ -15,6 +18,8 @@ pub(crate) struct Frame {
     pub(crate) values: Vec<Value>,
     /// For each variable, the function that converts values to its declared type.
     pub(crate) conversions: Vec<Option<Conversion>>,
+    /// The variables that have been assigned.
+    pub(crate) assigned: BTreeSet<usize>,
     /// Index of the next instruction.
     pub(crate) at: usize,
     levels: Vec<Level>,
@@ -68,6 +73,7 @@ impl Frame {
             procedure,
             values,
             conversions: Vec::new(),
+            assigned: BTreeSet::new(),
             at: 0,
             levels: Vec::new(),
             cursors: HashMap::new(),

@@ -20,7 +20,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use shardline_backend::{TextResult, config::ReadFrom, state::Names};
 use shardline_router::procedure::Target;
 use shardline_wire::{
-    Capabilities, ErrPacket,
+    Capabilities, ErrPacket, OkPacket,
     column::{self, ColumnDefinition},
     connection::{HeldOutput, Overflow},
     packet::{HEADER_LENGTH, PAYLOAD_MAX},
@@ -30,9 +30,20 @@ use shardline_wire::{
 use std::time::Instant;
 
 /// Maximum bytes of rows buffered for a cursor or a variable.
-const ROWS_BYTES_MAX: usize = 64 << 20;
+pub(super) const ROWS_BYTES_MAX: usize = 64 << 20;
 /// A larger result starts streaming to the client before it is known to be complete.
 const RESULT_BYTES_MAX: usize = 1 << 20;
+
+/// The response to a statement.
+pub(crate) enum Response {
+    Ok(OkPacket),
+    Rows(TextResult),
+}
+
+/// Returns a statement whose response is not the last one.
+pub(crate) fn inner(sql: &[u8], protocol: Protocol) -> Statement<'_> {
+    Statement { protocol, ..Statement::text(sql, Position::MoreFollow) }
+}
 
 impl Session {
     /// Runs a statement. Its result set goes to the client; its OK packet or error does not.
@@ -41,9 +52,13 @@ impl Session {
         sql: &[u8],
         protocol: Protocol,
     ) -> Result<(), ProcedureStepError> {
-        let held = self.held(sql, protocol, RESULT_BYTES_MAX, Overflow::Send).await?;
+        let held = self.held(inner(sql, protocol), RESULT_BYTES_MAX, Overflow::Send).await?;
         if held.overflown || held.packets.get(HEADER_LENGTH).is_none_or(|first| *first == OK) {
             return Ok(());
+        }
+        if self.row_by_row.scopes > 0 {
+            let text = "Not allowed to return a result set from a trigger or function";
+            return Err(SqlError::of_program(1415, b"0A000", text).into());
         }
         if !self.exec.client.capabilities.contains(Capabilities::MULTI_RESULTS) {
             let text = "PROCEDURE can't return a result set in the given context";
@@ -151,10 +166,19 @@ impl Session {
         sql: &[u8],
     ) -> Result<TextResult, ProcedureStepError> {
         let counts = (self.exec.values.row_count, self.exec.values.found_rows);
-        let lifted = self.exec.lift_limits();
-        let held = self.held(sql, Protocol::Text, ROWS_BYTES_MAX, Overflow::Drop).await;
-        self.exec.restore_limits(lifted);
+        let response = self.response(sql).await;
         (self.exec.values.row_count, self.exec.values.found_rows) = counts;
+        Ok(match response? {
+            Response::Rows(result) => result,
+            Response::Ok(_) => TextResult::default(),
+        })
+    }
+
+    /// Runs a statement and returns its response, without sending it to the client.
+    pub(crate) async fn response(&mut self, sql: &[u8]) -> Result<Response, ProcedureStepError> {
+        let lifted = self.exec.lift_limits();
+        let held = self.held(inner(sql, Protocol::Text), ROWS_BYTES_MAX, Overflow::Drop).await;
+        self.exec.restore_limits(lifted);
         let held = held?;
         if held.overflown {
             return Err(SqlError::not_supported(
@@ -168,7 +192,14 @@ impl Session {
         }
         let unreadable =
             || SqlError::internal("cannot decode the result of a statement in a procedure");
-        decoded(held.packets, self.exec.client.capabilities).ok_or_else(|| unreadable().into())
+        let capabilities = self.exec.client.capabilities;
+        let response = match held.packets.get(HEADER_LENGTH) {
+            Some(&OK) => next(&mut { held.packets })
+                .and_then(|ok| OkPacket::decode(&ok, capabilities).ok())
+                .map(Response::Ok),
+            _ => decoded(held.packets, capabilities).map(Response::Rows),
+        };
+        response.ok_or_else(|| unreadable().into())
     }
 
     /// Runs a scalar query and returns its value.
@@ -191,13 +222,11 @@ impl Session {
 
     pub(crate) async fn held(
         &mut self,
-        sql: &[u8],
-        protocol: Protocol,
+        statement: Statement<'_>,
         max: usize,
         overflow: Overflow,
     ) -> Result<HeldOutput, ProcedureStepError> {
         self.exec.client.connection.hold(max, overflow);
-        let statement = Statement { protocol, ..Statement::text(sql, Position::MoreFollow) };
         let mut done = Box::pin(self.statement(statement, None, Instant::now())).await;
         if done.is_err() && self.exec.registration.kill.is_deadlock() {
             done = Box::pin(self.exec.handle_deadlock(done)).await;
@@ -208,13 +237,18 @@ impl Session {
         match done {
             Ok(()) => Ok(held),
             Err(Failure::Forwarded) if !held.overflown => match last_error(held.packets) {
-                Some(error) => Err(server_error(&error).into()),
+                Some(error) => match server_error(&error) {
+                    error if self.can_continue_after(&error) || self.row_by_row.scopes == 0 => {
+                        Err(error.into())
+                    }
+                    error => Err(ProcedureStepError::Ended(error.into())),
+                },
                 None => {
                     Err(SqlError::internal("cannot decode a shard's error in a procedure").into())
                 }
             },
             // After an overflow the client has part of the response, so no handler may run.
-            Err(Failure::Sql(error)) if !held.overflown && !self.is_interrupted(&error) => {
+            Err(Failure::Sql(error)) if !held.overflown && self.can_continue_after(&error) => {
                 Err(error.into())
             }
             Err(failure) => Err(ProcedureStepError::Ended(failure)),

@@ -2,6 +2,7 @@
 
 use super::references::Query;
 use crate::{cluster::registry::SessionView, session::statements::ddl::global_index::PREFIX};
+use shardline_model::details::ROW_ID;
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
@@ -86,6 +87,7 @@ impl SubstituteTable<'_> {
                 let own = format!(" WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}'");
                 let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{PREFIX}'", PREFIX.len());
                 own + if self.catalog.global_indexes.is_empty() { "" } else { &of_index }
+                    + &self.without_row_ids(table)
             }
         });
         for (table_of, index) in self.unique() {
@@ -103,10 +105,31 @@ impl SubstituteTable<'_> {
         text
     }
 
+    /// Returns the condition that hides the primary keys that Shardline added.
+    fn without_row_ids(&self, table: &str) -> String {
+        let tables = self.catalog.tables().filter(|table| table.has_row_id());
+        let names: Vec<_> =
+            tables.map(|it| format!("({}, {})", hex(&it.database), hex(&it.name))).collect();
+        match table {
+            _ if names.is_empty() => String::new(),
+            "COLUMNS" | "KEY_COLUMN_USAGE" | "STATISTICS" => {
+                format!(" AND NOT t.COLUMN_NAME <=> '{ROW_ID}'")
+            }
+            "TABLE_CONSTRAINTS" => format!(
+                " AND NOT (t.CONSTRAINT_NAME = 'PRIMARY' AND (t.TABLE_SCHEMA, t.TABLE_NAME) IN ({}))",
+                names.join(", ")
+            ),
+            _ => String::new(),
+        }
+    }
+
     /// Returns the global unique keys, which are plain indexes on the shards.
     fn unique(&self) -> impl Iterator<Item = (&Table, &GlobalIndex)> {
-        let indexes =
-            self.catalog.global_indexes.values().filter(|index| index.enforces_uniqueness());
+        let indexes = self
+            .catalog
+            .global_indexes
+            .values()
+            .filter(|index| index.enforces_uniqueness() && !index.is_primary());
         indexes.filter_map(|index| Some((self.catalog.table_by_id(index.of)?.as_ref(), &**index)))
     }
 
@@ -138,8 +161,8 @@ impl SubstituteTable<'_> {
                 when("TABLE_SCHEMA, t.TABLE_NAME, t.COLUMN_NAME", keys, &unique, plain)
             }
             ("TRIGGERS", "ACTION_STATEMENT") => {
-                let [before, behind] = trigger::AROUND.map(hex);
-                format!("REPLACE(REPLACE({plain}, {before}, ''), {behind}, '')")
+                let around = trigger::AROUND.iter().map(|text| hex(text));
+                around.fold(plain, |body, text| format!("REPLACE({body}, {text}, '')"))
             }
             _ => plain,
         }

@@ -52,15 +52,15 @@ fn name_end(text: &str) -> Option<usize> {
 
 /// The effect of an ALTER on a table.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct AlterDiff {
+pub struct AlterDiff {
     /// The statement that reverts the ALTER; `None` if it is irreversible.
-    pub(super) back: Option<String>,
+    pub back: Option<String>,
     /// Whether only non-unique indexes changed, so that no query result is affected.
-    pub(super) only_speed: bool,
+    pub only_speed: bool,
 }
 
 /// Compares two table definitions. `table` is the name to use in the reverting statement.
-pub(super) fn difference(table: &str, before: &str, after: &str) -> AlterDiff {
+pub fn difference(table: &str, before: &str, after: &str) -> AlterDiff {
     let (Some(before), Some(after)) = (DefinitionParts::of(before), DefinitionParts::of(after))
     else {
         return AlterDiff { back: None, only_speed: false };

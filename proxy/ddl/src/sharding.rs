@@ -1,10 +1,10 @@
 //! Converts between sharding clauses and their catalog representation. No I/O.
 
-use crate::{cluster::schema::Definition, error::SqlError};
+use shardline_error::SqlError;
 use shardline_model::{
-    catalog::{Catalog, Table, TableKind},
+    catalog::{Catalog, Column, Table, TableKind},
     id::ShardId,
-    key::{Key, KeyPart, KeyType, KeyUse},
+    key::{Key, KeyPart, KeyType},
     placement::{Placement, RangeUnit},
     table_definition::{ColocateWith, ListUnit, ShardingFunction, TableSharding},
 };
@@ -17,9 +17,9 @@ use shardline_router::{
 ///
 /// # Errors
 /// A shard or column does not exist, or a bound is not a valid key value.
-pub(crate) fn sharding_from_clause(
+pub fn sharding_from_clause(
     clause: &ShardingClause,
-    definition: &Definition,
+    definition: &[Column],
     catalog: &Catalog,
 ) -> Result<TableSharding, SqlError> {
     let (columns, function, colocate) = match clause {
@@ -52,7 +52,7 @@ pub(crate) fn sharding_from_clause(
 }
 
 /// Qualifies the COLOCATE table of a rule's clause with `database`, if it names none.
-pub(crate) fn in_database(mut clause: ShardingClause, database: &str) -> ShardingClause {
+pub fn in_database(mut clause: ShardingClause, database: &str) -> ShardingClause {
     let colocate = match &mut clause {
         ShardingClause::Hash { colocate, .. }
         | ShardingClause::Range { colocate, .. }
@@ -66,7 +66,7 @@ pub(crate) fn in_database(mut clause: ShardingClause, database: &str) -> Shardin
 }
 
 /// Returns the sharding for CREATE TABLE .. LIKE: the new table shares the other's placement.
-pub(crate) fn declared_like(other: &Table, catalog: &Catalog) -> TableSharding {
+pub fn declared_like(other: &Table, catalog: &Catalog) -> TableSharding {
     match &other.kind {
         TableKind::Broadcast => TableSharding::Broadcast,
         TableKind::Single { shard } => TableSharding::Single { shard: Some(*shard) },
@@ -99,7 +99,7 @@ fn shard_id(name: &str, catalog: &Catalog) -> Result<ShardId, SqlError> {
 fn range_unit(
     unit: &RangeClauseUnit,
     columns: &[String],
-    definition: &Definition,
+    definition: &[Column],
     catalog: &Catalog,
 ) -> Result<RangeUnit, SqlError> {
     let bound = unit.less_than.as_ref().map(|bound| key(bound, columns, definition));
@@ -109,14 +109,14 @@ fn range_unit(
 fn list_unit(
     unit: &ListClauseUnit,
     columns: &[String],
-    definition: &Definition,
+    definition: &[Column],
     catalog: &Catalog,
 ) -> Result<ListUnit, SqlError> {
     let keys = unit.values.iter().map(|value| key(value, columns, definition));
     Ok(ListUnit { keys: keys.collect::<Result<_, _>>()?, shard: shard_id(&unit.shard, catalog)? })
 }
 
-fn key(literals: &[String], columns: &[String], definition: &Definition) -> Result<Key, SqlError> {
+fn key(literals: &[String], columns: &[String], definition: &[Column]) -> Result<Key, SqlError> {
     if literals.len() != columns.len() {
         return Err(SqlError::invalid_sharding(format!(
             "the sharding clause has {} values, but the shard key has {} columns",
@@ -127,8 +127,8 @@ fn key(literals: &[String], columns: &[String], definition: &Definition) -> Resu
     literals.iter().zip(columns).map(|(text, name)| key_part(text, name, definition)).collect()
 }
 
-fn key_part(text: &str, name: &str, definition: &Definition) -> Result<KeyPart, SqlError> {
-    let found = definition.columns.iter().find(|column| column.name.eq_ignore_ascii_case(name));
+fn key_part(text: &str, name: &str, definition: &[Column]) -> Result<KeyPart, SqlError> {
+    let found = definition.iter().find(|column| column.name.eq_ignore_ascii_case(name));
     let column = found.ok_or_else(|| {
         SqlError::invalid_sharding(format!("unknown column '{name}' in the sharding clause"))
     })?;
@@ -137,7 +137,10 @@ fn key_part(text: &str, name: &str, definition: &Definition) -> Result<KeyPart, 
     let literal = literal_value(text).ok_or_else(|| {
         SqlError::invalid_sharding(format!("{text} in the sharding clause is not a literal value"))
     })?;
-    key_type.canonical(&literal, KeyUse::Store).map_err(|error| {
+    if literal == shardline_model::key::Literal::Null && column.nullable {
+        return Ok(key_type.null_substitute());
+    }
+    key_type.canonical_in_utc(&literal).map_err(|error| {
         SqlError::invalid_sharding(format!(
             "{text} in the sharding clause is not a valid value for column '{name}': {error}"
         ))

@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use data_encoding::HEXUPPER;
 use shardline_backend::TextResult;
 use shardline_model::pattern;
+use shardline_wire::temporal::Time;
 use shardline_wire::{
     capability::Capabilities,
     column::ColumnDefinition,
@@ -17,7 +18,7 @@ use shardline_wire::{
 
 /// The protocol in which a client reads rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
     /// COM_QUERY.
     Text,
     /// COM_STMT_EXECUTE.
@@ -26,11 +27,11 @@ pub(crate) enum Protocol {
 
 /// A result set: every value is text or NULL; integer columns hold decimal digits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Table {
+pub struct Table {
     /// The column definitions.
-    pub(crate) columns: Vec<ColumnDefinition>,
+    pub columns: Vec<ColumnDefinition>,
     /// The rows, one value for each column.
-    pub(crate) rows: Vec<Vec<Option<Vec<u8>>>>,
+    pub rows: Vec<Vec<Option<Vec<u8>>>>,
 }
 
 impl From<TextResult> for Table {
@@ -42,13 +43,13 @@ impl From<TextResult> for Table {
 
 impl Table {
     /// Creates an empty table with text columns of these names.
-    pub(crate) fn of_text(names: &[&str]) -> Self {
+    pub fn of_text(names: &[&str]) -> Self {
         let columns = names.iter().map(|name| ColumnDefinition::text(*name, 1_024)).collect();
         Table { columns, rows: Vec::new() }
     }
 
     /// Makes the column at `index` an integer column.
-    pub(crate) fn with_integer(mut self, index: usize) -> Self {
+    pub fn with_integer(mut self, index: usize) -> Self {
         if let Some(column) = self.columns.get_mut(index) {
             let name = String::from_utf8_lossy(&column.name).into_owned();
             *column = ColumnDefinition::integer(name, true);
@@ -57,7 +58,7 @@ impl Table {
     }
 
     /// Sets the type of the column at `index`.
-    pub(crate) fn with_kind(mut self, index: usize, kind: ColumnType, unsigned: bool) -> Self {
+    pub fn with_kind(mut self, index: usize, kind: ColumnType, unsigned: bool) -> Self {
         if let Some(column) = self.columns.get_mut(index) {
             let name = String::from_utf8_lossy(&column.name).into_owned();
             *column = match kind {
@@ -71,14 +72,14 @@ impl Table {
     }
 
     /// Adds a row.
-    pub(crate) fn push<V: Into<Option<String>>>(&mut self, values: impl IntoIterator<Item = V>) {
+    pub fn push<V: Into<Option<String>>>(&mut self, values: impl IntoIterator<Item = V>) {
         let row = values.into_iter().map(|value| value.into().map(String::into_bytes)).collect();
         self.rows.push(row);
     }
 
     /// Renders the rows as a parenthesized derived table. `text` builds a string literal from hex
     /// digits, which parse the same under every SQL mode.
-    pub(crate) fn as_derived(&self, text: impl Fn(&str) -> String) -> Vec<u8> {
+    pub fn as_derived(&self, text: impl Fn(&str) -> String) -> Vec<u8> {
         let nothing = [vec![None; self.columns.len()]];
         let rows = if self.rows.is_empty() { &nothing[..] } else { &self.rows[..] };
         let select = |(number, row): (usize, &Vec<Option<Vec<u8>>>)| {
@@ -102,7 +103,7 @@ impl Table {
     }
 
     /// Encodes the whole result set as packet payloads.
-    pub(crate) fn packets(
+    pub fn packets(
         &self,
         protocol: Protocol,
         capabilities: Capabilities,
@@ -136,7 +137,7 @@ impl Table {
 }
 
 /// The column count, the column definitions and, without DEPRECATE_EOF, their EOF.
-pub(crate) fn header_packets(
+pub fn header_packets(
     columns: &[ColumnDefinition],
     capabilities: Capabilities,
     status: Status,
@@ -181,16 +182,39 @@ fn moment(text: &str) -> Option<DateTime> {
     })
 }
 
+/// Parses `[-]H:MM:SS`, with optional fractional seconds.
+fn duration(text: &str) -> Option<Time> {
+    let (hours, rest) = text.trim_start_matches('-').split_once(':')?;
+    let (hours, clock): (u32, _) = (hours.parse().ok()?, moment(&format!("0000-00-00 00:{rest}"))?);
+    let DateTime { minute, second, micros, .. } = clock;
+    Some(Time {
+        negative: text.starts_with('-'),
+        days: hours / 24,
+        hours: (hours % 24) as u8,
+        minutes: minute,
+        seconds: second,
+        micros,
+    })
+}
+
 fn typed(value: &Option<Vec<u8>>, column: BinaryColumn) -> Value<'_> {
     let Some(text) = value else { return Value::Null };
     let number = std::str::from_utf8(text).unwrap_or_default();
     if column.kind == ColumnType::Double {
         return number.parse().map_or(Value::Null, Value::Double);
     }
-    if matches!(column.kind, ColumnType::DateTime | ColumnType::Timestamp) {
-        return moment(number).map_or(Value::Null, Value::DateTime);
+    match column.kind {
+        ColumnType::DateTime | ColumnType::Timestamp => {
+            return moment(number).map_or(Value::Null, Value::DateTime);
+        }
+        ColumnType::Date => {
+            return moment(&format!("{number} 00:00:00")).map_or(Value::Null, Value::DateTime);
+        }
+        ColumnType::Float => return number.parse().map_or(Value::Null, Value::Float),
+        ColumnType::Time => return duration(number).map_or(Value::Null, Value::Time),
+        _ => {}
     }
-    if !is_number(column.kind) {
+    if !is_number(column.kind) && !matches!(column.kind, ColumnType::Int24 | ColumnType::Year) {
         return Value::Bytes(text);
     }
     match number.parse::<u64>() {
@@ -200,7 +224,7 @@ fn typed(value: &Option<Vec<u8>>, column: BinaryColumn) -> Value<'_> {
 }
 
 /// Whether `name` matches a LIKE pattern of SHOW, ignoring case.
-pub(crate) fn like(wanted: &str, name: &str) -> bool {
+pub fn like(wanted: &str, name: &str) -> bool {
     pattern::matches(&wanted.to_lowercase(), &name.to_lowercase())
 }
 

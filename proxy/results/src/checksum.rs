@@ -15,7 +15,7 @@ const SHOWN_MAX: usize = 3;
 
 /// The running checksum of a result set.
 #[derive(Clone, Debug)]
-pub(crate) struct ResultChecksum {
+pub struct ResultChecksum {
     /// The visible group key and aggregate columns; `None` without grouping.
     of_groups: Option<Vec<usize>>,
     /// Whether a string may stand for any other that is equal under its collation.
@@ -31,7 +31,7 @@ pub(crate) struct ResultChecksum {
 
 impl ResultChecksum {
     /// Creates a checksum for the rows that `merge` produces.
-    pub(crate) fn new(merge: &Merge) -> Self {
+    pub fn new(merge: &Merge) -> Self {
         let visible = |column: ColumnRef| match column {
             ColumnRef::Visible(index) => Some(index),
             ColumnRef::Hidden(_) => None,
@@ -54,12 +54,12 @@ impl ResultChecksum {
     }
 
     /// Returns an empty checksum over the same columns.
-    pub(crate) fn again(&self) -> Self {
+    pub fn again(&self) -> Self {
         Self { rows: 0, sum: 0, shown: Vec::new(), ..self.clone() }
     }
 
     /// Sets the result's columns and decides which are included.
-    pub(crate) fn columns(&mut self, columns: &[ColumnDefinition]) {
+    pub fn columns(&mut self, columns: &[ColumnDefinition]) {
         let counts = |(index, column): (usize, &ColumnDefinition)| {
             // Floating-point sums depend on row order.
             let exact = !matches!(column.kind, ColumnType::Float | ColumnType::Double);
@@ -74,12 +74,12 @@ impl ResultChecksum {
     }
 
     /// Adds a row of the text protocol.
-    pub(crate) fn add(&mut self, row: &[u8]) {
+    pub fn add(&mut self, row: &[u8]) {
         self.add_values(TextRow::new(row).map(|value| value.ok().flatten()));
     }
 
     /// Adds a binary-protocol row, with the same checksum as its text form.
-    pub(crate) fn add_binary(&mut self, row: &[u8]) {
+    pub fn add_binary(&mut self, row: &[u8]) {
         let columns = self.columns.clone();
         let values = BinaryRow::new(row, &columns).into_iter().flatten();
         let texts: Vec<_> = values.map(|value| text_of(value.ok()?)).collect();
@@ -87,7 +87,7 @@ impl ResultChecksum {
     }
 
     /// Adds a row of these values.
-    pub(crate) fn add_values<'v>(&mut self, values: impl Iterator<Item = Option<&'v [u8]>>) {
+    pub fn add_values<'v>(&mut self, values: impl Iterator<Item = Option<&'v [u8]>>) {
         let (mut hash, mut shown) = (0, Vec::new());
         let values =
             values.zip(&self.columns).map(|(value, column)| Some(unpadded(value?, column.kind)));
@@ -108,17 +108,17 @@ impl ResultChecksum {
     }
 
     /// Whether both have the same rows.
-    pub(crate) fn agrees(&self, other: &Self) -> bool {
+    pub fn agrees(&self, other: &Self) -> bool {
         (self.rows, self.sum) == (other.rows, other.sum)
     }
 
     /// Describes the result by row count and checksum, without row values.
-    pub(crate) fn digest(&self) -> String {
+    pub fn digest(&self) -> String {
         format!("{} rows with checksum {:016x}", self.rows, self.sum)
     }
 
     /// Describes the result by row count and its first rows.
-    pub(crate) fn told(&self) -> String {
+    pub fn told(&self) -> String {
         format!("{} rows: {}", self.rows, self.shown.join("; "))
     }
 }

@@ -1,9 +1,9 @@
 //! The diagnostics area behind SHOW WARNINGS and SHOW ERRORS. No I/O.
 
 use super::answer::Table;
-use crate::error::SqlError;
 use bytes::Bytes;
 use shardline_backend::TextResult;
+use shardline_error::SqlError;
 use shardline_router::lexer::{Lexer, SqlMode};
 use shardline_wire::value::ColumnType;
 
@@ -31,7 +31,7 @@ const KEEPING: [&str; 14] = [
 
 /// The severity of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Level {
+pub enum Level {
     /// The statement failed.
     Error,
     /// The statement did something that may be unintended.
@@ -60,20 +60,20 @@ impl Level {
 
 /// One row of SHOW WARNINGS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Condition {
+pub struct Condition {
     /// The severity.
-    pub(crate) level: Level,
+    pub level: Level,
     /// The error number.
-    pub(crate) code: u16,
+    pub code: u16,
     /// The message text.
-    pub(crate) message: Vec<u8>,
+    pub message: Vec<u8>,
     /// The statement's row that the condition refers to, or an earlier row; 0 if unknown.
     row: u64,
 }
 
 /// The conditions of the most recent statement that cleared the diagnostics area.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Diagnostics {
+pub struct Diagnostics {
     conditions: Vec<Condition>,
     /// The total number of conditions, including those not stored.
     count: usize,
@@ -87,19 +87,19 @@ impl Diagnostics {
     }
 
     /// Returns the number of the error that the last statement failed with.
-    pub(crate) fn last_error(&self) -> Option<u16> {
+    pub fn last_error(&self) -> Option<u16> {
         self.own().rfind(|one| one.level == Level::Error).map(|one| one.code)
     }
 
     /// The last warning: its number and text.
-    pub(crate) fn last_warning(&self) -> Option<(u16, &[u8])> {
+    pub fn last_warning(&self) -> Option<(u16, &[u8])> {
         let last = self.own().rfind(|one| one.level == Level::Warning)?;
         Some((last.code, &last.message))
     }
 
     /// Starts a new statement, clearing the conditions unless `sql` preserves them.
     #[inline]
-    pub(crate) fn begin(&mut self, sql: &[u8], mode: SqlMode) {
+    pub fn begin(&mut self, sql: &[u8], mode: SqlMode) {
         match self.count {
             0 => {}
             _ if keeps_conditions(sql, mode) => self.are_earlier = true,
@@ -108,38 +108,38 @@ impl Diagnostics {
     }
 
     /// Removes all conditions.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.conditions.clear();
         self.conditions.shrink_to(CONDITIONS_ROOM);
         (self.count, self.are_earlier) = (0, false);
     }
 
     /// Returns the last statement's warning count, for its OK packet.
-    pub(crate) fn count(&self) -> u16 {
+    pub fn count(&self) -> u16 {
         if self.are_earlier { 0 } else { self.counts().0 }
     }
 
     /// `@@warning_count` and `@@error_count`.
-    pub(crate) fn counts(&self) -> (u16, u16) {
+    pub fn counts(&self) -> (u16, u16) {
         let errors = self.conditions.iter().filter(|one| one.level == Level::Error).count();
         let clip = |count| u16::try_from(count).unwrap_or(u16::MAX);
         (clip(self.count), clip(errors))
     }
 
     /// Whether the statement has raised a condition with this number.
-    pub(crate) fn has(&self, code: u16) -> bool {
+    pub fn has(&self, code: u16) -> bool {
         self.own().any(|one| one.code == code)
     }
 
     /// Removes the conditions with this number.
-    pub(crate) fn remove(&mut self, code: u16) {
+    pub fn remove(&mut self, code: u16) {
         let before = self.conditions.len();
         self.conditions.retain(|one| one.code != code);
         self.count = self.count.saturating_sub(before - self.conditions.len());
     }
 
     /// Adds a condition.
-    pub(crate) fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
+    pub fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
         self.count_only(1);
         if self.conditions.len() < CONDITIONS_MAX {
             self.conditions.push(Condition { level, code, message: message.into(), row: 0 });
@@ -147,12 +147,12 @@ impl Diagnostics {
     }
 
     /// Records the statement's error.
-    pub(crate) fn error(&mut self, error: &SqlError) {
+    pub fn error(&mut self, error: &SqlError) {
         self.push(Level::Error, error.number, error.message.clone());
     }
 
     /// Adds the rows of a shard's SHOW WARNINGS.
-    pub(crate) fn extend(&mut self, result: TextResult) {
+    pub fn extend(&mut self, result: TextResult) {
         for row in result.rows {
             let mut values = row.into_iter().map(Option::unwrap_or_default);
             let (level, code, message) = (values.next(), values.next(), values.next());
@@ -164,20 +164,20 @@ impl Diagnostics {
     }
 
     /// Appends the conditions of another part of the statement.
-    pub(crate) fn append(&mut self, other: &Diagnostics) {
+    pub fn append(&mut self, other: &Diagnostics) {
         let room = CONDITIONS_MAX.saturating_sub(self.conditions.len());
         self.conditions.extend(other.conditions.iter().take(room).cloned());
         self.count += other.count;
     }
 
     /// Returns the number of stored conditions.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.conditions.len()
     }
 
     /// Maps the row numbers in the conditions from index `first` on. `numbers` gives each row of a
     /// partial statement its number in the whole statement.
-    pub(crate) fn renumber(&mut self, first: usize, numbers: &[u64]) {
+    pub fn renumber(&mut self, first: usize, numbers: &[u64]) {
         let mut row = numbers.first().copied().unwrap_or(0);
         for condition in self.conditions.iter_mut().skip(first) {
             row = renumber(&mut condition.message, numbers).unwrap_or(row);
@@ -186,19 +186,19 @@ impl Diagnostics {
     }
 
     /// Sorts the conditions from index `first` on, which come from several parts, by row number.
-    pub(crate) fn order_by_rows(&mut self, first: usize) {
+    pub fn order_by_rows(&mut self, first: usize) {
         if let Some(conditions) = self.conditions.get_mut(first..) {
             conditions.sort_by_key(|condition| condition.row);
         }
     }
 
     /// Keeps only the first `count` conditions.
-    pub(crate) fn keep_first(&mut self, count: usize) {
+    pub fn keep_first(&mut self, count: usize) {
         self.conditions.truncate(count);
     }
 
     /// Counts conditions whose text could not be fetched.
-    pub(crate) fn count_only(&mut self, count: u16) {
+    pub fn count_only(&mut self, count: u16) {
         if self.are_earlier && count > 0 {
             self.clear();
         }
@@ -206,7 +206,7 @@ impl Diagnostics {
     }
 
     /// Builds the result of SHOW WARNINGS or SHOW ERRORS.
-    pub(crate) fn table(&self, errors_only: bool, offset: u64, limit: Option<u64>) -> Table {
+    pub fn table(&self, errors_only: bool, offset: u64, limit: Option<u64>) -> Table {
         let table = Table::of_text(&["Level", "Code", "Message"]);
         let mut table = table.with_kind(1, ColumnType::Long, true);
         let wanted = |condition: &&Condition| !errors_only || condition.level == Level::Error;
@@ -223,7 +223,7 @@ impl Diagnostics {
     }
 
     /// Builds the result of SHOW COUNT(*) WARNINGS or ERRORS.
-    pub(crate) fn count_table(&self, errors_only: bool) -> Table {
+    pub fn count_table(&self, errors_only: bool) -> Table {
         let (name, count) = if errors_only {
             let errors = self.conditions.iter().filter(|found| found.level == Level::Error);
             ("@@session.error_count", errors.count())
@@ -252,7 +252,7 @@ fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
 
 /// Rewrites the row number in `message` to its number in the whole statement, and returns it.
 /// `numbers` holds those numbers for the rows that the server received.
-pub(crate) fn renumber(message: &mut Vec<u8>, numbers: &[u64]) -> Option<u64> {
+pub fn renumber(message: &mut Vec<u8>, numbers: &[u64]) -> Option<u64> {
     const BEFORE: &[u8] = b" at row ";
     let start = match memchr::memmem::rfind(message, BEFORE) {
         Some(at) => at + BEFORE.len(),
@@ -268,7 +268,7 @@ pub(crate) fn renumber(message: &mut Vec<u8>, numbers: &[u64]) -> Option<u64> {
 
 /// Sums the counts in the info strings of several shards' OK packets (`Records: 2  Duplicates: 0
 /// Warnings: 0`); `None` if their labels differ.
-pub(crate) fn add_infos(infos: &[Bytes]) -> Option<String> {
+pub fn add_infos(infos: &[Bytes]) -> Option<String> {
     let words = |info: &Bytes| -> Option<Vec<String>> {
         Some(std::str::from_utf8(info).ok()?.split_whitespace().map(str::to_owned).collect())
     };

@@ -1,16 +1,17 @@
-//! Foreign key validation. Each server enforces foreign keys on its own rows only, so a foreign key
-//! is allowed only if the parent row is always on the child row's shard. No I/O.
+//! The foreign keys of a new table, including those that reference it already. They decide where a
+//! single table goes. Before cluster version 4, parent and child must also be on one shard. No I/O.
 
-use crate::{cluster::schema::TextRow, error::SqlError};
+use shardline_error::SqlError;
 use shardline_model::{
-    catalog::{Catalog, Table, TableKind},
+    catalog::{Catalog, TableKind},
+    details::{self, ReferentialAction::Restrict},
     table_definition::TableSharding,
 };
 use shardline_router::{plan::TableName, utf8_literal};
 
 /// One foreign key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ForeignKey {
+pub struct ForeignKey {
     name: String,
     /// Database and name of the child table; `parent` likewise.
     child: (String, String),
@@ -21,7 +22,7 @@ pub(crate) struct ForeignKey {
 
 impl ForeignKey {
     /// Replaces the dry-run copy's name, and its database in unqualified names, with the table's.
-    pub(crate) fn of_copy(mut self, copy: &TableName, table: &TableName) -> Self {
+    pub fn of_copy(mut self, copy: &TableName, table: &TableName) -> Self {
         for (database, name) in [&mut self.child, &mut self.parent] {
             if *database == copy.database {
                 database.clone_from(&table.database);
@@ -37,12 +38,12 @@ impl ForeignKey {
 }
 
 /// The query for a table's foreign keys. Given both names, a server opens only that table.
-pub(crate) fn own_sql(table: &TableName) -> String {
+pub fn own_sql(table: &TableName) -> String {
     usage_sql("table_schema", "table_name", table)
 }
 
 /// The query for the foreign keys that reference a table.
-pub(crate) fn leading_sql(table: &TableName, mariadb: bool) -> String {
+pub fn leading_sql(table: &TableName, mariadb: bool) -> String {
     if !mariadb {
         return usage_sql("referenced_table_schema", "referenced_table_name", table);
     }
@@ -85,7 +86,7 @@ fn usage_sql(schema: &str, name: &str, table: &TableName) -> String {
 }
 
 /// Parses the rows of a foreign key query.
-pub(crate) fn keys(rows: Vec<TextRow>) -> Vec<ForeignKey> {
+pub fn keys(rows: Vec<Vec<Option<String>>>) -> Vec<ForeignKey> {
     let mut found: Vec<ForeignKey> = Vec::new();
     for row in rows {
         let values: Option<Vec<String>> = row.into_iter().collect();
@@ -106,7 +107,7 @@ pub(crate) fn keys(rows: Vec<TextRow>) -> Vec<ForeignKey> {
 }
 
 /// Places a new table that has no explicit placement with its foreign key parents or children.
-pub(crate) fn beside(
+pub fn beside(
     sharding: TableSharding,
     keys: &[ForeignKey],
     catalog: &Catalog,
@@ -129,7 +130,7 @@ pub(crate) fn beside(
 ///
 /// # Errors
 /// A foreign key may reference rows on another shard.
-pub(crate) fn check(
+pub fn check(
     keys: &[ForeignKey],
     catalog: &Catalog,
     copy: &TableName,
@@ -145,38 +146,30 @@ pub(crate) fn check(
     for key in keys {
         // A table that does not exist yet is checked when it is created.
         let (Some(child), Some(parent)) = (find(&key.child), find(&key.parent)) else { continue };
-        if !leads_home(child, parent, &key.columns) {
+        let (columns, parent_columns) = key.columns.iter().cloned().unzip();
+        let (parent_database, parent_table) = key.parent.clone();
+        let (name, on_delete, on_update) = (key.name.clone(), Restrict, Restrict);
+        let declared = details::ForeignKey {
+            name,
+            columns,
+            parent_database,
+            parent_table,
+            parent_columns,
+            on_delete,
+            on_update,
+        };
+        if !declared.is_colocated(child, parent) {
             return Err(SqlError::not_supported(
                 format!(
                     "foreign key '{}' of table '{}' may reference rows of '{}' on other shards, \
                      so it cannot be enforced",
                     key.name, child.name, parent.name
                 ),
-                "COLOCATE the tables and include the shard key in the foreign key, make the \
-                 parent BROADCAST, or remove the foreign key",
+                "finish the upgrade with `shardline cluster finalize`, or COLOCATE the tables",
             ));
         }
     }
     Ok(())
-}
-
-/// Whether every shard that stores a child row also stores its parent row.
-fn leads_home(child: &Table, parent: &Table, columns: &[(String, String)]) -> bool {
-    match (&child.kind, &parent.kind) {
-        (_, TableKind::Broadcast) => true,
-        (TableKind::Single { shard }, TableKind::Single { shard: other }) => shard == other,
-        (TableKind::Sharded(own), TableKind::Sharded(other)) => {
-            let same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
-            let mut keys = child.key_column_names().into_iter().zip(parent.key_column_names());
-            own.group == other.group
-                && keys.all(|(from, to)| {
-                    columns.iter().any(|(one, other)| same(one, from) && same(other, to))
-                })
-        }
-        (TableKind::Sharded(_), TableKind::Single { .. })
-        | (TableKind::Single { .. }, TableKind::Sharded(_))
-        | (TableKind::Broadcast, TableKind::Sharded(_) | TableKind::Single { .. }) => false,
-    }
 }
 
 #[cfg(test)]

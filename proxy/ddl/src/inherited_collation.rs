@@ -1,11 +1,11 @@
 //! Writes the collation that a new table inherits from its database into its CREATE TABLE, so that
 //! a dry run in another database gives the same columns. No I/O.
 
-use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
 
 /// Returns the statement with a COLLATE option, or None if it inherits nothing. The table's name
 /// must be qualified.
-pub(super) fn with_collation(sql: &[u8], mode: SqlMode, collation: &str) -> Option<Vec<u8>> {
+pub fn with_collation(sql: &[u8], mode: SqlMode, collation: &str) -> Option<Vec<u8>> {
     let tokens = Lexer::tokenize(sql, mode).ok()?;
     let name = (0..tokens.len()).find(|at| tokens.kind(*at) == Some(TokenKind::Dot))? + 1;
     let is_table = (0..name).any(|at| tokens.is_keyword(at, "TABLE"));

@@ -1,0 +1,346 @@
+//! UPDATE and DELETE: the rows are locked and read first, then changed one at a time.
+
+use crate::{
+    Host, Outcome, Run, Value,
+    row::{Reference, Row, TableInfo},
+    sql::{Expression, after_assignments},
+};
+use shardline_model::{details::RowEvent, sql::quote_identifier};
+use shardline_router::write_statement::{Change, Sql, Target};
+use std::collections::BTreeSet;
+
+/// Columns, and what is assigned to them from left to right.
+pub(crate) type Assignments = Vec<(usize, Expression)>;
+
+/// The table's alias in an UPDATE, and whether that has IGNORE.
+pub(crate) type UpdateForm<'a> = (Option<&'a str>, bool);
+
+/// Returns the table with its alias.
+fn reference(info: &TableInfo, alias: Option<&str>) -> String {
+    alias.map_or_else(
+        || info.name.clone(),
+        |alias| format!("{} AS {}", info.name, quote_identifier(alias)),
+    )
+}
+
+pub(crate) fn update_sql(
+    info: &TableInfo,
+    (alias, ignores): UpdateForm<'_>,
+    assignments: &Assignments,
+    condition: &str,
+) -> Sql {
+    let assign = |(at, value): &(usize, Expression)| {
+        [info.quoted(*at).as_bytes(), b"=", &value.sql].concat()
+    };
+    let list = assignments.iter().map(assign).collect::<Vec<_>>().join(&b',');
+    let head =
+        format!("UPDATE {}{} SET ", if ignores { "IGNORE " } else { "" }, reference(info, alias));
+    [head.as_bytes(), &list, b" WHERE ", condition.as_bytes()].concat()
+}
+
+impl<H: Host> Run<'_, H> {
+    pub(crate) async fn change(
+        &mut self,
+        change: &Change,
+        sql: &[u8],
+    ) -> Result<Outcome, H::Failure> {
+        if let Some(outcome) = self.update_at_once(change, sql).await? {
+            return Ok(outcome);
+        }
+        let mut total = Outcome::default();
+        for (target, rows) in change.targets.iter().zip(self.lock_rows(change).await?) {
+            let info = self.info(&target.table);
+            self.return_row(&info, None).await?;
+            if target.assignments.is_empty() {
+                let rows: Vec<Row> = rows.into_iter().map(|(row, _)| row).collect();
+                total.affected += self.delete(&info, rows).await?;
+                continue;
+            }
+            let (matched, changed) = total.counts.get_or_insert_default();
+            for (old, assignments) in rows {
+                let Some(old) = self.current(&info, old).await? else { continue };
+                let done = self.update(&info, target.alias.as_deref(), &old, assignments).await?;
+                (*matched, *changed) = (*matched + 1, *changed + done.counts.unwrap_or_default().1);
+                total.affected += done.affected;
+                total.insert_id = done.insert_id;
+                total.last_insert_id = done.last_insert_id.or(total.last_insert_id);
+            }
+        }
+        Ok(total)
+    }
+
+    /// Runs an UPDATE unchanged if it only assigns literals to whole foreign keys.
+    async fn update_at_once(
+        &mut self,
+        change: &Change,
+        sql: &[u8],
+    ) -> Result<Option<Outcome>, H::Failure> {
+        let [target] = change.targets.as_slice() else { return Ok(None) };
+        let info = self.info(&target.table);
+        let mut new: Row = vec![None; info.table.columns.len()];
+        for (at, sql) in &target.assignments {
+            let value = Value::of_literal(sql, self.settings.mode);
+            new[*at] = value.and_then(|value| value.stored_in(&info.table.columns[*at]));
+        }
+        let is_assigned = |at: &usize| {
+            info.table.columns[*at].generated || target.assignments.iter().any(|it| it.0 == *at)
+        };
+        let is_touched = |key: &Reference| key.columns.iter().any(is_assigned);
+        let is_simple = !target.assignments.is_empty()
+            && !self.ignores
+            && info.has_primary_key()
+            && info.table.triggers().is_empty()
+            && !info.checked_id.iter().any(is_assigned)
+            && !info.children.iter().any(is_touched)
+            && info
+                .parents
+                .iter()
+                .filter(|it| is_touched(it))
+                .flat_map(|it| &it.columns)
+                .all(|at| new[*at].is_some());
+        if !is_simple {
+            return Ok(None);
+        }
+        self.host.savepoint()?;
+        let outcome = self.host.write(sql).await?;
+        let checked = match outcome.counts {
+            Some((_, 0)) => Ok(()),
+            _ => self.check_new(&info, &[&new], None).await,
+        };
+        // A missing parent is no error for rows that had this value before.
+        let is_undone = checked
+            .as_ref()
+            .err()
+            .and_then(H::error_of)
+            .is_some_and(crate::constraints::is_violation);
+        if !is_undone {
+            checked?;
+        }
+        self.host.end_savepoint(is_undone).await?;
+        Ok((!is_undone).then_some(outcome))
+    }
+
+    /// Locks each target's rows, and returns them with their assignments. Expressions are evaluated
+    /// now if they may read other rows.
+    async fn lock_rows(
+        &mut self,
+        change: &Change,
+    ) -> Result<Vec<Vec<(Row, Assignments)>>, H::Failure> {
+        let (mode, mut items, mut order) = (self.settings.mode, Vec::new(), String::new());
+        let assignments = |target: &Target| -> Assignments {
+            target.assignments.iter().map(|(at, sql)| (*at, Expression::of(sql, mode))).collect()
+        };
+        let is_evaluated = |value: &Expression| {
+            change.reads_others && value.value.is_none() && !value.is_default()
+        };
+        for target in &change.targets {
+            let info = self.info(&target.table);
+            let prefix =
+                target.alias.as_deref().map_or_else(|| info.name.clone(), quote_identifier) + ".";
+            items.push(info.select_list(&prefix).into_bytes());
+            let own = assignments(target);
+            let on_old = self.on_old_row(&info, target.alias.as_deref(), &own);
+            items.extend(
+                on_old.into_iter().zip(&own).filter(|(_, it)| is_evaluated(&it.1)).map(|it| it.0),
+            );
+            if change.targets.len() == 1
+                && !change.order_and_limit.to_ascii_uppercase().starts_with(b"ORDER")
+            {
+                order = info.key_order(&prefix);
+            }
+        }
+        let sql = [
+            b"SELECT ",
+            &items.join(&b',')[..],
+            b" FROM ",
+            &change.selection,
+            order.as_bytes(),
+            b" ",
+            &change.order_and_limit,
+            b" FOR UPDATE",
+        ];
+        let mut found = vec![Vec::new(); change.targets.len()];
+        let mut seen = BTreeSet::new();
+        let templates: Vec<_> =
+            change.targets.iter().map(|it| (self.info(&it.table), assignments(it))).collect();
+        for values in self.host.query(&sql.concat()).await? {
+            let mut values = values.into_iter();
+            for ((info, template), found) in templates.iter().zip(&mut found) {
+                let (row, mut assignments) = (info.row(&mut values), template.clone());
+                for (_, value) in assignments.iter_mut().filter(|it| is_evaluated(&it.1)) {
+                    *value = values.next().unwrap_or(Value::Null).into();
+                }
+                // A join may return a row several times, and an outer join may return none.
+                let is_real = info.locator.iter().any(|at| row[*at] != Some(Value::Null));
+                let is_first = !change.reads_others
+                    || !info.has_primary_key()
+                    || seen.insert((info.table.id, info.locate(&[&row])));
+                if is_first && (is_real || !change.reads_others) {
+                    found.push((row, assignments));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Rewrites each assignment's expression so that it can be evaluated before the UPDATE.
+    fn on_old_row(
+        &self,
+        info: &TableInfo,
+        alias: Option<&str>,
+        assignments: &Assignments,
+    ) -> Vec<Sql> {
+        let (mode, mut done) = (self.settings.mode, Vec::<Sql>::new());
+        for (at, value) in assignments {
+            let earlier = assignments.iter().zip(&done).map(|(it, sql)| (it.0, sql.as_slice()));
+            let column = &info.table.columns[*at];
+            let sql = match value.is_default() {
+                true => {
+                    Expression::default_of(column, mode)
+                        .unwrap_or_else(|| Value::implicit_default(column).into())
+                        .sql
+                }
+                false => after_assignments(
+                    &value.sql,
+                    (&info.table, alias.unwrap_or(&info.table.name)),
+                    earlier,
+                    mode,
+                ),
+            };
+            done.push(sql);
+        }
+        done
+    }
+
+    /// Returns a locked row as it is now, which a referential action may have changed.
+    async fn current(&mut self, info: &TableInfo, row: Row) -> Result<Option<Row>, H::Failure> {
+        match self.cascaded.contains(&info.table.id) {
+            true => self.reread(info, &row).await,
+            false => Ok(Some(row)),
+        }
+    }
+
+    /// Deletes locked rows, and returns their count.
+    pub(crate) async fn delete(
+        &mut self,
+        info: &TableInfo,
+        rows: Vec<Row>,
+    ) -> Result<u64, H::Failure> {
+        let is_singly =
+            self.ignores || self.returning.is_some() || info.has_triggers(RowEvent::Delete);
+        let mut count = 0;
+        for rows in rows.chunks(if is_singly { 1 } else { self.batch_rows(info) }) {
+            let mut current = Vec::new();
+            for row in rows {
+                current.extend(self.current(info, row.clone()).await?);
+            }
+            let Some(first) = current.first() else { continue };
+            self.fire(info, (true, RowEvent::Delete), first, &mut Row::new()).await?;
+            self.return_row(info, Some(first)).await?;
+            self.host.savepoint()?;
+            let done = self.write_delete(info, &current.iter().collect::<Vec<_>>()).await;
+            if let Some(affected) = self.end_row(done).await? {
+                count += affected;
+                self.fire(info, (false, RowEvent::Delete), first, &mut Row::new()).await?;
+            }
+        }
+        Ok(count)
+    }
+
+    async fn write_delete(&mut self, info: &TableInfo, rows: &[&Row]) -> Result<u64, H::Failure> {
+        let sql = format!("DELETE FROM {} WHERE {}{}", info.name, info.locate(rows), info.limit());
+        let affected = self.host.write(sql.as_bytes()).await?.affected;
+        self.updating = vec![None];
+        self.after_delete(info, rows).await.map(|()| affected)
+    }
+
+    /// Updates a locked row, firing its triggers.
+    pub(crate) async fn update(
+        &mut self,
+        info: &TableInfo,
+        alias: Option<&str>,
+        old: &Row,
+        mut assignments: Assignments,
+    ) -> Result<Outcome, H::Failure> {
+        let used = info.used_before(RowEvent::Update);
+        let mut new = self.assign(info, alias, old, &mut assignments, &used).await?;
+        for at in self.fire(info, (true, RowEvent::Update), old, &mut new).await? {
+            assignments.push((at, new[at].clone().unwrap_or(Value::Null).into()));
+        }
+        self.host.savepoint()?;
+        self.updating = vec![Some(info.table.id)];
+        let done = self.write_update(info, (alias, self.ignores), old, assignments).await;
+        let Some((outcome, mut new)) = self.end_row(done).await? else {
+            return Ok(Outcome::default());
+        };
+        if !outcome.skipped_duplicate {
+            self.fire(info, (false, RowEvent::Update), old, &mut new).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Updates a locked row and enforces its constraints. Also returns the new row.
+    pub(crate) async fn write_update(
+        &mut self,
+        info: &TableInfo,
+        form: UpdateForm<'_>,
+        old: &Row,
+        mut assignments: Assignments,
+    ) -> Result<(Outcome, Row), H::Failure> {
+        let assigned = self.assign(info, form.0, old, &mut assignments, &info.locator).await?;
+        let moves = info
+            .table
+            .sharding()
+            .is_some_and(|it| it.key_columns.iter().any(|at| old[*at] != assigned[*at]));
+        if moves && !info.has_primary_key() {
+            let reason = format!(
+                "cannot change the shard key of '{}', which has no primary key",
+                info.table.name
+            );
+            return Err(
+                shardline_error::SqlError::not_supported(reason, "add a primary key").into()
+            );
+        }
+        let sql = update_sql(info, form, &assignments, &(info.locate(&[old]) + info.limit()));
+        let outcome = self.host.write(&sql).await?;
+        if outcome.counts.is_some_and(|(_, changed)| changed == 0) {
+            return Ok((outcome, old.clone()));
+        }
+        let new = self.stored(info, assigned).await?;
+        self.after_update(info, old, &new).await?;
+        self.check_new(info, &[&new], Some(old)).await?;
+        Ok((outcome, new))
+    }
+
+    /// Replaces the expressions for the `wanted` columns by their values. Returns the old row with
+    /// the values that are known by then.
+    async fn assign(
+        &mut self,
+        info: &TableInfo,
+        alias: Option<&str>,
+        old: &Row,
+        assignments: &mut Assignments,
+        wanted: &[usize],
+    ) -> Result<Row, H::Failure> {
+        let is_open =
+            |(at, value): &(usize, Expression)| wanted.contains(at) && value.value.is_none();
+        if assignments.iter().any(is_open) {
+            let on_old =
+                self.on_old_row(info, alias, assignments).into_iter().zip(assignments.iter());
+            let open: Vec<Sql> = on_old.filter(|(_, it)| is_open(it)).map(|it| it.0).collect();
+            let from = format!(
+                " FROM {} WHERE {}{} FOR UPDATE",
+                reference(info, alias),
+                info.locate(&[old]),
+                info.limit()
+            );
+            let values = self.evaluate(&open, &from).await?;
+            for (assignment, value) in assignments.iter_mut().filter(|it| is_open(it)).zip(values) {
+                assignment.1 = value.into();
+            }
+        }
+        let mut new = old.clone();
+        assignments.iter().for_each(|(at, value)| new[*at].clone_from(&value.value));
+        Ok(new)
+    }
+}

@@ -1,0 +1,318 @@
+//! Foreign key checks and referential actions, and the check of explicit AUTO_INCREMENT values.
+
+use crate::{
+    BATCH_ROWS, Host, Run, Value,
+    row::{Reference, Row, TableInfo, any_key, key_of, positions},
+    sql::Expression,
+};
+use shardline_error::SqlError;
+use shardline_model::{
+    catalog::Table,
+    details::ReferentialAction,
+    sql::{quote_identifier, quote_qualified},
+};
+use std::collections::BTreeSet;
+
+/// InnoDB's limit on nested referential actions, counting the statement's own change.
+const DEPTH_MAX: usize = 15;
+pub(crate) const DUPLICATE: u16 = 1062;
+const NOT_NULL: u16 = 1048;
+const REFERENCED: u16 = 1451;
+const NO_PARENT: u16 = 1452;
+
+/// Whether IGNORE turns the error into a warning.
+pub(crate) fn is_violation(error: &SqlError) -> bool {
+    [DUPLICATE, REFERENCED, NO_PARENT].contains(&error.number)
+}
+
+/// Returns error 1452 for a key of `child`.
+pub fn no_parent(key: &shardline_model::details::ForeignKey, child: &Table) -> SqlError {
+    let text = format!(
+        "Cannot add or update a child row: a foreign key constraint fails ({})",
+        key.describe(child)
+    );
+    SqlError::of_program(NO_PARENT, b"23000", &text)
+}
+
+fn referenced(reference: &Reference, child: &Table) -> SqlError {
+    let key = reference.key.describe(child);
+    let text =
+        format!("Cannot delete or update a parent row: a foreign key constraint fails ({key})");
+    SqlError::of_program(REFERENCED, b"23000", &text)
+}
+
+/// Returns the distinct keys without NULL that the rows have in these columns.
+fn keys_of(rows: &[&Row], columns: &[usize]) -> Vec<Vec<Value>> {
+    let keys: BTreeSet<_> = rows.iter().filter_map(|row| key_of(row, columns)).collect();
+    keys.into_iter().collect()
+}
+
+impl<H: Host> Run<'_, H> {
+    /// Checks the constraints of rows that were inserted, or of one that was `old` before.
+    pub(crate) async fn check_new(
+        &mut self,
+        info: &TableInfo,
+        rows: &[&Row],
+        old: Option<&Row>,
+    ) -> Result<(), H::Failure> {
+        let changed = |columns: &[usize]| {
+            let differs =
+                |row: &&&Row| old.is_none_or(|old| columns.iter().any(|at| old[*at] != row[*at]));
+            keys_of(&rows.iter().filter(differs).copied().collect::<Vec<_>>(), columns)
+        };
+        if let Some(id) = info.checked_id {
+            self.check_ids(info, id, &changed(&[id])).await?;
+        }
+        for parent in &info.parents {
+            for keys in changed(&parent.columns).chunks(BATCH_ROWS) {
+                self.lock_parents(info, parent, keys).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn lock_parents(
+        &mut self,
+        info: &TableInfo,
+        parent: &Reference,
+        keys: &[Vec<Value>],
+    ) -> Result<(), H::Failure> {
+        let missing = || no_parent(&parent.key, &info.table);
+        let table = parent.other.as_ref().ok_or_else(missing)?;
+        let names = &parent.key.parent_columns;
+        let list: Vec<String> = names.iter().map(|name| quote_identifier(name)).collect();
+        let head = format!(
+            "SELECT {} FROM {}",
+            list.join(","),
+            quote_qualified(&table.database, &table.name)
+        );
+        let query = |keys: &[Vec<Value>]| {
+            format!("{head} WHERE {} LOCK IN SHARE MODE", any_key(names, keys))
+        };
+        let found: BTreeSet<_> =
+            self.host.query(query(keys).as_bytes()).await?.into_iter().collect();
+        if found.is_empty() {
+            return Err(missing().into());
+        }
+        // A key that was not returned as it is may still equal one by its collation.
+        for key in keys.iter().filter(|key| keys.len() > 1 && !found.contains(*key)) {
+            if self.host.query(query(std::slice::from_ref(key)).as_bytes()).await?.is_empty() {
+                return Err(missing().into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if one of these explicit ids is in two rows.
+    async fn check_ids(
+        &mut self,
+        info: &TableInfo,
+        column: usize,
+        ids: &[Vec<Value>],
+    ) -> Result<(), H::Failure> {
+        let ids: BTreeSet<i128> = ids.iter().flatten().filter_map(Value::integer).collect();
+        let Some(highest) = ids.last() else { return Ok(()) };
+        self.host.claim_ids(info.table.id, u64::try_from(*highest).unwrap_or(0)).await?;
+        let mut runs: Vec<(i128, i128)> = Vec::new();
+        for id in ids {
+            match runs.last_mut() {
+                Some((_, last)) if *last + 1 == id => *last = id,
+                _ => runs.push((id, id)),
+            }
+        }
+        let name = info.quoted(column);
+        for runs in runs.chunks(BATCH_ROWS) {
+            // With `=`, the planner would trust the key and stop at the first shard that has the id.
+            let between =
+                runs.iter().map(|(first, last)| format!("{name} BETWEEN {first} AND {last}"));
+            let between = between.collect::<Vec<_>>().join(" OR ");
+            let sql =
+                format!("SELECT {name} FROM {} WHERE {between} LOCK IN SHARE MODE", info.name);
+            let mut seen = BTreeSet::new();
+            let mut found = self.host.query(sql.as_bytes()).await?.into_iter().flatten();
+            if let Some(id) = found.find(|id| !seen.insert(id.clone())) {
+                let mut keys = info.table.unique_keys.iter();
+                let key = keys.find(|key| positions(&info.table, &key.columns) == [column]);
+                let key = key.map_or("PRIMARY", |key| &key.name);
+                let text = format!("Duplicate entry '{}' for key '{key}'", id.sql());
+                return Err(SqlError::of_program(DUPLICATE, b"23000", &text).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the ON DELETE actions for rows that were just deleted.
+    pub(crate) async fn after_delete(
+        &mut self,
+        info: &TableInfo,
+        rows: &[&Row],
+    ) -> Result<(), H::Failure> {
+        for child in &info.children {
+            let keys = keys_of(rows, &child.columns);
+            let own = positions(&info.table, &child.key.columns);
+            let is_own_parent = |row: &&Row| {
+                key_of(row, &own).is_some_and(|key| Some(key) == key_of(row, &child.columns))
+            };
+            if child.key.on_delete == ReferentialAction::Restrict
+                && child.other.as_ref().is_some_and(|table| table.id == info.table.id)
+                && rows.iter().any(is_own_parent)
+            {
+                return Err(referenced(child, &info.table).into());
+            }
+            self.act(child, child.key.on_delete, &keys, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the ON UPDATE actions for a row that was just updated.
+    pub(crate) async fn after_update(
+        &mut self,
+        info: &TableInfo,
+        old: &Row,
+        new: &Row,
+    ) -> Result<(), H::Failure> {
+        for child in
+            info.children.iter().filter(|it| it.columns.iter().any(|at| old[*at] != new[*at]))
+        {
+            let values = child.columns.iter().map(|at| new[*at].clone().unwrap_or(Value::Null));
+            let keys = keys_of(&[old], &child.columns);
+            self.act(child, child.key.on_update, &keys, Some(values.collect())).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies an action to the children of these keys, which became `new` or were deleted.
+    async fn act(
+        &mut self,
+        reference: &Reference,
+        action: ReferentialAction,
+        keys: &[Vec<Value>],
+        new: Option<Vec<Value>>,
+    ) -> Result<(), H::Failure> {
+        let Some(table) = reference.other.as_ref().filter(|_| !keys.is_empty()) else {
+            return Ok(());
+        };
+        let (child, condition) = (self.info(table), any_key(&reference.key.columns, keys));
+        let new = match action {
+            ReferentialAction::SetNull => Some(vec![Value::Null; reference.columns.len()]),
+            ReferentialAction::Cascade | ReferentialAction::Restrict => new,
+        };
+        // InnoDB does not update a table again below an update of it.
+        let is_cycle = new.is_some() && self.updating.contains(&Some(table.id));
+        let is_restricted = action == ReferentialAction::Restrict || is_cycle;
+        if is_restricted || self.updating.len() >= DEPTH_MAX {
+            let sql = format!(
+                "SELECT 1 FROM {} WHERE {condition} LIMIT 1 LOCK IN SHARE MODE",
+                child.name
+            );
+            return match self.host.query(sql.as_bytes()).await?.is_empty() {
+                true => Ok(()),
+                false if is_restricted => Err(referenced(reference, table).into()),
+                false => Err(self.too_deep(reference, table).into()),
+            };
+        }
+        self.cascaded.insert(table.id);
+        self.updating.push(new.is_some().then_some(table.id));
+        let done = match new {
+            None => Box::pin(self.delete_children(&child, &condition)).await,
+            Some(values) => {
+                let assigned = positions(table, &reference.key.columns).into_iter().zip(values);
+                Box::pin(self.update_children(&child, &condition, assigned.collect())).await
+            }
+        };
+        self.updating.pop();
+        done.map_err(|failure| match H::error_of(&failure).map(|error| error.number) {
+            Some(NOT_NULL) => referenced(reference, table).into(),
+            Some(DUPLICATE) => {
+                let text = format!(
+                    "Foreign key constraint for table '{}' would lead to a duplicate entry in table '{}'",
+                    reference.key.parent_table, table.name
+                );
+                SqlError::of_program(1761, b"23000", &text).into()
+            }
+            _ => failure,
+        })
+    }
+
+    fn too_deep(&self, reference: &Reference, child: &Table) -> SqlError {
+        let key = reference.key.describe(child);
+        let text =
+            format!("Foreign key cascade delete/update exceeds max depth of {DEPTH_MAX} ({key})");
+        SqlError::of_program(
+            if self.settings.mode.is_mariadb() { 1296 } else { 3008 },
+            b"HY000",
+            &text,
+        )
+    }
+
+    async fn delete_children(
+        &mut self,
+        child: &TableInfo,
+        condition: &str,
+    ) -> Result<(), H::Failure> {
+        let delete = |condition: &str| format!("DELETE FROM {} WHERE {condition}", child.name);
+        if child.children.is_empty() {
+            return self.host.write(delete(condition).as_bytes()).await.map(drop);
+        }
+        let rows =
+            self.read(child, condition, &format!("{} FOR UPDATE", child.key_order(""))).await?;
+        let rows: Vec<&Row> = rows.iter().collect();
+        for rows in rows.chunks(self.batch_rows(child)) {
+            let sql = delete(&child.locate(rows)) + child.limit();
+            if self.host.write(sql.as_bytes()).await?.affected > 0 {
+                self.after_delete(child, rows).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn update_children(
+        &mut self,
+        child: &TableInfo,
+        condition: &str,
+        assigned: Vec<(usize, Value)>,
+    ) -> Result<(), H::Failure> {
+        let mut assignments: Vec<(usize, Expression)> =
+            assigned.into_iter().map(|(at, value)| (at, value.into())).collect();
+        let is_assigned = |at: &usize| assignments.iter().any(|(column, _)| column == at);
+        let involved = |keys: &[Reference]| {
+            keys.iter().filter(|it| it.columns.iter().any(is_assigned)).count()
+        };
+        let is_leaf = involved(&child.children) == 0 && involved(&child.parents) <= 1;
+        // A referential action leaves ON UPDATE CURRENT_TIMESTAMP columns as they are.
+        let clocks = child.table.columns.iter().enumerate().filter(|(at, column)| {
+            ["datetime", "timestamp"].contains(&column.type_name())
+                && !column.generated
+                && !is_assigned(at)
+                && !child.table.key_column_names().contains(&column.name.as_str())
+        });
+        let clocks: Vec<_> = clocks
+            .map(|(at, _)| (at, Expression { sql: child.quoted(at).into_bytes(), value: None }))
+            .collect();
+        assignments.extend(clocks);
+        if is_leaf && child.has_primary_key() {
+            let sql = crate::change::update_sql(child, (None, false), &assignments, condition);
+            return self.host.write(&sql).await.map(drop);
+        }
+        for old in
+            self.read(child, condition, &format!("{} FOR UPDATE", child.key_order(""))).await?
+        {
+            self.write_update(child, (None, false), &old, assignments.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns how many rows may be deleted at once: one, if deleting a row can affect the others.
+    pub(crate) fn batch_rows(&self, info: &TableInfo) -> usize {
+        let (mut seen, mut open) = (BTreeSet::new(), vec![info.table.as_ref()]);
+        while let Some(table) = open.pop() {
+            let children = self.catalog.children_of(table).into_iter();
+            open.extend(
+                children
+                    .filter(|(child, _)| seen.insert(child.id))
+                    .map(|(child, _)| child.as_ref()),
+            );
+        }
+        if seen.contains(&info.table.id) || !info.has_primary_key() { 1 } else { BATCH_ROWS / 5 }
+    }
+}

@@ -1,0 +1,252 @@
+//! Decides from the catalog which foreign keys and triggers of a write the servers can handle.
+
+use crate::row::positions;
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    details::{ReferentialAction, RowEvent, Trigger},
+    id::TableId,
+    privileges::Privileges,
+};
+use shardline_router::{
+    lexer::{Lexer, SqlMode},
+    plan::{TableName, WriteEffects},
+    trigger::BodyTraits,
+    view::SessionView,
+    write_statement::{WriteBody, WriteStatement},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+const EVENTS: [RowEvent; 3] = [RowEvent::Insert, RowEvent::Update, RowEvent::Delete];
+
+/// Analyzes a statement that writes these tables; `None` if they have no foreign keys or triggers.
+pub fn of_statement(
+    sql: &[u8],
+    view: &SessionView<'_>,
+    catalog: &Catalog,
+    written: &[Arc<TableName>],
+) -> Option<WriteEffects> {
+    let tables = written.iter().filter_map(|name| catalog.table(&name.database, &name.table));
+    let tables: Vec<_> = tables.filter(|table| catalog.has_effects(table)).collect();
+    tables.first()?;
+    let mut analysis = Analysis::new(catalog, view.sql_mode);
+    let assigned = |list: &[(usize, Vec<u8>)]| list.iter().map(|it| it.0).collect::<Vec<_>>();
+    let statement = WriteStatement::of(sql, view, catalog);
+    let mut is_plain_insert = false;
+    match statement.as_ref().map(|it| &it.body) {
+        Some(WriteBody::Insert(insert)) => {
+            analysis.change(&insert.table, RowEvent::Insert, Vec::new(), true);
+            if insert.replaces {
+                analysis.change(&insert.table, RowEvent::Delete, Vec::new(), true);
+                analysis.effects.cannot_be_staged = true;
+            }
+            if !insert.on_duplicate.is_empty() {
+                analysis.change(
+                    &insert.table,
+                    RowEvent::Update,
+                    assigned(&insert.on_duplicate),
+                    true,
+                );
+            }
+            is_plain_insert = insert.on_duplicate.is_empty()
+                && statement.as_ref().is_some_and(|it| it.returning.is_none());
+        }
+        Some(WriteBody::Change(change)) => change.targets.iter().for_each(|target| {
+            let event =
+                if target.assignments.is_empty() { RowEvent::Delete } else { RowEvent::Update };
+            analysis.change(&target.table, event, assigned(&target.assignments), true);
+        }),
+        None => {
+            let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
+            let replaces = (0..tokens.len()).any(|at| tokens.is_keyword(at, "REPLACE"));
+            analysis.effects.is_load = tokens.is_keyword(0, "LOAD");
+            let events =
+                if analysis.effects.is_load && !replaces { &EVENTS[..1] } else { &EVENTS[..] };
+            tables.iter().for_each(|table| analysis.any_change(table, events));
+        }
+    }
+    let mut effects = analysis.effects;
+    // A staged write applies its result with other kinds of statements, which ignore nothing.
+    let has_triggers = tables.iter().any(|table| !table.triggers().is_empty());
+    effects.cannot_be_staged |=
+        statement.is_some_and(|it| it.ignores) || (has_triggers && !is_plain_insert);
+    if effects.needs_checks_off && (analysis.touches_keys || has_triggers || tables.len() > 1) {
+        effects.checks_in_proxy = true;
+    }
+    Some(effects)
+}
+
+/// Analyzes a stored program that may change these tables in any way, on one server.
+pub fn of_program(tables: &[Arc<Table>], catalog: &Catalog, mode: SqlMode) -> WriteEffects {
+    let mut analysis = Analysis::new(catalog, mode);
+    for table in tables {
+        analysis.relate(table);
+        analysis.any_change(table, &EVENTS);
+    }
+    let has_index = tables.iter().any(|table| {
+        catalog.global_indexes_of(table.id).next().is_some() || catalog.is_moving(table)
+    });
+    let mut effects = analysis.effects;
+    effects.fires_in_proxy |= has_index || effects.checks_in_proxy || effects.needs_checks_off;
+    effects
+}
+
+struct Analysis<'c> {
+    catalog: &'c Catalog,
+    mode: SqlMode,
+    effects: WriteEffects,
+    /// Whether any foreign key must be checked.
+    touches_keys: bool,
+    seen: BTreeSet<(TableId, RowEvent, Vec<usize>, bool)>,
+}
+
+impl<'c> Analysis<'c> {
+    fn new(catalog: &'c Catalog, mode: SqlMode) -> Self {
+        Self {
+            catalog,
+            mode,
+            effects: WriteEffects::default(),
+            touches_keys: false,
+            seen: BTreeSet::new(),
+        }
+    }
+
+    fn any_change(&mut self, table: &Arc<Table>, events: &[RowEvent]) {
+        for event in events {
+            self.change(table, *event, (0..table.columns.len()).collect(), true);
+        }
+    }
+
+    /// Adds a change of rows, which for an update assigns `columns`. Referential actions fire no
+    /// triggers.
+    fn change(
+        &mut self,
+        table: &Arc<Table>,
+        event: RowEvent,
+        mut columns: Vec<usize>,
+        fires: bool,
+    ) {
+        if !self.seen.insert((table.id, event, columns.clone(), fires)) {
+            return;
+        }
+        for trigger in table.triggers().iter().filter(|it| fires && it.event == event) {
+            columns.extend(self.trigger(table, trigger));
+        }
+        let catalog = self.catalog;
+        let is_changed = |names: &[String]| {
+            event != RowEvent::Update
+                || positions(table, names)
+                    .iter()
+                    .any(|at| columns.contains(at) || table.columns[*at].generated)
+        };
+        for key in table.foreign_keys().iter().filter(|_| event != RowEvent::Delete) {
+            let is_checked = is_changed(&key.columns);
+            self.touches_keys |= is_checked;
+            self.effects.cannot_be_staged |= is_checked && key.references(table);
+            if !catalog.is_enforced_by_servers(table, key) {
+                // InnoDB checks a key whenever it writes an entry of that key's index.
+                self.effects.needs_checks_off = true;
+            }
+        }
+        for (child, key) in
+            catalog.children_of(table).into_iter().filter(|_| event != RowEvent::Insert)
+        {
+            // A staged write deletes and reinserts a row in which any key changes.
+            let shard_key: Vec<String> =
+                table.key_column_names().into_iter().map(str::to_owned).collect();
+            self.effects.cannot_be_staged |= key.references(child)
+                || (event == RowEvent::Update
+                    && (is_changed(&shard_key)
+                        || table.unique_keys.iter().any(|it| is_changed(&it.columns))));
+            if !is_changed(&key.parent_columns) {
+                continue;
+            }
+            self.touches_keys = true;
+            self.effects.checks_in_proxy |= !catalog.is_enforced_by_servers(child, key);
+            if table.sharding().is_none() {
+                self.relate(child);
+            }
+            let action = if event == RowEvent::Delete { key.on_delete } else { key.on_update };
+            if action != ReferentialAction::Restrict {
+                self.effects.cascades = true;
+                self.effects.checks_in_proxy |= catalog.is_moving(child)
+                    || catalog.global_indexes_of(child.id).next().is_some()
+                    || (action == ReferentialAction::SetNull && table.sharding().is_some())
+                    || (table.sharding().is_none()
+                        && child.key_column_names().iter().any(|name| {
+                            key.columns.iter().any(|it| it.eq_ignore_ascii_case(name))
+                        }));
+                let deletes = event == RowEvent::Delete && action == ReferentialAction::Cascade;
+                self.change(
+                    child,
+                    if deletes { event } else { RowEvent::Update },
+                    positions(child, &key.columns),
+                    false,
+                );
+            }
+        }
+    }
+
+    /// Adds a trigger, and returns the columns that it may assign.
+    fn trigger(&mut self, table: &Arc<Table>, trigger: &Trigger) -> Vec<usize> {
+        let catalog = self.catalog;
+        let mode = self.mode.changed_to(&trigger.sql_mode).unwrap_or(self.mode);
+        let body = BodyTraits::of(&trigger.body, mode, &table.database, catalog);
+        let assigned = positions(table, &body.assigned);
+        let indexes = catalog.global_indexes_of(table.id);
+        let mut routed = positions(table, &table.key_column_names());
+        routed.extend(
+            indexes
+                .flat_map(|index| index.pairs())
+                .filter_map(|(name, _)| table.column_index(name)),
+        );
+        // The proxy supplies a distributed table's id before a server would fire the trigger.
+        routed.extend(
+            table.auto_increment.filter(|_| !matches!(table.kind, TableKind::Single { .. })),
+        );
+        let has_generated = routed.iter().any(|at| table.columns[*at].generated);
+        let used = Privileges::SELECT
+            .union(Privileges::INSERT)
+            .union(Privileges::UPDATE)
+            .union(Privileges::DELETE);
+        let is_local = |other: &Arc<Table>| {
+            let is_there = match (&table.kind, &other.kind) {
+                (_, TableKind::Broadcast) => !body.writes,
+                (TableKind::Single { .. }, _) => table.kind == other.kind,
+                _ => false,
+            };
+            // A server would run the body with the privileges of the proxy's account.
+            let is_allowed = trigger.definer.as_ref().is_none_or(|definer| {
+                catalog
+                    .effective_privileges(definer, &[])
+                    .on(&other.database, Some(&other.name))
+                    .contains(used)
+            });
+            is_there
+                && is_allowed
+                && !catalog.is_moving(other)
+                && catalog.global_indexes_of(other.id).next().is_none()
+        };
+        let is_native = !body.needs_proxy
+            && body.tables.iter().all(is_local)
+            && !(body.is_volatile && table.kind == TableKind::Broadcast)
+            && !assigned.iter().any(|at| has_generated || routed.contains(at));
+        self.effects.fires_in_proxy |= !is_native;
+        self.effects.cannot_be_staged |=
+            !body.is_row_only() || !assigned.is_empty() && !table.foreign_keys().is_empty();
+        for other in body.tables.iter().filter(|_| is_native) {
+            self.relate(other);
+            if body.writes {
+                self.any_change(other, &EVENTS);
+                self.effects.fires_in_proxy |=
+                    self.effects.checks_in_proxy || self.effects.needs_checks_off;
+            }
+        }
+        assigned
+    }
+
+    fn relate(&mut self, table: &Arc<Table>) {
+        if self.effects.related.iter().all(|known| known.id != table.id) {
+            self.effects.related.push(table.clone());
+        }
+    }
+}

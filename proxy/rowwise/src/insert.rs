@@ -1,0 +1,430 @@
+//! INSERT and REPLACE. Rows are written together and then checked, unless triggers, duplicates or a
+//! self-reference make their order matter.
+
+use crate::{
+    BATCH_ROWS, Host, Outcome, Run, Value,
+    constraints::{DUPLICATE, is_violation},
+    row::{Row, TableInfo, key_of, positions},
+    sql::{Expression, after_assignments, with_new_row},
+};
+use shardline_error::SqlError;
+use shardline_model::{details::RowEvent, sql::quote_identifier};
+use shardline_router::write_statement::{Insert, Sql};
+
+/// The expression for each column of a new row; `None` for its default.
+type NewRow = Vec<Option<Expression>>;
+
+/// The columns of a unique key, each with its prefix length or 0.
+type UniqueKey = Vec<(usize, u32)>;
+
+impl Outcome {
+    /// Adds the response to further rows of an INSERT. `is_generated` says that it generated an id.
+    fn add_rows(&mut self, more: &Outcome, rows: usize, is_generated: bool) {
+        let (records, duplicates) = self.counts.get_or_insert_default();
+        *records += rows as u64;
+        *duplicates += more.counts.map_or(u64::from(more.affected != 1), |counts| counts.1);
+        self.affected += more.affected;
+        if self.last_insert_id.is_none() {
+            self.insert_id = Some(more.insert_id).filter(|id| *id > 0).unwrap_or(self.insert_id);
+            self.last_insert_id = (is_generated && more.affected > 0)
+                .then_some(more.insert_id)
+                .or(more.last_insert_id);
+        }
+    }
+}
+
+impl<H: Host> Run<'_, H> {
+    pub(crate) async fn insert(&mut self, insert: &Insert) -> Result<Outcome, H::Failure> {
+        let info = self.info(&insert.table);
+        let mut rows = self.source(insert).await?;
+        let is_one = insert.query.is_none() && rows.len() == 1;
+        let size = if insert.query.is_some() { BATCH_ROWS } else { rows.len() };
+        let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
+        if rows.is_empty() {
+            self.return_row(&info, None).await?;
+        }
+        for rows in rows.chunks_mut(size.max(1)) {
+            if let Some(outcome) = self.insert_together(insert, &info, rows).await? {
+                let is_generated =
+                    outcome.affected == rows.len() as u64 && self.generates_id(&info, &rows[0]);
+                total.add_rows(&outcome, rows.len(), is_generated);
+                continue;
+            }
+            self.return_row(&info, None).await?;
+            for row in rows {
+                let (outcome, is_generated) = Box::pin(self.insert_row(insert, &info, row)).await?;
+                total.add_rows(&outcome, 1, is_generated);
+            }
+        }
+        Ok(Outcome { counts: total.counts.filter(|_| !is_one), ..total })
+    }
+
+    async fn source(&mut self, insert: &Insert) -> Result<Vec<NewRow>, H::Failure> {
+        let mode = self.settings.mode;
+        let given: Vec<Vec<Expression>> = match &insert.query {
+            Some(query) => {
+                let is_locking = [&b"FOR UPDATE"[..], b"SHARE MODE", b"FOR SHARE"]
+                    .iter()
+                    .any(|end| query.to_ascii_uppercase().ends_with(end));
+                let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
+                let rows = self.host.query(&[query, lock].concat()).await?.into_iter();
+                rows.map(|row| row.into_iter().map(Expression::from).collect()).collect()
+            }
+            None => insert
+                .rows
+                .iter()
+                .map(|row| row.iter().map(|sql| Expression::of(sql, mode)).collect())
+                .collect(),
+        };
+        let place = |(number, values): (usize, Vec<Expression>)| {
+            if !values.is_empty() && values.len() != insert.columns.len() {
+                let text = format!("Column count doesn't match value count at row {}", number + 1);
+                return Err(SqlError::of_program(1136, b"21S01", &text).into());
+            }
+            let mut row = vec![None; insert.table.columns.len()];
+            for (at, value) in insert.columns.iter().zip(values) {
+                row[*at] = Some(value).filter(|value| !value.is_default());
+            }
+            Ok(row)
+        };
+        given.into_iter().enumerate().map(place).collect()
+    }
+
+    /// Replaces the expressions and defaults for some columns by their values.
+    async fn resolve(
+        &mut self,
+        insert: &Insert,
+        rows: &mut [NewRow],
+        columns: &[usize],
+    ) -> Result<(), H::Failure> {
+        let (table, mode) = (&insert.table, self.settings.mode);
+        let (mut places, mut expressions) = (Vec::new(), Vec::new());
+        for (number, row) in rows.iter_mut().enumerate() {
+            for at in columns.iter().copied().filter(|at| !table.columns[*at].generated) {
+                if row[at].is_none() && table.auto_increment != Some(at) {
+                    row[at] = Expression::default_of(&table.columns[at], mode);
+                }
+                let Some(open) = row[at].as_ref().filter(|it| it.value.is_none()) else { continue };
+                if places.last() != Some(&(number, at)) {
+                    let others = row.iter().enumerate().filter(|(other, _)| *other != at);
+                    let others =
+                        others.filter_map(|(other, it)| Some((other, it.as_ref()?.sql.as_slice())));
+                    expressions.push(after_assignments(
+                        &open.sql,
+                        (table, &table.name),
+                        others,
+                        mode,
+                    ));
+                    places.push((number, at));
+                }
+            }
+        }
+        for ((number, at), value) in places.into_iter().zip(self.evaluate(&expressions, "").await?)
+        {
+            rows[number][at] = Some(value.into());
+        }
+        Ok(())
+    }
+
+    fn generates_id(&self, info: &TableInfo, row: &NewRow) -> bool {
+        info.table.auto_increment.is_some_and(|id| match row[id].as_ref().map(|it| &it.value) {
+            None | Some(Some(Value::Null)) => true,
+            Some(value) => {
+                !self.settings.mode.no_auto_value_on_zero
+                    && value.as_ref().and_then(Value::integer) == Some(0)
+            }
+        })
+    }
+
+    /// Returns the values that are known of a new row.
+    fn known(&self, info: &TableInfo, row: &NewRow) -> Row {
+        let is_generated = self.generates_id(info, row);
+        let value = |(at, value): (usize, &Option<Expression>)| {
+            let is_open = info.table.columns[at].generated
+                || (is_generated && info.table.auto_increment == Some(at));
+            value.as_ref().filter(|_| !is_open)?.value.clone()
+        };
+        row.iter().enumerate().map(value).collect()
+    }
+
+    /// Returns a new row's values of the columns that constraints check; `None` if they must be read
+    /// back. A generated id needs no check.
+    fn checked_values(&self, info: &TableInfo, row: &NewRow) -> Option<Row> {
+        let mut known = self.known(info, row);
+        let id = info.checked_id.filter(|_| !self.generates_id(info, row));
+        for at in info.parents.iter().flat_map(|it| it.columns.iter().copied()).chain(id) {
+            known[at] = Some(known[at].as_ref()?.stored_in(&info.table.columns[at])?);
+        }
+        Some(known)
+    }
+
+    /// Writes the rows with one statement, if that gives the same result as one at a time.
+    async fn insert_together(
+        &mut self,
+        insert: &Insert,
+        info: &TableInfo,
+        rows: &mut [NewRow],
+    ) -> Result<Option<Outcome>, H::Failure> {
+        let mut checked: Vec<usize> = info
+            .parents
+            .iter()
+            .flat_map(|it| it.columns.iter().copied())
+            .chain(info.checked_id)
+            .collect();
+        checked.sort_unstable();
+        let is_constrained = |at: &usize| {
+            checked.contains(at) || info.children.iter().any(|it| it.columns.contains(at))
+        };
+        let handles_duplicates = self.ignores || insert.replaces || !insert.on_duplicate.is_empty();
+        if !info.table.triggers().is_empty()
+            || (rows.len() > 1 && info.references_itself())
+            || (insert.replaces && !info.children.is_empty())
+            || insert.on_duplicate.iter().any(|(at, _)| is_constrained(at))
+            || (handles_duplicates && (self.returning.is_some() || !info.has_primary_key()))
+        {
+            return Ok(None);
+        }
+        self.resolve(insert, rows, &checked).await?;
+        let values: Option<Vec<Row>> =
+            rows.iter().map(|row| self.checked_values(info, row)).collect();
+        let Some(values) = values else { return Ok(None) };
+        let mut sql = insert_sql(info, insert.replaces, self.ignores, rows);
+        if let Some(alias) = &insert.row_alias {
+            sql.extend(format!(" AS {}", quote_identifier(alias)).bytes());
+        }
+        for (number, (at, value)) in insert.on_duplicate.iter().enumerate() {
+            let head = if number == 0 { " ON DUPLICATE KEY UPDATE " } else { "," };
+            sql.extend([format!("{head}{}=", info.quoted(*at)).as_bytes(), value].concat());
+        }
+        sql.extend(self.returning.iter().flat_map(|list| [b" RETURNING ", *list].concat()));
+        self.host.savepoint()?;
+        let outcome = self.host.write(&sql).await?;
+        let checked = self.check_new(info, &values.iter().collect::<Vec<_>>(), None).await;
+        // The row that violates a constraint may be skipped, or update another row instead.
+        let is_undone = handles_duplicates
+            && checked.as_ref().err().and_then(H::error_of).is_some_and(is_violation);
+        if !is_undone {
+            checked?;
+        }
+        self.host.end_savepoint(is_undone).await?;
+        Ok((!is_undone).then_some(outcome))
+    }
+
+    /// Inserts one row, firing its triggers. Also returns whether it got a generated id.
+    async fn insert_row(
+        &mut self,
+        insert: &Insert,
+        info: &TableInfo,
+        row: &mut NewRow,
+    ) -> Result<(Outcome, bool), H::Failure> {
+        let is_upsert = insert.replaces || !insert.on_duplicate.is_empty();
+        let keys = if is_upsert { self.unique_keys(info) } else { Vec::new() };
+        let mut wanted = info.used_before(RowEvent::Insert);
+        wanted.extend(
+            info.locator
+                .iter()
+                .chain(&info.table.auto_increment)
+                .chain(info.parents.iter().flat_map(|it| &it.columns)),
+        );
+        wanted.extend(keys.iter().flatten().map(|part| part.0));
+        for (_, sql) in &insert.on_duplicate {
+            with_new_row(
+                sql,
+                (&info.table, insert.row_alias.as_deref()),
+                self.settings.mode,
+                |at| {
+                    wanted.push(at);
+                    Sql::new()
+                },
+            );
+        }
+        wanted.sort_unstable();
+        self.resolve(insert, std::slice::from_mut(row), &wanted).await?;
+        self.fire_before_insert(info, row).await?;
+        let mut replaced = 0;
+        for is_retry in [false, true] {
+            while let Some(old) = self.conflict(info, &keys, row, is_retry).await? {
+                if !insert.replaces {
+                    return Ok((self.update_duplicate(insert, info, &old, row).await?, false));
+                }
+                let returning = self.returning.take();
+                replaced += self.delete(info, vec![old]).await?;
+                self.returning = returning;
+            }
+            self.host.savepoint()?;
+            let done = self.write_insert(info, row).await;
+            let is_duplicate = match &done {
+                Ok((outcome, _)) => outcome.skipped_duplicate,
+                Err(failure) => H::error_of(failure).is_some_and(|error| error.number == DUPLICATE),
+            };
+            if is_duplicate && is_upsert && !is_retry {
+                self.host.end_savepoint(true).await?;
+                continue;
+            }
+            let Some((outcome, Some(mut new))) = self.end_row(done).await? else { break };
+            self.return_row(info, Some(&new)).await?;
+            self.fire(info, (false, RowEvent::Insert), &Row::new(), &mut new).await?;
+            let outcome =
+                Outcome { affected: 1 + replaced, counts: Some((1, replaced)), ..outcome };
+            return Ok((outcome, self.generates_id(info, row)));
+        }
+        Ok((Outcome::default(), false))
+    }
+
+    async fn fire_before_insert(
+        &mut self,
+        info: &TableInfo,
+        row: &mut NewRow,
+    ) -> Result<(), H::Failure> {
+        let mut new = self.known(info, row);
+        for (value, column) in new.iter_mut().zip(&info.table.columns).filter(|it| !it.1.generated)
+        {
+            value.get_or_insert_with(|| Value::implicit_default(column));
+        }
+        for at in self.fire(info, (true, RowEvent::Insert), &Row::new(), &mut new).await? {
+            row[at] = new[at].take().map(Expression::from);
+        }
+        Ok(())
+    }
+
+    /// Inserts a row and checks its constraints. Also returns the row, unless IGNORE skipped it.
+    async fn write_insert(
+        &mut self,
+        info: &TableInfo,
+        row: &NewRow,
+    ) -> Result<(Outcome, Option<Row>), H::Failure> {
+        let sql = insert_sql(info, false, self.ignores, std::slice::from_ref(row));
+        let outcome = self.host.write(&sql).await?;
+        if outcome.affected == 0 {
+            return Ok((outcome, None));
+        }
+        let generated = info.table.auto_increment.filter(|_| self.generates_id(info, row));
+        let is_read =
+            self.returning.is_some() || info.triggers(false, RowEvent::Insert).next().is_some();
+        let new = match self.checked_values(info, row).filter(|_| !is_read) {
+            Some(known) => known,
+            None => {
+                let mut known = self.known(info, row);
+                generated
+                    .iter()
+                    .for_each(|id| known[*id] = Some(Value::Number(outcome.insert_id.to_string())));
+                self.stored(info, known).await?
+            }
+        };
+        let mut checked = new.clone();
+        let is_foreign = |id: &usize| info.parents.iter().any(|it| it.columns.contains(id));
+        generated.iter().filter(|id| !is_foreign(id)).for_each(|id| checked[*id] = None);
+        self.check_new(info, &[&checked], None).await?;
+        Ok((outcome, Some(new)))
+    }
+
+    /// Returns the table's unique keys, the primary key first.
+    fn unique_keys(&self, info: &TableInfo) -> Vec<UniqueKey> {
+        let table = &info.table;
+        let prefixes = table.details.iter().flat_map(|it| &it.constraints.prefixes);
+        let local = table.unique_keys.iter().map(|key| {
+            let lengths = prefixes
+                .clone()
+                .find(|(name, _)| *name == key.name)
+                .into_iter()
+                .flat_map(|it| &it.1);
+            positions(table, &key.columns)
+                .into_iter()
+                .zip(lengths.copied().chain(std::iter::repeat(0)))
+                .collect()
+        });
+        let global =
+            self.catalog.unique_global_indexes(table.id).filter(|index| !index.is_primary());
+        let global = global.map(|index| {
+            positions(table, &index.columns)
+                .into_iter()
+                .zip((0..).map(|at| index.part(at).prefix()))
+                .collect()
+        });
+        local.chain(global).collect()
+    }
+
+    /// Locks the first existing row that has one of the new row's unique keys. Locking a key that
+    /// does not exist would lock its gap, so only a retry locks without looking first.
+    async fn conflict(
+        &mut self,
+        info: &TableInfo,
+        keys: &[UniqueKey],
+        row: &NewRow,
+        is_retry: bool,
+    ) -> Result<Option<Row>, H::Failure> {
+        let mut known = self.known(info, row);
+        for key in keys {
+            let columns: Vec<usize> = key.iter().map(|part| part.0).collect();
+            self.convert(info, &mut known, &columns).await?;
+            let Some(values) = key_of(&known, &columns) else { continue };
+            let equal = key.iter().zip(values).map(|((at, prefix), value)| match prefix {
+                0 => format!("{}={}", info.quoted(*at), value.sql()),
+                _ => format!("LEFT({},{prefix})=LEFT({},{prefix})", info.quoted(*at), value.sql()),
+            });
+            let condition = equal.collect::<Vec<_>>().join(" AND ");
+            if (is_retry || !self.read(info, &condition, "").await?.is_empty())
+                && let Some(old) = self.read(info, &condition, " FOR UPDATE").await?.pop()
+            {
+                return Ok(Some(old));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs ON DUPLICATE KEY UPDATE on an existing row.
+    async fn update_duplicate(
+        &mut self,
+        insert: &Insert,
+        info: &TableInfo,
+        old: &Row,
+        row: &NewRow,
+    ) -> Result<Outcome, H::Failure> {
+        let (mode, names) =
+            (self.settings.mode, (info.table.as_ref(), insert.row_alias.as_deref()));
+        let mut new = self.known(info, row);
+        let given: Vec<usize> = (0..new.len())
+            .filter(|at| new[*at].as_ref().is_some_and(|it| *it != Value::Null))
+            .collect();
+        self.convert(info, &mut new, &given).await?;
+        let value =
+            |at: usize| new[at].as_ref().map_or_else(|| "NULL".to_owned(), Value::sql).into_bytes();
+        let assignments = insert
+            .on_duplicate
+            .iter()
+            .map(|(at, sql)| (*at, Expression::of(&with_new_row(sql, names, mode, value), mode)));
+        let done = self.update(info, None, old, assignments.collect()).await?;
+        self.return_row(info, Some(old)).await?;
+        let changed = done.counts.unwrap_or_default().1;
+        let id = info
+            .table
+            .auto_increment
+            .and_then(|id| old[id].as_ref()?.integer())
+            .filter(|_| changed > 0);
+        let insert_id = done.last_insert_id.or(id.map(|id| id as u64)).unwrap_or(0);
+        Ok(Outcome {
+            affected: done.affected + changed,
+            insert_id,
+            counts: Some((1, done.affected)),
+            ..done
+        })
+    }
+}
+
+fn insert_sql(info: &TableInfo, replaces: bool, ignores: bool, rows: &[NewRow]) -> Sql {
+    let columns =
+        (0..info.table.columns.len()).filter(|at| rows.iter().any(|row| row[*at].is_some()));
+    let columns: Vec<usize> = columns.collect();
+    let values = rows.iter().map(|row| {
+        let each = columns.iter().map(|at| row[*at].as_ref().map_or(&b"DEFAULT"[..], |it| &it.sql));
+        [b"(", &each.collect::<Vec<_>>().join(&b',')[..], b")"].concat()
+    });
+    let verb = match (replaces, ignores) {
+        (true, _) => "REPLACE",
+        (false, true) => "INSERT IGNORE",
+        (false, false) => "INSERT",
+    };
+    let names: Vec<String> = columns.iter().map(|at| info.quoted(*at)).collect();
+    let head = format!("{verb} INTO {} ({}) VALUES ", info.name, names.join(","));
+    [head.as_bytes(), &values.collect::<Vec<_>>().join(&b',')].concat()
+}

@@ -1,0 +1,211 @@
+//! Runs a write row by row, where one shard cannot enforce its foreign keys, fire its triggers or
+//! keep its explicit AUTO_INCREMENT values unique.
+//!
+//! The write becomes simple statements in the client's transaction. A [`Host`] runs them like any
+//! others, so routing, global indexes, moves and commit locks apply to each. The servers'
+//! own foreign key checks and triggers are off for them.
+//!
+//! A row is always written before its constraints are checked, and checks are locking reads. Of two
+//! conflicting writers, at least one therefore waits for the other and then sees its row.
+
+mod change;
+mod constraints;
+pub mod effects;
+mod insert;
+mod row;
+mod sql;
+pub mod trigger;
+mod value;
+
+pub use constraints::no_parent;
+pub use value::Value;
+
+use row::TableInfo;
+use shardline_error::SqlError;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    details::{RowEvent, Trigger},
+    id::TableId,
+};
+use shardline_router::{
+    lexer::SqlMode,
+    write_statement::{WriteBody, WriteStatement},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use trigger::{Argument, TriggerProgram};
+
+/// Maximum number of rows that one generated statement names.
+const BATCH_ROWS: usize = 1_000;
+
+/// The session that runs the generated statements.
+#[expect(async_fn_in_trait, reason = "it is never used as a trait object")]
+pub trait Host {
+    /// Why a statement failed.
+    type Failure: From<SqlError>;
+
+    /// Returns the error if only the statement failed, and the transaction continues.
+    fn error_of(failure: &Self::Failure) -> Option<&SqlError>;
+
+    /// Runs a query.
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure>;
+
+    /// Runs a statement with foreign key checks and triggers off. Its warnings and rows are added
+    /// to the client's response.
+    async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure>;
+
+    /// Runs a trigger. Returns the new value of each argument that it changed.
+    async fn fire(
+        &mut self,
+        table: &Table,
+        trigger: &Trigger,
+        program: &TriggerProgram,
+        arguments: Vec<Argument>,
+    ) -> Result<Vec<Option<Value>>, Self::Failure>;
+
+    /// Makes sure that no proxy generates this AUTO_INCREMENT value, or a lower one, from now on.
+    async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure>;
+
+    /// Sets a savepoint.
+    fn savepoint(&mut self) -> Result<(), Self::Failure>;
+
+    /// Releases the last savepoint, after rolling back to it if `undo` is set.
+    async fn end_savepoint(&mut self, undo: bool) -> Result<(), Self::Failure>;
+
+    /// Adds an ignored error to the client's warnings.
+    fn warn(&mut self, error: &SqlError);
+}
+
+/// The session settings that matter here.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The parsing options.
+    pub mode: SqlMode,
+    /// `foreign_key_checks`.
+    pub checks_foreign_keys: bool,
+    /// Whether explicit AUTO_INCREMENT values are checked across shards.
+    pub checks_ids: bool,
+}
+
+/// The response to a write.
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    /// The affected-row count.
+    pub affected: u64,
+    /// The insert id of the OK packet.
+    pub insert_id: u64,
+    /// The new value of LAST_INSERT_ID(), if it changed.
+    pub last_insert_id: Option<u64>,
+    /// The numbers of the info string: matched and changed rows, or records and duplicates.
+    pub counts: Option<(u64, u64)>,
+    /// Whether IGNORE skipped a duplicate key.
+    pub skipped_duplicate: bool,
+}
+
+/// Runs a write. The caller must roll it back if this fails.
+///
+/// # Errors
+/// The error that one server would return, or the host's.
+pub async fn run<H: Host>(
+    host: &mut H,
+    catalog: &Catalog,
+    settings: Settings,
+    (statement, sql): (&WriteStatement, &[u8]),
+) -> Result<Outcome, H::Failure> {
+    let mut run = Run {
+        host,
+        catalog,
+        settings,
+        ignores: statement.ignores,
+        returning: statement.returning.as_deref(),
+        tables: BTreeMap::new(),
+        cascaded: BTreeSet::new(),
+        updating: Vec::new(),
+    };
+    match &statement.body {
+        WriteBody::Insert(insert) => Box::pin(run.insert(insert)).await,
+        WriteBody::Change(change) => Box::pin(run.change(change, sql)).await,
+    }
+}
+
+/// One execution of a write.
+struct Run<'r, H> {
+    host: &'r mut H,
+    catalog: &'r Catalog,
+    settings: Settings,
+    ignores: bool,
+    returning: Option<&'r [u8]>,
+    tables: BTreeMap<TableId, Arc<TableInfo>>,
+    /// The tables that referential actions have changed.
+    cascaded: BTreeSet<TableId>,
+    /// The running change and the referential actions below it; for each, the table that it updates.
+    updating: Vec<Option<TableId>>,
+}
+
+impl<H: Host> Run<'_, H> {
+    fn info(&mut self, table: &Arc<Table>) -> Arc<TableInfo> {
+        let describe = || Arc::new(TableInfo::of(table, self.catalog, self.settings));
+        self.tables.entry(table.id).or_insert_with(describe).clone()
+    }
+
+    /// Fires a table's triggers for one row. Returns the columns of `new` that they assigned.
+    async fn fire(
+        &mut self,
+        info: &TableInfo,
+        (is_before, event): (bool, RowEvent),
+        old: &row::Row,
+        new: &mut row::Row,
+    ) -> Result<Vec<usize>, H::Failure> {
+        let mut assigned = Vec::new();
+        for (trigger, program) in info.triggers(is_before, event) {
+            let arguments = program.variables.iter().map(|variable| {
+                let row = if variable.is_new { &*new } else { old };
+                let value = row.get(variable.column).cloned().flatten().unwrap_or(Value::Null);
+                // Before a row is stored, its values may not have their columns' types yet.
+                let is_stored = !variable.is_new || (!is_before && info.has_primary_key());
+                Argument { value, is_stored }
+            });
+            let arguments = arguments.collect();
+            let results = self.host.fire(&info.table, trigger, program, arguments).await?;
+            for (variable, value) in program.variables.iter().zip(results) {
+                if value.is_some() && variable.is_new {
+                    new[variable.column] = value;
+                    assigned.push(variable.column);
+                }
+            }
+        }
+        Ok(assigned)
+    }
+
+    /// Ends the savepoint of one row. Under IGNORE, a violated constraint skips the row.
+    async fn end_row<T>(&mut self, done: Result<T, H::Failure>) -> Result<Option<T>, H::Failure> {
+        let error = done.as_ref().err().and_then(H::error_of);
+        let Some(error) = error.filter(|error| self.ignores && constraints::is_violation(error))
+        else {
+            let done = done?;
+            self.host.end_savepoint(false).await?;
+            return Ok(Some(done));
+        };
+        let error = error.clone();
+        self.host.end_savepoint(true).await?;
+        self.host.warn(&error);
+        Ok(None)
+    }
+
+    /// Adds the RETURNING values of a row, or with `None` only their column definitions.
+    async fn return_row(
+        &mut self,
+        info: &TableInfo,
+        row: Option<&row::Row>,
+    ) -> Result<(), H::Failure> {
+        let Some(list) = self.returning else { return Ok(()) };
+        let end = match row {
+            Some(row) => format!("WHERE {} LIMIT 1 FOR UPDATE", info.locate(&[row])),
+            None => "LIMIT 0".to_owned(),
+        };
+        let rest = format!(" FROM {} {end}", info.name);
+        self.host.write(&[b"SELECT ", list, rest.as_bytes()].concat()).await.map(drop)
+    }
+}

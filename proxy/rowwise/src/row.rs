@@ -1,0 +1,294 @@
+//! Reading and identifying the rows of a table.
+
+use crate::{Host, Run, Settings, Value, trigger::TriggerProgram};
+use shardline_error::SqlError;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    details::{ForeignKey, RowEvent, Trigger},
+    sql::{quote_identifier, quote_qualified},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Maximum number of expressions that one query evaluates.
+const EXPRESSIONS_MAX: usize = 500;
+
+/// The values of a row, by column; `None` for those that were not read.
+pub(crate) type Row = Vec<Option<Value>>;
+
+/// A foreign key, seen from one of its tables.
+pub(crate) struct Reference {
+    pub(crate) key: ForeignKey,
+    /// This table's columns of it.
+    pub(crate) columns: Vec<usize>,
+    /// The other table; `None` for a parent that does not exist.
+    pub(crate) other: Option<Arc<Table>>,
+}
+
+/// What a write needs to know of one table.
+pub(crate) struct TableInfo {
+    pub(crate) table: Arc<Table>,
+    /// The quoted, qualified name.
+    pub(crate) name: String,
+    /// The columns that identify and route a row: all of them if there is no primary key.
+    pub(crate) locator: Vec<usize>,
+    /// The columns that rows are read with.
+    pub(crate) needed: Vec<usize>,
+    /// The foreign keys to enforce: its own, and those that reference it.
+    pub(crate) parents: Vec<Reference>,
+    pub(crate) children: Vec<Reference>,
+    /// The AUTO_INCREMENT column, if its explicit values must be checked across shards.
+    pub(crate) checked_id: Option<usize>,
+    programs: Vec<TriggerProgram>,
+}
+
+/// Returns the positions of named columns.
+pub(crate) fn positions<N: AsRef<str>>(table: &Table, names: &[N]) -> Vec<usize> {
+    names.iter().filter_map(|name| table.column_index(name.as_ref())).collect()
+}
+
+/// Returns a row's values of some columns; `None` if one is NULL or unknown.
+pub(crate) fn key_of(row: &Row, columns: &[usize]) -> Option<Vec<Value>> {
+    columns.iter().map(|at| row[*at].clone().filter(|value| *value != Value::Null)).collect()
+}
+
+/// Builds the condition that the columns have one of these keys.
+pub(crate) fn any_key<N: AsRef<str>>(columns: &[N], keys: &[Vec<Value>]) -> String {
+    if let [column] = columns {
+        let values: Vec<String> = keys.iter().flatten().map(Value::sql).collect();
+        return format!("{} IN ({})", quote_identifier(column.as_ref()), values.join(","));
+    }
+    let one = |key: &Vec<Value>| {
+        let equal = |(name, value): (&N, &Value)| {
+            format!("{}={}", quote_identifier(name.as_ref()), value.sql())
+        };
+        format!("({})", columns.iter().zip(key).map(equal).collect::<Vec<_>>().join(" AND "))
+    };
+    keys.iter().map(one).collect::<Vec<_>>().join(" OR ")
+}
+
+impl TableInfo {
+    pub(crate) fn of(table: &Arc<Table>, catalog: &Catalog, settings: Settings) -> Self {
+        let (mut parents, mut children) = (Vec::new(), Vec::new());
+        if settings.checks_foreign_keys {
+            parents.extend(table.foreign_keys().iter().map(|key| Reference {
+                key: key.clone(),
+                columns: positions(table, &key.columns),
+                other: catalog.parent_of(key).cloned(),
+            }));
+            children.extend(catalog.children_of(table).into_iter().map(|(child, key)| Reference {
+                key: key.clone(),
+                columns: positions(table, &key.parent_columns),
+                other: Some(child.clone()),
+            }));
+        }
+        let is_stored = |at: &usize| !table.columns[*at].generated;
+        let mut locator = positions(table, table.primary_key());
+        match locator.is_empty() {
+            true => locator.extend((0..table.columns.len()).filter(is_stored)),
+            false => {
+                let others = positions(table, &table.key_column_names()).into_iter();
+                locator.extend(
+                    others.filter(|at| is_stored(at) && !locator.contains(at)).collect::<Vec<_>>(),
+                );
+            }
+        }
+        let compile = |trigger: &Trigger| TriggerProgram::of(trigger, table, settings.mode);
+        let programs: Vec<_> = table.triggers().iter().map(compile).collect();
+        let mut needed: BTreeSet<usize> =
+            locator.iter().copied().chain(table.auto_increment).collect();
+        needed.extend(parents.iter().chain(&children).flat_map(|it| &it.columns));
+        needed.extend(programs.iter().flat_map(|it| &it.variables).map(|it| it.column));
+        Self {
+            name: quote_qualified(&table.database, &table.name),
+            needed: needed.into_iter().collect(),
+            checked_id: table
+                .auto_increment
+                .filter(|_| settings.checks_ids && table.relies_on_generated_ids()),
+            table: table.clone(),
+            locator,
+            parents,
+            children,
+            programs,
+        }
+    }
+
+    pub(crate) fn has_primary_key(&self) -> bool {
+        !self.table.primary_key().is_empty()
+    }
+
+    /// Returns the clause that limits a write to one of several equal rows.
+    pub(crate) fn limit(&self) -> &'static str {
+        if self.has_primary_key() { "" } else { " LIMIT 1" }
+    }
+
+    /// Returns the triggers with this timing, in the order in which they fire.
+    pub(crate) fn triggers(
+        &self,
+        is_before: bool,
+        event: RowEvent,
+    ) -> impl Iterator<Item = (&Trigger, &TriggerProgram)> {
+        let all = self.table.triggers().iter().zip(&self.programs);
+        all.filter(move |(trigger, _)| trigger.is_before == is_before && trigger.event == event)
+    }
+
+    pub(crate) fn has_triggers(&self, event: RowEvent) -> bool {
+        self.table.triggers().iter().any(|trigger| trigger.event == event)
+    }
+
+    /// Returns the columns of the new row that BEFORE triggers use.
+    pub(crate) fn used_before(&self, event: RowEvent) -> Vec<usize> {
+        let variables = self.triggers(true, event).flat_map(|(_, program)| &program.variables);
+        variables.filter(|it| it.is_new).map(|it| it.column).collect()
+    }
+
+    pub(crate) fn references_itself(&self) -> bool {
+        self.parents.iter().any(|parent| parent.key.references(&self.table))
+    }
+
+    pub(crate) fn quoted(&self, column: usize) -> String {
+        quote_identifier(&self.table.columns[column].name)
+    }
+
+    /// Returns the select list of the needed columns, whose text converts back exactly.
+    pub(crate) fn select_list(&self, prefix: &str) -> String {
+        let read = |at: &usize| match self.table.columns[*at].type_name() {
+            "float" => format!("{prefix}{}*1e0", self.quoted(*at)),
+            "bit" | "year" => format!("{prefix}{}+0", self.quoted(*at)),
+            _ => format!("{prefix}{}", self.quoted(*at)),
+        };
+        self.needed.iter().map(read).collect::<Vec<_>>().join(",")
+    }
+
+    /// Takes the values of [`Self::select_list`] from a result row.
+    pub(crate) fn row(&self, values: &mut impl Iterator<Item = Value>) -> Row {
+        let mut row = vec![None; self.table.columns.len()];
+        self.needed.iter().for_each(|at| row[*at] = values.next());
+        row
+    }
+
+    /// Builds the condition that matches these rows.
+    pub(crate) fn locate(&self, rows: &[&Row]) -> String {
+        let equal = |(at, value): (usize, &Value)| {
+            let (name, column) = (self.quoted(at), &self.table.columns[at]);
+            match value {
+                Value::Null => format!("{name}<=>NULL"),
+                Value::Text(_) if column.type_name() == "json" => {
+                    format!("{name}=CAST({} AS JSON)", value.sql())
+                }
+                // Rows that are equal only by collation are different rows.
+                Value::Text(text) if !self.has_primary_key() && column.collation.is_some() => {
+                    let bytes = Value::Binary(text.clone().into_bytes()).sql();
+                    format!(
+                        "{name}={} AND CAST(CONVERT({name} USING utf8mb4) AS BINARY)={bytes}",
+                        value.sql()
+                    )
+                }
+                _ => format!("{name}={}", value.sql()),
+            }
+        };
+        let one = |row: &&Row| {
+            let known = self.locator.iter().filter_map(|at| Some((*at, row[*at].as_ref()?)));
+            format!("({})", known.map(equal).collect::<Vec<_>>().join(" AND "))
+        };
+        rows.iter().map(one).collect::<Vec<_>>().join(" OR ")
+    }
+
+    /// Returns ` ORDER BY` and the primary key, the order in which a server scans the table.
+    pub(crate) fn key_order(&self, prefix: &str) -> String {
+        let names = self
+            .table
+            .primary_key()
+            .iter()
+            .map(|name| format!("{prefix}{}", quote_identifier(name)));
+        let names: Vec<String> = names.collect();
+        if names.is_empty() { String::new() } else { format!(" ORDER BY {}", names.join(",")) }
+    }
+}
+
+impl<H: Host> Run<'_, H> {
+    /// Reads the rows that match a condition. `end` follows it.
+    pub(crate) async fn read(
+        &mut self,
+        info: &TableInfo,
+        condition: &str,
+        end: &str,
+    ) -> Result<Vec<Row>, H::Failure> {
+        let sql =
+            format!("SELECT {} FROM {} WHERE {condition}{end}", info.select_list(""), info.name);
+        let rows = self.host.query(sql.as_bytes()).await?;
+        Ok(rows.into_iter().map(|values| info.row(&mut values.into_iter())).collect())
+    }
+
+    /// Reads a row again; `None` if it is gone.
+    pub(crate) async fn reread(
+        &mut self,
+        info: &TableInfo,
+        row: &Row,
+    ) -> Result<Option<Row>, H::Failure> {
+        let end = format!("{} FOR UPDATE", info.limit());
+        Ok(self.read(info, &info.locate(&[row]), &end).await?.pop())
+    }
+
+    /// Returns a row as it was stored, given the values that were assigned to its locator.
+    pub(crate) async fn stored(
+        &mut self,
+        info: &TableInfo,
+        mut row: Row,
+    ) -> Result<Row, H::Failure> {
+        self.convert(info, &mut row, &info.locator).await?;
+        match self.reread(info, &row).await? {
+            Some(stored) => Ok(stored),
+            None if !info.has_primary_key() => Ok(row),
+            None => Err(SqlError::not_supported(
+                format!(
+                    "cannot find the row just written to '{}' to check its foreign keys and fire its \
+                     triggers, because the server converted a key value",
+                    info.table.name
+                ),
+                "give the key columns values of their own types",
+            )
+            .into()),
+        }
+    }
+
+    /// Converts some of a row's values to their columns' types.
+    pub(crate) async fn convert(
+        &mut self,
+        info: &TableInfo,
+        row: &mut Row,
+        columns: &[usize],
+    ) -> Result<(), H::Failure> {
+        let (mut places, mut casts) = (Vec::new(), Vec::new());
+        for at in columns {
+            let (column, Some(value)) = (&info.table.columns[*at], &row[*at]) else { continue };
+            match value.stored_in(column) {
+                Some(stored) => row[*at] = Some(stored),
+                None if *value == Value::Null => row[*at] = Some(Value::implicit_default(column)),
+                None => {
+                    casts.push(value.cast_to(column).into_bytes());
+                    places.push(*at);
+                }
+            }
+        }
+        for (at, value) in places.into_iter().zip(self.evaluate(&casts, "").await?) {
+            row[at] = Some(value);
+        }
+        Ok(())
+    }
+
+    /// Evaluates expressions. `from` is empty, or a FROM clause that selects one row.
+    pub(crate) async fn evaluate(
+        &mut self,
+        expressions: &[Vec<u8>],
+        from: &str,
+    ) -> Result<Vec<Value>, H::Failure> {
+        let mut values = Vec::with_capacity(expressions.len());
+        for chunk in expressions.chunks(EXPRESSIONS_MAX) {
+            let sql = [b"SELECT ", &chunk.join(&b',')[..], from.as_bytes()].concat();
+            let row = self.host.query(&sql).await?.pop().filter(|row| row.len() == chunk.len());
+            values
+                .extend(row.ok_or_else(|| SqlError::internal("an expression returned no value"))?);
+        }
+        Ok(values)
+    }
+}

@@ -1,0 +1,70 @@
+//! Turns a trigger into a procedure, whose parameters are the columns of NEW and OLD that it uses.
+
+use crate::{Value, sql::substitute};
+use shardline_model::{catalog::Table, details::Trigger, sql::quote_identifier};
+use shardline_router::lexer::{SqlMode, TokenKind};
+
+/// A trigger as a procedure.
+#[derive(Clone, Debug)]
+pub struct TriggerProgram {
+    /// The definition, from the keyword PROCEDURE onwards.
+    pub text: Vec<u8>,
+    /// The meaning of each parameter.
+    pub variables: Vec<RowVariable>,
+}
+
+/// A column of NEW or OLD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RowVariable {
+    /// NEW rather than OLD.
+    pub is_new: bool,
+    /// The column's position.
+    pub column: usize,
+}
+
+/// The value of a [`RowVariable`].
+#[derive(Clone, Debug)]
+pub struct Argument {
+    /// The value.
+    pub value: Value,
+    /// Whether it was read from the table, and so needs no conversion.
+    pub is_stored: bool,
+}
+
+impl TriggerProgram {
+    /// Converts a trigger of `table`. `server` is any SQL mode of the servers.
+    pub fn of(trigger: &Trigger, table: &Table, server: SqlMode) -> Self {
+        let mode = SqlMode {
+            utf8: true,
+            utf8_names: true,
+            ..server.changed_to(&trigger.sql_mode).unwrap_or(server)
+        };
+        let name = |RowVariable { is_new, column }: RowVariable| {
+            quote_identifier(&format!(
+                "{}.{}",
+                if is_new { "NEW" } else { "OLD" },
+                table.columns[column].name
+            ))
+        };
+        let mut variables = Vec::new();
+        let body = substitute(trigger.body.as_bytes(), mode, |tokens, at| {
+            let row =
+                tokens.identifier(at).filter(|_| tokens.kind(at + 1) == Some(TokenKind::Dot))?;
+            let is_new = row.eq_ignore_ascii_case("NEW");
+            let column =
+                tokens.identifier(at + 2).filter(|_| is_new || row.eq_ignore_ascii_case("OLD"))?;
+            let variable = RowVariable { is_new, column: table.column_index(&column)? };
+            if !variables.contains(&variable) {
+                variables.push(variable);
+            }
+            Some((3, Some(name(variable).into_bytes())))
+        });
+        let declare = |one: &RowVariable| {
+            format!("INOUT {} {}", name(*one), table.columns[one.column].variable_type())
+        };
+        let parameters: Vec<String> = variables.iter().map(declare).collect();
+        let head =
+            format!("PROCEDURE {} ({}) ", quote_identifier(&trigger.name), parameters.join(", "));
+        Self { text: [head.as_bytes(), &body].concat(), variables }
+    }
+}

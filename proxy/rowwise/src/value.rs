@@ -1,0 +1,151 @@
+//! Column values, and their SQL literals.
+
+use data_encoding::HEXLOWER;
+use shardline_model::{
+    catalog::Column,
+    key::{CollatedType, KeyType, KeyUse, Literal},
+};
+use shardline_router::lexer::{Lexer, SqlMode, TokenKind, literal::unquote};
+
+/// The value of a column or expression.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Value {
+    /// NULL.
+    Null,
+    /// A numeric literal. A floating-point number has an exponent.
+    Number(String),
+    /// A character string, or a date or time as servers print it.
+    Text(String),
+    /// A binary string.
+    Binary(Vec<u8>),
+}
+
+impl Value {
+    /// Reads an expression that is a plain literal.
+    pub(crate) fn of_literal(sql: &[u8], mode: SqlMode) -> Option<Self> {
+        let tokens = Lexer::tokenize(sql, mode).ok()?;
+        let last = tokens.len().checked_sub(1)?;
+        let text = tokens.text(last);
+        match (last, tokens.kind(0)?, tokens.kind(last)?) {
+            (0, _, TokenKind::Word) if tokens.is_keyword(0, "NULL") => Some(Self::Null),
+            (0, _, TokenKind::Integer | TokenKind::Decimal)
+            | (1, TokenKind::Minus, TokenKind::Integer | TokenKind::Decimal) => {
+                let sign = if last == 1 { "-" } else { "" };
+                Some(Self::Number(format!("{sign}{}", std::str::from_utf8(text).ok()?)))
+            }
+            (0, _, TokenKind::String) if mode.utf8 || text.is_ascii() => {
+                String::from_utf8(unquote(text, mode).into_owned()).ok().map(Self::Text)
+            }
+            (1, TokenKind::Introducer, TokenKind::Hex) if tokens.text(0) == b"_utf8mb4" => {
+                let digits = text.strip_prefix(b"x'")?.strip_suffix(b"'")?;
+                String::from_utf8(HEXLOWER.decode(digits).ok()?).ok().map(Self::Text)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns a literal that means the same under every SQL mode and client character set.
+    pub fn sql(&self) -> String {
+        let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && !b"'\\".contains(&byte);
+        match self {
+            Self::Null => "NULL".to_owned(),
+            Self::Number(digits) => digits.clone(),
+            Self::Text(text) if text.bytes().all(is_plain) => format!("'{text}'"),
+            Self::Text(text) => format!("_utf8mb4 x'{}'", HEXLOWER.encode(text.as_bytes())),
+            Self::Binary(bytes) => format!("x'{}'", HEXLOWER.encode(bytes)),
+        }
+    }
+
+    /// Returns it as an integer, if it is one.
+    pub fn integer(&self) -> Option<i128> {
+        match self {
+            Self::Number(text) | Self::Text(text) => text.parse().ok(),
+            Self::Null | Self::Binary(_) => None,
+        }
+    }
+
+    /// Returns the value that the column stores for this one; `None` if only a server can tell.
+    pub(crate) fn stored_in(&self, column: &Column) -> Option<Self> {
+        let text = match self {
+            Self::Null => return column.nullable.then_some(Self::Null),
+            Self::Number(text) | Self::Text(text) => Some(text),
+            Self::Binary(_) => None,
+        };
+        let key_type = KeyType::of_column(column).ok()?;
+        let literal = match (&key_type, self) {
+            (
+                KeyType::Text { chars_max, .. }
+                | KeyType::Collated(_, CollatedType { chars_max, .. }),
+                _,
+            ) => {
+                let is_kept = matches!(self, Self::Text(_))
+                    || self.integer().map(|it| it.to_string()).as_ref() == text;
+                let text =
+                    text.filter(|text| is_kept && text.chars().count() <= *chars_max as usize);
+                return text.cloned().map(Self::Text);
+            }
+            (KeyType::Integer { .. }, _) => {
+                let number = self.integer()?;
+                key_type.canonical(&Literal::Integer(number), KeyUse::Store).ok()?;
+                return Some(Self::Number(number.to_string()));
+            }
+            (KeyType::Binary { bytes_max, fixed }, Self::Text(_) | Self::Binary(_)) => {
+                let bytes = if let Self::Binary(bytes) = self { bytes } else { text?.as_bytes() };
+                let fits = bytes.len() == *bytes_max as usize
+                    || (!fixed && bytes.len() < *bytes_max as usize);
+                return fits.then(|| Self::Binary(bytes.to_vec()));
+            }
+            (KeyType::Decimal { .. }, Self::Number(text)) => Literal::Decimal(text.into()),
+            (KeyType::Decimal { .. } | KeyType::Binary { .. }, _) => return None,
+            (_, Self::Text(text)) => Literal::Text(text.into()),
+            _ => return None,
+        };
+        key_type.canonical(&literal, KeyUse::Store).ok().map(|_| self.clone())
+    }
+
+    /// Returns an expression that converts it nearly as storing it in the column does.
+    pub(crate) fn cast_to(&self, column: &Column) -> String {
+        let (value, declared) = (self.sql(), &column.column_type);
+        let size = declared
+            .find('(')
+            .zip(declared.find(')'))
+            .map_or("", |(from, to)| &declared[from..=to]);
+        match column.type_name() {
+            name if name.ends_with("int") => format!("ROUND(CAST({value} AS DECIMAL(65,30)))"),
+            name @ ("decimal" | "date" | "datetime" | "time" | "binary") => {
+                format!("CAST({value} AS {name}{size})")
+            }
+            "timestamp" => format!("CAST({value} AS DATETIME{size})"),
+            "char" | "varchar" | "varbinary" => format!("LEFT({value}, {size})"),
+            "float" => format!("CAST({value} AS FLOAT)*1e0"),
+            _ => value,
+        }
+    }
+
+    /// Returns what a NOT NULL column without a default holds before a value is assigned.
+    pub(crate) fn implicit_default(column: &Column) -> Self {
+        match column.type_name() {
+            "date" => Self::Text("0000-00-00".to_owned()),
+            "datetime" | "timestamp" => Self::Text("0000-00-00 00:00:00".to_owned()),
+            "time" => Self::Text("00:00:00".to_owned()),
+            "decimal" | "float" | "double" | "year" | "bit" => Self::Number("0".to_owned()),
+            name if name.ends_with("int") => Self::Number("0".to_owned()),
+            _ => Self::Text(String::new()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn literals_survive_a_round_trip() {
+        for text in ["plain", "it's \\ \n", "straße", ""] {
+            let value = Value::Text(text.to_owned());
+            assert_eq!(Value::of_literal(value.sql().as_bytes(), SqlMode::default()), Some(value));
+        }
+        assert_eq!(Value::of_literal(b"- 5", SqlMode::default()), Some(Value::Number("-5".into())));
+        assert_eq!(Value::of_literal(b"1 + 5", SqlMode::default()), None);
+    }
+}

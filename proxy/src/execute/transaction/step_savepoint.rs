@@ -1,0 +1,55 @@
+//! Savepoints for the parts of one statement. They cost no round trip: a branch gets one together
+//! with its next statement, and it is never released on the servers.
+
+use super::{Access, Transaction, rollback_to_sql};
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+};
+
+impl Transaction {
+    /// Whether a transaction exists, even one that no statement has used yet.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Sets a savepoint in the transaction, and returns its position.
+    pub(crate) fn set_step_savepoint(&mut self) -> Result<usize, SqlError> {
+        let position = self.open.as_ref().map_or(0, |open| open.savepoints.len());
+        self.savepoint(&format!("_shardline_step_{position}"))?;
+        if let Some(open) = &mut self.open
+            && let Some(point) = open.savepoints.last_mut()
+        {
+            point.unsent.clone_from(&open.branches);
+        }
+        Ok(position)
+    }
+}
+
+impl Executor {
+    /// Forgets a savepoint and the later ones, after rolling back to it if `undo` is set.
+    pub(crate) async fn end_step_savepoint(
+        &mut self,
+        position: usize,
+        undo: bool,
+    ) -> Result<(), Failure> {
+        let Some(open) = &mut self.transaction.open else { return Ok(()) };
+        let point = open.savepoints.drain(position.min(open.savepoints.len())..).next();
+        let Some(point) = point.filter(|_| undo) else { return Ok(()) };
+        open.writers.truncate(point.writers);
+        self.written.keep(self.transaction.writers());
+        for shard in self.transaction.branches().into_iter().filter(|it| !point.unsent.contains(it))
+        {
+            let Some(mut connection) = self.branches.take(shard) else { continue };
+            if let Err(error) = connection.query_ok(&rollback_to_sql(&point.name)).await {
+                // Part of the statement would remain, so the whole transaction must go.
+                connection.poison();
+                drop(connection);
+                let lost = crate::error::failure::BackendFailure::Lost(error.to_string());
+                return Err(self.lost(shard, Access::WRITE, lost).await);
+            }
+            self.branches.put(connection);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,211 @@
+//! Runs the steps of a row-by-row write in a session, and collects the client's response.
+
+use super::{restore_checks, skip_checks};
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::{
+        Executor,
+        answer::Table as ResultTable,
+        diagnostics::{Diagnostics, Level},
+        statement::Statement,
+    },
+    session::{
+        Session,
+        statements::procedure::{ProcedureStepError, convert::Cell, inner::Response},
+    },
+};
+use shardline_backend::state::SqlLiteral;
+use shardline_model::{catalog::Table, details::Trigger, id::TableId};
+use shardline_router::{
+    reserved::ROW_BY_ROW,
+    write_statement::{WriteBody, WriteStatement},
+};
+use shardline_rowwise::{
+    Host, Outcome, Value,
+    trigger::{Argument, TriggerProgram},
+};
+use shardline_txn_driver::control::DUPLICATE;
+use shardline_wire::OkPacket;
+use std::mem::{replace, take};
+
+/// A session that runs the steps of one write.
+pub(super) struct SessionHost<'s> {
+    session: &'s mut Session,
+    response: PendingResponse,
+    /// The open savepoints, each with the warnings before it.
+    savepoints: Vec<(usize, Diagnostics)>,
+}
+
+/// The warnings and RETURNING rows of the steps.
+#[derive(Default)]
+pub(super) struct PendingResponse {
+    warnings: Diagnostics,
+    rows: Option<ResultTable>,
+}
+
+impl<'s> SessionHost<'s> {
+    pub(super) fn new(session: &'s mut Session) -> Self {
+        Self { session, response: PendingResponse::default(), savepoints: Vec::new() }
+    }
+
+    pub(super) fn finish(self) -> PendingResponse {
+        self.response
+    }
+
+    /// Runs a step with the servers' checks and triggers off.
+    async fn step(&mut self, sql: &[u8]) -> Result<Response, ProcedureStepError> {
+        let session = &mut *self.session;
+        let mark = |exec: &mut Executor, value: SqlLiteral| {
+            exec.state
+                .set_user_variable(ROW_BY_ROW, value)
+                .map_err(|error| SqlError::internal(error.to_string()))
+        };
+        mark(&mut session.exec, SqlLiteral::integer(1))?;
+        let checks = skip_checks(&mut session.exec);
+        let allows_ids = replace(&mut session.exec.settings.allow_explicit_ids, true);
+        let is_checked = replace(&mut session.views_inlined, true);
+        session.row_by_row.is_step = true;
+        let done = match &checks {
+            Ok(_) => session.response(sql).await,
+            Err(error) => Err(error.clone().into()),
+        };
+        session.row_by_row.is_step = false;
+        (session.views_inlined, session.exec.settings.allow_explicit_ids) =
+            (is_checked, allows_ids);
+        mark(&mut session.exec, SqlLiteral::null())?;
+        restore_checks(&mut session.exec, checks?);
+        done
+    }
+}
+
+impl Host for SessionHost<'_> {
+    type Failure = ProcedureStepError;
+
+    fn error_of(failure: &Self::Failure) -> Option<&SqlError> {
+        match failure {
+            ProcedureStepError::Raised(condition) => Some(&condition.error),
+            ProcedureStepError::Ended(_) => None,
+        }
+    }
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
+        // The privileges of the client's statement are checked, and constraints need none.
+        let is_checked = replace(&mut self.session.views_inlined, true);
+        let result = self.session.rows(sql).await;
+        self.session.views_inlined = is_checked;
+        let result = result?;
+        let rows = result.rows.iter().map(|row| {
+            result
+                .columns
+                .iter()
+                .zip(row)
+                .map(|(column, value)| Cell::value_of(column, value.as_deref()))
+                .collect()
+        });
+        Ok(rows.collect())
+    }
+
+    async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure> {
+        let before = self.session.exec.values.last_insert_id;
+        self.session.exec.diagnostics.clear();
+        let response = self.step(sql).await?;
+        let exec = &mut self.session.exec;
+        let after = replace(&mut exec.values.last_insert_id, before);
+        let mut outcome = Outcome {
+            last_insert_id: (after != before).then_some(after),
+            skipped_duplicate: exec.diagnostics.has(DUPLICATE),
+            ..Outcome::default()
+        };
+        self.response.warnings.append(&take(&mut exec.diagnostics));
+        match response {
+            Response::Ok(ok) => {
+                let words = ok.info.split(|byte| !byte.is_ascii_digit());
+                let mut numbers =
+                    words.filter_map(|word| std::str::from_utf8(word).ok()?.parse().ok());
+                (outcome.affected, outcome.insert_id) = (ok.affected_rows, ok.last_insert_id);
+                outcome.counts = numbers.next().zip(numbers.next());
+            }
+            Response::Rows(result) => {
+                let more = ResultTable::from(result);
+                (outcome.affected, outcome.insert_id) = (more.rows.len() as u64, after);
+                match &mut self.response.rows {
+                    Some(table) => table.rows.extend(more.rows),
+                    None => self.response.rows = Some(more),
+                }
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn fire(
+        &mut self,
+        table: &Table,
+        trigger: &Trigger,
+        program: &TriggerProgram,
+        arguments: Vec<Argument>,
+    ) -> Result<Vec<Option<Value>>, Self::Failure> {
+        Box::pin(self.session.fire_trigger(table, trigger, program, arguments)).await
+    }
+
+    async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure> {
+        Ok(self.session.exec.shared.sequences.claim(table, highest).await?)
+    }
+
+    fn savepoint(&mut self) -> Result<(), Self::Failure> {
+        let savepoint = self.session.exec.transaction.set_step_savepoint()?;
+        self.savepoints.push((savepoint, self.response.warnings.clone()));
+        Ok(())
+    }
+
+    async fn end_savepoint(&mut self, undo: bool) -> Result<(), Self::Failure> {
+        let Some((savepoint, warnings)) = self.savepoints.pop() else { return Ok(()) };
+        if undo {
+            self.response.warnings = warnings;
+        }
+        self.session
+            .exec
+            .end_step_savepoint(savepoint, undo)
+            .await
+            .map_err(ProcedureStepError::Ended)
+    }
+
+    fn warn(&mut self, error: &SqlError) {
+        self.response.warnings.push(Level::Warning, error.number, error.message.clone());
+    }
+}
+
+impl PendingResponse {
+    /// Responds to the client, once the write has succeeded.
+    pub(super) fn send(
+        self,
+        exec: &mut Executor,
+        outcome: Outcome,
+        write: &WriteStatement,
+        statement: &Statement<'_>,
+    ) -> Result<(), Failure> {
+        exec.diagnostics = self.warnings;
+        exec.values.last_insert_id = outcome.last_insert_id.unwrap_or(exec.values.last_insert_id);
+        if let Some(rows) = &self.rows {
+            return exec.answer_table(rows, statement.protocol, statement.position);
+        }
+        let warnings = exec.diagnostics.count();
+        let info = outcome.counts.map(|(first, second)| match write.body {
+            WriteBody::Insert(_) => {
+                format!("Records: {first}  Duplicates: {second}  Warnings: {warnings}")
+            }
+            WriteBody::Change(_) => {
+                format!("Rows matched: {first}  Changed: {second}  Warnings: {warnings}")
+            }
+        });
+        exec.values.row_count = outcome.affected as i64;
+        let ok = OkPacket {
+            affected_rows: outcome.affected,
+            last_insert_id: outcome.insert_id,
+            warnings,
+            info: info.unwrap_or_default().into(),
+            ..OkPacket::with_status(exec.status(statement.position))
+        };
+        exec.client.queue_ok(&ok);
+        Ok(())
+    }
+}

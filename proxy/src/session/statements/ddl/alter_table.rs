@@ -1,0 +1,349 @@
+//! Prepares ALTER TABLE. A global index whose columns change is rebuilt within the same schema
+//! change, so the table is never without it.
+
+use super::{
+    change::{SchemaChangeSpec, object},
+    check_database,
+    dry_run::{self, AlterDryRun},
+    global_index,
+    prepare::{PreparedDdl, asked_number, first_shard, known, of_table, restarted},
+    rename, replacement, values,
+};
+use crate::{
+    cluster::{
+        collations,
+        schema::{full_name, name_of},
+    },
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+    session::pipeline::row_by_row::checks_foreign_keys,
+};
+use shardline_ddl::{
+    alter,
+    definition::{self, Key},
+    unique,
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    change::Change,
+    details::{ForeignKey, ROW_ID},
+    global_index::GlobalIndex,
+    key::KeyType,
+    sql::quote_identifier,
+};
+use shardline_router::{lexer::SqlMode, plan::TableName};
+
+/// A new foreign key whose parent rows may be on other shards.
+pub(super) struct NewForeignKey {
+    /// The child and parent tables.
+    pub(super) tables: [TableName; 2],
+    /// A query that returns a row if an existing row has no parent.
+    pub(super) orphans: String,
+    pub(super) error: SqlError,
+}
+
+/// A table before and after the statement.
+struct Altered<'a> {
+    catalog: &'a Catalog,
+    old: &'a Table,
+    new: Table,
+    /// The SHOW CREATE TABLE output.
+    before: &'a str,
+    after: &'a str,
+}
+
+pub(super) async fn prepare(
+    exec: &mut Executor,
+    catalog: &Catalog,
+    table: &TableName,
+    renamed: Option<&TableName>,
+    sql: &[u8],
+) -> Result<PreparedDdl, Failure> {
+    check_database(&table.database)?;
+    let old = catalog.table_by_id(known(catalog, table)?);
+    let old = old.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+    let now = renamed.unwrap_or(table);
+    check_database(&now.database)?;
+    if now != table && catalog.table(&now.database, &now.table).is_some() {
+        return Err(SqlError::table_exists(&now.table).into());
+    }
+    let own_key = old
+        .has_row_id()
+        .then(|| alter::before_primary_key(sql, exec.mode, &format!("DROP {ROW_ID}")))
+        .flatten();
+    let sql = own_key.as_deref().unwrap_or(sql);
+    let AlterDryRun { mut definition, difference, texts: (before, after) } =
+        dry_run::dry_run_alter(exec, catalog, first_shard(catalog)?, (table, now), sql).await?;
+    let shard_key = old.key_column_names();
+    values::check_key(&shard_key, &after)?;
+    let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
+    let keys = unique::global_keys(&after, id, &shard_key);
+    let added: Vec<Key> = keys.iter().filter(|key| key.name != "PRIMARY").cloned().collect();
+    if now == table && !added.is_empty() && unique::adds_alone(&before, &after, &added) {
+        return Ok(PreparedDdl::Unique(table.clone(), added));
+    }
+    definition.unique_keys.retain(|key| added.iter().all(|it| it.name != key.name));
+    values::check_key_stays(old, &definition, (&before, &after))?;
+    values::check_new_columns(exec, old, &definition).await?;
+    let mut restart = asked_number(now, definition.auto_increment, sql, exec.mode);
+    if old.auto_increment.is_none() && definition.auto_increment.is_some() {
+        // AUTO_INCREMENT continues after the highest existing value.
+        restart.get_or_insert_with(|| restarted(now, 1));
+    }
+    let (columns, unique_keys) = (definition.columns.clone(), definition.unique_keys.clone());
+    let mut new = Table {
+        columns,
+        unique_keys,
+        database: now.database.clone(),
+        name: now.table.clone(),
+        ..Table::clone(old)
+    };
+    if let shardline_model::catalog::TableKind::Sharded(sharding) = &mut new.kind {
+        let find = |name: &&str| {
+            definition.columns.iter().position(|it| it.name.eq_ignore_ascii_case(name))
+        };
+        sharding.key_columns = shard_key.iter().filter_map(find).collect();
+    }
+    let altered = Altered { catalog, old, new, before: &before, after: &after };
+    let mut wanted =
+        SchemaChangeSpec { back: difference.back, ..of_table(table, Some(old.id), sql) };
+    let built = altered.drop_changed_indexes(&mut wanted, keys, (sql, exec.mode))?;
+    if now != table {
+        wanted.objects.insert(object(now));
+        wanted.changes.push(rename(table, now));
+    }
+    wanted.changes.push(replacement(now, definition));
+    let key_types = altered.build_indexes(&mut wanted, built)?;
+    collations::prepare(&exec.shared, &key_types).await?;
+    altered.add_foreign_keys(&mut wanted, checks_foreign_keys(exec), difference.only_speed)?;
+    wanted.online = difference.only_speed
+        && restart.is_none()
+        && wanted.behind.is_empty()
+        && wanted.first.is_empty();
+    wanted.changes.extend(restart);
+    Ok(PreparedDdl::Change(Box::new(wanted)))
+}
+
+impl Altered<'_> {
+    /// Drops the global indexes that do not fit the new definition. `keys` are the unique keys of
+    /// the shards that need one. Returns the keys to build an index for, each with its predecessor.
+    fn drop_changed_indexes(
+        &self,
+        wanted: &mut SchemaChangeSpec,
+        mut keys: Vec<Key>,
+        (sql, mode): (&[u8], SqlMode),
+    ) -> Result<Vec<(Key, Option<&GlobalIndex>)>, SqlError> {
+        let find = |text: &str, name: &str| {
+            definition::keys(text).into_iter().find(|key| key.name.eq_ignore_ascii_case(name))
+        };
+        let mut built = Vec::new();
+        for index in self.catalog.global_indexes_of(self.old.id) {
+            global_index::check_cascades(self.catalog, &name_of(self.old), self.after)?;
+            let key = match find(self.before, &index.name) {
+                // The shards get their index after the backfill.
+                None => continue,
+                Some(_) if index.is_primary() => {
+                    let at = keys.iter().position(|key| key.name == index.name);
+                    at.map(|at| keys.remove(at))
+                }
+                Some(_) => {
+                    let key = alter::index_name(sql, mode, &index.name)
+                        .and_then(|name| find(self.after, &name));
+                    key.filter(|key| !key.is_unique).map(|key| unique::declared(index, key))
+                }
+            };
+            if key.as_ref().is_some_and(|key| self.still_fits(index, key)) {
+                continue;
+            }
+            wanted.changes.push(Change::DropGlobalIndex { table: index.table });
+            if let Some(own) = self.catalog.table_by_id(index.table) {
+                wanted.objects.insert(object(&name_of(own)));
+                wanted.tables.insert(own.id);
+                wanted.behind.push(name_of(own));
+            }
+            built.extend(key.map(|key| (key, Some(index.as_ref()))));
+        }
+        built.extend(keys.into_iter().map(|key| (key, None)));
+        Ok(built)
+    }
+
+    fn still_fits(&self, index: &GlobalIndex, key: &Key) -> bool {
+        let parts = index
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(at, name)| (name.clone(), index.part(at).prefix()));
+        let shape = |table: &Table, name: &str| {
+            table
+                .column(name)
+                .map(|it| (it.column_type.clone(), it.collation.clone(), it.generated))
+        };
+        let is_same = |name: &String| {
+            let is_generated = self.old.column(name).is_some_and(|column| column.generated);
+            let becomes_nullable = [self.old, &self.new]
+                .map(|it| it.column(name).is_some_and(|it| it.nullable))
+                == [false, true];
+            shape(self.old, name) == shape(&self.new, name)
+                && !(becomes_nullable && index.kept.contains(name))
+                && (!is_generated
+                    || definition::column_line(self.before, name)
+                        == definition::column_line(self.after, name))
+        };
+        key.name == index.name
+            && key.parts.iter().cloned().eq(parts)
+            && self.old.primary_key() == self.new.primary_key()
+            && index.columns.iter().chain(&index.kept).all(is_same)
+    }
+
+    /// Adds the new global indexes to the change, and returns their key types.
+    fn build_indexes(
+        &self,
+        wanted: &mut SchemaChangeSpec,
+        keys: Vec<(Key, Option<&GlobalIndex>)>,
+    ) -> Result<Vec<KeyType>, SqlError> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut trial = self.catalog.clone();
+        for change in &wanted.changes {
+            trial.apply(change).map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+        }
+        for (key, before) in keys {
+            if wanted.back.is_none()
+                && key.is_unique
+                && !before.is_some_and(|before| self.stays_unique(before, &key))
+                && !self.is_empty_key(&key)
+            {
+                return Err(SqlError::not_supported(
+                    format!(
+                        "unique key '{}' must be checked across shards, and this statement could not be undone if it found duplicates",
+                        key.name
+                    ),
+                    "drop or rename columns in a separate statement",
+                ));
+            }
+            let index = global_index::described(&self.new, &key, &self.new.key_column_names())?;
+            if key.line.starts_with("UNIQUE ") {
+                let (table, name) = (full_name(&name_of(&self.new)), quote_identifier(&key.name));
+                wanted.also.push(format!(
+                    "ALTER TABLE {table} DROP INDEX {name}, ADD {}",
+                    unique::plain_line(&index, Some(&key.line))
+                ));
+            }
+            global_index::attach(wanted, &mut trial, &self.new, index, false)?;
+        }
+        let added =
+            trial.groups.values().filter(|group| !self.catalog.groups.contains_key(&group.id));
+        Ok(added.flat_map(|group| group.key_types.clone()).collect())
+    }
+
+    /// Whether every value of a unique index stays as it is, so that no duplicate can arise.
+    fn stays_unique(&self, before: &GlobalIndex, key: &Key) -> bool {
+        let fits = |(at, (name, prefix)): (usize, &(String, u32))| {
+            let Some((old, new)) = self.old.column(&before.columns[at]).zip(self.new.column(name))
+            else {
+                return false;
+            };
+            let types = KeyType::of_column(old).ok().zip(KeyType::of_column(new).ok());
+            let is_same = (&old.column_type, &old.collation) == (&new.column_type, &new.collation);
+            *prefix == before.part(at).prefix()
+                && (is_same || types.is_some_and(|(old, new)| old.fits_into(&new)))
+        };
+        key.parts.len() == before.columns.len() && key.parts.iter().enumerate().all(fits)
+    }
+
+    /// Whether a key has a column that the statement adds, and that is NULL in all existing rows.
+    fn is_empty_key(&self, key: &Key) -> bool {
+        let is_renamed = |at: usize| {
+            self.old.columns.get(at).is_some_and(|old| self.new.column(&old.name).is_none())
+        };
+        key.parts.iter().filter_map(|(name, _)| self.new.column_index(name)).any(|at| {
+            let column = &self.new.columns[at];
+            let is_null = column.nullable
+                && !column.generated
+                && column.default.as_deref().is_none_or(|it| it == "NULL");
+            is_null && self.old.column(&column.name).is_none() && !is_renamed(at)
+        })
+    }
+
+    /// Keeps the shards from looking for parent rows that other shards have. The proxy looks instead.
+    fn add_foreign_keys(
+        &self,
+        wanted: &mut SchemaChangeSpec,
+        checks: bool,
+        only_speed: bool,
+    ) -> Result<(), SqlError> {
+        let keys = definition::constraints(self.after, &self.old.database).foreign_keys;
+        let is_apart = |key: &ForeignKey| {
+            let parent = self
+                .catalog
+                .parent_of(key)
+                .map(|it| if it.id == self.old.id { &self.new } else { it });
+            parent.is_some_and(|parent| !key.is_colocated(&self.new, parent))
+        };
+        wanted.is_unchecked = !only_speed && keys.iter().any(is_apart);
+        let existed = |key: &ForeignKey| {
+            self.old.foreign_keys().iter().any(|old| {
+                let is_renamed = old.columns.iter().any(|name| self.new.column(name).is_none());
+                old.name == key.name
+                    && old.parent_table == key.parent_table
+                    && (old.columns == key.columns || is_renamed)
+            })
+        };
+        for key in
+            keys.iter().filter(|key| wanted.is_unchecked && !existed(key)).collect::<Vec<_>>()
+        {
+            let parent = self.catalog.parent_of(key);
+            wanted.tables.extend(parent.map(|parent| parent.id));
+            if checks {
+                let parent = parent.ok_or_else(|| {
+                    SqlError::no_such_table(&key.parent_database, &key.parent_table)
+                })?;
+                let (tables, error) = (
+                    [name_of(self.old), name_of(parent)],
+                    shardline_rowwise::no_parent(key, &self.new),
+                );
+                wanted.new_keys.extend(
+                    self.orphans_sql(key, parent).map(|orphans| NewForeignKey {
+                        tables,
+                        orphans,
+                        error,
+                    }),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the query for existing rows without a parent; `None` if the key is NULL in all rows.
+    fn orphans_sql(&self, key: &ForeignKey, parent: &Table) -> Option<String> {
+        let value = |name: &String| {
+            let at = self.new.column_index(name)?;
+            let is_renamed = self.old.columns.len() == self.new.columns.len();
+            match self.old.column(name).or_else(|| self.old.columns.get(at).filter(|_| is_renamed))
+            {
+                Some(old) => Some(quote_identifier(&old.name)),
+                None if self.new.columns[at].nullable => {
+                    self.new.columns[at].default.clone().filter(|it| it != "NULL")
+                }
+                None => {
+                    Some(self.new.columns[at].default.clone().unwrap_or_else(|| "0".to_owned()))
+                }
+            }
+        };
+        let values: Vec<String> = key.columns.iter().map(value).collect::<Option<_>>()?;
+        let join = |each: &dyn Fn(usize) -> String, between: &str| {
+            (0..values.len()).map(each).collect::<Vec<_>>().join(between)
+        };
+        let referenced = |at: usize| format!("p.{}", quote_identifier(&key.parent_columns[at]));
+        Some(format!(
+            "SELECT 1 FROM (SELECT DISTINCT {} FROM {} WHERE {}) c LEFT JOIN {} p ON {} WHERE {} IS NULL LIMIT 1",
+            join(&|at| format!("{} AS k{at}", values[at]), ","),
+            full_name(&name_of(self.old)),
+            join(&|at| format!("{} IS NOT NULL", values[at]), " AND "),
+            full_name(&name_of(parent)),
+            join(&|at| format!("{}=c.k{at}", referenced(at)), " AND "),
+            referenced(0),
+        ))
+    }
+}

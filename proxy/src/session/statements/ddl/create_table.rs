@@ -1,0 +1,131 @@
+//! Prepares CREATE TABLE: the distribution, and the keys that the shards get in place of those that
+//! they cannot enforce.
+
+use super::{
+    NewTable,
+    change::{SchemaChangeSpec, object},
+    dry_run, foreign_keys, global_index,
+    prepare::{asked_number, first_shard, of_table},
+    values,
+};
+use crate::{
+    cluster::{collations, schema::full_name},
+    error::{SqlError, failure::Failure},
+    execute::{Executor, diagnostics::Level},
+};
+use shardline_ddl::{definition, row_id, unique};
+use shardline_model::{
+    catalog::Catalog,
+    change::Change,
+    details::DetailsChange,
+    schema::SchemaObject,
+    table_definition::{ColocateWith, TableSharding},
+    version::Requires,
+};
+use shardline_router::refusal::NO_SUCH_TABLE;
+
+pub(super) async fn prepare(
+    exec: &mut Executor,
+    catalog: &Catalog,
+    wanted: NewTable<'_>,
+    sql: &[u8],
+    adds_row_id: bool,
+) -> Result<SchemaChangeSpec, Failure> {
+    let (table, shard) = (wanted.table, first_shard(catalog)?);
+    let create = |text: &str| format!("CREATE TABLE {} {text}", full_name(table)).into_bytes();
+    let (mut definition, keys, mut text) = dry_run::dry_run_create(exec, shard, table, sql).await?;
+    let sharding =
+        collations::with_weights(&exec.shared, || wanted.sharding(&definition, catalog)).await?;
+    let mut sharding = foreign_keys::beside(sharding, &keys, catalog, table);
+    let awaited = take_missing_table(&mut sharding, catalog);
+    let mut made = of_table(table, None, sql);
+    let is_distributed = !matches!(sharding, TableSharding::Single { .. });
+    if is_distributed && adds_row_id && catalog.has_all_details() && row_id::is_needed(&text) {
+        made.forward = create(&row_id::add(&text));
+        (definition, _, text) = dry_run::dry_run_create(exec, shard, table, &made.forward).await?;
+    }
+    let mut global_keys = Vec::new();
+    if let TableSharding::Sharded { columns, colocate, .. } = &sharding {
+        values::check_key(columns, &text)?;
+        let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
+        let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
+        global_keys = unique::global_keys(&text, id, &shard_key);
+        definition.unique_keys.retain(|key| {
+            key.name == "PRIMARY" || global_keys.iter().all(|it| it.name != key.name)
+        });
+        made.objects.extend(
+            colocate
+                .iter()
+                .map(|with| SchemaObject::Table(with.database.clone(), with.table.clone())),
+        );
+    }
+    made.objects.extend(wanted.like.map(object));
+    let auto_increment = definition.auto_increment;
+    let change =
+        Change::CreateTable { table: definition.named(&table.database, &table.table), sharding };
+    let mut after = catalog.clone();
+    after.apply(&change).map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+    if !catalog.has_all_details() {
+        foreign_keys::check(&keys, &after, table, table)?;
+    }
+    made.back = Some(format!("DROP TABLE IF EXISTS {}", full_name(table)));
+    made.changes = vec![change];
+    let new = after.table(&table.database, &table.table).cloned();
+    let new = new.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+    let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
+    for index in like.into_iter().flat_map(|like| catalog.unique_global_indexes(like.id)) {
+        let plain = definition::keys(&text)
+            .into_iter()
+            .find(|key| key.name == index.name && !key.is_unique);
+        global_keys.extend(plain.map(|plain| unique::declared(index, plain)));
+    }
+    for key in &global_keys {
+        global_index::check_cascades(catalog, table, &text)?;
+        let index = global_index::described(&new, key, &new.key_column_names())?;
+        if key.line.starts_with("UNIQUE ") {
+            text = unique::replace_line(
+                &text,
+                &key.line,
+                &unique::plain_line(&index, Some(&key.line)),
+            );
+            made.forward = create(&text);
+        }
+        global_index::attach(&mut made, &mut after, &new, index, true)?;
+    }
+    // Statements on a parent table must know of its new child before that has rows.
+    for key in definition::constraints(&text, &table.database).foreign_keys {
+        made.tables.extend(
+            catalog
+                .parent_of(&key)
+                .filter(|parent| !key.is_colocated(&new, parent))
+                .map(|it| it.id),
+        );
+    }
+    let added = after.groups.values().filter(|group| !catalog.groups.contains_key(&group.id));
+    let key_types: Vec<_> = added.flat_map(|group| group.key_types.clone()).collect();
+    collations::prepare(&exec.shared, &key_types).await?;
+    made.changes.extend(asked_number(table, auto_increment, sql, exec.mode));
+    if let Some(other) = awaited {
+        let text = format!(
+            "Table '{}.{}' does not exist; COLOCATE applies once it is created",
+            other.database, other.table
+        );
+        exec.diagnostics.push(Level::Note, NO_SUCH_TABLE, text);
+        let (database, name) = (table.database.clone(), table.table.clone());
+        made.changes.push(Change::ChangeDetails(
+            Requires,
+            database,
+            name,
+            DetailsChange::Await(Some(other)),
+        ));
+    }
+    Ok(made)
+}
+
+/// Removes and returns the table of a COLOCATE clause if it does not exist yet, as in a dump.
+fn take_missing_table(sharding: &mut TableSharding, catalog: &Catalog) -> Option<ColocateWith> {
+    let TableSharding::Sharded { colocate, .. } = sharding else { return None };
+    colocate.take_if(|with| {
+        catalog.has_all_details() && catalog.table(&with.database, &with.table).is_none()
+    })
+}

@@ -1,0 +1,165 @@
+//! Prepares a table's keys for a reshard. Each step is a schema change of its own, which is harmless
+//! if the reshard never happens and is skipped if it was made before.
+
+use super::{
+    admin::{self, definition_text},
+    change::SchemaChangeSpec,
+    global_index, prepare,
+};
+use crate::{
+    cluster::{
+        context::Shared,
+        schema::{self, full_name},
+    },
+    error::SqlError,
+    session::statements::trigger,
+};
+use shardline_backend::state::{Names, SessionState};
+use shardline_ddl::{definition::Key, row_id, unique};
+use shardline_model::{
+    catalog::{Catalog, Column, Table, TableKind, UniqueKey},
+    change::Change,
+    details::{ROW_ID, ROW_ID_DEFAULT},
+    global_index::GlobalIndex,
+    id::TableId,
+    schema::ApplyDetection,
+    sql::quote_identifier,
+    table_definition::TableSharding,
+};
+use shardline_router::plan::TableName;
+use std::sync::Arc;
+
+/// Changes a scratch catalog so that a reshard is validated as it will be after [`prepare`].
+pub(super) fn assume_prepared(catalog: &mut Catalog, table: TableId) {
+    let Some(mut table) = catalog.table_by_id(table).filter(|_| catalog.has_all_details()).cloned()
+    else {
+        return;
+    };
+    let Some(first) = table.columns.first().map(|column| column.name.clone()) else { return };
+    Arc::make_mut(&mut table).unique_keys =
+        vec![UniqueKey { name: "PRIMARY".to_owned(), columns: vec![first] }];
+    if let Some(database) = catalog.databases.get_mut(&table.database) {
+        Arc::make_mut(database).tables.insert(table.name.clone(), table);
+    }
+}
+
+/// Gives the table a primary key, and a global index for each unique key without the new shard key.
+pub(super) async fn prepare(
+    shared: &Arc<Shared>,
+    name: &TableName,
+    declared: &TableSharding,
+) -> Result<(), SqlError> {
+    if !shared.meta.catalog().has_all_details() {
+        return Ok(());
+    }
+    let (table, text) = definition_text(shared, name).await?;
+    if row_id::is_needed(&text) && table.kind != TableKind::Broadcast {
+        add_row_id(shared, name, &table).await?;
+    }
+    let TableSharding::Sharded { columns, .. } = declared else { return Ok(()) };
+    let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
+    let id = table.auto_increment.map(|at| table.columns[at].name.as_str());
+    for key in unique::global_keys(&text, id, &shard_key) {
+        make_global(shared, name, &key, &shard_key).await?;
+    }
+    Ok(())
+}
+
+async fn make(shared: &Arc<Shared>, wanted: SchemaChangeSpec) -> Result<(), SqlError> {
+    admin::make(shared, &SessionState::new(Names::utf8mb4(), None), wanted, |_| false).await
+}
+
+fn altered(table: &Table, clauses: &str, undo: &str) -> SchemaChangeSpec {
+    let name = schema::name_of(table);
+    let sql = |clauses: &str| format!("ALTER TABLE {} {clauses}", full_name(&name));
+    let Table { columns, unique_keys, auto_increment, .. } = table.clone();
+    let (database, table_name) = (table.database.clone(), table.name.clone());
+    SchemaChangeSpec {
+        back: Some(sql(undo)),
+        is_unchecked: true,
+        changes: vec![Change::ReplaceTable {
+            database,
+            name: table_name,
+            columns,
+            unique_keys,
+            auto_increment,
+        }],
+        ..prepare::of_table(&name, Some(table.id), sql(clauses).as_bytes())
+    }
+}
+
+async fn add_row_id(shared: &Arc<Shared>, name: &TableName, table: &Table) -> Result<(), SqlError> {
+    let mut table = table.clone();
+    if !table.has_row_id() {
+        let shard = prepare::first_shard(&shared.meta.catalog())?;
+        trigger::check_all_recorded(
+            shared,
+            shard,
+            &[name],
+            "filling the new primary key would fire it",
+        )
+        .await?;
+        // Replicas would compute other values for a default, so an UPDATE fills the column.
+        let clocks = table
+            .columns
+            .iter()
+            .filter(|it| !it.generated && ["datetime", "timestamp"].contains(&it.type_name()));
+        let kept: String =
+            clocks.map(|it| format!(", {0}={0}", quote_identifier(&it.name))).collect();
+        let full = full_name(name);
+        table.columns.push(Column {
+            name: ROW_ID.to_owned(),
+            column_type: "binary(16)".to_owned(),
+            collation: None,
+            nullable: false,
+            default: Some(ROW_ID_DEFAULT.to_owned()),
+            generated: false,
+            invisible: true,
+        });
+        let mut wanted = altered(
+            &table,
+            &format!("ADD {ROW_ID} BINARY(16) INVISIBLE"),
+            &format!("DROP {ROW_ID}"),
+        );
+        wanted.also = vec![
+            format!("UPDATE {full} SET {ROW_ID}={ROW_ID_DEFAULT}{kept} WHERE {ROW_ID} IS NULL"),
+            format!("ALTER TABLE {full} MODIFY {}", row_id::column()),
+        ];
+        make(shared, wanted).await?;
+    }
+    table
+        .unique_keys
+        .insert(0, UniqueKey { name: "PRIMARY".to_owned(), columns: vec![ROW_ID.to_owned()] });
+    make(shared, altered(&table, &format!("ADD PRIMARY KEY ({ROW_ID})"), "DROP PRIMARY KEY")).await
+}
+
+/// Builds a global index for a unique key online, then makes the shards' own index a plain one.
+async fn make_global(
+    shared: &Arc<Shared>,
+    name: &TableName,
+    key: &Key,
+    shard_key: &[&str],
+) -> Result<(), SqlError> {
+    let (table, _) = definition_text(shared, name).await?;
+    let catalog = || Catalog::clone(&shared.meta.catalog());
+    let index = GlobalIndex { filling: true, ..global_index::described(&table, key, shard_key)? };
+    if catalog().global_index(&table, &key.name).is_none() {
+        make(shared, global_index::added(&catalog(), &table, index.clone())?).await?;
+    }
+    if catalog().global_index(&table, &key.name).is_some_and(|index| index.filling) {
+        make(shared, global_index::filled(&catalog(), name, &key.name)?).await?;
+    }
+    if index.is_primary() {
+        return Ok(());
+    }
+    let mut table = Table::clone(&table);
+    table.unique_keys.retain(|other| other.name != key.name);
+    let swap = |line: &str| format!("DROP INDEX {}, ADD {line}", quote_identifier(&key.name));
+    let wanted =
+        altered(&table, &swap(&unique::plain_line(&index, Some(&key.line))), &swap(&key.line));
+    make(
+        shared,
+        SchemaChangeSpec { online: true, told: ApplyDetection::Again(Vec::new()), ..wanted },
+    )
+    .await
+}

@@ -1,0 +1,72 @@
+-- Triggers and functions that use other tables and the session.
+#! loosely
+#! origins
+CREATE DATABASE programs;
+USE programs;
+CREATE TABLE account (id INT PRIMARY KEY, name VARCHAR(9) NOT NULL, balance DECIMAL(9,2) NOT NULL DEFAULT 0, opened DATE, flags BIT(3), score FLOAT);
+CREATE TABLE journal (n INT AUTO_INCREMENT PRIMARY KEY, account INT, was DECIMAL(9,2), what VARCHAR(99));
+CREATE TABLE counter (name VARCHAR(9) PRIMARY KEY, n INT NOT NULL);
+INSERT INTO counter VALUES ('a', 0), ('b', 0);
+CREATE TRIGGER named BEFORE INSERT ON account FOR EACH ROW IF NEW.name IS NULL THEN SET NEW.name = (SELECT MAX(name) FROM counter); END IF;
+CREATE TRIGGER opened AFTER INSERT ON account FOR EACH ROW INSERT INTO journal (account, what) VALUES (NEW.id, CONCAT_WS(' ', NEW.name, NEW.balance, NEW.opened + INTERVAL 1 DAY, NEW.flags + 0, ROUND(NEW.score, 1)));
+CREATE TRIGGER changed AFTER UPDATE ON account FOR EACH ROW INSERT INTO journal (account, was, what) VALUES (OLD.id, OLD.balance, NEW.balance - OLD.balance);
+CREATE TRIGGER earlier AFTER UPDATE ON account FOR EACH ROW PRECEDES changed UPDATE counter SET n = n + 1 WHERE name = 'a';
+CREATE FUNCTION next_number(which VARCHAR(9)) RETURNS INT DETERMINISTIC BEGIN UPDATE counter SET n = n + 1 WHERE name = which; RETURN (SELECT n FROM counter WHERE name = which); END;
+CREATE FUNCTION row_number_() RETURNS INT DETERMINISTIC BEGIN SET @row = IFNULL(@row, 0) + 1; RETURN @row; END;
+
+-- On one shard.
+INSERT INTO account VALUES (1, NULL, 1.005, '2026-01-31', 5, 1.5), (2, 'two', 2, NULL, NULL, NULL);
+UPDATE account SET balance = balance * 2;
+SELECT id, next_number('b'), row_number_() FROM account ORDER BY id;
+SELECT @row;
+BEGIN;
+UPDATE account SET balance = next_number('b') WHERE id = 1;
+ROLLBACK;
+SELECT * FROM counter ORDER BY name;
+
+-- The same programs on several shards.
+ALTER TABLE account /*!999999 SHARD BY HASH (id) */;
+ALTER TABLE counter /*!999999 SHARD BY HASH (name) */;
+INSERT INTO account VALUES (3, NULL, 3.005, '2026-02-28', 2, 0.25), (4, 'four', DEFAULT, NULL, NULL, NULL);
+UPDATE account SET balance = balance + 1 ORDER BY id DESC;
+UPDATE account SET balance = balance WHERE id = 4;
+INSERT INTO account (id, name) VALUES (4, 'again') ON DUPLICATE KEY UPDATE balance = 40;
+#! error 1062
+INSERT INTO account (id, name) VALUES (5, 'five'), (1, 'one');
+SELECT account, was, what FROM journal ORDER BY n;
+SELECT next_number('b'), next_number('b') + 1;
+SET @n = next_number('b');
+INSERT INTO account (id, name) VALUES (100 + next_number('b'), 'new');
+#! error 1062
+INSERT INTO account (id, name) VALUES (1, next_number('b'));
+SELECT @n, name, n FROM counter ORDER BY name;
+SELECT row_number_();
+SELECT id, name, balance FROM account ORDER BY id;
+
+-- Session state, procedures, and errors.
+CREATE PROCEDURE count_up(IN by_ INT, OUT total INT) BEGIN UPDATE counter SET n = n + by_; SELECT SUM(n) INTO total FROM counter; END;
+CREATE TRIGGER closed BEFORE DELETE ON account FOR EACH ROW BEGIN CALL count_up(OLD.id, @total); SET @last = OLD.name; END;
+DELETE FROM account WHERE id IN (1, 2) ORDER BY id;
+SELECT @total, @last, ROW_COUNT();
+CREATE TRIGGER loops AFTER UPDATE ON counter FOR EACH ROW DELETE FROM account WHERE id = 0;
+#! error 1442
+UPDATE account SET balance = 0;
+DROP TRIGGER loops;
+SELECT trigger_name, action_order, action_statement FROM information_schema.triggers WHERE trigger_schema = 'programs' ORDER BY 1;
+
+-- A trigger may set the shard key, and fires once for a broadcast table.
+CREATE TABLE doc (id CHAR(36) PRIMARY KEY, t INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER keyed BEFORE INSERT ON doc FOR EACH ROW SET NEW.id = CONCAT('k', NEW.t);
+INSERT INTO doc (t) VALUES (1), (2), (3);
+SELECT t FROM doc WHERE id = 'k2';
+CREATE TABLE rate (id INT PRIMARY KEY) /*!999999 BROADCAST */;
+CREATE TRIGGER rated AFTER INSERT ON rate FOR EACH ROW UPDATE counter SET n = n + 100;
+INSERT INTO rate VALUES (1), (2);
+SELECT * FROM counter ORDER BY name;
+
+-- FOR loops, cursors with parameters, rows and anchored types.
+#! mariadb
+CREATE PROCEDURE loops(IN top TYPE OF account.id) BEGIN DECLARE sum_ TYPE OF account.balance DEFAULT 0.004; DECLARE r ROW(a INT, b VARCHAR(3)) DEFAULT ROW(1, 'x'); DECLARE whole ROW TYPE OF counter; DECLARE above CURSOR (low INT) FOR SELECT id, balance FROM account WHERE id > low ORDER BY id; l: FOR i IN REVERSE 1..top DO IF i = 2 THEN ITERATE l; END IF; SET r.a = r.a * 10 + i; END FOR l; FOR one IN above(3) DO SET sum_ = sum_ + one.balance; END FOR; FOR one IN (SELECT t FROM doc ORDER BY t) DO SET r.b = CONCAT(one.t); END FOR; SELECT * INTO whole FROM counter WHERE name = 'a'; BEGIN DECLARE got ROW TYPE OF above; OPEN above(top); FETCH above INTO got; CLOSE above; SELECT r.a AS a, r.b AS b, sum_ AS s, whole.n AS n, got.id + 0 AS id; END; END;
+#! mariadb
+CALL loops(3);
+DROP DATABASE programs;
