@@ -1,6 +1,7 @@
 //! The command line, `shardline <command>`. Every flag has a `SHARDLINE_*` environment variable.
 
 pub mod access_arguments;
+pub mod advise_arguments;
 pub mod alarm_arguments;
 pub mod approval_arguments;
 pub mod arguments;
@@ -13,6 +14,8 @@ pub mod operator_arguments;
 pub mod zone_arguments;
 
 mod access;
+mod advise;
+mod advise_server;
 mod alarm;
 mod approval;
 mod audit;
@@ -118,6 +121,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::SqlStats(verb) => runtime("sql-stats", 1)?.block_on(live::statistics(&verb)),
         Verb::Alarm(verb) => runtime("alarm", 1)?.block_on(alarm::run(&verb)),
         Verb::Inspect(verb) => runtime("inspect", 1)?.block_on(inspect::run(&verb)),
+        Verb::Advise(arguments) => advise::run(&arguments),
         Verb::Plan(arguments) => runtime("plan", 1)?.block_on(configuration::plan(&arguments)),
         Verb::Apply(arguments) => runtime("apply", 1)?.block_on(configuration::apply(&arguments)),
         Verb::Diff(arguments) => runtime("diff", 1)?.block_on(configuration::diff(&arguments)),

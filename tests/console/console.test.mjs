@@ -1,7 +1,8 @@
 // Browser tests of everyday operator tasks, run against a real cluster under load.
 import assert from "node:assert/strict";
-import { mkdirSync } from "node:fs";
+import { mkdirSync, readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
+import { gzipSync } from "node:zlib";
 import { axe, launch, open_page, visit } from "./browser.mjs";
 import { start } from "./cluster.mjs";
 
@@ -246,6 +247,29 @@ test("the configuration is previewed, applied and rolled back", async () => {
   await versions.getByRole("row", { name: "applied" }).nth(1).getByRole("button", { name: "Roll back" }).click();
   await apply("900");
   await tab.page.waitForFunction(() => document.querySelector(".editor textarea")?.value.includes("sessions_max: 900"));
+  no_faults();
+});
+
+test("a dump is uploaded or pasted, and its proposal is downloaded", async () => {
+  const sample = (name) => readFileSync(new URL(`../../console/advisor/testdata/${name}`, import.meta.url));
+  const file = (name, buffer) => ({ name, mimeType: "application/octet-stream", buffer });
+  const dump = tab.page.getByLabel("Dump", { exact: true });
+  await visit(tab.page, "advise");
+  await dump.setInputFiles(file("large.sql", Buffer.alloc(12 << 20, " ")));
+  await button("Propose sharding").click();
+  assert.match(await tab.page.getByRole("alert").innerText(), /the limit is 11 MiB/);
+  await dump.setInputFiles(file("shop.sql.gz", gzipSync(sample("shop.sql"))));
+  await tab.page.getByLabel("Slow query log").setInputFiles(file("slow.log", sample("slow.log")));
+  await button("Propose sharding").click();
+  await tab.page.getByRole("row", { name: "Key email (email) lacks the shard key id" }).waitFor();
+  const [download] = await Promise.all([tab.page.waitForEvent("download"), button("Download cluster.yaml").click()]);
+  assert.match(readFileSync(await download.path(), "utf8"), /orders: \{shard_by: hash\(customer_id\), colocate: customer\}/);
+  assert.deepEqual(await axe(tab.page), []);
+  await tab.page.screenshot({ path: `${SHOTS}/advise-result.png`, fullPage: true });
+  await button("Paste SQL").click();
+  await dump.fill("CREATE TABLE `<b>t</b>` (id BIGINT PRIMARY KEY, at DATETIME);");
+  await button("Propose sharding").click();
+  await tab.page.getByRole("cell", { name: "<b>t</b>", exact: true }).waitFor();
   no_faults();
 });
 

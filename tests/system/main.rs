@@ -1,6 +1,7 @@
 //! System tests: real servers, real processes, real clients, and a fixed amount of work.
 
 mod accounts;
+mod advise;
 mod alarms;
 mod api;
 mod backend_pool;

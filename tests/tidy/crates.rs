@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 33] = [
+const ALLOWED: [(&str, &str); 34] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -31,12 +31,13 @@ const ALLOWED: [(&str, &str); 33] = [
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
     ("config", "BASE wire router mysql admin"),
+    ("advisor", "lexer config"),
     ("backup", "BASE binlog mysql router txn admin local"),
     ("failover", "BASE wire binlog mysql admin local backup"),
     ("monitor", "BASE wire admin local"),
     ("operations", "BASE SERVICES"),
-    ("api", "BASE SERVICES operations"),
-    ("console", "BASE SERVICES operations api backend meta allocator"),
+    ("api", "BASE SERVICES advisor operations"),
+    ("console", "BASE SERVICES advisor operations api backend meta allocator"),
     ("tests", "BASE wire local"),
     ("benchmarks", "BASE SERVICES merge tests"),
 ];

@@ -1,6 +1,7 @@
 //! All API endpoints, grouped by topic.
 
 pub mod access;
+pub(crate) mod advice;
 pub mod alarms;
 mod approvals;
 pub mod audit;
@@ -36,6 +37,7 @@ pub fn all() -> Vec<Endpoint> {
         approvals::table(),
         audit::table(),
         configuration::table(),
+        advice::table(),
     ]
     .concat()
 }

@@ -69,6 +69,8 @@ pub struct Api {
     keys: Mutex<IdempotencyKeys>,
     /// Limits the number of concurrent event streams.
     streams: Arc<Semaphore>,
+    /// Limits the number of dumps that are read at once.
+    advice_permits: Arc<Semaphore>,
 }
 
 impl std::fmt::Debug for Api {
@@ -97,6 +99,7 @@ impl Api {
             attempts: Mutex::default(),
             keys: Mutex::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            advice_permits: Arc::new(Semaphore::new(handlers::advice::CONCURRENT_MAX)),
         }))
     }
 

@@ -245,7 +245,7 @@ fn values(key: &[String]) -> Result<String, String> {
 }
 
 /// Renders a YAML string, unquoted only if every YAML parser would read it as a string.
-fn scalar(text: &str) -> String {
+pub fn scalar(text: &str) -> String {
     const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
     let inside = |byte: u8| byte.is_ascii_alphanumeric() || b"_-()".contains(&byte);
     let plain = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')

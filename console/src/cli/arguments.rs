@@ -2,6 +2,7 @@
 
 use super::{
     access_arguments::{AuditVerb, RoleVerb, TokenVerb, UserVerb},
+    advise_arguments::AdviseArguments,
     alarm_arguments::AlarmVerb,
     approval_arguments::ApprovalVerb,
     backup_arguments::{BackupVerb, RestoreVerb},
@@ -95,6 +96,8 @@ pub enum Verb {
     /// Run health checks and suggest fixes
     #[command(subcommand)]
     Inspect(InspectVerb),
+    /// Propose a cluster.yaml for a dump or a server, and list what it will cost
+    Advise(AdviseArguments),
     /// Show the changes needed to match a cluster.yaml, and their cost
     Plan(ConfigPlanArguments),
     /// Apply a cluster.yaml or a saved plan

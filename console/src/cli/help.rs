@@ -9,7 +9,7 @@ pub const GROUPS: [(&str, &str); 7] = [
     ("Shards and data", "shard zone rebalance job database table cdc"),
     ("Backup and recovery", "backup restore"),
     ("Monitoring", "session txn explain sql-stats alarm inspect"),
-    ("Configuration", "plan apply diff export config"),
+    ("Configuration", "advise plan apply diff export config"),
     ("Access control", "user role token approval audit whoami"),
     ("Other", "api completion manual version"),
 ];

@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { abandon_reads, may, post, session } from "./api/client";
 import { has, provided } from "./api/provided";
 import type { Alarm, Listing } from "./api/types";
+import { AdvisePage } from "./pages/advise";
 import { Alarms } from "./pages/alarms";
 import { Approvals } from "./pages/approvals";
 import { Audit } from "./pages/audit";
@@ -56,6 +57,7 @@ const GROUPS: { title?: Key; entries: Entry[] }[] = [
     { page: "inspection", label: "nav.inspection", icon: "inspection", there: () => has("/inspections"), draw: ([id]) => <InspectionPage id={id} /> },
     { page: "backups", label: "nav.backups", icon: "backups", there: () => has("/backups"), draw: () => <Backups /> },
     { page: "config", label: "nav.config", icon: "config", there: () => has("/config"), draw: () => <ConfigPage /> },
+    { page: "advise", label: "nav.advise", icon: "key", there: () => has("/schema:advise"), draw: () => <AdvisePage /> },
     { page: "upgrade", label: "nav.upgrade", icon: "up", there: () => has("/proxies"), draw: () => <Upgrade /> },
     { page: "approvals", label: "nav.approvals", icon: "check", there: () => has("/approvals"), draw: () => <Approvals /> },
     { page: "audit", label: "nav.audit", icon: "audit", there: () => has("/audit") && may("audit"), draw: () => <Audit /> },

@@ -140,3 +140,12 @@ export interface Backup {
   id: string; state: string; place: string; encrypted: boolean; began_unix_s: number; moment_unix_s: number | null; age_s: number | null; took_ms: number | null;
   databases: string[]; tables: number; rows: number; bytes: number; error: string | null; verification: BackupCheck | null; progress: BackupProgress | null;
 }
+export interface AdvisedTable {
+  database: string; table: string; placement: "sharded" | "broadcast" | "single"; shard_key: string | null; colocate: string | null; reason: string; rows: number | null;
+}
+export interface AdviceFinding {
+  impact: "unsupported" | "cross_shard" | "note"; table: string; object: string; detail: string;
+  kind: "engine" | "system_versioning" | "no_key" | "full_text" | "column" | "sharding_clause" | "xa" | "scatter" | "join" | "foreign_key" | "global_index" | "trigger"
+    | "sizes_unknown" | "database_unknown" | "no_workload" | "workload_truncated" | "few_values" | "nullable_key";
+}
+export interface Advice { yaml: string; tables: AdvisedTable[]; findings: AdviceFinding[]; findings_omitted: number; statements: number }

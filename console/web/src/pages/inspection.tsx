@@ -9,6 +9,7 @@ import { go, link } from "../state/route";
 import { useWork } from "../state/work";
 import { known, moment, number, t } from "../text";
 import { Badge, Button, Card, Empty, Figure, Loading, Notice, Problem, type Tone } from "../ui/basics";
+import { download } from "../ui/download";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
 import { InspectionTimes } from "./inspection_schedule";
@@ -24,12 +25,7 @@ export function LevelBadge({ level }: { level: Level }): JSX.Element {
 /** Downloads a report as a self-contained HTML file. */
 async function save(id: number): Promise<void> {
   const report = await get<ReportDocument>(`/inspections/${id}/document?lang=${language.get()}`);
-  const address = URL.createObjectURL(new Blob([report.html], { type: "text/html" }));
-  const anchor = document.createElement("a");
-  anchor.href = address;
-  anchor.download = report.name;
-  anchor.click();
-  window.setTimeout(() => URL.revokeObjectURL(address), 1_000);
+  download(report.name, report.html, "text/html");
 }
 
 export function InspectionPage({ id }: { id: string | undefined }): JSX.Element {
