@@ -20,7 +20,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 LOGS = ROOT / "target" / "test-logs"
 # The suites that run `shardline`. A step names one of them, or "unit" for all other test binaries.
-SUITES = ("system", "soak", "clients")
+SUITES = ("system", "soak", "clients", "schemas")
 MEMORY = Path("/dev/shm")
 MEMORY_FREE_MIN = 4 << 30
 SUMMARY = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed")
