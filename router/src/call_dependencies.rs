@@ -209,7 +209,7 @@ fn collect_transitive(used: FunctionDependencies, catalog: &Catalog) -> CallDepe
 
 /// Returns the direct dependencies of a function or view definition in `database`.
 pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> FunctionDependencies {
-    let tables = table_refs::tables(pieces);
+    let tables = table_refs::program_tables(pieces);
     let tables: BTreeSet<_> =
         tables.iter().filter_map(|name| table_refs::named(pieces, name, Some(database))).collect();
     let NeededColumns { all, names } =

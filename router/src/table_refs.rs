@@ -54,6 +54,22 @@ enum Clause {
 
 /// Returns every name in a table position, with its database qualifier; includes CTE references.
 pub(crate) fn tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
+    tables_of_statements(pieces, |index| index == 0)
+}
+
+/// Like [`tables`] for the body of a stored program, and with the targets of its INSERTs.
+pub(crate) fn program_tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
+    let starts = |index: usize| !pieces.is_any_word(index.wrapping_sub(1), &["KEY", "FOR", "ON"]);
+    let options = ["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO"];
+    let inserts = (0..pieces.len()).filter(|at| pieces.is_any_word(*at, &["INSERT", "REPLACE"]));
+    let targets = inserts.filter_map(|at| {
+        name_at(pieces, (at + 1..pieces.len()).find(|at| !pieces.is_any_word(*at, &options))?)
+    });
+    targets.chain(tables_of_statements(pieces, starts)).collect()
+}
+
+/// `starts` tells whether a statement may begin at a piece.
+fn tables_of_statements(pieces: &Pieces<'_>, starts: impl Fn(usize) -> bool) -> Vec<Range<usize>> {
     let (mut found, mut around) = (Vec::new(), Vec::new());
     let (mut clause, mut is_due) = (Clause::None, false);
     for index in 0..pieces.len() {
@@ -71,8 +87,11 @@ pub(crate) fn tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
             Some(TokenKind::LeftBrace | TokenKind::Dot) => is_due = was_due,
             _ if pieces.is(index.wrapping_sub(1), TokenKind::LeftBrace) => is_due = was_due,
             _ if pieces.is_word(index, "SELECT") => clause = Clause::Items,
-            _ if index == 0 && is(&["UPDATE"]) => (clause, is_due) = (Clause::Tables, true),
-            _ if index == 0 && is(&["DELETE"]) => clause = Clause::Items,
+            _ if is(&["UPDATE"]) && starts(index) => (clause, is_due) = (Clause::Tables, true),
+            _ if is(&["DELETE"]) && starts(index) => clause = Clause::Items,
+            _ if clause == Clause::Tables && is(&["USING"]) => {
+                is_due = !pieces.is(index + 1, TokenKind::LeftParen)
+            }
             _ if was_due && is(&["LOW_PRIORITY", "IGNORE"]) => is_due = true,
             _ if clause == Clause::Items && is(&["FROM"]) => {
                 (clause, is_due) = (Clause::Tables, true)

@@ -40,6 +40,8 @@ pub struct Constraints {
     pub foreign_keys: Vec<ForeignKey>,
     /// The unique keys with a column prefix: the key's name, and each part's length or 0.
     pub prefixes: Vec<(String, Vec<u32>)>,
+    /// The name and expression of each generated column, in table order.
+    pub generated: Vec<(String, String)>,
 }
 
 /// An update of one table's details.

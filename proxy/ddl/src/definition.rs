@@ -52,7 +52,18 @@ pub fn constraints(definition: &str, database: &str) -> Constraints {
         prefixes: prefixed
             .map(|key| (key.name, key.parts.iter().map(|it| it.1).collect()))
             .collect(),
+        generated: lines(definition).filter_map(generated_column).collect(),
     }
+}
+
+/// Parses the name and the parenthesized expression of a generated column.
+fn generated_column(line: &str) -> Option<(String, String)> {
+    let tokens = tokens(line).filter(|_| line.starts_with('`'))?;
+    let open = 3 + (0..tokens.len()).find(|at| tokens.is_keyword(*at, "GENERATED"))?;
+    let (_, end) =
+        list(&tokens, open).filter(|_| tokens.kind(open) == Some(TokenKind::LeftParen))?;
+    let text = tokens.get(open)?.span.range().start..tokens.get(end - 1)?.span.range().end;
+    Some((tokens.identifier(0)?.into_owned(), line.get(text)?.to_owned()))
 }
 
 /// Tokenizes a line up to its comment, whose escapes depend on the SQL mode.

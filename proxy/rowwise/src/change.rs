@@ -23,6 +23,12 @@ fn reference(info: &TableInfo, alias: Option<&str>) -> String {
     )
 }
 
+/// Splits `ORDER BY .. LIMIT n` before its LIMIT.
+fn split_limit(clauses: &[u8]) -> Option<(&[u8], u64)> {
+    let at = clauses.windows(5).rposition(|word| word.eq_ignore_ascii_case(b"LIMIT"))?;
+    Some((&clauses[..at], std::str::from_utf8(&clauses[at + 5..]).ok()?.trim().parse().ok()?))
+}
+
 pub(crate) fn update_sql(
     info: &TableInfo,
     (alias, ignores): UpdateForm<'_>,
@@ -47,6 +53,25 @@ impl<H: Host> Run<'_, H> {
         if let Some(outcome) = self.update_at_once(change, sql).await? {
             return Ok(outcome);
         }
+        let mut total = self.change_locked(change).await?;
+        // On MariaDB, the rows that DELETE IGNORE skips do not count towards its LIMIT.
+        let is_delete = total.counts.is_none() && self.settings.mode.is_mariadb();
+        let Some((order, limit)) = split_limit(&change.order_and_limit).filter(|_| is_delete)
+        else {
+            return Ok(total);
+        };
+        let mut offset = 0;
+        while self.skipped > offset && total.affected < limit {
+            offset = self.skipped;
+            let rest = format!("LIMIT {offset}, {}", limit - total.affected);
+            let order_and_limit = [order, rest.as_bytes()].concat();
+            let more = self.change_locked(&Change { order_and_limit, ..change.clone() }).await?;
+            total.affected += more.affected;
+        }
+        Ok(total)
+    }
+
+    async fn change_locked(&mut self, change: &Change) -> Result<Outcome, H::Failure> {
         let mut total = Outcome::default();
         for (target, rows) in change.targets.iter().zip(self.lock_rows(change).await?) {
             let info = self.info(&target.table);
@@ -56,10 +81,13 @@ impl<H: Host> Run<'_, H> {
                 total.affected += self.delete(&info, rows).await?;
                 continue;
             }
+            let fires_if_skipped = self.ignores && self.settings.mode.is_mariadb();
             let (matched, changed) = total.counts.get_or_insert_default();
             for (old, assignments) in rows {
                 let Some(old) = self.current(&info, old).await? else { continue };
-                let done = self.update(&info, target.alias.as_deref(), &old, assignments).await?;
+                let done = self
+                    .update(&info, (target.alias.as_deref(), fires_if_skipped), &old, assignments)
+                    .await?;
                 (*matched, *changed) = (*matched + 1, *changed + done.counts.unwrap_or_default().1);
                 total.affected += done.affected;
                 total.insert_id = done.insert_id;
@@ -254,28 +282,35 @@ impl<H: Host> Run<'_, H> {
         self.after_delete(info, rows).await.map(|()| affected)
     }
 
-    /// Updates a locked row, firing its triggers.
+    /// Updates a locked row, firing its triggers. With `fires_if_skipped`, AFTER triggers fire even
+    /// for a row that IGNORE skips.
     pub(crate) async fn update(
         &mut self,
         info: &TableInfo,
-        alias: Option<&str>,
+        (alias, fires_if_skipped): (Option<&str>, bool),
         old: &Row,
         mut assignments: Assignments,
     ) -> Result<Outcome, H::Failure> {
-        let used = info.used_before(RowEvent::Update);
-        let mut new = self.assign(info, alias, old, &mut assignments, &used).await?;
-        for at in self.fire(info, (true, RowEvent::Update), old, &mut new).await? {
-            assignments.push((at, new[at].clone().unwrap_or(Value::Null).into()));
+        let mut used = info.used(true, RowEvent::Update);
+        if fires_if_skipped {
+            used.extend(info.used(false, RowEvent::Update));
+        }
+        let mut wanted = self.assign(info, alias, old, &mut assignments, &used).await?;
+        for at in self.fire(info, (true, RowEvent::Update), old, &mut wanted).await? {
+            assignments.push((at, wanted[at].clone().unwrap_or(Value::Null).into()));
         }
         self.host.savepoint()?;
         self.updating = vec![Some(info.table.id)];
         let done = self.write_update(info, (alias, self.ignores), old, assignments).await;
-        let Some((outcome, mut new)) = self.end_row(done).await? else {
-            return Ok(Outcome::default());
+        let (outcome, mut new) = match self.end_row(done).await? {
+            Some((outcome, new)) if !(self.ignores && outcome.is_skipped) => (outcome, new),
+            _ if fires_if_skipped => {
+                self.convert(info, &mut wanted, &used).await?;
+                (Outcome::default(), wanted)
+            }
+            _ => return Ok(Outcome::default()),
         };
-        if !outcome.skipped_duplicate {
-            self.fire(info, (false, RowEvent::Update), old, &mut new).await?;
-        }
+        self.fire(info, (false, RowEvent::Update), old, &mut new).await?;
         Ok(outcome)
     }
 

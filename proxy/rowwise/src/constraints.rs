@@ -305,14 +305,20 @@ impl<H: Host> Run<'_, H> {
     /// Returns how many rows may be deleted at once: one, if deleting a row can affect the others.
     pub(crate) fn batch_rows(&self, info: &TableInfo) -> usize {
         let (mut seen, mut open) = (BTreeSet::new(), vec![info.table.as_ref()]);
+        let (mut restricting, mut changed) = (BTreeSet::new(), BTreeSet::new());
         while let Some(table) = open.pop() {
-            let children = self.catalog.children_of(table).into_iter();
-            open.extend(
-                children
-                    .filter(|(child, _)| seen.insert(child.id))
-                    .map(|(child, _)| child.as_ref()),
-            );
+            for (child, key) in self.catalog.children_of(table) {
+                if key.on_delete == ReferentialAction::Restrict {
+                    restricting.insert(child.id);
+                } else {
+                    changed.insert(child.id);
+                }
+                if seen.insert(child.id) {
+                    open.push(child);
+                }
+            }
         }
-        if seen.contains(&info.table.id) || !info.has_primary_key() { 1 } else { BATCH_ROWS / 5 }
+        let is_ordered = seen.contains(&info.table.id) || !restricting.is_disjoint(&changed);
+        if is_ordered || !info.has_primary_key() { 1 } else { BATCH_ROWS / 5 }
     }
 }

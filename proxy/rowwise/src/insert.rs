@@ -176,7 +176,13 @@ impl<H: Host> Run<'_, H> {
             checked.contains(at) || info.children.iter().any(|it| it.columns.contains(at))
         };
         let handles_duplicates = self.ignores || insert.replaces || !insert.on_duplicate.is_empty();
+        // A duplicate primary key takes precedence, even on another shard than a duplicate unique key.
+        let has_two_keys = info.checked_id.is_some()
+            && !insert.on_duplicate.is_empty()
+            && self.unique_keys(info).len() > 1
+            && rows.iter().any(|row| !self.generates_id(info, row));
         if !info.table.triggers().is_empty()
+            || has_two_keys
             || (rows.len() > 1 && info.references_itself())
             || (insert.replaces && !info.children.is_empty())
             || insert.on_duplicate.iter().any(|(at, _)| is_constrained(at))
@@ -219,7 +225,7 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<(Outcome, bool), H::Failure> {
         let is_upsert = insert.replaces || !insert.on_duplicate.is_empty();
         let keys = if is_upsert { self.unique_keys(info) } else { Vec::new() };
-        let mut wanted = info.used_before(RowEvent::Insert);
+        let mut wanted = info.used(true, RowEvent::Insert);
         wanted.extend(
             info.locator
                 .iter()
@@ -238,6 +244,9 @@ impl<H: Host> Run<'_, H> {
                 },
             );
         }
+        if wanted.iter().any(|at| info.table.columns[*at].generated) {
+            wanted = (0..row.len()).collect();
+        }
         wanted.sort_unstable();
         self.resolve(insert, std::slice::from_mut(row), &wanted).await?;
         self.fire_before_insert(info, row).await?;
@@ -254,7 +263,7 @@ impl<H: Host> Run<'_, H> {
             self.host.savepoint()?;
             let done = self.write_insert(info, row).await;
             let is_duplicate = match &done {
-                Ok((outcome, _)) => outcome.skipped_duplicate,
+                Ok((outcome, _)) => outcome.is_skipped,
                 Err(failure) => H::error_of(failure).is_some_and(|error| error.number == DUPLICATE),
             };
             if is_duplicate && is_upsert && !is_retry {
@@ -280,6 +289,9 @@ impl<H: Host> Run<'_, H> {
         for (value, column) in new.iter_mut().zip(&info.table.columns).filter(|it| !it.1.generated)
         {
             value.get_or_insert_with(|| Value::implicit_default(column));
+        }
+        if info.used(true, RowEvent::Insert).iter().any(|at| info.table.columns[*at].generated) {
+            self.generate(info, &mut new).await?;
         }
         for at in self.fire(info, (true, RowEvent::Insert), &Row::new(), &mut new).await? {
             row[at] = new[at].take().map(Expression::from);
@@ -354,6 +366,9 @@ impl<H: Host> Run<'_, H> {
         is_retry: bool,
     ) -> Result<Option<Row>, H::Failure> {
         let mut known = self.known(info, row);
+        if keys.iter().flatten().any(|part| info.table.columns[part.0].generated) {
+            self.generate(info, &mut known).await?;
+        }
         for key in keys {
             let columns: Vec<usize> = key.iter().map(|part| part.0).collect();
             self.convert(info, &mut known, &columns).await?;
@@ -393,7 +408,7 @@ impl<H: Host> Run<'_, H> {
             .on_duplicate
             .iter()
             .map(|(at, sql)| (*at, Expression::of(&with_new_row(sql, names, mode, value), mode)));
-        let done = self.update(info, None, old, assignments.collect()).await?;
+        let done = self.update(info, (None, false), old, assignments.collect()).await?;
         self.return_row(info, Some(old)).await?;
         let changed = done.counts.unwrap_or_default().1;
         let id = info

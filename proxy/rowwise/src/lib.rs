@@ -100,8 +100,8 @@ pub struct Outcome {
     pub last_insert_id: Option<u64>,
     /// The numbers of the info string: matched and changed rows, or records and duplicates.
     pub counts: Option<(u64, u64)>,
-    /// Whether IGNORE skipped a duplicate key.
-    pub skipped_duplicate: bool,
+    /// Whether it changed nothing and warned, as when IGNORE skips a duplicate key.
+    pub is_skipped: bool,
 }
 
 /// Runs a write. The caller must roll it back if this fails.
@@ -123,6 +123,7 @@ pub async fn run<H: Host>(
         tables: BTreeMap::new(),
         cascaded: BTreeSet::new(),
         updating: Vec::new(),
+        skipped: 0,
     };
     match &statement.body {
         WriteBody::Insert(insert) => Box::pin(run.insert(insert)).await,
@@ -142,6 +143,8 @@ struct Run<'r, H> {
     cascaded: BTreeSet<TableId>,
     /// The running change and the referential actions below it; for each, the table that it updates.
     updating: Vec<Option<TableId>>,
+    /// How many rows IGNORE skipped because of a constraint.
+    skipped: u64,
 }
 
 impl<H: Host> Run<'_, H> {
@@ -191,6 +194,7 @@ impl<H: Host> Run<'_, H> {
         let error = error.clone();
         self.host.end_savepoint(true).await?;
         self.host.warn(&error);
+        self.skipped += 1;
         Ok(None)
     }
 

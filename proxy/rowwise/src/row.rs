@@ -1,5 +1,6 @@
 //! Reading and identifying the rows of a table.
 
+use crate::sql::after_assignments;
 use crate::{Host, Run, Settings, Value, trigger::TriggerProgram};
 use shardline_error::SqlError;
 use shardline_model::{
@@ -7,6 +8,7 @@ use shardline_model::{
     details::{ForeignKey, RowEvent, Trigger},
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_router::lexer::SqlMode;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Maximum number of expressions that one query evaluates.
@@ -135,9 +137,9 @@ impl TableInfo {
         self.table.triggers().iter().any(|trigger| trigger.event == event)
     }
 
-    /// Returns the columns of the new row that BEFORE triggers use.
-    pub(crate) fn used_before(&self, event: RowEvent) -> Vec<usize> {
-        let variables = self.triggers(true, event).flat_map(|(_, program)| &program.variables);
+    /// Returns the columns of the new row that the BEFORE or the AFTER triggers use.
+    pub(crate) fn used(&self, is_before: bool, event: RowEvent) -> Vec<usize> {
+        let variables = self.triggers(is_before, event).flat_map(|(_, program)| &program.variables);
         variables.filter(|it| it.is_new).map(|it| it.column).collect()
     }
 
@@ -272,6 +274,27 @@ impl<H: Host> Run<'_, H> {
         }
         for (at, value) in places.into_iter().zip(self.evaluate(&casts, "").await?) {
             row[at] = Some(value);
+        }
+        Ok(())
+    }
+
+    /// Computes a new row's generated columns from its other values.
+    pub(crate) async fn generate(
+        &mut self,
+        info: &TableInfo,
+        row: &mut Row,
+    ) -> Result<(), H::Failure> {
+        let table = &info.table;
+        let mode = SqlMode { no_backslash_escapes: false, utf8: true, ..self.settings.mode };
+        self.convert(info, row, &(0..row.len()).collect::<Vec<_>>()).await?;
+        for (name, expression) in table.details.iter().flat_map(|it| &it.constraints.generated) {
+            let Some(at) = table.column_index(name) else { continue };
+            let values: Vec<String> =
+                row.iter().map(|value| value.as_ref().unwrap_or(&Value::Null).sql()).collect();
+            let values = values.iter().map(String::as_bytes).enumerate();
+            let sql = after_assignments(expression.as_bytes(), (table, &table.name), values, mode);
+            row[at] = self.evaluate(&[sql], "").await?.pop();
+            self.convert(info, row, &[at]).await?;
         }
         Ok(())
     }

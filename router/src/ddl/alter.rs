@@ -34,11 +34,11 @@ pub(super) fn alter_table(
     }
     let found = clause::find(cursor.tokens, cursor.index, &name.database)?;
     if let (Some(table), Some(clause)) = (table, &found.clause)
-        && is_comment_alone(cursor)
+        && (cursor.at_end() || is_comment_alone(cursor))
         && !matches_current_sharding(table, clause, catalog)
     {
-        let (table, sharding) = (name, clause.clone());
-        return Ok(DdlKind::Reshard { table, sharding, background: false, commented: true });
+        let (table, sharding, commented) = (name, clause.clone(), found.in_comment);
+        return Ok(DdlKind::Reshard { table, sharding, background: false, commented });
     }
     if let Some(clause) = &found.clause {
         check_sharding(&name, table.map(AsRef::as_ref), clause, catalog)?;
@@ -190,8 +190,10 @@ fn matches_current_sharding(table: &Table, clause: &ShardingClause, catalog: &Ca
             units.is_empty() && default.is_none() && same(columns, colocate, ShardingMethod::List)
         }
         ShardingClause::Broadcast => table.kind == TableKind::Broadcast,
-        ShardingClause::Single { shard } => {
-            shard.is_none() && matches!(table.kind, TableKind::Single { .. })
+        ShardingClause::Single { shard: wanted } => {
+            let TableKind::Single { shard } = table.kind else { return false };
+            let current = catalog.shards.get(&shard).map(|shard| &shard.name);
+            wanted.is_none() || wanted.as_ref() == current
         }
     }
 }

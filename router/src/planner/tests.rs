@@ -45,6 +45,7 @@ impl Default for Case {
 pub(crate) fn session() -> SessionValues {
     SessionValues {
         connection_id: 77,
+        id_series: None,
         last_insert_id: 41,
         user: "ann@10.0.0.1".into(),
         current_role: None,

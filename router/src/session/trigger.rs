@@ -213,32 +213,39 @@ mod tests {
     fn triggers_of_rows_alone_are_made() {
         let sql = "CREATE DEFINER=`a`@`b` TRIGGER x BEFORE UPDATE ON t FOR EACH ROW FOLLOWS y \
                    BEGIN IF NEW.v < OLD.v THEN SET NEW.v = OLD.v, NEW.`at` = NOW(); END IF; END";
-        let Ok(TriggerStatement::Create { table, event, assigned, unsteady, body, .. }) = read(sql)
+        let Ok(TriggerStatement::Create { table, event, assigned, body, .. }) = read(sql)
         else {
             panic!("{sql}")
         };
         assert_eq!((table.database.as_str(), table.table.as_str()), ("d", "t"));
         assert_eq!(event, "BEFORE UPDATE ON t FOR EACH ROW FOLLOWS y");
         assert_eq!(assigned, ["v", "at"]);
-        assert_eq!(unsteady.as_deref(), Some("NOW"));
         assert!(body.starts_with("BEGIN IF") && body.ends_with("END IF; END"));
-        let again = sql.replace(&body, &wrap_body(&body));
+        let again = sql.replace(&body, &wrap_body(&body, true));
         assert_eq!(read(&again), read(sql), "a server's own text is taken back");
         assert_eq!(unwrap_body(&again), sql);
     }
 
     #[test]
-    fn those_that_look_elsewhere_are_refused() {
+    fn a_body_is_analyzed_for_tables_and_session_state() {
+        let catalog = crate::planner::tests::catalog::catalog(3);
+        let table = catalog.tables().find(|table| !table.is_view()).unwrap();
+        let of = |body: &str| {
+            let body = body.replace("TABLE", &table.name);
+            BodyTraits::of(&body, SqlMode::default(), &table.database, &catalog)
+        };
         for body in [
-            "INSERT INTO log VALUES (NEW.id)",
-            "SET NEW.v = (SELECT MAX(v) FROM other)",
-            "SET @last = NEW.id",
-            "SET NEW.who = CURRENT_USER()",
-            "SET NEW.who = USER()",
+            "INSERT INTO TABLE VALUES (NEW.id) ON DUPLICATE KEY UPDATE n = n + 1",
+            "REPLACE LOW_PRIORITY TABLE (a) VALUES (REPLACE('a', 'b', 'c'))",
+            "IF NEW.v THEN UPDATE IGNORE TABLE SET a = 1; END IF",
+            "BEGIN DO 1; DELETE FROM TABLE; END",
+            "DELETE FROM x USING TABLE AS x",
         ] {
-            let refused = read(&format!("CREATE TRIGGER x BEFORE INSERT ON t FOR EACH ROW {body}"));
-            assert_eq!(refused.unwrap_err().code, 1235, "{body}");
+            assert!(of(body).writes && of(body).tables == [table.clone()], "{body}");
         }
+        assert!(!of("SET NEW.v = (SELECT MAX(v) FROM TABLE)").writes);
+        assert!(of("SET @last = NEW.id").needs_proxy && of("SET NEW.who = USER()").needs_proxy);
+        assert!(of("SET NEW.v = 1").is_row_only());
         assert!(read("DROP TRIGGER IF EXISTS e.x").is_ok());
     }
 }

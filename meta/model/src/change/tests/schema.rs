@@ -40,6 +40,7 @@ fn new(catalog: &Catalog, objects: &[SchemaObject], changes: Vec<Change>) -> Cha
             settings,
             also: Vec::new(),
             fill: None,
+            more_fills: Vec::new(),
             changes,
         },
         owner: ME,

@@ -24,7 +24,6 @@ use shardline_rowwise::{
     Host, Outcome, Value,
     trigger::{Argument, TriggerProgram},
 };
-use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::OkPacket;
 use std::mem::{replace, take};
 
@@ -111,11 +110,8 @@ impl Host for SessionHost<'_> {
         let response = self.step(sql).await?;
         let exec = &mut self.session.exec;
         let after = replace(&mut exec.values.last_insert_id, before);
-        let mut outcome = Outcome {
-            last_insert_id: (after != before).then_some(after),
-            skipped_duplicate: exec.diagnostics.has(DUPLICATE),
-            ..Outcome::default()
-        };
+        let mut outcome =
+            Outcome { last_insert_id: (after != before).then_some(after), ..Outcome::default() };
         self.response.warnings.append(&take(&mut exec.diagnostics));
         match response {
             Response::Ok(ok) => {
@@ -124,6 +120,8 @@ impl Host for SessionHost<'_> {
                     words.filter_map(|word| std::str::from_utf8(word).ok()?.parse().ok());
                 (outcome.affected, outcome.insert_id) = (ok.affected_rows, ok.last_insert_id);
                 outcome.counts = numbers.next().zip(numbers.next());
+                let changed = outcome.counts.map_or(ok.affected_rows, |counts| counts.1);
+                outcome.is_skipped = ok.warnings > 0 && changed == 0;
             }
             Response::Rows(result) => {
                 let more = ResultTable::from(result);

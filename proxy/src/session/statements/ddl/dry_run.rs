@@ -25,6 +25,10 @@ use shardline_router::{
     reserved::OWN_SCHEMA,
 };
 
+/// A database that does not exist. Unqualified parent tables of a copy are placed in it, so that
+/// none of Shardline's own tables is taken for one.
+const NO_SCHEMA: &str = "_shardline_parents";
+
 /// The result of an ALTER TABLE dry run.
 pub(super) struct AlterDryRun {
     /// The resulting table definition.
@@ -243,7 +247,8 @@ async fn make_copy(
     let unmoded = exec.state.set_variable("sql_mode", no_mode);
     unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
     exec.state.set_names(shardline_backend::state::Names::utf8mb4());
-    let made = exec.on_shard(shard, create.as_bytes()).await;
+    let made =
+        exec.on_shard(shard, &with_parents_apart(create.as_bytes(), SqlMode::default())).await;
     exec.state = own;
     made?;
     definition_text(exec, shard, copy).await
@@ -268,7 +273,11 @@ async fn read_copy(
     }
     let keys = exec.query_shard(shard, &foreign_keys::own_sql(copy)).await?;
     let text = definition_text(exec, shard, copy).await?;
-    Ok((definition, foreign_keys::keys(crate::cluster::schema::texts(keys)), text))
+    let mut keys = crate::cluster::schema::texts(keys);
+    for name in keys.iter_mut().flatten().flatten().filter(|name| *name == NO_SCHEMA) {
+        OWN_SCHEMA.clone_into(name);
+    }
+    Ok((definition, foreign_keys::keys(keys), text))
 }
 
 /// Returns the SHOW CREATE TABLE output without the table name and the AUTO_INCREMENT counter.
@@ -291,6 +300,7 @@ pub(super) async fn definition_text(
     let text = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
     let text = text.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
     let body = text.split_once("(\n").map_or(text.as_str(), |(_, body)| body);
+    let body = body.replace(&format!(" REFERENCES `{NO_SCHEMA}`."), " REFERENCES ");
     Ok(crate::cluster::schema_change::without_counter(&format!("(\n{body}")))
 }
 
@@ -362,7 +372,21 @@ fn retarget(
         done = tokens.tokens.get(end)?.span.range().end;
     }
     text.extend_from_slice(&sql[done..]);
-    Some(text)
+    Some(with_parents_apart(&text, mode))
+}
+
+/// Qualifies the unqualified tables after REFERENCES with [`NO_SCHEMA`].
+fn with_parents_apart(sql: &[u8], mode: SqlMode) -> Vec<u8> {
+    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return sql.to_vec() };
+    let mut text = sql.to_vec();
+    for at in (1..tokens.len()).rev() {
+        let is_parent = tokens.is_keyword(at - 1, "REFERENCES") && tokens.identifier(at).is_some();
+        if is_parent && tokens.kind(at + 1) != Some(TokenKind::Dot) {
+            let start = tokens.tokens[at].span.range().start;
+            text.splice(start..start, format!(" {NO_SCHEMA}.").bytes());
+        }
+    }
+    text
 }
 
 /// Returns the token index of the new name in `RENAME [TO | AS | =] name`.
