@@ -213,8 +213,7 @@ mod tests {
     fn triggers_of_rows_alone_are_made() {
         let sql = "CREATE DEFINER=`a`@`b` TRIGGER x BEFORE UPDATE ON t FOR EACH ROW FOLLOWS y \
                    BEGIN IF NEW.v < OLD.v THEN SET NEW.v = OLD.v, NEW.`at` = NOW(); END IF; END";
-        let Ok(TriggerStatement::Create { table, event, assigned, body, .. }) = read(sql)
-        else {
+        let Ok(TriggerStatement::Create { table, event, assigned, body, .. }) = read(sql) else {
             panic!("{sql}")
         };
         assert_eq!((table.database.as_str(), table.table.as_str()), ("d", "t"));
