@@ -2,6 +2,7 @@
 
 pub mod advice;
 mod clients;
+mod event_scheduler;
 pub mod handle;
 mod history;
 mod index_cleanup;
@@ -331,12 +332,13 @@ impl Proxy {
 /// Starts the proxy's background tasks. Each is restarted if it panics.
 fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
     type Start = fn(Arc<Shared>, Shutdown) -> BoxFuture<'static, ()>;
-    let all: [(&str, Start); 15] = [
+    let all: [(&str, Start); 16] = [
         ("pools", |shared, stop| Box::pin(shared.pools.clone().run(stop))),
         ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
         ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),
         ("forgetting", |shared, stop| Box::pin(shared.distributed.background(stop).1)),
         ("index cleanup", |shared, stop| Box::pin(index_cleanup::run(shared, stop))),
+        ("events", |shared, stop| Box::pin(event_scheduler::run(shared, stop))),
         ("janitor", |shared, stop| {
             Box::pin(janitor::run(
                 shared.distributed.clone(),

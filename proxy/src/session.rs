@@ -82,6 +82,10 @@ pub(crate) struct Session {
     /// The stored functions that the proxy is interpreting.
     functions: Vec<TableName>,
     row_by_row: pipeline::row_by_row::RowByRow,
+    /// Whether it runs an event, whose result sets nobody reads.
+    discards_results: bool,
+    /// The tables that HANDLER has opened.
+    handlers: shardline_rowwise::handler::Handlers,
     /// How many statements and procedure calls are running inside one another.
     nesting: u16,
     /// Rows that the running CALL has changed.
@@ -139,6 +143,8 @@ impl Session {
             called: Vec::new(),
             functions: Vec::new(),
             row_by_row: Default::default(),
+            discards_results: false,
+            handlers: Default::default(),
             nesting: 0,
             affected: 0,
             text_collation: String::new(),

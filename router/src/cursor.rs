@@ -6,32 +6,38 @@ use crate::{
     plan::{Refusal, TableName},
 };
 
+/// A position in a statement's tokens.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cursor<'t, 'a> {
-    pub(crate) tokens: &'t Tokens<'a>,
-    pub(crate) index: usize,
+pub struct Cursor<'t, 'a> {
+    /// The statement.
+    pub tokens: &'t Tokens<'a>,
+    /// The next token.
+    pub index: usize,
 }
 
 impl<'t, 'a> Cursor<'t, 'a> {
-    pub(crate) fn new(tokens: &'t Tokens<'a>) -> Self {
+    /// Starts at the first token.
+    pub fn new(tokens: &'t Tokens<'a>) -> Self {
         Self { tokens, index: 0 }
     }
 
-    pub(crate) fn kind(&self) -> Option<TokenKind> {
+    /// Returns the kind of the next token.
+    pub fn kind(&self) -> Option<TokenKind> {
         self.tokens.kind(self.index)
     }
 
-    pub(crate) fn at_end(&self) -> bool {
+    /// Whether all tokens are consumed.
+    pub fn at_end(&self) -> bool {
         self.index >= self.tokens.len()
     }
 
     /// Whether the next word is `keyword`.
-    pub(crate) fn is(&self, keyword: &str) -> bool {
+    pub fn is(&self, keyword: &str) -> bool {
         self.tokens.is_keyword(self.index, keyword)
     }
 
     /// Whether the next words match `keywords`, a space-separated list.
-    pub(crate) fn are(&self, keywords: &str) -> bool {
+    pub fn are(&self, keywords: &str) -> bool {
         keywords
             .split(' ')
             .enumerate()
@@ -39,7 +45,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Consumes `keywords` if they come next.
-    pub(crate) fn accept(&mut self, keywords: &str) -> bool {
+    pub fn accept(&mut self, keywords: &str) -> bool {
         let accepted = self.are(keywords);
         if accepted {
             self.index += keywords.split(' ').count();
@@ -48,26 +54,26 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Consumes the first of the alternatives that matches.
-    pub(crate) fn accept_any(&mut self, keywords: &[&str]) -> bool {
+    pub fn accept_any(&mut self, keywords: &[&str]) -> bool {
         keywords.iter().any(|keyword| self.accept(keyword))
     }
 
     /// Consumes the next token if it has this kind.
-    pub(crate) fn accept_kind(&mut self, kind: TokenKind) -> bool {
+    pub fn accept_kind(&mut self, kind: TokenKind) -> bool {
         let accepted = self.kind() == Some(kind);
         self.index += usize::from(accepted);
         accepted
     }
 
     /// Consumes an identifier and returns it unquoted.
-    pub(crate) fn identifier(&mut self) -> Option<String> {
+    pub fn identifier(&mut self) -> Option<String> {
         let name = self.tokens.identifier(self.index)?.into_owned();
         self.index += 1;
         Some(name)
     }
 
     /// Consumes an identifier or string and returns it unquoted.
-    pub(crate) fn name_or_string(&mut self) -> Option<String> {
+    pub fn name_or_string(&mut self) -> Option<String> {
         if self.kind() == Some(TokenKind::String) {
             return self.string();
         }
@@ -75,7 +81,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Consumes one string token; None if there is none or it is not UTF-8.
-    pub(crate) fn string(&mut self) -> Option<String> {
+    pub fn string(&mut self) -> Option<String> {
         if self.kind() != Some(TokenKind::String) {
             return None;
         }
@@ -87,7 +93,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Consumes an unsigned integer.
-    pub(crate) fn integer(&mut self) -> Option<u64> {
+    pub fn integer(&mut self) -> Option<u64> {
         if self.kind() != Some(TokenKind::Integer) {
             return None;
         }
@@ -97,7 +103,10 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Consumes `[database.]table`.
-    pub(crate) fn table(&mut self, database: Option<&str>) -> Result<TableName, Refusal> {
+    ///
+    /// # Errors
+    /// No name comes next, or it needs a default database.
+    pub fn table(&mut self, database: Option<&str>) -> Result<TableName, Refusal> {
         let first = self.identifier().ok_or_else(|| self.unexpected("a table name"))?;
         if !self.accept_kind(TokenKind::Dot) {
             let database = database.ok_or_else(Refusal::no_database)?.to_owned();
@@ -108,12 +117,12 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Returns the source bytes from token `first` through the last consumed token.
-    pub(crate) fn source(&self, first: usize) -> &'a [u8] {
+    pub fn source(&self, first: usize) -> &'a [u8] {
         self.span_from(first).of(self.tokens.sql)
     }
 
     /// Returns the span from token `first` through the last consumed token.
-    pub(crate) fn span_from(&self, first: usize) -> Span {
+    pub fn span_from(&self, first: usize) -> Span {
         match (self.tokens.get(first), self.index.checked_sub(1).and_then(|i| self.tokens.get(i))) {
             (Some(start), Some(end)) if first < self.index => {
                 Span { start: start.span.start, end: end.span.end }
@@ -123,7 +132,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Skips a parenthesized group; false if none starts here or it is not closed.
-    pub(crate) fn skip_parentheses(&mut self) -> bool {
+    pub fn skip_parentheses(&mut self) -> bool {
         if self.kind() != Some(TokenKind::LeftParen) {
             return false;
         }
@@ -143,12 +152,12 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Advances to the next comma outside parentheses, or to the end.
-    pub(crate) fn skip_to_comma(&mut self) {
+    pub fn skip_to_comma(&mut self) {
         self.skip_to_comma_before(self.tokens.len());
     }
 
     /// Advances to the next comma outside parentheses, but stops searching at token `end`.
-    pub(crate) fn skip_to_comma_before(&mut self, end: usize) {
+    pub fn skip_to_comma_before(&mut self, end: usize) {
         while let Some(kind) = self.kind().filter(|_| self.index < end) {
             match kind {
                 TokenKind::Comma => return,
@@ -159,7 +168,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// The next token as text, for messages.
-    pub(crate) fn describe_next(&self) -> String {
+    pub fn describe_next(&self) -> String {
         if self.at_end() {
             return "the end of the statement".into();
         }
@@ -169,7 +178,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Builds a syntax error at the current position.
-    pub(crate) fn unexpected(&self, wanted: &str) -> Refusal {
+    pub fn unexpected(&self, wanted: &str) -> Refusal {
         Refusal::syntax(
             format!("expected {wanted} near {}", self.describe_next()),
             "see docs/reference/sql.md for the syntax",

@@ -7,7 +7,7 @@ use crate::{
 use shardline_model::definer::{Definer, SqlSecurity, is_backend_account};
 
 /// Keywords that name the object type.
-const KINDS: [&str; 4] = ["VIEW", "PROCEDURE", "FUNCTION", "TRIGGER"];
+const KINDS: [&str; 5] = ["VIEW", "PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
 /// Keywords that appear only in a routine's body, after its characteristics.
 const BODY: [&str; 4] = ["BEGIN", "RETURN", "CREATE", "ALTER"];
 

@@ -5,7 +5,7 @@ pub mod cache;
 pub mod call_dependencies;
 pub mod clause;
 mod conjunct;
-mod cursor;
+pub mod cursor;
 mod ddl;
 pub mod definer;
 mod dialect;
@@ -27,7 +27,7 @@ pub use planner::compute::function_reads::{FunctionDefinition, narrow_function_r
 pub mod privileges;
 pub mod procedure;
 #[cfg(test)]
-mod properties;
+mod client_statements;
 pub mod refusal;
 pub mod reserved;
 mod route;

@@ -523,6 +523,10 @@ pub enum SessionStatement {
     Routine(Box<RoutineStatement>),
     /// CREATE and DROP of triggers.
     Trigger(Box<TriggerStatement>),
+    /// A statement that defines or shows events. The session parses it.
+    Event,
+    /// HANDLER. The session parses it.
+    Handler,
     /// A SHOW of schema objects: any shard runs it, and the proxy adjusts the result.
     ShowDefinitions(ShowTarget),
     /// `SHOW .. WHERE ..` whose condition one shard cannot evaluate, split at WHERE.

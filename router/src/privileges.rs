@@ -466,6 +466,8 @@ impl PrivilegeCollector<'_> {
                 }
             }
             SessionStatement::Routine(statement) => self.of_routine(statement, tokens),
+            // The session checks the rest.
+            SessionStatement::Event => self.add(PrivilegeRequirement::BackendRole),
             SessionStatement::Trigger(statement) => self.of_trigger(statement, tokens),
             SessionStatement::ShowDefinitions(ShowTarget::Indexes(name) | ShowTarget::Columns(name)) => {
                 self.of_shown(tokens);
@@ -515,6 +517,7 @@ impl PrivilegeCollector<'_> {
             | SessionStatement::ExecuteImmediate { .. }
             | SessionStatement::SetFor { .. }
             | SessionStatement::Program
+            | SessionStatement::Handler
             | SessionStatement::Deallocate { .. }
             | SessionStatement::Begin { .. }
             | SessionStatement::Commit { .. }

@@ -113,8 +113,8 @@ pub enum Instruction {
         message: Option<SqlTemplate>,
         number: Option<SqlTemplate>,
     },
-    /// GET DIAGNOSTICS.
-    Diagnose(Vec<(Target, DiagnosticsItem)>),
+    /// GET DIAGNOSTICS, with the number after CONDITION.
+    Diagnose(Option<SqlTemplate>, Vec<(Target, DiagnosticsItem)>),
     /// No WHEN of a CASE statement matched.
     NoCase,
 }
@@ -141,6 +141,8 @@ pub enum DiagnosticsItem {
     Message,
     /// MYSQL_ERRNO of a condition.
     Errno,
+    /// An item of a condition that servers leave empty, such as TABLE_NAME.
+    Empty,
 }
 
 /// A condition handler (DECLARE .. HANDLER).

@@ -69,6 +69,8 @@ pub struct SessionValues {
     pub falls_back: bool,
     /// `auto_increment_increment` and `auto_increment_offset`, if the session has set one of them.
     pub id_series: Option<(u64, u64)>,
+    /// `@@event_scheduler`.
+    pub runs_events: bool,
     /// FOUND_ROWS().
     pub found_rows: u64,
     /// ROW_COUNT().

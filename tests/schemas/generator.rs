@@ -58,6 +58,29 @@ pub(crate) async fn fill(connection: &mut Conn, large: &BTreeSet<&str>) -> Resul
     Ok(())
 }
 
+/// Returns writes that test every foreign key on the generated rows: children change their parent,
+/// to one that exists and to one that does not, and parents change their key and are deleted.
+pub(crate) async fn foreign_key_writes(connection: &mut Conn) -> Result<Vec<String>> {
+    let columns = read_columns(connection).await?;
+    let (mut updates, mut deletes) = (Vec::new(), Vec::new());
+    for (row, (name, column)) in (0..ROWS).cycle().zip(&columns) {
+        let (table, key) = (quote_identifier(&name.0), quote_identifier(&name.1));
+        if column.parent.is_none() && !column.is_referenced {
+            continue;
+        }
+        let [old, other] = [row, (row + 1) % ROWS].map(|row| value(&columns, name, row));
+        let (old, other, unused) = (old?, other?, literal(column, LARGE_ROWS + row)?);
+        updates.push(format!("UPDATE {table} SET {key} = {unused} WHERE {key} = {old}"));
+        if column.parent.is_some() {
+            updates.push(format!("UPDATE {table} SET {key} = {other} WHERE {key} = {old}"));
+        }
+        if column.is_referenced {
+            deletes.push(format!("DELETE FROM {table} WHERE {key} = {other}"));
+        }
+    }
+    Ok([updates, deletes].concat())
+}
+
 async fn read_columns(connection: &mut Conn) -> Result<BTreeMap<ColumnName, Column>> {
     let mut columns = BTreeMap::new();
     let query = "SELECT TABLE_NAME, COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_MAXIMUM_LENGTH, \
@@ -98,7 +121,8 @@ fn value(
     mut row: u64,
 ) -> Result<String> {
     let mut column = &columns[name];
-    if column.is_nullable && !column.is_referenced && (row + name.1.len() as u64) % 5 == 0 {
+    if column.is_nullable && !column.is_referenced && (row + name.1.len() as u64).is_multiple_of(5)
+    {
         return Ok("NULL".to_owned());
     }
     for _ in 0..CHAIN_MAX {

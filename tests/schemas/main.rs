@@ -10,6 +10,7 @@ mod generator;
 mod original;
 mod restore;
 mod sites;
+mod writes;
 
 use application::Application;
 use restore::Way;

@@ -1,6 +1,8 @@
 //! An application on one plain server: its dump, and what a restore of it must contain.
 
-use crate::{application::Application, client::Target, contents::Contents, generator};
+use crate::{
+    application::Application, client::Target, contents::Contents, generator, writes::Writes,
+};
 use anyhow::{Context, Result, anyhow};
 use shardline_config::TableSpec;
 use shardline_local::settings::ServerTuning;
@@ -12,6 +14,7 @@ use tokio::sync::OnceCell;
 pub(crate) struct Original {
     pub(crate) dump: Vec<u8>,
     pub(crate) contents: Contents,
+    pub(crate) writes: Writes,
     /// The columns of each primary key, by table.
     pub(crate) primary_keys: BTreeMap<String, Vec<String>>,
 }
@@ -39,7 +42,8 @@ impl Original {
             primary_keys.entry(row[0].clone()).or_default().push(row[1].clone());
         }
         let contents = Contents::read(&mut connection).await?;
-        Ok(Self { dump: target.dump(database).await?, contents, primary_keys })
+        let dump = target.dump(database).await?;
+        Ok(Self { dump, contents, writes: Writes::record(&mut connection).await?, primary_keys })
     }
 }
 

@@ -79,6 +79,10 @@ pub(crate) async fn check(application: Application, way: Way) -> Result<()> {
     ensure!(differences.is_empty(), "the contents differ:\n{}", differences.join("\n"));
     let spread = check_placement(&cluster, &yaml, database).await?;
     ensure!(spread > 0, "no table has rows on all shards by these rules:\n{yaml}");
+
+    let differences = original.writes.replay(&mut connection).await?;
+    ensure!(differences.is_empty(), "writes after the restore differ:\n{}", differences.join("\n"));
+    check_placement(&cluster, &yaml, database).await?;
     Ok(())
 }
 

@@ -70,6 +70,32 @@ async fn small_joins_and_upserts_take_at_most_five_round_trips() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_foreign_key_costs_round_trips_only_across_shards() -> Result<()> {
+    let (_cluster, mut client) = with_tables(1).await?;
+    let mut costs = Vec::new();
+    for (name, key) in [("plain", ""), ("near", "id"), ("far", "parent")] {
+        let key = if key.is_empty() { String::new() } else { format!(", FOREIGN KEY ({key}) REFERENCES a (id)") };
+        let create = format!("CREATE TABLE {name} (id INT PRIMARY KEY, parent INT{key}) SHARD BY HASH (id) COLOCATE (a)");
+        client.query_drop(create).await?;
+        for (first, begin) in [(1, "COMMIT"), (100, "BEGIN")] {
+            client.query_drop(begin).await?;
+            // The first runs open connections. The usual count of the others is that of two shards.
+            let mut counts = Vec::new();
+            for id in first..first + 41 {
+                let insert = format!("INSERT INTO {name} VALUES ({id}, {})", id * 7 + 3);
+                counts.push(analyze(&mut client, &insert).await?.round_trips);
+            }
+            counts.sort_unstable();
+            costs.push(counts[20]);
+            client.query_drop("COMMIT").await?;
+        }
+    }
+    // In autocommit mode, the commit of the child row must wait for the parent's lock.
+    ensure!(costs == [1, 1, 1, 1, 3, 2], "{costs:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn joins_on_every_comparable_type_fetch_only_matching_rows() -> Result<()> {
     let (_cluster, mut client) = with_tables(1).await?;
     let same = ["mail", "seen", "ratio", "flags", "born", "kind"].map(|column| (column, column));

@@ -40,18 +40,14 @@ async fn rows_that_move_are_not_changed() -> Result<()> {
     ensure!(sql::value(&mut client, new).await? == "100", "a new shard has no trigger");
     ensure!(sql::error_of(&mut client, "DELETE FROM t WHERE id = 1").await? == 1644);
 
-    // What would pass triggers by, or lose them, is refused.
-    for refused in [
-        "UPDATE t SET id = id + 10000",
-        "ALTER TABLE t BROADCAST",
-        "CREATE UNIQUE INDEX g ON t (v) GLOBAL",
-        "CREATE TRIGGER k BEFORE INSERT ON t FOR EACH ROW SET NEW.id = NEW.id + 1",
-        "CREATE TRIGGER l AFTER INSERT ON t FOR EACH ROW INSERT INTO log VALUES (NEW.id)",
-        "CREATE TRIGGER u BEFORE INSERT ON t FOR EACH ROW SET NEW.note = USER()",
-    ] {
-        let number = sql::error_of(&mut client, refused).await?;
-        ensure!(number == 1235, "{refused}: {number}");
-    }
+    // A row that changes its shard, or the table's distribution, fires no INSERT or DELETE trigger.
+    sql::run(&mut client, &["UPDATE t SET id = id + 10000 WHERE id > 3090"]).await?;
+    let before = sql::rows(&mut client, SUM).await?;
+    sql::run(&mut client, &["CREATE INDEX g ON t (v) GLOBAL", "DROP INDEX g ON t"]).await?;
+    sql::run(&mut client, &["ALTER TABLE t BROADCAST"]).await?;
+    ensure!(sql::value(&mut client, new).await? == "100", "a trigger fired again");
+    ensure!(sql::rows(&mut client, SUM).await? == before, "resharded rows were changed");
+    ensure!(sql::error_of(&mut client, "DELETE FROM t WHERE id = 1").await? == 1644);
     let alarms = json(&cluster, &["cdc", "endpoints"]).await?;
     ensure!(alarms["items"].as_array().is_some_and(|all| all.len() == 3), "{alarms}");
     ensure!(

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 37] = [
+const ALLOWED: [(&str, &str); 38] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -21,6 +21,7 @@ const ALLOWED: [(&str, &str); 37] = [
     ("compute", "model router"),
     ("ddl", "model lexer router error"),
     ("results", "model wire router backend error"),
+    ("programs", "model wire router backend error results"),
     ("rowwise", "model router error"),
     ("meta-client", "base model"),
     ("meta", BASE),
@@ -31,7 +32,7 @@ const ALLOWED: [(&str, &str); 37] = [
     ("error", "wire router txn-driver"),
     (
         "proxy",
-        "BASE wire binlog mysql router txn backend txn-driver merge compute stats error ddl results rowwise",
+        "BASE wire binlog mysql router txn backend txn-driver merge compute stats error ddl results programs rowwise",
     ),
     ("rebalancer", "BASE wire binlog mysql"),
     ("admin", "BASE mysql"),

@@ -76,6 +76,7 @@ impl Catalog {
                 database.tables.values().try_for_each(|table| self.check_not_moving(table))?;
                 let tables: Vec<TableId> = database.tables.values().map(|table| table.id).collect();
                 tables.into_iter().for_each(|table| self.forget_global_indexes(table));
+                self.forget_events(name);
                 self.databases.remove(name);
                 self.guards.remove(name);
                 self.drop_empty_groups();

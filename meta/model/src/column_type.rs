@@ -240,10 +240,7 @@ mod tests {
     #[test]
     fn refusals_say_the_fix() {
         let text = |column: &Column| KeyType::of_column(column).unwrap_err().to_string();
-        assert!(text(&column("timestamp", None)).contains("DATETIME"));
-        assert!(text(&column("enum('a','b')", Some("utf8mb4_bin"))).contains("VARCHAR"));
         assert!(text(&column("decimal(65,30)", None)).contains("38 digits"));
-        assert!(text(&Column { nullable: true, ..column("int", None) }).contains("NOT NULL"));
-        assert!(text(&Column { generated: true, ..column("int", None) }).contains("generated"));
+        assert!(KeyType::of_column(&Column { nullable: true, ..column("timestamp", None) }).is_ok());
     }
 }

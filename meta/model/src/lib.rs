@@ -17,6 +17,7 @@ mod collation;
 pub mod column_type;
 pub mod definer;
 pub mod details;
+pub mod event;
 pub mod function;
 pub mod global_index;
 pub mod guard;

@@ -53,6 +53,7 @@ mod flags {
             const CREATE_ROUTINE = 1 << 22;
             const ALTER_ROUTINE = 1 << 23;
             const CREATE_USER = 1 << 24;
+            const EVENT = 1 << 25;
             const TRIGGER = 1 << 26;
             const GRANT_OPTION = 1 << 28;
             const ALL = (1 << NAMES.len()) - 1;

@@ -67,6 +67,8 @@ pub struct Condition {
     pub code: u16,
     /// The message text.
     pub message: Vec<u8>,
+    /// The SQLSTATE, which servers do not report for warnings.
+    state: Option<[u8; 5]>,
     /// The statement's row that the condition refers to, or an earlier row; 0 if unknown.
     row: u64,
 }
@@ -142,13 +144,25 @@ impl Diagnostics {
     pub fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
         self.count_only(1);
         if self.conditions.len() < CONDITIONS_MAX {
-            self.conditions.push(Condition { level, code, message: message.into(), row: 0 });
+            self.conditions.push(Condition { level, code, message: message.into(), state: None, row: 0 });
         }
     }
 
     /// Records the statement's error.
     pub fn error(&mut self, error: &SqlError) {
         self.push(Level::Error, error.number, error.message.clone());
+        if let Some(last) = self.conditions.last_mut().filter(|last| last.code == error.number) {
+            last.state = Some(error.state);
+        }
+    }
+
+    /// Returns the conditions as GET DIAGNOSTICS reads them.
+    pub fn conditions(&self) -> Vec<SqlError> {
+        let read = |one: &Condition| {
+            let state = one.state.unwrap_or_else(|| *state_of(one.code));
+            SqlError::from_server(one.code, state, one.message.clone())
+        };
+        self.conditions.iter().map(read).collect()
     }
 
     /// Adds the rows of a shard's SHOW WARNINGS.
@@ -236,6 +250,23 @@ impl Diagnostics {
     }
 }
 
+/// Returns the SQLSTATE of a warning.
+fn state_of(code: u16) -> &'static [u8; 5] {
+    match code {
+        1048 | 1062 | 1451 | 1452 => b"23000",
+        1050 => b"42S01",
+        1051 | 1146 => b"42S02",
+        1264 | 1690 => b"22003",
+        1265 | 1642 => b"01000",
+        1292 | 1366 => b"22007",
+        1305 => b"42000",
+        1329 => b"02000",
+        1365 => b"22012",
+        1758 => b"35000",
+        _ => b"HY000",
+    }
+}
+
 /// Whether a statement preserves earlier conditions. On MySQL it must also read their count.
 fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
     let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
@@ -245,7 +276,7 @@ fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
         name.starts_with(b"@@")
             && (name.ends_with(b"warning_count") || name.ends_with(b"error_count"))
     };
-    KEEPING.iter().any(|verb| tokens.is_keyword(0, verb))
+    tokens.is_keyword(0, "GET") || KEEPING.iter().any(|verb| tokens.is_keyword(0, verb))
         && !(0..tokens.len()).any(reads)
         && (mode.is_mariadb() || (0..tokens.len()).any(counts))
 }

@@ -1,5 +1,8 @@
 //! UPDATE and DELETE: the rows are locked and read first, then changed one at a time.
 
+use shardline_router::side_effects;
+use shardline_error::SqlError;
+use crate::constraints::DUPLICATE;
 use crate::{
     Host, Outcome, Run, Value,
     row::{Reference, Row, TableInfo},
@@ -50,6 +53,9 @@ impl<H: Host> Run<'_, H> {
         change: &Change,
         sql: &[u8],
     ) -> Result<Outcome, H::Failure> {
+        if change.reads_others && self.settings.calls_functions {
+            return Err(SqlError::refused(&side_effects::refusal()).into());
+        }
         if let Some(outcome) = self.update_at_once(change, sql).await? {
             return Ok(outcome);
         }
@@ -116,6 +122,7 @@ impl<H: Host> Run<'_, H> {
         let is_touched = |key: &Reference| key.columns.iter().any(is_assigned);
         let is_simple = !target.assignments.is_empty()
             && !self.ignores
+            && !self.settings.calls_functions
             && info.has_primary_key()
             && info.table.triggers().is_empty()
             && !info.checked_id.iter().any(is_assigned)
@@ -291,6 +298,12 @@ impl<H: Host> Run<'_, H> {
         old: &Row,
         mut assignments: Assignments,
     ) -> Result<Outcome, H::Failure> {
+        for at in (0..assignments.len()).filter(|_| self.settings.calls_functions) {
+            // A later expression may use this column, and must not repeat its calls.
+            let (mut earlier, wanted) = (assignments[..=at].to_vec(), [assignments[at].0]);
+            self.assign(info, alias, old, &mut earlier, &wanted).await?;
+            assignments[at] = earlier.swap_remove(at);
+        }
         let mut used = info.used(true, RowEvent::Update);
         if fires_if_skipped {
             used.extend(info.used(false, RowEvent::Update));
@@ -333,11 +346,15 @@ impl<H: Host> Run<'_, H> {
                 info.table.name
             );
             return Err(
-                shardline_error::SqlError::not_supported(reason, "add a primary key").into()
+                SqlError::not_supported(reason, "add a primary key").into()
             );
         }
         let sql = update_sql(info, form, &assignments, &(info.locate(&[old]) + info.limit()));
-        let outcome = self.host.write(&sql).await?;
+        let written = self.host.write(&sql).await;
+        if written.as_ref().err().and_then(H::error_of).is_some_and(|it| it.number == DUPLICATE) {
+            self.check_restricted(info, old, &assigned).await?;
+        }
+        let outcome = written?;
         if outcome.counts.is_some_and(|(_, changed)| changed == 0) {
             return Ok((outcome, old.clone()));
         }

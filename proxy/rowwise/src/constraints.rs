@@ -181,6 +181,22 @@ impl<H: Host> Run<'_, H> {
         Ok(())
     }
 
+    /// Fails if children restrict an update. InnoDB checks this before it finds a duplicate key.
+    pub(crate) async fn check_restricted(
+        &mut self,
+        info: &TableInfo,
+        old: &Row,
+        new: &Row,
+    ) -> Result<(), H::Failure> {
+        let is_changed = |it: &&Reference| it.columns.iter().any(|at| old[*at] != new[*at]);
+        for child in info.children.iter().filter(is_changed) {
+            if child.key.on_update == ReferentialAction::Restrict {
+                self.act(child, child.key.on_update, &keys_of(&[old], &child.columns), None).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Applies an action to the children of these keys, which became `new` or were deleted.
     async fn act(
         &mut self,

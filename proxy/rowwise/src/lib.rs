@@ -11,6 +11,7 @@
 mod change;
 mod constraints;
 pub mod effects;
+pub mod handler;
 mod insert;
 mod row;
 mod sql;
@@ -87,6 +88,8 @@ pub struct Settings {
     pub checks_foreign_keys: bool,
     /// Whether explicit AUTO_INCREMENT values are checked across shards.
     pub checks_ids: bool,
+    /// Whether expressions have side effects, so that each must be evaluated once, outside a write.
+    pub calls_functions: bool,
 }
 
 /// The response to a write.

@@ -1,6 +1,7 @@
 //! Proxy-to-proxy queries for state that each proxy keeps locally. The peer password is derived
 //! from the backend account's password, which every proxy has, so it needs no separate storage.
 
+use std::net::{Ipv4Addr, Ipv6Addr};
 use super::context::Shared;
 use aws_lc_rs::hmac;
 use futures_util::future::join_all;
@@ -69,6 +70,18 @@ impl fmt::Debug for OwnLogin {
 }
 
 impl Shared {
+    /// Returns the peer login for this proxy; `None` without a backend password.
+    pub(crate) fn own_login(&self) -> Option<OwnLogin> {
+        let host = match self.config.listen.ip() {
+            IpAddr::V4(host) if host.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(host) if host.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+            host => host,
+        };
+        let address = SocketAddr::new(host, self.port);
+        let password = peer_password(&self.config.backend)?;
+        Some(OwnLogin { address, user: PEER_USER.to_owned(), password })
+    }
+
     /// Queries all other proxies concurrently.
     pub(crate) async fn ask_others(
         &self,
@@ -98,7 +111,7 @@ impl Shared {
         asked.unwrap_or_else(|_| Err(format!("no response within {} s", patience.as_secs())))
     }
 
-    async fn query_peer_without_timeout(
+    pub(crate) async fn query_peer_without_timeout(
         &self,
         address: &str,
         sql: &str,

@@ -247,15 +247,7 @@ fn seen(table: crate::execute::answer::Table) -> StringTable {
 impl ProxyHandle {
     /// Returns the peer login for this process's own proxy; `None` without a backend password.
     pub fn own_login(&self) -> Option<OwnLogin> {
-        let shared = self.shared();
-        let host = match shared.config.listen.ip() {
-            IpAddr::V4(host) if host.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(host) if host.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            host => host,
-        };
-        let address = SocketAddr::new(host, shared.port);
-        let password = peer_password(&shared.config.backend)?;
-        Some(OwnLogin { address, user: PEER_USER.to_owned(), password })
+        self.shared().own_login()
     }
 
     /// Queries all other proxies concurrently, with `patience` as the timeout for each.

@@ -177,6 +177,7 @@ impl Session {
         self.exec.branches.clear();
         self.exec.named_locks.clear();
         self.exec.temporary = Default::default();
+        self.handlers = Default::default();
         self.unlock_tables().await?;
         self.exec.transaction = crate::execute::transaction::Transaction::default();
         self.statements = Statements::new(&self.exec.shared.config.limits);

@@ -3,7 +3,9 @@
 mod accounts;
 mod audit_log;
 pub(crate) mod ddl;
+mod event;
 mod explain;
+mod handler;
 mod load;
 pub(super) mod lock_tables;
 mod maintain;

@@ -46,6 +46,7 @@ pub(crate) fn session() -> SessionValues {
     SessionValues {
         connection_id: 77,
         id_series: None,
+        runs_events: true,
         last_insert_id: 41,
         user: "ann@10.0.0.1".into(),
         current_role: None,

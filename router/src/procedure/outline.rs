@@ -59,7 +59,8 @@ impl Procedure {
                 Instruction::Signal { message, number, .. } => {
                     message.iter().chain(number).for_each(|value| add(SELECT, value))
                 }
-                Instruction::Diagnose(asked) => {
+                Instruction::Diagnose(number, asked) => {
+ number.iter().for_each(|value| add(SELECT, value));
                     assigned.extend(asked.iter().map(|it| it.0.clone()))
                 }
                 Instruction::Call { .. } | Instruction::FetchFields { .. } => return None,

@@ -114,7 +114,7 @@ fn integers_are_computed_here() {
 #[test]
 fn what_is_not_understood_is_refused() {
     for sql in [
-        "PROCEDURE p() BEGIN FOR i IN 1..3 DO SELECT i; END FOR; END",
+        "PROCEDURE p() BEGIN FOR i IN 1 DO SELECT i; END FOR; END",
         "PROCEDURE p(x GEOMETRY) SELECT 1",
         "PROCEDURE p() BEGIN LEAVE nowhere; END",
         "PROCEDURE p() BEGIN FETCH c INTO x; END",

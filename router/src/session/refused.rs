@@ -28,11 +28,7 @@ const STATEMENTS: &[(&str, &str, &str)] = &[
     ),
     ("CREATE SERVER", ADMIN, MAINTENANCE_HINT),
     ("CREATE TABLESPACE", ADMIN, MAINTENANCE_HINT),
-    ("DROP EVENT", ROUTINES, ROUTINES_HINT),
     ("DROP PACKAGE", ROUTINES, ROUTINES_HINT),
-    ("ALTER EVENT", ROUTINES, ROUTINES_HINT),
-    ("GET DIAGNOSTICS", "there is no cross-shard diagnostics area", "use SHOW WARNINGS"),
-    ("HANDLER", "HANDLER reads one server's table directly", "use SELECT"),
     ("XA", XA, "use BEGIN, COMMIT and ROLLBACK"),
     ("FLUSH", ADMIN, MAINTENANCE_HINT),
     ("CACHE", ADMIN, MAINTENANCE_HINT),
@@ -55,7 +51,6 @@ const STATEMENTS: &[(&str, &str, &str)] = &[
 const OBJECTS: &[(&str, &str, &str)] = &[
     ("PROCEDURE", "a procedure must be recreated", "use DROP and CREATE"),
     ("FUNCTION", "a function must be recreated", "use DROP and CREATE"),
-    ("EVENT", ROUTINES, ROUTINES_HINT),
     ("PACKAGE", ROUTINES, ROUTINES_HINT),
 ];
 

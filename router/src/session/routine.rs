@@ -47,6 +47,12 @@ pub(super) fn is(tokens: &Tokens<'_>) -> bool {
     find_routine_keyword(tokens).is_some()
 }
 
+/// Whether the statement is about an event.
+pub(super) fn is_event(tokens: &Tokens<'_>) -> bool {
+    ["CREATE", "ALTER", "DROP", "RUN"].iter().any(|verb| tokens.is_keyword(0, verb)) &&
+    object_keyword(tokens, 0).is_some_and(|at| tokens.is_keyword(at, "EVENT"))
+}
+
 /// Splits a text at semicolons into statements, keeping compound statements whole.
 ///
 /// # Errors
@@ -73,7 +79,7 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
     let kind = |at: usize| tokens.kind(at);
     let compound = COMPOUND.iter().any(|word| is(first, word))
         || (is(first, "BEGIN") && is(first + 1, "NOT"))
-        || (is(first, "CREATE") && creates_program(tokens, first));
+        || ((is(first, "CREATE") || is(first, "ALTER")) && creates_program(tokens, first));
     let begins_statement = |at: usize| {
         at == first
             || kind(at - 1) == Some(TokenKind::Semicolon)
@@ -110,13 +116,17 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
     tokens.len()
 }
 
-/// Whether a CREATE defines a stored program, judged by its first object type keyword.
+/// Whether a CREATE or ALTER defines a stored program.
 fn creates_program(tokens: &Tokens<'_>, first: usize) -> bool {
-    let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
-    let of_others = ["TABLE", "VIEW", "INDEX", "DATABASE", "SCHEMA", "USER", "SEQUENCE"];
-    let made =
-        (first..first + HEAD_TOKENS_MAX).find(|at| is(*at, &PROGRAMS) || is(*at, &of_others));
-    made.is_some_and(|at| is(at, &PROGRAMS))
+    let kind = object_keyword(tokens, first);
+    kind.is_some_and(|at| PROGRAMS.iter().any(|word| tokens.is_keyword(at, word)))
+}
+
+/// Finds the first object type keyword of the statement that starts at `first`.
+fn object_keyword(tokens: &Tokens<'_>, first: usize) -> Option<usize> {
+    let others = ["TABLE", "VIEW", "INDEX", "DATABASE", "SCHEMA", "USER", "ROLE", "SEQUENCE", "PREPARE"];
+    (first..first + HEAD_TOKENS_MAX)
+        .find(|at| PROGRAMS.iter().chain(&others).any(|word| tokens.is_keyword(*at, word)))
 }
 
 /// Whether this is the function IF() or REPEAT(), recognized by a comma between arguments.
@@ -146,7 +156,7 @@ pub(crate) fn is_block(tokens: &Tokens<'_>) -> bool {
                     && (*word != "FOR" || tokens.is_keyword(index + 2, "IN"))
             })
     };
-    is_compound(tokens) || ((is(tokens) || trigger::is(tokens)) && (0..tokens.len()).any(holds))
+    is_compound(tokens) || ((is(tokens) || trigger::is(tokens) || is_event(tokens)) && (0..tokens.len()).any(holds))
 }
 
 /// Whether the text is a compound statement outside a stored program.
@@ -156,9 +166,9 @@ fn is_compound(tokens: &Tokens<'_>) -> bool {
         || (0..).zip(block).all(|(index, word)| tokens.is_keyword(index, word))
 }
 
-/// Whether the text is a compound statement, SIGNAL or RESIGNAL outside a stored program.
+/// Whether the text is a compound statement, SIGNAL, RESIGNAL or GET DIAGNOSTICS outside a program.
 pub(super) fn is_program(tokens: &Tokens<'_>) -> bool {
-    is_compound(tokens) || ["SIGNAL", "RESIGNAL"].iter().any(|word| tokens.is_keyword(0, word))
+    is_compound(tokens) || ["SIGNAL", "RESIGNAL", "GET"].iter().any(|word| tokens.is_keyword(0, word))
 }
 
 pub(super) fn recognise(
@@ -309,17 +319,18 @@ mod tests {
     }
 
     #[test]
-    fn those_that_change_tables_are_refused() {
+    fn side_effects_are_recorded() {
         for body in [
             "RETURN (SELECT 1 FROM t FOR UPDATE)",
             "RETURN (SELECT (1) FROM mysql.user)",
             "RETURN NEXT VALUE FOR s",
             "BEGIN INSERT INTO t VALUES (1); RETURN 1; END",
-            "SONAME 'x.so'",
         ] {
-            let refused = read(&format!("CREATE FUNCTION f() RETURNS INT {body}"));
-            assert_eq!(refused.unwrap_err().code, 1235, "{body}");
+            let made = read(&format!("CREATE FUNCTION f() RETURNS INT {body}"));
+            let Ok(RoutineStatement::Create { uses: Some(uses), .. }) = made else { panic!("{body}") };
+            assert!(uses.has_side_effects(), "{body}");
         }
+        assert_eq!(read("CREATE FUNCTION f RETURNS INT SONAME 'x.so'").unwrap_err().code, 1235);
         assert!(read("DROP FUNCTION IF EXISTS e.f").is_ok());
     }
 

@@ -33,7 +33,6 @@ const ON_ANY_SHARD: &[&str] = &[
     "CREATE SCHEMA",
     "CREATE PROCEDURE",
     "CREATE FUNCTION",
-    "CREATE EVENT",
     "CREATE PACKAGE",
     "CREATE SEQUENCE",
     "CREATE USER",
@@ -49,7 +48,6 @@ const ON_ANY_SHARD: &[&str] = &[
     "FUNCTION STATUS",
     "PACKAGE STATUS",
     "PACKAGE BODY STATUS",
-    "EVENTS",
     "PROFILES",
     "PROFILE",
     "CONTRIBUTORS",
@@ -74,6 +72,9 @@ pub(super) fn recognise(
             Some(like) => SessionStatement::ShowDatabases { like },
             None => otherwise(cursor)?,
         });
+    }
+    if cursor.is("EVENTS") || cursor.are("CREATE EVENT") {
+        return session(otherwise(cursor).unwrap_or(SessionStatement::Event));
     }
     if cursor.accept("CREATE TABLE") {
         let table = cursor.table(database)?;
@@ -157,7 +158,7 @@ pub(super) fn recognise(
     cursor.accept_any(&["GLOBAL", "SESSION", "LOCAL"]);
     if cursor.accept("VARIABLES")
         && let Some(Some(like)) = pattern(cursor, &["Variable_name"])
-        && like.get(..OWN.len()).is_some_and(|start| start.eq_ignore_ascii_case(OWN))
+        && OWN.iter().any(|own| like.replace('\\', "").to_ascii_lowercase().starts_with(own))
     {
         return session(SessionStatement::ShowVariables { global, like });
     }
@@ -240,8 +241,8 @@ fn table_status(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal
     Ok(SessionStatement::ShowTableStatus { database })
 }
 
-/// Name prefix of Shardline's own variables, which no server has.
-const OWN: &str = "shardline";
+/// Name prefixes of the variables that only the proxy knows.
+const OWN: [&str; 2] = ["shardline", "event_s"];
 
 /// `[FOR CURRENT_USER[()] | FOR user[@host]]` to the end.
 fn grants(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {

@@ -18,6 +18,7 @@ mod faults;
 mod uptime;
 
 mod audit;
+mod constraints;
 mod run;
 
 use shardline_sim as random;

@@ -1,5 +1,6 @@
 //! The test driver: runs clients through rounds of faults, then audits the result.
 
+use super::constraints;
 use crate::bank::{
     audit,
     failures::{self, Done},
@@ -51,6 +52,15 @@ fn number(name: &str) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn money_is_constant_whatever_dies() -> Result<()> {
+    run(false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn foreign_keys_and_audit_triggers_hold_whatever_dies() -> Result<()> {
+    run(true).await
+}
+
+async fn run(has_constraints: bool) -> Result<()> {
     let seconds = number("SHARDLINE_BANK_SECONDS").unwrap_or(SECONDS);
     let seed = match number("SHARDLINE_BANK_SEED") {
         Some(seed) => seed,
@@ -60,8 +70,28 @@ async fn money_is_constant_whatever_dies() -> Result<()> {
     let config = ClusterConfig { meta: 1, links: Links::Relays, ..ClusterConfig::default() };
     let cluster = Cluster::start(config).await?;
     let bank = Arc::new(Bank::open(&cluster).await?);
+    if has_constraints {
+        constraints::create(&cluster).await?;
+    }
     let mut day = Day::begin(cluster, bank, Random::new(seed));
-    let outcome = day.run(seconds).await;
+    let racers = (0..if has_constraints { 4 } else { 0 }).map(|number| {
+        let proxy = day.cluster.options(number % 2).into();
+        tokio::spawn(constraints::race(proxy, Random::part(seed, number as u64), day.stop.clone()))
+    });
+    let racers: Vec<_> = racers.collect();
+    let outcome = async {
+        day.run(seconds).await?;
+        if !has_constraints {
+            return Ok(());
+        }
+        let mut deleted = 0;
+        for racer in racers {
+            deleted += racer.await?;
+        }
+        ensure!(deleted > 0, "no parent row was deleted");
+        constraints::check(&day.cluster).await
+    };
+    let outcome = outcome.await;
     // MariaDB 10.11.19 has been seen to corrupt an index in crash recovery. That fails the test like
     // any other cause, but the message should point at the server.
     let corruption = day.cluster.shards.iter().find_map(Server::damage);

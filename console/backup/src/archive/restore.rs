@@ -1,5 +1,6 @@
 //! Point-in-time recovery onto new servers: loads each shard's dump, then replays its binlog.
 
+use shardline_model::{event, function};
 use super::{
     accounts::without_accounts,
     binlog_window::read_window,
@@ -350,13 +351,15 @@ pub fn relocate_catalog(past: &Catalog, homes: &BTreeMap<ShardId, RestoreTarget>
         }),
         None => shard.clone(),
     };
+    // Schedules, alarm receivers and other records belong to the old cluster.
+    let mut records = past.records.as_ref().clone();
+    records.retain(|kind, _| [function::KIND, event::KIND].contains(&kind.as_str()));
     Catalog {
         shards: past.shards.iter().map(|(id, shard)| (*id, moved(shard))).collect(),
         barrier: None,
         table_locks: BTreeMap::new(),
         handovers: BTreeMap::new(),
-        // Schedules, alarm receivers and other records belong to the old cluster.
-        records: Arc::default(),
+        records: Arc::new(records),
         ..past.clone()
     }
 }

@@ -148,6 +148,14 @@ fn build_manifest(
     let chosen = |name: &String| wanted.databases.is_empty() || wanted.databases.contains(name);
     let names = catalog.databases.keys().filter(|name| chosen(name));
     let definitions = wanted.definitions.iter().filter(|one| chosen(&one.database));
+    let events = catalog.events().into_iter().filter(|it| chosen(&it.0.database));
+    let events = events.map(|(event, _)| DefinitionEntry {
+        kind: "EVENT".to_owned(),
+        create: event.create_sql(),
+        settings: vec![("sql_mode".into(), event.sql_mode), ("time_zone".into(), event.time_zone)],
+        database: event.database,
+        name: event.name,
+    });
     let rule = |rule: &shardline_model::catalog::TableRule| RuleEntry {
         database: rule.database.clone(),
         table: rule.table.clone(),
@@ -166,7 +174,7 @@ fn build_manifest(
             .map(|name| DatabaseEntry { name: name.clone(), create: String::new() })
             .collect(),
         tables: Vec::new(),
-        definitions: definitions.map(|one| with_definer(one, catalog)).collect(),
+        definitions: definitions.map(|one| with_definer(one, catalog)).chain(events).collect(),
         rules: catalog.rules.iter().map(rule).collect(),
         users: catalog.users.keys().cloned().collect(),
         configuration: None,
@@ -176,7 +184,7 @@ fn build_manifest(
 
 /// Only the catalog has the definers of views and functions.
 fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
-    let DefinitionEntry { kind, database, name, create } = entry;
+    let DefinitionEntry { kind, database, name, create, .. } = entry;
     let definer = match kind.as_str() {
         "VIEW" => catalog.table(database, name).and_then(|view| view.definer.clone()),
         "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),

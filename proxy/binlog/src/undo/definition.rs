@@ -204,7 +204,6 @@ mod tests {
             let table = TableDefinition::from_rows("d", "t", answers);
             table.and_then(|table| table.check()).expect_err("refused").to_string()
         };
-        assert!(refused(|a| a[2].clear()).contains("primary key"));
         assert!(refused(|a| a[3].push(row(&["trg"]))).contains("trg"));
         assert!(refused(|a| a[4].push(row(&["fk", "d", "child"]))).contains("fk of d.child"));
         assert!(refused(|a| a[0][0] = row(&["MyISAM", "BASE TABLE"])).contains("MyISAM"));

@@ -128,7 +128,6 @@ fn an_altered_table_is_refused() {
         refused(|t| t.columns[0].kind = SqlType::Int { bytes: 8, unsigned: false })
             .contains("changed type")
     );
-    assert!(refused(|t| t.primary_key.clear()).contains("no primary key"));
     let nowhere = plan(&insert, &|_, _| None, 1_000).expect_err("no definition");
     assert_eq!(nowhere, UndoError::NoDefinition { table: "d.t".to_owned() });
     let small = plan(&insert, &|_, _| None::<&TableDefinition>, 10);

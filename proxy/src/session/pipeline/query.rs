@@ -143,6 +143,7 @@ impl Session {
     ) -> PlannedStatement {
         let catalog = self.exec.catalog_of(statement.sql);
         (self.exec.values.warnings, self.exec.values.errors) = self.exec.diagnostics.counts();
+        self.exec.values.runs_events = catalog.runs_events();
         let plan = self.plan(statement, known, &catalog);
         let about_last = matches!(
             &plan,

@@ -28,7 +28,7 @@ const FOREIGN_KEY_CHECKS: &str = "foreign_key_checks";
 #[derive(Debug, Default)]
 pub(crate) struct RowByRow {
     /// Whether the running statement is a step of such a write, and so has no effects of its own.
-    is_step: bool,
+    pub(crate) is_step: bool,
     /// The tables whose triggers are running, which those must not write.
     pub(crate) in_use: Vec<TableName>,
     /// How many [`StatementScope`]s are open.
@@ -137,7 +137,7 @@ impl Session {
         }
         match needs_proxy {
             true if template.side_effects().is_some() => {
-                Err(PlanObstacle::Refused(SqlError::refused(&side_effects::refusal())))
+                Err(PlanObstacle::Rewrite(Rewrite::CallFunctions, SqlError::refused(&side_effects::refusal())))
             }
             true => Err(obstacle(Rewrite::RowByRow)),
             false if checks && effects.needs_checks_off => Err(obstacle(Rewrite::SkipChecks)),
@@ -184,6 +184,7 @@ impl Session {
         let settings = Settings {
             mode: self.exec.mode,
             checks_foreign_keys: checks_foreign_keys(&self.exec),
+            calls_functions: side_effects::evaluation(&sql, self.exec.mode, self.exec.state.database(), &known).is_some(),
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
         let observed = self.exec.observed.clone();

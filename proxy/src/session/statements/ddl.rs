@@ -19,6 +19,8 @@ pub(super) mod repair;
 mod reshard;
 mod reshard_keys;
 
+pub(super) use dry_run::dry_run_program;
+
 use super::audit_log::AuditCategory;
 use crate::{
     cluster::schema::{self, Definition, full_name, texts},
@@ -101,7 +103,7 @@ impl Session {
                 self.drop_tables(&tables, *if_exists, deadline).await?;
             }
             DdlKind::DropViews { views, if_exists } => {
-                self.drop_views(views, *if_exists, deadline).await?;
+                view::drop_views(self, views, *if_exists, deadline).await?;
             }
             DdlKind::DropDatabase { name, .. } => {
                 let catalog = self.exec.catalog();

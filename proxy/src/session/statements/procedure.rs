@@ -4,11 +4,11 @@
 
 pub(crate) mod context;
 pub(crate) mod convert;
-mod frame;
 mod inline;
 pub(crate) mod inner;
 mod pushdown;
 
+use shardline_programs::frame;
 use crate::{
     cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure, number},
@@ -216,11 +216,8 @@ impl Session {
             Instruction::Signal { again, state, message, number } => {
                 return self.signal(frame, *again, *state, message.as_ref(), number.as_ref()).await;
             }
-            Instruction::Diagnose(asked) => {
-                for (target, item) in asked {
-                    let value = self.diagnosed(frame, *item);
-                    self.put(frame, vec![(target.clone(), value)]).await?;
-                }
+            Instruction::Diagnose(number, asked) => {
+                return self.diagnose(frame, number.as_ref(), asked).await;
             }
             Instruction::NoCase => {
                 let text = "Case not found for CASE statement";
@@ -377,26 +374,42 @@ impl Session {
         Ok(String::from_utf8_lossy(cell.value.as_deref().unwrap_or_default()).into_owned())
     }
 
-    fn diagnosed(&self, frame: &Frame, item: DiagnosticsItem) -> Cell {
-        let warning = self.exec.diagnostics.last_warning();
-        let condition = frame.condition().map(|condition| &condition.error);
-        match item {
-            DiagnosticsItem::Number => {
-                Cell::integer(Some(i64::from(condition.is_some() || warning.is_some())))
+    /// Runs GET DIAGNOSTICS, which leaves the conditions as they are.
+    async fn diagnose(
+        &mut self,
+        frame: &mut Frame,
+        number: Option<&SqlTemplate>,
+        asked: &[(Target, DiagnosticsItem)],
+    ) -> Result<(), ProcedureStepError> {
+        let (mut area, rows) = (self.exec.diagnostics.clone(), self.exec.values.row_count);
+        let all = frame.condition().map_or_else(|| area.conditions(), |it| vec![it.error.clone()]);
+        let number = match number {
+            None => None,
+            Some(number) => match frame.computed(number) {
+                Some(value) => value,
+                None => self.told(frame, number).await?.parse().ok(),
             }
-            DiagnosticsItem::RowCount => Cell::integer(Some(self.exec.values.row_count)),
-            DiagnosticsItem::Errno => {
-                let number = condition.map(|error| error.number);
-                let number = number.or(warning.map(|(number, _)| number));
-                let column = ColumnDefinition::integer("v", true);
-                Cell { column, value: number.map(|number| number.to_string().into()) }
-            }
-            DiagnosticsItem::State => Cell::text(condition.map(|error| error.state.to_vec())),
-            DiagnosticsItem::Message => {
-                let message = condition.map(|error| error.message.clone());
-                Cell::text(message.or(warning.map(|(_, message)| message.to_vec())))
-            }
+            .or(Some(0)),
+        };
+        let chosen = number.and_then(|number| all.get(usize::try_from(number - 1).ok()?));
+        let value = |item: DiagnosticsItem| match item {
+            DiagnosticsItem::Number => Cell::integer(Some(all.len() as i64)),
+            DiagnosticsItem::RowCount => Cell::integer(Some(rows)),
+            DiagnosticsItem::Errno => Cell {
+                column: ColumnDefinition::integer("v", true),
+                value: chosen.map(|error| error.number.to_string().into()),
+            },
+            DiagnosticsItem::State => Cell::text(chosen.map(|error| error.state.to_vec())),
+            DiagnosticsItem::Message => Cell::text(chosen.map(|error| error.message.clone())),
+            DiagnosticsItem::Empty => Cell::text(Some(Vec::new())),
+        };
+        if number.is_some() && chosen.is_none() {
+            area.push(Level::Error, 1758, "Invalid condition number");
+        } else {
+            self.put(frame, asked.iter().map(|it| (it.0.clone(), value(it.1))).collect()).await?;
         }
+        self.exec.diagnostics = area;
+        Ok(())
     }
 
     /// Runs a procedure called by the client or by another procedure.

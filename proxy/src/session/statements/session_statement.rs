@@ -182,6 +182,12 @@ impl Session {
                 let change = async |own: &mut Self| own.trigger_statement(&statement, sql).await;
                 Box::pin(self.run_audited(AuditCategory::Triggers, sql, change)).await?;
             }
+            SessionStatement::Event => {
+                return Box::pin(super::event::run(self, sql, protocol, position)).await;
+            }
+            SessionStatement::Handler => {
+                return Box::pin(super::handler::run(self, sql, protocol, position)).await;
+            }
             SessionStatement::ShowDefinitions(shown) => {
                 return Box::pin(self.show_definitions(&shown, sql, protocol, position)).await;
             }
@@ -321,6 +327,8 @@ impl Session {
             | SessionStatement::Temporary(_)
             | SessionStatement::Routine(_)
             | SessionStatement::Trigger(_)
+            | SessionStatement::Event
+            | SessionStatement::Handler
             | SessionStatement::ShowDefinitions(_)
             | SessionStatement::ShowWhere { .. }
             | SessionStatement::Call { .. }

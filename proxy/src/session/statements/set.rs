@@ -31,6 +31,9 @@ impl Session {
                     let share = share.ok_or_else(|| SqlError::wrong_value(name, value))?;
                     self.exec.shared.self_checks.set_share(share);
                 }
+                Assignment::Global { name, value } if name == "event_scheduler" => {
+                    Box::pin(super::event::set_scheduler(self, value)).await?;
+                }
                 Assignment::Global { name, .. } => {
                     return Err(SqlError::global_variable(name).into());
                 }

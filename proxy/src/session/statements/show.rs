@@ -220,7 +220,9 @@ impl Session {
         let mut table = Table::of_text(&["Variable_name", "Value"]);
         let usual = Settings::new(&self.exec.shared.config);
         let settings = if global { &usual } else { &self.exec.settings };
-        for (name, value) in settings.variables(self.exec.shared.self_checks.share()) {
+        let scheduler = if self.exec.catalog().runs_events() { "ON" } else { "OFF" };
+        let own = settings.variables(self.exec.shared.self_checks.share());
+        for (name, value) in [("event_scheduler", scheduler.to_owned())].into_iter().chain(own) {
             if like(pattern, name) {
                 table.push([Some(name.to_owned()), Some(value)]);
             }

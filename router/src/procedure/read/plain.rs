@@ -266,11 +266,10 @@ impl ProcedureParser<'_, '_> {
     }
 
     fn diagnose(&mut self) -> Result<(), Refusal> {
-        if self.cursor.accept("CONDITION") && self.cursor.integer() != Some(1) {
-            return Err(Refusal::not_supported(
-                "GET DIAGNOSTICS supports only CONDITION 1",
-                "use CONDITION 1",
-            ));
+        let mut number = None;
+        if self.cursor.accept("CONDITION") {
+            self.cursor.index += 1;
+            number = Some(self.sql(self.cursor.source(self.cursor.index - 1))?);
         }
         let mut asked = Vec::new();
         loop {
@@ -284,17 +283,17 @@ impl ProcedureParser<'_, '_> {
                 ("MESSAGE_TEXT", DiagnosticsItem::Message),
                 ("MYSQL_ERRNO", DiagnosticsItem::Errno),
             ];
-            let Some((_, item)) = items.into_iter().find(|(name, _)| same(name, &item)) else {
-                return Err(Refusal::not_supported(
-                    format!("GET DIAGNOSTICS does not support {item}"),
-                    "use RETURNED_SQLSTATE, MESSAGE_TEXT, MYSQL_ERRNO, NUMBER or ROW_COUNT",
-                ));
-            };
+            let is_empty = ["_NAME", "_ORIGIN", "_CATALOG", "_SCHEMA"]
+                .iter()
+                .any(|end| item.to_ascii_uppercase().ends_with(end));
+            let known = items.into_iter().find(|(name, _)| same(name, &item)).map(|it| it.1);
+            let item = known.or(is_empty.then_some(DiagnosticsItem::Empty));
+            let item = item.ok_or_else(|| self.cursor.unexpected("an information item name"))?;
             asked.push((target, item));
             if !self.cursor.accept_kind(TokenKind::Comma) {
                 break;
             }
         }
-        self.add(Instruction::Diagnose(asked)).map(drop)
+        self.add(Instruction::Diagnose(number, asked)).map(drop)
     }
 }

@@ -117,7 +117,7 @@ impl Session {
         loop {
             let catalog = self.exec.catalog();
             check_not_moving(&catalog, &ddl.kind)?;
-            let wanted = match self.prepared(&catalog, ddl).await? {
+            let wanted = match prepare::prepared(self, &catalog, ddl).await? {
                 PreparedDdl::Change(wanted) => wanted,
                 PreparedDdl::Answered => return Ok(()),
                 PreparedDdl::Unique(table, keys) => {

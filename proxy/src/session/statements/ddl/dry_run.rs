@@ -172,6 +172,17 @@ pub(super) async fn dry_run_view(
     made.map_err(|failure| renamed(failure, &copy, view))
 }
 
+/// Has a server parse the body of a stored program.
+///
+/// # Errors
+/// The server rejects it.
+pub(crate) async fn dry_run_program(exec: &mut Executor, body: &str) -> Result<(), Failure> {
+    let (shard, copy) = (super::prepare::first_shard(&exec.catalog())?, copy(exec, "program"));
+    let create = format!("CREATE PROCEDURE {}() {body}", crate::cluster::schema::full_name(&copy));
+    let made = async |exec: &mut Executor| exec.on_shard(shard, create.as_bytes()).await.map(drop);
+    in_own_schema(exec, "PROCEDURE", shard, &[&copy], made).await
+}
+
 /// A CREATE TABLE for the copy, with the default collation of the real table's database.
 fn retarget_create(
     exec: &Executor,

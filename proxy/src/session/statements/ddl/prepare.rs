@@ -35,9 +35,8 @@ pub(super) enum PreparedDdl {
 /// Placeholder for the collation that the servers report once they have created the database.
 const UNKNOWN_COLLATION: &str = "utf8mb4_general_ci";
 
-impl Session {
     pub(super) async fn prepared(
-        &mut self,
+        session: &mut Session,
         catalog: &Catalog,
         ddl: &Ddl,
     ) -> Result<PreparedDdl, Failure> {
@@ -46,10 +45,10 @@ impl Session {
             DdlKind::CreateDatabase { name, if_not_exists } => {
                 check_database(name)?;
                 if catalog.databases.contains_key(name) {
-                    self.exists_already(*if_not_exists, SqlError::database_exists(name))?;
+                    session.exists_already(*if_not_exists, SqlError::database_exists(name))?;
                     return Ok(PreparedDdl::Answered);
                 }
-                existing::database(&self.exec.shared, name, sql).await
+                existing::database(&session.exec.shared, name, sql).await
             }
             DdlKind::AlterDatabase { name } => {
                 check_database(name)?;
@@ -64,7 +63,7 @@ impl Session {
             DdlKind::DropDatabase { name, if_exists } => {
                 check_database(name)?;
                 let Some(found) = catalog.databases.get(name) else {
-                    self.exists_already(*if_exists, SqlError::no_database_to_drop(name))?;
+                    session.exists_already(*if_exists, SqlError::no_database_to_drop(name))?;
                     return Ok(PreparedDdl::Answered);
                 };
                 SchemaChangeSpec {
@@ -80,16 +79,16 @@ impl Session {
                     return Err(SqlError::unknown_database(&table.database).into());
                 }
                 if catalog.table(&table.database, &table.table).is_some() {
-                    self.exists_already(*if_not_exists, SqlError::table_exists(&table.table))?;
+                    session.exists_already(*if_not_exists, SqlError::table_exists(&table.table))?;
                     return Ok(PreparedDdl::Answered);
                 }
                 let wanted = NewTable { table, sharding: sharding.as_ref(), like: like.as_ref() };
                 // A restore brings each definition as the shards had it.
-                let adds_row_id = self.user != PEER_USER;
-                create_table::prepare(&mut self.exec, catalog, wanted, sql, adds_row_id).await?
+                let adds_row_id = session.user != PEER_USER;
+                create_table::prepare(&mut session.exec, catalog, wanted, sql, adds_row_id).await?
             }
             DdlKind::AlterTable { table, renamed } => {
-                return alter_table::prepare(&mut self.exec, catalog, table, renamed.as_ref(), sql)
+                return alter_table::prepare(&mut session.exec, catalog, table, renamed.as_ref(), sql)
                     .await;
             }
             DdlKind::TruncateTable { table } => {
@@ -124,16 +123,15 @@ impl Session {
             }
             DdlKind::DropGlobalIndex { table, name } => {
                 let text =
-                    dry_run::definition_text(&mut self.exec, first_shard(catalog)?, table).await?;
+                    dry_run::definition_text(&mut session.exec, first_shard(catalog)?, table).await?;
                 if definition::keys(&text).iter().any(|key| key.name.eq_ignore_ascii_case(name)) {
-                    return alter_table::prepare(&mut self.exec, catalog, table, None, sql).await;
+                    return alter_table::prepare(&mut session.exec, catalog, table, None, sql).await;
                 }
                 global_index::dropped(catalog, table, name)?
             }
             DdlKind::RenameTables { pairs } => renamed_tables(catalog, pairs, sql)?,
             DdlKind::CreateView { view, there, materialized, body } => {
-                return self
-                    .prepare_create_view(catalog, view, *there, *materialized, (body, sql))
+                return super::view::prepare_create_view(session, catalog, view, *there, *materialized, (body, sql))
                     .await;
             }
             DdlKind::CreateTableAs { .. }
@@ -146,7 +144,6 @@ impl Session {
         };
         Ok(PreparedDdl::Change(Box::new(wanted)))
     }
-}
 
 /// Returns the change that restarts the table's sequence at the statement's AUTO_INCREMENT.
 pub(super) fn asked_number(

@@ -26,9 +26,8 @@ use shardline_router::{
 };
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
-impl Session {
     pub(super) async fn prepare_create_view(
-        &mut self,
+        session: &mut Session,
         catalog: &Catalog,
         view: &TableName,
         there: IfExists,
@@ -43,7 +42,7 @@ impl Session {
         match (&before, there) {
             (Some(_), IfExists::Refused | IfExists::Kept) => {
                 let kept = there == IfExists::Kept;
-                self.exists_already(kept, SqlError::table_exists(&view.table))?;
+                session.exists_already(kept, SqlError::table_exists(&view.table))?;
                 return Ok(PreparedDdl::Answered);
             }
             (Some(table), IfExists::Replaced | IfExists::Needed) if !table.is_view() => {
@@ -56,7 +55,7 @@ impl Session {
             | (None, IfExists::Refused | IfExists::Kept | IfExists::Replaced) => {}
         }
         let shard = prepare::first_shard(catalog)?;
-        let (definition, shown) = dry_run::dry_run_view(&mut self.exec, shard, view, body).await?;
+        let (definition, shown) = dry_run::dry_run_view(&mut session.exec, shard, view, body).await?;
         let select = expand::of_create(&shown).ok_or_else(|| {
             SqlError::not_supported(
                 "the view contains text in a character set that other sessions would read \
@@ -64,7 +63,7 @@ impl Session {
                 "write the text in utf8mb4",
             )
         })?;
-        let mut clauses = Clauses::of(sql, self.exec.mode);
+        let mut clauses = Clauses::of(sql, session.exec.mode);
         if let (IfExists::Needed, Some(old)) =
             (there, before.as_ref().and_then(|old| old.definer.clone()))
         {
@@ -72,7 +71,7 @@ impl Session {
             clauses.account.get_or_insert(old.account);
             clauses.security.get_or_insert(old.security);
         }
-        let definer = self.definer_of(clauses).filter(|_| catalog.version >= ClusterVersion(3));
+        let definer = session.definer_of(clauses).filter(|_| catalog.version >= ClusterVersion(3));
         let change = created(view, definition, select.clone(), definer);
         let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
         changes.push(change);
@@ -96,7 +95,7 @@ impl Session {
 
     /// Drops views one at a time, and reports the missing ones at the end.
     pub(super) async fn drop_views(
-        &mut self,
+        session: &mut Session,
         views: &[TableName],
         if_exists: bool,
         deadline: Instant,
@@ -105,7 +104,7 @@ impl Session {
         for view in views {
             check_database(&view.database)?;
             loop {
-                let catalog = self.exec.catalog();
+                let catalog = session.exec.catalog();
                 let found: Option<Arc<Table>> = catalog.table(&view.database, &view.table).cloned();
                 drop(catalog);
                 let Some(select) = found.as_deref().and_then(|table| table.view.as_deref()) else {
@@ -118,7 +117,7 @@ impl Session {
                     changes: vec![dropped(view)],
                     ..of_view(view, drop_sql(view))
                 };
-                if change::apply(&mut self.exec, wanted, deadline).await? {
+                if change::apply(&mut session.exec, wanted, deadline).await? {
                     break;
                 }
             }
@@ -129,13 +128,12 @@ impl Session {
             (false, true) => {
                 for name in missing {
                     let text = SqlError::unknown_view(&name).message;
-                    self.exec.push_note(number::UNKNOWN_VIEW, text);
+                    session.exec.push_note(number::UNKNOWN_VIEW, text);
                 }
                 Ok(())
             }
         }
     }
-}
 
 /// Builds the CREATE OR REPLACE VIEW for a shard. It uses SQL SECURITY INVOKER: the proxy checks
 /// access itself, and its backend accounts are temporary, so none can be the definer.

@@ -44,30 +44,38 @@ impl ProcedureDefinition {
         trigger: &Trigger,
         text: &[u8],
     ) -> Result<Self, SqlError> {
-        let mode = exec.mode.changed_to(&trigger.sql_mode).map_err(|error| {
-            SqlError::not_supported(
-                error.to_string(),
-                "recreate the trigger with a different sql_mode",
-            )
-        })?;
-        let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, exec.catalog());
+        let settings = (trigger.sql_mode.as_str(), trigger.collation.as_str());
+        let mut definition = Self::of_text(exec, &table.database, settings, text)?;
         // A trigger that uses only its row needs no account, wherever it runs.
+        let (catalog, mode) = (exec.catalog(), definition.mode);
         let needs_account = |account: &&String| {
             catalog.users.contains_key(*account)
                 || !BodyTraits::of(&trigger.body, mode, &table.database, &catalog).is_row_only()
         };
         let account = trigger.definer.as_ref().filter(needs_account);
+        definition.definer = account.map(|account| Clauses::default().or_default(account));
+        Ok(definition)
+    }
+
+    /// Compiles a procedure in UTF-8, given its `sql_mode` and `collation_connection`.
+    pub(super) fn of_text(
+        exec: &Executor,
+        database: &str,
+        (sql_mode, collation): (&str, &str),
+        text: &[u8],
+    ) -> Result<Self, SqlError> {
+        let mode = exec.mode.changed_to(sql_mode).map_err(|error| {
+            SqlError::not_supported(error.to_string(), "recreate it with a different sql_mode")
+        })?;
+        let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, exec.catalog());
+        let database = catalog.databases.get(database);
         Ok(Self {
             procedure: exec.shared.programs.of(Routine::Procedure, text, mode)?,
-            sql_mode: trigger.sql_mode.clone(),
+            sql_mode: sql_mode.to_owned(),
             mode,
-            collation: trigger.collation.clone(),
-            database_collation: catalog
-                .databases
-                .get(&table.database)
-                .map(|it| it.collation.clone())
-                .unwrap_or_default(),
-            definer: account.map(|account| Clauses::default().or_default(account)),
+            collation: collation.to_owned(),
+            database_collation: database.map(|it| it.collation.clone()).unwrap_or_default(),
+            definer: None,
         })
     }
 }

@@ -1,5 +1,11 @@
-//! Triggers and stored functions that the proxy interprets as part of a statement.
+//! Triggers, stored functions and events, which the proxy interprets as procedures.
 
+use shardline_wire::column::ColumnDefinition;
+use shardline_results::answer::Table as ResultTable;
+use shardline_backend::TextResult;
+use bytes::Bytes;
+use shardline_rowwise::Value as RowValue;
+use shardline_model::event::Event;
 use super::{
     ProcedureStepError,
     context::ProcedureDefinition,
@@ -20,7 +26,7 @@ use shardline_router::{
     naming,
     plan::{Routine, TableName},
     procedure::{Target, read::RETURNED},
-    side_effects::{self, Call},
+    side_effects::{self, Call, Evaluation},
 };
 use shardline_rowwise::{
     Value,
@@ -65,6 +71,26 @@ impl Session {
         Ok(results)
     }
 
+    /// Runs an event. The session belongs to its definer from now on.
+    pub(crate) async fn run_event(&mut self, event: &Event) -> Result<(), Failure> {
+        if !self.exec.catalog().users.contains_key(&event.definer) {
+            return Err(SqlError::no_such_definer(&event.definer).into());
+        }
+        self.user.clone_from(&event.definer);
+        self.exec.registration.set_user(&self.user);
+        self.exec.values.user = format!("{}@localhost", self.user);
+        self.set_definer(Some(event.definer.clone()));
+        let zone = RowValue::Text(event.time_zone.clone()).sql();
+        self.response(format!("SET time_zone = {zone}").as_bytes()).await?;
+        let text = format!("PROCEDURE event() {}", event.body);
+        let settings = (event.sql_mode.as_str(), event.collation.as_str());
+        let definition = ProcedureDefinition::of_text(&self.exec, &event.database, settings, text.as_bytes())?;
+        let name = TableName { database: event.database.clone(), table: event.name.clone() };
+        let mut frame = Frame::new(definition.procedure.clone());
+        self.discards_results = true;
+        Ok(self.run_inline(&definition, &name, &mut frame, Vec::new()).await?)
+    }
+
     /// Runs a body with its definer's privileges, leaving the statement's counters as they are.
     async fn run_inline(
         &mut self,
@@ -105,44 +131,98 @@ impl Session {
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         let sql = self.with_literals(&statement)?;
-        let calls = side_effects::calls(&sql, self.exec.mode, self.exec.state.database(), &catalog);
+        let (mode, database) = (self.exec.mode, self.exec.state.database());
+        let found = side_effects::evaluation(&sql, mode, database, &catalog);
+        let (calls, query) = match found.filter(|_| !self.row_by_row.is_step) {
+            Some(Evaluation::Once(calls)) => (calls, None),
+            Some(Evaluation::PerRow(calls, query)) => (calls, Some(query)),
+            Some(Evaluation::InWrite) => {
+                return Box::pin(self.run_row_by_row(statement, error, catalog)).await;
+            }
+            None => return Err(error.into()),
+        };
         drop(catalog);
-        if calls.is_empty() {
-            return Err(error.into());
-        }
         let scope = self.begin_scope()?;
         let run = async {
+            let mut given = Vec::new().into_iter();
+            if let Some(query) = &query {
+                let mut result = self.rows(query).await?;
+                let extra: usize = calls.iter().map(|call| call.arguments.len()).sum();
+                let columns = result.columns.split_off(result.columns.len() - extra);
+                let cells = |row: &mut Vec<Option<Bytes>>| {
+                    let values = columns.iter().cloned().zip(row.split_off(row.len() - extra));
+                    values.map(|(column, value)| Cell { column, value }).collect::<Vec<_>>()
+                };
+                let mut arguments: Vec<_> = result.rows.iter_mut().map(cells).collect();
+                if arguments.len() != 1 {
+                    let table = self.call_for_rows(&calls, result, arguments, error).await?;
+                    return Ok(Err(table));
+                }
+                given = arguments.swap_remove(0).into_iter();
+            }
             let mut edits = Vec::new();
             for call in calls {
-                let value = Box::pin(self.call_function(&call, &sql)).await?;
+                let mut arguments: Vec<_> = given.by_ref().take(call.arguments.len()).collect();
+                for argument in call.arguments.iter().filter(|_| query.is_none()) {
+                    arguments.push(self.cell(&as_query(&sql[argument.clone()], mode)).await?);
+                }
+                let value = Box::pin(self.call_function(&call.name, arguments)).await?;
                 edits.push((call.text, value.into_bytes()));
             }
-            let text = naming::replace_keeping_names(&sql, self.exec.mode, edits);
+            let text = naming::replace_keeping_names(&sql, mode, edits);
             // The response waits for the commit.
             self.held(statement.written_as(&text), super::inner::ROWS_BYTES_MAX, Overflow::Send)
-                .await
+                .await.map(Ok)
         };
         let done = run.await.map_err(Failure::from);
-        let held = self.end_scope(scope, done).await?;
+        let held = match self.end_scope(scope, done).await? {
+            Ok(held) => held,
+            Err(table) => return self.exec.answer_table(&table, statement.protocol, statement.position),
+        };
         self.exec.client.connection.queue_raw(&held.packets);
         self.exec.client.connection.set_sequence(held.sequence);
         Ok(())
     }
 
+    /// Fills in the result columns that are calls. `error` applies if a call is only part of one.
+    async fn call_for_rows(
+        &mut self,
+        calls: &[Call],
+        mut result: TextResult,
+        arguments: Vec<Vec<Cell>>,
+        error: SqlError,
+    ) -> Result<ResultTable, ProcedureStepError> {
+        let is_utf8 = self.exec.state.names().results().is_none_or(|it| it.starts_with("utf8"));
+        for (row, arguments) in result.rows.iter_mut().zip(arguments) {
+            let mut arguments = arguments.into_iter();
+            for call in calls {
+                let at = call.column.filter(|_| is_utf8).ok_or_else(|| error.clone())?;
+                let own = arguments.by_ref().take(call.arguments.len()).collect();
+                let value = Box::pin(self.call_function(&call.name, own)).await?;
+                let Cell { column, value } = self.cell(format!("SELECT {value}").as_bytes()).await?;
+                let known = &mut result.columns[at];
+                if value.is_some() && column.length >= known.length {
+                    *known = ColumnDefinition { name: known.name.clone(), ..column };
+                }
+                row[at] = value;
+            }
+        }
+        Ok(result.into())
+    }
+
     /// Interprets a function, and returns its result as SQL.
     async fn call_function(
         &mut self,
-        call: &Call,
-        sql: &[u8],
+        name: &TableName,
+        arguments: Vec<Cell>,
     ) -> Result<String, ProcedureStepError> {
-        let name = &call.name;
         let definer: Option<Definer> =
             self.exec.catalog().function(&name.database, &name.table).and_then(|it| it.definer);
         self.check_execute(name, definer.as_ref(), &self.exec.catalog())?;
         let definition =
             ProcedureDefinition { definer, ..self.definition(Routine::Function, name).await? };
         let mut frame = Frame::new(definition.procedure.clone());
-        let (expected, got) = (frame.procedure.parameters.len(), call.arguments.len());
+        let (expected, got) = (frame.procedure.parameters.len(), arguments.len());
         if expected != got {
             let text = format!(
                 "Incorrect number of arguments for FUNCTION {}.{}; expected {expected}, got {got}",
@@ -154,13 +234,7 @@ impl Session {
             let text = "Recursive stored functions and triggers are not allowed";
             return Err(SqlError::of_program(1424, b"HY000", text).into());
         }
-        let mut given = Vec::new();
-        for (at, argument) in call.arguments.iter().enumerate() {
-            given.push((
-                Target::Local(at),
-                self.cell(&as_query(&sql[argument.clone()], self.exec.mode)).await?,
-            ));
-        }
+        let given = (0..).map(Target::Local).zip(arguments).collect();
         self.functions.push(name.clone());
         let run = self.run_inline(&definition, name, &mut frame, given).await;
         self.functions.pop();

@@ -52,8 +52,9 @@ impl Session {
         sql: &[u8],
         protocol: Protocol,
     ) -> Result<(), ProcedureStepError> {
-        let held = self.held(inner(sql, protocol), RESULT_BYTES_MAX, Overflow::Send).await?;
-        if held.overflown || held.packets.get(HEADER_LENGTH).is_none_or(|first| *first == OK) {
+        let overflow = if self.discards_results { Overflow::Drop } else { Overflow::Send };
+        let held = self.held(inner(sql, protocol), RESULT_BYTES_MAX, overflow).await?;
+        if self.discards_results || held.overflown || held.packets.get(HEADER_LENGTH).is_none_or(|first| *first == OK) {
             return Ok(());
         }
         if self.row_by_row.scopes > 0 {
@@ -91,7 +92,7 @@ impl Session {
             is_privileged |=
                 self.plan_in_block(&sql, &catalog, |plan, note| body.add(instruction, plan, note))?;
         }
-        let takes_rows = protocol == Protocol::Text
+        let takes_rows = protocol == Protocol::Text && !self.discards_results
             && self.exec.client.capabilities.contains(Capabilities::MULTI_RESULTS);
         if body.returns_rows && !takes_rows {
             return None;

@@ -1,5 +1,6 @@
 //! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
 
+use shardline_programs::event;
 use super::references::Query;
 use crate::{cluster::registry::SessionView, session::statements::ddl::global_index::PREFIX};
 use shardline_model::details::ROW_ID;
@@ -15,10 +16,11 @@ pub(super) const TABLES: &str = "TABLES";
 pub(super) const PARTITIONS: &str = "PARTITIONS";
 pub(super) const PROCESSLIST: &str = "PROCESSLIST";
 /// The tables that are replaced.
-pub(super) const CORRECTED: [&str; 13] = [
+pub(super) const CORRECTED: [&str; 14] = [
     "APPLICABLE_ROLES",
     "COLUMNS",
     "ENABLED_ROLES",
+    "EVENTS",
     "GLOBAL_STATUS",
     "KEY_COLUMN_USAGE",
     PARTITIONS,
@@ -81,8 +83,8 @@ impl SubstituteTable<'_> {
             // Without a role, MariaDB has one row with NULL.
             "ENABLED_ROLES" if self.mariadb => String::new(),
             "APPLICABLE_ROLES" | "ENABLED_ROLES" => format!(" WHERE NOT {}", is_backend_role()),
-            // The server's connections are not the cluster's sessions.
-            PROCESSLIST => " WHERE FALSE".to_owned(),
+            // The server's connections and events are not the cluster's.
+            PROCESSLIST | "EVENTS" => " WHERE FALSE".to_owned(),
             _ => {
                 let own = format!(" WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}'");
                 let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{PREFIX}'", PREFIX.len());
@@ -96,6 +98,13 @@ impl SubstituteTable<'_> {
                 let values: Vec<_> = columns.iter().map(value).collect();
                 text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
             }
+        }
+        for (event, _) in if table == "EVENTS" { self.catalog.events() } else { Vec::new() } {
+            let value = |name: &String| {
+                event::show::column(&event, name, self.catalog).map_or("NULL".to_owned(), |it| hex(&it))
+            };
+            let values: Vec<_> = columns.iter().map(value).collect();
+            text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
         }
         for session in self.sessions {
             let values: Vec<_> = columns.iter().map(|column| of_session(column, session)).collect();

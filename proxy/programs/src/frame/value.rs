@@ -9,7 +9,7 @@ use shardline_wire::{
 
 /// A variable's value as SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Value {
+pub struct Value {
     bare: String,
     /// A typed literal, if the bare one would have a different type.
     typed: Option<String>,
@@ -18,7 +18,7 @@ pub(crate) struct Value {
 }
 
 impl Value {
-    pub(crate) fn null() -> Self {
+    pub fn null() -> Self {
         Value { bare: "NULL".into(), typed: None, integer: Some(None) }
     }
 
@@ -26,7 +26,7 @@ impl Value {
     ///
     /// # Errors
     /// The value is invalid for the column's type.
-    pub(crate) fn of(
+    pub fn of(
         column: &ColumnDefinition,
         value: Option<&[u8]>,
         collation: Option<&str>,
@@ -58,20 +58,20 @@ impl Value {
         Ok(Value { bare: format!("'{text}'"), typed, integer: None })
     }
 
-    pub(crate) fn bare(&self) -> &str {
+    pub fn bare(&self) -> &str {
         &self.bare
     }
 
-    pub(crate) fn typed(&self) -> &str {
+    pub fn typed(&self) -> &str {
         self.typed.as_deref().unwrap_or(&self.bare)
     }
 
-    pub(crate) fn integer(&self) -> Option<Option<i64>> {
+    pub fn integer(&self) -> Option<Option<i64>> {
         self.integer
     }
 
     /// Returns the value as a literal for a user variable.
-    pub(crate) fn literal(&self) -> SqlLiteral {
+    pub fn literal(&self) -> SqlLiteral {
         SqlLiteral::from_trusted(self.typed())
     }
 }
@@ -82,7 +82,7 @@ fn is_integer(column: &ColumnDefinition) -> bool {
 }
 
 /// Whether a value already has the type `kind` and needs no conversion.
-pub(crate) fn is_of(kind: &VariableType, column: &ColumnDefinition, value: Option<&[u8]>) -> bool {
+pub fn is_of(kind: &VariableType, column: &ColumnDefinition, value: Option<&[u8]>) -> bool {
     let VariableType::Declared { plain, charset, .. } = kind else { return true };
     let Some(value) = value else { return true };
     let Ok(text) = std::str::from_utf8(value) else { return false };

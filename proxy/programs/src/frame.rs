@@ -1,9 +1,9 @@
 //! The state of a running stored procedure: variables, open blocks, cursors and condition handlers.
-//! No I/O: [`crate::session`] runs its statements.
+//! No I/O: a session runs its statements.
 
-pub(crate) mod value;
+pub mod value;
 
-use crate::error::SqlError;
+use shardline_error::SqlError;
 use shardline_backend::TextResult;
 use shardline_router::procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm};
 use std::{
@@ -13,36 +13,36 @@ use std::{
 use value::Value;
 
 /// One call of a procedure.
-pub(crate) struct Frame {
-    pub(crate) procedure: Arc<Procedure>,
-    pub(crate) values: Vec<Value>,
+pub struct Frame {
+    pub procedure: Arc<Procedure>,
+    pub values: Vec<Value>,
     /// For each variable, the function that converts values to its declared type.
-    pub(crate) conversions: Vec<Option<Conversion>>,
+    pub conversions: Vec<Option<Conversion>>,
     /// The variables that have been assigned.
-    pub(crate) assigned: BTreeSet<usize>,
+    pub assigned: BTreeSet<usize>,
     /// Index of the next instruction.
-    pub(crate) at: usize,
+    pub at: usize,
     levels: Vec<Level>,
     /// The unfetched rows of each open cursor, in reverse order.
-    pub(crate) cursors: HashMap<usize, TextResult>,
+    pub cursors: HashMap<usize, TextResult>,
 }
 
 /// A stored function on all shards that converts a value to its parameter's declared type.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Conversion {
+pub struct Conversion {
     /// The function name, qualified with its database.
-    pub(crate) function: String,
-    pub(crate) declared: String,
+    pub function: String,
+    pub declared: String,
     /// The SQL mode, which decides how values that do not fit are handled.
-    pub(crate) sql_mode: String,
+    pub sql_mode: String,
 }
 
 /// An error or warning raised in a procedure.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Condition {
-    pub(crate) error: SqlError,
+pub struct Condition {
+    pub error: SqlError,
     /// Whether the procedure continues if no handler catches the condition.
-    pub(crate) is_warning: bool,
+    pub is_warning: bool,
 }
 
 impl From<SqlError> for Condition {
@@ -67,7 +67,7 @@ enum Level {
 }
 
 impl Frame {
-    pub(crate) fn new(procedure: Arc<Procedure>) -> Self {
+    pub fn new(procedure: Arc<Procedure>) -> Self {
         let values = vec![Value::null(); procedure.variables.len()];
         Frame {
             procedure,
@@ -81,7 +81,7 @@ impl Frame {
     }
 
     /// Returns `text` as SQL, with the variables' current values substituted.
-    pub(crate) fn written(&self, text: &SqlTemplate) -> Vec<u8> {
+    pub fn written(&self, text: &SqlTemplate) -> Vec<u8> {
         let mut sql = Vec::new();
         for part in &text.parts {
             let (variable, form) = match part {
@@ -110,17 +110,17 @@ impl Frame {
     }
 
     /// Evaluates an integer expression locally. `Some(None)` is NULL; `None` needs a server.
-    pub(crate) fn computed(&self, text: &SqlTemplate) -> Option<Option<i64>> {
+    pub fn computed(&self, text: &SqlTemplate) -> Option<Option<i64>> {
         let value = |variable: usize| self.values.get(variable)?.integer();
         text.simple.as_ref()?.value(&value)
     }
 
-    pub(crate) fn enter(&mut self, handlers: Arc<[Handler]>, cursors: Arc<[usize]>, end: usize) {
+    pub fn enter(&mut self, handlers: Arc<[Handler]>, cursors: Arc<[usize]>, end: usize) {
         self.levels.push(Level::Block { handlers, cursors, end });
     }
 
     /// Exits the innermost `blocks` blocks.
-    pub(crate) fn leave(&mut self, blocks: usize) {
+    pub fn leave(&mut self, blocks: usize) {
         self.cut(self.levels.len().saturating_sub(blocks));
     }
 
@@ -133,7 +133,7 @@ impl Frame {
     }
 
     /// Resumes execution after a handler's statement.
-    pub(crate) fn finish_handler(&mut self) {
+    pub fn finish_handler(&mut self) {
         let handling = |level: &Level| matches!(level, Level::Handling { .. });
         let Some(at) = self.levels.iter().rposition(handling) else { return };
         let Some(Level::Handling { block, exits, back, .. }) = self.levels.get(at) else { return };
@@ -150,7 +150,7 @@ impl Frame {
     }
 
     /// Returns the condition being handled, if any.
-    pub(crate) fn condition(&self) -> Option<&Condition> {
+    pub fn condition(&self) -> Option<&Condition> {
         self.levels.iter().rev().find_map(|level| match level {
             Level::Handling { condition, .. } => Some(condition),
             Level::Block { .. } => None,
@@ -161,7 +161,7 @@ impl Frame {
     ///
     /// # Errors
     /// Returns the condition if no handler catches it.
-    pub(crate) fn raise(&mut self, condition: Condition, back: usize) -> Result<(), Condition> {
+    pub fn raise(&mut self, condition: Condition, back: usize) -> Result<(), Condition> {
         let error = &condition.error;
         let mut level = self.levels.len();
         while let Some(next) = level.checked_sub(1) {

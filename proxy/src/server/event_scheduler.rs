@@ -1,0 +1,57 @@
+//! Starts the events that are due. Every proxy tries, in a session on itself; the one that claims an
+//! execution in the catalog runs it.
+
+use crate::cluster::context::Shared;
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use shardline_base::Shutdown;
+use shardline_model::{id::Epoch, sql::quote_qualified};
+use shardline_programs::event::is_due;
+use std::{
+    collections::HashSet,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+/// Time between two checks of the schedules.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Time before a failed attempt is repeated, if it claimed nothing.
+const RETRY: Duration = Duration::from_secs(1);
+/// Maximum number of events that one proxy runs at once.
+const RUNNING_MAX: usize = 64;
+
+/// Runs until `stop`.
+pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
+    let Some(own) = shared.own_login().map(|login| login.address.to_string()) else { return };
+    let (mut running, mut started) = (FuturesUnordered::new(), HashSet::<Epoch>::new());
+    let (mut records, mut events) = (Arc::default(), Vec::new());
+    let mut ticks = tokio::time::interval(PAUSE);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            Some(version) = running.next() => {
+                started.remove(&version);
+                continue;
+            }
+            tick = stop.or(ticks.tick()) => if tick.is_none() { return },
+        }
+        let catalog = shared.meta.catalog();
+        if !Arc::ptr_eq(&records, &catalog.records) {
+            (records, events) = (catalog.records.clone(), catalog.events());
+        }
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        for (event, version) in events.iter().filter(|it| catalog.runs_events() && is_due(&it.0, now)) {
+            if running.len() < RUNNING_MAX && started.insert(*version) {
+                running.push(start(&shared, &own, quote_qualified(&event.database, &event.name), *version));
+            }
+        }
+    }
+}
+
+/// Tries to run an event whose record has this version, and returns the version.
+async fn start(shared: &Shared, address: &str, event: String, version: Epoch) -> Epoch {
+    if let Err(error) = shared.query_peer_without_timeout(address, &format!("RUN EVENT {event}")).await {
+        tracing::warn!(%event, %error, "an event failed");
+        tokio::time::sleep(RETRY).await;
+    }
+    version
+}

@@ -1,0 +1,114 @@
+//! Connects event statements to the session; see [`shardline_programs::event`].
+
+use super::audit_log::AuditCategory;
+use crate::{
+    cluster::{peers::PEER_USER, schema::texts},
+    error::{SqlError, failure::Failure},
+    execute::Position,
+    session::Session,
+};
+use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::{catalog::Catalog, change::Change, privileges::Privileges};
+use shardline_programs::event::{self, Answer, Context, Host};
+use shardline_results::{answer::Protocol, diagnostics::Level};
+use std::{sync::Arc, time::SystemTime};
+
+/// Runs an event statement and responds to the client.
+pub(super) async fn run(
+    session: &mut Session,
+    sql: &[u8],
+    protocol: Protocol,
+    position: Position,
+) -> Result<(), Failure> {
+    let (user, database) = (session.current_user().to_owned(), session.exec.state.database().map(str::to_owned));
+    let context = Context {
+        mode: session.exec.mode,
+        database: database.as_deref(),
+        user: &user,
+        is_proxy: session.user == PEER_USER,
+        now_unix_s: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+    };
+    let mut answer = Answer::Done;
+    let mut run = async |session: &mut Session| {
+        answer = event::run(&mut EventHost(session), sql, context).await?;
+        Ok(())
+    };
+    if event::is_definition(sql, context.mode) {
+        session.exec.commit_implicitly().await?;
+        session.run_audited(AuditCategory::Routines, sql, run).await?;
+    } else {
+        run(session).await?;
+    }
+    match answer {
+        Answer::Rows(table) => return session.exec.answer_table(&table, protocol, position),
+        Answer::Run(event) => session.run_event(&event).await?,
+        Answer::Done => {}
+    }
+    session.exec.values.row_count = 0;
+    session.answer_ok_at(position)
+}
+
+/// Runs `SET GLOBAL event_scheduler`.
+pub(super) async fn set_scheduler(session: &mut Session, value: &str) -> Result<(), Failure> {
+    let is_on = match value.trim_matches(['\'', '"']).to_ascii_uppercase().as_str() {
+        "ON" | "1" | "TRUE" | "DEFAULT" => true,
+        "OFF" | "0" | "FALSE" => false,
+        _ => return Err(SqlError::wrong_value("event_scheduler", value).into()),
+    };
+    let change = session.exec.catalog().with_event_scheduler(is_on);
+    let Some(change) = change else { return Ok(()) };
+    EventHost(session).propose(change).await.map(drop)
+}
+
+struct EventHost<'s>(&'s mut Session);
+
+impl Host for EventHost<'_> {
+    type Failure = Failure;
+
+    fn catalog(&self) -> Arc<Catalog> {
+        self.0.exec.catalog()
+    }
+
+    fn check(&self, database: &str, definer: Option<&str>) -> Result<(), SqlError> {
+        let (catalog, user) = (self.catalog(), self.0.current_user());
+        let held = self.0.privileges(&catalog).on(database, None);
+        if !held.contains(Privileges::EVENT) {
+            return Err(SqlError::denied_on_database(user, database));
+        }
+        match definer.is_none_or(|definer| definer == user) || held.contains(Privileges::SUPER) {
+            true => Ok(()),
+            false => Err(SqlError::denied_globally(&["SUPER"])),
+        }
+    }
+
+    async fn check_body(&mut self, body: &str) -> Result<(), Failure> {
+        let exec = &mut self.0.exec;
+        if exec.shared.own_login().is_none() {
+            let reason = "events need a backend account with a password";
+            return Err(SqlError::not_supported(reason, "set one in the configuration").into());
+        }
+        super::ddl::dry_run_program(exec, body).await
+    }
+
+    async fn row(&mut self, sql: &str) -> Result<Vec<Option<String>>, Failure> {
+        let notes = self.0.exec.diagnostics.clone();
+        let rows = Box::pin(self.0.rows(sql.as_bytes())).await?;
+        self.0.exec.diagnostics = notes;
+        Ok(texts(rows).pop().unwrap_or_default())
+    }
+
+    async fn propose(&mut self, change: Change) -> Result<bool, Failure> {
+        match self.0.exec.shared.meta.propose(change).await {
+            Ok(_) => Ok(true),
+            Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => Ok(false),
+            Err(ProposeError::Rejected(why)) => {
+                Err(SqlError::not_supported(why.to_string(), "move the body into a procedure").into())
+            }
+            Err(error) => Err(SqlError::metadata_unavailable("the event", &error.to_string()).into()),
+        }
+    }
+
+    fn note(&mut self, error: &SqlError) {
+        self.0.exec.diagnostics.push(Level::Note, error.number, error.message.clone());
+    }
+}

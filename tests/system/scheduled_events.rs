@@ -1,0 +1,78 @@
+//! Tests that an event runs once per cluster, with its definer's privileges, whichever proxy lives.
+
+use anyhow::{Result, ensure};
+use shardline_tests::{
+    cluster::{Cluster, ClusterConfig},
+    sql, wait,
+};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Waits until a query on a proxy returns 1.
+async fn until(cluster: &Cluster, proxy: usize, query: &str) -> Result<()> {
+    wait::until(query, PATIENCE, || async {
+        let value = sql::value(&mut cluster.connect(proxy).await?, query).await?;
+        ensure!(value == "1", "it returns {value}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_runs_once_and_survives_a_proxy() -> Result<()> {
+    let mut cluster = Cluster::start(ClusterConfig { meta: 1, ..ClusterConfig::default() }).await?;
+    let mut client = cluster.connect(0).await?;
+    let make = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE tick (id INT AUTO_INCREMENT PRIMARY KEY, what TEXT) SHARD BY HASH (id)",
+        "CREATE USER clerk",
+        "GRANT EVENT ON d.* TO clerk",
+        "SET GLOBAL event_scheduler = OFF",
+        "SET time_zone = '+05:30'",
+        "CREATE DEFINER = clerk EVENT denied ON SCHEDULE AT NOW() + INTERVAL 5 SECOND DO INSERT INTO tick (what) VALUES ('denied')",
+    ];
+    sql::run(&mut client, &make).await?;
+    for number in 0..8 {
+        let create = format!(
+            "CREATE EVENT once{number} ON SCHEDULE AT NOW() + INTERVAL 5 SECOND DO BEGIN SELECT * FROM tick; \
+             INSERT INTO tick (what) VALUES (CONCAT('once', @@time_zone)); END"
+        );
+        sql::run(&mut client, &[create]).await?;
+    }
+    let every = "CREATE EVENT often ON SCHEDULE EVERY 1 SECOND DO INSERT INTO tick (what) VALUES ('often')";
+    sql::run(&mut client, &[every]).await?;
+    ensure!(sql::value(&mut client, "SELECT @@event_scheduler").await? == "OFF");
+    ensure!(sql::rows(&mut client, "SHOW EVENTS LIKE 'once%'").await?.len() == 8);
+    ensure!(sql::rows(&mut client, "SHOW EVENTS WHERE Type = 'RECURRING'").await?.len() == 1);
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM tick").await? == "0");
+
+    // The shown definition creates the same event.
+    let shown = sql::rows(&mut client, "SHOW CREATE EVENT often").await?.concat();
+    sql::run(&mut client, &["DROP EVENT often", &shown[3]]).await?;
+    ensure!(sql::rows(&mut client, "SHOW CREATE EVENT often").await?.concat() == shown);
+    ensure!(sql::error_of(&mut client, "RUN EVENT often").await? == 1064);
+    let mut clerk = sql::connect(cluster.options(0).user(Some("clerk")).pass(None::<String>)).await?;
+    let as_root = "CREATE DEFINER = root EVENT d.e ON SCHEDULE EVERY 1 DAY DO DO 1";
+    ensure!(sql::error_of(&mut clerk, as_root).await? == 1227);
+    ensure!(sql::error_of(&mut clerk, "SHOW EVENTS FROM other").await? == 1044);
+
+    sql::run(&mut client, &["SET GLOBAL event_scheduler = ON"]).await?;
+    until(&cluster, 1, "SELECT COUNT(*) = 1 FROM information_schema.events").await?;
+    until(&cluster, 1, "SELECT COUNT(*) >= 8 FROM d.tick WHERE what = 'once+05:30'").await?;
+    for dead in [0, 1] {
+        cluster.proxies[dead].process.kill().await?;
+        let mut other = cluster.connect(1 - dead).await?;
+        let count = "SELECT COUNT(*) FROM d.tick WHERE what = 'often'";
+        let before = sql::value(&mut other, count).await?;
+        until(&cluster, 1 - dead, &format!("SELECT ({count}) > {before} + 1")).await?;
+        cluster.proxies[dead].restart().await?;
+        cluster.wait_proxy(dead).await?;
+    }
+    let mut client = cluster.connect(0).await?;
+    let others = "SELECT what, COUNT(*) FROM d.tick WHERE what <> 'often' GROUP BY what";
+    let others = sql::rows(&mut client, others).await?;
+    ensure!(others == [["once+05:30", "8"]], "{others:?}");
+    Ok(())
+}
