@@ -24,10 +24,10 @@ mod pieces;
 pub mod plan;
 mod planner;
 pub use planner::compute::function_reads::{FunctionDefinition, narrow_function_reads};
-pub mod privileges;
-pub mod procedure;
 #[cfg(test)]
 mod client_statements;
+pub mod privileges;
+pub mod procedure;
 pub mod refusal;
 pub mod reserved;
 mod route;

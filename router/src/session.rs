@@ -84,9 +84,7 @@ pub(crate) fn recognise(
             let statement = account::recognise(&mut cursor, database)?;
             session(SessionStatement::Account(Box::new(statement)))
         }
-        _ if routine::is_event(tokens) => {
-            session(SessionStatement::Event)
-        }
+        _ if routine::is_event(tokens) => session(SessionStatement::Event),
         b"HANDLER" => session(SessionStatement::Handler),
         b"CREATE" | b"DROP" if temporary::is(&cursor) => {
             let statement = temporary::recognise(tokens, database)?;

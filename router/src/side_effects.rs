@@ -124,12 +124,21 @@ pub enum Evaluation {
 }
 
 /// Analyzes the calls of functions with side effects; `None` if the proxy cannot run them.
-pub fn evaluation(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> Option<Evaluation> {
+pub fn evaluation(
+    sql: &[u8],
+    mode: SqlMode,
+    database: Option<&str>,
+    catalog: &Catalog,
+) -> Option<Evaluation> {
     let pieces = Pieces::of(sql, mode).ok()?;
     let mut calls = calls(&pieces, database, catalog);
     let mut outer = vec![0];
     while let Some(&at) = outer.last().filter(|at| **at < pieces.len()) {
-        outer.push(if pieces.is(at, TokenKind::LeftParen) { pieces.after_parenthesis(at) } else { at + 1 });
+        outer.push(if pieces.is(at, TokenKind::LeftParen) {
+            pieces.after_parenthesis(at)
+        } else {
+            at + 1
+        });
     }
     let find = |words: &[&str]| outer.iter().copied().find(|at| pieces.is_any_word(*at, words));
     let last = calls.last()?.pieces.end;
@@ -142,7 +151,9 @@ pub fn evaluation(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &C
     if !pieces.is_word(0, "SELECT") {
         return Some(Evaluation::InWrite);
     }
-    if last > from || find(&["DISTINCT", "DISTINCTROW", "UNION", "EXCEPT", "INTERSECT", "INTO"]).is_some() {
+    if last > from
+        || find(&["DISTINCT", "DISTINCTROW", "UNION", "EXCEPT", "INTERSECT", "INTO"]).is_some()
+    {
         return None;
     }
     let items = pieces.split_commas(1..from);
@@ -154,7 +165,11 @@ pub fn evaluation(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &C
         let name = pieces.identifier(item.end - 1);
         let is_used = |at: usize| match pieces.identifier(at) {
             Some(other) => name.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(&other)),
-            None => pieces.is(at, TokenKind::Integer) && find(&["BY"]).is_some_and(|by| by < at) && find(&["LIMIT"]).is_none_or(|limit| at < limit),
+            None => {
+                pieces.is(at, TokenKind::Integer)
+                    && find(&["BY"]).is_some_and(|by| by < at)
+                    && find(&["LIMIT"]).is_none_or(|limit| at < limit)
+            }
         };
         if (from..pieces.len()).any(is_used) {
             return None;
@@ -166,7 +181,8 @@ pub fn evaluation(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &C
         edits.push((call.text.clone(), b"NULL".to_vec()));
     }
     let arguments = calls.iter().flat_map(|call| &call.arguments);
-    let arguments: Vec<u8> = arguments.flat_map(|it| [b", (", &sql[it.clone()], b") "].concat()).collect();
+    let arguments: Vec<u8> =
+        arguments.flat_map(|it| [b", (", &sql[it.clone()], b") "].concat()).collect();
     let (list, rest) = sql.split_at(pieces.start_of(from));
     let query = naming::replace_keeping_names(&[list, &arguments, rest].concat(), mode, edits);
     Some(Evaluation::PerRow(calls, query))
@@ -196,7 +212,9 @@ fn is_conditional(pieces: &Pieces<'_>, call: usize) -> bool {
         _ => {
             is_select |= pieces.is_word(at, "SELECT");
             let is_operator = [&b"&&"[..], b"||"].contains(&pieces.text(at));
-            is_first && (is_operator || pieces.is_any_word(at, &["CASE", "AND", "OR", "WHERE", "HAVING"]))
+            is_first
+                && (is_operator
+                    || pieces.is_any_word(at, &["CASE", "AND", "OR", "WHERE", "HAVING"]))
         }
     })
 }

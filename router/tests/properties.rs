@@ -167,4 +167,3 @@ proptest! {
         prop_assert_eq!(read, Some(shardline_model::key::Literal::Text(value.into())));
     }
 }
-

@@ -85,18 +85,23 @@ async fn what_would_see_one_shard_is_refused(client: &mut Conn) -> Result<()> {
         "CREATE VIEW w AS SELECT k FROM t",
     ];
     sql::run(client, &made).await?;
-    for statement in [
-        "CREATE FUNCTION later() RETURNS INT READS SQL DATA RETURN e.n()",
-        "CREATE TRIGGER late BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = e.n()",
-        "CREATE TRIGGER late BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = (SELECT (MAX(k)) FROM w)",
-        "CREATE TABLE u (k INT PRIMARY KEY, who VARCHAR(80) DEFAULT (USER()))",
-        // Its new rows could not be told from those that the function needs.
+    // Triggers see all shards, also through a function that is created after them.
+    let later = [
+        "CREATE FUNCTION later() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM w)",
+        "INSERT INTO t (k) VALUES (900)",
+        "CREATE TRIGGER dice BEFORE INSERT ON copies FOR EACH ROW SET NEW.k = 2 + dice()",
+        "INSERT INTO copies VALUES (0)",
         "INSERT INTO keyless VALUES (logged())",
+    ];
+    sql::run(client, &later).await?;
+    let counted = "SELECT v + 1 = (SELECT COUNT(*) FROM t) FROM t WHERE k = 900";
+    ensure!(sql::value(client, counted).await? == "1");
+    for statement in [
+        "CREATE TABLE u (k INT PRIMARY KEY, who VARCHAR(80) DEFAULT (USER()))",
         "LOAD DATA LOCAL INFILE 'x' INTO TABLE t (k) SET v = (SELECT COUNT(*) FROM w)",
         "CREATE TABLE u (at DATETIME ON UPDATE NOW() PRIMARY KEY) SHARD BY HASH (at)",
         "ALTER TABLE t ADD serial INT NOT NULL AUTO_INCREMENT, ADD KEY (serial)",
         "ALTER TABLE copies ADD u CHAR(36) DEFAULT (UUID())",
-        "CREATE TRIGGER any BEFORE INSERT ON copies FOR EACH ROW SET NEW.k = dice()",
         "ALTER TABLE t RENAME COLUMN k TO v, RENAME COLUMN v TO k",
         "SET completion_type = 1",
     ] {

@@ -59,7 +59,10 @@ async fn a_rebalance_and_a_drain_keep_constraints_and_triggers() -> Result<()> {
                   (SELECT COUNT(*) FROM audit), (SELECT COUNT(*) FROM office)";
     let wanted = [1000 - deleted, 2 * (1000 - deleted), deleted, 1000, deleted, 2];
     let counts = sql::rows(&mut client, counts).await?.concat();
-    ensure!(deleted > 0 && counts == wanted.map(|n| n.to_string()), "{deleted} deleted: {counts:?}");
+    ensure!(
+        deleted > 0 && counts == wanted.map(|n| n.to_string()),
+        "{deleted} deleted: {counts:?}"
+    );
     for (statement, error) in [
         ("DELETE FROM region", 1451),
         ("INSERT INTO office VALUES (2)", 1452),

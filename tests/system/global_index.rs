@@ -173,13 +173,13 @@ async fn every_way_of_writing_keeps_it() -> Result<()> {
         ("INSERT INTO t VALUES (1000, 'x', 1), (1001, 'x', 1)", 1062),
         ("UPDATE t SET mail = 'm5' WHERE id = 6", 1062),
         ("INSERT INTO t SELECT id + 5000, mail, n FROM t WHERE id = 3", 1062),
-        ("ALTER TABLE t MODIFY mail VARCHAR(90)", 1235),
     ] {
         let found = sql::error_of(&mut one, statement).await?;
         ensure!(found == error, "{statement}: {found}");
         agrees(&cluster).await.with_context(|| statement.to_owned())?;
     }
     for statement in [
+        "ALTER TABLE t MODIFY mail VARCHAR(90)",
         "INSERT INTO t VALUES (1000, 'new', 1), (1001, NULL, 1), (1002, 'newer', 1)",
         "UPDATE t SET mail = CONCAT('u', id) WHERE id < 20",
         "UPDATE t SET n = n + 1",
@@ -417,16 +417,11 @@ async fn a_unique_key_needs_no_shard_key() -> Result<()> {
     let plan =
         sql::rows(&mut one, "EXPLAIN SHARDING SELECT id FROM account WHERE mail = 'z'").await?;
     ensure!(plan.iter().any(|row| row[0].contains("found in global index mail")), "{plan:?}");
-    for (statement, error) in [
-        ("ALTER TABLE account ADD COLUMN phone VARCHAR(20) UNIQUE", 1235),
-        ("ALTER TABLE account ADD UNIQUE KEY part (note(10))", 1235),
-        ("ALTER TABLE account RENAME INDEX mail TO post", 1235),
-        ("CREATE TABLE other (id INT PRIMARY KEY, f FLOAT UNIQUE) SHARD BY HASH (id)", 1235),
-    ] {
-        let found = sql::error_of(&mut one, statement).await?;
-        ensure!(found == error, "{statement}: {found}");
-    }
     for statement in [
+        "ALTER TABLE account ADD COLUMN fax VARCHAR(20) UNIQUE",
+        "ALTER TABLE account ADD UNIQUE KEY part (fax(10))",
+        "ALTER TABLE account RENAME INDEX mail TO post",
+        "ALTER TABLE account RENAME INDEX post TO mail, DROP COLUMN fax",
         "ALTER TABLE account ADD COLUMN phone VARCHAR(20)",
         "ALTER TABLE account ADD UNIQUE KEY phone (phone), ADD UNIQUE KEY late (country, phone)",
         "INSERT INTO account (mail, phone) VALUES ('p', '1')",

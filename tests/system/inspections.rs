@@ -33,7 +33,7 @@ async fn a_setting_that_drifts_is_found_and_mended_by_the_printed_fix() -> Resul
     for sql in [
         "CREATE DATABASE shop",
         "CREATE TABLE shop.orders (id BIGINT NOT NULL PRIMARY KEY, day DATE, KEY (day)) SHARD BY HASH (id)",
-        "CREATE TABLE shop.notes (a INT NOT NULL, b INT) SHARD BY HASH (a)",
+        "CREATE TABLE shop.notes (a INT NOT NULL, b INT)",
     ] {
         client.query_drop(sql).await?;
     }

@@ -41,7 +41,8 @@ async fn an_event_runs_once_and_survives_a_proxy() -> Result<()> {
         );
         sql::run(&mut client, &[create]).await?;
     }
-    let every = "CREATE EVENT often ON SCHEDULE EVERY 1 SECOND DO INSERT INTO tick (what) VALUES ('often')";
+    let every =
+        "CREATE EVENT often ON SCHEDULE EVERY 1 SECOND DO INSERT INTO tick (what) VALUES ('often')";
     sql::run(&mut client, &[every]).await?;
     ensure!(sql::value(&mut client, "SELECT @@event_scheduler").await? == "OFF");
     ensure!(sql::rows(&mut client, "SHOW EVENTS LIKE 'once%'").await?.len() == 8);
@@ -53,7 +54,8 @@ async fn an_event_runs_once_and_survives_a_proxy() -> Result<()> {
     sql::run(&mut client, &["DROP EVENT often", &shown[3]]).await?;
     ensure!(sql::rows(&mut client, "SHOW CREATE EVENT often").await?.concat() == shown);
     ensure!(sql::error_of(&mut client, "RUN EVENT often").await? == 1064);
-    let mut clerk = sql::connect(cluster.options(0).user(Some("clerk")).pass(None::<String>)).await?;
+    let mut clerk =
+        sql::connect(cluster.options(0).user(Some("clerk")).pass(None::<String>)).await?;
     let as_root = "CREATE DEFINER = root EVENT d.e ON SCHEDULE EVERY 1 DAY DO DO 1";
     ensure!(sql::error_of(&mut clerk, as_root).await? == 1227);
     ensure!(sql::error_of(&mut clerk, "SHOW EVENTS FROM other").await? == 1044);

@@ -74,8 +74,14 @@ async fn a_foreign_key_costs_round_trips_only_across_shards() -> Result<()> {
     let (_cluster, mut client) = with_tables(1).await?;
     let mut costs = Vec::new();
     for (name, key) in [("plain", ""), ("near", "id"), ("far", "parent")] {
-        let key = if key.is_empty() { String::new() } else { format!(", FOREIGN KEY ({key}) REFERENCES a (id)") };
-        let create = format!("CREATE TABLE {name} (id INT PRIMARY KEY, parent INT{key}) SHARD BY HASH (id) COLOCATE (a)");
+        let key = if key.is_empty() {
+            String::new()
+        } else {
+            format!(", FOREIGN KEY ({key}) REFERENCES a (id)")
+        };
+        let create = format!(
+            "CREATE TABLE {name} (id INT PRIMARY KEY, parent INT{key}) SHARD BY HASH (id) COLOCATE (a)"
+        );
         client.query_drop(create).await?;
         for (first, begin) in [(1, "COMMIT"), (100, "BEGIN")] {
             client.query_drop(begin).await?;

@@ -29,7 +29,7 @@ impl Bank {
             "CREATE DATABASE d",
             "CREATE TABLE d.t (id BIGINT NOT NULL PRIMARY KEY, v INT NOT NULL) SHARD BY HASH (id)",
             "CREATE TABLE d.b (id INT NOT NULL PRIMARY KEY, v INT NOT NULL) BROADCAST",
-            "CREATE TABLE d.keyless (id BIGINT NOT NULL, v INT NOT NULL, KEY (id)) \
+            "CREATE TABLE d.versioned (id BIGINT, v INT, PRIMARY KEY (id, v)) WITH SYSTEM VERSIONING \
              SHARD BY HASH (id)",
         ];
         sql::run(&mut client, &statements).await?;
@@ -265,20 +265,20 @@ async fn what_could_not_be_undone_is_refused_before_anything_is_committed() -> R
     let bank = Bank::start().await?;
     let mut client = bank.client().await?;
     let [a, b, _] = bank.keys[..] else { anyhow::bail!("three keys") };
-    client.query_drop(format!("INSERT INTO d.keyless VALUES ({a}, 1)")).await?;
-    let several = client.query_drop(format!("INSERT INTO d.keyless VALUES ({a}, 2), ({b}, 2)"));
+    client.query_drop(format!("INSERT INTO d.versioned VALUES ({a}, 1)")).await?;
+    let several = client.query_drop(format!("INSERT INTO d.versioned VALUES ({a}, 2), ({b}, 2)"));
     let error = several.await.unwrap_err();
-    ensure!(error.to_string().contains("primary key"), "{error}");
+    ensure!(error.to_string().contains("VERSIONING"), "{error}");
     client.query_drop("BEGIN").await?;
     bank.add(&mut client, 0, 1).await?;
-    client.query_drop(format!("INSERT INTO d.keyless VALUES ({b}, 3)")).await?;
+    client.query_drop(format!("INSERT INTO d.versioned VALUES ({b}, 3)")).await?;
     let error = client.query_drop("COMMIT").await.unwrap_err();
-    ensure!(error.to_string().contains("primary key"), "{error}");
+    ensure!(error.to_string().contains("VERSIONING"), "{error}");
     ensure!(bank.values().await? == ["100", "100", "100"]);
-    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.keyless").await? == "1");
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.versioned").await? == "1");
     // The shard that decides needs no undoing.
     client.query_drop("BEGIN").await?;
-    client.query_drop(format!("INSERT INTO d.keyless VALUES ({b}, 3)")).await?;
+    client.query_drop(format!("INSERT INTO d.versioned VALUES ({b}, 3)")).await?;
     bank.add(&mut client, 0, 1).await?;
     client.query_drop("COMMIT").await?;
     ensure!(bank.values().await? == ["101", "100", "100"]);

@@ -241,6 +241,8 @@ mod tests {
     fn refusals_say_the_fix() {
         let text = |column: &Column| KeyType::of_column(column).unwrap_err().to_string();
         assert!(text(&column("decimal(65,30)", None)).contains("38 digits"));
-        assert!(KeyType::of_column(&Column { nullable: true, ..column("timestamp", None) }).is_ok());
+        assert!(
+            KeyType::of_column(&Column { nullable: true, ..column("timestamp", None) }).is_ok()
+        );
     }
 }

@@ -15,7 +15,11 @@ use shardline_model::{
     id::Epoch,
 };
 use shardline_results::answer::Table;
-use shardline_router::{definer, lexer::{Lexer, SqlMode}, plan::TableName};
+use shardline_router::{
+    definer,
+    lexer::{Lexer, SqlMode},
+    plan::TableName,
+};
 use std::sync::Arc;
 
 /// Maximum number of events in a cluster.
@@ -81,7 +85,11 @@ pub enum Answer {
 ///
 /// # Errors
 /// The error that one server would return, or the host's.
-pub async fn run<H: Host>(host: &mut H, sql: &[u8], context: Context<'_>) -> Result<Answer, H::Failure> {
+pub async fn run<H: Host>(
+    host: &mut H,
+    sql: &[u8],
+    context: Context<'_>,
+) -> Result<Answer, H::Failure> {
     let statement = parse::statement(sql, context).map_err(|it| SqlError::refused(&it))?;
     let named = definer::Clauses::of(sql, context.mode).account;
     host.check(statement.database(), named.as_deref())?;
@@ -117,7 +125,8 @@ impl<H: Host> Run<'_, H> {
     async fn attempt(&mut self, statement: &EventStatement) -> Result<Option<Answer>, H::Failure> {
         let find = |name: &TableName| self.host.catalog().event(&name.database, &name.table);
         let is_done = match statement {
-            EventStatement::Create { name, or_replace, if_not_exists, clauses } => match find(name) {
+            EventStatement::Create { name, or_replace, if_not_exists, clauses } => match find(name)
+            {
                 Some(_) if *if_not_exists => self.noted(&exists(name)),
                 Some(_) if !or_replace => return Err(exists(name).into()),
                 old => self.create(name, clauses, old.map(|it| it.1)).await?,
@@ -192,7 +201,12 @@ impl<H: Host> Run<'_, H> {
         self.host.propose(event.put(replaced)).await
     }
 
-    async fn alter(&mut self, old: Event, version: Epoch, clauses: &Clauses) -> Result<bool, H::Failure> {
+    async fn alter(
+        &mut self,
+        old: Event,
+        version: Epoch,
+        clauses: &Clauses,
+    ) -> Result<bool, H::Failure> {
         let mut event = old.clone();
         self.define(&mut event, clauses).await?;
         if clauses.schedule.is_some() && event.next_unix_s.is_none() && !event.is_preserved {
@@ -214,7 +228,9 @@ impl<H: Host> Run<'_, H> {
             return Err(exists(name).into());
         }
         for _ in 0..ATTEMPTS {
-            let Some((_, version)) = self.host.catalog().event(&old.database, &old.name) else { break };
+            let Some((_, version)) = self.host.catalog().event(&old.database, &old.name) else {
+                break;
+            };
             self.host.propose(old.remove(version)).await?;
         }
         Ok(true)
@@ -223,7 +239,8 @@ impl<H: Host> Run<'_, H> {
     fn disable_if_past(&mut self, event: &mut Event) {
         if event.next_unix_s.is_none() && event.status == EventStatus::Enabled {
             event.status = EventStatus::Disabled;
-            self.host.note(&error(1544, "Event execution time is in the past. Event has been disabled"));
+            self.host
+                .note(&error(1544, "Event execution time is in the past. Event has been disabled"));
         }
     }
 
@@ -231,7 +248,8 @@ impl<H: Host> Run<'_, H> {
     async fn define(&mut self, event: &mut Event, clauses: &Clauses) -> Result<(), H::Failure> {
         let asked = "SELECT @@sql_mode, @@collation_connection, @@time_zone, NOW()";
         let mut session = self.host.row(asked).await?.into_iter().map(Option::unwrap_or_default);
-        let [sql_mode, collation, time_zone, now] = [(); 4].map(|()| session.next().unwrap_or_default());
+        let [sql_mode, collation, time_zone, now] =
+            [(); 4].map(|()| session.next().unwrap_or_default());
         if let Some(body) = &clauses.body {
             self.host.check_body(body).await?;
             (event.body, event.sql_mode, event.collation) = (body.clone(), sql_mode, collation);
@@ -252,7 +270,11 @@ impl<H: Host> Run<'_, H> {
         Ok(())
     }
 
-    async fn set_schedule(&mut self, event: &mut Event, wanted: &ScheduleSql) -> Result<(), H::Failure> {
+    async fn set_schedule(
+        &mut self,
+        event: &mut Event,
+        wanted: &ScheduleSql,
+    ) -> Result<(), H::Failure> {
         let values = self.host.row(&schedule::values_sql(wanted)).await?;
         Ok(schedule::set(event, wanted, values)?)
     }
@@ -271,7 +293,11 @@ impl<H: Host> Run<'_, H> {
         }
         let stays = event.next_unix_s.is_some() || event.is_preserved;
         let change = if stays { event.put(Some(version)) } else { event.remove(version) };
-        Ok(if self.host.propose(change).await? { Answer::Run(Box::new(event)) } else { Answer::Done })
+        Ok(if self.host.propose(change).await? {
+            Answer::Run(Box::new(event))
+        } else {
+            Answer::Done
+        })
     }
 }
 

@@ -3,8 +3,8 @@
 
 pub mod value;
 
-use shardline_error::SqlError;
 use shardline_backend::TextResult;
+use shardline_error::SqlError;
 use shardline_router::procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm};
 use std::{
     collections::{BTreeSet, HashMap},
@@ -14,7 +14,9 @@ use value::Value;
 
 /// One call of a procedure.
 pub struct Frame {
+    /// The compiled body.
     pub procedure: Arc<Procedure>,
+    /// The value of each variable.
     pub values: Vec<Value>,
     /// For each variable, the function that converts values to its declared type.
     pub conversions: Vec<Option<Conversion>>,
@@ -32,6 +34,7 @@ pub struct Frame {
 pub struct Conversion {
     /// The function name, qualified with its database.
     pub function: String,
+    /// The declared type.
     pub declared: String,
     /// The SQL mode, which decides how values that do not fit are handled.
     pub sql_mode: String,
@@ -40,6 +43,7 @@ pub struct Conversion {
 /// An error or warning raised in a procedure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
+    /// Its number, SQLSTATE and message.
     pub error: SqlError,
     /// Whether the procedure continues if no handler catches the condition.
     pub is_warning: bool,
@@ -67,6 +71,7 @@ enum Level {
 }
 
 impl Frame {
+    /// Starts a call, with every variable NULL.
     pub fn new(procedure: Arc<Procedure>) -> Self {
         let values = vec![Value::null(); procedure.variables.len()];
         Frame {
@@ -115,6 +120,7 @@ impl Frame {
         text.simple.as_ref()?.value(&value)
     }
 
+    /// Enters a block that ends before the instruction `end`.
     pub fn enter(&mut self, handlers: Arc<[Handler]>, cursors: Arc<[usize]>, end: usize) {
         self.levels.push(Level::Block { handlers, cursors, end });
     }

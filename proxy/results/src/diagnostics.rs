@@ -144,7 +144,13 @@ impl Diagnostics {
     pub fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
         self.count_only(1);
         if self.conditions.len() < CONDITIONS_MAX {
-            self.conditions.push(Condition { level, code, message: message.into(), state: None, row: 0 });
+            self.conditions.push(Condition {
+                level,
+                code,
+                message: message.into(),
+                state: None,
+                row: 0,
+            });
         }
     }
 
@@ -187,6 +193,11 @@ impl Diagnostics {
     /// Returns the number of stored conditions.
     pub fn len(&self) -> usize {
         self.conditions.len()
+    }
+
+    /// Whether no condition is stored.
+    pub fn is_empty(&self) -> bool {
+        self.conditions.is_empty()
     }
 
     /// Maps the row numbers in the conditions from index `first` on. `numbers` gives each row of a
@@ -276,9 +287,10 @@ fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
         name.starts_with(b"@@")
             && (name.ends_with(b"warning_count") || name.ends_with(b"error_count"))
     };
-    tokens.is_keyword(0, "GET") || KEEPING.iter().any(|verb| tokens.is_keyword(0, verb))
-        && !(0..tokens.len()).any(reads)
-        && (mode.is_mariadb() || (0..tokens.len()).any(counts))
+    tokens.is_keyword(0, "GET")
+        || KEEPING.iter().any(|verb| tokens.is_keyword(0, verb))
+            && !(0..tokens.len()).any(reads)
+            && (mode.is_mariadb() || (0..tokens.len()).any(counts))
 }
 
 /// Rewrites the row number in `message` to its number in the whole statement, and returns it.

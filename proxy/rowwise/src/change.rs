@@ -1,14 +1,14 @@
 //! UPDATE and DELETE: the rows are locked and read first, then changed one at a time.
 
-use shardline_router::side_effects;
-use shardline_error::SqlError;
 use crate::constraints::DUPLICATE;
 use crate::{
     Host, Outcome, Run, Value,
     row::{Reference, Row, TableInfo},
     sql::{Expression, after_assignments},
 };
+use shardline_error::SqlError;
 use shardline_model::{details::RowEvent, sql::quote_identifier};
+use shardline_router::side_effects;
 use shardline_router::write_statement::{Change, Sql, Target};
 use std::collections::BTreeSet;
 
@@ -298,7 +298,8 @@ impl<H: Host> Run<'_, H> {
         old: &Row,
         mut assignments: Assignments,
     ) -> Result<Outcome, H::Failure> {
-        for at in (0..assignments.len()).filter(|_| self.settings.calls_functions) {
+        let evaluated = if self.settings.calls_functions { assignments.len() } else { 0 };
+        for at in 0..evaluated {
             // A later expression may use this column, and must not repeat its calls.
             let (mut earlier, wanted) = (assignments[..=at].to_vec(), [assignments[at].0]);
             self.assign(info, alias, old, &mut earlier, &wanted).await?;
@@ -345,9 +346,7 @@ impl<H: Host> Run<'_, H> {
                 "cannot change the shard key of '{}', which has no primary key",
                 info.table.name
             );
-            return Err(
-                SqlError::not_supported(reason, "add a primary key").into()
-            );
+            return Err(SqlError::not_supported(reason, "add a primary key").into());
         }
         let sql = update_sql(info, form, &assignments, &(info.locate(&[old]) + info.limit()));
         let written = self.host.write(&sql).await;

@@ -191,7 +191,8 @@ impl<H: Host> Run<'_, H> {
         let is_changed = |it: &&Reference| it.columns.iter().any(|at| old[*at] != new[*at]);
         for child in info.children.iter().filter(is_changed) {
             if child.key.on_update == ReferentialAction::Restrict {
-                self.act(child, child.key.on_update, &keys_of(&[old], &child.columns), None).await?;
+                self.act(child, child.key.on_update, &keys_of(&[old], &child.columns), None)
+                    .await?;
             }
         }
         Ok(())

@@ -85,16 +85,17 @@ impl Handlers {
     ) -> Result<Step, SqlError> {
         self.0.retain(|_, it| catalog.table(&it.table.database, &it.table.table).is_some());
         match parse::statement(sql, mode, database).map_err(|it| SqlError::refused(&it))? {
-            parse::Statement::Open(name, _) if self.0.contains_key(&name) => {
-                Err(SqlError::of_program(1066, b"42000", &format!("Not unique table/alias: '{name}'")))
-            }
+            parse::Statement::Open(name, _) if self.0.contains_key(&name) => Err(
+                SqlError::of_program(1066, b"42000", &format!("Not unique table/alias: '{name}'")),
+            ),
             parse::Statement::Open(..) if self.0.len() >= OPEN_MAX => Err(SqlError::not_supported(
                 format!("a session has at most {OPEN_MAX} open handlers"),
                 "close some with HANDLER .. CLOSE",
             )),
             parse::Statement::Open(name, table) => {
                 let full = quote_qualified(&table.database, &table.table);
-                let queries = [format!("SELECT * FROM {full} LIMIT 0"), format!("SHOW INDEX FROM {full}")];
+                let queries =
+                    [format!("SELECT * FROM {full} LIMIT 0"), format!("SHOW INDEX FROM {full}")];
                 Ok(Step::Open(Opening(name, table), queries))
             }
             parse::Statement::Close(name) => {
@@ -169,26 +170,48 @@ impl Handler {
         };
         let mut offset = read.offset;
         let range = match (&read.movement, &self.position) {
-            (Movement::Key(operator, values), _) => {
-                compare(columns.iter().map(|it| quote_identifier(&it.name)).zip(values.clone()), operator)
-            }
+            (Movement::Key(operator, values), _) => compare(
+                columns.iter().map(|it| quote_identifier(&it.name)).zip(values.clone()),
+                operator,
+            ),
             (_, Position::At(key, count)) => {
                 // Without a primary key, further rows may have the same key.
                 let has_ties = is_forward && table.primary_key().is_empty();
                 offset += if has_ties { *count } else { 0 };
-                let parts = columns.iter().zip(key).map(|(it, hex)| (sort_key(it), literal(it, hex.as_deref())));
-                compare(parts, if has_ties { ">=" } else if is_forward { ">" } else { "<" })
+                let parts = columns
+                    .iter()
+                    .zip(key)
+                    .map(|(it, hex)| (sort_key(it), literal(it, hex.as_deref())));
+                compare(
+                    parts,
+                    if has_ties {
+                        ">="
+                    } else if is_forward {
+                        ">"
+                    } else {
+                        "<"
+                    },
+                )
             }
             (_, Position::AfterLast) if is_forward => "FALSE".into(),
             (_, Position::BeforeFirst) if !is_forward => "FALSE".into(),
             _ => "TRUE".into(),
         };
-        let keys: String = columns.iter().map(|it| format!(", HEX(CAST({} AS BINARY))", sort_key(it))).collect();
+        let keys: String =
+            columns.iter().map(|it| format!(", HEX(CAST({} AS BINARY))", sort_key(it))).collect();
         let direction = if is_forward { "" } else { " DESC" };
-        let order: Vec<_> = columns.iter().map(|it| quote_identifier(&it.name) + direction).collect();
-        let order = if order.is_empty() { String::new() } else { format!(" ORDER BY {}", order.join(", ")) };
+        let order: Vec<_> =
+            columns.iter().map(|it| quote_identifier(&it.name) + direction).collect();
+        let order = if order.is_empty() {
+            String::new()
+        } else {
+            format!(" ORDER BY {}", order.join(", "))
+        };
         let alias = quote_identifier(&read.name);
-        let head = format!("SELECT {alias}.*{keys} FROM {} AS {alias} WHERE ", quote_qualified(&table.database, &table.name));
+        let head = format!(
+            "SELECT {alias}.*{keys} FROM {} AS {alias} WHERE ",
+            quote_qualified(&table.database, &table.name)
+        );
         let end = format!("){order} LIMIT {offset}, {}", read.limit);
         let sql = [head.as_bytes(), &range, b" AND (", &read.condition, end.as_bytes()].concat();
         Ok(Step::Read(Reading { read, is_forward, keys: columns.len() }, sql))
@@ -227,7 +250,9 @@ fn compare(parts: impl Iterator<Item = (String, Vec<u8>)>, operator: &str) -> Ve
         let beyond = match (&operator[..1], is_null) {
             (">", true) => Some(format!("{part} IS NOT NULL").into_bytes()),
             (">", false) => Some([format!("{part} > (").as_bytes(), &value, b")"].concat()),
-            ("<", false) => Some([format!("({part} IS NULL OR {part} < (").as_bytes(), &value, b"))"].concat()),
+            ("<", false) => {
+                Some([format!("({part} IS NULL OR {part} < (").as_bytes(), &value, b"))"].concat())
+            }
             _ => None,
         };
         cases.extend(beyond.map(|beyond| [&equal[..], b" AND ", &beyond].concat()));
@@ -235,5 +260,9 @@ fn compare(parts: impl Iterator<Item = (String, Vec<u8>)>, operator: &str) -> Ve
         equal.extend([format!(" AND {part} {sign} (").as_bytes(), &value, b")"].concat());
     }
     cases.extend(operator.ends_with('=').then_some(equal));
-    if cases.is_empty() { "FALSE".into() } else { [b"(", &cases.join(&b" OR "[..])[..], b")"].concat() }
+    if cases.is_empty() {
+        "FALSE".into()
+    } else {
+        [b"(", &cases.join(&b" OR "[..])[..], b")"].concat()
+    }
 }

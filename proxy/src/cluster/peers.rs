@@ -1,7 +1,6 @@
 //! Proxy-to-proxy queries for state that each proxy keeps locally. The peer password is derived
 //! from the backend account's password, which every proxy has, so it needs no separate storage.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
 use super::context::Shared;
 use aws_lc_rs::hmac;
 use futures_util::future::join_all;
@@ -14,6 +13,7 @@ use shardline_model::{
     id::{ProxyId, ShardId},
 };
 use shardline_wire::tls::{self, ServerTrust};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::{
     fmt::{self, Write as _},
     net::{IpAddr, SocketAddr},

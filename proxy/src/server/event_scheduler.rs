@@ -39,9 +39,16 @@ pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
             (records, events) = (catalog.records.clone(), catalog.events());
         }
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        for (event, version) in events.iter().filter(|it| catalog.runs_events() && is_due(&it.0, now)) {
+        for (event, version) in
+            events.iter().filter(|it| catalog.runs_events() && is_due(&it.0, now))
+        {
             if running.len() < RUNNING_MAX && started.insert(*version) {
-                running.push(start(&shared, &own, quote_qualified(&event.database, &event.name), *version));
+                running.push(start(
+                    &shared,
+                    &own,
+                    quote_qualified(&event.database, &event.name),
+                    *version,
+                ));
             }
         }
     }
@@ -49,7 +56,9 @@ pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
 
 /// Tries to run an event whose record has this version, and returns the version.
 async fn start(shared: &Shared, address: &str, event: String, version: Epoch) -> Epoch {
-    if let Err(error) = shared.query_peer_without_timeout(address, &format!("RUN EVENT {event}")).await {
+    if let Err(error) =
+        shared.query_peer_without_timeout(address, &format!("RUN EVENT {event}")).await
+    {
         tracing::warn!(%event, %error, "an event failed");
         tokio::time::sleep(RETRY).await;
     }

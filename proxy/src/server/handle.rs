@@ -7,7 +7,7 @@ use super::{
 use crate::{
     cluster::{
         context::Shared,
-        peers::{OwnLogin, PEER_USER, PeerAnswer, peer_password},
+        peers::{OwnLogin, PeerAnswer},
         registry::{self, Kill},
         sessions::is_question,
     },
@@ -18,13 +18,7 @@ use shardline_meta_client::CallError;
 use shardline_model::id::{Incarnation, JobId, ProxyId};
 use shardline_router::{digest::Digest, lexer::SqlMode, plan::TableName, view::SessionView};
 use shardline_stats::{DigestStat, Statistics};
-use std::{
-    borrow::Cow,
-    fmt,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
 
 /// A handle to a proxy for other components in the same process.
 #[derive(Clone)]

@@ -61,9 +61,12 @@ pub(super) async fn advance(
             )
         })?,
     };
-    let next = u64::try_from(highest.max(0)).unwrap_or(u64::MAX).saturating_add(1);
-    let next = next.max(counter.unwrap_or(1));
-    let reserved = driver.meta.reserve(one.table, 1, Some(next)).await;
+    let last = u64::try_from(highest.max(0)).unwrap_or(u64::MAX);
+    let last = last.max(counter.unwrap_or(1).saturating_sub(1));
+    if last == 0 {
+        return Ok(());
+    }
+    let reserved = driver.meta.reserve(one.table, 1, Some(last)).await;
     reserved.map(|_| ()).map_err(|error| error.to_string())
 }
 

@@ -82,7 +82,9 @@ impl SessionCall {
             SessionFunction::Errors => format!("(IF(1,{},NULL)|0)", session.errors).into_bytes(),
             SessionFunction::ReadConsistency => quoted(session.read_consistency),
             SessionFunction::ReadFrom => quoted(session.read_from),
-            SessionFunction::EventScheduler => quoted(if session.runs_events { "ON" } else { "OFF" }),
+            SessionFunction::EventScheduler => {
+                quoted(if session.runs_events { "ON" } else { "OFF" })
+            }
             SessionFunction::Socket => quoted(&session.socket),
             SessionFunction::Port => format!("({}|0)", session.port).into_bytes(),
         }
@@ -175,7 +177,9 @@ fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {
             b"error_count" => call(1, SessionFunction::Errors),
             b"shardline_read_consistency" => call(1, SessionFunction::ReadConsistency),
             b"shardline_read_from" => call(1, SessionFunction::ReadFrom),
-            b"event_scheduler" | b"global.event_scheduler" => call(1, SessionFunction::EventScheduler),
+            b"event_scheduler" | b"global.event_scheduler" => {
+                call(1, SessionFunction::EventScheduler)
+            }
             // Local clients read these to find a faster route to the server.
             b"socket" | b"global.socket" => call(1, SessionFunction::Socket),
             b"port" | b"global.port" => call(1, SessionFunction::Port),

@@ -60,7 +60,7 @@ impl Procedure {
                     message.iter().chain(number).for_each(|value| add(SELECT, value))
                 }
                 Instruction::Diagnose(number, asked) => {
- number.iter().for_each(|value| add(SELECT, value));
+                    number.iter().for_each(|value| add(SELECT, value));
                     assigned.extend(asked.iter().map(|it| it.0.clone()))
                 }
                 Instruction::Call { .. } | Instruction::FetchFields { .. } => return None,

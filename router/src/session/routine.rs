@@ -49,8 +49,8 @@ pub(super) fn is(tokens: &Tokens<'_>) -> bool {
 
 /// Whether the statement is about an event.
 pub(super) fn is_event(tokens: &Tokens<'_>) -> bool {
-    ["CREATE", "ALTER", "DROP", "RUN"].iter().any(|verb| tokens.is_keyword(0, verb)) &&
-    object_keyword(tokens, 0).is_some_and(|at| tokens.is_keyword(at, "EVENT"))
+    ["CREATE", "ALTER", "DROP", "RUN"].iter().any(|verb| tokens.is_keyword(0, verb))
+        && object_keyword(tokens, 0).is_some_and(|at| tokens.is_keyword(at, "EVENT"))
 }
 
 /// Splits a text at semicolons into statements, keeping compound statements whole.
@@ -124,7 +124,8 @@ fn creates_program(tokens: &Tokens<'_>, first: usize) -> bool {
 
 /// Finds the first object type keyword of the statement that starts at `first`.
 fn object_keyword(tokens: &Tokens<'_>, first: usize) -> Option<usize> {
-    let others = ["TABLE", "VIEW", "INDEX", "DATABASE", "SCHEMA", "USER", "ROLE", "SEQUENCE", "PREPARE"];
+    let others =
+        ["TABLE", "VIEW", "INDEX", "DATABASE", "SCHEMA", "USER", "ROLE", "SEQUENCE", "PREPARE"];
     (first..first + HEAD_TOKENS_MAX)
         .find(|at| PROGRAMS.iter().chain(&others).any(|word| tokens.is_keyword(*at, word)))
 }
@@ -156,7 +157,8 @@ pub(crate) fn is_block(tokens: &Tokens<'_>) -> bool {
                     && (*word != "FOR" || tokens.is_keyword(index + 2, "IN"))
             })
     };
-    is_compound(tokens) || ((is(tokens) || trigger::is(tokens) || is_event(tokens)) && (0..tokens.len()).any(holds))
+    is_compound(tokens)
+        || ((is(tokens) || trigger::is(tokens) || is_event(tokens)) && (0..tokens.len()).any(holds))
 }
 
 /// Whether the text is a compound statement outside a stored program.
@@ -168,7 +170,8 @@ fn is_compound(tokens: &Tokens<'_>) -> bool {
 
 /// Whether the text is a compound statement, SIGNAL, RESIGNAL or GET DIAGNOSTICS outside a program.
 pub(super) fn is_program(tokens: &Tokens<'_>) -> bool {
-    is_compound(tokens) || ["SIGNAL", "RESIGNAL", "GET"].iter().any(|word| tokens.is_keyword(0, word))
+    is_compound(tokens)
+        || ["SIGNAL", "RESIGNAL", "GET"].iter().any(|word| tokens.is_keyword(0, word))
 }
 
 pub(super) fn recognise(
@@ -327,7 +330,9 @@ mod tests {
             "BEGIN INSERT INTO t VALUES (1); RETURN 1; END",
         ] {
             let made = read(&format!("CREATE FUNCTION f() RETURNS INT {body}"));
-            let Ok(RoutineStatement::Create { uses: Some(uses), .. }) = made else { panic!("{body}") };
+            let Ok(RoutineStatement::Create { uses: Some(uses), .. }) = made else {
+                panic!("{body}")
+            };
             assert!(uses.has_side_effects(), "{body}");
         }
         assert_eq!(read("CREATE FUNCTION f RETURNS INT SONAME 'x.so'").unwrap_err().code, 1235);

@@ -31,7 +31,8 @@ pub(crate) async fn create(cluster: &Cluster) -> Result<()> {
 pub(crate) async fn race(proxy: Opts, mut random: Random, stop: Shutdown) -> u64 {
     let (begun, mut deleted) = (std::time::Instant::now(), 0);
     while !stop.is_triggered() {
-        let Ok(Ok(mut client)) = tokio::time::timeout(PATIENCE, Conn::new(proxy.clone())).await else {
+        let Ok(Ok(mut client)) = tokio::time::timeout(PATIENCE, Conn::new(proxy.clone())).await
+        else {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
@@ -45,7 +46,9 @@ pub(crate) async fn race(proxy: Opts, mut random: Random, stop: Shutdown) -> u64
                 _ => format!("DELETE FROM bank.customer WHERE id = {customer}"),
             };
             match tokio::time::timeout(PATIENCE, client.query_drop(&statement)).await {
-                Ok(Ok(())) if statement.contains("FROM bank.customer") => deleted += client.affected_rows(),
+                Ok(Ok(())) if statement.contains("FROM bank.customer") => {
+                    deleted += client.affected_rows()
+                }
                 Ok(Ok(()) | Err(mysql_async::Error::Server(_))) => {}
                 _ => break,
             }
@@ -58,17 +61,29 @@ pub(crate) async fn race(proxy: Opts, mut random: Random, stop: Shutdown) -> u64
 /// Checks that no row is an orphan, and that the audit table has each journal row once.
 pub(crate) async fn check(cluster: &Cluster) -> Result<()> {
     let mut client = cluster.connect(0).await?;
-    let keys = [("journal", "source", "account"), ("card", "customer", "customer"), ("loan", "customer", "customer")];
+    let keys = [
+        ("journal", "source", "account"),
+        ("card", "customer", "customer"),
+        ("loan", "customer", "customer"),
+    ];
     for (child, column, parent) in keys {
-        let query = format!("SELECT * FROM bank.{child} WHERE {column} NOT IN (SELECT id FROM bank.{parent})");
+        let query = format!(
+            "SELECT * FROM bank.{child} WHERE {column} NOT IN (SELECT id FROM bank.{parent})"
+        );
         let orphans = sql::rows(&mut client, &query).await?;
         ensure!(orphans.is_empty(), "orphans in {child}: {orphans:?}");
     }
-    let audit = "SELECT journal, SUM(sign) AS n FROM bank.audit GROUP BY journal HAVING n <> 0 ORDER BY 1";
+    let audit =
+        "SELECT journal, SUM(sign) AS n FROM bank.audit GROUP BY journal HAVING n <> 0 ORDER BY 1";
     let audit = sql::rows(&mut client, audit).await?;
     let journal = sql::rows(&mut client, "SELECT id, 1 FROM bank.journal ORDER BY 1").await?;
     let first = audit.iter().zip(&journal).find(|(one, other)| one != other);
-    ensure!(audit == journal, "{} audited of {} journal rows: {first:?}", audit.len(), journal.len());
+    ensure!(
+        audit == journal,
+        "{} audited of {} journal rows: {first:?}",
+        audit.len(),
+        journal.len()
+    );
     ensure!(!journal.is_empty(), "no transfer committed");
     println!("{} journal rows audited, no orphan", journal.len());
     Ok(())

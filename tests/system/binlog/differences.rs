@@ -163,17 +163,13 @@ async fn tables_that_a_binlog_cannot_restore_are_refused() -> Result<()> {
         Ok(definition(connection, "d", table).await?.check())
     };
     let refused = |found: Result<(), UndoError>| found.map_err(|error| error.to_string());
-    for (table, word) in [
-        ("nokey", "primary key"),
-        ("engine", "MyISAM"),
-        ("fires", "trg"),
-        ("versions", "VERSIONING"),
-        ("parent", "d.child"),
-    ] {
+    for (table, word) in
+        [("engine", "MyISAM"), ("fires", "trg"), ("versions", "VERSIONING"), ("parent", "d.child")]
+    {
         let found = refused(check(&mut connection, table).await?);
         ensure!(found.as_ref().is_err_and(|text| text.contains(word)), "{table}: {found:?}");
     }
-    for table in ["t", "child", "kept", "keeper"] {
+    for table in ["t", "nokey", "child", "kept", "keeper"] {
         let found = refused(check(&mut connection, table).await?);
         ensure!(found.is_ok(), "{table}: {found:?}");
     }

@@ -390,20 +390,23 @@ async fn what_cannot_be_done_is_refused_and_leaves_nothing() -> Result<()> {
     )
     .await?;
     for (statement, words) in [
-        ("ALTER TABLE bare SHARD BY HASH (b)", "no primary key"),
-        ("ALTER TABLE lone SHARD BY HASH (b)", "unique key"),
         ("ALTER TABLE f SHARD BY HASH (note)", "no column"),
         ("ALTER TABLE f SHARD BY HASH (b), ADD c INT", "together"),
         ("ALTER TABLE f SHARD BY RANGE (b) (VALUES LESS THAN (5) ON s1)", "MAXVALUE"),
         ("ALTER TABLE f SINGLE ON s9", "s9"),
         ("ALTER TABLE f SHARD BY HASH (b) COLOCATE WITH lone", "not sharded"),
         ("ALTER TABLE nothing BROADCAST", "nothing"),
-        // Only the servers know of them.
-        ("ALTER TABLE child BROADCAST", "foreign"),
     ] {
         let (_, text) = refused(&mut client, statement).await?;
         ensure!(text.contains(words), "{statement}: {text}");
     }
+    let accepted = [
+        "ALTER TABLE bare SHARD BY HASH (b)",
+        "ALTER TABLE lone SHARD BY HASH (b)",
+        "ALTER TABLE child BROADCAST",
+    ];
+    sql::run(&mut client, &accepted).await?;
+    ensure!(sql::error_of(&mut client, "DELETE FROM parent").await? == 1451);
     // What was begun is given up by itself.
     shardline_tests::wait::until("nothing is on its way", Duration::from_secs(30), || async {
         ensure!(bench.meta.catalog().reshards.is_empty());

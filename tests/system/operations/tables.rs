@@ -126,6 +126,6 @@ async fn shard_keys_are_proposed_by_what_statements_ask_for() -> Result<()> {
     let keyless = ["CREATE TABLE shop.log (k INT NOT NULL)", "SELECT k FROM shop.log WHERE k = 3"];
     sql::run(&mut client, &keyless).await?;
     let told = ends_with(&cluster, 0, &["table", "keys", "shop.log"]).await?;
-    ensure!(told.contains("100.0 %") && told.contains("! table 'shop.log' cannot"), "{told}");
+    ensure!(told.contains("100.0 %") && told.contains("SHARD BY HASH (`k`) ASYNC"), "{told}");
     Ok(())
 }

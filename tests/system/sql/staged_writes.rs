@@ -97,7 +97,7 @@ async fn more_rows_than_the_limit_end_the_statement_and_leave_nothing() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_keys_lead_only_where_a_server_can_check_them() -> Result<()> {
+async fn foreign_keys_connect_tables_of_every_kind() -> Result<()> {
     let database = start().await?;
     let mut client = database.connect(0).await?;
     sql::run(
@@ -120,11 +120,11 @@ async fn foreign_keys_lead_only_where_a_server_can_check_them() -> Result<()> {
         "ALTER TABLE a4 ADD FOREIGN KEY (x) REFERENCES t (id)",
         "ALTER TABLE a4 ADD FOREIGN KEY (x) REFERENCES s (id)",
     ] {
-        let number = sql::error_of(&mut client, statement).await?;
-        ensure!(number == 1235, "{statement}: {number}");
+        client.query_drop(statement).await?;
     }
-    client.query_drop("ALTER TABLE a4 ADD FOREIGN KEY (x) REFERENCES b (id)").await?;
-    let tables: Vec<String> = client.query("SHOW TABLES LIKE 'r%'").await?;
-    ensure!(tables.is_empty(), "{tables:?}");
+    for table in ["a1", "a3", "r1", "r3", "r4"] {
+        let orphan = format!("INSERT INTO {table} VALUES (987654)");
+        ensure!(sql::error_of(&mut client, &orphan).await? == 1452, "{table}");
+    }
     Ok(())
 }

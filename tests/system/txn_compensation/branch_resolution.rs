@@ -303,7 +303,6 @@ async fn tables_that_cannot_be_undone_are_refused_before_anything_is_written() -
     ];
     run::run(&mut bench.writer, &setup).await?;
     for (table, words) in [
-        ("nokey", "primary key"),
         ("fires", "trg"),
         ("versions", "VERSIONING"),
         ("parent", "d.child"),
@@ -313,7 +312,7 @@ async fn tables_that_cannot_be_undone_are_refused_before_anything_is_written() -
         let found = bench.proxy.undoable(&bench.catalog, BRANCH, "d", table).await;
         ensure!(found.as_ref().is_err_and(|text| text.contains(words)), "{table}: {found:?}");
     }
-    for table in ["good", "child", "keeper", "engine"] {
+    for table in ["good", "nokey", "child", "keeper", "engine"] {
         for _ in 0..2 {
             let found = bench.proxy.undoable(&bench.catalog, BRANCH, "d", table).await;
             ensure!(found.is_ok(), "{table}: {found:?}");

@@ -1,6 +1,5 @@
 //! Point-in-time recovery onto new servers: loads each shard's dump, then replays its binlog.
 
-use shardline_model::{event, function};
 use super::{
     accounts::without_accounts,
     binlog_window::read_window,
@@ -24,6 +23,7 @@ use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::{Incarnation, ShardId},
 };
+use shardline_model::{event, function};
 use shardline_mysql::account::Account;
 use std::{
     collections::{BTreeMap, BTreeSet},

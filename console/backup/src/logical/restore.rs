@@ -226,7 +226,7 @@ async fn conclude(
     for one in &manifest.definitions {
         session.run(&format!("USE {}", quote_identifier(&one.database))).await?;
         for (name, value) in &one.settings {
-            let value = shardline_model::sql::utf8_literal(value);
+            let value = shardline_router::utf8_literal(value);
             session.run(&format!("SET {} = {value}", quote_identifier(name))).await?;
         }
         if let Err(error) = session.run(&one.create).await {

@@ -11,8 +11,21 @@ use shardline_router::{
 
 /// The units of EVERY.
 const UNITS: [&str; 15] = [
-    "YEAR", "QUARTER", "MONTH", "DAY", "HOUR", "MINUTE", "WEEK", "SECOND", "YEAR_MONTH", "DAY_HOUR",
-    "DAY_MINUTE", "DAY_SECOND", "HOUR_MINUTE", "HOUR_SECOND", "MINUTE_SECOND",
+    "YEAR",
+    "QUARTER",
+    "MONTH",
+    "DAY",
+    "HOUR",
+    "MINUTE",
+    "WEEK",
+    "SECOND",
+    "YEAR_MONTH",
+    "DAY_HOUR",
+    "DAY_MINUTE",
+    "DAY_SECOND",
+    "HOUR_MINUTE",
+    "HOUR_SECOND",
+    "MINUTE_SECOND",
 ];
 /// The keywords that end an expression of a schedule.
 const BEHIND: [&str; 8] = ["STARTS", "ENDS", "ON", "RENAME", "ENABLE", "DISABLE", "COMMENT", "DO"];
@@ -79,10 +92,16 @@ pub(super) fn statement(sql: &[u8], context: Context<'_>) -> Result<EventStateme
         definition(cursor, database)?
     };
     while cursor.accept_kind(TokenKind::Semicolon) {}
-    cursor.at_end().then_some(statement).ok_or_else(|| cursor.unexpected("the end of the statement"))
+    cursor
+        .at_end()
+        .then_some(statement)
+        .ok_or_else(|| cursor.unexpected("the end of the statement"))
 }
 
-fn definition(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<EventStatement, Refusal> {
+fn definition(
+    cursor: &mut Cursor<'_, '_>,
+    database: Option<&str>,
+) -> Result<EventStatement, Refusal> {
     let (creates, or_replace) = (cursor.is("CREATE"), cursor.are("CREATE OR REPLACE"));
     if !cursor.accept_any(&["CREATE", "ALTER"]) {
         return Err(cursor.unexpected("a statement"));
@@ -138,7 +157,11 @@ fn schedule(cursor: &mut Cursor<'_, '_>) -> Result<ScheduleSql, Refusal> {
     let unit = unit.ok_or_else(|| cursor.unexpected("a unit of at least one second"))?;
     let every = Some((text(cursor, first, "a quantity")?, unit));
     cursor.index += 1;
-    Ok(ScheduleSql { every, starts: time_after(cursor, "STARTS")?, ends: time_after(cursor, "ENDS")? })
+    Ok(ScheduleSql {
+        every,
+        starts: time_after(cursor, "STARTS")?,
+        ends: time_after(cursor, "ENDS")?,
+    })
 }
 
 /// Skips an expression, and returns its first token.

@@ -12,7 +12,9 @@ pub(super) fn values_sql(wanted: &ScheduleSql) -> String {
     let every = wanted.every.as_ref().map_or("NULL, NULL".to_owned(), |(value, unit)| {
         let counted = if Interval::is_in_months(unit) { "MONTH" } else { "SECOND" };
         let origin = "TIMESTAMP '2000-01-01 00:00:00'";
-        format!("({value}), TIMESTAMPDIFF({counted}, {origin}, {origin} + INTERVAL ({value}) {unit})")
+        format!(
+            "({value}), TIMESTAMPDIFF({counted}, {origin}, {origin} + INTERVAL ({value}) {unit})"
+        )
     });
     let starts = time(wanted.starts.as_deref().unwrap_or("NOW()"));
     format!("SELECT {starts}, {}, {every}", time(wanted.ends.as_deref().unwrap_or("NULL")))
@@ -36,13 +38,14 @@ pub(super) fn set(
     }
     let every = wanted.every.as_ref().map(|(_, unit)| {
         let length = length.and_then(|length| length.parse().ok()).filter(|length| *length > 0);
-        let length = length.ok_or_else(|| error(1542, "INTERVAL is either not positive or too big"))?;
+        let length =
+            length.ok_or_else(|| error(1542, "INTERVAL is either not positive or too big"))?;
         // Any punctuation separates the parts of a quantity.
         let plain = |c: char| if "'\\".contains(c) { ':' } else { c };
         let value: String = value.unwrap_or_default().chars().map(plain).collect();
         let is_number = !unit.contains('_') && value.parse::<u64>().is_ok();
         let value = if is_number { value } else { format!("'{value}'") };
-        Ok(Interval { value, unit: (*unit).to_owned(), length })
+        Ok::<_, SqlError>(Interval { value, unit: (*unit).to_owned(), length })
     });
     (event.every, event.starts, event.ends) = (every.transpose()?, starts, ends);
     Ok(())
@@ -60,11 +63,18 @@ pub(super) fn next_sql(event: &Event, after: u64) -> String {
     let starts = format!("TIMESTAMP '{}'", event.starts);
     let execution = |every: &Interval, more: u64| {
         let length = every.length;
-        let offset = |passed: String| format!("(GREATEST(0, {passed} DIV {length}) + {more}) * {length}");
+        let offset =
+            |passed: String| format!("(GREATEST(0, {passed} DIV {length}) + {more}) * {length}");
         let unit = match Interval::is_in_months(&every.unit) {
             true => "MONTH",
             false if length.is_multiple_of(DAY_S) => "SECOND",
-            false => return format!("{} + {}", unix(&starts), offset(format!("({after} - {})", unix(&starts)))),
+            false => {
+                return format!(
+                    "{} + {}",
+                    unix(&starts),
+                    offset(format!("({after} - {})", unix(&starts)))
+                );
+            }
         };
         let offset = offset(format!("TIMESTAMPDIFF({unit}, {starts}, {now})"));
         unix(&format!("{starts} + INTERVAL {offset} {unit}"))
@@ -73,7 +83,8 @@ pub(super) fn next_sql(event: &Event, after: u64) -> String {
         None => unix(&starts),
         Some(every) => [0, 1, 2].map(|more| execution(every, more)).join(", "),
     };
-    let ends = event.ends.as_ref().map_or("NULL".to_owned(), |ends| unix(&format!("TIMESTAMP '{ends}'")));
+    let ends =
+        event.ends.as_ref().map_or("NULL".to_owned(), |ends| unix(&format!("TIMESTAMP '{ends}'")));
     format!("SELECT {now}, {ends}, {executions}")
 }
 

@@ -74,10 +74,12 @@ pub(super) fn list(catalog: &Catalog, database: &str, like: Option<&str>) -> Tab
 }
 
 pub(super) fn definition(event: &Event, catalog: &Catalog) -> Table {
-    let (mut names, settings) = (vec!["Event", "sql_mode", "time_zone", "Create Event"], &LISTED[12..]);
+    let (mut names, settings) =
+        (vec!["Event", "sql_mode", "time_zone", "Create Event"], &LISTED[12..]);
     names.extend(settings.iter().map(|names| names.0));
     let mut table = Table::of_text(&names);
-    let own = [event.name.clone(), event.sql_mode.clone(), event.time_zone.clone(), event.create_sql()];
+    let own =
+        [event.name.clone(), event.sql_mode.clone(), event.time_zone.clone(), event.create_sql()];
     let settings = settings.iter().map(|names| column(event, names.1, catalog));
     table.push(own.into_iter().map(Some).chain(settings));
     table

@@ -18,6 +18,7 @@ pub struct Value {
 }
 
 impl Value {
+    /// Returns NULL.
     pub fn null() -> Self {
         Value { bare: "NULL".into(), typed: None, integer: Some(None) }
     }
@@ -58,14 +59,17 @@ impl Value {
         Ok(Value { bare: format!("'{text}'"), typed, integer: None })
     }
 
+    /// Returns it as a plain literal.
     pub fn bare(&self) -> &str {
         &self.bare
     }
 
+    /// Returns it as an expression that has the variable's type.
     pub fn typed(&self) -> &str {
         self.typed.as_deref().unwrap_or(&self.bare)
     }
 
+    /// Returns it as an integer or NULL; `None` if it is neither.
     pub fn integer(&self) -> Option<Option<i64>> {
         self.integer
     }

@@ -33,7 +33,11 @@ pub(super) enum Movement {
     Key(&'static str, Vec<Vec<u8>>),
 }
 
-pub(super) fn statement(sql: &[u8], mode: SqlMode, database: Option<&str>) -> Result<Statement, Refusal> {
+pub(super) fn statement(
+    sql: &[u8],
+    mode: SqlMode,
+    database: Option<&str>,
+) -> Result<Statement, Refusal> {
     let tokens = Lexer::tokenize(sql, mode)?;
     let cursor = &mut Cursor { tokens: &tokens, index: 1 };
     let name = cursor.table(Some(""))?.table;
@@ -50,7 +54,10 @@ pub(super) fn statement(sql: &[u8], mode: SqlMode, database: Option<&str>) -> Re
         return Err(cursor.unexpected("OPEN, READ or CLOSE"));
     };
     while cursor.accept_kind(TokenKind::Semicolon) {}
-    cursor.at_end().then_some(statement).ok_or_else(|| cursor.unexpected("the end of the statement"))
+    cursor
+        .at_end()
+        .then_some(statement)
+        .ok_or_else(|| cursor.unexpected("the end of the statement"))
 }
 
 fn read(cursor: &mut Cursor<'_, '_>, name: String) -> Result<Read, Refusal> {
@@ -68,7 +75,8 @@ fn read(cursor: &mut Cursor<'_, '_>, name: String) -> Result<Read, Refusal> {
     let mut condition = b"TRUE".to_vec();
     if cursor.accept("WHERE") {
         let first = cursor.index;
-        while cursor.kind().is_some_and(|kind| kind != TokenKind::Semicolon) && !cursor.is("LIMIT") {
+        while cursor.kind().is_some_and(|kind| kind != TokenKind::Semicolon) && !cursor.is("LIMIT")
+        {
             match cursor.kind() {
                 Some(TokenKind::RightParen) => return Err(cursor.unexpected("a condition")),
                 _ if cursor.skip_parentheses() => {}
@@ -77,7 +85,8 @@ fn read(cursor: &mut Cursor<'_, '_>, name: String) -> Result<Read, Refusal> {
         }
         condition = cursor.source(first).to_vec();
     }
-    let number = |cursor: &mut Cursor<'_, '_>| cursor.integer().ok_or_else(|| cursor.unexpected("a number"));
+    let number =
+        |cursor: &mut Cursor<'_, '_>| cursor.integer().ok_or_else(|| cursor.unexpected("a number"));
     let (mut offset, mut limit) = (0, 1);
     if cursor.accept("LIMIT") {
         limit = number(cursor)?;
@@ -94,7 +103,8 @@ fn read(cursor: &mut Cursor<'_, '_>, name: String) -> Result<Read, Refusal> {
 fn key(cursor: &mut Cursor<'_, '_>) -> Result<Movement, Refusal> {
     let is_next = |it: &&str| !cursor.at_end() && cursor.tokens.text(cursor.index) == it.as_bytes();
     let operator = ["=", "<", "<=", ">", ">="].into_iter().find(is_next);
-    let operator = operator.ok_or_else(|| cursor.unexpected("FIRST, NEXT, PREV, LAST or a comparison"))?;
+    let operator =
+        operator.ok_or_else(|| cursor.unexpected("FIRST, NEXT, PREV, LAST or a comparison"))?;
     cursor.index += 1;
     let mut list = *cursor;
     if !cursor.skip_parentheses() {

@@ -136,9 +136,10 @@ impl Session {
             }
         }
         match needs_proxy {
-            true if template.side_effects().is_some() => {
-                Err(PlanObstacle::Rewrite(Rewrite::CallFunctions, SqlError::refused(&side_effects::refusal())))
-            }
+            true if template.side_effects().is_some() => Err(PlanObstacle::Rewrite(
+                Rewrite::CallFunctions,
+                SqlError::refused(&side_effects::refusal()),
+            )),
             true => Err(obstacle(Rewrite::RowByRow)),
             false if checks && effects.needs_checks_off => Err(obstacle(Rewrite::SkipChecks)),
             false => Ok(()),
@@ -184,7 +185,13 @@ impl Session {
         let settings = Settings {
             mode: self.exec.mode,
             checks_foreign_keys: checks_foreign_keys(&self.exec),
-            calls_functions: side_effects::evaluation(&sql, self.exec.mode, self.exec.state.database(), &known).is_some(),
+            calls_functions: side_effects::evaluation(
+                &sql,
+                self.exec.mode,
+                self.exec.state.database(),
+                &known,
+            )
+            .is_some(),
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
         let observed = self.exec.observed.clone();

@@ -184,7 +184,7 @@ impl Session {
         }
         let dropped = without.apply(&Change::DropTable { database, name });
         dropped.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
-        self.prepared(&without, ddl).await?;
+        prepare::prepared(self, &without, ddl).await?;
         self.drop_tables(std::slice::from_ref(table), true, deadline).await
     }
 

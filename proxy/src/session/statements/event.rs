@@ -20,7 +20,8 @@ pub(super) async fn run(
     protocol: Protocol,
     position: Position,
 ) -> Result<(), Failure> {
-    let (user, database) = (session.current_user().to_owned(), session.exec.state.database().map(str::to_owned));
+    let (user, database) =
+        (session.current_user().to_owned(), session.exec.state.database().map(str::to_owned));
     let context = Context {
         mode: session.exec.mode,
         database: database.as_deref(),
@@ -102,9 +103,12 @@ impl Host for EventHost<'_> {
             Ok(_) => Ok(true),
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => Ok(false),
             Err(ProposeError::Rejected(why)) => {
-                Err(SqlError::not_supported(why.to_string(), "move the body into a procedure").into())
+                Err(SqlError::not_supported(why.to_string(), "move the body into a procedure")
+                    .into())
             }
-            Err(error) => Err(SqlError::metadata_unavailable("the event", &error.to_string()).into()),
+            Err(error) => {
+                Err(SqlError::metadata_unavailable("the event", &error.to_string()).into())
+            }
         }
     }
 

@@ -8,7 +8,6 @@ mod inline;
 pub(crate) mod inner;
 mod pushdown;
 
-use shardline_programs::frame;
 use crate::{
     cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure, number},
@@ -17,6 +16,7 @@ use crate::{
 };
 use convert::Cell;
 use frame::{Condition, Frame, value::Value};
+use shardline_programs::frame;
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{

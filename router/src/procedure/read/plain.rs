@@ -133,8 +133,13 @@ impl ProcedureParser<'_, '_> {
     }
 
     fn targets(&mut self) -> Result<Vec<Target>, Refusal> {
-        if let Some(RowFields::InOrder(fields)) = self.row() {
-            return Ok(fields.into_iter().map(Target::Local).collect());
+        match self.row() {
+            Some(RowFields::InOrder(fields)) => {
+                return Ok(fields.into_iter().map(Target::Local).collect());
+            }
+            // The row of a table gets its fields when the procedure is called.
+            Some(RowFields::ByName(_)) => return Ok(Vec::new()),
+            None => {}
         }
         let mut targets = vec![self.target()?];
         while self.cursor.accept_kind(TokenKind::Comma) {

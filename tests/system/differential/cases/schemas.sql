@@ -61,7 +61,13 @@ INSERT INTO posting VALUES (1, 1, 'NORTH'), (2, 1, 'south'), (3, 1, NULL);
 #! error 1452
 ALTER TABLE posting ADD FOREIGN KEY (branch) REFERENCES branch (code);
 INSERT INTO branch VALUES ('south');
+#! plain
 ALTER TABLE posting ADD CONSTRAINT of_branch FOREIGN KEY (branch) REFERENCES branch (code);
+#! cluster
+ALTER TABLE posting ADD CONSTRAINT of_branch FOREIGN KEY (branch) REFERENCES branch (code);
+#! plain
+ALTER TABLE posting ADD amount INT, ALGORITHM = COPY;
+#! cluster
 ALTER TABLE posting ADD amount INT, ALGORITHM = COPY;
 UPDATE posting SET n = n + 1, amount = 5;
 #! error 1451
@@ -124,6 +130,9 @@ CREATE TABLE long_key (id INT PRIMARY KEY, t TEXT, UNIQUE (t)) /*!999999 SHARD B
 #! mariadb
 INSERT INTO long_key VALUES (1, REPEAT('a', 5000)), (2, CONCAT(REPEAT('a', 5000), 'b'));
 #! mariadb
+#! plain
+ALTER TABLE long_key ADD n INT, MODIFY t MEDIUMTEXT;
+#! cluster
 ALTER TABLE long_key ADD n INT, MODIFY t MEDIUMTEXT;
 #! mariadb error 1062
 INSERT INTO long_key VALUES (3, CONCAT(REPEAT('A', 5000), ' '), 1);
@@ -131,6 +140,9 @@ INSERT INTO long_key VALUES (3, CONCAT(REPEAT('A', 5000), ' '), 1);
 -- Migrations.
 CREATE TABLE reader (id INT PRIMARY KEY, mail VARCHAR(9) COLLATE utf8mb4_bin NOT NULL UNIQUE, x INT) /*!999999 SHARD BY HASH (id) */;
 INSERT INTO reader VALUES (1, 'a', 1), (2, 'b', 1), (3, 'A', 1);
+#! plain
+ALTER TABLE reader MODIFY id BIGINT, MODIFY mail VARCHAR(99) COLLATE utf8mb4_bin NOT NULL, ADD nick VARCHAR(9) UNIQUE;
+#! cluster
 ALTER TABLE reader MODIFY id BIGINT, MODIFY mail VARCHAR(99) COLLATE utf8mb4_bin NOT NULL, ADD nick VARCHAR(9) UNIQUE;
 ALTER TABLE reader CHANGE mail email VARCHAR(200) COLLATE utf8mb4_bin NOT NULL, RENAME INDEX mail TO email;
 #! error 1062

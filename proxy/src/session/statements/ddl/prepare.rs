@@ -35,115 +35,118 @@ pub(super) enum PreparedDdl {
 /// Placeholder for the collation that the servers report once they have created the database.
 const UNKNOWN_COLLATION: &str = "utf8mb4_general_ci";
 
-    pub(super) async fn prepared(
-        session: &mut Session,
-        catalog: &Catalog,
-        ddl: &Ddl,
-    ) -> Result<PreparedDdl, Failure> {
-        let sql = ddl.sql.as_slice();
-        let wanted = match &ddl.kind {
-            DdlKind::CreateDatabase { name, if_not_exists } => {
-                check_database(name)?;
-                if catalog.databases.contains_key(name) {
-                    session.exists_already(*if_not_exists, SqlError::database_exists(name))?;
-                    return Ok(PreparedDdl::Answered);
-                }
-                existing::database(&session.exec.shared, name, sql).await
+pub(super) async fn prepared(
+    session: &mut Session,
+    catalog: &Catalog,
+    ddl: &Ddl,
+) -> Result<PreparedDdl, Failure> {
+    let sql = ddl.sql.as_slice();
+    let wanted = match &ddl.kind {
+        DdlKind::CreateDatabase { name, if_not_exists } => {
+            check_database(name)?;
+            if catalog.databases.contains_key(name) {
+                session.exists_already(*if_not_exists, SqlError::database_exists(name))?;
+                return Ok(PreparedDdl::Answered);
             }
-            DdlKind::AlterDatabase { name } => {
-                check_database(name)?;
-                if !catalog.databases.contains_key(name) {
-                    return Err(SqlError::unknown_database(name).into());
-                }
-                SchemaChangeSpec {
-                    told: ApplyDetection::Again(Vec::new()),
-                    ..of_database(name, sql)
-                }
+            existing::database(&session.exec.shared, name, sql).await
+        }
+        DdlKind::AlterDatabase { name } => {
+            check_database(name)?;
+            if !catalog.databases.contains_key(name) {
+                return Err(SqlError::unknown_database(name).into());
             }
-            DdlKind::DropDatabase { name, if_exists } => {
-                check_database(name)?;
-                let Some(found) = catalog.databases.get(name) else {
-                    session.exists_already(*if_exists, SqlError::no_database_to_drop(name))?;
-                    return Ok(PreparedDdl::Answered);
-                };
-                SchemaChangeSpec {
-                    tables: found.tables.values().map(|table| table.id).collect(),
-                    told: ApplyDetection::Again(vec![super::NO_DATABASE_TO_DROP]),
-                    changes: vec![Change::DropDatabase { name: name.clone() }],
-                    ..of_database(name, sql)
-                }
+            SchemaChangeSpec { told: ApplyDetection::Again(Vec::new()), ..of_database(name, sql) }
+        }
+        DdlKind::DropDatabase { name, if_exists } => {
+            check_database(name)?;
+            let Some(found) = catalog.databases.get(name) else {
+                session.exists_already(*if_exists, SqlError::no_database_to_drop(name))?;
+                return Ok(PreparedDdl::Answered);
+            };
+            SchemaChangeSpec {
+                tables: found.tables.values().map(|table| table.id).collect(),
+                told: ApplyDetection::Again(vec![super::NO_DATABASE_TO_DROP]),
+                changes: vec![Change::DropDatabase { name: name.clone() }],
+                ..of_database(name, sql)
             }
-            DdlKind::CreateTable { table, if_not_exists, sharding, like, or_replace: _ } => {
-                check_database(&table.database)?;
-                if !catalog.databases.contains_key(&table.database) {
-                    return Err(SqlError::unknown_database(&table.database).into());
-                }
-                if catalog.table(&table.database, &table.table).is_some() {
-                    session.exists_already(*if_not_exists, SqlError::table_exists(&table.table))?;
-                    return Ok(PreparedDdl::Answered);
-                }
-                let wanted = NewTable { table, sharding: sharding.as_ref(), like: like.as_ref() };
-                // A restore brings each definition as the shards had it.
-                let adds_row_id = session.user != PEER_USER;
-                create_table::prepare(&mut session.exec, catalog, wanted, sql, adds_row_id).await?
+        }
+        DdlKind::CreateTable { table, if_not_exists, sharding, like, or_replace: _ } => {
+            check_database(&table.database)?;
+            if !catalog.databases.contains_key(&table.database) {
+                return Err(SqlError::unknown_database(&table.database).into());
             }
-            DdlKind::AlterTable { table, renamed } => {
-                return alter_table::prepare(&mut session.exec, catalog, table, renamed.as_ref(), sql)
-                    .await;
+            if catalog.table(&table.database, &table.table).is_some() {
+                session.exists_already(*if_not_exists, SqlError::table_exists(&table.table))?;
+                return Ok(PreparedDdl::Answered);
             }
-            DdlKind::TruncateTable { table } => {
-                check_database(&table.database)?;
-                let found = catalog.table(&table.database, &table.table);
-                if found.is_some_and(|found| found.is_view()) {
-                    return Err(SqlError::no_such_table(&table.database, &table.table).into());
-                }
-                let id = known(catalog, table)?;
-                if catalog.is_global_index(id) {
-                    return Err(global_index::is_one(
-                        &table.table,
-                        "TRUNCATE the indexed table instead",
-                    )
-                    .into());
-                }
-                let numbered = found.is_some_and(|found| found.auto_increment.is_some());
-                let mut wanted = SchemaChangeSpec {
-                    told: ApplyDetection::Again(Vec::new()),
-                    changes: numbered.then(|| restarted(table, 1)).into_iter().collect(),
-                    ..of_table(table, Some(id), sql)
-                };
-                let indexes = catalog.global_indexes_of(id);
-                for own in indexes.filter_map(|index| catalog.table_by_id(index.table)) {
-                    let name =
-                        TableName { database: own.database.clone(), table: own.name.clone() };
-                    wanted.also.push(format!("TRUNCATE TABLE {}", full_name(&name)));
-                    wanted.objects.insert(object(&name));
-                    wanted.tables.insert(own.id);
-                }
-                wanted
+            let wanted = NewTable { table, sharding: sharding.as_ref(), like: like.as_ref() };
+            // A restore brings each definition as the shards had it.
+            let adds_row_id = session.user != PEER_USER;
+            create_table::prepare(&mut session.exec, catalog, wanted, sql, adds_row_id).await?
+        }
+        DdlKind::AlterTable { table, renamed } => {
+            return alter_table::prepare(&mut session.exec, catalog, table, renamed.as_ref(), sql)
+                .await;
+        }
+        DdlKind::TruncateTable { table } => {
+            check_database(&table.database)?;
+            let found = catalog.table(&table.database, &table.table);
+            if found.is_some_and(|found| found.is_view()) {
+                return Err(SqlError::no_such_table(&table.database, &table.table).into());
             }
-            DdlKind::DropGlobalIndex { table, name } => {
-                let text =
-                    dry_run::definition_text(&mut session.exec, first_shard(catalog)?, table).await?;
-                if definition::keys(&text).iter().any(|key| key.name.eq_ignore_ascii_case(name)) {
-                    return alter_table::prepare(&mut session.exec, catalog, table, None, sql).await;
-                }
-                global_index::dropped(catalog, table, name)?
+            let id = known(catalog, table)?;
+            if catalog.is_global_index(id) {
+                return Err(global_index::is_one(
+                    &table.table,
+                    "TRUNCATE the indexed table instead",
+                )
+                .into());
             }
-            DdlKind::RenameTables { pairs } => renamed_tables(catalog, pairs, sql)?,
-            DdlKind::CreateView { view, there, materialized, body } => {
-                return super::view::prepare_create_view(session, catalog, view, *there, *materialized, (body, sql))
-                    .await;
+            let numbered = found.is_some_and(|found| found.auto_increment.is_some());
+            let mut wanted = SchemaChangeSpec {
+                told: ApplyDetection::Again(Vec::new()),
+                changes: numbered.then(|| restarted(table, 1)).into_iter().collect(),
+                ..of_table(table, Some(id), sql)
+            };
+            let indexes = catalog.global_indexes_of(id);
+            for own in indexes.filter_map(|index| catalog.table_by_id(index.table)) {
+                let name = TableName { database: own.database.clone(), table: own.name.clone() };
+                wanted.also.push(format!("TRUNCATE TABLE {}", full_name(&name)));
+                wanted.objects.insert(object(&name));
+                wanted.tables.insert(own.id);
             }
-            DdlKind::CreateTableAs { .. }
-            | DdlKind::DropTables { .. }
-            | DdlKind::DropViews { .. }
-            | DdlKind::CreateGlobalIndex { .. }
-            | DdlKind::Reshard { .. } => {
-                return Err(SqlError::internal("unexpected kind of schema change").into());
+            wanted
+        }
+        DdlKind::DropGlobalIndex { table, name } => {
+            let text =
+                dry_run::definition_text(&mut session.exec, first_shard(catalog)?, table).await?;
+            if definition::keys(&text).iter().any(|key| key.name.eq_ignore_ascii_case(name)) {
+                return alter_table::prepare(&mut session.exec, catalog, table, None, sql).await;
             }
-        };
-        Ok(PreparedDdl::Change(Box::new(wanted)))
-    }
+            global_index::dropped(catalog, table, name)?
+        }
+        DdlKind::RenameTables { pairs } => renamed_tables(catalog, pairs, sql)?,
+        DdlKind::CreateView { view, there, materialized, body } => {
+            return super::view::prepare_create_view(
+                session,
+                catalog,
+                view,
+                *there,
+                *materialized,
+                (body, sql),
+            )
+            .await;
+        }
+        DdlKind::CreateTableAs { .. }
+        | DdlKind::DropTables { .. }
+        | DdlKind::DropViews { .. }
+        | DdlKind::CreateGlobalIndex { .. }
+        | DdlKind::Reshard { .. } => {
+            return Err(SqlError::internal("unexpected kind of schema change").into());
+        }
+    };
+    Ok(PreparedDdl::Change(Box::new(wanted)))
+}
 
 /// Returns the change that restarts the table's sequence at the statement's AUTO_INCREMENT.
 pub(super) fn asked_number(

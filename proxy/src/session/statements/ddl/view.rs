@@ -26,114 +26,114 @@ use shardline_router::{
 };
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
-    pub(super) async fn prepare_create_view(
-        session: &mut Session,
-        catalog: &Catalog,
-        view: &TableName,
-        there: IfExists,
-        materialized: bool,
-        (body, sql): (&str, &[u8]),
-    ) -> Result<PreparedDdl, Failure> {
-        check_database(&view.database)?;
-        if !catalog.databases.contains_key(&view.database) {
-            return Err(SqlError::unknown_database(&view.database).into());
+pub(super) async fn prepare_create_view(
+    session: &mut Session,
+    catalog: &Catalog,
+    view: &TableName,
+    there: IfExists,
+    materialized: bool,
+    (body, sql): (&str, &[u8]),
+) -> Result<PreparedDdl, Failure> {
+    check_database(&view.database)?;
+    if !catalog.databases.contains_key(&view.database) {
+        return Err(SqlError::unknown_database(&view.database).into());
+    }
+    let before = catalog.table(&view.database, &view.table).cloned();
+    match (&before, there) {
+        (Some(_), IfExists::Refused | IfExists::Kept) => {
+            let kept = there == IfExists::Kept;
+            session.exists_already(kept, SqlError::table_exists(&view.table))?;
+            return Ok(PreparedDdl::Answered);
         }
-        let before = catalog.table(&view.database, &view.table).cloned();
-        match (&before, there) {
-            (Some(_), IfExists::Refused | IfExists::Kept) => {
-                let kept = there == IfExists::Kept;
-                session.exists_already(kept, SqlError::table_exists(&view.table))?;
-                return Ok(PreparedDdl::Answered);
-            }
-            (Some(table), IfExists::Replaced | IfExists::Needed) if !table.is_view() => {
-                return Err(SqlError::wrong_object(&view.database, &view.table, "VIEW").into());
-            }
-            (None, IfExists::Needed) => {
-                return Err(SqlError::no_such_table(&view.database, &view.table).into());
-            }
-            (Some(_), IfExists::Replaced | IfExists::Needed)
-            | (None, IfExists::Refused | IfExists::Kept | IfExists::Replaced) => {}
+        (Some(table), IfExists::Replaced | IfExists::Needed) if !table.is_view() => {
+            return Err(SqlError::wrong_object(&view.database, &view.table, "VIEW").into());
         }
-        let shard = prepare::first_shard(catalog)?;
-        let (definition, shown) = dry_run::dry_run_view(&mut session.exec, shard, view, body).await?;
-        let select = expand::of_create(&shown).ok_or_else(|| {
-            SqlError::not_supported(
-                "the view contains text in a character set that other sessions would read \
+        (None, IfExists::Needed) => {
+            return Err(SqlError::no_such_table(&view.database, &view.table).into());
+        }
+        (Some(_), IfExists::Replaced | IfExists::Needed)
+        | (None, IfExists::Refused | IfExists::Kept | IfExists::Replaced) => {}
+    }
+    let shard = prepare::first_shard(catalog)?;
+    let (definition, shown) = dry_run::dry_run_view(&mut session.exec, shard, view, body).await?;
+    let select = expand::of_create(&shown).ok_or_else(|| {
+        SqlError::not_supported(
+            "the view contains text in a character set that other sessions would read \
                  differently",
-                "write the text in utf8mb4",
-            )
-        })?;
-        let mut clauses = Clauses::of(sql, session.exec.mode);
-        if let (IfExists::Needed, Some(old)) =
-            (there, before.as_ref().and_then(|old| old.definer.clone()))
-        {
-            // ALTER VIEW keeps the clauses that it does not specify.
-            clauses.account.get_or_insert(old.account);
-            clauses.security.get_or_insert(old.security);
-        }
-        let definer = session.definer_of(clauses).filter(|_| catalog.version >= ClusterVersion(3));
-        let change = created(view, definition, select.clone(), definer);
-        let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
-        changes.push(change);
-        let mut trial = catalog.clone();
-        for change in &changes {
-            let applied = trial.apply(change);
-            applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
-        }
-        let back = match before.as_deref().and_then(|table| table.view.as_deref()) {
-            Some(select) => create_sql(view, false, select),
-            None => drop_sql(view),
-        };
-        let wanted = SchemaChangeSpec {
-            back: Some(back),
-            told: ApplyDetection::Again(Vec::new()),
-            changes,
-            ..of_view(view, create_sql(view, materialized, &select))
-        };
-        Ok(PreparedDdl::Change(Box::new(wanted)))
+            "write the text in utf8mb4",
+        )
+    })?;
+    let mut clauses = Clauses::of(sql, session.exec.mode);
+    if let (IfExists::Needed, Some(old)) =
+        (there, before.as_ref().and_then(|old| old.definer.clone()))
+    {
+        // ALTER VIEW keeps the clauses that it does not specify.
+        clauses.account.get_or_insert(old.account);
+        clauses.security.get_or_insert(old.security);
     }
+    let definer = session.definer_of(clauses).filter(|_| catalog.version >= ClusterVersion(3));
+    let change = created(view, definition, select.clone(), definer);
+    let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
+    changes.push(change);
+    let mut trial = catalog.clone();
+    for change in &changes {
+        let applied = trial.apply(change);
+        applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+    }
+    let back = match before.as_deref().and_then(|table| table.view.as_deref()) {
+        Some(select) => create_sql(view, false, select),
+        None => drop_sql(view),
+    };
+    let wanted = SchemaChangeSpec {
+        back: Some(back),
+        told: ApplyDetection::Again(Vec::new()),
+        changes,
+        ..of_view(view, create_sql(view, materialized, &select))
+    };
+    Ok(PreparedDdl::Change(Box::new(wanted)))
+}
 
-    /// Drops views one at a time, and reports the missing ones at the end.
-    pub(super) async fn drop_views(
-        session: &mut Session,
-        views: &[TableName],
-        if_exists: bool,
-        deadline: Instant,
-    ) -> Result<(), Failure> {
-        let mut missing = Vec::new();
-        for view in views {
-            check_database(&view.database)?;
-            loop {
-                let catalog = session.exec.catalog();
-                let found: Option<Arc<Table>> = catalog.table(&view.database, &view.table).cloned();
-                drop(catalog);
-                let Some(select) = found.as_deref().and_then(|table| table.view.as_deref()) else {
-                    missing.push(format!("{}.{}", view.database, view.table));
-                    break;
-                };
-                let wanted = SchemaChangeSpec {
-                    back: Some(create_sql(view, false, select)),
-                    told: ApplyDetection::Again(Vec::new()),
-                    changes: vec![dropped(view)],
-                    ..of_view(view, drop_sql(view))
-                };
-                if change::apply(&mut session.exec, wanted, deadline).await? {
-                    break;
-                }
-            }
-        }
-        match (missing.is_empty(), if_exists) {
-            (true, _) => Ok(()),
-            (false, false) => Err(SqlError::unknown_view(&missing.join(",")).into()),
-            (false, true) => {
-                for name in missing {
-                    let text = SqlError::unknown_view(&name).message;
-                    session.exec.push_note(number::UNKNOWN_VIEW, text);
-                }
-                Ok(())
+/// Drops views one at a time, and reports the missing ones at the end.
+pub(super) async fn drop_views(
+    session: &mut Session,
+    views: &[TableName],
+    if_exists: bool,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let mut missing = Vec::new();
+    for view in views {
+        check_database(&view.database)?;
+        loop {
+            let catalog = session.exec.catalog();
+            let found: Option<Arc<Table>> = catalog.table(&view.database, &view.table).cloned();
+            drop(catalog);
+            let Some(select) = found.as_deref().and_then(|table| table.view.as_deref()) else {
+                missing.push(format!("{}.{}", view.database, view.table));
+                break;
+            };
+            let wanted = SchemaChangeSpec {
+                back: Some(create_sql(view, false, select)),
+                told: ApplyDetection::Again(Vec::new()),
+                changes: vec![dropped(view)],
+                ..of_view(view, drop_sql(view))
+            };
+            if change::apply(&mut session.exec, wanted, deadline).await? {
+                break;
             }
         }
     }
+    match (missing.is_empty(), if_exists) {
+        (true, _) => Ok(()),
+        (false, false) => Err(SqlError::unknown_view(&missing.join(",")).into()),
+        (false, true) => {
+            for name in missing {
+                let text = SqlError::unknown_view(&name).message;
+                session.exec.push_note(number::UNKNOWN_VIEW, text);
+            }
+            Ok(())
+        }
+    }
+}
 
 /// Builds the CREATE OR REPLACE VIEW for a shard. It uses SQL SECURITY INVOKER: the proxy checks
 /// access itself, and its backend accounts are temporary, so none can be the definer.

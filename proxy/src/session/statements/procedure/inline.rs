@@ -1,11 +1,5 @@
 //! Triggers, stored functions and events, which the proxy interprets as procedures.
 
-use shardline_wire::column::ColumnDefinition;
-use shardline_results::answer::Table as ResultTable;
-use shardline_backend::TextResult;
-use bytes::Bytes;
-use shardline_rowwise::Value as RowValue;
-use shardline_model::event::Event;
 use super::{
     ProcedureStepError,
     context::ProcedureDefinition,
@@ -17,21 +11,27 @@ use crate::{
     execute::{answer::Protocol, statement::Statement},
     session::Session,
 };
+use bytes::Bytes;
+use shardline_backend::TextResult;
+use shardline_model::event::Event;
 use shardline_model::{
     catalog::{Catalog, Table},
     definer::Definer,
     details::Trigger,
 };
+use shardline_results::answer::Table as ResultTable;
 use shardline_router::{
     naming,
     plan::{Routine, TableName},
     procedure::{Target, read::RETURNED},
     side_effects::{self, Call, Evaluation},
 };
+use shardline_rowwise::Value as RowValue;
 use shardline_rowwise::{
     Value,
     trigger::{Argument, TriggerProgram},
 };
+use shardline_wire::column::ColumnDefinition;
 use shardline_wire::connection::Overflow;
 use std::{mem::replace, sync::Arc};
 
@@ -84,7 +84,8 @@ impl Session {
         self.response(format!("SET time_zone = {zone}").as_bytes()).await?;
         let text = format!("PROCEDURE event() {}", event.body);
         let settings = (event.sql_mode.as_str(), event.collation.as_str());
-        let definition = ProcedureDefinition::of_text(&self.exec, &event.database, settings, text.as_bytes())?;
+        let definition =
+            ProcedureDefinition::of_text(&self.exec, &event.database, settings, text.as_bytes())?;
         let name = TableName { database: event.database.clone(), table: event.name.clone() };
         let mut frame = Frame::new(definition.procedure.clone());
         self.discards_results = true;
@@ -172,12 +173,15 @@ impl Session {
             let text = naming::replace_keeping_names(&sql, mode, edits);
             // The response waits for the commit.
             self.held(statement.written_as(&text), super::inner::ROWS_BYTES_MAX, Overflow::Send)
-                .await.map(Ok)
+                .await
+                .map(Ok)
         };
         let done = run.await.map_err(Failure::from);
         let held = match self.end_scope(scope, done).await? {
             Ok(held) => held,
-            Err(table) => return self.exec.answer_table(&table, statement.protocol, statement.position),
+            Err(table) => {
+                return self.exec.answer_table(&table, statement.protocol, statement.position);
+            }
         };
         self.exec.client.connection.queue_raw(&held.packets);
         self.exec.client.connection.set_sequence(held.sequence);
@@ -199,7 +203,8 @@ impl Session {
                 let at = call.column.filter(|_| is_utf8).ok_or_else(|| error.clone())?;
                 let own = arguments.by_ref().take(call.arguments.len()).collect();
                 let value = Box::pin(self.call_function(&call.name, own)).await?;
-                let Cell { column, value } = self.cell(format!("SELECT {value}").as_bytes()).await?;
+                let Cell { column, value } =
+                    self.cell(format!("SELECT {value}").as_bytes()).await?;
                 let known = &mut result.columns[at];
                 if value.is_some() && column.length >= known.length {
                     *known = ColumnDefinition { name: known.name.clone(), ..column };

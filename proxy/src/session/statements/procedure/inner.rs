@@ -54,7 +54,10 @@ impl Session {
     ) -> Result<(), ProcedureStepError> {
         let overflow = if self.discards_results { Overflow::Drop } else { Overflow::Send };
         let held = self.held(inner(sql, protocol), RESULT_BYTES_MAX, overflow).await?;
-        if self.discards_results || held.overflown || held.packets.get(HEADER_LENGTH).is_none_or(|first| *first == OK) {
+        if self.discards_results
+            || held.overflown
+            || held.packets.get(HEADER_LENGTH).is_none_or(|first| *first == OK)
+        {
             return Ok(());
         }
         if self.row_by_row.scopes > 0 {
@@ -92,7 +95,8 @@ impl Session {
             is_privileged |=
                 self.plan_in_block(&sql, &catalog, |plan, note| body.add(instruction, plan, note))?;
         }
-        let takes_rows = protocol == Protocol::Text && !self.discards_results
+        let takes_rows = protocol == Protocol::Text
+            && !self.discards_results
             && self.exec.client.capabilities.contains(Capabilities::MULTI_RESULTS);
         if body.returns_rows && !takes_rows {
             return None;

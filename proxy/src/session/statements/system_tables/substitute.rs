@@ -1,6 +1,5 @@
 //! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
 
-use shardline_programs::event;
 use super::references::Query;
 use crate::{cluster::registry::SessionView, session::statements::ddl::global_index::PREFIX};
 use shardline_model::details::ROW_ID;
@@ -9,6 +8,7 @@ use shardline_model::{
     global_index::GlobalIndex,
     sql::quote_identifier,
 };
+use shardline_programs::event;
 use shardline_router::{reserved::OWN_SCHEMA, trigger};
 use shardline_txn_driver::restricted::ROLE_PREFIX;
 
@@ -101,7 +101,8 @@ impl SubstituteTable<'_> {
         }
         for (event, _) in if table == "EVENTS" { self.catalog.events() } else { Vec::new() } {
             let value = |name: &String| {
-                event::show::column(&event, name, self.catalog).map_or("NULL".to_owned(), |it| hex(&it))
+                event::show::column(&event, name, self.catalog)
+                    .map_or("NULL".to_owned(), |it| hex(&it))
             };
             let values: Vec<_> = columns.iter().map(value).collect();
             text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
