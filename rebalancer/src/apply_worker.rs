@@ -3,17 +3,18 @@
 //! transaction finds another owner in the worker's state row and is rolled back.
 
 use crate::{
-    batch::{Batch, RowGroup, STATEMENT_BYTES, Statement, build_group_upserts},
+    batch::{Batch, Guard, Method, RowGroup, STATEMENT_BYTES, Statement},
     error::{MoveError, Side},
     fault,
     in_flight::{ApplyWork, InFlight},
     lock_retry::LockRetry,
-    session::{Session, WRITING},
+    session::{READING, Session, WRITING},
     state::FlowStateSql,
     table::Table,
 };
 use shardline_binlog::position::Position;
 use shardline_mysql::{account::Endpoint, connection::text};
+use std::time::{Duration, Instant};
 use std::{
     collections::VecDeque,
     sync::{Arc, atomic::Ordering},
@@ -29,11 +30,18 @@ const GATHERED_MAX: usize = 2_000;
 /// Bytes reserved in a packet in addition to the statement.
 const STATEMENT_ROOM: usize = 1_024;
 
+const DUPLICATE: u16 = 1062;
+/// How long a row waits for a conflicting row outside the move to go away.
+const COLLISION_MAX: Duration = Duration::from_secs(15);
+const COLLISION_PAUSE: Duration = Duration::from_millis(100);
+
 /// The state of one apply worker.
 pub(crate) struct ApplyWorker {
     pub(crate) number: usize,
     pub(crate) side: Side,
     pub(crate) endpoint: Endpoint,
+    /// The server that the rows come from.
+    pub(crate) sender: (Side, Endpoint),
     pub(crate) names: FlowStateSql,
     pub(crate) tables: Vec<Arc<Table>>,
     pub(crate) run: Arc<InFlight>,
@@ -46,7 +54,8 @@ pub(crate) struct ApplyWorker {
 #[derive(Default)]
 struct ApplyBatch {
     batch: Batch,
-    chunk: Vec<Statement>,
+    /// Copied rows, with the index of their table.
+    chunk: Vec<(usize, RowGroup)>,
     numbers: Vec<u64>,
     position: Option<Position>,
     permits: Vec<Arc<tokio::sync::OwnedSemaphorePermit>>,
@@ -71,8 +80,8 @@ impl ApplyWorker {
             {
                 queue.push_back(work);
             }
-            let gathered = self.gather(&mut queue);
-            self.write(&mut session, &gathered, limit).await?;
+            let mut gathered = self.gather(&mut queue);
+            self.write(&mut session, &mut gathered, limit).await?;
             if let Some(position) = gathered.position {
                 self.written = position;
             }
@@ -111,7 +120,7 @@ impl ApplyWorker {
                     }
                     gathered.numbers.push(number);
                     bytes += rows.iter().map(RowGroup::bytes).sum::<usize>();
-                    gathered.chunk.extend(build_group_upserts(&self.tables[table], rows));
+                    gathered.chunk.extend(rows.into_iter().map(|rows| (table, rows)));
                     gathered.permits.push(permit);
                 }
             }
@@ -122,23 +131,88 @@ impl ApplyWorker {
     async fn write(
         &self,
         session: &mut Session,
-        gathered: &ApplyBatch,
+        gathered: &mut ApplyBatch,
         limit: usize,
     ) -> Result<(), MoveError> {
-        let mut statements = gathered.batch.statements(&self.tables);
-        let statements = if statements.is_empty() { &gathered.chunk } else { &mut statements };
-        if statements.is_empty() {
-            return Ok(());
+        let position = gathered.position.clone().unwrap_or_else(|| self.written.clone());
+        let (mut turn, mut progressed) = (LockRetry::default(), Instant::now());
+        let mut method = Method::Insert;
+        loop {
+            let mut statements = gathered.batch.statements(&self.tables, method);
+            let chunk = gathered.chunk.iter();
+            statements.extend(
+                chunk.flat_map(|(table, rows)| rows.statements(&self.tables[*table], method)),
+            );
+            for statement in &statements {
+                self.check_length(statement, limit)?;
+            }
+            let collided = match statements.is_empty() {
+                true => Ok(None),
+                false => self.transaction(session, &statements, &position).await,
+            };
+            let guard = match collided {
+                Ok(None) => return turn.done(session).await,
+                Ok(Some(guard)) => guard,
+                Err(MoveError::Refused { error, .. })
+                    if error.code == DUPLICATE && method == Method::Insert =>
+                {
+                    session.one("rolling back", "ROLLBACK").await?;
+                    method = Method::CheckAndReplace;
+                    continue;
+                }
+                Err(error) => {
+                    turn.again(session, error).await?;
+                    continue;
+                }
+            };
+            session.one("rolling back", "ROLLBACK").await?;
+            method = Method::Insert;
+            match self.withdraw_outdated(session, guard, gathered).await? {
+                None => progressed = Instant::now(),
+                Some(_) if progressed.elapsed() < COLLISION_MAX => {
+                    tokio::time::sleep(COLLISION_PAUSE).await
+                }
+                Some(rows) => {
+                    let table = self.tables[guard.table].name.clone();
+                    return Err(MoveError::Collision { table, side: self.side, rows });
+                }
+            }
         }
-        for statement in statements.iter() {
-            self.check_length(statement, limit)?;
+    }
+
+    /// Handles a collision. A row whose shard key has changed since it was read collides with its own
+    /// new version, and is not written. Otherwise the other row may be such a version, which its own move
+    /// will delete. Returns the first value that still collides.
+    async fn withdraw_outdated(
+        &self,
+        session: &mut Session,
+        guard: &Guard,
+        gathered: &mut ApplyBatch,
+    ) -> Result<Option<String>, MoveError> {
+        const WHAT: &str = "checking a duplicate key";
+        let (Table { sql_name, inside, .. }, key) = (&*self.tables[guard.table], &guard.key.0);
+        let numbered = guard.values.iter().enumerate();
+        let cases: String =
+            numbered.map(|(at, value)| format!(" WHEN {key} = {value} THEN {at}")).collect();
+        let all = guard.values.join(", ");
+        let sql = format!(
+            "SELECT CASE{cases} END FROM {sql_name} WHERE {key} IN ({all}) AND NOT {inside}"
+        );
+        let found = session.one(WHAT, &sql).await?.rows;
+        let mut sender = Session::open(self.sender.0, &self.sender.1, READING).await?;
+        for value in
+            found.iter().filter_map(|row| guard.values.get(text(row, 0)?.parse::<usize>().ok()?))
+        {
+            let sql = format!("SELECT 1 FROM {sql_name} WHERE {key} = {value} AND {inside}");
+            if !sender.one(WHAT, &sql).await?.rows.is_empty() {
+                return Ok(Some(format!("{key} = {value}")));
+            }
+            gathered.batch.withdraw(guard, value);
+            for (_, rows) in gathered.chunk.iter_mut().filter(|it| it.0 == guard.table) {
+                rows.withdraw(guard, value);
+            }
         }
-        let position = gathered.position.as_ref().unwrap_or(&self.written);
-        let mut turn = LockRetry::default();
-        while let Err(error) = self.transaction(session, statements, position).await {
-            turn.again(session, error).await?;
-        }
-        turn.done(session).await
+        Ok(found.is_empty().then(|| format!("a value of {key}")))
     }
 
     /// Checks the packet limit. An oversized row is always alone in its statement.
@@ -147,19 +221,23 @@ impl ApplyWorker {
         if bytes <= limit {
             return Ok(());
         }
-        let is_of =
-            |table: &&Arc<Table>| statement.sql().starts_with(table.replace_sql().as_bytes());
+        let is_of = |table: &&Arc<Table>| {
+            ["INSERT", "REPLACE"]
+                .iter()
+                .any(|verb| statement.sql().starts_with(table.write_sql(verb).as_bytes()))
+        };
         let table = self.tables.iter().find(is_of);
         let table = table.map_or_else(|| "a table".to_owned(), |table| table.name.clone());
         Err(MoveError::RowTooLarge { table, bytes, side: self.side, limit })
     }
 
-    async fn transaction(
+    /// Runs the statements and commits. After a collision, it returns that check and stays open.
+    async fn transaction<'s>(
         &self,
         session: &mut Session,
-        statements: &[Statement],
+        statements: &'s [Statement],
         position: &Position,
-    ) -> Result<(), MoveError> {
+    ) -> Result<Option<&'s Guard>, MoveError> {
         const WHAT: &str = "writing moved rows";
         fault::point("lane.begin").await?;
         let mut packet =
@@ -168,7 +246,9 @@ impl ApplyWorker {
         let mut first = true;
         for statement in statements {
             if packet.len() + statement.sql().len() > STATEMENT_BYTES {
-                self.send(session, &packet, &guards, first, WHAT).await?;
+                if let Some(guard) = self.send(session, &packet, &guards, first, WHAT).await? {
+                    return Ok(Some(guard));
+                }
                 first = false;
                 packet.clear();
                 guards.clear();
@@ -178,42 +258,39 @@ impl ApplyWorker {
             }
             packet.extend_from_slice(statement.sql());
             guards.push(match statement {
-                Statement::Guard(table, _) => Some(*table),
+                Statement::Guard(guard, _) => Some(guard),
                 Statement::Write(_) => None,
             });
         }
-        self.send(session, &packet, &guards, first, WHAT).await?;
+        if let Some(guard) = self.send(session, &packet, &guards, first, WHAT).await? {
+            return Ok(Some(guard));
+        }
         fault::point("lane.commit").await?;
         session.one(WHAT, "COMMIT").await?;
-        fault::point("lane.committed").await
+        fault::point("lane.committed").await.map(|()| None)
     }
 
-    /// Sends part of a transaction and checks the results. The first part starts the transaction.
-    async fn send(
+    /// Sends part of a transaction, and returns the check that failed. The first part starts the
+    /// transaction.
+    async fn send<'s>(
         &self,
         session: &mut Session,
         packet: &[u8],
-        guards: &[Option<usize>],
+        guards: &[Option<&'s Guard>],
         first: bool,
         what: &'static str,
-    ) -> Result<(), MoveError> {
+    ) -> Result<Option<&'s Guard>, MoveError> {
         if packet.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let answers = session.run(what, packet).await?;
         if first && answers.get(1).is_none_or(|answer| answer.affected != 1) {
             return Err(MoveError::NotOwner { id: self.names.id.clone() });
         }
-        for (guard, answer) in guards.iter().zip(&answers) {
-            let Some(table) = guard.and_then(|number| self.tables.get(number)) else { continue };
-            if !answer.rows.is_empty() {
-                let rows: Vec<String> = answer.rows.iter().filter_map(|row| text(row, 0)).collect();
-                let rows = format!("{} = {}", table.guards().join(", "), rows.join(", "));
-                let table = table.name.clone();
-                return Err(MoveError::Collision { table, side: self.side, rows });
-            }
-        }
-        Ok(())
+        Ok(guards
+            .iter()
+            .zip(&answers)
+            .find_map(|(guard, answer)| guard.filter(|_| !answer.rows.is_empty())))
     }
 }
 

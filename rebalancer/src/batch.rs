@@ -2,6 +2,8 @@
 //! applied. Deletes come first, so that they cannot conflict with the writes. No I/O.
 
 use crate::table::Table;
+use crate::table::row_sql;
+use std::ops::Range;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Target size of a statement, in bytes.
@@ -14,7 +16,7 @@ const KEYS_MAX: usize = 400;
 pub(crate) struct Tuple {
     /// The row as a parenthesized value list.
     pub(crate) sql: Vec<u8>,
-    /// The row's values for the columns in [`Table::guards`], in that order.
+    /// The row's values for the keys of [`Table::guards`].
     pub(crate) guards: Vec<String>,
 }
 
@@ -50,13 +52,39 @@ impl RowOp {
     }
 }
 
+/// How rows are written to a table in which rows outside the move can have the same unique key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// Delete their older versions, then insert them. A concurrent client's row cannot be overwritten.
+    Insert,
+    /// After a duplicate key error: check which rows collide, and replace older rows of the move.
+    CheckAndReplace,
+}
+
 /// A statement, and how its result is interpreted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Statement {
     /// A DELETE or REPLACE.
     Write(Vec<u8>),
-    /// A collision check on the table with this index: any returned row is a conflict.
-    Guard(usize, String),
+    /// A collision check: any returned row is a conflict.
+    Guard(Guard, String),
+}
+
+/// The values of one unique key that are about to be written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Guard {
+    /// Index of the table within the move.
+    pub(crate) table: usize,
+    /// The key's columns as SQL, and their positions among a row's guard values.
+    pub(crate) key: (String, Range<usize>),
+    pub(crate) values: Vec<String>,
+}
+
+impl Guard {
+    /// Whether a row with these guard values has the key value `value`.
+    pub(crate) fn matches(&self, guards: &[String], value: &str) -> bool {
+        guards.get(self.key.1.clone()).is_some_and(|own| row_sql(own) == value)
+    }
 }
 
 impl Statement {
@@ -90,8 +118,17 @@ impl Batch {
         self.rows.len()
     }
 
+    /// Deletes the rows with a key value instead of writing them.
+    pub(crate) fn withdraw(&mut self, guard: &Guard, value: &str) {
+        for (_, state) in self.rows.iter_mut().filter(|((table, _), _)| *table == guard.table) {
+            if matches!(state, RowState::Upsert(tuple) if guard.matches(&tuple.guards, value)) {
+                *state = RowState::Delete;
+            }
+        }
+    }
+
     /// Returns the statements in execution order.
-    pub(crate) fn statements(&self, tables: &[Arc<Table>]) -> Vec<Statement> {
+    pub(crate) fn statements(&self, tables: &[Arc<Table>], method: Method) -> Vec<Statement> {
         let mut statements = Vec::new();
         for table in tables {
             let from = (table.number, Vec::new());
@@ -116,28 +153,27 @@ impl Batch {
                 RowState::Upsert(tuple) => Some(tuple),
                 RowState::Delete => None,
             });
-            statements.extend(build_upserts(table, tuples));
+            statements.extend(build_upserts(table, tuples, method));
         }
         statements
     }
 }
 
-fn build_upserts<'a>(table: &Table, tuples: impl Iterator<Item = &'a Tuple>) -> Vec<Statement> {
+fn build_upserts<'a>(
+    table: &Table,
+    tuples: impl Iterator<Item = &'a Tuple>,
+    method: Method,
+) -> Vec<Statement> {
     let mut statements = Vec::new();
     let mut open = RowGroup::default();
     for tuple in tuples {
         if !open.fits(tuple.sql.len()) {
-            statements.extend(std::mem::take(&mut open).statements(table));
+            statements.extend(std::mem::take(&mut open).statements(table, method));
         }
         open.push(&tuple.sql, tuple.guards.iter().cloned());
     }
-    statements.extend(open.statements(table));
+    statements.extend(open.statements(table, method));
     statements
-}
-
-/// Returns the statements that write pre-built groups of rows.
-pub(crate) fn build_group_upserts(table: &Table, rows: Vec<RowGroup>) -> Vec<Statement> {
-    rows.into_iter().flat_map(|rows| rows.statements(table)).collect()
 }
 
 /// The rows of one REPLACE statement.
@@ -145,9 +181,8 @@ pub(crate) fn build_group_upserts(table: &Table, rows: Vec<RowGroup>) -> Vec<Sta
 pub(crate) struct RowGroup {
     /// Comma-separated value lists.
     tuples: Vec<u8>,
-    /// The values of the collision-checked unique keys, in row-major order.
-    guards: Vec<String>,
-    count: usize,
+    /// For each row, its bytes in `tuples` and its guard values.
+    rows: Vec<(Range<usize>, Vec<String>)>,
 }
 
 /// Maximum number of rows per statement.
@@ -156,7 +191,8 @@ const TUPLES_MAX: usize = 10_000;
 impl RowGroup {
     /// Whether a tuple still fits. The first always does.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
-        self.count == 0 || (self.count < TUPLES_MAX && self.tuples.len() + bytes < STATEMENT_BYTES)
+        self.rows.is_empty()
+            || (self.rows.len() < TUPLES_MAX && self.tuples.len() + bytes < STATEMENT_BYTES)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -164,33 +200,44 @@ impl RowGroup {
     }
 
     pub(crate) fn push(&mut self, tuple: &[u8], guards: impl Iterator<Item = String>) {
-        if self.count > 0 {
+        if !self.rows.is_empty() {
             self.tuples.push(b',');
         }
+        self.rows.push((self.tuples.len()..self.tuples.len() + tuple.len(), guards.collect()));
         self.tuples.extend_from_slice(tuple);
-        self.guards.extend(guards);
-        self.count += 1;
     }
 
-    /// Returns the collision checks, followed by the REPLACE statement.
-    pub(crate) fn statements(self, table: &Table) -> Vec<Statement> {
-        if self.count == 0 {
+    /// Removes the rows with a key value.
+    pub(crate) fn withdraw(&mut self, guard: &Guard, value: &str) {
+        let Self { tuples, rows } = std::mem::take(self);
+        for (bytes, guards) in rows.into_iter().filter(|row| !guard.matches(&row.1, value)) {
+            self.push(&tuples[bytes], guards.into_iter());
+        }
+    }
+
+    /// Returns the statements that write the rows.
+    pub(crate) fn statements(&self, table: &Table, method: Method) -> Vec<Statement> {
+        if self.rows.is_empty() {
             return Vec::new();
         }
-        let names = table.guards();
         let mut statements = Vec::with_capacity(2);
-        for (place, name) in names.iter().enumerate() {
-            let values: Vec<&str> =
-                self.guards.iter().skip(place).step_by(names.len()).map(String::as_str).collect();
-            let sql = format!(
-                "SELECT {name} FROM {} WHERE {name} IN ({}) AND NOT {} LIMIT 5",
-                table.sql_name,
-                values.join(", "),
-                table.inside
-            );
-            statements.push(Statement::Guard(table.number, sql));
+        for key in table.guards() {
+            let values: Vec<_> =
+                self.rows.iter().map(|row| row_sql(&row.1[key.1.clone()])).collect();
+            let rows =
+                format!("FROM {} WHERE {} IN ({})", table.sql_name, key.0, values.join(", "));
+            statements.push(match method {
+                Method::Insert => {
+                    Statement::Write(format!("DELETE {rows} AND {}", table.inside).into_bytes())
+                }
+                Method::CheckAndReplace => Statement::Guard(
+                    Guard { table: table.number, key, values },
+                    format!("SELECT 1 {rows} AND NOT {} LIMIT 1 LOCK IN SHARE MODE", table.inside),
+                ),
+            });
         }
-        let mut sql = table.replace_sql().into_bytes();
+        let inserts = method == Method::Insert && !statements.is_empty();
+        let mut sql = table.write_sql(if inserts { "INSERT" } else { "REPLACE" }).into_bytes();
         sql.extend_from_slice(&self.tuples);
         statements.push(Statement::Write(sql));
         statements
@@ -211,7 +258,7 @@ mod tests {
     }
 
     fn texts(batch: &Batch, table: Table) -> Vec<String> {
-        let statements = batch.statements(&[Arc::new(table)]);
+        let statements = batch.statements(&[Arc::new(table)], Method::CheckAndReplace);
         statements.iter().map(|one| String::from_utf8_lossy(one.sql()).into_owned()).collect()
     }
 
@@ -240,10 +287,23 @@ mod tests {
         }
         let statements = texts(&batch, table(&[&["id"]]));
         assert!(statements[0].starts_with("DELETE FROM `d`.`t` WHERE `id` IN (2) AND ("));
-        assert!(
-            statements[1].starts_with("SELECT `id` FROM `d`.`t` WHERE `id` IN (1, 3) AND NOT (")
-        );
+        assert!(statements[1].starts_with("SELECT 1 FROM `d`.`t` WHERE `id` IN (1, 3) AND NOT ("));
         assert_eq!(statements.len(), 3);
+    }
+
+    #[test]
+    fn a_composite_key_is_checked_and_its_rows_can_be_withdrawn() {
+        let (table, mut rows) = (table(&[&["id", "note"]]), RowGroup::default());
+        for id in ["1", "2", "3"] {
+            rows.push(format!("({id})").as_bytes(), [id.to_owned(), "'x'".to_owned()].into_iter());
+        }
+        let Statement::Guard(guard, sql) = &rows.statements(&table, Method::CheckAndReplace)[0]
+        else {
+            panic!("no check")
+        };
+        assert!(sql.contains("(`id`, `note`) IN ((1, 'x'), (2, 'x'), (3, 'x'))"), "{sql}");
+        rows.withdraw(guard, "(2, 'x')");
+        assert!(rows.statements(&table, Method::Insert)[1].sql().ends_with(b"VALUES (1),(3)"));
     }
 
     #[test]

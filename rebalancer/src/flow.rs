@@ -236,6 +236,7 @@ impl Flow {
                 number,
                 side: to,
                 endpoint: endpoint(&spec, to).clone(),
+                sender: (from, endpoint(&spec, from).clone()),
                 names: names.clone(),
                 tables: tables.clone(),
                 run: run.clone(),

@@ -17,6 +17,7 @@ use shardline_binlog::{
 };
 use shardline_model::{hash, key::Key};
 use shardline_mysql::connection::{Row as TextRow, text};
+use std::ops::Range;
 
 /// How rows are partitioned among apply workers. Each worker writes in binlog order, so two rows
 /// that may hold the same unique value at different times must go to the same worker.
@@ -52,8 +53,10 @@ pub(crate) struct Table {
     pub(crate) spread: WorkerPartitioning,
     /// Whether a unique key lacks the shard key, so that rows outside the move can conflict.
     pub(crate) guarded: bool,
-    /// Indexes of the columns that form a single-column unique key without the shard key.
+    /// Indexes of the columns of the unique keys without the shard key, one key after the other.
     guards: Vec<usize>,
+    /// The positions of each of those keys in `guards`.
+    guard_keys: Vec<Range<usize>>,
     /// An SQL condition that matches exactly the moving rows.
     pub(crate) inside: String,
 }
@@ -103,8 +106,12 @@ impl Table {
             spec.key_columns.iter().all(has)
         };
         let guarded = !unique_keys.iter().all(has_shard_key);
-        let alone = unique_keys.iter().filter(|key| key.len() == 1 && !has_shard_key(key));
-        let guards = alone.filter_map(|key| place(&key[0])).collect();
+        let (mut guards, mut guard_keys) = (Vec::new(), Vec::new());
+        for key in unique_keys.iter().filter(|key| !has_shard_key(key)) {
+            let Some(columns) = key.iter().map(place).collect::<Option<Vec<_>>>() else { continue };
+            guard_keys.push(guards.len()..guards.len() + columns.len());
+            guards.extend(columns);
+        }
         let plain = primary.iter().all(|place| key::is_plain(&definition.columns[*place].kind));
         let spread = if unique_keys.len() == 1 && plain {
             WorkerPartitioning::PrimaryKey
@@ -127,6 +134,7 @@ impl Table {
             spread,
             guarded,
             guards,
+            guard_keys,
             definition,
         })
     }
@@ -140,17 +148,22 @@ impl Table {
         self.primary.iter().map(|place| quoted(&self.column(*place).name)).collect()
     }
 
-    /// Returns the REPLACE statement up to and including `VALUES`.
-    pub(crate) fn replace_sql(&self) -> String {
+    /// Returns the INSERT or REPLACE statement up to and including `VALUES`.
+    pub(crate) fn write_sql(&self, verb: &str) -> String {
         let names: Vec<String> =
             self.written.iter().map(|place| quoted(&self.column(*place).name)).collect();
-        format!("REPLACE INTO {} ({}) VALUES ", self.sql_name, names.join(", "))
+        format!("{verb} INTO {} ({}) VALUES ", self.sql_name, names.join(", "))
     }
 
-    /// Returns the quoted columns that need a collision check: single-column unique keys other than
-    /// the shard key, where a row outside the move may hold a moving row's value.
-    pub(crate) fn guards(&self) -> Vec<String> {
-        self.guards.iter().map(|place| quoted(&self.column(*place).name)).collect()
+    /// Returns the unique keys that need a collision check, because they lack the shard key and a row
+    /// outside the move may hold a moving row's value. Each is its columns as SQL, and their positions
+    /// among a row's guard values.
+    pub(crate) fn guards(&self) -> impl Iterator<Item = (String, Range<usize>)> {
+        self.guard_keys.iter().map(|key| {
+            let names =
+                self.guards[key.clone()].iter().map(|place| quoted(&self.column(*place).name));
+            (row_sql(&names.collect::<Vec<_>>()), key.clone())
+        })
     }
 
     /// Returns the copy's select list: primary key, shard key, guards, then written columns.
@@ -429,6 +442,14 @@ fn unique_keys(rows: &[TextRow]) -> Vec<Vec<String>> {
         }
     }
     keys.into_iter().map(|(_, columns)| columns).collect()
+}
+
+/// Joins values into one SQL expression: a row constructor if there are several.
+pub(crate) fn row_sql(values: &[String]) -> String {
+    match values {
+        [one] => one.clone(),
+        _ => format!("({})", values.join(", ")),
+    }
 }
 
 #[cfg(test)]

@@ -72,6 +72,12 @@ async fn small_joins_and_upserts_take_at_most_five_round_trips() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_key_costs_round_trips_only_across_shards() -> Result<()> {
     let (_cluster, mut client) = with_tables(1).await?;
+    // Another database, whose guard is off.
+    let parents = "CREATE TABLE a (id INT PRIMARY KEY) SHARD BY HASH (id)";
+    sql::run(&mut client, &["CREATE DATABASE e", "USE e", parents]).await?;
+    for id in 1..1_000 {
+        client.query_drop(format!("INSERT INTO a VALUES ({id})")).await?;
+    }
     let mut costs = Vec::new();
     for (name, key) in [("plain", ""), ("near", "id"), ("far", "parent")] {
         let key = if key.is_empty() {
@@ -93,7 +99,7 @@ async fn a_foreign_key_costs_round_trips_only_across_shards() -> Result<()> {
             }
             counts.sort_unstable();
             costs.push(counts[20]);
-            client.query_drop("COMMIT").await?;
+            client.query_drop("ROLLBACK").await?;
         }
     }
     // In autocommit mode, the commit of the child row must wait for the parent's lock.

@@ -30,7 +30,12 @@ async fn rows_that_move_are_not_changed() -> Result<()> {
 
     // A new shard has them too, and gets rows by no trigger; so does the one that is left.
     ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
-    ends_with(&cluster, 0, &["rebalance", "start", "--all", "--timeout-s", "120"]).await?;
+    ends_with(
+        &cluster,
+        0,
+        &["rebalance", "start", "--all", "--until", "finished", "--timeout-s", "120"],
+    )
+    .await?;
     ensure!(sql::rows(&mut client, SUM).await? == before, "moved rows were changed");
     let mut third = cluster.connect_shard("s3").await?;
     let there = sql::value(&mut third, "SELECT COUNT(*) FROM d.t").await?;

@@ -228,7 +228,8 @@ impl<'c> Analysis<'c> {
         };
         let copies_differ = body.is_volatile && table.kind == TableKind::Broadcast;
         let reroutes = assigned.iter().any(|at| has_generated || routed.contains(at));
-        let is_native = !(body.needs_proxy || copies_differ || reroutes) && body.tables.iter().all(is_local);
+        let is_native =
+            !(body.needs_proxy || copies_differ || reroutes) && body.tables.iter().all(is_local);
         self.effects.fires_in_proxy |= !is_native;
         self.effects.cannot_be_staged |=
             !body.is_row_only() || !assigned.is_empty() && !table.foreign_keys().is_empty();

@@ -7,6 +7,7 @@ mod batch;
 mod conflicts;
 mod ids;
 mod index_maintenance;
+mod moved_keys;
 mod row_delta;
 
 use super::{

@@ -51,7 +51,7 @@ fn units() -> Membership {
 fn what_is_selected_and_written() {
     let table = table(&[&["k", "id"]]);
     assert_eq!(table.select_list(), "`k`, `id`, `k`, `id`, `k`, `note`");
-    assert_eq!(table.replace_sql(), "REPLACE INTO `d`.`t` (`id`, `k`, `note`) VALUES ");
+    assert_eq!(table.write_sql("REPLACE"), "REPLACE INTO `d`.`t` (`id`, `k`, `note`) VALUES ");
     let row = [Some(&b"7"[..]), Some(b"1"), Some(b"7"), Some(b"1"), Some(b"7"), None];
     let mut tuple = Vec::new();
     table.push_tuple(&mut tuple, &row).expect("a tuple");

@@ -3,7 +3,8 @@
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use shardline_base::Shutdown;
-use shardline_tests::{cluster::Cluster, random::Random, sql};
+use shardline_sim::Random;
+use shardline_tests::{cluster::Cluster, sql};
 use std::time::Duration;
 
 const SCHEMA: [&str; 7] = [

@@ -76,7 +76,7 @@ async fn run(has_constraints: bool) -> Result<()> {
     let mut day = Day::begin(cluster, bank, Random::new(seed));
     let racers = (0..if has_constraints { 4 } else { 0 }).map(|number| {
         let proxy = day.cluster.options(number % 2).into();
-        tokio::spawn(constraints::race(proxy, Random::part(seed, number as u64), day.stop.clone()))
+        tokio::spawn(constraints::race(proxy, Random::new(day.random.next()), day.stop.clone()))
     });
     let racers: Vec<_> = racers.collect();
     let outcome = async {

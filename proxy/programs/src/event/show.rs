@@ -5,6 +5,7 @@ use shardline_model::{
     event::{Event, EventStatus},
 };
 use shardline_results::answer::{self, Table};
+use shardline_wire::value::ColumnType;
 
 /// The columns of SHOW EVENTS, each with its name in `information_schema`.
 const LISTED: [(&str, &str); 15] = [
@@ -64,7 +65,11 @@ pub fn column(event: &Event, name: &str, catalog: &Catalog) -> Option<String> {
 }
 
 pub(super) fn list(catalog: &Catalog, database: &str, like: Option<&str>) -> Table {
-    let mut table = Table::of_text(&LISTED.map(|names| names.0)).with_integer(11);
+    let mut table =
+        Table::of_text(&LISTED.map(|names| names.0)).with_kind(11, ColumnType::LongLong, false);
+    for at in [5, 8, 9] {
+        table = table.with_kind(at, ColumnType::DateTime, false);
+    }
     for (event, _) in catalog.events() {
         if event.database == database && like.is_none_or(|like| answer::like(like, &event.name)) {
             table.push(LISTED.map(|names| column(&event, names.1, catalog)));

@@ -25,6 +25,8 @@ const DELETED_MAX: u64 = 200;
 pub(super) struct Batch {
     pub(super) sql: Vec<u8>,
     pub(super) rows: u64,
+    /// Whether new rows overwrite rows with their primary keys.
+    pub(super) replaces: bool,
 }
 
 impl Batch {
@@ -42,7 +44,8 @@ impl Batch {
             (RowChangeKind::Changed | RowChangeKind::New, 0) => {
                 let names: Vec<String> =
                     outcome.columns.iter().map(|column| quote_identifier(&column.name)).collect();
-                self.text(&format!("INSERT INTO {table} ({}) VALUES ", names.join(",")));
+                let verb = if self.replaces { "REPLACE" } else { "INSERT" };
+                self.text(&format!("{verb} INTO {table} ({}) VALUES ", names.join(",")));
             }
             (RowChangeKind::Changed | RowChangeKind::New, _) => self.text(","),
         }

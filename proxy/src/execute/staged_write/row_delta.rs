@@ -2,6 +2,7 @@
 //! reuse their keys. Rows are streamed from the compute node while the shards are written; at most
 //! one statement per shard is buffered.
 
+use super::moved_keys::MovedKeys;
 use super::{
     StagedApply,
     batch::{Batch, RowChangeKind},
@@ -117,8 +118,11 @@ impl Executor {
         self.step(|_| "write the changed rows to the shards".into());
         scratch.send_queries(&queries).await?;
         let mut added_or_deleted = 0;
+        let mut moved = BTreeMap::new();
         for (step, outcome) in steps {
-            let rows = self.apply(applying, scratch, outcome, step).await?;
+            let moved =
+                moved.entry(outcome.id).or_insert_with(|| MovedKeys::new(outcome, &self.catalog()));
+            let rows = self.apply(applying, scratch, (outcome, moved), step).await?;
             if step != RowChangeKind::Changed && outcome.index.is_none() {
                 added_or_deleted += rows;
             }
@@ -135,7 +139,7 @@ impl Executor {
         &mut self,
         applying: &mut StagedApply<'_>,
         scratch: &mut ComputeConnection,
-        outcome: &RowDelta,
+        (outcome, moved): (&RowDelta, &mut MovedKeys),
         step: RowChangeKind,
     ) -> Result<u64, Failure> {
         let opened = skip_columns(&mut scratch.connection).await;
@@ -150,8 +154,13 @@ impl Executor {
                 self.refuse_parent(outcome, "change the key of rows").await?;
             }
             rows += 1;
+            let replaces = moved.note(outcome, step, &row);
+            if batches.values().any(|batch| batch.replaces != replaces) {
+                self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
+            }
             for shard in owners(outcome, &row)? {
                 let batch = batches.entry(shard).or_default();
+                batch.replaces = replaces;
                 let before = batch.sql.len();
                 let mut values = TextRow::new(&row).skip(1).map_while(Result::ok);
                 batch.push(step, outcome, &mut values)?;
@@ -215,6 +224,7 @@ impl Executor {
         if batches.is_empty() {
             return Ok(());
         }
+        let replaces = batches.values().any(|batch| batch.replaces);
         let mut expected = Vec::with_capacity(batches.len());
         let mut parts = Vec::with_capacity(batches.len());
         for (shard, batch) in batches {
@@ -240,7 +250,7 @@ impl Executor {
         };
         // A system-versioned table may report one extra affected row per update.
         let versioned = "TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED'";
-        let as_expected = is_each(each)
+        let as_expected = is_each(each + u64::from(replaces))
             || step == RowChangeKind::Changed
                 && is_each(each + 1)
                 && self.is_listed(outcome, versioned, ["TABLE_SCHEMA", "TABLE_NAME"]).await?;

@@ -184,11 +184,11 @@ SELECT LAST_INSERT_ID();
 SELECT id, k FROM series ORDER BY id;
 SET auto_increment_increment = DEFAULT, auto_increment_offset = DEFAULT;
 -- A parent may have the name of one of Shardline's own tables. Restricting children are reported before a duplicate key.
-CREATE TABLE branch (id INT PRIMARY KEY) /*!999999 SHARD BY HASH (id) */;
-CREATE TABLE clerk (id INT PRIMARY KEY, branch INT, FOREIGN KEY (branch) REFERENCES branch (id)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE gtx (id INT PRIMARY KEY) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE clerk (id INT PRIMARY KEY, gtx INT, FOREIGN KEY (gtx) REFERENCES gtx (id)) /*!999999 SHARD BY HASH (id) */;
 ALTER TABLE clerk ADD COLUMN name TEXT;
-INSERT INTO branch VALUES (1), (2), (3);
+INSERT INTO gtx VALUES (1), (2), (3);
 INSERT INTO clerk VALUES (7, 1, 'a');
 #! error 1451
-UPDATE branch SET id = 2 WHERE id = 1;
+UPDATE gtx SET id = 2 WHERE id = 1;
 DROP DATABASE schemas_;
