@@ -63,6 +63,14 @@ async fn a_rebalance_and_a_drain_keep_constraints_and_triggers() -> Result<()> {
         deleted > 0 && counts == wanted.map(|n| n.to_string()),
         "{deleted} deleted: {counts:?}"
     );
+    // A session without a default database continues its transaction after a trigger.
+    let twice = [
+        "BEGIN",
+        "DELETE FROM d.customer WHERE id > 990",
+        "UPDATE d.audit SET customer = customer",
+        "ROLLBACK",
+    ];
+    sql::run(&mut cluster.connect().await?, &twice).await?;
     for (statement, error) in [
         ("DELETE FROM region", 1451),
         ("INSERT INTO office VALUES (2)", 1452),

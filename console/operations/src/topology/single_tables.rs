@@ -34,7 +34,10 @@ pub(super) fn check(
     tables: &[Arc<Table>],
     to: ShardId,
 ) -> Result<(), OperationError> {
-    for table in tables {
+    // A table without a primary key gets one when its job starts.
+    for table in
+        tables.iter().filter(|it| !(it.primary_key().is_empty() && catalog.has_all_details()))
+    {
         let mut trial = catalog.clone();
         let tried = trial.apply(&new_job(table)).and_then(|applied| {
             let sharding = TableSharding::Single { shard: Some(to) };

@@ -39,6 +39,14 @@ impl BackendConnection {
         &mut self,
         wanted: &SessionState,
     ) -> Result<(Restore, SessionState), BackendError> {
+        // A stored program may have selected a database. The transaction cannot change connections.
+        let keeps_database = wanted.database().is_none() && self.applied.database().is_some();
+        let kept = (keeps_database && self.in_transaction()).then(|| {
+            let mut kept = wanted.clone();
+            kept.set_database(self.applied.database());
+            kept
+        });
+        let wanted = kept.as_ref().unwrap_or(wanted);
         let mut restore = diff(&self.applied, wanted)
             .map_err(|source| BackendError::NotRestorable { name: self.name.clone(), source })?;
         if let Some(role) = self.login.as_ref().and_then(|login| login.role.as_deref()) {
