@@ -123,6 +123,7 @@ impl<H: Host> Run<'_, H> {
         let is_simple = !target.assignments.is_empty()
             && !self.ignores
             && !self.settings.calls_functions
+            && !crate::effects::is_checked_in_order(change, self.catalog)
             && info.has_primary_key()
             && info.table.triggers().is_empty()
             && !info.checked_id.iter().any(is_assigned)
@@ -317,11 +318,14 @@ impl<H: Host> Run<'_, H> {
         self.updating = vec![Some(info.table.id)];
         let done = self.write_update(info, (alias, self.ignores), old, assignments).await;
         let (outcome, mut new) = match self.end_row(done).await? {
-            Some((outcome, new)) if !(self.ignores && outcome.is_skipped) => (outcome, new),
-            _ if fires_if_skipped => {
+            // MariaDB skips a duplicate key without a warning.
+            done if fires_if_skipped
+                && done.as_ref().is_none_or(|it| matches!(it.0.counts, Some((_, 0)))) =>
+            {
                 self.convert(info, &mut wanted, &used).await?;
-                (Outcome::default(), wanted)
+                (done.map(|it| it.0).unwrap_or_default(), wanted)
             }
+            Some((outcome, new)) if !(self.ignores && outcome.is_skipped) => (outcome, new),
             _ => return Ok(Outcome::default()),
         };
         self.fire(info, (false, RowEvent::Update), old, &mut new).await?;

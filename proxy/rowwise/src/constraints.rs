@@ -147,21 +147,18 @@ impl<H: Host> Run<'_, H> {
         info: &TableInfo,
         rows: &[&Row],
     ) -> Result<(), H::Failure> {
+        let outer = self.deleting.len();
+        self.deleting.extend(rows.iter().map(|row| (info.table.id, (*row).clone())));
+        let mut done = Ok(());
         for child in &info.children {
-            let keys = keys_of(rows, &child.columns);
-            let own = positions(&info.table, &child.key.columns);
-            let is_own_parent = |row: &&Row| {
-                key_of(row, &own).is_some_and(|key| Some(key) == key_of(row, &child.columns))
-            };
-            if child.key.on_delete == ReferentialAction::Restrict
-                && child.other.as_ref().is_some_and(|table| table.id == info.table.id)
-                && rows.iter().any(is_own_parent)
-            {
-                return Err(referenced(child, &info.table).into());
+            if done.is_ok() {
+                done = self
+                    .act(child, child.key.on_delete, &keys_of(rows, &child.columns), None)
+                    .await;
             }
-            self.act(child, child.key.on_delete, &keys, None).await?;
         }
-        Ok(())
+        self.deleting.truncate(outer);
+        done
     }
 
     /// Applies the ON UPDATE actions for a row that was just updated.
@@ -217,6 +214,12 @@ impl<H: Host> Run<'_, H> {
         // InnoDB does not update a table again below an update of it.
         let is_cycle = new.is_some() && self.updating.contains(&Some(table.id));
         let is_restricted = action == ReferentialAction::Restrict || is_cycle;
+        // For InnoDB, a row still references its parent until its own actions are complete.
+        let columns = positions(table, &reference.key.columns);
+        let mut deleting = self.deleting.iter().filter(|it| is_restricted && it.0 == table.id);
+        if deleting.any(|it| key_of(&it.1, &columns).is_some_and(|key| keys.contains(&key))) {
+            return Err(referenced(reference, table).into());
+        }
         if is_restricted || self.updating.len() >= DEPTH_MAX {
             let sql = format!(
                 "SELECT 1 FROM {} WHERE {condition} LIMIT 1 LOCK IN SHARE MODE",

@@ -12,7 +12,7 @@ use shardline_router::{
     plan::{TableName, WriteEffects},
     trigger::BodyTraits,
     view::SessionView,
-    write_statement::{WriteBody, WriteStatement},
+    write_statement::{Change, WriteBody, WriteStatement},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -26,6 +26,11 @@ pub fn of_statement(
     written: &[Arc<TableName>],
 ) -> Option<WriteEffects> {
     let tables = written.iter().filter_map(|name| catalog.table(&name.database, &name.table));
+    if tables.clone().any(|table| catalog.unique_global_indexes(table.id).next().is_some())
+        && changes_unique_keys_in_order(sql, view, catalog)
+    {
+        return Some(WriteEffects { fires_in_proxy: true, ..WriteEffects::default() });
+    }
     let tables: Vec<_> = tables.filter(|table| catalog.has_effects(table)).collect();
     tables.first()?;
     let mut analysis = Analysis::new(catalog, view.sql_mode);
@@ -73,6 +78,27 @@ pub fn of_statement(
         effects.checks_in_proxy = true;
     }
     Some(effects)
+}
+
+fn changes_unique_keys_in_order(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> bool {
+    let is_ordered = sql.windows(5).any(|word| word.eq_ignore_ascii_case(b"ORDER"));
+    let statement = is_ordered.then(|| WriteStatement::of(sql, view, catalog)).flatten();
+    matches!(statement.map(|it| it.body), Some(WriteBody::Change(it)) if is_checked_in_order(&it, catalog))
+}
+
+/// Whether an UPDATE .. ORDER BY assigns a global unique key. Each row must then be checked in turn,
+/// whereas a global index is checked after the whole statement.
+pub(crate) fn is_checked_in_order(change: &Change, catalog: &Catalog) -> bool {
+    change.order_and_limit.to_ascii_uppercase().starts_with(b"ORDER")
+        && change.targets.iter().any(|target| {
+            let indexes = catalog.unique_global_indexes(target.table.id);
+            let mut columns = indexes.flat_map(|index| positions(&target.table, &index.columns));
+            let is_assigned = |at: usize| {
+                let is_generated = target.table.columns[at].generated;
+                target.assignments.iter().any(|it| it.0 == at || is_generated)
+            };
+            columns.any(is_assigned)
+        })
 }
 
 /// Analyzes a stored program that may change these tables in any way, on one server.

@@ -126,6 +126,7 @@ pub async fn run<H: Host>(
         tables: BTreeMap::new(),
         cascaded: BTreeSet::new(),
         updating: Vec::new(),
+        deleting: Vec::new(),
         skipped: 0,
     };
     match &statement.body {
@@ -146,6 +147,8 @@ struct Run<'r, H> {
     cascaded: BTreeSet<TableId>,
     /// The running change and the referential actions below it; for each, the table that it updates.
     updating: Vec<Option<TableId>>,
+    /// The deleted rows whose referential actions are running.
+    deleting: Vec<(TableId, row::Row)>,
     /// How many rows IGNORE skipped because of a constraint.
     skipped: u64,
 }

@@ -1,7 +1,8 @@
 //! Random foreign keys, triggers and unique keys over random shardings. Every write must have the
 //! same effect as on one server, and none may be rejected.
 //!
-//! `SHARDLINE_STATEMENTS` sets the number of writes.
+//! `SHARDLINE_STATEMENTS` sets the number of writes. To study a failure, `SHARDLINE_FIRST_SCHEMA` skips
+//! schemas, `SHARDLINE_COMPARE=1` compares after every write, and `SHARDLINE_SHOWN` prints more of them.
 
 use super::pair::{Bench, Pair};
 use anyhow::{Context, Result, bail, ensure};
@@ -30,7 +31,12 @@ async fn foreign_keys_triggers_and_keys_behave_as_on_one_server() -> Result<()> 
         let shown = |statement: &&String| {
             !statement.starts_with("CREATE") && !statement.starts_with("ALTER")
         };
-        let old = run.log.iter().filter(shown).count().saturating_sub(6);
+        let old = run
+            .log
+            .iter()
+            .filter(shown)
+            .count()
+            .saturating_sub(number("SHARDLINE_SHOWN", 6) as usize);
         let mut skipped = 0;
         run.log.retain(|statement| {
             !shown(&statement) || {
@@ -42,6 +48,7 @@ async fn foreign_keys_triggers_and_keys_behave_as_on_one_server() -> Result<()> 
         succeeded += run.succeeded;
         run.pair.close().await?;
     }
+    let count = count - number("SHARDLINE_FIRST_SCHEMA", 0) * WRITES;
     println!("{succeeded} of {count} writes changed rows");
     ensure!(succeeded * 6 > count, "only {succeeded} of {count} writes changed rows");
     Ok(())

@@ -34,7 +34,9 @@ fn are_new(attempt: UpsertAttempt, ok: &OkPacket, rows: u64) -> Option<bool> {
         UpsertAttempt::Ignores => {
             [0, rows].contains(&ok.affected_rows).then_some(ok.affected_rows > 0)
         }
-        UpsertAttempt::Updates if ok.last_insert_id != UpsertAttempt::CONFLICT_ID => Some(true),
+        UpsertAttempt::Updates if ok.last_insert_id != UpsertAttempt::CONFLICT_ID => {
+            (ok.affected_rows == rows).then_some(true)
+        }
         UpsertAttempt::Updates => {
             let all = format!("Duplicates: {rows} ");
             let has_all = memchr::memmem::find(&ok.info, all.as_bytes()).is_some();

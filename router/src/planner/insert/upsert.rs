@@ -27,7 +27,9 @@ impl UpsertForm {
     /// server might check another key before the primary key.
     pub(super) fn of(pieces: &Pieces<'_>, catalog: &Catalog, table: &Table) -> Option<Self> {
         let key = primary_key(table).filter(|_| table.unique_keys.len() == 1)?;
-        if pieces.is_word(0, "REPLACE") || table.relies_on_generated_ids() {
+        // A trigger would reset the value that reports a conflict.
+        let has_triggers = !table.triggers().is_empty();
+        if pieces.is_word(0, "REPLACE") || table.relies_on_generated_ids() || has_triggers {
             return None;
         }
         let all = 0..pieces.len();

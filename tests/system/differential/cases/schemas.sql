@@ -183,6 +183,17 @@ INSERT INTO series (k) VALUES (1), (2), (3);
 SELECT LAST_INSERT_ID();
 SELECT id, k FROM series ORDER BY id;
 SET auto_increment_increment = DEFAULT, auto_increment_offset = DEFAULT;
+-- An upsert that fires a trigger adds no index entry for the row that it did not insert.
+CREATE TABLE login (id INT PRIMARY KEY, mail VARCHAR(9) UNIQUE, n INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER counted BEFORE UPDATE ON login FOR EACH ROW SET NEW.n = NEW.n * 2;
+INSERT INTO login VALUES (1, 'a', 1);
+#! loose
+INSERT INTO login VALUES (1, 'b', 1) ON DUPLICATE KEY UPDATE n = n + 1;
+INSERT INTO login VALUES (2, 'b', 1), (3, 'c', 1);
+-- With ORDER BY, a unique key is checked for each row.
+#! error 1062
+UPDATE login SET mail = CHAR(ASCII(mail) + 1) ORDER BY id;
+
 -- A parent may have the name of one of Shardline's own tables. Restricting children are reported before a duplicate key.
 CREATE TABLE gtx (id INT PRIMARY KEY) /*!999999 SHARD BY HASH (id) */;
 CREATE TABLE clerk (id INT PRIMARY KEY, gtx INT, FOREIGN KEY (gtx) REFERENCES gtx (id)) /*!999999 SHARD BY HASH (id) */;
