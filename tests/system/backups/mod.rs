@@ -2,6 +2,7 @@
 //! different shard counts, damaged files, and overwrite protection.
 
 mod consistency;
+mod constraints;
 mod damage;
 mod encrypted;
 mod onto_others;

@@ -118,9 +118,6 @@ pub struct DefinitionEntry {
     pub name: String,
     /// The `CREATE` statement.
     pub create: String,
-    /// The session variables that the statement needs, with their values.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub settings: Vec<(String, String)>,
 }
 
 /// A rule for tables that are created without a distribution clause.

@@ -225,10 +225,6 @@ async fn conclude(
     let mut notes = Vec::new();
     for one in &manifest.definitions {
         session.run(&format!("USE {}", quote_identifier(&one.database))).await?;
-        for (name, value) in &one.settings {
-            let value = shardline_router::utf8_literal(value);
-            session.run(&format!("SET {} = {value}", quote_identifier(name))).await?;
-        }
         if let Err(error) = session.run(&one.create).await {
             notes.push(format!(
                 "cannot restore {} {}.{}: {}",

@@ -18,10 +18,12 @@ use super::{
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_meta_client::MetaClient;
+use shardline_model::event::Event;
 use shardline_model::{
     catalog::{Catalog, Table},
     sql::quote_identifier,
 };
+use shardline_router::utf8_literal;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
@@ -149,13 +151,7 @@ fn build_manifest(
     let names = catalog.databases.keys().filter(|name| chosen(name));
     let definitions = wanted.definitions.iter().filter(|one| chosen(&one.database));
     let events = catalog.events().into_iter().filter(|it| chosen(&it.0.database));
-    let events = events.map(|(event, _)| DefinitionEntry {
-        kind: "EVENT".to_owned(),
-        create: event.create_sql(),
-        settings: vec![("sql_mode".into(), event.sql_mode), ("time_zone".into(), event.time_zone)],
-        database: event.database,
-        name: event.name,
-    });
+    let events = events.flat_map(|(event, _)| event_entries(&event));
     let rule = |rule: &shardline_model::catalog::TableRule| RuleEntry {
         database: rule.database.clone(),
         table: rule.table.clone(),
@@ -182,9 +178,19 @@ fn build_manifest(
     })
 }
 
+/// Returns the statements that restore an event, which takes its settings from the session.
+fn event_entries(event: &Event) -> [DefinitionEntry; 2] {
+    let (mode, zone) = (utf8_literal(&event.sql_mode), utf8_literal(&event.time_zone));
+    let settings = format!("SET sql_mode = {mode}, time_zone = {zone}");
+    [("EVENT SETTINGS", settings), ("EVENT", event.create_sql())].map(|(kind, create)| {
+        let (database, name) = (event.database.clone(), event.name.clone());
+        DefinitionEntry { kind: kind.to_owned(), database, name, create }
+    })
+}
+
 /// Only the catalog has the definers of views and functions.
 fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
-    let DefinitionEntry { kind, database, name, create, .. } = entry;
+    let DefinitionEntry { kind, database, name, create } = entry;
     let definer = match kind.as_str() {
         "VIEW" => catalog.table(database, name).and_then(|view| view.definer.clone()),
         "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),

@@ -150,7 +150,7 @@ impl BackupView {
 
 /// Converts an object definition to a manifest entry.
 pub(super) fn entry([kind, database, name, create]: [String; 4]) -> DefinitionEntry {
-    DefinitionEntry { kind, database, name, create, settings: Vec::new() }
+    DefinitionEntry { kind, database, name, create }
 }
 
 fn millis(since: Instant) -> u64 {

@@ -1,0 +1,38 @@
+//! Tests that a backup keeps cross-shard foreign keys, triggers, events and tables without a key.
+
+use super::{back_up, restore};
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn constraints_triggers_and_events_are_restored() -> Result<()> {
+    let source = UpCluster::start(&["--shards", "2"], None).await?;
+    let mut client = source.connect().await?;
+    let make = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE parent (id VARCHAR(9) PRIMARY KEY, k INT) SHARD BY HASH (k)",
+        "CREATE TABLE child (id INT PRIMARY KEY, p VARCHAR(9), FOREIGN KEY (p) REFERENCES parent (id)) SHARD BY HASH (id)",
+        "CREATE TABLE audit (id INT) SHARD BY HASH (id)",
+        "CREATE TRIGGER added AFTER INSERT ON child FOR EACH ROW INSERT INTO audit VALUES (NEW.id)",
+        "INSERT INTO parent VALUES ('a', NULL), ('b', 2)",
+        "INSERT INTO child VALUES (1, 'a'), (2, 'b'), (3, 'b')",
+        "SET time_zone = '-03:00', sql_mode = 'ANSI_QUOTES'",
+        "CREATE EVENT cleanup ON SCHEDULE EVERY 1 DAY STARTS '2036-01-01' DO BEGIN DELETE FROM \"audit\"; END",
+    ];
+    sql::run(&mut client, &make).await?;
+    let id = back_up(&source).await?;
+    let target = UpCluster::start(&["--shards", "3"], None).await?;
+    restore(&source, &id, &target).await?;
+
+    let mut restored = target.connect().await?;
+    let event = "SHOW CREATE EVENT d.cleanup";
+    let (was, is) = (sql::rows(&mut client, event).await?, sql::rows(&mut restored, event).await?);
+    ensure!(was[0][..4] == is[0][..4], "{was:?} became {is:?}");
+    ensure!(sql::error_of(&mut restored, "DELETE FROM d.parent").await? == 1451);
+    ensure!(sql::error_of(&mut restored, "INSERT INTO d.parent VALUES ('a', 7)").await? == 1062);
+    sql::run(&mut restored, &["INSERT INTO d.child VALUES (4, 'a')"]).await?;
+    let audited = sql::rows(&mut restored, "SELECT * FROM d.audit ORDER BY id").await?.concat();
+    ensure!(audited == ["1", "2", "3", "4"], "{audited:?}");
+    Ok(())
+}
