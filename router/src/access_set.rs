@@ -114,6 +114,11 @@ impl AccessSet {
         self.add(space_of(table), Keys::Unpinned);
     }
 
+    /// Adds a table whose rows have the keys that the set has already.
+    pub fn add_colocated(&mut self, table: &Table) {
+        self.tables.push(name_of(table));
+    }
+
     fn add(&mut self, space: RowKeySpace, keys: Keys) {
         match self.rows.iter_mut().find(|rows| rows.space == space) {
             None => self.rows.push(AccessedRows { space, keys }),

@@ -76,7 +76,10 @@ pub(crate) fn names(tokens: &Tokens<'_>) -> Result<(), Refusal> {
                 let text = tokens.text(index);
                 text.get(1..text.len().saturating_sub(1)).unwrap_or_default()
             }
-            Some(TokenKind::UserVariable) if is_row_by_row(tokens.text(index)) => {
+            // A trigger that was dumped from a shard tests the variable.
+            Some(TokenKind::UserVariable)
+                if is_row_by_row(tokens.text(index)) && !tokens.is_keyword(index + 1, "IS") =>
+            {
                 let reason = format!("the variable @{ROW_BY_ROW} is reserved");
                 return Err(Refusal::not_supported(reason, "use another name"));
             }

@@ -108,6 +108,42 @@ async fn a_foreign_key_costs_round_trips_only_across_shards() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_trigger_runs_on_the_shard_if_it_keeps_to_its_shard_key() -> Result<()> {
+    let (_cluster, mut client) = with_tables(1).await?;
+    let tables = [
+        "CREATE TABLE posting (account INT NOT NULL, amount INT) SHARD BY HASH (account) COLOCATE (a)",
+        "CREATE TABLE total (id INT PRIMARY KEY, n INT) SHARD BY HASH (id) COLOCATE (a)",
+    ];
+    sql::run(&mut client, &tables).await?;
+    let insert = "INSERT INTO posting VALUES (1, 5), (2, 5), (3, 5), (4, 5)";
+    for (body, is_native) in [
+        ("INSERT INTO total VALUES (NEW.account, 1) ON DUPLICATE KEY UPDATE n = n + 1", true),
+        ("UPDATE total SET n = n + NEW.amount WHERE n > 0 AND id = NEW.account", true),
+        ("BEGIN DECLARE x INT; SELECT n INTO x FROM total WHERE id = NEW.account; END", true),
+        ("INSERT INTO total (n, id) VALUES (NEW.account, NEW.account + 10)", false),
+        ("UPDATE total SET n = n + 100 WHERE id = NEW.account AND n > 0 OR id = 11", false),
+        ("UPDATE total SET id = id + 20 WHERE id = NEW.account", false),
+        ("DELETE FROM total WHERE id = NEW.account + 11", false),
+        ("BEGIN DECLARE id INT DEFAULT 0; DELETE FROM total WHERE id = NEW.account; END", false),
+        ("REPLACE INTO total VALUES (NEW.account, 0), (9, 0)", false),
+    ] {
+        client
+            .query_drop(format!("CREATE TRIGGER t AFTER INSERT ON posting FOR EACH ROW {body}"))
+            .await?;
+        let plan = sql::rows(&mut client, &format!("EXPLAIN SHARDING {insert}")).await?;
+        ensure!(plan[0][0].starts_with("row by row") != is_native, "{body}: {plan:?}");
+        sql::run(&mut client, &[insert, "DROP TRIGGER t"]).await?;
+    }
+    let totals =
+        sql::rows(&mut client, "SELECT CONCAT(id, '=', n) FROM total ORDER BY id").await?.concat();
+    ensure!(
+        totals.join(" ") == "1=0 2=0 3=0 4=0 9=0 11=401 21=106 22=106 23=106 24=106",
+        "{totals:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn joins_on_every_comparable_type_fetch_only_matching_rows() -> Result<()> {
     let (_cluster, mut client) = with_tables(1).await?;
     let same = ["mail", "seen", "ratio", "flags", "born", "kind"].map(|column| (column, column));

@@ -1,6 +1,7 @@
 //! Decides from the catalog which foreign keys and triggers of a write the servers can handle.
 
 use crate::row::positions;
+use crate::same_key;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     details::{ReferentialAction, RowEvent, Trigger},
@@ -84,6 +85,25 @@ fn changes_unique_keys_in_order(sql: &[u8], view: &SessionView<'_>, catalog: &Ca
     let is_ordered = sql.windows(5).any(|word| word.eq_ignore_ascii_case(b"ORDER"));
     let statement = is_ordered.then(|| WriteStatement::of(sql, view, catalog)).flatten();
     matches!(statement.map(|it| it.body), Some(WriteBody::Change(it)) if is_checked_in_order(&it, catalog))
+}
+
+/// Describes, for EXPLAIN SHARDING, how a write's foreign keys and triggers change its plan.
+pub fn describe(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Option<&'static str> {
+    let tables = match WriteStatement::of(sql, view, catalog)?.body {
+        WriteBody::Insert(insert) => vec![insert.table],
+        WriteBody::Change(change) => change.targets.into_iter().map(|it| it.table).collect(),
+    };
+    let name =
+        |it: &Arc<Table>| TableName { database: it.database.clone(), table: it.name.clone() };
+    let effects =
+        of_statement(sql, view, catalog, &Vec::from_iter(tables.iter().map(name).map(Arc::new)))?;
+    if effects.fires_in_proxy {
+        Some("row by row: the proxy fires triggers or checks unique keys for each row")
+    } else if effects.checks_in_proxy {
+        Some("row by row: the proxy enforces foreign keys that one shard cannot")
+    } else {
+        effects.cascades.then_some("row by row in a transaction: the binary log omits cascades")
+    }
 }
 
 /// Whether an UPDATE .. ORDER BY assigns a global unique key. Each row must then be checked in turn,
@@ -238,6 +258,9 @@ impl<'c> Analysis<'c> {
             let is_there = match (&table.kind, &other.kind) {
                 (_, TableKind::Broadcast) => !body.writes,
                 (TableKind::Single { .. }, _) => table.kind == other.kind,
+                (TableKind::Sharded(_), TableKind::Sharded(_)) => {
+                    same_key::holds((table, trigger, mode), other, catalog)
+                }
                 _ => false,
             };
             // A server would run the body with the privileges of the proxy's account.
@@ -260,7 +283,10 @@ impl<'c> Analysis<'c> {
         self.effects.cannot_be_staged |=
             !body.is_row_only() || !assigned.is_empty() && !table.foreign_keys().is_empty();
         for other in body.tables.iter().filter(|_| is_native) {
-            self.relate(other);
+            match other.sharding() {
+                Some(_) => self.effects.colocated.push(other.clone()),
+                None => self.relate(other),
+            }
             if body.writes {
                 self.any_change(other, &EVENTS);
                 self.effects.fires_in_proxy |=

@@ -14,6 +14,7 @@ pub mod effects;
 pub mod handler;
 mod insert;
 mod row;
+mod same_key;
 mod sql;
 pub mod trigger;
 mod value;

@@ -155,6 +155,8 @@ pub struct WriteEffects {
     pub cascades: bool,
     /// The other tables whose rows a server's triggers and foreign keys use.
     pub related: Vec<Arc<Table>>,
+    /// The other tables of which a server's triggers use only rows with the written rows' shard keys.
+    pub colocated: Vec<Arc<Table>>,
 }
 
 impl WriteEffects {
@@ -162,5 +164,6 @@ impl WriteEffects {
     pub fn are_local(&self) -> bool {
         !(self.fires_in_proxy || self.checks_in_proxy || self.needs_checks_off || self.cascades)
             && self.related.is_empty()
+            && self.colocated.is_empty()
     }
 }

@@ -216,7 +216,10 @@ fn schema(random: &mut Random) -> (Vec<String>, Vec<String>) {
             triggers.push(format!("CREATE TRIGGER t{table}_{number} {}", trigger(random, table)));
         }
     }
-    let clause = sharding(random, &["id", "w"]);
+    let mut clause = sharding(random, &["id", "w"]);
+    if let Some(other) = by_id.filter(|_| clause == "SHARD BY HASH (id)") {
+        clause += &format!(" COLOCATE (t{other})");
+    }
     create(random, "audit", "what CHAR(3) NOT NULL, id INT, w VARCHAR(9), n INT", clause);
     let clause = sharding(random, &["id"]);
     create(random, "total", "id INT PRIMARY KEY, n INT NOT NULL", clause);

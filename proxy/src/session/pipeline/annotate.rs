@@ -103,9 +103,10 @@ impl Session {
             Plan::StagedWrite(plan) if plan.wide => template.touches(input).unpinned(),
             _ => template.touches(input),
         });
-        touches
-            .iter_mut()
-            .for_each(|touches| related.iter().for_each(|table| touches.add_table(table)));
+        if let Some((touches, effects)) = touches.as_mut().zip(effects) {
+            related.iter().for_each(|table| touches.add_table(table));
+            effects.colocated.iter().for_each(|table| touches.add_colocated(table));
+        }
         let note = WriteSetEntry { databases: databases.into(), touches, reads: false };
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
     }

@@ -86,6 +86,7 @@ impl Session {
                     own.fires_in_proxy || own.checks_in_proxy || own.needs_checks_off;
                 all.cascades |= own.cascades;
                 all.related.extend(own.related);
+                all.colocated.extend(own.colocated);
             }
             Some(all)
         };

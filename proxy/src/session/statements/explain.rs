@@ -37,8 +37,10 @@ impl Session {
             .await?;
         // Row estimates reveal data, so they need the statement's privileges.
         let may_read = self.check_resolved(needs, &catalog).is_ok();
+        let effects = shardline_rowwise::effects::describe(sql, &self.view(), &catalog);
         drop(catalog);
         let mut table = Table::of_text(&["Plan"]);
+        effects.into_iter().for_each(|line| table.push([Some(line.to_owned())]));
         plan.lines.into_iter().for_each(|line| table.push([Some(line)]));
         for fetch in plan.fetches.iter().filter(|_| may_read) {
             let TableName { database, table: name } = &fetch.table;
