@@ -113,6 +113,12 @@ impl Review<'_> {
             let object = format!("{} ({})", other.name, other.columns.join(", "));
             match other.kind {
                 IndexKind::FullText => self.add(FindingKind::FullText, index, &object, ""),
+                // The cluster generates unique values.
+                IndexKind::Primary
+                    if table
+                        .columns
+                        .iter()
+                        .any(|it| it.is_auto_increment && other.columns == [it.name.clone()]) => {}
                 IndexKind::Primary | IndexKind::Unique if !other.contains(&key.name) => {
                     self.add(FindingKind::GlobalIndex, index, &object, &key.name);
                 }

@@ -9,7 +9,7 @@ use shardline_model::{
     privileges::Privileges,
 };
 use shardline_router::{
-    lexer::{Lexer, SqlMode},
+    lexer::{Lexer, SqlMode, TokenKind},
     plan::{TableName, WriteEffects},
     trigger::BodyTraits,
     view::SessionView,
@@ -27,8 +27,10 @@ pub fn of_statement(
     written: &[Arc<TableName>],
 ) -> Option<WriteEffects> {
     let tables = written.iter().filter_map(|name| catalog.table(&name.database, &name.table));
-    if tables.clone().any(|table| catalog.unique_global_indexes(table.id).next().is_some())
-        && changes_unique_keys_in_order(sql, view, catalog)
+    let has_index = tables.clone().any(|it| catalog.unique_global_indexes(it.id).next().is_some());
+    let has_row_id = tables.clone().any(|it| needs_column_list(it, view.sql_mode));
+    if (has_index && changes_unique_keys_in_order(sql, view, catalog))
+        || (has_row_id && inserts_without_columns(sql, view.sql_mode))
     {
         return Some(WriteEffects { fires_in_proxy: true, ..WriteEffects::default() });
     }
@@ -81,6 +83,22 @@ pub fn of_statement(
     Some(effects)
 }
 
+/// For VALUES without a column list, MySQL skips the default expression of the invisible primary key.
+fn needs_column_list(table: &Table, mode: SqlMode) -> bool {
+    !mode.is_mariadb() && table.has_row_id()
+}
+
+fn inserts_without_columns(sql: &[u8], mode: SqlMode) -> bool {
+    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let sources = ["VALUES", "VALUE", "SELECT", "WITH"];
+    let is_list =
+        |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen) && !is_any(at + 1, &sources);
+    let first =
+        (1..tokens.len()).find(|at| is_any(*at, &sources) || is_any(*at, &["SET"]) || is_list(*at));
+    is_any(0, &["INSERT", "REPLACE"]) && first.is_some_and(|at| is_any(at, &sources[..2]))
+}
+
 fn changes_unique_keys_in_order(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> bool {
     let is_ordered = sql.windows(5).any(|word| word.eq_ignore_ascii_case(b"ORDER"));
     let statement = is_ordered.then(|| WriteStatement::of(sql, view, catalog)).flatten();
@@ -129,7 +147,9 @@ pub fn of_program(tables: &[Arc<Table>], catalog: &Catalog, mode: SqlMode) -> Wr
         analysis.any_change(table, &EVENTS);
     }
     let has_index = tables.iter().any(|table| {
-        catalog.global_indexes_of(table.id).next().is_some() || catalog.is_moving(table)
+        catalog.global_indexes_of(table.id).next().is_some()
+            || catalog.is_moving(table)
+            || needs_column_list(table, mode)
     });
     let mut effects = analysis.effects;
     effects.fires_in_proxy |= has_index || effects.checks_in_proxy || effects.needs_checks_off;
@@ -272,6 +292,7 @@ impl<'c> Analysis<'c> {
             });
             is_there
                 && is_allowed
+                && !needs_column_list(other, mode)
                 && !catalog.is_moving(other)
                 && catalog.global_indexes_of(other.id).next().is_none()
         };

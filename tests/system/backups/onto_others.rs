@@ -34,7 +34,6 @@ const SCHEMA: [&str; 11] = [
      SHARD BY LIST (region) (VALUES IN ('north', 'süd') ON s1, VALUES IN ('it''s', 'a,b') ON s3, DEFAULT ON s2)",
     "CREATE TABLE country (code CHAR(2) PRIMARY KEY, name VARCHAR(40)) BROADCAST",
     "CREATE TABLE note (id INT AUTO_INCREMENT PRIMARY KEY, body TEXT)",
-    // Without a primary key rows of several shards cannot be written at once.
     "CREATE TABLE event (device INT NOT NULL, text VARCHAR(40)) SHARD BY HASH (device)",
     "CREATE TABLE kinds (id INT NOT NULL PRIMARY KEY, f FLOAT, d DOUBLE, b VARBINARY(20), l BLOB, bits BIT(10), \
      e ENUM('x','y'), s SET('p','q','r'), t TIMESTAMP(3) NULL, dt DATETIME(6), tm TIME, y YEAR, u BIGINT UNSIGNED, \

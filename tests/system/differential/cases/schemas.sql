@@ -129,10 +129,9 @@ SELECT id, f FROM kinds ORDER BY id;
 CREATE TABLE long_key (id INT PRIMARY KEY, t TEXT, UNIQUE (t)) /*!999999 SHARD BY HASH (id) */;
 #! mariadb
 INSERT INTO long_key VALUES (1, REPEAT('a', 5000)), (2, CONCAT(REPEAT('a', 5000), 'b'));
-#! mariadb
-#! plain
+#! mariadb plain
 ALTER TABLE long_key ADD n INT, MODIFY t MEDIUMTEXT;
-#! cluster
+#! mariadb cluster
 ALTER TABLE long_key ADD n INT, MODIFY t MEDIUMTEXT;
 #! mariadb error 1062
 INSERT INTO long_key VALUES (3, CONCAT(REPEAT('A', 5000), ' '), 1);
