@@ -585,8 +585,8 @@ impl Session {
 
 fn refused(refusal: Refusal) -> PlanObstacle {
     match refusal.rewrite() {
-        Some(Rewrite::RowByRow) => {
-            PlanObstacle::Rewrite(Rewrite::RowByRow, SqlError::refused(&refusal))
+        Some(rewrite @ (Rewrite::RowByRow | Rewrite::CallFunctions)) => {
+            PlanObstacle::Rewrite(rewrite, SqlError::refused(&refusal))
         }
         _ => PlanObstacle::Refused(SqlError::refused(&refusal)),
     }

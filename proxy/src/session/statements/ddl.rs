@@ -237,7 +237,9 @@ impl Session {
         }
         let own = self.exec.state.names().clone();
         self.exec.state.set_names(own.in_utf8());
-        let prepared = self.prepare_on_shard(query, &catalog).await;
+        // A connection caches prepared statements by their text, with the columns of that time.
+        let current = [format!("/* {} */ ", catalog.planned).as_bytes(), query].concat();
+        let prepared = self.prepare_on_shard(&current, &catalog).await;
         self.exec.state.set_names(own);
         let names = names(&*prepared?)?;
         let shard = match self.exec.temporary.home_of(query) {

@@ -76,6 +76,9 @@ impl Session {
         let run = self.run_program(&mut frame, statement.protocol).await;
         self.exec.observed.counts_as(&observed);
         run?;
+        if matches!(frame.procedure.code[..], [Instruction::Diagnose(..)]) {
+            self.exec.values.row_count = 0;
+        }
         self.answer_called(statement.position);
         Ok(())
     }

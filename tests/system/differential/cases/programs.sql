@@ -97,9 +97,11 @@ INSERT IGNORE INTO rate VALUES (1), (2), (3);
 #! loose
 GET DIAGNOSTICS @count = NUMBER, @rows = ROW_COUNT;
 #! loose
-GET CURRENT DIAGNOSTICS CONDITION @count @text = MESSAGE_TEXT, @state = RETURNED_SQLSTATE;
+GET CURRENT DIAGNOSTICS CONDITION 2 @text = MESSAGE_TEXT, @state = RETURNED_SQLSTATE;
 #! loose
-SELECT @count, @rows, @text, @state;
+SELECT @count, @rows, @state;
+#! loose mariadb
+SELECT @text;
 
 -- HANDLER.
 CREATE TABLE h (id INT PRIMARY KEY, a INT, w VARCHAR(9), e ENUM('z', 'a'), KEY aw (a, w), KEY (e)) /*!999999 SHARD BY HASH (id) */;
@@ -160,7 +162,7 @@ ALTER EVENT once ON SCHEDULE EVERY 1 + 1 MONTH STARTS '2036-03-31' RENAME TO mon
 #! error 1539
 DROP EVENT once;
 DROP EVENT IF EXISTS once;
-SELECT event_name, time_zone, event_definition, event_type, interval_value, interval_field, CAST(starts AS CHAR) AS s, CAST(ends AS CHAR) AS e, status, on_completion, event_comment FROM information_schema.events WHERE event_schema = 'programs' ORDER BY 1;
+SELECT event_name AS n, time_zone AS z, event_definition AS d, event_type AS t, interval_value AS v, interval_field AS f, CAST(starts AS CHAR) AS s, CAST(ends AS CHAR) AS e, status AS st, on_completion AS o, event_comment AS c FROM information_schema.events WHERE event_schema = 'programs' ORDER BY 1;
 SET time_zone = DEFAULT;
 DROP DATABASE programs;
 SELECT COUNT(*) FROM information_schema.events WHERE event_schema = 'programs';

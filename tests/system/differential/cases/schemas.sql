@@ -193,6 +193,13 @@ INSERT INTO login VALUES (2, 'b', 1), (3, 'c', 1);
 #! error 1062
 UPDATE login SET mail = CHAR(ASCII(mail) + 1) ORDER BY id;
 
+-- CREATE TABLE .. SELECT sees the current columns of a table that was recreated.
+CREATE TABLE source (a INT, b INT);
+CREATE TABLE target SELECT * FROM source;
+DROP TABLE source, target;
+CREATE TABLE source (a INT);
+CREATE TABLE target SELECT * FROM source;
+
 -- A parent may have the name of one of Shardline's own tables. Restricting children are reported before a duplicate key.
 CREATE TABLE gtx (id INT PRIMARY KEY) /*!999999 SHARD BY HASH (id) */;
 CREATE TABLE clerk (id INT PRIMARY KEY, gtx INT, FOREIGN KEY (gtx) REFERENCES gtx (id)) /*!999999 SHARD BY HASH (id) */;
