@@ -153,8 +153,7 @@ async fn pythons_driver_in_c() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlalchemys_tests_of_dialects() -> Result<()> {
     let suite = pytest(source("sqlalchemy").into(), &["test_suite.py", "--dburi", "{url}"], 800);
-    let why = "one transaction writes in two databases, and a table there has no primary key";
-    suite.compare([&[], &[]], &[("TableViaSelectTest", why)]).await
+    suite.compare([&[], &[]], &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

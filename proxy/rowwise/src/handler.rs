@@ -208,8 +208,12 @@ impl Handler {
             format!(" ORDER BY {}", order.join(", "))
         };
         let alias = quote_identifier(&read.name);
+        // Only the index returns rows with equal keys in the same order each time.
+        let forced = read.index.as_deref().filter(|_| table.primary_key().is_empty());
+        let hint = forced
+            .map_or(String::new(), |name| format!(" FORCE INDEX ({})", quote_identifier(name)));
         let head = format!(
-            "SELECT {alias}.*{keys} FROM {} AS {alias} WHERE ",
+            "SELECT {alias}.*{keys} FROM {} AS {alias}{hint} WHERE ",
             quote_qualified(&table.database, &table.name)
         );
         let end = format!("){order} LIMIT {offset}, {}", read.limit);

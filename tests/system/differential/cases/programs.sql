@@ -80,7 +80,7 @@ UPDATE bill SET no = CONCAT('B', id, '-', issue(id)), copy = no WHERE id < 3 ORD
 SELECT id, issue(id + 10) AS n, no FROM bill ORDER BY id DESC LIMIT 2;
 #! loose
 SELECT issue(id) * 2 + id AS n FROM bill WHERE id = 3;
-#! loose
+#! cluster
 SELECT issue(id) + 1 AS n FROM bill WHERE id = 99;
 INSERT INTO bill (id, no) SELECT t + 10, issue(t) FROM doc WHERE t > 1 ORDER BY t;
 SELECT * FROM bill ORDER BY id;
