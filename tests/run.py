@@ -12,8 +12,10 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import tomllib
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -24,6 +26,7 @@ SUITES = ("system", "soak", "clients", "schemas")
 MEMORY = Path("/dev/shm")
 MEMORY_FREE_MIN = 4 << 30
 SUMMARY = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed")
+FINISHED = re.compile(r"^test (\S+) .*\.\.\. (?:ok|FAILED)")
 
 
 @dataclass(frozen=True)
@@ -46,6 +49,7 @@ class Step:
     env: dict[str, str] = field(default_factory=dict)
     threads_per_core: float = 2
     in_memory: bool = True
+    stall_minutes: float = 45
 
     def select(self, binary: Binary) -> list[str]:
         """Returns the names of the binary's tests that this step runs."""
@@ -120,6 +124,20 @@ def data_parent(step: Step) -> Path | None:
     return MEMORY if usable and shutil.disk_usage(MEMORY).free >= MEMORY_FREE_MIN else None
 
 
+def lines_until_stall(process: subprocess.Popen[str], minutes: float) -> Iterator[str]:
+    """Yields the process's output, and kills the process if it is silent for `minutes`."""
+    while process.stdout:
+        watchdog = threading.Timer(minutes * 60, process.kill)
+        watchdog.start()
+        try:
+            line = process.stdout.readline()
+        finally:
+            watchdog.cancel()
+        if not line:
+            return
+        yield line
+
+
 def run_binary(binary: Binary, step: Step, outcome: Outcome) -> None:
     """Runs the step's tests of one binary, and adds their results to `outcome`."""
     names = step.select(binary)
@@ -139,7 +157,7 @@ def run_binary(binary: Binary, step: Step, outcome: Outcome) -> None:
             text=True,
             errors="replace",
         ) as process:
-            for line in process.stdout or []:
+            for line in lines_until_stall(process, step.stall_minutes):
                 print(line, end="", flush=True)
                 lines.append(line)
     finally:
@@ -154,6 +172,9 @@ def run_binary(binary: Binary, step: Step, outcome: Outcome) -> None:
         start = lines.index("failures:\n") if "failures:\n" in lines else 0
         outcome.failures += [f"{binary.path} exited with {process.returncode}\n"]
         outcome.failures += lines[start:][-100:]
+        finished = {match[1] for match in map(FINISHED.match, lines) if match}
+        unfinished = [name for name in names if name not in finished]
+        outcome.failures += [f"did not finish: {name}\n" for name in unfinished[:threads]]
 
 
 def main() -> int:

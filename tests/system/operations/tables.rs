@@ -63,17 +63,12 @@ async fn single_tables_leave_a_shard_that_is_drained() -> Result<()> {
         "CREATE TABLE d.keyless (v INT) SINGLE ON s2",
         &format!("INSERT INTO d.counted VALUES {}", rows().replace("(0, 0)", "(9000, 0)")),
         "INSERT INTO d.named VALUES ('one', 1), ('two', 2)",
+        "INSERT INTO d.keyless VALUES (4), (4), (NULL)",
     ];
     sql::run(&mut client, &statements).await?;
     let drain = ["shard", "drain", "s2", "--yes", "--until", "finished", "--timeout-s", LIMIT_S];
-    let refused = ends_with(&cluster, 5, &drain).await?;
-    ensure!(refused.contains("d.keyless") && refused.contains("no primary key"), "{refused}");
-    let shard = json(&cluster, &["shard", "show", "s2"]).await?;
-    ensure!(shard["state"] == "serving", "nothing has begun: {shard}");
-
-    sql::run(&mut client, &["DROP TABLE d.keyless"]).await?;
     let drained = ends_with(&cluster, 0, &drain).await?;
-    ensure!(drained.contains("2 single tables"), "{drained}");
+    ensure!(drained.contains("3 single tables"), "{drained}");
     let shard = json(&cluster, &["shard", "show", "s2"]).await?;
     ensure!(shard["single_tables"].as_array().is_some_and(Vec::is_empty), "{shard}");
     ends_with(&cluster, 0, &["shard", "remove", "s2", "--yes"]).await?;
@@ -82,6 +77,8 @@ async fn single_tables_leave_a_shard_that_is_drained() -> Result<()> {
     ensure!(last == "9001", "the next id is {last}");
     let sum = sql::value(&mut client, "SELECT SUM(v) FROM d.named").await?;
     ensure!(sum == "3", "{sum}");
+    let keyless = sql::value(&mut client, "SELECT CONCAT(COUNT(*), SUM(v)) FROM d.keyless").await?;
+    ensure!(keyless == "38", "count and sum: {keyless}");
     Ok(())
 }
 
