@@ -11,6 +11,7 @@ pub mod deploy_arguments;
 pub mod inspect_arguments;
 pub mod live_arguments;
 pub mod operator_arguments;
+pub mod recycle_bin_arguments;
 pub mod zone_arguments;
 
 mod access;
@@ -36,6 +37,7 @@ mod live;
 mod meta;
 mod proxy;
 pub(crate) mod rebalance;
+mod recycle_bin;
 mod replica;
 mod shard;
 mod show;

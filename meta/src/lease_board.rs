@@ -49,6 +49,8 @@ pub(crate) struct RenewalReport {
     pub(crate) acknowledged: Epoch,
     /// The oldest epoch under which the proxy may still admit commits.
     pub(crate) admits_by: Epoch,
+    /// The newest epoch whose schema holds its statements respect.
+    pub(crate) schema_acknowledged: Epoch,
     /// The proxy's client load and latency.
     pub(crate) load: ProxyLoad,
     /// The newest cluster version that the proxy supports.
@@ -152,6 +154,7 @@ mod tests {
         RenewalReport {
             acknowledged: Epoch(epoch),
             admits_by: Epoch(epoch),
+            schema_acknowledged: Epoch(0),
             load,
             version: ClusterVersion::CURRENT,
         }

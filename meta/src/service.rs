@@ -74,11 +74,18 @@ impl Context {
             Request::EndLease { proxy, instance } => {
                 self.commit(Command::ReleaseLease { proxy, instance }).await
             }
-            Request::RenewLease { proxy, instance, acknowledged, admits_by, load } => {
+            Request::RenewLease {
+                proxy,
+                instance,
+                acknowledged,
+                admits_by,
+                schema_acknowledged,
+                load,
+            } => {
                 self.renew(
                     proxy,
                     instance,
-                    RenewalReport { acknowledged, admits_by, load, version },
+                    RenewalReport { acknowledged, admits_by, schema_acknowledged, load, version },
                 )
                 .await
             }

@@ -60,6 +60,9 @@ impl Context {
                     registration: lease.registration.clone(),
                     acknowledged: renewal.map(|renewal| renewal.said.acknowledged),
                     admits_by: renewal.map(|renewal| renewal.said.admits_by),
+                    schema_acknowledged: renewal
+                        .map(|it| it.said.schema_acknowledged)
+                        .unwrap_or_default(),
                     renewed_ms_ago: renewal.map(|renewal| {
                         now.saturating_duration_since(renewal.at).as_millis() as u64
                     }),

@@ -445,14 +445,18 @@ async fn keep_lease(shared: Arc<Shared>, address: SocketAddr, stop: Shutdown) {
 /// Applies catalog changes to the pools and acknowledges the oldest epoch still in use.
 async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
     let mut epochs = shared.meta.subscribe();
-    let (mut applied, mut followed) = (None, Epoch::default());
+    let (mut applied, mut followed, mut seen) = (None, Epoch::default(), std::time::Instant::now());
     loop {
         let catalog = shared.meta.catalog();
         let newest = catalog.epoch;
         if applied != Some(newest) {
             shared.pools.apply_catalog(&catalog);
             holds::forget_sequences(&catalog, &shared.sequences);
-            applied = Some(newest);
+            (applied, seen) = (Some(newest), std::time::Instant::now());
+        }
+        let is_swapping = catalog.swapping().is_some();
+        if shared.meta.oldest_in_use() < newest {
+            crate::cluster::schema_change::acknowledge_holds(&shared, &catalog, seen);
         }
         drop(catalog);
         let oldest = shared.meta.oldest_in_use();
@@ -467,7 +471,7 @@ async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
         if let Some(lease) = &*shared.lease.load() {
             lease.acknowledge(oldest);
             // A commit barrier must not catch a schema change halfway.
-            if shared.schema_changes.at_rest.try_write().is_ok() {
+            if !is_swapping && shared.schema_changes.at_rest.try_write().is_ok() {
                 lease.admits_by(newest);
                 followed = newest;
             }

@@ -4,7 +4,10 @@
 use crate::table::Table;
 use crate::table::row_sql;
 use std::ops::Range;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Target size of a statement, in bytes.
 pub(crate) const STATEMENT_BYTES: usize = 1 << 20;
@@ -130,7 +133,8 @@ impl Batch {
     /// Returns the statements in execution order.
     pub(crate) fn statements(&self, tables: &[Arc<Table>], method: Method) -> Vec<Statement> {
         let mut statements = Vec::new();
-        for table in tables {
+        let changed: BTreeSet<usize> = self.rows.keys().map(|(table, _)| *table).collect();
+        for table in tables.iter().filter(|table| changed.contains(&table.number)) {
             let from = (table.number, Vec::new());
             let rows =
                 self.rows.range(from..).take_while(|((number, _), _)| *number == table.number);

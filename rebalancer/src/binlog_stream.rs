@@ -13,7 +13,10 @@ use shardline_binlog::{
     transaction::{CollectProgress, TransactionLimits},
 };
 use shardline_mysql::{
-    account::Endpoint, connection::text, stream::BinlogStream, version::status_statement,
+    account::Endpoint,
+    connection::{Error, text},
+    stream::BinlogStream,
+    version::status_statement,
 };
 
 /// Limits on one transaction's changes to the moving tables.
@@ -39,6 +42,15 @@ pub(crate) async fn end_of_log(session: &mut Session, side: Side) -> Result<Posi
     let position =
         || Some(Position { file: answer.text(0)?, offset: answer.text(1)?.parse().ok()? });
     position().ok_or(MoveError::Answer { side, what: WHAT })
+}
+
+/// Returns the GTID state of a server's binlog; empty if it has no GTIDs.
+pub(crate) async fn gtid_state(session: &mut Session) -> Result<String, MoveError> {
+    let sql = match session.family() {
+        Family::Mysql => "SELECT IF(@@gtid_mode = 'ON', @@global.gtid_executed, '')",
+        Family::Mariadb => "SELECT @@gtid_binlog_pos",
+    };
+    Ok(session.one("reading the GTID state", sql).await?.text(0).unwrap_or_default())
 }
 
 /// Returns the number of binlog bytes between two positions.
@@ -97,6 +109,25 @@ impl Stream {
             return Err(MoveError::OtherServer { side, expected: expected.to_owned(), found });
         }
         let events = BinlogStream::open(session.connection, DumpFlags::default(), from).await;
+        Self::of(side, events, from)
+    }
+
+    /// Starts streaming after a [`gtid_state`] of this server or of its former primary.
+    pub(crate) async fn open_after(
+        side: Side,
+        endpoint: &Endpoint,
+        gtids: &str,
+    ) -> Result<Self, MoveError> {
+        let session = Session::open(side, endpoint, "SET NAMES utf8mb4").await?;
+        let events = BinlogStream::open_after(session.connection, gtids).await;
+        Self::of(side, events, &Position::default())
+    }
+
+    fn of(
+        side: Side,
+        events: Result<BinlogStream, Error>,
+        from: &Position,
+    ) -> Result<Self, MoveError> {
         Ok(Self {
             side,
             events: events.map_err(|error| MoveError::of_stream(side, from, error))?,

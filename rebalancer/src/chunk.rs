@@ -1,7 +1,7 @@
-//! Builds SQL that splits a table into primary key ranges. Only the server compares keys, so any
-//! type and collation works. No I/O.
+//! Splits a table into primary key ranges. Only the server compares keys, so any
+//! type and collation works.
 
-use crate::table::Table;
+use crate::{error::MoveError, session::Session, table::Table};
 
 /// Target size of a chunk, in bytes.
 const CHUNK_BYTES: f64 = (2 << 20) as f64;
@@ -101,6 +101,17 @@ pub(crate) fn boundary_sql(
     )
 }
 
+/// Runs a [`boundary_sql`] query, and returns the key that it finds as literals.
+pub(crate) async fn boundary(
+    session: &mut Session,
+    table: &Table,
+    sql: &str,
+) -> Result<Option<Vec<String>>, MoveError> {
+    let rows = session.one("finding a chunk boundary", sql).await?.rows;
+    let Some(row) = rows.first() else { return Ok(None) };
+    table.key_literals(&row.iter().map(Option::as_deref).collect::<Vec<_>>()).map(Some)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,7 +132,8 @@ mod tests {
             sql,
             "SELECT `k`, `id` FROM `d`.`t` FORCE INDEX (PRIMARY) ORDER BY `k`, `id` LIMIT 1 OFFSET 9"
         );
-        assert!(boundary_sql(&table, &range.after, 10, true).contains(" AND (1 = 1) ORDER BY"));
+        let inside = format!(" AND {} ORDER BY", table.inside);
+        assert!(boundary_sql(&table, &range.after, 10, true).contains(&inside));
     }
 
     #[test]

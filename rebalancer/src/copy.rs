@@ -12,7 +12,6 @@ use crate::{
     session::{READING, Session},
     state::FlowStateSql,
     table::Table,
-    units::Membership,
 };
 use shardline_binlog::literal;
 use shardline_mysql::{account::Endpoint, connection::NextRow};
@@ -30,7 +29,6 @@ pub(crate) struct InitialCopy {
     pub(crate) endpoint: Endpoint,
     pub(crate) names: FlowStateSql,
     pub(crate) tables: Vec<Arc<Table>>,
-    pub(crate) units: Arc<Membership>,
     pub(crate) run: Arc<InFlight>,
     pub(crate) lanes: usize,
     /// Permits for chunks that are read but not yet written; `places_max` in total.
@@ -60,7 +58,7 @@ impl InitialCopy {
                 continue;
             }
             let row_bytes = row_bytes(&mut session, table).await?;
-            let share = self.units.share();
+            let share = table.units.share();
             let rows = chunk::rows_for(row_bytes, share);
             let mut after = copied.key;
             loop {
@@ -69,15 +67,8 @@ impl InitialCopy {
                 } else {
                     rows
                 };
-                let sql = chunk::boundary_sql(table, &after, rows, !self.units.is_computed());
-                let answer = session.one("finding a chunk boundary", &sql).await?;
-                let until = match answer.rows.first() {
-                    Some(row) => {
-                        let row: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
-                        Some(table.key_literals(&row)?)
-                    }
-                    None => None,
-                };
+                let sql = chunk::boundary_sql(table, &after, rows, !table.units.is_computed());
+                let until = chunk::boundary(&mut session, table, &sql).await?;
                 let number = self.run.begin_range(table.number, until.clone());
                 let range = KeyRange { after: after.clone(), until: until.clone() };
                 if pieces.send(ChunkRange { table: table.number, number, range }).await.is_err() {
@@ -176,7 +167,7 @@ impl InitialCopy {
             let row = row.map_err(|_| MoveError::Answer { side: self.side, what: WHAT })?;
             tuple.clear();
             table.push_tuple(&mut tuple, &row)?;
-            let lane = table.worker_of_selected(&row, &self.units, self.lanes)?;
+            let lane = table.worker_of_selected(&row, self.lanes)?;
             lanes.push(lane, &tuple, table.guards_of_selected(&row));
             if lanes.bytes > CHUNK_BYTES_MAX {
                 return table.key_literals(&row).map(Some);
@@ -224,7 +215,7 @@ impl ChunkBuilder {
 }
 
 /// Returns the server's estimate of the average row length, in bytes.
-async fn row_bytes(session: &mut Session, table: &Table) -> Result<f64, MoveError> {
+pub(crate) async fn row_bytes(session: &mut Session, table: &Table) -> Result<f64, MoveError> {
     let text = |name: &str| literal::text("utf8mb4", name.as_bytes());
     let sql = format!(
         "SELECT AVG_ROW_LENGTH FROM information_schema.TABLES \

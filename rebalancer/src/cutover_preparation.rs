@@ -17,6 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 /// Maximum number of transaction ids per statement.
 const XIDS_MAX: usize = 1_000;
 
@@ -26,9 +27,13 @@ pub struct CutoverPreparation {
     owner: Session,
     receiver: Session,
     receiver_name: String,
-    anchors: BTreeMap<ShardId, Anchor>,
+    anchors: Anchors,
     drained: Duration,
 }
+
+/// The shards that can be asked for commit decisions.
+#[derive(Debug)]
+pub(crate) struct Anchors(BTreeMap<ShardId, Anchor>);
 
 /// A shard that stores the commit decisions of distributed transactions.
 #[derive(Debug)]
@@ -44,8 +49,50 @@ impl CutoverPreparation {
     /// # Errors
     /// A shard cannot be queried.
     pub async fn undecided(&mut self) -> Result<BTreeSet<Vec<u8>>, MoveError> {
+        self.anchors.undecided(&mut self.owner).await
+    }
+
+    /// Waits until the transactions that are in doubt on the current owner now are resolved.
+    pub(crate) async fn wait_for_in_doubt(&mut self) -> Result<(), MoveError> {
+        self.anchors.wait_for_in_doubt(&mut self.owner, Duration::MAX).await.map(drop)
+    }
+
+    /// Returns how long the change stream took to apply the final changes.
+    pub fn drained(&self) -> Duration {
+        self.drained
+    }
+}
+
+impl Anchors {
+    pub(crate) fn new(shards: impl IntoIterator<Item = (ShardId, Endpoint)>) -> Self {
+        Self(
+            shards
+                .into_iter()
+                .map(|(id, endpoint)| (id, Anchor { endpoint, session: None }))
+                .collect(),
+        )
+    }
+
+    /// Waits until the transactions that are in doubt on `owner` now are resolved. Returns false if
+    /// that takes longer than `limit`.
+    pub(crate) async fn wait_for_in_doubt(
+        &mut self,
+        owner: &mut Session,
+        limit: Duration,
+    ) -> Result<bool, MoveError> {
+        let (undecided, begun) = (self.undecided(owner).await?, Instant::now());
+        while !undecided.is_empty() && !undecided.is_disjoint(&self.undecided(owner).await?) {
+            if begun.elapsed() >= limit {
+                return Ok(false);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(true)
+    }
+
+    async fn undecided(&mut self, owner: &mut Session) -> Result<BTreeSet<Vec<u8>>, MoveError> {
         const PREPARED: &str = "SELECT anchor, xid FROM _shardline.branch WHERE state = 1";
-        let answer = match self.owner.one("listing in-doubt transactions", PREPARED).await {
+        let answer = match owner.one("listing in-doubt transactions", PREPARED).await {
             // This server has never had a distributed transaction.
             Err(MoveError::Refused { error, .. }) if matches!(error.code, 1049 | 1146) => {
                 return Ok(BTreeSet::new());
@@ -62,7 +109,7 @@ impl CutoverPreparation {
                 by_anchor.entry(anchor).or_default().push(xid.to_vec());
             }
         }
-        let asked = self.anchors.iter_mut().filter_map(|(shard, anchor)| {
+        let asked = self.0.iter_mut().filter_map(|(shard, anchor)| {
             let xids = by_anchor.remove(shard)?;
             Some(async move {
                 let committed = anchor.committed(&xids).await;
@@ -78,11 +125,6 @@ impl CutoverPreparation {
             open.retain(|xid| !committed.contains(xid));
         }
         Ok(open)
-    }
-
-    /// Returns how long the change stream took to apply the final changes.
-    pub fn drained(&self) -> Duration {
-        self.drained
     }
 }
 
@@ -122,10 +164,7 @@ impl Mover {
         &self,
         anchors: impl IntoIterator<Item = (ShardId, Endpoint)>,
     ) -> Result<CutoverPreparation, MoveError> {
-        let anchors = anchors
-            .into_iter()
-            .map(|(shard, endpoint)| (shard, Anchor { endpoint, session: None }))
-            .collect();
+        let anchors = Anchors::new(anchors);
         let direction =
             self.direction().ok_or_else(|| self.step("cut over", "it is not running"))?;
         let from = sender(direction);

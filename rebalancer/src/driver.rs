@@ -8,7 +8,8 @@ mod job;
 mod movers;
 mod pair;
 mod replicas;
-mod sequence;
+pub(crate) mod sequence;
+mod shadow;
 mod transfer;
 
 use crate::{FlowSettings, JobThrottle, Progress, ThrottleStatus, workflow::Step};
@@ -26,6 +27,7 @@ use shardline_model::{
     change::{Change, ChangeResult},
     id::{Epoch, Incarnation, JobId, MoveId, ShardId},
     moves::{DesiredState, Job, JobKind, JobPhase, JobState, MoveState},
+    schema::SchemaChange,
 };
 use shardline_mysql::account::{Account, Endpoint, endpoint};
 use std::{
@@ -193,8 +195,9 @@ impl Resumable for Driver {
 
 /// Whether a job is runnable: it has moves, is not over, and has not failed.
 fn is_driven(catalog: &Catalog, job: &Job) -> bool {
-    // The proxies run schema jobs themselves.
-    if job.kind == JobKind::Schema {
+    // The proxies run the schema changes that copy nothing.
+    let is_native = |one: &Arc<SchemaChange>| one.job == job.id && one.copy.is_none();
+    if catalog.schema_changes.values().any(is_native) {
         return false;
     }
     let has_moves = catalog.transfers_of(job.id).next().is_some();

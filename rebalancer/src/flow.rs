@@ -6,6 +6,7 @@ use crate::{
     binlog_stream::{self, Stream, StreamItem},
     copy,
     error::{MoveError, Side},
+    estimate::estimated_rows,
     fault,
     in_flight::{ApplyWork, BinlogMarkers, ChunkRows, CopyProgress, InFlight},
     pace::JobThrottle,
@@ -15,12 +16,11 @@ use crate::{
     spec::MoveSpec,
     state::{self, Direction, FlowStateSql},
     table::Table,
-    units::Membership,
     weights::WeightFetcher,
 };
 use parking_lot::Mutex;
 use shardline_base::BackoffConfig;
-use shardline_binlog::{literal, position::Position};
+use shardline_binlog::position::Position;
 use shardline_mysql::{
     account::Endpoint,
     connection::{QueryResult, text},
@@ -97,6 +97,7 @@ pub(crate) struct FlowRecord {
 /// The copy and change stream of one move in one direction.
 pub(crate) struct Flow {
     pub(crate) spec: Arc<MoveSpec>,
+    pub(crate) tables: Arc<TableCache>,
     pub(crate) names: FlowStateSql,
     pub(crate) settings: FlowSettings,
     pub(crate) marks: Arc<BinlogMarkers>,
@@ -106,6 +107,9 @@ pub(crate) struct Flow {
     pub(crate) pace: Arc<JobThrottle>,
     pub(crate) run: Mutex<Option<Arc<InFlight>>>,
 }
+
+/// The tables of a move, read once: they are the same on both servers, and do not change.
+pub(crate) type TableCache = tokio::sync::OnceCell<Vec<Arc<Table>>>;
 
 /// Returns the side that sends rows in `direction`.
 pub(crate) fn sender(direction: Direction) -> Side {
@@ -155,11 +159,10 @@ pub(crate) async fn read_tables(
     session: &mut Session,
     side: Side,
     spec: &MoveSpec,
-    units: &Membership,
 ) -> Result<Vec<Arc<Table>>, MoveError> {
     let mut tables = Vec::with_capacity(spec.tables.len());
     for (number, table) in spec.tables.iter().enumerate() {
-        tables.push(Arc::new(Table::read(session, side, number, table, units).await?));
+        tables.push(Arc::new(Table::read(session, side, number, table).await?));
     }
     Ok(tables)
 }
@@ -214,10 +217,10 @@ impl Flow {
         let mut receiver = Session::open(to, endpoint(&spec, to), WRITING).await?;
         transaction(&mut receiver, "claiming the move", &names.claim()).await?;
         let (record, written, copied) = self.read_state(&mut receiver).await?;
-        let units = Arc::new(Membership::new(&spec));
         let mut session = Session::open(from, endpoint(&spec, from), WRITING).await?;
-        let tables = read_tables(&mut session, from, &spec, &units).await?;
-        self.begin_meter(&mut session, &tables, &units, &copied).await?;
+        let tables =
+            self.tables.get_or_try_init(|| read_tables(&mut session, from, &spec)).await?.clone();
+        self.begin_meter(&mut session, &tables, &copied).await?;
         let stream =
             Stream::open(from, endpoint(&spec, from), &record.sender, &record.position).await?;
         let run = Arc::new(InFlight::new(
@@ -245,19 +248,13 @@ impl Flow {
             };
             tasks.spawn(lane.run());
         }
-        let router = ChangeRouter::new(
-            tables.clone(),
-            (*units).clone(),
-            record.lanes,
-            &names.id,
-            &names.owner,
-        );
-        let weigher = WeightFetcher::new(from, endpoint(&spec, from), units.types());
+        let router = ChangeRouter::new(tables.clone(), record.lanes, &names.id, &names.owner);
+        let weigher = WeightFetcher::new(from, endpoint(&spec, from), tables.clone());
         tasks.spawn(dispatch(stream, router, weigher, lanes, run.clone()));
         tasks.spawn(self.clone().save(receiver, run.clone()));
         tasks.spawn(self.clone().send_heartbeats(session, from, run.clone()));
         if copied.iter().any(|table| !table.done) {
-            self.spawn_copy(&mut tasks, tables, units, run, copied, record.lanes);
+            self.spawn_copy(&mut tasks, tables, run, copied, record.lanes);
         }
         self.state.send_replace(FlowState::Running);
         Err(first_error(&mut tasks).await)
@@ -284,23 +281,13 @@ impl Flow {
         let written: Option<Vec<Position>> = rows.iter().map(position).collect();
         let written = written.filter(|lanes| lanes.len() == record.lanes);
         let written = written.ok_or_else(|| wrong("its saved state is corrupt"))?;
-        let mut copied =
-            vec![CopyProgress { done: true, ..CopyProgress::default() }; self.spec.tables.len()];
-        if self.names.direction == Direction::Forward {
-            for row in session.one(WHAT, &self.names.read_tables()).await?.rows {
-                let number = |place| text(&row, place).and_then(|text| text.parse::<u64>().ok());
-                let place = number(0).and_then(|place| usize::try_from(place).ok());
-                let table = place.and_then(|place| copied.get_mut(place));
-                let table =
-                    table.ok_or_else(|| wrong("its tables do not match its saved state"))?;
-                *table = CopyProgress {
-                    done: number(1) == Some(1),
-                    rows: number(2).unwrap_or(0),
-                    bytes: number(3).unwrap_or(0),
-                    key: state::key_of(&text(&row, 4).unwrap_or_default()),
-                };
+        let count = self.spec.tables.len();
+        let copied = match self.names.direction {
+            Direction::Forward => read_copy_progress(session, &self.names, count).await?,
+            Direction::Reverse => {
+                vec![CopyProgress { done: true, ..CopyProgress::default() }; count]
             }
-        }
+        };
         Ok((record, written, copied))
     }
 
@@ -308,14 +295,20 @@ impl Flow {
         &self,
         session: &mut Session,
         tables: &[Arc<Table>],
-        units: &Membership,
         copied: &[CopyProgress],
     ) -> Result<(), MoveError> {
         let rows = copied.iter().map(|table| table.rows).sum();
         self.meter.begin(rows, copied.iter().map(|table| table.bytes).sum());
+        // The total is estimated once, so that it does not change during the copy.
+        if self.meter.rows_estimated.load(Ordering::Relaxed) > 0 {
+            return Ok(());
+        }
         let mut estimated = 0.0;
-        for table in tables {
-            estimated += estimated_rows(session, table, units).await?;
+        for (table, copied) in tables.iter().zip(copied) {
+            estimated += match copied.done {
+                true => copied.rows as f64,
+                false => estimated_rows(session, table).await?,
+            };
         }
         self.meter.rows_estimated.store(estimated as u64, Ordering::Relaxed);
         Ok(())
@@ -325,7 +318,6 @@ impl Flow {
         &self,
         tasks: &mut JoinSet<Result<(), MoveError>>,
         tables: Vec<Arc<Table>>,
-        units: Arc<Membership>,
         run: Arc<InFlight>,
         copied: Vec<CopyProgress>,
         lanes: usize,
@@ -337,7 +329,6 @@ impl Flow {
             endpoint: endpoint(&self.spec, side).clone(),
             names: self.names.clone(),
             tables,
-            units,
             run,
             lanes,
             places: Arc::new(Semaphore::new(places as usize)),
@@ -515,33 +506,28 @@ async fn send_chunk(
     Ok(())
 }
 
-/// Estimates the number of moving rows from the server's statistics.
-async fn estimated_rows(
+/// Reads the copy progress of `count` tables.
+pub(crate) async fn read_copy_progress(
     session: &mut Session,
-    table: &Table,
-    units: &Membership,
-) -> Result<f64, MoveError> {
-    const WHAT: &str = "reading table statistics";
-    if !units.is_computed() {
-        // The optimizer knows how much of an index a condition covers.
-        let sql = format!("EXPLAIN SELECT 1 FROM {} WHERE {}", table.sql_name, table.inside);
-        let rows = session.one(WHAT, &sql).await?.rows;
-        let rows = rows.first().and_then(|row| {
-            // The column order differs between MariaDB and MySQL; `rows` is the largest number.
-            (0..row.len())
-                .filter_map(|place| text(row, place)?.parse::<f64>().ok())
-                .reduce(f64::max)
-        });
-        return Ok(rows.unwrap_or(0.0));
+    names: &FlowStateSql,
+    count: usize,
+) -> Result<Vec<CopyProgress>, MoveError> {
+    let mut copied = vec![CopyProgress { done: true, ..CopyProgress::default() }; count];
+    for row in session.one("reading the move's state", &names.read_tables()).await?.rows {
+        let number = |place| text(&row, place).and_then(|text| text.parse::<u64>().ok());
+        let place = number(0).and_then(|place| usize::try_from(place).ok());
+        let table =
+            place.and_then(|place| copied.get_mut(place)).ok_or_else(|| MoveError::Step {
+                id: names.id.clone(),
+                step: "run",
+                reason: "its tables do not match its saved state".to_owned(),
+            })?;
+        *table = CopyProgress {
+            done: number(1) == Some(1),
+            rows: number(2).unwrap_or(0),
+            bytes: number(3).unwrap_or(0),
+            key: state::key_of(&text(&row, 4).unwrap_or_default()),
+        };
     }
-    let text = |name: &str| literal::text("utf8mb4", name.as_bytes());
-    let sql = format!(
-        "SELECT TABLE_ROWS FROM information_schema.TABLES \
-         WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-        text(&table.definition.database),
-        text(&table.definition.table)
-    );
-    let answer = session.one(WHAT, &sql).await?;
-    let rows: f64 = answer.text(0).and_then(|text| text.parse().ok()).unwrap_or(0.0);
-    Ok(rows * units.share())
+    Ok(copied)
 }

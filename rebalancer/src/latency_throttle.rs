@@ -7,9 +7,9 @@ use std::time::Duration;
 /// Proxies that run fewer statements per second than this are ignored.
 const STATEMENTS_MIN: u32 = 10;
 /// The default latency limit is this multiple of the baseline...
-const TOO_LONG: f64 = 1.5;
-/// ...and at least this many milliseconds above the baseline.
-const TOO_LONG_MS: f64 = 1.0;
+const TOO_LONG: f64 = 2.0;
+/// ...and at least this many milliseconds, which no application notices.
+const TOO_LONG_MS: f64 = 5.0;
 /// Above this fraction of the limit, the copy does not speed up.
 const NEAR: f64 = 0.8;
 /// How long a baseline is valid. The copies then pause so that a new one can be measured.
@@ -18,8 +18,10 @@ const BASELINE_TTL: Duration = Duration::from_secs(300);
 const REST: Duration = Duration::from_secs(6);
 /// Initial duty cycle under client load.
 const SHARE_FIRST: f64 = 0.25;
-/// Minimum duty cycle, so that a copy always finishes eventually.
-const SHARE_MIN: f64 = 0.02;
+/// Minimum duty cycle, so that a copy always finishes.
+const SHARE_MIN: f64 = 0.1;
+/// The same while a replica lags.
+const LAGGING_SHARE_MIN: f64 = 0.02;
 
 /// Client p99 latency in milliseconds, the highest of all proxies.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -54,11 +56,13 @@ pub(crate) struct LatencyThrottle {
     rests_until: Option<Duration>,
     /// Current p99 latency and its limit, in milliseconds; `None` without client traffic.
     pub(crate) felt: Option<(f64, f64)>,
+    /// Whether a replica lags too much.
+    pub(crate) is_lagging: bool,
 }
 
 impl Default for LatencyThrottle {
     fn default() -> Self {
-        Self { share: 1.0, calm: None, rests_until: None, felt: None }
+        Self { share: 1.0, calm: None, rests_until: None, felt: None, is_lagging: false }
     }
 }
 
@@ -76,8 +80,10 @@ impl LatencyThrottle {
         limit_ms: Option<f64>,
         lagging: bool,
     ) {
+        self.is_lagging = lagging;
         let Some(clients) = clients else {
-            *self = Self { share: if lagging { self.slower() } else { 1.0 }, ..Self::default() };
+            let share = if lagging { self.slower() } else { 1.0 };
+            *self = Self { share, is_lagging: lagging, ..Self::default() };
             return;
         };
         let first = self.calm.is_none();
@@ -99,7 +105,7 @@ impl LatencyThrottle {
     }
 
     fn slower(&self) -> f64 {
-        (self.share * 0.6).max(SHARE_MIN)
+        (self.share * 0.6).max(if self.is_lagging { LAGGING_SHARE_MIN } else { SHARE_MIN })
     }
 
     /// Updates the baseline and derives the latency limit. The first call precedes the copy.
@@ -116,7 +122,7 @@ impl LatencyThrottle {
             (Some(_), Some(_) | None) => {}
         }
         let calm = self.calm.map_or(usual_ms, |(calm, _)| calm);
-        (calm * TOO_LONG).max(calm + TOO_LONG_MS)
+        (calm * TOO_LONG).max(TOO_LONG_MS)
     }
 }
 
@@ -140,11 +146,11 @@ mod tests {
             None,
             false,
         );
-        assert_eq!((copy.share, copy.felt), (SHARE_FIRST, Some((5.0, 6.0))));
+        assert_eq!((copy.share, copy.felt), (SHARE_FIRST, Some((5.0, 8.0))));
         let mut over = 0;
         for second in 1..200 {
             copy.observe(Duration::from_secs(second), felt(4.0, &copy), None, false);
-            over += u32::from(4.0 * (1.0 + 4.0 * copy.share) > 8.0);
+            over += u32::from(4.0 * (1.0 + 4.0 * copy.share) > 8.5);
         }
         assert!(over < 10 && copy.share > 0.05, "{over} {copy:?}");
     }

@@ -22,6 +22,7 @@ mod route;
 mod apply_worker;
 mod chunk;
 mod copy;
+mod estimate;
 mod in_flight;
 mod lock_retry;
 
@@ -33,6 +34,7 @@ pub mod flow;
 mod latency_throttle;
 pub mod preflight;
 mod purge;
+mod shadow;
 pub mod verify;
 mod weights;
 

@@ -19,7 +19,6 @@ use crate::{
 use parking_lot::Mutex;
 use shardline_binlog::position::Position;
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -31,14 +30,11 @@ use tokio::{sync::watch, task::JoinHandle};
 /// How long verification waits for the change stream to drain.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// Polling interval for open transactions. InnoDB keeps returning its cached list for as long as
-/// queries are less than 100 ms apart.
-const POLL_INTERVAL: Duration = Duration::from_millis(700);
-
 /// Runs the steps of one move between two servers.
 #[derive(Debug)]
 pub struct Mover {
     spec: Arc<MoveSpec>,
+    tables: Arc<flow::TableCache>,
     settings: FlowSettings,
     pace: Arc<JobThrottle>,
     running: Option<RunningFlow>,
@@ -96,6 +92,7 @@ impl Mover {
         }
         Ok(Self {
             spec: Arc::new(spec),
+            tables: Arc::default(),
             settings,
             pace: Arc::default(),
             running: None,
@@ -269,6 +266,7 @@ impl Mover {
     fn spawn(&mut self, direction: Direction) {
         let flow = Arc::new(Flow {
             spec: self.spec.clone(),
+            tables: self.tables.clone(),
             names: self.names(direction),
             settings: self.settings.clone(),
             marks: Arc::new(BinlogMarkers::default()),
@@ -379,7 +377,8 @@ impl Mover {
             drain(flow, &mut session, DRAIN_MAX).await.map(|_| ())
         };
         drained().await?;
-        verify::verify(&self.spec, sender(flow.names.direction), drained).await
+        let tables = self.tables.get().cloned().ok_or(MoveError::Stopped)?;
+        verify::verify(&self.spec, tables, sender(flow.names.direction), drained).await
     }
 
     /// Clears a cutover record that never reached the catalog and never will, so that the flow in
@@ -409,18 +408,7 @@ impl Mover {
     /// # Errors
     /// The server cannot be queried.
     pub async fn wait_for_open_transactions(&self, side: Side) -> Result<(), MoveError> {
-        const OPEN: &str = "SELECT trx_id, trx_started FROM information_schema.innodb_trx";
-        let mut session = self.session(side).await?;
-        let mut open = None;
-        loop {
-            let rows = session.one("listing open transactions", OPEN).await?.rows;
-            let now: BTreeSet<_> = rows.into_iter().collect();
-            let old = open.get_or_insert_with(|| now.clone());
-            if old.is_disjoint(&now) {
-                return Ok(());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        self.session(side).await?.wait_for_open_transactions().await
     }
 
     /// Deletes the moving rows from the server that does not own them. Safe to retry.

@@ -4,7 +4,7 @@
 use crate::latency_throttle::{ClientLatency, LatencyThrottle};
 use parking_lot::Mutex;
 use shardline_model::moves;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 /// Interval at which a pause checks whether it can end.
@@ -13,6 +13,9 @@ const PAUSE_STEP: Duration = Duration::from_millis(100);
 const REPLICA_LAG_MAX_MS: u64 = 10_000;
 /// Maximum number of chunks that a job reads concurrently, across all of its moves.
 const CHUNKS_AT_ONCE: u32 = 8;
+
+/// A copy with a deadline runs this much faster than it must, which leaves time to verify.
+const DEADLINE_RESERVE: f64 = 1.25;
 
 /// A throttle shared by several copies.
 #[derive(Debug)]
@@ -86,12 +89,20 @@ impl JobThrottle {
     pub(crate) async fn pause(&self, bytes: u64, took: Duration) {
         let throttle = self.throttle.borrow().clone();
         let (now, share) = (self.begun.elapsed(), self.foreground.lock().share);
+        let is_lagging = self.foreground.lock().is_lagging;
+        let needed = throttle.min_mbps.filter(|_| !is_lagging).map_or(0.0, |rate| {
+            // 1 MB/s is one byte per microsecond.
+            rate * took.as_secs_f64() * 1e6 / bytes.max(1) as f64
+        });
+        let share = share.max(needed).min(1.0);
         let pause = self.pacer.lock().pause(now, bytes, took, throttle.max_mbps, share);
         let until = Instant::now() + pause;
         while Instant::now() < until {
             let rest = until.saturating_duration_since(Instant::now());
             tokio::time::sleep(rest.min(PAUSE_STEP)).await;
-            if *self.throttle.borrow() != throttle {
+            let now = self.throttle.borrow().clone();
+            // The minimum follows the progress of a job with a deadline.
+            if (Throttle { min_mbps: throttle.min_mbps, ..now }) != throttle {
                 return;
             }
         }
@@ -105,14 +116,21 @@ pub struct Throttle {
     pub paused: bool,
     /// Maximum copy rate in MB/s (10^6 bytes); `None` is unlimited.
     pub max_mbps: Option<f64>,
+    /// The rate below which client latency does not slow the copy, in MB/s.
+    pub min_mbps: Option<f64>,
     /// Maximum replica lag in milliseconds; `None` is unlimited.
     pub replica_lag_max_ms: Option<u64>,
     /// Maximum client p99 latency in milliseconds; `None` derives it from the baseline.
     pub foreground_max_ms: Option<f64>,
 }
 
-/// Evaluates a job's throttle settings at `minute` of the day.
-pub(crate) fn throttle(wanted: &moves::Throttle, minute: u16) -> Throttle {
+/// Evaluates a job's throttle settings at a time, when `bytes_left` remain to be copied.
+pub(crate) fn throttle(wanted: &moves::Throttle, unix_s: u64, bytes_left: u64) -> Throttle {
+    let minute = u16::try_from(unix_s / 60 % (24 * 60)).unwrap_or(0);
+    let on_time = wanted.finish_by_unix_s.map(|deadline| {
+        let seconds = deadline.saturating_sub(unix_s).max(1) as f64;
+        bytes_left as f64 / 1e6 / seconds * DEADLINE_RESERVE
+    });
     let within = |(from, until): (u16, u16)| match from <= until {
         true => (from..until).contains(&minute),
         // The window spans midnight.
@@ -121,15 +139,10 @@ pub(crate) fn throttle(wanted: &moves::Throttle, minute: u16) -> Throttle {
     Throttle {
         paused: !wanted.window.is_none_or(within),
         max_mbps: wanted.max_mbps.map(f64::from),
+        min_mbps: wanted.min_mbps.map(f64::from).into_iter().chain(on_time).reduce(f64::max),
         replica_lag_max_ms: Some(wanted.lag_max_ms.map_or(REPLICA_LAG_MAX_MS, u64::from)),
         foreground_max_ms: wanted.p99_max_ms.map(f64::from),
     }
-}
-
-/// The minute of the day, UTC, by this machine's clock.
-pub(crate) fn minute_of_day() -> u16 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u16::try_from(now.as_secs() / 60 % (24 * 60)).unwrap_or(0)
 }
 
 /// The load measurements that drive throttling.
@@ -191,14 +204,25 @@ mod tests {
 
     #[test]
     fn a_window_may_go_over_midnight() {
-        let paused = |window, minute| {
+        let paused = |window, minute: u64| {
             let wanted = moves::Throttle { window: Some(window), ..Default::default() };
-            throttle(&wanted, minute).paused
+            throttle(&wanted, minute * 60, 0).paused
         };
         assert!(!paused((60, 300), 60) && paused((60, 300), 300) && paused((60, 300), 59));
         assert!(!paused((1_380, 60), 1_400) && !paused((1_380, 60), 0) && paused((1_380, 60), 60));
         let limit = moves::Throttle { max_mbps: Some(5), ..Default::default() };
-        assert_eq!(throttle(&limit, 0).max_mbps, Some(5.0));
+        assert_eq!(throttle(&limit, 0, 0).max_mbps, Some(5.0));
+    }
+
+    #[test]
+    fn a_deadline_raises_the_minimum_rate() {
+        let wanted = moves::Throttle {
+            min_mbps: Some(2),
+            finish_by_unix_s: Some(1_000),
+            ..Default::default()
+        };
+        let rate = |unix_s| throttle(&wanted, unix_s, 800_000_000).min_mbps;
+        assert_eq!((rate(0), rate(900), rate(2_000)), (Some(2.0), Some(10.0), Some(1_000.0)));
     }
 
     #[test]

@@ -3,13 +3,12 @@
 
 use crate::{
     error::{MoveError, Side},
-    flow::{endpoint, read_tables},
+    flow::endpoint,
     preflight::server::ServerFacts,
     session::{READING, Session},
     spec::{MoveSpec, TableSpec},
     state::Direction,
     table::Table,
-    units::Membership,
 };
 use std::{fmt, sync::Arc};
 
@@ -68,7 +67,6 @@ impl fmt::Display for Finding {
 /// # Errors
 /// A server cannot be queried. A misconfigured server yields a finding, not an error.
 pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
-    let units = Membership::new(spec);
     let mut source = Session::open(Side::Source, endpoint(spec, Side::Source), READING).await?;
     let mut target = Session::open(Side::Target, endpoint(spec, Side::Target), READING).await?;
     let facts = ServerFacts::read(&mut source, Side::Source).await?;
@@ -81,7 +79,7 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     }
     let mut known = Vec::new();
     for (number, table) in spec.tables.iter().enumerate() {
-        match Table::read(&mut source, Side::Source, number, table, &units).await {
+        match Table::read(&mut source, Side::Source, number, table).await {
             Ok(table) => known.push(Arc::new(table)),
             Err(error @ MoveError::Row { .. }) => findings.push(Finding::blocking(
                 "definition",
@@ -94,35 +92,44 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     }
     if known.len() == spec.tables.len() {
         for table in &known {
-            let (types, spec) = (&spec.key_types, &spec.tables[table.number]);
+            let spec = &spec.tables[table.number];
+            let types = &spec.key_types;
             findings.extend(collations::check(&mut source, &mut target, spec, types).await?);
             findings.extend(schema::check_table(table, spec));
             findings.extend(schema::check_same_definition(&mut source, &mut target, spec).await?);
-            let group = if units.is_reshard() { &[][..] } else { &known[..] };
+            let group = if table.units.is_reshard() { &[][..] } else { &known[..] };
             if !spec.proxies_enforce_keys {
                 findings.extend(schema::check_foreign_keys(&mut source, spec, group).await?);
             }
         }
         if findings.iter().all(|finding| finding.code != "schema") {
             if spec.needs_transfer(Direction::Forward) {
-                findings.extend(check_existing_rows(&mut target, spec, &units).await?);
+                findings.extend(check_existing_rows(&mut target, &known).await?);
             }
-            findings
-                .extend(server::check_disk_space(&mut source, &mut target, &known, &units).await?);
+            findings.extend(server::check_disk_space(&mut source, &mut target, &known).await?);
         }
     }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     Ok(findings)
 }
 
+/// Checks the binlog settings of one server. Returns what keeps a change stream from starting.
+pub(crate) async fn check_server(
+    session: &mut Session,
+    side: Side,
+) -> Result<Option<String>, MoveError> {
+    let findings = ServerFacts::read(session, side).await?.findings(side).into_iter();
+    let blocking = findings.filter(|finding| finding.severity == Severity::Blocking);
+    Ok(blocking.map(|finding| finding.to_string()).reduce(|all, one| format!("{all}; {one}")))
+}
+
 /// Reports tables that already have rows of the moving units on the target.
 async fn check_existing_rows(
     target: &mut Session,
-    spec: &MoveSpec,
-    units: &Membership,
+    tables: &[Arc<Table>],
 ) -> Result<Vec<Finding>, MoveError> {
     let mut findings = Vec::new();
-    for table in read_tables(target, Side::Target, spec, units).await? {
+    for table in tables {
         let sql = format!("SELECT 1 FROM {} WHERE {} LIMIT 1", table.sql_name, table.inside);
         if target.one("checking for existing rows", &sql).await?.rows.is_empty() {
             continue;

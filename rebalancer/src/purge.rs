@@ -12,7 +12,6 @@ use crate::{
     spec::MoveSpec,
     state::{self, FlowStateSql},
     table::Table,
-    units::Membership,
 };
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -33,25 +32,17 @@ pub(crate) async fn purge(
     side: Side,
     gone: &AtomicU64,
 ) -> Result<(), MoveError> {
-    let units = Membership::new(spec);
     let mut session = Session::open(side, endpoint(spec, side), WRITING).await?;
     for sql in state::SETUP {
         session.one("creating the move state tables", sql).await?;
     }
     session.one(WHAT, &names.begin_purge()).await?;
     LockRetry::begin(&mut session).await?;
-    for table in read_tables(&mut session, side, spec, &units).await? {
+    for table in read_tables(&mut session, side, spec).await? {
         let mut after = Vec::new();
         loop {
             let sql = chunk::boundary_sql(&table, &after, ROWS, false);
-            let answer = session.one(WHAT, &sql).await?;
-            let until = match answer.rows.first() {
-                Some(row) => {
-                    let row: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
-                    Some(table.key_literals(&row)?)
-                }
-                None => None,
-            };
+            let until = chunk::boundary(&mut session, &table, &sql).await?;
             let range = KeyRange { after, until: until.clone() };
             let begun = std::time::Instant::now();
             let rows = purge_chunk(&mut session, names, &table, &range).await?;

@@ -5,9 +5,7 @@ use crate::{
     batch::{RowOp, RowState},
     error::MoveError,
     key,
-    spec::TABLES_MAX,
     table::Table,
-    units::Membership,
     weights::{CanonicalValues, StoredValue},
 };
 use shardline_binlog::{
@@ -24,17 +22,18 @@ const OWN: &str = "_shardline";
 /// Transactions that write these tables come from an apply worker or a purge and are skipped.
 const APPLIERS: [&str; 2] = ["move_lane", "move_purge"];
 /// Capacity of the cache of column mappings per table map.
-const MAPS_MAX: usize = TABLES_MAX;
+const MAPS_MAX: usize = 1_000;
 
 /// Routes the row changes of a move's tables to the apply workers.
 #[derive(Debug)]
 pub(crate) struct ChangeRouter {
     tables: Vec<Arc<Table>>,
     by_name: HashMap<(String, String), usize>,
-    units: Membership,
+    /// Whether the shard key of some table has a server collation.
+    has_weights: bool,
     lanes: usize,
-    move_id: Vec<u8>,
-    owner: Vec<u8>,
+    move_id: String,
+    owner: String,
     places: HashMap<usize, (Arc<TableMap>, ColumnMapping)>,
     /// Canonical values for the keys from [`ChangeRouter::collect_unweighed`], for the next transaction.
     pub(crate) weighed: CanonicalValues,
@@ -49,34 +48,86 @@ pub(crate) struct RoutedTransaction {
     pub(crate) marks: Vec<u64>,
 }
 
+/// Whether this is the table of the binlog markers.
+pub(crate) fn is_marker_table(table: &TableMap) -> bool {
+    &*table.database == OWN && &*table.table == "move_mark"
+}
+
+/// Returns the marker number from a `move_mark` row change, if this driver wrote it.
+pub(crate) fn marker(change: &RowChange, move_id: &str, driver: &str) -> Option<u64> {
+    let is = |value: &Option<Value>, expected: &str| matches!(value, Some(Value::Bytes(bytes)) if bytes == expected.as_bytes());
+    match change.after.as_ref()?.get(..4)? {
+        [id, _, owner, Some(mark)] if is(id, move_id) && is(owner, driver) => match mark {
+            Value::UInt(mark) => Some(*mark),
+            Value::Int(mark) => Some(*mark as u64),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Fails if a statement changed rows of the table without logging them.
+pub(crate) fn check_rows_are_logged(
+    query: &Query,
+    table: &Table,
+    position: &Position,
+) -> Result<(), MoveError> {
+    let text = String::from_utf8_lossy(&query.sql);
+    let truncates = strip_comments(&text).trim_start().to_ascii_uppercase().starts_with("TRUNCATE");
+    match kind(&text).filter(|kind| truncates || *kind == StatementKind::Rows) {
+        Some(kind) => check_table((query, &text, kind), table, position),
+        None => Ok(()),
+    }
+}
+
+/// Fails if a statement concerns the table.
+fn check_table(
+    (query, text, kind): (&Query, &str, StatementKind),
+    table: &Table,
+    position: &Position,
+) -> Result<(), MoveError> {
+    let definition = &table.definition;
+    let here = query.database.eq_ignore_ascii_case(&definition.database);
+    let concerned = match kind {
+        StatementKind::Database => names(text, &definition.database),
+        StatementKind::Ddl | StatementKind::Rows => {
+            (here || names(text, &definition.database)) && names(text, &definition.table)
+        }
+    };
+    if !concerned {
+        return Ok(());
+    }
+    let (table, position, statement) = (table.name.clone(), position.clone(), shortened(text));
+    Err(match kind {
+        StatementKind::Rows => MoveError::Statement { table, statement, position },
+        StatementKind::Ddl | StatementKind::Database => {
+            MoveError::Ddl { table, statement, position }
+        }
+    })
+}
+
 /// Whether rows of a table have to be decoded.
 pub(crate) fn is_wanted(by_name: &HashMap<(String, String), usize>, table: &TableMap) -> bool {
     if &*table.database == OWN {
-        return &*table.table == "move_mark" || APPLIERS.contains(&&*table.table);
+        return is_marker_table(table) || APPLIERS.contains(&&*table.table);
     }
     // The names are few and short; a lookup without copies would need a map of maps.
     by_name.contains_key(&(table.database.to_string(), table.table.to_string()))
 }
 
 impl ChangeRouter {
-    pub(crate) fn new(
-        tables: Vec<Arc<Table>>,
-        units: Membership,
-        lanes: usize,
-        move_id: &str,
-        owner: &str,
-    ) -> Self {
+    pub(crate) fn new(tables: Vec<Arc<Table>>, lanes: usize, move_id: &str, owner: &str) -> Self {
         let name = |table: &Arc<Table>| {
             let definition = &table.definition;
             ((definition.database.clone(), definition.table.clone()), table.number)
         };
         Self {
             by_name: tables.iter().map(name).collect(),
+            has_weights: tables.iter().any(|table| table.units.has_server_collation()),
             tables,
-            units,
             lanes,
-            move_id: move_id.as_bytes().to_vec(),
-            owner: owner.as_bytes().to_vec(),
+            move_id: move_id.to_owned(),
+            owner: owner.to_owned(),
             places: HashMap::new(),
             weighed: CanonicalValues::new(),
         }
@@ -97,15 +148,15 @@ impl ChangeRouter {
     ) -> Result<BTreeSet<StoredValue>, MoveError> {
         let mut unweighed = BTreeSet::new();
         self.weighed.clear();
-        if !self.units.has_server_collation() {
+        if !self.has_weights {
             return Ok(unweighed);
         }
         for change in &transaction.changes {
             let Some(table) = self.table_of(change) else { continue };
             let places = self.places(&table, &change.table)?;
             for row in change.before.iter().chain(&change.after) {
-                for value in table.collated_values(&table.image(&places, row)?, &self.units) {
-                    match key::canonical_part(&self.units.types()[value.0], &value.1) {
+                for value in table.collated_values(&table.image(&places, row)?) {
+                    match key::canonical_part(&table.units.types()[value.0.1], &value.1) {
                         Some(part) => drop(self.weighed.insert(value, part)),
                         None => drop(unweighed.insert(value)),
                     }
@@ -142,30 +193,12 @@ impl ChangeRouter {
         }
         for change in &transaction.changes {
             if &*change.table.database == OWN {
-                routed.marks.extend(self.mark(change));
+                routed.marks.extend(marker(change, &self.move_id, &self.owner));
             } else {
                 self.change(change, &mut routed.lanes)?;
             }
         }
         Ok(routed)
-    }
-
-    /// Returns the marker number from a `move_mark` row change, if this driver wrote it.
-    fn mark(&self, change: &RowChange) -> Option<u64> {
-        let bytes = |value: &Option<Value>, expected: &[u8]| match value {
-            Some(Value::Bytes(bytes)) => &bytes[..] == expected,
-            _ => false,
-        };
-        match change.after.as_ref()?.get(..4)? {
-            [id, _, owner, Some(mark)] if bytes(id, &self.move_id) && bytes(owner, &self.owner) => {
-                match mark {
-                    Value::UInt(mark) => Some(*mark),
-                    Value::Int(mark) => Some(*mark as u64),
-                    _ => None,
-                }
-            }
-            _ => None,
-        }
     }
 
     fn change(&mut self, change: &RowChange, lanes: &mut [Vec<RowOp>]) -> Result<(), MoveError> {
@@ -179,12 +212,12 @@ impl ChangeRouter {
         let mut kept = None;
         let mut written = None;
         if let Some(after) = &after {
-            let key = table.key_of_image(after, &self.units, &self.weighed)?;
-            if self.units.is_homeless(&key) {
+            let key = table.key_of_image(after, &self.weighed)?;
+            if table.units.is_homeless(&key) {
                 return Err(unowned_row_error(&table));
             }
-            if self.units.contains(&key) {
-                let lane = table.worker_of_image(after, &key, &self.units, self.lanes);
+            if table.units.contains(&key) {
+                let lane = table.worker_of_image(after, &key, self.lanes);
                 let literals = table.literals_of_image(after)?;
                 let upsert = RowState::Upsert(table.tuple_of_image(after)?);
                 kept = Some(literals.clone());
@@ -193,10 +226,10 @@ impl ChangeRouter {
             }
         }
         if let Some(before) = &before {
-            let key = table.key_of_image(before, &self.units, &self.weighed)?;
+            let key = table.key_of_image(before, &self.weighed)?;
             let literals = table.literals_of_image(before)?;
-            if self.units.contains(&key) && kept.as_ref() != Some(&literals) {
-                let lane = table.worker_of_image(before, &key, &self.units, self.lanes);
+            if table.units.contains(&key) && kept.as_ref() != Some(&literals) {
+                let lane = table.worker_of_image(before, &key, self.lanes);
                 let gone = RowOp { table: table.number, key: literals, change: RowState::Delete };
                 lanes[lane].push(gone);
             }
@@ -225,29 +258,7 @@ impl ChangeRouter {
     fn check_statement(&self, query: &Query, position: &Position) -> Result<(), MoveError> {
         let text = String::from_utf8_lossy(&query.sql).into_owned();
         let Some(kind) = kind(&text) else { return Ok(()) };
-        for table in &self.tables {
-            let definition = &table.definition;
-            let here = query.database.eq_ignore_ascii_case(&definition.database);
-            let database = here || names(&text, &definition.database);
-            let concerned = match kind {
-                StatementKind::Database => names(&text, &definition.database),
-                StatementKind::Ddl | StatementKind::Rows => {
-                    database && names(&text, &definition.table)
-                }
-            };
-            if !concerned {
-                continue;
-            }
-            let (table, position) = (table.name.clone(), position.clone());
-            let statement = shortened(&text);
-            return Err(match kind {
-                StatementKind::Rows => MoveError::Statement { table, statement, position },
-                StatementKind::Ddl | StatementKind::Database => {
-                    MoveError::Ddl { table, statement, position }
-                }
-            });
-        }
-        Ok(())
+        self.tables.iter().try_for_each(|table| check_table((query, &text, kind), table, position))
     }
 }
 

@@ -71,7 +71,7 @@ pub enum Direction {
 }
 
 impl Direction {
-    fn number(self) -> u8 {
+    pub(crate) fn number(self) -> u8 {
         match self {
             Direction::Forward => 1,
             Direction::Reverse => 2,

@@ -59,6 +59,8 @@ pub(crate) struct Table {
     guard_keys: Vec<Range<usize>>,
     /// An SQL condition that matches exactly the moving rows.
     pub(crate) inside: String,
+    /// The moving rows.
+    pub(crate) units: Membership,
 }
 
 impl Table {
@@ -68,19 +70,21 @@ impl Table {
         side: Side,
         number: usize,
         spec: &TableSpec,
-        units: &Membership,
     ) -> Result<Self, MoveError> {
         const WHAT: &str = "reading a table definition";
+        let [own @ .., cascades] = definition::queries(&spec.database, &spec.table);
+        // Finding cascades opens every table of the server.
+        let cascades = if spec.proxies_enforce_keys { "DO 0" } else { &cascades };
+        let packet = format!("{}; {cascades}; {}", own.join("; "), unique_keys_sql(spec));
+        let mut results = session.run(WHAT, packet.as_bytes()).await?;
+        let rows = results.pop().unwrap_or_default().rows;
         let mut answers: [Vec<definition::TextRow>; 5] = Default::default();
-        for (answer, query) in
-            answers.iter_mut().zip(definition::queries(&spec.database, &spec.table))
-        {
-            *answer = session.one(WHAT, &query).await?.rows.iter().map(texts).collect();
+        for (answer, result) in answers.iter_mut().zip(results) {
+            *answer = result.rows.iter().map(texts).collect();
         }
         let definition = TableDefinition::from_rows(&spec.database, &spec.table, answers);
         let definition = definition.map_err(|error| MoveError::row(&error))?;
-        let rows = session.one(WHAT, &unique_keys_sql(spec)).await?.rows;
-        Table::of(number, definition, unique_keys(&rows), spec, units)
+        Table::of(number, definition, unique_keys(&rows), spec)
             .ok_or_else(|| missing_column(side, spec))
     }
 
@@ -89,8 +93,8 @@ impl Table {
         definition: TableDefinition,
         unique_keys: Vec<Vec<String>>,
         spec: &TableSpec,
-        units: &Membership,
     ) -> Option<Self> {
+        let units = Membership::new(spec);
         let place = |name: &String| {
             let same = |column: &ColumnDefinition| column.name.eq_ignore_ascii_case(name);
             definition.columns.iter().position(same)
@@ -127,6 +131,7 @@ impl Table {
             name: spec.full_name(),
             sql_name: format!("{}.{}", quoted(&spec.database), quoted(&spec.table)),
             inside: units.sql(&columns),
+            units,
             primary,
             shard_key,
             written,
@@ -229,7 +234,6 @@ impl Table {
     pub(crate) fn worker_of_selected(
         &self,
         row: &[Option<&[u8]>],
-        units: &Membership,
         lanes: usize,
     ) -> Result<usize, MoveError> {
         let keys = self.primary.len();
@@ -240,8 +244,8 @@ impl Table {
             }
             WorkerPartitioning::ShardKey => {
                 let key = row.get(keys..).unwrap_or_default().iter().copied();
-                let key = self.shard_key_of(key, units, &CanonicalValues::new())?;
-                hash::canonical_text(&key, units.types())
+                let key = self.shard_key_of(key, &CanonicalValues::new())?;
+                hash::canonical_text(&key, self.units.types())
             }
         };
         Ok(lane(self.number, &text, lanes))
@@ -260,14 +264,13 @@ impl Table {
     fn shard_key_of<'a>(
         &self,
         values: impl Iterator<Item = Option<&'a [u8]>>,
-        units: &Membership,
         weighed: &CanonicalValues,
     ) -> Result<Key, MoveError> {
-        let columns = self.shard_key.iter().zip(units.types()).zip(values).enumerate();
+        let columns = self.shard_key.iter().zip(self.units.types()).zip(values).enumerate();
         columns
             .map(|(index, ((place, key_type), value))| {
                 let Some(value) = value else { return Ok(key_type.null_substitute()) };
-                let asked = || weighed.get(&(index, value.to_vec())).cloned();
+                let asked = || weighed.get(&((self.number, index), value.to_vec())).cloned();
                 let part = key_type.server_collation().and_then(|_| asked());
                 part.or_else(|| key::canonical_part(key_type, value)).ok_or_else(|| {
                     key::unroutable_key_error(&self.name, &self.column(*place).name, value)
@@ -277,12 +280,12 @@ impl Table {
     }
 
     /// Returns the values of a row image's shard key that have a server collation.
-    pub(crate) fn collated_values(&self, values: &[Value], units: &Membership) -> Vec<StoredValue> {
-        let columns = self.shard_key.iter().zip(units.types()).enumerate();
+    pub(crate) fn collated_values(&self, values: &[Value]) -> Vec<StoredValue> {
+        let columns = self.shard_key.iter().zip(self.units.types()).enumerate();
         let collated = columns.filter(|(_, (_, key_type))| key_type.server_collation().is_some());
         collated
             .filter_map(|(index, (place, _))| {
-                Some((index, key::selected_bytes(&values[*place])?.into_owned()))
+                Some(((self.number, index), key::selected_bytes(&values[*place])?.into_owned()))
             })
             .collect()
     }
@@ -300,22 +303,15 @@ impl Table {
     pub(crate) fn key_of_image(
         &self,
         values: &[Value],
-        units: &Membership,
         weighed: &CanonicalValues,
     ) -> Result<Key, MoveError> {
         let stored: Vec<_> =
             self.shard_key.iter().map(|place| key::selected_bytes(&values[*place])).collect();
-        self.shard_key_of(stored.iter().map(|value| value.as_deref()), units, weighed)
+        self.shard_key_of(stored.iter().map(|value| value.as_deref()), weighed)
     }
 
     /// Returns the index of the apply worker for a row image with shard key `key`.
-    pub(crate) fn worker_of_image(
-        &self,
-        values: &[Value],
-        key: &Key,
-        units: &Membership,
-        lanes: usize,
-    ) -> usize {
+    pub(crate) fn worker_of_image(&self, values: &[Value], key: &Key, lanes: usize) -> usize {
         let text = match self.spread {
             WorkerPartitioning::SingleWorker => Vec::new(),
             WorkerPartitioning::PrimaryKey => {
@@ -326,25 +322,31 @@ impl Table {
                     .collect();
                 self.plain_text(stored.iter().map(|value| &**value))
             }
-            WorkerPartitioning::ShardKey => hash::canonical_text(key, units.types()),
+            WorkerPartitioning::ShardKey => hash::canonical_text(key, self.units.types()),
         };
         lane(self.number, &text, lanes)
     }
 
     /// The primary key of a row image as literals.
     pub(crate) fn literals_of_image(&self, values: &[Value]) -> Result<Vec<String>, MoveError> {
+        self.literals(&self.primary, values)
+    }
+
+    /// The values of [`TableSpec::key_columns`] in a row image, as literals.
+    pub(crate) fn shard_key_literals(&self, values: &[Value]) -> Result<Vec<String>, MoveError> {
+        self.literals(&self.shard_key, values)
+    }
+
+    fn literals(&self, places: &[usize], values: &[Value]) -> Result<Vec<String>, MoveError> {
         let written =
             |place: &usize| image::written(&self.definition, self.column(*place), &values[*place]);
-        let all: Result<_, UndoError> = self.primary.iter().map(written).collect();
+        let all: Result<_, UndoError> = places.iter().map(written).collect();
         all.map_err(|error| MoveError::row(&error))
     }
 
     /// Converts a row image to a row to write.
     pub(crate) fn tuple_of_image(&self, values: &[Value]) -> Result<Tuple, MoveError> {
-        let guard =
-            |place: &usize| image::written(&self.definition, self.column(*place), &values[*place]);
-        let guards: Result<_, UndoError> = self.guards.iter().map(guard).collect();
-        let guards = guards.map_err(|error| MoveError::row(&error))?;
+        let guards = self.literals(&self.guards, values)?;
         Ok(Tuple { sql: self.sql_of_image(values)?, guards })
     }
 

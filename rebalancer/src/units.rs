@@ -1,7 +1,7 @@
 //! Determines which rows belong to a move, using the catalog model's placement logic: as an SQL
 //! condition for the servers, and as a predicate on keys from the binlog.
 
-use crate::spec::{MoveSpec, MovedRows};
+use crate::spec::{MovedRows, TableSpec};
 use shardline_model::{
     key::{Key, KeyType},
     placement::{Placement, SLOTS, Units},
@@ -17,12 +17,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    #[cfg(test)]
-    pub(crate) fn of(rows: impl Into<MovedRows>, types: &[KeyType]) -> Self {
-        Self { rows: rows.into(), types: types.to_vec() }
-    }
-
-    pub(crate) fn new(spec: &MoveSpec) -> Self {
+    pub(crate) fn new(spec: &TableSpec) -> Self {
         Self { rows: spec.units.clone(), types: spec.key_types.clone() }
     }
 
@@ -38,7 +33,8 @@ impl Membership {
     /// Whether a row with this key moves.
     pub(crate) fn contains(&self, key: &Key) -> bool {
         match &self.rows {
-            MovedRows::Units(units) => units.contains(key, &self.types),
+            MovedRows::Units(units) => units.iter().any(|it| it.contains(key, &self.types)),
+            MovedRows::All => true,
             MovedRows::Crossing(crossing) => crossing.contains(key),
         }
     }
@@ -46,7 +42,7 @@ impl Membership {
     /// Whether a row with this key would have no owner after the cutover or after a rollback.
     pub(crate) fn is_homeless(&self, key: &Key) -> bool {
         match &self.rows {
-            MovedRows::Units(_) => false,
+            MovedRows::Units(_) | MovedRows::All => false,
             MovedRows::Crossing(crossing) => crossing.is_homeless(key),
         }
     }
@@ -54,7 +50,12 @@ impl Membership {
     /// A condition that is true for exactly the rows that move, in parentheses.
     pub(crate) fn sql(&self, columns: &[&str]) -> String {
         match &self.rows {
-            MovedRows::Units(units) => predicate::units_sql(units, &self.types, columns),
+            MovedRows::Units(units) => {
+                let each = units.iter().map(|it| predicate::units_sql(it, &self.types, columns));
+                each.reduce(|left, right| format!("({left} OR {right})"))
+                    .unwrap_or_else(|| "(1 = 0)".into())
+            }
+            MovedRows::All => "(1 = 1)".to_owned(),
             // A reshard supplies its own column names.
             MovedRows::Crossing(crossing) => crossing.sql(),
         }
@@ -66,7 +67,8 @@ impl Membership {
             matches!(owner, RowOwner::ByKey { placement: Placement::Hash(_), .. })
         };
         match &self.rows {
-            MovedRows::Units(units) => matches!(units, Units::Slots(_)),
+            MovedRows::Units(units) => matches!(units.first(), Some(Units::Slots(_))),
+            MovedRows::All => false,
             MovedRows::Crossing(crossing) => hashed(&crossing.from) || hashed(&crossing.to),
         }
     }
@@ -80,12 +82,14 @@ impl Membership {
     pub(crate) fn share(&self) -> f64 {
         let of_slots = |slots: usize| slots as f64 / f64::from(SLOTS);
         match &self.rows {
-            MovedRows::Units(Units::Slots(runs)) => {
-                of_slots(runs.iter().map(ExactSizeIterator::len).sum())
+            MovedRows::Units(units) => {
+                let share = |units: &Units| match units {
+                    Units::Slots(runs) => of_slots(runs.iter().map(ExactSizeIterator::len).sum()),
+                    Units::Interval { .. } | Units::Values(_) | Units::OtherValues { .. } => 1.0,
+                };
+                units.iter().map(share).sum::<f64>().min(1.0)
             }
-            MovedRows::Units(
-                Units::Interval { .. } | Units::Values(_) | Units::OtherValues { .. },
-            ) => 1.0,
+            MovedRows::All => 1.0,
             // Of the sender's rows, the receiver gets its share of the new slots.
             MovedRows::Crossing(crossing) => match &crossing.to {
                 RowOwner::ByKey { placement: Placement::Hash(map), .. } => {
@@ -104,7 +108,7 @@ mod tests {
 
     #[test]
     fn slots_tell_how_much_moves() {
-        let share = |units: Units| Membership::of(units, &[KeyType::Date]).share();
+        let share = |units: Units| Membership { rows: units.into(), types: Vec::new() }.share();
         assert_eq!(share(Units::Slots(vec![0..4_096, 8_192..12_288])), 0.5);
         assert_eq!(share(Units::Values(Vec::new())), 1.0);
     }

@@ -5,11 +5,10 @@
 use crate::{
     chunk::{self, KeyRange},
     error::{MoveError, Side},
-    flow::{endpoint, read_tables},
+    flow::endpoint,
     session::{READING, Session},
     spec::MoveSpec,
     table::Table,
-    units::Membership,
 };
 use shardline_binlog::{
     literal::quote_identifier as quoted,
@@ -81,30 +80,23 @@ type Hashes = BTreeMap<Vec<String>, Option<String>>;
 /// Compares all moving rows. `drained` waits until the receiver has caught up with the sender.
 pub(crate) async fn verify<F>(
     spec: &MoveSpec,
+    tables: Vec<Arc<Table>>,
     from: Side,
     drained: impl Fn() -> F,
 ) -> Result<VerificationReport, MoveError>
 where
     F: Future<Output = Result<(), MoveError>>,
 {
-    let units = Membership::new(spec);
     let mut sender = Session::open(from, endpoint(spec, from), READING).await?;
     let to = from.other();
     let mut receiver = Session::open(to, endpoint(spec, to), READING).await?;
     let mut verified = VerificationReport::default();
-    for table in read_tables(&mut sender, from, spec, &units).await? {
+    for table in tables {
         let mut pair = TableVerifier { sender: &mut sender, receiver: &mut receiver, table };
         let mut after = Vec::new();
         loop {
             let sql = chunk::boundary_sql(&pair.table, &after, ROWS, false);
-            let answer = pair.sender.one("finding a chunk boundary", &sql).await?;
-            let until = match answer.rows.first() {
-                Some(row) => {
-                    let row: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
-                    Some(pair.table.key_literals(&row)?)
-                }
-                None => None,
-            };
+            let until = chunk::boundary(pair.sender, &pair.table, &sql).await?;
             let range = KeyRange { after, until: until.clone() };
             pair.verify_chunk(&range, &drained, &mut verified).await?;
             match until {

@@ -3,16 +3,20 @@
 use crate::{
     error::{MoveError, Side},
     session::Session,
+    table::Table,
 };
 use shardline_model::{
-    key::{KeyPart, KeyType},
+    key::KeyPart,
     server_collation::{Input, WeightSource},
 };
 use shardline_mysql::account::Endpoint;
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
-/// A value of the shard key: the index of its column in the key, and its stored bytes.
-pub(crate) type StoredValue = (usize, Vec<u8>);
+/// A value of the shard key: its table's number and its index in the key, and its stored bytes.
+pub(crate) type StoredValue = ((usize, usize), Vec<u8>);
 /// Maps stored key values to their canonical form.
 pub(crate) type CanonicalValues = HashMap<StoredValue, KeyPart>;
 
@@ -29,13 +33,13 @@ impl WeightSource for Session {
 pub(crate) struct WeightFetcher {
     side: Side,
     endpoint: Endpoint,
-    types: Vec<KeyType>,
+    tables: Vec<Arc<Table>>,
     session: Option<Session>,
 }
 
 impl WeightFetcher {
-    pub(crate) fn new(side: Side, endpoint: &Endpoint, types: &[KeyType]) -> Self {
-        Self { side, endpoint: endpoint.clone(), types: types.to_vec(), session: None }
+    pub(crate) fn new(side: Side, endpoint: &Endpoint, tables: Vec<Arc<Table>>) -> Self {
+        Self { side, endpoint: endpoint.clone(), tables, session: None }
     }
 
     pub(crate) async fn weigh(
@@ -52,7 +56,8 @@ impl WeightFetcher {
                 none.insert(Session::open(self.side, &self.endpoint, "SET NAMES utf8mb4").await?)
             }
         };
-        for (column, key_type) in self.types.iter().enumerate() {
+        for column in values.iter().map(|value| value.0).collect::<BTreeSet<_>>() {
+            let key_type = &self.tables[column.0].units.types()[column.1];
             let Some(collation) = key_type.server_collation() else { continue };
             let own: Vec<&StoredValue> = values.iter().filter(|value| value.0 == column).collect();
             let inputs: Vec<Input<'_>> = own.iter().map(|value| Input::Stored(&value.1)).collect();

@@ -297,6 +297,11 @@ impl Template {
         self.holds.has_arrived()
     }
 
+    /// The epoch before which a snapshot may lack rows of a table that was replaced since.
+    pub fn rebuilt(&self) -> shardline_model::id::Epoch {
+        self.holds.rebuilt
+    }
+
     /// Returns the moves that brought this execution's units to their shard. An older snapshot of
     /// that shard lacks some of their rows.
     pub fn arrived(&self, input: &BindInput<'_>, plan: &Plan) -> Waits {

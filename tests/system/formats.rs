@@ -84,9 +84,9 @@ async fn the_released_shardline_tables_are_read_and_used() -> Result<()> {
             database: "bank".into(),
             table: "account".into(),
             key_columns: vec!["id".into()],
+            key_types: vec![KeyType::Integer { min: i64::MIN.into(), max: i64::MAX.into() }],
+            units: Units::Slots(Vec::from_iter(Some(5_462..8_192))).into(),
         }],
-        key_types: vec![KeyType::Integer { min: i64::MIN.into(), max: i64::MAX.into() }],
-        units: Units::Slots(Vec::from_iter(Some(5_462..8_192))).into(),
         source: endpoint(&servers[0]),
         target: endpoint(&servers[1]),
     };

@@ -26,6 +26,7 @@ mod manual;
 mod merge_agreement;
 mod mover;
 mod moves;
+mod online_alter;
 mod operations;
 mod placement;
 mod placement_agreement;

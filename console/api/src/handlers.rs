@@ -12,6 +12,7 @@ mod events;
 mod inspections;
 mod jobs;
 pub mod live;
+mod recycle_bin;
 mod replicas;
 pub mod session;
 mod shards;
@@ -30,6 +31,7 @@ pub fn all() -> Vec<Endpoint> {
         jobs::table(),
         backups::table(),
         live::table(),
+        recycle_bin::table(),
         events::table(),
         inspections::table(),
         alarms::table(),

@@ -28,3 +28,4 @@ mod row_router;
 pub mod compare;
 pub mod restore;
 pub mod sandbox;
+pub mod selection;

@@ -7,6 +7,7 @@ pub mod view;
 
 pub mod cluster;
 
+pub mod recycle_bin;
 pub mod zones;
 
 pub mod access;
@@ -171,13 +172,18 @@ impl Operations {
         stop.or(self.rebalancing.follow_jobs()).await;
     }
 
-    /// Runs scheduled inspections and backups until `stop`.
+    /// Runs scheduled inspections and backups, and purges the recycle bin, until `stop`.
     pub async fn run_schedules(self: Arc<Self>, stop: Shutdown) {
         while stop.or(tokio::time::sleep(SCHEDULE_PAUSE)).await.is_some() {
             if self.recovery.leads()
                 && let Err(error) = self.monitoring.inspect_when_due().await
             {
                 tracing::warn!(%error, "scheduled inspection postponed");
+            }
+            if self.recovery.leads()
+                && let Err(error) = self.purge_when_due().await
+            {
+                tracing::warn!(%error, "purging the recycle bin postponed");
             }
             self.recovery.run_schedules().await;
         }

@@ -2,7 +2,7 @@
 
 pub mod alarms;
 pub mod capacity;
-mod facts;
+pub(crate) mod facts;
 pub mod inspection_schedule;
 pub mod inspections;
 pub(crate) mod schema_facts;

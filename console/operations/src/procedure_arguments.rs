@@ -64,7 +64,7 @@ fn measure(text: &str) -> Result<shardline_rebalancer::plan::Measure, OperationE
     }
 }
 
-/// Parses `'max_mbps=50'`, `'lag_max_ms=1000'`, `'p99_max_ms=20'` and `'window=01:00-05:00'`.
+/// Parses the fields of a [`ThrottleRequest`], such as `'max_mbps=50'` and `'window=01:00-05:00'`.
 pub(super) fn throttle(words: &[String]) -> Result<ThrottleRequest, OperationError> {
     let mut request = ThrottleRequest::default();
     let wrong = |word: &str| OperationError::usage(format!("invalid argument {word:?}"));
@@ -74,6 +74,8 @@ pub(super) fn throttle(words: &[String]) -> Result<ThrottleRequest, OperationErr
             Some(("max_mbps", value)) => request.max_mbps = limit(value)?,
             Some(("lag_max_ms", value)) => request.lag_max_ms = limit(value)?,
             Some(("p99_max_ms", value)) => request.p99_max_ms = limit(value)?,
+            Some(("min_mbps", value)) => request.min_mbps = limit(value)?,
+            Some(("finish_by", value)) => request.finish_by = Some(value.to_owned()),
             Some(("window", value)) => request.window = Some(value.to_owned()),
             Some(_) | None => return Err(wrong(word)),
         }

@@ -17,6 +17,8 @@ pub struct PlanRequest {
     /// Measure to balance by: `slots`, `rows`, `bytes` or `load`.
     #[schemars(with = "Option<String>")]
     pub by: Option<Measure>,
+    /// With `all` or `drain`: also split declared ranges, and take values out of a `DEFAULT` list.
+    pub allow_split: bool,
     /// Limit the plan to these tables (`database.table`) and those colocated with them.
     pub tables: Vec<String>,
     /// Move these slots of a hash-sharded table, as in `0-99,200`.
@@ -58,11 +60,16 @@ pub struct ThrottleRequest {
     pub max_mbps: Option<u32>,
     /// Replica lag above which the copy slows down, in ms; 0 restores the default of 10 s.
     pub lag_max_ms: Option<u32>,
-    /// Client p99 latency above which the copy slows down, in ms; 0 restores the default of 1.5x
-    /// the latency without the copy.
+    /// Client p99 latency above which the copy slows down, in ms; 0 restores the default: twice the
+    /// latency without the copy, and at least 5 ms.
     pub p99_max_ms: Option<u32>,
     /// Daily window in which the job may run, as `01:00-05:00` (UTC), or `always`.
     pub window: Option<String>,
+    /// Rate below which client latency does not slow the copy, in MB/s; 0 removes it.
+    pub min_mbps: Option<u32>,
+    /// When the copy must be complete, whatever the clients' latency: a UTC time as
+    /// `2030-01-31 05:00`, a duration from now as `8h`, or `never`.
+    pub finish_by: Option<String>,
 }
 
 /// A request to start a job from an existing plan or from a goal.

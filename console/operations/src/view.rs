@@ -153,6 +153,12 @@ pub struct JobView {
     pub clients_p99_limit_ms: Option<f64>,
     /// Daily window in which the job may run, in UTC; null means always.
     pub window: Option<String>,
+    /// Rate below which client latency does not slow the copy, in MB/s.
+    #[serde(default)]
+    pub min_mbps: Option<u32>,
+    /// When the copy must be complete, in Unix seconds.
+    #[serde(default)]
+    pub finish_by_unix_s: Option<u64>,
     /// Whether the job has ended.
     pub is_over: bool,
     /// Actions that are currently allowed.

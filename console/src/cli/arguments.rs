@@ -76,7 +76,7 @@ pub enum Verb {
     /// List databases
     #[command(subcommand)]
     Database(DatabaseVerb),
-    /// Show how tables are sharded and their size per shard
+    /// Show how tables are sharded and their size per shard, or restore a dropped one
     #[command(subcommand)]
     Table(TableVerb),
     /// List and kill client sessions

@@ -288,6 +288,8 @@ async fn start(arguments: &RestoreStartArguments) -> Result<(), Failure> {
         workers: arguments.workers,
         identity: arguments.source.identity.clone(),
         configuration: arguments.configuration,
+        tables: arguments.tables.clone(),
+        rename: arguments.rename.clone(),
     };
     let plan: RestorePlan = api.post("/api/v1/restores:plan", &request).await?;
     if arguments.consent.dry_run {

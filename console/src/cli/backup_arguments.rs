@@ -263,6 +263,12 @@ pub struct RestoreStartArguments {
     /// The backup to restore.
     #[command(flatten)]
     pub source: SourceArguments,
+    /// Restore only this table and its triggers; it must not exist (repeatable)
+    #[arg(long = "table", env = "SHARDLINE_TABLE", value_name = "DATABASE.TABLE")]
+    pub tables: Vec<String>,
+    /// Restore that table under this name in its database, without foreign keys and triggers
+    #[arg(long = "as", env = "SHARDLINE_AS", value_name = "TABLE")]
+    pub rename: Option<String>,
     /// Overwrite databases that already have tables; their contents are lost
     #[arg(long, env = "SHARDLINE_OVERWRITE", value_parser = BoolishValueParser::new())]
     pub overwrite: bool,

@@ -25,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const LINE_PAUSE: Duration = Duration::from_secs(10);
 /// Width of the progress bar in characters.
 const BAR: usize = 24;
+/// The width of a terminal that does not report one.
+const COLUMNS_DEFAULT: u16 = 80;
 /// Maximum number of consecutive failed polls.
 const FAILURES_MAX: u32 = 20;
 
@@ -60,6 +62,14 @@ pub(super) async fn run(verb: &JobVerbArguments) -> Result<(), Failure> {
                 }
             }
         }
+    }
+}
+
+impl WaitArguments {
+    /// Returns what is left of the timeout of a command that began at `begun`.
+    pub(super) fn after(self, begun: Instant) -> Self {
+        let timeout_s = self.timeout_s.map(|limit| limit.saturating_sub(begun.elapsed().as_secs()));
+        Self { timeout_s, ..self }
     }
 }
 
@@ -110,8 +120,9 @@ pub(super) async fn wait_for_all(
     ids: &[u64],
     wait: WaitArguments,
 ) -> Result<(), Failure> {
+    let begun = Instant::now();
     for id in ids.iter().filter(|_| !wait.no_wait) {
-        has_succeeded(&wait_or_detach(api, *id, wait.timeout_s).await?)?;
+        has_succeeded(&wait_or_detach(api, *id, wait.after(begun).timeout_s).await?)?;
     }
     Ok(())
 }
@@ -123,8 +134,15 @@ async fn wait_or_detach(
     timeout_s: Option<u64>,
 ) -> Result<JobView, Failure> {
     let interrupt = tokio::signal::ctrl_c();
+    // A request or its retries may outlast the timeout.
+    let overdue =
+        Duration::from_secs(timeout_s.unwrap_or(u32::MAX.into()).min(u32::MAX.into()) + 1);
     tokio::select! {
         watched = wait_until_stopped(api, id, timeout_s) => watched,
+        () = tokio::time::sleep(overdue) => {
+            Err(Failure::new(ExitReason::TimedOut, format!("job {id} did not report its phase within the timeout"))
+                .hint(format!("shardline job wait {id}")))
+        }
         _ = interrupt => {
             eprintln!();
             Err(Failure::new(ExitReason::Detached, format!("stopped watching; job {id} is still running"))
@@ -216,9 +234,14 @@ fn bar(job: &JobView) {
         None => ("\x1b[36m", "\x1b[0m"),
         Some(_) => ("", ""),
     };
-    let progress = show::progress(job);
+    // A line that wraps cannot be overwritten.
+    let columns = rustix::termios::tcgetwinsize(std::io::stderr()).map_or(0, |size| size.ws_col);
+    let columns = usize::from(if columns == 0 { COLUMNS_DEFAULT } else { columns });
+    let bar = if columns >= 3 * BAR { format!("{colour}{bar}{plain} ") } else { String::new() };
+    let room = columns.saturating_sub(if bar.is_empty() { 1 } else { BAR + 2 });
+    let progress: String = show::progress(job).chars().take(room).collect();
     std::eprint!(
-        "\r\x1b[2K{colour}{bar}{plain} {}",
+        "\r\x1b[2K{bar}{}",
         shardline_admin::terminal::escape_control_characters(&progress)
     );
     std::io::stderr().flush().ok();
@@ -233,7 +256,7 @@ fn list(jobs: &[JobView]) {
             job.id.to_string(),
             job.summary.clone(),
             job.phase.clone(),
-            format!("{:.0} %", job.percent),
+            format!("{:.0} %", job.percent.floor()),
             show::count(job.rows_copied),
             pause,
             job.last_error.clone().unwrap_or_else(|| "-".to_owned()),

@@ -237,6 +237,10 @@ pub(super) async fn database(verb: &DatabaseVerb) -> Result<(), Failure> {
 /// Runs `shardline table`.
 pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
     match verb {
+        TableVerb::Recycled(api) => super::recycle_bin::list(api).await,
+        TableVerb::Undrop(arguments) => super::recycle_bin::undrop(arguments).await,
+        TableVerb::Purge(arguments) => super::recycle_bin::purge(arguments).await,
+        TableVerb::Retention(arguments) => super::recycle_bin::retention(arguments).await,
         TableVerb::List(arguments) => {
             let path = format!("/api/v1/databases/{}/tables", percent_encode(&arguments.database));
             let all: Listing<TableView> = client(&arguments.api)?.get(&path).await?;

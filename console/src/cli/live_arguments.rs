@@ -1,5 +1,6 @@
 //! Command-line arguments for monitoring a running cluster.
 
+use super::recycle_bin_arguments::{PurgeArguments, RetentionArguments, UndropArguments};
 use super::{
     deploy_arguments::{
         DeployArguments, FinalizeArguments, HostsArguments, NodesArguments, ReplaceArguments,
@@ -75,6 +76,14 @@ pub enum TableVerb {
     Heat(HeatArguments),
     /// Recommend shard keys based on observed statements and the table's values
     Keys(TableArguments),
+    /// List the dropped and truncated tables in the recycle bin
+    Recycled(ApiArguments),
+    /// Restore a dropped or truncated table from the recycle bin
+    Undrop(UndropArguments),
+    /// Delete a table from the recycle bin
+    Purge(PurgeArguments),
+    /// Show or set how long the recycle bin keeps tables
+    Retention(RetentionArguments),
 }
 
 /// Arguments of `shardline table heat`.

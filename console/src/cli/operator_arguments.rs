@@ -100,6 +100,9 @@ pub struct GoalArguments {
     /// Move all data off this shard
     #[arg(long, env = "SHARDLINE_DRAIN", value_name = "SHARD")]
     pub drain: Option<String>,
+    /// With --all or --drain: also split declared ranges, and take values out of a DEFAULT list
+    #[arg(long, env = "SHARDLINE_ALLOW_SPLIT", value_parser = BoolishValueParser::new())]
+    pub allow_split: bool,
     /// Move only this table and the tables colocated with it (repeatable)
     #[arg(long = "table", env = "SHARDLINE_TABLE", value_name = "DATABASE.TABLE")]
     pub tables: Vec<String>,
@@ -134,6 +137,7 @@ impl GoalArguments {
     pub fn request(&self, max_mbps: Option<u32>, simulate: bool) -> PlanRequest {
         PlanRequest {
             all: self.all,
+            allow_split: self.allow_split,
             to: self.to.clone(),
             drain: self.drain.clone(),
             by: self.by.map(|by| match by {
@@ -164,13 +168,19 @@ pub struct ThrottleArguments {
     /// Slow down while replica lag exceeds this many milliseconds; 0 means the default, 10000
     #[arg(long, env = "SHARDLINE_LAG_MAX_MS", value_name = "MS")]
     pub lag_max_ms: Option<u32>,
-    /// Slow down while client p99 latency exceeds this many milliseconds; 0 means the default, 1.5x
-    /// the latency without the copy
+    /// Slow down while client p99 latency exceeds this many milliseconds; 0 means the default: twice
+    /// the latency without the copy, and at least 5
     #[arg(long, env = "SHARDLINE_P99_MAX_MS", value_name = "MS")]
     pub p99_max_ms: Option<u32>,
     /// Run only in this daily time window (UTC), such as 01:00-05:00, or always
     #[arg(long, env = "SHARDLINE_WINDOW", value_name = "WINDOW")]
     pub window: Option<String>,
+    /// Do not slow down below this rate in MB/s for the sake of client latency; 0 removes it
+    #[arg(long, env = "SHARDLINE_MIN_MBPS", value_name = "MB")]
+    pub min_mbps: Option<u32>,
+    /// Copy fast enough to be done by a UTC time ('2030-01-31 05:00'), within a duration (8h), or never
+    #[arg(long, env = "SHARDLINE_FINISH_BY", value_name = "TIME")]
+    pub finish_by: Option<String>,
 }
 
 impl ThrottleArguments {
@@ -181,6 +191,8 @@ impl ThrottleArguments {
             lag_max_ms: self.lag_max_ms,
             p99_max_ms: self.p99_max_ms,
             window: self.window.clone(),
+            min_mbps: self.min_mbps,
+            finish_by: self.finish_by.clone(),
         }
     }
 }
@@ -410,9 +422,9 @@ pub struct StartArguments {
     /// Throttling options.
     #[command(flatten)]
     pub throttle: ThrottleArguments,
-    /// Show what would be done without doing it
-    #[arg(long, env = "SHARDLINE_DRY_RUN", value_parser = BoolishValueParser::new())]
-    pub dry_run: bool,
+    /// Confirmation options.
+    #[command(flatten)]
+    pub consent: ConsentArguments,
     /// Options for waiting on the result.
     #[command(flatten)]
     pub wait: WaitArguments,

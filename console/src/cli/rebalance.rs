@@ -17,7 +17,7 @@ use shardline_admin::{
 };
 use shardline_operations::{JobVerb, JobView, StartRequest, StartResult};
 use shardline_rebalancer::plan::RebalancePlan;
-use std::path::Path;
+use std::{io::IsTerminal, path::Path, time::Instant};
 
 pub(super) async fn run(verb: &RebalanceVerb) -> Result<(), Failure> {
     match verb {
@@ -121,13 +121,24 @@ async fn start(arguments: &StartArguments) -> Result<(), Failure> {
         Some(path) => request.plan = Some(read(path)?),
         None => request.goal = Some(goal.clone()),
     }
-    if arguments.dry_run {
+    // Scripts are not asked, and a saved plan has been reviewed.
+    let asks = std::io::stdin().is_terminal()
+        && output == Output::Table
+        && request.plan.is_none()
+        && !arguments.consent.yes;
+    if asks || arguments.consent.dry_run {
         let plan = match request.plan {
             Some(plan) => plan,
             None => api.post("/api/v1/rebalances:plan", &goal).await?,
         };
-        return show::plan(&plan, output);
+        show::plan(&plan, output)?;
+        if arguments.consent.dry_run || plan.moves.is_empty() {
+            return Ok(());
+        }
+        confirm::ask("start these moves", "yes", arguments.consent)?;
+        (request.plan, request.goal) = (Some(plan), None);
     }
+    let begun = Instant::now();
     let started: StartResult = api.post("/api/v1/rebalances", &request).await?;
     let Some(job) = &started.job else {
         return match output {
@@ -139,10 +150,12 @@ async fn start(arguments: &StartArguments) -> Result<(), Failure> {
         };
     };
     if output == Output::Table {
-        show::plan(&started.plan, output)?;
+        if !asks {
+            show::plan(&started.plan, output)?;
+        }
         println!("job {} started", job.id);
     }
-    watch(&api, job.id, arguments.wait, output).await
+    watch(&api, job.id, arguments.wait.after(begun), output).await
 }
 
 async fn act(arguments: &JobArguments, verb: JobVerb) -> Result<(), Failure> {

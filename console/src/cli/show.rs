@@ -181,7 +181,7 @@ pub(super) fn progress(job: &JobView) -> String {
     let mut line = format!(
         "{} {:.0} % · {} of {rows} rows · {}",
         job.phase,
-        job.percent,
+        job.percent.floor(),
         count(job.rows_copied),
         bytes(job.bytes_copied)
     );

@@ -59,9 +59,19 @@ impl ClusterStatus {
     /// Whether every proxy uses the catalog of `epoch` or a later one, and every ended proxy is
     /// fenced. A job waits for this before a step that older plans must not see.
     pub fn is_acknowledged(&self, epoch: Epoch) -> bool {
+        self.all_report(epoch, |lease| lease.acknowledged)
+    }
+
+    /// Like [`Self::is_acknowledged`], for a schema change that has held its tables since `epoch`.
+    /// Older statements on other tables may still be running.
+    pub fn is_schema_hold_acknowledged(&self, epoch: Epoch) -> bool {
+        self.all_report(epoch, |lease| lease.acknowledged.max(Some(lease.schema_acknowledged)))
+    }
+
+    fn all_report(&self, epoch: Epoch, of: fn(&crate::rpc::LeaseStatus) -> Option<Epoch>) -> bool {
         self.confirmed
             && self.epoch >= epoch
-            && self.leases.iter().all(|lease| lease.acknowledged >= Some(epoch))
+            && self.leases.iter().all(|lease| of(lease) >= Some(epoch))
             && self.incarnations.iter().all(|one| one.state != IncarnationState::Ended)
     }
 }

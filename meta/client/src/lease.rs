@@ -52,6 +52,7 @@ struct LeaseState {
     ended: AtomicBool,
     acknowledged: AtomicU64,
     admits_by: AtomicU64,
+    schema_acknowledged: AtomicU64,
     load: Mutex<ProxyLoad>,
     /// Triggers an early renewal when there is new state to report.
     news: Notify,
@@ -113,6 +114,14 @@ impl ProxyLease {
     /// newer. Monotonic.
     pub fn admits_by(&self, epoch: Epoch) {
         if self.holding.admits_by.fetch_max(epoch.0, Ordering::AcqRel) < epoch.0 {
+            self.holding.news.notify_one();
+        }
+    }
+
+    /// Reports immediately that no statement with an older catalog than `epoch` uses a table that a
+    /// schema change holds at `epoch`. Monotonic; requires cluster version 4.
+    pub fn acknowledge_schema(&self, epoch: Epoch) {
+        if self.holding.schema_acknowledged.fetch_max(epoch.0, Ordering::AcqRel) < epoch.0 {
             self.holding.news.notify_one();
         }
     }
@@ -244,6 +253,7 @@ fn hold(shared: &Arc<ClientState>, tasks: &Tasks, runtime: &Handle, grant: &Gran
         ended: AtomicBool::new(false),
         acknowledged: AtomicU64::new(0),
         admits_by: AtomicU64::new(0),
+        schema_acknowledged: AtomicU64::new(0),
         load: Mutex::default(),
         news: Notify::new(),
         lost: watch::Sender::new(false),
@@ -320,6 +330,7 @@ impl RenewalTask {
             instance: self.holding.instance,
             acknowledged: Epoch(self.holding.acknowledged.load(Ordering::Acquire)),
             admits_by: Epoch(self.holding.admits_by.load(Ordering::Acquire)),
+            schema_acknowledged: Epoch(self.holding.schema_acknowledged.load(Ordering::Acquire)),
             load: *self.holding.load.lock(),
         };
         let sent = Instant::now();

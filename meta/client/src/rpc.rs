@@ -106,6 +106,9 @@ pub enum Request {
         acknowledged: Epoch,
         /// The oldest epoch under which the proxy may still admit commits.
         admits_by: Epoch,
+        /// The newest epoch whose schema holds no running statement of the proxy can violate.
+        #[serde(default, with = "Since::<4>")]
+        schema_acknowledged: Epoch,
         /// The proxy's client load and latency.
         load: ProxyLoad,
     },
@@ -452,6 +455,10 @@ pub struct LeaseStatus {
     pub acknowledged: Option<Epoch>,
     /// Minimum epoch under which the proxy admits new commits; `None` without a renewal.
     pub admits_by: Option<Epoch>,
+    /// The newest epoch whose schema holds no running statement can violate, if the proxy knows a
+    /// later one than `acknowledged`.
+    #[serde(default, with = "Since::<4>")]
+    pub schema_acknowledged: Epoch,
     /// Milliseconds since the last renewal; `None` if the responding node received none.
     pub renewed_ms_ago: Option<u64>,
     /// Client load at the last renewal; `None` if the responding node received none.

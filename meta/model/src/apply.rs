@@ -5,10 +5,13 @@ mod access;
 mod collations;
 mod details;
 mod global_index;
+mod guard;
 mod moves;
 mod record;
+mod recycle;
 mod reshard;
 mod schema;
+mod shadow;
 mod supervision;
 
 use crate::{
@@ -21,7 +24,6 @@ use crate::{
         CLAUSE_BYTES_MAX, Change, ChangeError, ChangeResult, DATABASES_MAX, NAME_CHARS_MAX,
         REPLICAS_MAX, RULES_MAX, SHARDS_MAX, TABLES_MAX, USERS_MAX, UserChange,
     },
-    guard::{Guard, GuardState},
     id::{Epoch, GroupId, ShardId, TableId},
     key::KeyType,
     lookup,
@@ -75,7 +77,7 @@ impl Catalog {
                 let database = self.databases.get(name).ok_or_else(|| unknown("database", name))?;
                 database.tables.values().try_for_each(|table| self.check_not_moving(table))?;
                 let tables: Vec<TableId> = database.tables.values().map(|table| table.id).collect();
-                tables.into_iter().for_each(|table| self.forget_global_indexes(table));
+                tables.into_iter().for_each(|table| self.forget_table(table));
                 self.forget_events(name);
                 self.databases.remove(name);
                 self.guards.remove(name);
@@ -87,7 +89,7 @@ impl Catalog {
                 let tables = &mut self.database_mut(database)?.tables;
                 let table = tables.remove(name).ok_or_else(|| unknown("table", name))?;
                 self.check_not_moving(&table)?;
-                self.forget_global_indexes(table.id);
+                self.forget_table(table.id);
                 self.drop_empty_groups();
             }
             Change::AddGlobalIndex { database, name, of, index, placement } => {
@@ -107,6 +109,7 @@ impl Catalog {
             Change::ChangeDetails(_, database, name, change) => {
                 self.change_details((database, name), change)?;
             }
+            Change::Recycle(_, change) => self.recycle(change)?,
             Change::SetRules(rules) => self.set_rules(rules)?,
             Change::PutUser(user) => self.put_user(user)?,
             Change::DropUser { name } => {
@@ -479,48 +482,6 @@ impl Catalog {
             self.keep_checked(to_database);
         }
         Ok(())
-    }
-
-    /// Makes writers in `database` check locks from this epoch on, because a table whose keys may
-    /// be locked moves there. Older catalogs do not have the table there, so this suffices.
-    fn keep_checked(&mut self, database: &str) {
-        match self.guard(database) {
-            GuardState::Off => self.put_guard(database, GuardState::Raising),
-            // A proxy may already have concluded that no locks remain.
-            GuardState::Lowering => self.put_guard(database, GuardState::On),
-            GuardState::Raising | GuardState::On => {}
-        }
-    }
-
-    fn set_guard(
-        &mut self,
-        database: &str,
-        from: Option<Guard>,
-        to: GuardState,
-    ) -> Result<(), ChangeError> {
-        if !self.databases.contains_key(database) {
-            return Err(unknown("database", database));
-        }
-        let now = self.guards.get(database).copied();
-        if now != from {
-            return Err(ChangeError::GuardMoved { database: database.to_owned(), now });
-        }
-        let state = self.guard(database);
-        if !to.may_follow(state) {
-            return Err(ChangeError::GuardOrder { database: database.to_owned(), from: state, to });
-        }
-        self.put_guard(database, to);
-        Ok(())
-    }
-
-    fn put_guard(&mut self, database: &str, state: GuardState) {
-        if state == GuardState::Off {
-            self.guards.remove(database);
-            return;
-        }
-        // The epoch that this change creates.
-        let since = Epoch(self.epoch.0 + 1);
-        self.guards.insert(database.to_owned(), Guard { state, since });
     }
 
     fn set_rules(&mut self, rules: &[TableRule]) -> Result<(), ChangeError> {

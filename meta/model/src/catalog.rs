@@ -14,6 +14,7 @@ use crate::{
     placement::Placement,
     privileges::AccountPrivileges,
     record::Records,
+    recycle::RecycleBin,
     reshard::Reshard,
     roles::LoginPolicy,
     schema::SchemaChange,
@@ -75,6 +76,12 @@ pub struct Catalog {
     pub supervision: Arc<Supervision>,
     /// Opaque operational records, such as alarm rules and backup descriptions.
     pub records: Arc<Records>,
+    /// Dropped and truncated tables that can be restored.
+    #[serde(default, with = "Since::<4>")]
+    pub recycle_bin: Arc<RecycleBin>,
+    /// The epoch at which a table was replaced by renaming. An older snapshot may lack its rows.
+    #[serde(default, with = "Since::<4>")]
+    pub rebuilt: BTreeMap<TableId, Epoch>,
     /// The base catalog that this one overlays with a session's temporary tables; keeps it in use.
     #[serde(skip)]
     pub under: Option<Arc<Catalog>>,

@@ -55,7 +55,9 @@ pub const CONSOLE_USERS_MAX: usize = 1_000;
 /// Maximum number of API tokens.
 pub const TOKENS_MAX: usize = 1_000;
 /// Maximum number of active moves.
-pub const MOVES_MAX: usize = 1_024;
+pub const MOVES_MAX: usize = 65_536;
+/// The same before cluster version 4, when each move has its own change stream.
+pub const UNBATCHED_MOVES_MAX: usize = 1_024;
 /// Maximum number of slot ranges or list values in one move. Each is a term in its SQL predicate.
 pub const MOVE_PARTS_MAX: usize = 4_096;
 /// Maximum number of jobs, including ended ones. The oldest ended job is evicted first.
@@ -421,6 +423,8 @@ pub enum Change {
     CorrectCollations(Requires<3>, CollationCorrection),
     /// Updates the foreign keys, triggers or deferred colocation of a database's table.
     ChangeDetails(Requires<4>, String, String, DetailsChange),
+    /// Updates the recycle bin.
+    Recycle(Requires<4>, crate::recycle::RecycleChange),
 }
 
 impl Change {
@@ -444,6 +448,9 @@ impl Change {
             | Change::RestartSequence { .. } => false,
             Change::PutRecord { kind, .. } | Change::DropRecord { kind, .. } => {
                 kind == crate::function::KIND
+            }
+            Change::Recycle(_, change) => {
+                matches!(change, crate::recycle::RecycleChange::Restore(..))
             }
             Change::SetCluster { .. }
             | Change::FinalizeUpgrade(..)

@@ -255,9 +255,10 @@ impl Catalog {
             || !self.children_of(table).is_empty()
     }
 
-    /// Whether a move or a reshard is copying rows of the table.
+    /// Whether a move, a reshard or a schema change is copying rows of the table.
     pub fn is_moving(&self, table: &Table) -> bool {
         self.reshard_of(table.id).is_some()
+            || self.shadow_of(table.id).is_some()
             || table.sharding().is_some_and(|own| self.move_of_group(own.group).is_some())
     }
 

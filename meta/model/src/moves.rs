@@ -5,6 +5,7 @@
 use crate::{
     id::{Epoch, GroupId, Incarnation, JobId, MoveId, ShardId, TableId},
     placement::Units,
+    version::Since,
 };
 use serde::{Deserialize, Serialize};
 use std::{fmt, time::Duration};
@@ -34,6 +35,10 @@ pub struct UnitMove {
     /// Consecutive holds that were released without a cutover; see [`hold_max`].
     #[serde(default)]
     pub released: u32,
+    /// The first move of its batch. The moves of a job between two shards share one change stream,
+    /// and change state together. `None` before cluster version 4.
+    #[serde(default, with = "Since::<4>")]
+    pub batch: Option<MoveId>,
 }
 
 /// Returns how long statements may wait for a cutover after `released` consecutive holds ended
@@ -128,6 +133,11 @@ impl fmt::Display for MoveState {
 }
 
 impl UnitMove {
+    /// Returns the move that stands for its batch.
+    pub fn first(&self) -> MoveId {
+        self.batch.unwrap_or(self.id)
+    }
+
     /// Returns the shard that owns the units.
     pub fn owner(&self) -> ShardId {
         if self.state.is_owned_by_source() { self.from } else { self.to }
@@ -222,6 +232,20 @@ pub struct JobState {
     pub throttle: Throttle,
     /// The most recent error, if any.
     pub last_error: Option<String>,
+    /// The job's figures as of its last change of phase.
+    #[serde(default, with = "Since::<4>")]
+    pub totals: JobTotals,
+}
+
+/// The figures of a job that outlast its driver.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobTotals {
+    /// Rows copied.
+    pub rows: u64,
+    /// Bytes copied.
+    pub bytes: u64,
+    /// The longest cutover pause, in milliseconds.
+    pub pause_ms: Option<u64>,
 }
 
 /// The phase of a job.
@@ -301,9 +325,15 @@ pub struct Throttle {
     pub max_mbps: Option<u32>,
     /// Replica lag above which the job slows down, in milliseconds; `None` means 10 s.
     pub lag_max_ms: Option<u32>,
-    /// Client p99 latency above which the job slows down, in milliseconds. `None` means 1.5x the
-    /// baseline measured without the copy, and at least 1 ms above it.
+    /// Client p99 latency above which the job slows down, in milliseconds. `None` derives it from
+    /// the latency without the copy.
     pub p99_max_ms: Option<u32>,
     /// Daily window in which the job may run: start and exclusive end, in minutes of the UTC day.
     pub window: Option<(u16, u16)>,
+    /// The rate below which client latency does not slow the copy, in MB/s.
+    #[serde(default, with = "Since::<4>")]
+    pub min_mbps: Option<u32>,
+    /// When the copy must be complete, in Unix seconds. It overrides the latency limit.
+    #[serde(default, with = "Since::<4>")]
+    pub finish_by_unix_s: Option<u64>,
 }

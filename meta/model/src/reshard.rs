@@ -6,9 +6,10 @@ use crate::{
     catalog::{Catalog, Table, TableKind},
     id::{Epoch, JobId, MoveId, ShardId, TableId},
     key::{Key, KeyPart, KeyType},
-    moves::{MoveState, hold_max},
+    moves::{MoveState, UnitMove, hold_max},
     placement::Placement,
     predicate,
+    schema::SchemaStage,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
@@ -214,6 +215,8 @@ pub enum TransferKind {
     Rows,
     /// A schema change that is waiting for open transactions to end.
     Schema,
+    /// A schema change that blocks open transactions too. Its hold can be released.
+    DrainingSchema,
     /// A schema change that is running on the shards. Its hold cannot be released.
     RunningSchema,
 }
@@ -253,29 +256,37 @@ impl Catalog {
         Some(Transfer {
             id,
             job: one.job,
-            state: if one.holds() { MoveState::Held } else { MoveState::Incoming },
+            state: one.copy_state(),
             since: one.since,
             owners: self.shards.keys().copied().collect(),
             owned_since: Epoch(0),
-            hold_max: hold_max(0),
-            kind: if one.stage.is_running() {
-                TransferKind::RunningSchema
-            } else {
-                TransferKind::Schema
+            hold_max: hold_max(one.copy.map_or(0, |copy| copy.1)),
+            kind: match one.stage {
+                SchemaStage::Waiting | SchemaStage::Locking => TransferKind::Schema,
+                SchemaStage::Draining(_) => TransferKind::DrainingSchema,
+                SchemaStage::Running { .. } | SchemaStage::Swapping(..) => {
+                    TransferKind::RunningSchema
+                }
             },
         })
     }
 
-    /// Returns the moves and reshards of a job.
+    /// Returns the reshards and shadow copies of a job, and the first move of each of its batches.
     pub fn transfers_of(&self, job: JobId) -> impl Iterator<Item = Transfer> {
-        let moves = self.moves.values().filter(move |one| one.job == job).map(|one| one.id);
+        let moves = self.first_moves().filter(move |one| one.job == job).map(|one| one.id);
+        let copies = self.schema_changes.values();
+        let copies = copies.filter(move |one| one.job == job && one.copy.is_some());
         let tables = self.reshards.values().filter(move |one| one.job == job).map(|one| one.id);
-        moves.chain(tables).filter_map(|id| self.transfer(id))
+        moves.chain(tables).chain(copies.map(|one| one.id)).filter_map(|id| self.transfer(id))
+    }
+
+    fn first_moves(&self) -> impl Iterator<Item = &std::sync::Arc<UnitMove>> {
+        self.moves.values().filter(|one| one.first() == one.id)
     }
 
     /// Returns the transfers that currently block statements.
     pub fn held(&self) -> impl Iterator<Item = Transfer> {
-        let moves = self.moves.values().filter(|one| one.state.holds()).map(|one| one.id);
+        let moves = self.first_moves().filter(|one| one.state.holds()).map(|one| one.id);
         let tables = self.reshards.values().filter(|one| one.state.holds()).map(|one| one.id);
         let schemas = self.schema_changes.values().filter(|one| one.holds());
         let schemas = schemas.map(|one| one.id);

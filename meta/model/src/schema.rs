@@ -2,11 +2,14 @@
 //! and the catalog changes to apply once all shards are done. A proxy that takes over a change
 //! finds everything here, except each shard's progress, which it reads from the shard.
 
-use crate::version::Since;
+use crate::version::{Requires, Since};
 use crate::{
     catalog::{Catalog, ColocationGroup, Column},
     change::Change,
     id::{Epoch, Incarnation, JobId, MoveId, ShardId, TableId},
+    moves::MoveState,
+    shadow::Shadow,
+    swap::{Attachments, Swap},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -42,6 +45,9 @@ pub struct SchemaChange {
     pub stage: SchemaStage,
     /// The epoch that set the stage.
     pub since: Epoch,
+    /// With a shadow table: the state, and how many holds in a row ended without a cutover.
+    #[serde(default, with = "Since::<4>")]
+    pub copy: Option<(MoveState, u32)>,
 }
 
 /// A schema object that a change reserves.
@@ -90,6 +96,12 @@ pub struct SchemaWork {
     /// Further backfills, run after `fill`.
     #[serde(default, with = "Since::<4>")]
     pub more_fills: Vec<SchemaFill>,
+    /// Steps that run on each shard instead of `forward` and `back`.
+    #[serde(default, with = "Since::<4>")]
+    pub swap: Option<Swap>,
+    /// The shadow table that is built instead of running `forward`.
+    #[serde(default, with = "Since::<4>")]
+    pub shadow: Option<Shadow>,
     /// The catalog changes, applied in a single epoch.
     pub changes: Vec<Change>,
 }
@@ -161,22 +173,24 @@ pub enum SchemaStage {
         /// Whether the change is being undone on the shards that applied it.
         back: bool,
     },
+    /// Open transactions are blocked too, while the shadow tables get their last changes. A waiter
+    /// may still release the hold.
+    Draining(Requires<4>),
+    /// The shadow tables are being renamed into place, or with `true`, back again.
+    Swapping(Requires<4>, Arc<Attachments>, bool),
 }
 
 impl SchemaStage {
     /// Whether this stage blocks new statements on the tables.
     pub fn holds(&self) -> bool {
-        match self {
-            SchemaStage::Waiting => false,
-            SchemaStage::Locking | SchemaStage::Running { .. } => true,
-        }
+        *self != SchemaStage::Waiting
     }
 
     /// Whether the hold is past the point where a waiter may release it.
     pub fn is_running(&self) -> bool {
         match self {
-            SchemaStage::Waiting | SchemaStage::Locking => false,
-            SchemaStage::Running { .. } => true,
+            SchemaStage::Waiting | SchemaStage::Locking | SchemaStage::Draining(_) => false,
+            SchemaStage::Running { .. } | SchemaStage::Swapping(..) => true,
         }
     }
 }
@@ -213,6 +227,12 @@ impl SchemaChange {
     /// Returns the AUTO_INCREMENT resets in this change, as (database, table, next value).
     pub fn restarts(&self) -> impl Iterator<Item = (&str, &str, u64)> {
         restarts(&self.work.changes)
+    }
+
+    /// Returns the change's state in terms of a move.
+    pub fn copy_state(&self) -> MoveState {
+        let without_copy = if self.holds() { MoveState::Held } else { MoveState::Incoming };
+        self.copy.map_or(without_copy, |copy| copy.0)
     }
 
     /// Whether the change currently blocks new statements on its tables.

@@ -41,7 +41,14 @@ async fn an_old_proxy_blocks_finalization_and_is_refused_afterwards() {
         panic!("no lease");
     };
     let (acknowledged, admits_by, load) = (Epoch(0), Epoch(0), ProxyLoad::default());
-    let renew = Request::RenewLease { proxy, instance, acknowledged, admits_by, load };
+    let renew = Request::RenewLease {
+        schema_acknowledged: Default::default(),
+        proxy,
+        instance,
+        acknowledged,
+        admits_by,
+        load,
+    };
     assert!(matches!(ask_as_released(address, &renew).await, Response::LeaseHeld { .. }));
     let refused = refusal(&client).await;
     assert!(refused.contains("(old:3306) supports only version 1"), "{refused}");

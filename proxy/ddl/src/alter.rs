@@ -1,6 +1,10 @@
 //! What an ALTER TABLE or DROP INDEX says that the definitions before and after it do not show.
 
+use shardline_error::SqlError;
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
+
+/// ER_BAD_NULL_ERROR, which an INSERT gives and an ALTER TABLE does not.
+const NULL_IN_COLUMN: u16 = 1048;
 
 /// Returns an index's name after the statement; `None` if the statement drops it.
 pub fn index_name(sql: &[u8], mode: SqlMode, name: &str) -> Option<String> {
@@ -32,6 +36,25 @@ pub fn before_primary_key(sql: &[u8], mode: SqlMode, clause: &str) -> Option<Vec
     let first = if tokens.kind(name + 1) == Some(TokenKind::Dot) { name + 3 } else { name + 1 };
     let (head, rest) = sql.split_at(tokens.get(first)?.span.range().start);
     Some([head, clause.as_bytes(), b", ", rest].concat())
+}
+
+/// Turns the error of a job that copied a table into the one that the server's ALTER TABLE gives.
+pub fn error_of_job(text: &str, mode: SqlMode) -> SqlError {
+    let parse = || {
+        let (number, rest) = text.split_once(": ERROR ")?.1.split_once(" (")?;
+        let (state, message) = rest.split_once("): ")?;
+        Some((number.parse().ok()?, state.as_bytes().try_into().ok()?, message.to_owned()))
+    };
+    let (number, state, message) = match parse() {
+        Some((NULL_IN_COLUMN, _, message)) if mode.is_mariadb() => {
+            let column = message.split('\'').nth(1).unwrap_or_default();
+            (1265, *b"01000", format!("Data truncated for column '{column}' at row 1"))
+        }
+        Some((NULL_IN_COLUMN, ..)) => (1138, *b"22004", "Invalid use of NULL value".to_owned()),
+        Some(error) => error,
+        None => return SqlError::invalid_sharding(text.to_owned()),
+    };
+    SqlError::from_server(number, state, message.into_bytes())
 }
 
 fn after_if_exists(tokens: &Tokens<'_>, at: usize) -> usize {

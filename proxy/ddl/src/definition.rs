@@ -138,9 +138,42 @@ fn foreign_key(line: &str, database: &str) -> Option<ForeignKey> {
     })
 }
 
+/// The table option that holds the next AUTO_INCREMENT value.
+const COUNTER: &str = " AUTO_INCREMENT=";
+
+/// Returns the byte range of the AUTO_INCREMENT option, including its leading space.
+fn counter(text: &str) -> Option<std::ops::Range<usize>> {
+    let end = text.rfind("\n)")?;
+    let at = end + text[end..].find(COUNTER)?;
+    let digits = text[at + COUNTER.len()..].bytes().take_while(u8::is_ascii_digit).count();
+    Some(at..at + COUNTER.len() + digits)
+}
+
+/// Removes the AUTO_INCREMENT option, which changes with inserts, from a table definition.
+pub fn without_counter(text: &str) -> String {
+    match counter(text) {
+        Some(counter) => format!("{}{}", &text[..counter.start], &text[counter.end..]),
+        None => text.to_owned(),
+    }
+}
+
+/// Returns the AUTO_INCREMENT option of a table definition.
+pub fn next_id(text: &str) -> Option<u64> {
+    counter(text).and_then(|at| text[at.start + COUNTER.len()..at.end].parse().ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_next_number_is_no_part_of_a_definition() {
+        let text = "CREATE TABLE `t` (\n  `a` int COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB AUTO_INCREMENT=42 DEFAULT CHARSET=latin1";
+        let without = without_counter(text);
+        assert!(without.ends_with(") ENGINE=InnoDB DEFAULT CHARSET=latin1"));
+        assert!(without.contains("' AUTO_INCREMENT=7'"));
+        assert_eq!(without_counter(&without), without);
+    }
 
     const TABLE: &str = "CREATE TABLE `t` (\n  `a` int,\n  PRIMARY KEY (`a`,`b` DESC),\n  \
         UNIQUE KEY `u``,` (`e`(10),`a`) COMMENT 'it\\',\n  KEY \"k\" ((`a` + 1),\"b\"),\n  \

@@ -2,11 +2,19 @@
 //! shards get instead of the client's. No I/O.
 
 pub mod alter;
+pub mod clauses;
 pub mod definition;
 pub mod foreign_keys;
+pub mod held_names;
+pub mod index_change;
 pub mod index_table;
+pub mod information_schema;
 pub mod inherited_collation;
 pub mod inverse;
+pub mod mapping;
+pub mod recycle;
+pub mod retarget;
 pub mod row_id;
 pub mod sharding;
+pub mod spec;
 pub mod unique;

@@ -48,19 +48,39 @@ pub struct BinlogStream<T = Connection>(T);
 
 impl<T: Transport> BinlogStream<T> {
     /// Requests the binlog from `from`, which is the end of an event or offset 4.
-    pub async fn open(mut transport: T, flags: DumpFlags, from: &Position) -> Result<Self, Error> {
-        for statement in request::settings(transport.family(), HEARTBEAT) {
-            transport.execute(&statement).await?;
-        }
+    pub async fn open(transport: T, flags: DumpFlags, from: &Position) -> Result<Self, Error> {
         let offset = u32::try_from(from.offset).map_err(|_| {
             Error::Binlog("the file exceeds 4 GiB: set max_binlog_size to 1 GiB or less".to_owned())
         })?;
+        Self::request(transport, |server_id| request::dump(server_id, flags, &from.file, offset))
+            .await
+    }
+
+    /// Requests the transactions after a GTID state, as the server's `gtid_binlog_pos` or
+    /// `gtid_executed` gives it. Unlike a position, the state stays valid after a failover.
+    pub async fn open_after(mut transport: T, gtids: &str) -> Result<Self, Error> {
+        let (flags, invalid) =
+            (DumpFlags::default(), || Error::Binlog(format!("'{gtids}' is not a GTID state")));
+        if transport.family() == Family::Mysql {
+            let known = gtids.parse().map_err(|_| invalid())?;
+            return Self::request(transport, |id| request::dump_gtid(id, flags, &known)).await;
+        }
+        for statement in request::start_after(gtids).ok_or_else(invalid)? {
+            transport.execute(&statement).await?;
+        }
+        Self::request(transport, |server_id| request::dump(server_id, flags, "", 4)).await
+    }
+
+    async fn request(mut transport: T, command: impl FnOnce(u32) -> Bytes) -> Result<Self, Error> {
+        for statement in request::settings(transport.family(), HEARTBEAT) {
+            transport.execute(&statement).await?;
+        }
         // A second reader with the same server id would disconnect the first. Real servers have
         // small ids.
         let server_id = RandomState::new().hash_one(Instant::now()) as u32 | 1 << 31;
         let packets = transport.packets();
         packets.set_sequence(0);
-        packets.queue_packet(&request::dump(server_id, flags, &from.file, offset));
+        packets.queue_packet(&command(server_id));
         packets.flush().await.map_err(connection_error)?;
         Ok(Self(transport))
     }

@@ -31,6 +31,13 @@ const STATEMENT_BYTES_MAX: usize = 4_096;
 
 /// The command shown for an idle session.
 const SLEEP: &str = "Sleep";
+/// The state of a session whose statement waits for a hold.
+pub(crate) const WAITING_FOR_CUTOVER: &str = "waiting for cutover";
+/// The state of a session whose DDL statement waits for another job.
+pub(crate) const WAITING_FOR_JOB: &str = "waiting for a schema change";
+/// The state of a session that waits for its own schema change.
+pub(crate) const CHANGING_SCHEMA: &str = "changing the schema";
+const WITHOUT_PLAN: [&str; 3] = [WAITING_FOR_CUTOVER, WAITING_FOR_JOB, CHANGING_SCHEMA];
 
 /// All sessions of a proxy.
 #[derive(Debug)]
@@ -228,6 +235,23 @@ impl Registry {
             );
         }
         found
+    }
+
+    /// Whether a command that began before `moment` is running, and `matters` by its text. A truncated
+    /// text always does. A session that waits for a hold or a job has no plan, and will make a new one.
+    pub(crate) fn is_running_since(
+        &self,
+        moment: Instant,
+        matters: impl Fn(&[u8]) -> bool,
+    ) -> bool {
+        let entries: Vec<_> = self.sessions.lock().by_id.values().cloned().collect();
+        entries.iter().any(|entry| {
+            let activity = entry.activity.lock();
+            activity.command != SLEEP
+                && activity.since <= moment
+                && !WITHOUT_PLAN.contains(&&*activity.state)
+                && (activity.statement.len() >= STATEMENT_BYTES_MAX || matters(&activity.statement))
+        })
     }
 
     /// How many sessions run a statement.

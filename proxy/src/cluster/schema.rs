@@ -1,127 +1,16 @@
 //! Reads table definitions from a shard's `information_schema` after a schema change.
 
-use super::schema;
 use shardline_backend::TextResult;
-use shardline_model::{catalog::Table, id::ShardId};
-use shardline_model::{
-    catalog::{Column, UniqueKey},
-    sql::quote_qualified,
-    table_definition::TableDefinition,
+pub(crate) use shardline_ddl::{
+    information_schema::{
+        Definition, TextRow, collation_sql, columns_sql, definition, unique_keys_sql,
+    },
+    spec::{full_name, name_of},
 };
-use shardline_router::{plan::TableName, utf8_literal};
+use shardline_model::{catalog::Table, id::ShardId, sql::quote_qualified};
 use shardline_txn_driver::control::{Control, ControlError};
 
-/// One row of a text result; None is NULL.
-pub(crate) type TextRow = Vec<Option<String>>;
-
-/// A table's definition as the catalog needs it.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Definition {
-    /// Columns in order.
-    pub(crate) columns: Vec<Column>,
-    /// The primary key first, then the other unique keys.
-    pub(crate) unique_keys: Vec<UniqueKey>,
-    /// Index of the AUTO_INCREMENT column in `columns`.
-    pub(crate) auto_increment: Option<usize>,
-}
-
-impl Definition {
-    /// Declares a base table with this definition.
-    pub(crate) fn named(self, database: &str, table: &str) -> TableDefinition {
-        TableDefinition {
-            database: database.to_owned(),
-            name: table.to_owned(),
-            columns: self.columns,
-            unique_keys: self.unique_keys,
-            auto_increment: self.auto_increment,
-            view: None,
-            definer: None,
-        }
-    }
-}
-
-/// The query for a table's columns.
-pub(crate) fn columns_sql(database: &str, table: &str) -> String {
-    format!(
-        "SELECT CONVERT(column_name USING utf8mb4), CONVERT(column_type USING utf8mb4), \
-         collation_name, is_nullable, CONVERT(column_default USING utf8mb4), extra \
-         FROM information_schema.columns WHERE table_schema = {} AND table_name = {} \
-         ORDER BY ordinal_position",
-        utf8_literal(database),
-        utf8_literal(table)
-    )
-}
-
-/// The query for a table's unique keys.
-pub(crate) fn unique_keys_sql(database: &str, table: &str) -> String {
-    format!(
-        "SELECT CONVERT(index_name USING utf8mb4), CONVERT(column_name USING utf8mb4) \
-         FROM information_schema.statistics \
-         WHERE table_schema = {} AND table_name = {} AND non_unique = 0 \
-         ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index",
-        utf8_literal(database),
-        utf8_literal(table)
-    )
-}
-
-/// The query for a database's default collation.
-pub(crate) fn collation_sql(database: &str) -> String {
-    format!(
-        "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = {}",
-        utf8_literal(database)
-    )
-}
-
-/// Builds a definition from the rows of both queries; `None` if the table does not exist.
-pub(crate) fn definition(columns: Vec<TextRow>, keys: Vec<TextRow>) -> Option<Definition> {
-    if columns.is_empty() {
-        return None;
-    }
-    let mut auto_increment = None;
-    let mut found = Vec::with_capacity(columns.len());
-    for (index, row) in columns.into_iter().enumerate() {
-        let mut values = row.into_iter();
-        let mut next = || values.next().flatten();
-        let name = next()?;
-        let column_type = next()?;
-        let has_values = column_type.starts_with("enum(") || column_type.starts_with("set(");
-        let column_type = if has_values { column_type } else { column_type.to_lowercase() };
-        let collation = next();
-        let nullable = next().is_some_and(|text| text == "YES");
-        let default = next();
-        let extra = next().unwrap_or_default().to_lowercase();
-        if extra.contains("auto_increment") {
-            auto_increment = Some(index);
-        }
-        let generated = extra.contains("generated") && !extra.contains("default_generated");
-        let invisible = extra.contains("invisible");
-        found.push(Column {
-            name,
-            column_type,
-            collation,
-            nullable,
-            default,
-            generated,
-            invisible,
-        });
-    }
-    let mut unique_keys: Vec<UniqueKey> = Vec::new();
-    for row in keys {
-        let mut values = row.into_iter();
-        // A functional key part has no column name, so such a key is useless for routing.
-        let (Some(name), column) = (values.next().flatten(), values.next().flatten()) else {
-            continue;
-        };
-        let column = column.unwrap_or_default();
-        match unique_keys.last_mut() {
-            Some(last) if last.name == name => last.columns.push(column),
-            _ => unique_keys.push(UniqueKey { name, columns: vec![column] }),
-        }
-    }
-    Some(Definition { columns: found, unique_keys, auto_increment })
-}
-
-pub(crate) fn texts(result: TextResult) -> Vec<schema::TextRow> {
+pub(crate) fn texts(result: TextResult) -> Vec<TextRow> {
     let text = |value: bytes::Bytes| String::from_utf8_lossy(&value).into_owned();
     let row =
         |row: Vec<Option<bytes::Bytes>>| row.into_iter().map(|value| value.map(text)).collect();
@@ -130,10 +19,6 @@ pub(crate) fn texts(result: TextResult) -> Vec<schema::TextRow> {
 
 /// The query that fetches a shard's warnings.
 pub(crate) const WARNINGS_SQL: &[u8] = b"SHOW WARNINGS";
-
-pub(crate) fn full_name(table: &TableName) -> String {
-    quote_qualified(&table.database, &table.table)
-}
 
 /// Returns a table's SHOW CREATE TABLE output on a shard.
 pub(crate) async fn show_create(
@@ -144,54 +29,4 @@ pub(crate) async fn show_create(
     let sql = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
     let rows = texts(control.query(shard, &sql).await?);
     Ok(rows.into_iter().flatten().nth(1).flatten().unwrap_or_default())
-}
-
-pub(crate) fn name_of(table: &Table) -> TableName {
-    TableName { database: table.database.clone(), table: table.name.clone() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn row(values: &[Option<&str>]) -> TextRow {
-        values.iter().map(|value| value.map(str::to_owned)).collect()
-    }
-
-    #[test]
-    fn rows_become_a_definition() {
-        let columns = vec![
-            row(&[Some("Id"), Some("BIGINT(20)"), None, Some("NO"), None, Some("auto_increment")]),
-            row(&[
-                Some("name"),
-                Some("varchar(10)"),
-                Some("utf8mb4_bin"),
-                Some("YES"),
-                Some("NULL"),
-                Some(""),
-            ]),
-            row(&[Some("g"), Some("int(11)"), None, Some("YES"), None, Some("STORED GENERATED")]),
-        ];
-        let keys = vec![
-            row(&[Some("PRIMARY"), Some("Id")]),
-            row(&[Some("u"), Some("Id")]),
-            row(&[Some("u"), Some("name")]),
-        ];
-        let definition = definition(columns, keys).unwrap();
-        assert_eq!(definition.auto_increment, Some(0));
-        assert_eq!(definition.columns[0].column_type, "bigint(20)");
-        assert!(definition.columns[1].nullable && !definition.columns[0].nullable);
-        assert!(definition.columns[2].generated);
-        assert_eq!(definition.unique_keys[1].columns, ["Id", "name"]);
-    }
-
-    #[test]
-    fn no_columns_is_no_table() {
-        assert_eq!(definition(Vec::new(), Vec::new()), None);
-    }
-
-    #[test]
-    fn names_cannot_leave_their_quotes() {
-        assert_eq!(utf8_literal("a'"), "_utf8mb4 x'6127'");
-    }
 }

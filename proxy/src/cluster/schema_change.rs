@@ -6,6 +6,8 @@ mod settings;
 
 mod shards;
 
+mod swap;
+
 mod backfill;
 mod compare;
 mod relocate;
@@ -14,9 +16,9 @@ mod drive;
 mod progress;
 pub(crate) mod takeover;
 
-pub(crate) use progress::all_acknowledged;
+pub(crate) use progress::{acknowledge_holds, all_acknowledged};
 pub(crate) use settings::of_state;
-pub(crate) use shards::without_counter;
+pub(crate) use swap::ShardDefinitions;
 
 use super::context::Shared;
 use crate::error::SqlError;

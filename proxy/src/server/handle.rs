@@ -183,6 +183,14 @@ impl ProxyHandle {
         admin::create_database(&self.shared, name).await
     }
 
+    /// Restores an entry of the recycle bin as the table `name` of its former database.
+    ///
+    /// # Errors
+    /// The name is taken, or the table's rows are no longer all in the cluster.
+    pub async fn undrop(&self, id: u64, name: &str) -> Result<(), SqlError> {
+        crate::session::statements::ddl::recycle::undrop(&self.shared, id, name).await
+    }
+
     /// Starts a job that reshards a table by a sharding clause, and returns the job id.
     ///
     /// # Errors

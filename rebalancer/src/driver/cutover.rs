@@ -3,7 +3,7 @@
 //! out.
 
 use super::{sequence, transfer::TransferRun};
-use crate::{MoveError, cutover_preparation::CutoverPreparation, fault::point, state::Direction};
+use crate::{cutover_preparation::CutoverPreparation, fault::point, state::Direction};
 use futures_util::future::try_join_all;
 use shardline_model::{change::Change, id::Epoch, moves::MoveState, reshard::Transfer};
 use std::{
@@ -14,7 +14,7 @@ use std::{
 
 /// The driver releases a hold this long before the proxies would time out.
 const MARGIN: Duration = Duration::from_millis(100);
-/// Polling interval for proxy acknowledgements and in-doubt transactions.
+/// Polling interval for proxy acknowledgements.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 impl TransferRun {
@@ -97,7 +97,7 @@ impl TransferRun {
                 Direction::Reverse => pair.target,
             })
         });
-        try_join_all(senders.map(|(_, turn)| wait_for_in_doubt(turn))).await.map_err(text)?;
+        try_join_all(senders.map(|(_, turn)| turn.wait_for_in_doubt())).await.map_err(text)?;
         let catalog = self.driver.meta.catalog();
         sequence::advance(&self.driver, &catalog, self.id, direction).await?;
         drop(catalog);
@@ -112,15 +112,6 @@ impl TransferRun {
         laps.recorded = Some(lap.elapsed().saturating_sub(drained));
         Ok(())
     }
-}
-
-/// Waits until the transactions that are currently in doubt on a shard are resolved.
-async fn wait_for_in_doubt(turn: &mut CutoverPreparation) -> Result<(), MoveError> {
-    let undecided = turn.undecided().await?;
-    while !undecided.is_empty() && !undecided.is_disjoint(&turn.undecided().await?) {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
 }
 
 fn text(error: impl fmt::Display) -> String {

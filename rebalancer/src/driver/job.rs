@@ -1,11 +1,14 @@
 //! Runs one job: spawns a task for each move, and updates the job's phase in the catalog.
 
-use super::{Driver, replicas::ReplicaLagMonitor, transfer::TransferRun};
+use super::{Driver, replicas::ReplicaLagMonitor, shadow::ShadowRun, transfer::TransferRun};
 use crate::{ClientLatency, JobThrottle, LoadReport, fault::point, pace, workflow};
+use shardline_base::unix_s;
 use shardline_model::{
     change::{Change, JOB_TEXT_BYTES_MAX},
     id::{Incarnation, JobId, MoveId},
-    moves::{Job, JobPhase, JobState},
+    moves::{DesiredState, Job, JobKind, JobPhase, JobTotals, MoveState},
+    reshard::TransferKind,
+    version::ClusterVersion,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
@@ -30,6 +33,17 @@ async fn monitor_load(driver: Arc<Driver>, job: JobId, pace: Arc<JobThrottle>) {
     }
 }
 
+/// The cluster version from which a job stores its figures.
+const TOTALS_VERSION: ClusterVersion = ClusterVersion(4);
+
+fn highest(one: JobTotals, other: JobTotals) -> JobTotals {
+    JobTotals {
+        rows: one.rows.max(other.rows),
+        bytes: one.bytes.max(other.bytes),
+        pause_ms: one.pause_ms.max(other.pause_ms),
+    }
+}
+
 /// A job that this process is running.
 pub(super) struct JobRun {
     driver: Arc<Driver>,
@@ -40,6 +54,8 @@ pub(super) struct JobRun {
     pace: Arc<JobThrottle>,
     /// The task that feeds load reports to `pace`.
     hears: JoinHandle<()>,
+    /// The highest figures seen for each move; its own restart at a cutover.
+    seen: BTreeMap<MoveId, JobTotals>,
 }
 
 impl Drop for JobRun {
@@ -63,7 +79,7 @@ impl JobRun {
         let pace: Arc<JobThrottle> = Arc::default();
         driver.paces.lock().insert(id, pace.clone());
         let hears = tokio::spawn(monitor_load(driver.clone(), id, pace.clone()));
-        Self { driver, id, me, moves: BTreeMap::new(), pace, hears }
+        Self { driver, id, me, moves: BTreeMap::new(), pace, hears, seen: BTreeMap::new() }
     }
 
     /// Runs until the job ends, fails, or gets another owner.
@@ -75,7 +91,8 @@ impl JobRun {
             if job.state.phase == JobPhase::Failed {
                 break;
             }
-            self.pace.set_throttle(pace::throttle(&job.state.throttle, pace::minute_of_day()));
+            let bytes_left = self.observe();
+            self.pace.set_throttle(pace::throttle(&job.state.throttle, unix_s(), bytes_left));
             self.begin_moves();
             let failed = self.reap_failed_move().await;
             if !self.update_phase(&job, failed).await {
@@ -97,14 +114,37 @@ impl JobRun {
         (serves && job.state.owner == Some(self.me)).then_some(job)
     }
 
+    /// Notes the figures of the moves, and returns an estimate of the bytes that are left to copy.
+    fn observe(&mut self) -> u64 {
+        let (status, mut left) = (self.driver.status.lock(), 0.0);
+        for (id, status) in self.moves.keys().filter_map(|id| Some((*id, status.get(id)?))) {
+            let (progress, seen) = (&status.progress, self.seen.entry(id).or_default());
+            let pause_ms = status.pause.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+            let (rows, bytes) = (progress.rows_copied, progress.bytes_copied);
+            *seen = highest(*seen, JobTotals { rows, bytes, pause_ms });
+            let rows_left = progress.rows_estimated.saturating_sub(rows);
+            left += rows_left as f64 * bytes as f64 / rows.max(1) as f64;
+        }
+        left as u64
+    }
+
     fn begin_moves(&mut self) {
         let catalog = self.driver.meta.catalog();
         for one in catalog.transfers_of(self.id) {
             let (driver, pace) = (&self.driver, &self.pace);
             self.moves.entry(one.id).or_insert_with(|| {
                 let names = (self.id, one.id);
-                let run = TransferRun::drive(driver.clone(), names, self.me, pace.clone());
-                MoveTask(tokio::spawn(run))
+                let (driver, pace) = (driver.clone(), pace.clone());
+                MoveTask(match one.kind {
+                    TransferKind::Rows => {
+                        tokio::spawn(TransferRun::drive(driver, names, self.me, pace))
+                    }
+                    TransferKind::Schema
+                    | TransferKind::DrainingSchema
+                    | TransferKind::RunningSchema => {
+                        tokio::spawn(ShadowRun::drive(driver, one.id, self.me, pace))
+                    }
+                })
             });
         }
     }
@@ -116,7 +156,12 @@ impl JobRun {
         self.driver.status.lock().remove(&ended);
         match (&mut task.0).await {
             Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(format!("move {ended}: {error}")),
+            Ok(Err(error)) => {
+                Some(match self.driver.meta.catalog().schema_changes.contains_key(&ended) {
+                    true => error,
+                    false => format!("move {ended}: {error}"),
+                })
+            }
             Err(error) => Some(format!("move {ended}: driver task ended unexpectedly: {error}")),
         }
     }
@@ -136,7 +181,15 @@ impl JobRun {
                 let cut = error.floor_char_boundary(JOB_TEXT_BYTES_MAX);
                 error.truncate(cut);
                 tracing::error!(job = %self.id, %error, "job failed");
-                state = JobState { phase: JobPhase::Failed, last_error: Some(error), ..state };
+                // No operator watches a plain ALTER TABLE: it succeeds, or changes nothing.
+                let is_unattended = job.kind == JobKind::Schema
+                    && state.wish == DesiredState::Finish
+                    && catalog.transfers_of(self.id).all(|one| one.state == MoveState::Incoming);
+                state.last_error = Some(error);
+                match is_unattended {
+                    true => state.wish = DesiredState::Cancel,
+                    false => state.phase = JobPhase::Failed,
+                }
             }
             // Some moves have not published their status yet.
             None if left > 0 && steps.len() < left => {}
@@ -147,6 +200,15 @@ impl JobRun {
         if state == job.state {
             return false;
         }
+        if catalog.version >= TOTALS_VERSION {
+            let sum = self.seen.values().fold(JobTotals::default(), |sum, one| JobTotals {
+                rows: sum.rows + one.rows,
+                bytes: sum.bytes + one.bytes,
+                pause_ms: sum.pause_ms.max(one.pause_ms),
+            });
+            state.totals = highest(state.totals, sum);
+        }
+        drop(catalog);
         let change = Change::SetJob { id: self.id, from: job.since, state };
         match self.driver.change(change).await {
             Ok(done) => done.is_some(),

@@ -4,11 +4,13 @@ use super::{Driver, pair::ShardPair};
 use crate::{FlowSettings, JobThrottle, MoveSpec, MovedRows, Mover, TableSpec};
 use shardline_model::{
     catalog::{Catalog, Shard, Table},
-    id::{Incarnation, MoveId, ShardId},
+    id::{GroupId, Incarnation, MoveId, ShardId},
+    key::KeyType,
     moves::UnitMove,
+    placement::Units,
     reshard::{Reshard, RowOwner, RowRoute},
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Returns the pairs of shards that exchange rows; empty if no row changes shard.
 ///
@@ -34,7 +36,9 @@ pub fn names_on_targets(catalog: &Catalog, id: MoveId) -> Vec<(ShardId, String)>
     let units = catalog.moves.get(&id).map(|one| (one.to, id.to_string()));
     let table = catalog.reshards.get(&id).map(|one| one.pairs()).unwrap_or_default();
     let pairs = table.into_iter().map(|(source, target)| (target, pair_name(id, source, target)));
-    units.into_iter().chain(pairs).collect()
+    let is_copy = catalog.schema_changes.get(&id).is_some_and(|one| one.copy.is_some());
+    let copies = catalog.shards.keys().filter(|_| is_copy).map(|shard| (*shard, id.to_string()));
+    units.into_iter().chain(pairs).chain(copies).collect()
 }
 
 /// Returns the move id for one pair of shards of a reshard.
@@ -50,31 +54,28 @@ struct PairBuilder<'a> {
 }
 
 impl PairBuilder<'_> {
-    /// Builds the pair that moves units of a colocation group, in all of its tables.
-    fn of_units(&self, one: &UnitMove) -> Result<ShardPair, String> {
-        let group =
-            self.catalog.groups.get(&one.group).ok_or("its colocation group was dropped")?;
-        let tables = self.catalog.databases.values().flat_map(|database| database.tables.values());
-        let tables = tables.filter_map(|table| {
-            let sharding = table.sharding().filter(|sharding| sharding.group == one.group)?;
-            let columns = sharding.key_columns.iter().filter_map(|at| table.columns.get(*at));
-            Some(table_spec(
-                self.catalog,
-                table,
-                columns.map(|column| column.name.clone()).collect(),
-            ))
+    /// Builds the pair that carries out a batch of moves, in all tables of their colocation groups.
+    fn of_units(&self, first: &UnitMove) -> Result<ShardPair, String> {
+        let mut units: BTreeMap<GroupId, Vec<Units>> = BTreeMap::new();
+        for one in self.catalog.moves.values().filter(|one| one.first() == first.id) {
+            units.entry(one.group).or_default().push(one.units.clone());
+        }
+        let tables = self.catalog.tables().filter_map(|table| {
+            let group = table.group(self.catalog)?;
+            let units = MovedRows::Units(units.get(&group.id)?.clone());
+            let columns = table.key_column_names().into_iter().map(str::to_owned).collect();
+            Some(table_spec(self.catalog, table, (columns, group.key_types.clone()), units))
         });
-        let (source, target) = (self.shard(one.from)?, self.shard(one.to)?);
+        let (source, target) = (self.shard(first.from)?, self.shard(first.to)?);
         let spec = MoveSpec {
-            id: one.id.to_string(),
+            id: first.id.to_string(),
             owner: self.owner.clone(),
             tables: tables.collect(),
-            key_types: group.key_types.clone(),
-            units: one.units.clone().into(),
             source: self.driver.endpoint(&source.primary),
             target: self.driver.endpoint(&target.primary),
         };
-        self.pair([source, target], spec, self.driver.settings.clone())
+        let batches = self.catalog.transfers_of(first.job).count();
+        self.pair([source, target], spec, split_settings(&self.driver.settings, batches))
     }
 
     /// Builds the pairs that reshard a table, from each old owner to each other new owner.
@@ -94,9 +95,12 @@ impl PairBuilder<'_> {
             let spec = MoveSpec {
                 id,
                 owner: self.owner.clone(),
-                tables: vec![table_spec(self.catalog, table, crossing.columns())],
-                key_types: crossing.types(),
-                units: MovedRows::Crossing(crossing),
+                tables: vec![table_spec(
+                    self.catalog,
+                    table,
+                    (crossing.columns(), crossing.types()),
+                    MovedRows::Crossing(crossing),
+                )],
                 source: self.driver.endpoint(&source.primary),
                 target: self.driver.endpoint(&target.primary),
             };
@@ -120,11 +124,18 @@ impl PairBuilder<'_> {
     }
 }
 
-fn table_spec(catalog: &Catalog, table: &Table, key_columns: Vec<String>) -> TableSpec {
+fn table_spec(
+    catalog: &Catalog,
+    table: &Table,
+    (key_columns, key_types): (Vec<String>, Vec<KeyType>),
+    units: MovedRows,
+) -> TableSpec {
     TableSpec {
         database: table.database.clone(),
         table: table.name.clone(),
         key_columns,
+        key_types,
+        units,
         proxies_enforce_keys: catalog.has_all_details(),
     }
 }

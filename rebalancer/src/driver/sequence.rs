@@ -71,7 +71,7 @@ pub(super) async fn advance(
 }
 
 /// The AUTO_INCREMENT option in the result of SHOW CREATE TABLE; absent while it is 1.
-fn counter(definition: &str) -> Option<u64> {
+pub(crate) fn counter(definition: &str) -> Option<u64> {
     // Line breaks in comments are escaped, so this is the line of the table options.
     let (_, options) = definition.rsplit_once("\n) ")?;
     let before_comment = options.split('\'').next()?;

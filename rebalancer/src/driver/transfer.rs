@@ -330,7 +330,7 @@ async fn wait_for_schema_changes(driver: &Driver, id: MoveId) -> Option<Arc<Cata
 }
 
 /// Adds a pair's progress to the total: counts are summed, ETA and lag take the maximum.
-fn add(all: &mut Progress, one: Progress) {
+pub(super) fn add(all: &mut Progress, one: Progress) {
     all.rows_copied += one.rows_copied;
     all.bytes_copied += one.bytes_copied;
     all.rows_estimated += one.rows_estimated;

@@ -217,12 +217,7 @@ mod tests {
 
     #[test]
     fn unique_keys_without_the_shard_key() {
-        let spec = TableSpec {
-            database: "d".into(),
-            table: "t".into(),
-            key_columns: vec!["k".into()],
-            proxies_enforce_keys: false,
-        };
+        let spec = crate::table::tests::spec(vec!["k".into()]);
         let codes = |keys: &[&[&str]]| {
             let found = check_table(&table_of(&["k"], keys), &spec);
             found.into_iter().map(|finding| finding.code).collect::<Vec<_>>()

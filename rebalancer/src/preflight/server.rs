@@ -7,7 +7,6 @@ use crate::{
     spec::MoveSpec,
     state,
     table::Table,
-    units::Membership,
 };
 use shardline_binlog::{Family, literal};
 use shardline_mysql::connection::text;
@@ -238,7 +237,6 @@ pub(super) async fn check_disk_space(
     source: &mut Session,
     target: &mut Session,
     tables: &[Arc<Table>],
-    units: &Membership,
 ) -> Result<Vec<Finding>, MoveError> {
     if target.family() != Family::Mariadb {
         return Ok(Vec::new());
@@ -267,9 +265,10 @@ pub(super) async fn check_disk_space(
             name(&table.definition.table)
         );
         let answer = source.one("reading table statistics", &sql).await?;
-        bytes += answer.text(0).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
+        let size = answer.text(0).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
+        bytes += size * table.units.share();
     }
-    let needed = bytes * units.share() * ROOM_FACTOR;
+    let needed = bytes * ROOM_FACTOR;
     if needed <= room {
         return Ok(Vec::new());
     }

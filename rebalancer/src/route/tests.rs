@@ -3,20 +3,12 @@
 use super::*;
 use crate::table::tests::{table, table_of};
 use shardline_binlog::{ChangeKind, Row};
-use shardline_model::{
-    key::{KeyPart, KeyType},
-    placement::Units,
-};
-
-const BIGINT: KeyType = KeyType::Integer { min: i64::MIN as i128, max: i64::MAX as i128 };
 
 /// Units are the keys 0 to 9.
 fn router(unique_keys: &[&[&str]]) -> ChangeRouter {
-    let key = |value| Some([KeyPart::Integer(value)].into_iter().collect());
-    let units = Membership::of(Units::Interval { start: key(0), end: key(10) }, &[BIGINT]);
     let mut table = table_of(&["k"], unique_keys);
     table.number = 0;
-    ChangeRouter::new(vec![Arc::new(table)], units, 1, "m", "o")
+    ChangeRouter::new(vec![Arc::new(table)], 1, "m", "o")
 }
 
 fn query(database: &str, sql: &str) -> Query {

@@ -2,7 +2,10 @@
 
 use super::*;
 use shardline_binlog::undo::SqlType;
-use shardline_model::{key::KeyType, placement::Units};
+use shardline_model::{
+    key::{KeyPart, KeyType},
+    placement::Units,
+};
 
 const INT: SqlType = SqlType::Int { bytes: 8, unsigned: false };
 
@@ -33,18 +36,20 @@ pub(crate) fn table_of(shard_key: &[&str], unique_keys: &[&[&str]]) -> Table {
     };
     let keys = unique_keys.iter().map(|key| key.iter().map(|name| (*name).to_owned()).collect());
     let key_columns = shard_key.iter().map(|name| (*name).to_owned()).collect();
-    let spec = TableSpec {
+    Table::of(3, definition, keys.collect(), &spec(key_columns)).expect("a table")
+}
+
+/// The keys 0 to 9 move.
+pub(crate) fn spec(key_columns: Vec<String>) -> TableSpec {
+    let key = |value| Some([KeyPart::Integer(value)].into_iter().collect());
+    TableSpec {
         database: "d".into(),
         table: "t".into(),
         key_columns,
+        key_types: vec![KeyType::Integer { min: i64::MIN.into(), max: i64::MAX.into() }],
+        units: Units::Interval { start: key(0), end: key(10) }.into(),
         proxies_enforce_keys: false,
-    };
-    Table::of(3, definition, keys.collect(), &spec, &units()).expect("a table")
-}
-
-fn units() -> Membership {
-    let types = [KeyType::Integer { min: i64::MIN.into(), max: i64::MAX.into() }];
-    Membership::of(Units::OtherValues { but: Vec::new() }, &types)
+    }
 }
 
 #[test]
@@ -71,11 +76,10 @@ fn both_ways_of_a_row_lead_to_one_lane() {
             let text = number.to_string();
             let text = Some(text.as_bytes());
             let row = vec![text; 7];
-            let lane = table.worker_of_selected(&row, &units(), 7).expect("a lane");
+            let lane = table.worker_of_selected(&row, 7).expect("a lane");
             let values = [Value::Int(number), Value::Int(number), Value::Null, Value::Null];
-            let key =
-                table.key_of_image(&values, &units(), &CanonicalValues::new()).expect("a key");
-            assert_eq!(table.worker_of_image(&values, &key, &units(), 7), lane, "{keys:?}");
+            let key = table.key_of_image(&values, &CanonicalValues::new()).expect("a key");
+            assert_eq!(table.worker_of_image(&values, &key, 7), lane, "{keys:?}");
         }
     }
 }

@@ -43,6 +43,8 @@ pub(crate) struct Holds {
     pub(crate) locked_written: SmallVec<[TableId; 1]>,
     /// Whether some session holds a global read lock, which blocks all writes.
     pub(crate) kept_off: bool,
+    /// The latest epoch at which one of the tables was replaced by renaming.
+    pub(crate) rebuilt: Epoch,
     /// The waits of a statement that is already bound, which need no values.
     pub(crate) known: Option<Waits>,
 }
@@ -53,10 +55,15 @@ impl Holds {
         let mut holds = Self::of_units(context, form);
         holds.find_locked(context);
         let catalog = context.catalog;
-        if catalog.reshards.is_empty() && catalog.schema_changes.is_empty() {
+        if catalog.reshards.is_empty()
+            && catalog.schema_changes.is_empty()
+            && catalog.rebuilt.is_empty()
+        {
             return holds;
         }
         for table in unparsed::tables(context) {
+            holds.rebuilt =
+                holds.rebuilt.max(catalog.rebuilt.get(&table.id).copied().unwrap_or_default());
             holds.held_tables.extend(catalog.schema_hold_of(table.id).map(|one| one.id));
             let Some(one) = context.catalog.reshard_of(table.id) else { continue };
             if one.state.holds() {

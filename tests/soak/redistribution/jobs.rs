@@ -42,6 +42,7 @@ impl Jobs {
             owner: None,
             throttle: Throttle::default(),
             last_error: None,
+            totals: Default::default(),
         };
         let (kind, summary) = (JobKind::Partial, format!("{} moves", moves.len()));
         let job = Change::CreateJob { kind, summary, created_unix_s: 0, state };

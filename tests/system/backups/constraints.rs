@@ -1,6 +1,7 @@
 //! Tests that a backup keeps cross-shard foreign keys, triggers, events and tables without a key.
 
 use super::{back_up, restore};
+use crate::operations::ends_with;
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, sql};
 
@@ -34,5 +35,18 @@ async fn constraints_triggers_and_events_are_restored() -> Result<()> {
     sql::run(&mut restored, &["INSERT INTO d.child VALUES (4, 'a')"]).await?;
     let audited = sql::rows(&mut restored, "SELECT * FROM d.audit ORDER BY id").await?.concat();
     ensure!(audited == ["1", "2", "3", "4"], "{audited:?}");
+
+    // One table, beside the others.
+    let child = ["restore", "start", &id, "--table", "d.child"];
+    ensure!(ends_with(&source, 5, &child).await?.contains("--as"));
+    ends_with(&source, 0, &[&child[..], &["--as", "earlier"]].concat()).await?;
+    sql::run(&mut client, &["DROP TABLE child", "INSERT INTO earlier VALUES (9, 'none')"]).await?;
+    ends_with(&source, 0, &child).await?;
+    ensure!(sql::error_of(&mut client, "INSERT INTO child VALUES (9, 'none')").await? == 1452);
+    sql::run(&mut client, &["INSERT INTO child VALUES (5, 'a')"]).await?;
+    let counts =
+        ["earlier", "child", "audit"].map(|table| format!("(SELECT COUNT(*) FROM {table})"));
+    let counts = sql::rows(&mut client, &format!("SELECT {}", counts.join(", "))).await?.concat();
+    ensure!(counts == ["4", "4", "4"], "{counts:?}");
     Ok(())
 }

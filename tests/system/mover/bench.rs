@@ -76,13 +76,13 @@ impl Bench {
             database: "d".into(),
             table: (*table).into(),
             key_columns: vec![(*key).into()],
+            key_types: vec![case.key_type.clone()],
+            units: case.units.clone().into(),
         });
         MoveSpec {
             id: id.into(),
             owner: owner.into(),
             tables: tables.collect(),
-            key_types: vec![case.key_type.clone()],
-            units: case.units.clone().into(),
             source: endpoint(&self.source),
             target: endpoint(&self.target),
         }

@@ -68,15 +68,15 @@ fn movers(bench: &Bench, driver: &str) -> Result<Vec<Mover>> {
             database: "d".into(),
             table: name.into(),
             key_columns: crossing.columns(),
+            key_types: crossing.types(),
+            units: MovedRows::Crossing(crossing.clone()),
         };
         let spec = MoveSpec {
             id: format!("c.{source}.{target}"),
             owner: driver.into(),
             tables: vec![table("whole"), table("id")],
-            key_types: crossing.types(),
             source: endpoint(servers[from]),
             target: endpoint(servers[to]),
-            units: MovedRows::Crossing(crossing),
         };
         Ok(Mover::new(spec, FlowSettings::default())?)
     };

@@ -414,6 +414,7 @@ async fn what_cannot_be_done_is_refused_and_leaves_nothing() -> Result<()> {
     })
     .await?;
     let job = begin(&bench, HASH_B).await?;
+    sql::run(&mut client, &["SET lock_wait_timeout = 1"]).await?;
     for statement in ["ALTER TABLE f ADD c INT", "DROP TABLE f", "ALTER TABLE f BROADCAST"] {
         let (number, text) = refused(&mut client, statement).await?;
         ensure!(number == 1235 && text.contains(&job.to_string()), "{number} {text}");

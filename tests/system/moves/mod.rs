@@ -54,6 +54,7 @@ impl Bench {
             owner: None,
             throttle: Throttle::default(),
             last_error: None,
+            totals: Default::default(),
         };
         let (kind, summary) = (JobKind::Partial, "by hand".to_owned());
         let job = Change::CreateJob { kind, summary, created_unix_s: 0, state };

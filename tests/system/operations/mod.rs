@@ -2,6 +2,7 @@
 //! controlling jobs, through the CLI, the API and SQL.
 
 mod api;
+mod batches;
 mod collations;
 mod compute_nodes;
 mod encrypted;
@@ -9,6 +10,7 @@ mod growing;
 mod load;
 mod new_server;
 mod odd_names;
+mod recycle_bin;
 mod replaced;
 mod steering;
 mod tables;

@@ -34,14 +34,23 @@ impl Rebalancing {
             false => (Vec::new(), Vec::new()),
         };
         let mut groups = Vec::new();
-        let mut busy = BTreeSet::new();
+        let (mut busy, mut servers) = (BTreeSet::new(), BTreeMap::new());
+        // A goal that names keys is only weighed, which fine pieces do best.
+        let is_general = request.all || request.drain.is_some();
         for (id, goal) in wanted {
             let Some(group) = catalog.groups.get(&id) else { continue };
             // Report any job that is already moving this group's data.
             if let Some(one) = catalog.move_of_group(id) {
                 busy.insert(one.job);
             }
-            let mut sizes = self.measure(&catalog, group, exactness(&goal)).await?;
+            let mut sizes = self
+                .measure(
+                    &catalog,
+                    group,
+                    (exactness(&goal), request.allow_split || !is_general),
+                    &mut servers,
+                )
+                .await?;
             if by_load {
                 sizes.add_load(&samples);
                 known_load(&sizes)?;
@@ -51,6 +60,13 @@ impl Rebalancing {
         let mut plan =
             RebalancePlan::make(&catalog, describe_request(request), &groups, request.max_mbps)
                 .map_err(|error| refused(&error))?;
+        let is_ranged =
+            |(sizes, _): &(GroupSizes, Goal)| !matches!(sizes.placement, Placement::Hash(_));
+        if request.all && !request.allow_split && groups.iter().any(is_ranged) {
+            plan.notes.push(
+                "declared ranges move whole; --allow-split balances them more evenly".to_owned(),
+            );
+        }
         for job in busy {
             plan.notes.push(format!(
                 "job {} is already moving these tables; overlapping moves will be rejected at \

@@ -6,9 +6,10 @@ use crate::{EventView, JobView, MoveView};
 use shardline_admin::{error::OperationError, server::number};
 use shardline_model::{
     catalog::Catalog,
-    id::{MoveId, ShardId},
+    id::{GroupId, MoveId, ShardId},
     moves::{DesiredState, Job, JobKind, JobPhase, StopPoint, UnitMove},
     reshard::Reshard,
+    schema::SchemaChange,
     sql::quote_string,
 };
 use shardline_rebalancer::{
@@ -20,6 +21,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// Total timeout for reading a move's progress from its targets.
 const TARGETS_MAX: Duration = Duration::from_secs(3);
+
+const OPERATOR: &str = "operator action";
 
 impl Rebalancing {
     /// Lists all jobs in the catalog, newest first.
@@ -53,13 +56,32 @@ impl Rebalancing {
     async fn view_of_job(&self, catalog: &Catalog, job: &Job) -> JobView {
         let status = self.driver.get().map(|driver| driver.status()).unwrap_or_default();
         let remembered = self.journal.moves(job.id);
-        let units = catalog.moves.values().filter(|one| one.job == job.id);
-        let tables = catalog.reshards.values().filter(|one| one.job == job.id);
-        let mut views: Vec<MoveView> = units.map(|one| of_units(catalog, one)).collect();
-        views.extend(tables.map(|one| of_table(catalog, one)));
+        let mut tables: BTreeMap<GroupId, Vec<String>> = BTreeMap::new();
+        let units: Vec<_> = catalog.moves.values().filter(|one| one.job == job.id).collect();
+        for table in catalog.tables().filter(|_| !units.is_empty()) {
+            let Some(sharding) = table.sharding() else { continue };
+            tables
+                .entry(sharding.group)
+                .or_default()
+                .push(format!("{}.{}", table.database, table.name));
+        }
+        let of_group = |one: &UnitMove| tables.get(&one.group).cloned().unwrap_or_default();
+        let mut views: Vec<MoveView> =
+            units.iter().map(|one| of_units(catalog, one, of_group(one))).collect();
+        let reshards = catalog.reshards.values().filter(|one| one.job == job.id);
+        views.extend(reshards.map(|one| of_table(catalog, one)));
+        let changes = catalog.schema_changes.values().filter(|one| one.job == job.id);
+        views.extend(changes.filter_map(|one| of_shadow(catalog, one)));
         let driven_here = views.iter().any(|one| status.contains_key(&MoveId(one.id)));
+        let mut is_copied = BTreeMap::new();
         for view in &mut views {
             let id = MoveId(view.id);
+            // The first move of a batch has the figures of all.
+            let first = catalog.moves.get(&id).and_then(|one| is_copied.get(&one.first()));
+            if let Some(copied) = first {
+                (view.copied, view.rows_estimated) = (*copied, Some(0));
+                continue;
+            }
             match status.get(&id) {
                 Some(status) => from_driver(view, status, remembered.get(&id)),
                 None => {
@@ -68,6 +90,7 @@ impl Rebalancing {
                     let _ = tokio::time::timeout(TARGETS_MAX, asked).await;
                 }
             }
+            is_copied.insert(id, view.copied);
         }
         let mut view = aggregate_job(job, views, &remembered);
         view.driven_here = driven_here;
@@ -149,16 +172,28 @@ fn of_table(catalog: &Catalog, one: &Reshard) -> MoveView {
     }
 }
 
+/// Builds the view of a schema change that copies its table.
+fn of_shadow(catalog: &Catalog, one: &SchemaChange) -> Option<MoveView> {
+    let table = catalog.table_by_id(one.work.shadow.as_ref()?.table)?;
+    Some(MoveView {
+        id: one.id.0,
+        job: one.job.0,
+        state: one.copy_state().to_string(),
+        tables: vec![format!("{}.{}", table.database, table.name)],
+        what: "all rows".to_owned(),
+        from: "old definition".to_owned(),
+        to: "new definition".to_owned(),
+        ..MoveView::default()
+    })
+}
+
 /// Builds the view of a unit move from the catalog.
-fn of_units(catalog: &Catalog, one: &UnitMove) -> MoveView {
-    let tables = catalog
-        .tables()
-        .filter(|table| table.sharding().is_some_and(|sharding| sharding.group == one.group));
+fn of_units(catalog: &Catalog, one: &UnitMove, tables: Vec<String>) -> MoveView {
     MoveView {
         id: one.id.0,
         job: one.job.0,
         state: one.state.to_string(),
-        tables: tables.map(|table| format!("{}.{}", table.database, table.name)).collect(),
+        tables,
         what: match catalog.groups.get(&one.group) {
             Some(group) => plan_document::describe_units(&one.units, &group.key_types),
             None => one.units.to_string(),
@@ -200,7 +235,7 @@ fn waits_for(step: Step) -> &'static str {
         Step::Wait(WaitReason::Lag) => "the change stream to catch up",
         Step::Wait(WaitReason::Attempt) => "the next cutover attempt",
         Step::Verify => "verification to finish",
-        Step::Idle => "operator action",
+        Step::Idle => OPERATOR,
         Step::Check
         | Step::Start(_)
         | Step::Stop
@@ -242,6 +277,8 @@ fn aggregate_job(
         lag_max_ms: state.throttle.lag_max_ms,
         p99_max_ms: state.throttle.p99_max_ms,
         window,
+        min_mbps: state.throttle.min_mbps,
+        finish_by_unix_s: state.throttle.finish_by_unix_s,
         is_over,
         rows_estimated: Some(0),
         ..JobView::default()
@@ -268,10 +305,18 @@ fn aggregate_job(
         if view.last_error.is_none() {
             view.last_error.clone_from(&one.last_error);
         }
-        if view.waits_for.is_empty() {
+        // One move may be ready while the others still copy.
+        let is_idle =
+            matches!(state.phase, JobPhase::Ready | JobPhase::Watching | JobPhase::Paused);
+        if view.waits_for.is_empty() && (one.waits_for != OPERATOR || is_idle) {
             view.waits_for.clone_from(&one.waits_for);
         }
     }
+    // A driver's own figures end with its process.
+    view.rows_copied = view.rows_copied.max(state.totals.rows);
+    view.bytes_copied = view.bytes_copied.max(state.totals.bytes);
+    view.pause_ms = view.pause_ms.max(state.totals.pause_ms);
+    view.rows_estimated = view.rows_estimated.map(|rows| rows.max(view.rows_copied));
     let all_copied = moves.iter().all(|one| one.copied);
     view.percent = match view.rows_estimated {
         _ if all_copied && state.phase != JobPhase::Planned => 100.0,

@@ -124,7 +124,8 @@ impl Rebalancing {
                     self.journal.note_move(one.job, id, status);
                 }
             }
-            if catalog.moves.is_empty() && catalog.reshards.is_empty() {
+            let copies = catalog.schema_changes.values().any(|one| one.copy.is_some());
+            if catalog.moves.is_empty() && catalog.reshards.is_empty() && !copies {
                 if epochs.changed().await.is_err() {
                     return;
                 }

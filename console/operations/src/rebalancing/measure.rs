@@ -16,7 +16,10 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified, quote_string},
 };
 use shardline_rebalancer::plan::{GroupSizes, KeySegment, Weight, sizes::key_of_texts};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
 
 /// Slots per piece when sizes are estimated.
 const SLOTS_PER_PIECE: u16 = 16;
@@ -43,12 +46,14 @@ struct ShardTableSizes {
 }
 
 impl Rebalancing {
-    /// Measures one colocation group.
+    /// Measures one colocation group. Its pieces are the declared ranges and values, unless they
+    /// may be split.
     pub(crate) async fn measure(
         &self,
         catalog: &Catalog,
         group: &ColocationGroup,
-        exactness: Exactness,
+        (exactness, allow_split): (Exactness, bool),
+        servers: &mut BTreeMap<ShardId, Server>,
     ) -> Result<GroupSizes, OperationError> {
         let tables: Vec<Arc<Table>> = catalog
             .tables()
@@ -58,15 +63,22 @@ impl Rebalancing {
         let mut pieces = Vec::new();
         for id in group.placement.shards() {
             let Some(shard) = catalog.shards.get(&id) else { continue };
-            let mut server = self.control.server(&shard.name, &shard.primary).await?;
-            let on = on_shard(&tables, &mut server).await?;
+            let server = match servers.entry(id) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(self.control.server(&shard.name, &shard.primary).await?)
+                }
+            };
+            let on = on_shard(&tables, server).await?;
             pieces.extend(match (&group.placement, exactness) {
                 (Placement::Hash(_), Exactness::Estimate) => slots(group, id, &on),
                 (Placement::Hash(_), Exactness::Count) => {
-                    counted_slots(group, id, &on, &mut server).await?
+                    counted_slots(group, id, &on, server).await?
                 }
-                (Placement::Range(_), _) => intervals(group, id, &on, &mut server).await?,
-                (Placement::List(_), _) => values(group, id, &on, &mut server).await?,
+                (Placement::Range(_), _) => {
+                    intervals(group, (id, allow_split), &on, server).await?
+                }
+                (Placement::List(_), _) => values(group, (id, allow_split), &on, server).await?,
             });
         }
         let name = |table: &Arc<Table>| format!("{}.{}", table.database, table.name);
@@ -197,13 +209,16 @@ async fn counted_slots(
 /// Splits the shard's ranges into pieces of about equal row count.
 async fn intervals(
     group: &ColocationGroup,
-    shard: ShardId,
+    (shard, allow_split): (ShardId, bool),
     on: &ShardTableSizes,
     server: &mut Server,
 ) -> Result<Vec<KeySegment>, OperationError> {
     let Placement::Range(units) = &group.placement else { return Ok(Vec::new()) };
     let mut all: Vec<(Units, u64)> = Vec::new();
     let (mut start, step) = (None::<Key>, (on.largest_rows() / CUTS_PER_SHARD).max(1));
+    // One range for all keys is what a table gets that declares none.
+    let step =
+        (allow_split || matches!(&units[..], [one] if one.less_than.is_none())).then_some(step);
     for unit in units {
         let from = std::mem::replace(&mut start, unit.less_than.clone());
         if unit.shard == shard {
@@ -215,12 +230,12 @@ async fn intervals(
     Ok(all.into_iter().map(piece).collect())
 }
 
-/// Splits one range about every `step` rows, as far as distinct keys allow.
+/// Splits one range about every `step` rows, if there is one, as far as distinct keys allow.
 async fn cut(
     group: &ColocationGroup,
     on: &ShardTableSizes,
     whole: &Units,
-    step: u64,
+    step: Option<u64>,
     server: &mut Server,
 ) -> Result<Vec<(Units, u64)>, OperationError> {
     let Units::Interval { start, end } = whole else { return Ok(Vec::new()) };
@@ -231,6 +246,7 @@ async fn cut(
     let from = format!("FROM {} WHERE {inside}", full(table));
     let count = server.texts(&format!("SELECT COUNT(*) {from}")).await?;
     let count = count.first().and_then(|row| row.first()).map_or(0, |text| number(text));
+    let Some(step) = step else { return Ok(vec![(whole.clone(), count)]) };
     let sql = format!(
         "SELECT DISTINCT {names} FROM (SELECT {names}, ROW_NUMBER() OVER (ORDER BY {names}) AS place_ {from}) \
          AS numbered_ WHERE MOD(place_, {step}) = 0 ORDER BY {names}"
@@ -263,13 +279,14 @@ impl ShardTableSizes {
 /// Returns pieces for the shard's list values, and for the largest values in `DEFAULT`.
 async fn values(
     group: &ColocationGroup,
-    shard: ShardId,
+    (shard, allow_split): (ShardId, bool),
     on: &ShardTableSizes,
     server: &mut Server,
 ) -> Result<Vec<KeySegment>, OperationError> {
     let Placement::List(map) = &group.placement else { return Ok(Vec::new()) };
     let mine = map.values.iter().filter(|(_, owner)| **owner == shard);
     let mut rows: BTreeMap<Key, u64> = mine.map(|(key, _)| (key.clone(), 0)).collect();
+    let mut others = 0;
     if let Some((table, _)) = &on.largest {
         let columns = table.key_column_names();
         let names = columns.iter().map(|name| quote_identifier(name)).collect::<Vec<_>>();
@@ -285,7 +302,9 @@ async fn values(
         for row in server.rows(&sql).await? {
             let texts: Vec<&[u8]> = row.iter().skip(1).filter_map(Option::as_deref).collect();
             if let Some(key) = key_of_texts(&group.key_types, &texts) {
-                *rows.entry(key).or_default() += number(&text(&row, 0));
+                let is_piece = allow_split || map.values.is_empty() || rows.contains_key(&key);
+                *(if is_piece { rows.entry(key).or_default() } else { &mut others }) +=
+                    number(&text(&row, 0));
             }
         }
     }
@@ -301,7 +320,7 @@ async fn values(
         let listed = map.values.keys().chain(rows.keys()).cloned();
         let but: std::collections::BTreeSet<Key> = listed.collect();
         let units = Units::OtherValues { but: but.into_iter().collect() };
-        pieces.push(KeySegment { units, owner: shard, weight: Weight::default() });
+        pieces.push(KeySegment { units, owner: shard, weight: on.weight(others) });
     }
     Ok(pieces)
 }

@@ -5,7 +5,7 @@ use super::Rebalancing;
 use crate::{
     JobVerb, JobView, PlanRequest, StartRequest, StartResult, ThrottleRequest, UntilRequest,
 };
-use shardline_admin::error::OperationError;
+use shardline_admin::{error::OperationError, time::parse_ms};
 use shardline_base::unix_s;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
@@ -86,8 +86,14 @@ impl Rebalancing {
             UntilRequest::Moved => DesiredState::GoOn(StopPoint::Moved),
             UntilRequest::Finished => DesiredState::Finish,
         };
-        let state =
-            JobState { phase: JobPhase::Planned, wish, owner: None, throttle, last_error: None };
+        let state = JobState {
+            phase: JobPhase::Planned,
+            wish,
+            owner: None,
+            throttle,
+            last_error: None,
+            totals: Default::default(),
+        };
         let mut summary = plan.goal.clone();
         let marker = if until == UntilRequest::Ready { WAITS_FOR_CUTOVER } else { "" };
         summary.truncate(summary.floor_char_boundary(JOB_TEXT_BYTES_MAX - marker.len()));
@@ -133,9 +139,15 @@ impl Rebalancing {
         let catalog = self.control.catalog();
         let job = super::jobs::find_job(&catalog, id)?;
         check_open(job)?;
+        if job.kind == JobKind::Schema {
+            let message = format!("job {id} is a schema change, whose rows stay on their servers");
+            return Err(OperationError::precondition("not_now", message));
+        }
         let copied: Vec<_> = self.job(id).await?.moves;
         let copied = copied.iter().filter(|one| one.copied && one.state == INCOMING);
-        let copied: Vec<MoveId> = copied.map(|one| MoveId(one.id)).collect();
+        let copied = copied.map(|one| MoveId(one.id));
+        let is_first = |id: &MoveId| catalog.moves.get(id).is_none_or(|one| one.first() == *id);
+        let copied: Vec<MoveId> = copied.filter(is_first).collect();
         if copied.is_empty() {
             let message = format!("job {id} has no copied data that is waiting for cutover");
             return Err(OperationError::precondition("not_now", message)
@@ -246,13 +258,18 @@ fn apply_verb(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, O
     let moves: Vec<MoveState> = catalog.transfers_of(job.id).map(|one| one.state).collect();
     let refuse = |why: String| Err(OperationError::precondition("not_now", why));
     let (id, phase) = (job.id.0, job.state.phase);
-    if job.kind == JobKind::Schema {
-        let mut changes = catalog.schema_changes.values();
-        let firm = changes.any(|one| one.job == job.id && one.stage.is_running());
-        if verb != JobVerb::Cancel || firm {
+    let change = catalog.schema_changes.values().find(|one| one.job == job.id);
+    let shadow = change.and_then(|one| one.work.shadow.as_ref());
+    if verb == JobVerb::Rollback && shadow.is_some_and(|shadow| shadow.reverse.is_none()) {
+        return refuse(format!(
+            "job {id} cannot be reverted: the old primary key cannot be restored"
+        ));
+    }
+    if job.kind == JobKind::Schema && shadow.is_none() {
+        if verb != JobVerb::Cancel || change.is_none_or(|one| one.stage.is_running()) {
             return refuse(format!(
-                "job {id} is a schema change: it can only be cancelled, and only before it \
-                 starts on the first shard"
+                "job {id} is a schema change without a copy: it can only be cancelled, and only \
+                 before it starts on the first shard"
             ));
         }
         return Ok(JobState { wish: DesiredState::Cancel, ..job.state.clone() });
@@ -273,6 +290,7 @@ fn apply_verb(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, O
         },
         JobVerb::Resume => match (job.state.wish, phase) {
             (DesiredState::Pause, _) if any_moved => DesiredState::GoOn(StopPoint::Moved),
+            (DesiredState::Pause, _) if let Some(shadow) = shadow => shadow.wish,
             (DesiredState::Pause, _) if job.summary.ends_with(WAITS_FOR_CUTOVER) => {
                 DesiredState::GoOn(StopPoint::Ready)
             }
@@ -348,6 +366,26 @@ pub(crate) fn update_throttle(
         lag_max_ms: limit(old.lag_max_ms, request.lag_max_ms),
         p99_max_ms: limit(old.p99_max_ms, request.p99_max_ms),
         window,
+        min_mbps: limit(old.min_mbps, request.min_mbps),
+        finish_by_unix_s: match request.finish_by.as_deref() {
+            None => old.finish_by_unix_s,
+            Some("never" | "") => None,
+            Some(text) => Some(deadline(text, unix_s())?),
+        },
+    })
+}
+
+/// Parses a UTC time, or a duration after `now`, into Unix seconds.
+fn deadline(text: &str, now: u64) -> Result<u64, OperationError> {
+    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)].into_iter();
+    let mut durations = units
+        .filter_map(|(unit, s)| Some(u64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * s));
+    let time = [text, &format!("{text}:00")].into_iter().find_map(parse_ms).map(|ms| ms / 1_000);
+    durations.next().map(|seconds| now + seconds).or(time).filter(|at| *at > now).ok_or_else(|| {
+        OperationError::usage(format!(
+            "invalid deadline {text:?}; use a future UTC time such as 2030-01-31 05:00, a duration \
+             such as 8h, or never"
+        ))
     })
 }
 
@@ -375,6 +413,7 @@ mod tests {
             lag_max_ms: Some(0),
             p99_max_ms: Some(20),
             window: Some("01:00-05:30".into()),
+            ..Default::default()
         };
         let old = Throttle { lag_max_ms: Some(5), ..Throttle::default() };
         let new = update_throttle(old, &asked).expect("good");
@@ -384,5 +423,8 @@ mod tests {
         let always = ThrottleRequest { window: Some("always".into()), ..Default::default() };
         assert_eq!(update_throttle(new, &always).expect("good").window, None);
         assert!(window("25:00-01:00").is_err());
+        let parsed = ["2h", "1970-01-02 00:01", "1970-01-01 00:00:01", "soon"]
+            .map(|it| deadline(it, 10).ok());
+        assert_eq!(parsed, [Some(7_210), Some(86_460), None, None]);
     }
 }

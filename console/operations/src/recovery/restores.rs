@@ -14,6 +14,7 @@ use shardline_backup::logical::{
     configuration::{bring, no_configuration},
     progress::{Progress, ProgressView},
     restore::{Target, nonempty_databases, restore},
+    selection::select,
     store,
 };
 use shardline_base::unix_s;
@@ -41,6 +42,10 @@ pub struct RestoreRequest {
     pub identity: Option<String>,
     /// Also restore any missing SQL accounts, console users, rules and settings.
     pub configuration: bool,
+    /// Restore only these tables (`database.table`) and their triggers. They must not exist.
+    pub tables: Vec<String>,
+    /// Another name for the one table in `tables`. It then has no foreign keys or triggers.
+    pub rename: Option<String>,
 }
 
 /// A preview of a restore.
@@ -60,7 +65,7 @@ pub struct RestorePlan {
     pub shards_before: Vec<String>,
     /// Shards of the target cluster.
     pub shards: Vec<String>,
-    /// Databases to restore.
+    /// Databases to restore; none if only some tables are.
     pub databases: Vec<String>,
     /// Databases that already have tables; replacing them requires `overwrite`.
     pub occupied: Vec<String>,
@@ -154,6 +159,14 @@ impl Recovery {
         }
         let mut kept = self.store(&place)?.open(&request.backup).await?;
         kept.identities = keys(request.identity.as_deref())?;
+        select(&mut kept.manifest, &request.tables, request.rename.as_deref())?;
+        let catalog = self.control.catalog();
+        let mut selected = kept.manifest.tables.iter().filter(|_| !request.tables.is_empty());
+        if let Some(table) = selected.find(|it| catalog.table(&it.database, &it.name).is_some()) {
+            let message = format!("table {} exists", table.full_name());
+            return Err(OperationError::precondition("exists", message)
+                .hint("restore it under another name with --as NAME, or drop it first"));
+        }
         Ok(kept)
     }
 
@@ -166,10 +179,14 @@ impl Recovery {
         request: &RestoreRequest,
     ) -> Result<RestorePlan, OperationError> {
         let kept = self.source(request).await?;
-        Ok(self.build_restore_plan(&kept).await)
+        Ok(self.build_restore_plan(&kept, request).await)
     }
 
-    async fn build_restore_plan(&self, kept: &store::StoredBackup) -> RestorePlan {
+    async fn build_restore_plan(
+        &self,
+        kept: &store::StoredBackup,
+        request: &RestoreRequest,
+    ) -> RestorePlan {
         let (catalog, manifest): (Catalog, _) = (self.control.catalog(), &kept.manifest);
         let begun = self.restores().await;
         // The newest restore that wrote to a database decides whether it is a leftover.
@@ -177,8 +194,10 @@ impl Recovery {
             let last = begun.iter().find(|one| one.databases.contains(name));
             last.is_some_and(|last| last.state != COMPLETE && last.state != RUNNING)
         };
-        let (leftover, occupied) =
-            nonempty_databases(manifest, &catalog).into_iter().partition(|name| is_left(name));
+        // Single tables join their databases, which the restore neither replaces nor owns.
+        let is_whole = request.tables.is_empty();
+        let replaced = nonempty_databases(manifest, &catalog).into_iter().filter(|_| is_whole);
+        let (leftover, occupied) = replaced.partition(|name| is_left(name));
         RestorePlan {
             backup: manifest.id.clone(),
             place: kept.text(),
@@ -187,7 +206,12 @@ impl Recovery {
             moment_unix_s: manifest.moment_unix_s,
             shards_before: manifest.shards.clone(),
             shards: catalog.shards.values().map(|shard| shard.name.clone()).collect(),
-            databases: manifest.databases.iter().map(|one| one.name.clone()).collect(),
+            databases: manifest
+                .databases
+                .iter()
+                .filter(|_| is_whole)
+                .map(|one| one.name.clone())
+                .collect(),
             occupied,
             leftover,
             tables: manifest.tables.len() as u64,
@@ -212,7 +236,7 @@ impl Recovery {
         if request.configuration && kept.manifest.configuration.is_none() {
             return Err(no_configuration(&kept));
         }
-        let plan = self.build_restore_plan(&kept).await;
+        let plan = self.build_restore_plan(&kept, &request).await;
         if !plan.occupied.is_empty() {
             check_consent(&request, &plan)?;
         }

@@ -11,12 +11,10 @@ use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, ShardStatus, TableKind},
     change::Change,
     id::Epoch,
-    key::KeyType,
-    placement::Units,
     sql::quote_identifier,
 };
 use shardline_rebalancer::{
-    Direction, FlowSettings, MoveError, MoveSpec, Mover, TableSpec, preflight::Severity,
+    Direction, FlowSettings, MoveError, MoveSpec, MovedRows, Mover, TableSpec, preflight::Severity,
     spec::NAME_MAX,
 };
 use std::{sync::Arc, time::Duration};
@@ -211,6 +209,8 @@ impl Topology {
                 database,
                 table,
                 key_columns: Vec::new(),
+                key_types: Vec::new(),
+                units: MovedRows::All,
             })
             .collect();
         if tables.is_empty() {
@@ -222,8 +222,6 @@ impl Topology {
             id,
             owner: format!("join-{}-{}", std::process::id(), unix_s()),
             tables: tables.clone(),
-            key_types: Vec::<KeyType>::new(),
-            units: Units::Interval { start: None, end: None }.into(),
             source: self.control.endpoint(&source.primary),
             target: self.control.endpoint(target),
         };

@@ -62,6 +62,7 @@ fn new_job(table: &Table) -> Change {
         owner: None,
         throttle: Throttle::default(),
         last_error: None,
+        totals: Default::default(),
     };
     let kind = JobKind::Full { table: table.id };
     Change::CreateJob { kind, summary: String::new(), created_unix_s: 0, state }

@@ -149,3 +149,6 @@ export interface AdviceFinding {
     | "sizes_unknown" | "database_unknown" | "no_workload" | "workload_truncated" | "few_values" | "nullable_key";
 }
 export interface Advice { yaml: string; tables: AdvisedTable[]; findings: AdviceFinding[]; findings_omitted: number; statements: number }
+
+export interface Recycled { id: number; database: string; name: string; statement: string; dropped_unix_s: number; expires_unix_s: number; bytes: number }
+export interface RecycleBin { keep_hours: number; free_percent_min: number; items: Recycled[] }

@@ -9,6 +9,7 @@ import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
 import { HeatCard } from "./heat";
 import { KeyCard } from "./keys";
+import { RecycleBin } from "./recycle_bin";
 
 const EVERY_MS = 10_000;
 /** Skew thresholds (largest shard / average) for the warning and error badges. */
@@ -26,6 +27,7 @@ export function Databases(): JSX.Element {
       {!found.data ? found.error ? null : <Loading /> : found.data.items.length === 0 ? (
         <Card><Empty icon="databases" title={t("databases.none")}>{t("databases.none.hint")} <code>CREATE DATABASE shop;</code></Empty></Card>
       ) : found.data.items.map((one) => <Tables key={one.name} database={one} />)}
+      <RecycleBin />
     </Page>
   );
 }

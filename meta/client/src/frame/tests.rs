@@ -44,6 +44,7 @@ fn requests() -> impl Strategy<Value = Request> {
                 instance: LeaseInstance(instance),
                 acknowledged: Epoch(epoch),
                 admits_by: Epoch(epoch / 2),
+                schema_acknowledged: Epoch(0),
                 load: ProxyLoad { sessions: proxy, ..ProxyLoad::default() },
             }
         }),

@@ -67,8 +67,9 @@ impl Catalog {
         found.map(|_| ()).ok_or_else(|| unknown("global index", &table.to_string()))
     }
 
-    /// Unregisters a dropped table's global indexes; their index tables become ordinary tables.
-    pub(super) fn forget_global_indexes(&mut self, table: TableId) {
+    /// Removes what refers to a dropped table. Its global index tables become ordinary tables.
+    pub(super) fn forget_table(&mut self, table: TableId) {
+        self.rebuilt.remove(&table);
         self.global_indexes.retain(|own, index| *own != table && index.of != table);
     }
 

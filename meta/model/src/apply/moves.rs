@@ -4,13 +4,27 @@
 use super::{check_limit, unknown};
 use crate::{
     catalog::{Catalog, ColocationGroup, Table},
-    change::{ChangeError, ChangeResult, JOB_TEXT_BYTES_MAX, JOBS_MAX, MOVE_PARTS_MAX, MOVES_MAX},
+    change::{
+        ChangeError, ChangeResult, JOB_TEXT_BYTES_MAX, JOBS_MAX, MOVE_PARTS_MAX, MOVES_MAX,
+        UNBATCHED_MOVES_MAX,
+    },
     id::{Epoch, GroupId, JobId, MoveId, ShardId},
     moves::{Job, JobKind, JobState, MoveState, NewMove, UnitMove},
-    placement::Units,
+    placement::{Placement, Units},
     validate,
+    version::ClusterVersion,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// The cluster version from which the moves between two shards form a batch.
+const BATCH_VERSION: ClusterVersion = ClusterVersion(4);
+
+/// The previous assignment of a cutover and its result. Most groups of a batch are alike, and
+/// rebuilding each slot map would prolong the hold.
+type Assignments = Option<(Arc<ColocationGroup>, Units, Placement)>;
 
 /// Checks that the move is still in state `from`, and that `to` is a valid transition.
 pub(super) fn check_step(
@@ -105,12 +119,16 @@ impl Catalog {
         if known.state.phase.is_over() {
             return Err(ChangeError::JobOver { job, phase: known.state.phase });
         }
-        check_limit("moves", self.moves.len() + moves.len(), MOVES_MAX)?;
+        let is_batched = self.version >= BATCH_VERSION;
+        let limit = if is_batched { MOVES_MAX } else { UNBATCHED_MOVES_MAX };
+        check_limit("moves", self.moves.len() + moves.len(), limit)?;
+        let mut batches = BTreeMap::new();
         let first = MoveId(self.last_ids.unit_move + 1);
         for new in moves {
             self.last_ids.unit_move += 1;
+            let id = MoveId(self.last_ids.unit_move);
             let begun = UnitMove {
-                id: MoveId(self.last_ids.unit_move),
+                id,
                 job,
                 group: new.group,
                 units: new.units.clone(),
@@ -120,18 +138,19 @@ impl Catalog {
                 since: self.next_epoch(),
                 owned_since: Epoch(0),
                 released: 0,
+                batch: is_batched.then(|| *batches.entry((new.from, new.to)).or_insert(id)),
             };
             self.shard_for_data(begun.to)?;
             self.check_move(&begun)?;
             self.moves.insert(begun.id, Arc::new(begun));
         }
         let groups: BTreeSet<GroupId> = moves.iter().map(|new| new.group).collect();
+        let is_moving = |table: &&Arc<Table>| {
+            table.sharding().is_some_and(|sharding| groups.contains(&sharding.group))
+        };
+        self.check_tables_not_altering(self.tables().filter(is_moving))?;
         for group in groups {
             self.check_group_not_resharding(group)?;
-            let of_group = |table: &&Arc<Table>| {
-                table.sharding().is_some_and(|sharding| sharding.group == group)
-            };
-            self.check_tables_not_altering(self.tables().filter(of_group))?;
             self.check_outcome(group)?;
         }
         Ok(ChangeResult { first_move: Some(first), ..ChangeResult::default() })
@@ -146,30 +165,44 @@ impl Catalog {
         let found = self.moves.get(&id).cloned();
         let found = found.ok_or(ChangeError::MoveMoved { id, now: None })?;
         check_step(id, (found.state, found.since), from, to)?;
-        let Some(state) = to else {
-            self.moves.remove(&id);
-            return Ok(());
-        };
+        let batch = self.moves.values().filter(|one| one.first() == found.first());
+        let batch: Vec<Arc<UnitMove>> = batch.cloned().collect();
         let since = self.next_epoch();
-        let released = state.holds_released(found.state, found.released);
-        let mut next = UnitMove { state, since, released, ..UnitMove::clone(&found) };
-        if next.owner() != found.owner() {
-            next.owned_since = since;
-            self.assign(&next)?;
+        let mut assigned = Assignments::default();
+        for one in batch {
+            let Some(state) = to else {
+                self.moves.remove(&one.id);
+                continue;
+            };
+            let released = state.holds_released(one.state, one.released);
+            let mut next = UnitMove { state, since, released, ..UnitMove::clone(&one) };
+            if next.owner() != one.owner() {
+                next.owned_since = since;
+                self.assign(&next, &mut assigned)?;
+            }
+            self.moves.insert(one.id, Arc::new(next));
         }
-        self.moves.insert(id, Arc::new(next));
         Ok(())
     }
 
     /// Assigns the units to the owner that the move's state implies.
-    fn assign(&mut self, next: &UnitMove) -> Result<(), ChangeError> {
-        let group = self.moving_group(next.group)?;
-        let mut group = ColocationGroup::clone(group);
-        group
-            .placement
-            .assign(&next.units, &group.key_types, next.owner())
-            .map_err(|source| ChangeError::BadUnits { id: next.id, source })?;
-        validate::check_placement(self, "(group)", &group.placement, &group.key_types)?;
+    fn assign(&mut self, next: &UnitMove, last: &mut Assignments) -> Result<(), ChangeError> {
+        let before = self.moving_group(next.group)?.clone();
+        let is_alike = |(other, units, _): &&(Arc<ColocationGroup>, Units, Placement)| {
+            (&other.placement, &other.key_types, units)
+                == (&before.placement, &before.key_types, &next.units)
+        };
+        let mut group = ColocationGroup::clone(&before);
+        if let Some((.., placement)) = last.as_ref().filter(is_alike) {
+            group.placement = placement.clone();
+        } else {
+            group
+                .placement
+                .assign(&next.units, &group.key_types, next.owner())
+                .map_err(|source| ChangeError::BadUnits { id: next.id, source })?;
+            validate::check_placement(self, "(group)", &group.placement, &group.key_types)?;
+            *last = Some((before, next.units.clone(), group.placement.clone()));
+        }
         self.groups.insert(next.group, Arc::new(group));
         Ok(())
     }

@@ -6,7 +6,7 @@ use crate::{
     catalog::{Catalog, Table},
     change::{Change, ChangeError, ChangeResult, JOB_TEXT_BYTES_MAX},
     id::{Epoch, Incarnation, JobId, MoveId},
-    moves::{DesiredState, JobKind, JobPhase, JobState, MoveState, StopPoint, Throttle},
+    moves::{DesiredState, JobKind, JobPhase, JobState, JobTotals, MoveState, StopPoint, Throttle},
     schema::{
         NewSchemaChange, SCHEMA_CHANGES_MAX, SCHEMA_JOBS_KEPT, SCHEMA_SQL_BYTES_MAX, SchemaChange,
         SchemaEnd, SchemaStage,
@@ -26,7 +26,8 @@ impl Catalog {
         )?;
         let bytes = new.work.forward.len() + new.work.back.as_ref().map_or(0, String::len);
         check_limit("bytes in a schema change", bytes, SCHEMA_SQL_BYTES_MAX)?;
-        if let Some(other) = new.objects.iter().find_map(|object| self.schema_change_of(object)) {
+        let overlapping = new.objects.iter().find_map(|object| self.schema_change_of(object));
+        if let Some(other) = overlapping.or(self.swapping()) {
             return Err(ChangeError::SchemaChanges { job: other.job });
         }
         for table in &new.tables {
@@ -51,12 +52,14 @@ impl Catalog {
         for id in over.iter().take((over.len() + 1).saturating_sub(SCHEMA_JOBS_KEPT)) {
             self.jobs.remove(id);
         }
+        let shadow = new.work.shadow.as_ref();
         let state = JobState {
             phase: JobPhase::Preparing,
-            wish: DesiredState::GoOn(StopPoint::Moved),
-            owner: Some(new.owner),
+            wish: shadow.map_or(DesiredState::GoOn(StopPoint::Moved), |shadow| shadow.wish),
+            owner: shadow.is_none().then_some(new.owner),
             throttle: Throttle::default(),
             last_error: None,
+            totals: JobTotals::default(),
         };
         let made = self.create_job(JobKind::Schema, &new.summary, new.created_unix_s, &state)?;
         let job = made.job.ok_or_else(|| unknown("job", "(new schema change)"))?;
@@ -72,6 +75,7 @@ impl Catalog {
             owner: new.owner,
             stage: SchemaStage::Waiting,
             since: Epoch(self.epoch.0 + 1),
+            copy: shadow.map(|_| (MoveState::Incoming, 0)),
         };
         self.schema_changes.insert(id, Arc::new(begun));
         Ok(ChangeResult { job: Some(job), first_move: Some(id), ..ChangeResult::default() })
@@ -89,15 +93,19 @@ impl Catalog {
         let since = Epoch(self.epoch.0 + 1);
         let next =
             SchemaChange { owner, stage: stage.clone(), since, ..SchemaChange::clone(&found) };
-        let phase = match stage {
-            SchemaStage::Waiting => JobPhase::Preparing,
-            SchemaStage::Locking | SchemaStage::Running { .. } => JobPhase::Cutover,
-        };
+        if matches!(stage, SchemaStage::Swapping(..)) {
+            self.check_may_swap(&found)?;
+        }
         self.schema_changes.insert(id, Arc::new(next));
+        // The rebalancer reports the phase of a copy.
+        if found.copy.is_some() {
+            return Ok(());
+        }
+        let phase = if stage.holds() { JobPhase::Cutover } else { JobPhase::Preparing };
         self.update_schema_job(found.job, owner, phase, error)
     }
 
-    /// Releases the hold of a schema change on behalf of a waiter that timed out.
+    /// Releases the hold of a schema change for a waiter that timed out, or advances a copy.
     pub(super) fn release_schema_change(
         &mut self,
         id: MoveId,
@@ -105,6 +113,9 @@ impl Catalog {
         to: Option<MoveState>,
     ) -> Result<(), ChangeError> {
         let found = self.expect_schema_change(id, from.1)?;
+        if let Some(shadow) = &found.work.shadow {
+            return self.set_shadow((&found, shadow), from, to);
+        }
         if found.stage != SchemaStage::Locking || to != Some(MoveState::Incoming) {
             return Err(ChangeError::MoveOrder { id, from: from.0, to });
         }

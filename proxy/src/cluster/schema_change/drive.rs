@@ -6,9 +6,10 @@
 
 use super::{
     SchemaChangeResult, backfill, compare,
-    progress::{all_acknowledged, is_done_already},
+    progress::is_done_already,
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
+    swap,
 };
 use crate::{
     cluster::context::Shared,
@@ -103,6 +104,8 @@ impl SchemaChangeDriver {
                 SchemaStage::Waiting => self.wait(&change).await,
                 // Left over from an interrupted attempt: a driver never rests in this stage.
                 SchemaStage::Locking => self.set(&change, SchemaStage::Waiting).await,
+                // The rebalancer drives a change with a shadow table.
+                SchemaStage::Draining(_) | SchemaStage::Swapping(..) => DriverAction::Over,
                 SchemaStage::Running { before, back } => self.shards(&change, before, *back).await,
             };
             match next {
@@ -359,7 +362,10 @@ impl SchemaChangeDriver {
             ApplyDetection::Again(_) => self.asker.is_none(),
             ApplyDetection::ByDefinition => false,
         };
-        let others = unknown || before.keys().any(|one| self.done.contains_key(one));
+        // A swap has several steps, of which some may have run.
+        let others = unknown
+            || change.work.swap.is_some()
+            || before.keys().any(|one| self.done.contains_key(one));
         self.refusals += 1;
         if others && change.work.back.is_none() && self.refusals < REFUSALS_MAX {
             return DriverAction::Pause;
@@ -470,6 +476,11 @@ impl SchemaChangeDriver {
         shard: ShardId,
         way: Direction,
     ) -> Result<TextResult, ShardFailure> {
+        if let Some(swap) = &change.work.swap {
+            let steps = if way == Direction::Forward { &swap.forward } else { &swap.back };
+            let done = swap::run(&self.shared, shard, steps, || self.mine().is_some()).await;
+            return done.map(|()| TextResult::default());
+        }
         match shards::run(&self.shared, shard, &change.work, way).await {
             Err(ShardFailure::ServerError(error)) if is_done_already(change, &error, way) => {
                 Ok(TextResult::default())
@@ -523,7 +534,7 @@ impl SchemaChangeDriver {
                         let stage = SchemaStage::Running { before: before.clone(), back: true };
                         self.set(&now, stage).await
                     }
-                    SchemaStage::Waiting | SchemaStage::Locking => DriverAction::Pause,
+                    _ => DriverAction::Pause,
                 }
             }
             Err(error) => {
@@ -573,7 +584,9 @@ impl SchemaChangeDriver {
     /// Waits until every proxy has acknowledged `since` and every ended incarnation is fenced.
     async fn await_acknowledgments(&self, since: Epoch) -> Result<(), String> {
         let followed = async {
-            while !all_acknowledged(&self.shared, since).await {
+            let meta = &self.shared.meta;
+            while !meta.cluster_status().await.is_ok_and(|it| it.is_schema_hold_acknowledged(since))
+            {
                 tokio::time::sleep(LOOK_PAUSE).await;
             }
         };

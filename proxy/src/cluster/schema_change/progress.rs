@@ -2,11 +2,14 @@
 
 use super::shards::Direction;
 use crate::{cluster::context::Shared, error::SqlError};
-use shardline_meta_client::IncarnationState;
+use shardline_ddl::held_names::HeldNames;
 use shardline_model::{
+    catalog::Catalog,
+    details::DETAILS_VERSION,
     id::Epoch,
     schema::{ApplyDetection, SchemaChange},
 };
+use std::time::Instant;
 
 /// Whether an error means that the shard has already applied, or already undone, the change.
 pub(super) fn is_done_already(change: &SchemaChange, error: &SqlError, way: Direction) -> bool {
@@ -22,9 +25,17 @@ const UNDONE_ALREADY: [u16; 6] = [1008, 1051, 1060, 1061, 1091, 1146];
 
 /// Whether every proxy has acknowledged the epoch `since` or a newer one.
 pub(crate) async fn all_acknowledged(shared: &Shared, since: Epoch) -> bool {
-    let Ok(status) = shared.meta.cluster_status().await else { return false };
-    let acknowledged =
-        status.leases.iter().all(|lease| lease.acknowledged.is_some_and(|epoch| epoch >= since));
-    let fenced = status.incarnations.iter().all(|one| one.state != IncarnationState::Ended);
-    status.confirmed && status.epoch >= since && acknowledged && fenced
+    shared.meta.cluster_status().await.is_ok_and(|status| status.is_acknowledged(since))
+}
+
+/// Acknowledges the catalog's schema holds, unless a command from before `seen` may use their tables.
+pub(crate) fn acknowledge_holds(shared: &Shared, catalog: &Catalog, seen: Instant) {
+    let Some(names) = HeldNames::of(catalog).filter(|_| catalog.version >= DETAILS_VERSION) else {
+        return;
+    };
+    if !shared.registry.is_running_since(seen, |sql| names.are_used_by(sql))
+        && let Some(lease) = &*shared.lease.load()
+    {
+        lease.acknowledge_schema(catalog.epoch);
+    }
 }

@@ -7,6 +7,7 @@ use crate::{
     error::{SqlError, failure::BackendFailure},
 };
 use shardline_backend::{ConnClass, ConnRequest, TextLimits, TextResult, state::SessionState};
+use shardline_ddl::definition::{next_id, without_counter};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -202,25 +203,6 @@ fn first_text(rows: &TextResult, column: usize) -> Option<String> {
     Some(String::from_utf8_lossy(value).into_owned())
 }
 
-/// The table option that holds the next AUTO_INCREMENT value.
-const COUNTER: &str = " AUTO_INCREMENT=";
-
-/// Returns the byte range of the AUTO_INCREMENT option, including its leading space.
-fn counter(text: &str) -> Option<std::ops::Range<usize>> {
-    let end = text.rfind("\n)")?;
-    let at = end + text[end..].find(COUNTER)?;
-    let digits = text[at + COUNTER.len()..].bytes().take_while(u8::is_ascii_digit).count();
-    Some(at..at + COUNTER.len() + digits)
-}
-
-/// Removes the AUTO_INCREMENT option, which changes with inserts, from a table definition.
-pub(crate) fn without_counter(text: &str) -> String {
-    match counter(text) {
-        Some(counter) => format!("{}{}", &text[..counter.start], &text[counter.end..]),
-        None => text.to_owned(),
-    }
-}
-
 /// Returns sequence restarts for tables with ids above the requested AUTO_INCREMENT value. Like a
 /// server, the sequence continues after the existing rows.
 pub(super) async fn sequence_restarts(
@@ -230,15 +212,15 @@ pub(super) async fn sequence_restarts(
     let mut restarts = Vec::new();
     let catalog = Catalog::clone(&shared.meta.catalog());
     // A new table has no rows.
-    for (database, name, next) in change.restarts().filter(|_| !change.tables.is_empty()) {
+    let is_new = change.work.changes.iter().any(|one| matches!(one, Change::CreateTable { .. }));
+    for (database, name, next) in change.restarts().filter(|_| !is_new) {
         let sql =
             format!("SHOW CREATE TABLE {}.{}", quote_identifier(database), quote_identifier(name));
         let mut highest = next;
         for shard in open_shards(&catalog) {
             let rows = shared.distributed.control.query(shard, &sql).await?;
             let text = first_text(&rows, 1).unwrap_or_default();
-            let own =
-                counter(&text).and_then(|at| text[at.start + COUNTER.len()..at.end].parse().ok());
+            let own = next_id(&text);
             highest = highest.max(own.unwrap_or(1));
         }
         if highest > next {
@@ -340,18 +322,4 @@ pub(super) fn databases(change: &SchemaChange) -> impl Iterator<Item = &str> {
         SchemaObject::Database(name) => Some(name.as_str()),
         SchemaObject::Table(..) => None,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_next_number_is_no_part_of_a_definition() {
-        let text = "CREATE TABLE `t` (\n  `a` int COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB AUTO_INCREMENT=42 DEFAULT CHARSET=latin1";
-        let without = without_counter(text);
-        assert!(without.ends_with(") ENGINE=InnoDB DEFAULT CHARSET=latin1"));
-        assert!(without.contains("' AUTO_INCREMENT=7'"));
-        assert_eq!(without_counter(&without), without);
-    }
 }

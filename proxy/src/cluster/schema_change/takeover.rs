@@ -36,11 +36,12 @@ impl Resumable for SchemaJobs {
     }
 
     fn unfinished(&self, catalog: &Catalog, me: Incarnation) -> Vec<Unfinished<MoveId>> {
-        let changes = catalog.schema_changes.values().map(|change| {
-            let (id, from, stage) = (change.id, change.since, change.stage.clone());
-            let claim = Change::SetSchemaChange { id, from, owner: me, stage, error: None };
-            Unfinished { id, owner: Some(change.owner), claim: Some(claim) }
-        });
+        let changes =
+            catalog.schema_changes.values().filter(|one| one.copy.is_none()).map(|change| {
+                let (id, from, stage) = (change.id, change.since, change.stage.clone());
+                let claim = Change::SetSchemaChange { id, from, owner: me, stage, error: None };
+                Unfinished { id, owner: Some(change.owner), claim: Some(claim) }
+            });
         changes.collect()
     }
 

@@ -29,8 +29,6 @@ use std::time::{Duration, Instant};
 /// A transaction's shards, each with an epoch no newer than that of its first statement there.
 pub(crate) type EnteredShards = SmallVec<[(ShardId, Epoch); 4]>;
 
-/// The process list state of a waiting statement.
-const STATE: &str = "waiting for cutover";
 /// Interval between attempts to release an expired hold.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
@@ -144,7 +142,8 @@ impl Session {
             .iter()
             .filter_map(found)
             .filter(|one| {
-                let firm = one.kind == TransferKind::RunningSchema;
+                let firm =
+                    matches!(one.kind, TransferKind::DrainingSchema | TransferKind::RunningSchema);
                 firm || !self.was_there_before(one, one.since)
             })
             .map(|one| ObservedHold::of(&one))
@@ -155,6 +154,9 @@ impl Session {
         let traits = template.traits();
         if self.entered.is_empty() || traits.writes || traits.locks {
             return Ok(());
+        }
+        if self.predates(template.rebuilt()) {
+            return Err(PlanObstacle::SnapshotTooOld);
         }
         let arrived = template.arrived(input, plan);
         match arrived
@@ -169,7 +171,13 @@ impl Session {
 
     /// Whether [`Session::check_moves`] can fail for this template.
     pub(super) fn may_meet_moves(&self, template: &Template) -> bool {
-        template.may_wait() || (template.may_have_arrived() && !self.entered.is_empty())
+        template.may_wait()
+            || (!self.entered.is_empty()
+                && (template.may_have_arrived() || self.predates(template.rebuilt())))
+    }
+
+    fn predates(&self, epoch: Epoch) -> bool {
+        self.entered.iter().any(|(_, entered)| *entered < epoch)
     }
 
     /// Rolls back a transaction whose snapshot of a shard predates rows that were moved there,
@@ -190,7 +198,7 @@ impl Session {
         let shared = self.exec.shared.clone();
         let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
         let waited_from = Instant::now();
-        self.exec.registration.set_state(STATE);
+        self.exec.registration.set_state(crate::cluster::registry::WAITING_FOR_CUTOVER);
         let waited = self.wait_until_released(holds, began).await;
         self.exec.registration.set_state("");
         shared.metrics.held(waited_from.elapsed());

@@ -3,7 +3,9 @@
 
 mod alter_table;
 mod create_table;
+mod online;
 mod prepare;
+pub(crate) mod recycle;
 
 mod view;
 
@@ -15,6 +17,7 @@ mod values;
 pub(crate) mod admin;
 mod change;
 mod existing;
+mod job_wait;
 pub(super) mod repair;
 mod reshard;
 mod reshard_keys;
@@ -37,7 +40,10 @@ use prepare::first_shard;
 use shardline_backend::BackendStatement;
 use shardline_ddl::{definition::Key, foreign_keys, sharding};
 use shardline_model::{
-    catalog::Catalog, change::Change, id::ShardId, sql::quote_identifier,
+    catalog::Catalog,
+    change::{Change, ChangeError},
+    id::{JobId, ShardId},
+    sql::quote_identifier,
     table_definition::TableSharding,
 };
 use shardline_router::{
@@ -78,6 +84,11 @@ impl Session {
     async fn define(&mut self, ddl: &Ddl, sql: &[u8], position: Position) -> Result<(), Failure> {
         let deadline = change::schema_deadline(&self.exec);
         admin::record_details(&self.exec.shared).await?;
+        if !matches!(ddl.kind, DdlKind::Reshard { .. }) {
+            // If the move outlasts the wait, the change itself reports it.
+            let moving = |catalog: &Catalog| moving_table(catalog, &ddl.kind).map(|it| it.1);
+            job_wait::wait_behind(&mut self.exec, deadline, moving).await?;
+        }
         let mut affected_rows = 0;
         match &ddl.kind {
             DdlKind::Reshard { table, sharding, background, commented } => {
@@ -321,6 +332,11 @@ impl NewTable<'_> {
 
 /// Rejects DDL on tables whose rows are being moved, before any shard applies it.
 fn check_not_moving(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
+    moving_table(catalog, kind).map_or(Ok(()), |(reason, _)| Err(SqlError::table_moves(reason)))
+}
+
+/// Describes a table of the statement whose rows are being moved, and returns the job.
+fn moving_table(catalog: &Catalog, kind: &DdlKind) -> Option<(String, JobId)> {
     let check = |table: &TableName| catalog.check_table_not_moving(&table.database, &table.table);
     let rests = match kind {
         DdlKind::CreateDatabase { .. } | DdlKind::AlterDatabase { .. } => Ok(()),
@@ -340,7 +356,10 @@ fn check_not_moving(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
         DdlKind::DropTables { tables, .. } => tables.iter().try_for_each(check),
         DdlKind::RenameTables { pairs } => pairs.iter().try_for_each(|(old, _)| check(old)),
     };
-    rests.map_err(|error| SqlError::table_moves(error.to_string()))
+    match rests {
+        Err(error @ ChangeError::TableMoves { job, .. }) => Some((error.to_string(), job)),
+        Ok(()) | Err(_) => None,
+    }
 }
 
 pub(super) fn check_database(name: &str) -> Result<(), SqlError> {

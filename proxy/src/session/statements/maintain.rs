@@ -2,14 +2,18 @@
 
 use super::{ddl::repair, table_status::counts};
 use crate::{
-    error::{SqlError, failure::Failure},
+    cluster::schema::{full_name, name_of, texts},
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
     execute::{
         Executor, Position,
         answer::{Protocol, Table},
     },
 };
-use shardline_backend::TextResult;
-use shardline_model::id::ShardId;
+use shardline_backend::{ConnClass, TextLimits, TextResult};
+use shardline_model::{catalog::Catalog, id::ShardId, reshard::RowOwner, sql::quote_identifier};
 use shardline_router::{lexer::Lexer, plan::TableName};
 use shardline_wire::column::ColumnDefinition;
 
@@ -60,10 +64,6 @@ pub(super) async fn checksum_tables(
     position: Position,
 ) -> Result<(), Failure> {
     let catalog = exec.catalog();
-    for table in tables {
-        let rests = catalog.check_table_not_moving(&table.database, &table.table);
-        rests.map_err(|error| SqlError::table_moves(error.to_string()))?;
-    }
     let mut sums: Vec<(Row, Option<u64>)> = Vec::new();
     let mut columns = Vec::new();
     for (shard, _) in asked_shards(exec) {
@@ -76,7 +76,18 @@ pub(super) async fn checksum_tables(
                 .is_some_and(|name| counts(&catalog, &name.database, &name.table, shard));
             let text = row.get(1).and_then(Option::as_deref);
             let sum = text.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
-            let sum = sum.filter(|_| counts);
+            let table =
+                tables.get(place).and_then(|name| catalog.table(&name.database, &name.table));
+            let sum = match table.filter(|table| {
+                counts
+                    && catalog.check_table_not_moving(&table.database, &table.name).is_err()
+                    && !exec.temporary.has(&name_of(table))
+            }) {
+                Some(table) if sum.is_some() => {
+                    owned_checksum(exec, &catalog, table, shard).await?
+                }
+                Some(_) | None => sum.filter(|_| counts),
+            };
             match sums.get_mut(place) {
                 None => sums.push((row, sum)),
                 Some((_, before)) => {
@@ -95,6 +106,46 @@ pub(super) async fn checksum_tables(
     });
     let table = Table { columns, rows: rows.collect() };
     exec.answer_table(&table, protocol, position)
+}
+
+/// Returns the checksum of the rows that a shard owns, while it may have copies of others. A server
+/// sums whole tables only, so it gets them in a temporary table.
+async fn owned_checksum(
+    exec: &Executor,
+    catalog: &Catalog,
+    table: &shardline_model::catalog::Table,
+    shard: ShardId,
+) -> Result<Option<u64>, Failure> {
+    const COPY: &str = "_shardline.owned_rows";
+    let (name, owner) = (full_name(&name_of(table)), RowOwner::of(&table.kind, table, catalog));
+    let owned =
+        owner.ok_or_else(|| SqlError::no_such_table(&table.database, &table.name))?.sql(shard);
+    let stored = table.columns.iter().filter(|column| !column.generated);
+    let columns =
+        stored.map(|column| quote_identifier(&column.name)).collect::<Vec<_>>().join(", ");
+    let failed = |error| match BackendFailure::from(error) {
+        BackendFailure::Told(error) => error,
+        BackendFailure::Lost(reason) => {
+            SqlError::shard_unreachable(&exec.shard_name(shard), &reason)
+        }
+    };
+    let mut connection =
+        exec.shared.pools.checkout(shard, ConnClass::default()).await.map_err(failed)?;
+    // Its settings and its table must not reach another session.
+    connection.poison();
+    for sql in [
+        "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', autocommit = 1",
+        "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+        &format!("CREATE TEMPORARY TABLE {COPY} LIKE {name}"),
+        &format!("INSERT INTO {COPY} ({columns}) SELECT {columns} FROM {name} WHERE {owned}"),
+    ] {
+        connection.query_ok(sql.as_bytes()).await.map_err(failed)?;
+    }
+    let sum = connection
+        .query_rows(format!("CHECKSUM TABLE {COPY}").as_bytes(), TextLimits::default())
+        .await
+        .map_err(failed)?;
+    Ok(texts(sum).into_iter().flatten().nth(1).flatten().and_then(|sum| sum.parse().ok()))
 }
 
 /// Returns the ids and names of all shards that are not joining.

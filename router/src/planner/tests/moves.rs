@@ -60,7 +60,7 @@ fn read(catalog: &Catalog, id: MoveId, text: &str) -> UnitMove {
     let (from, to) = (shard(rest[0]), shard(rest[1]));
     let owned_since = Epoch(u64::from(!state.is_owned_by_source()));
     let (job, since, released) = (JobId(1), Epoch(1), 0);
-    UnitMove { id, job, group, units, from, to, state, since, owned_since, released }
+    UnitMove { batch: None, id, job, group, units, from, to, state, since, owned_since, released }
 }
 
 fn state(text: &str) -> MoveState {

@@ -13,6 +13,7 @@ const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];
 
 fn state(phase: JobPhase) -> JobState {
     JobState {
+        totals: Default::default(),
         phase,
         wish: DesiredState::GoOn(StopPoint::Moved),
         owner: Some(Incarnation(1)),

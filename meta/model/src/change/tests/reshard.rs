@@ -13,6 +13,7 @@ use crate::{
 
 fn state(phase: JobPhase) -> JobState {
     JobState {
+        totals: Default::default(),
         phase,
         wish: DesiredState::GoOn(StopPoint::Moved),
         owner: None,

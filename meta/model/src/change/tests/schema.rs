@@ -34,6 +34,8 @@ fn new(catalog: &Catalog, objects: &[SchemaObject], changes: Vec<Change>) -> Cha
         tables,
         online: false,
         work: SchemaWork {
+            swap: None,
+            shadow: None,
             forward: b"DROP TABLE t".to_vec(),
             back: None,
             told: ApplyDetection::ByDefinition,

@@ -6,6 +6,7 @@ use super::{
     check_database,
     dry_run::{self, AlterDryRun},
     global_index,
+    online::Alteration,
     prepare::{PreparedDdl, asked_number, first_shard, known, of_table, restarted},
     rename, replacement, values,
 };
@@ -20,7 +21,10 @@ use crate::{
 };
 use shardline_ddl::{
     alter,
+    clauses::{self, AlterClauses},
     definition::{self, Key},
+    mapping::Shape,
+    spec::NewForeignKey,
     unique,
 };
 use shardline_model::{
@@ -32,15 +36,6 @@ use shardline_model::{
     sql::quote_identifier,
 };
 use shardline_router::{lexer::SqlMode, plan::TableName};
-
-/// A new foreign key whose parent rows may be on other shards.
-pub(super) struct NewForeignKey {
-    /// The child and parent tables.
-    pub(super) tables: [TableName; 2],
-    /// A query that returns a row if an existing row has no parent.
-    pub(super) orphans: String,
-    pub(super) error: SqlError,
-}
 
 /// A table before and after the statement.
 struct Altered<'a> {
@@ -67,6 +62,7 @@ pub(super) async fn prepare(
     if now != table && catalog.table(&now.database, &now.table).is_some() {
         return Err(SqlError::table_exists(&now.table).into());
     }
+    let (sql, until) = clauses::without_async(sql, exec.mode);
     let own_key = old
         .has_row_id()
         .then(|| alter::before_primary_key(sql, exec.mode, &format!("DROP {ROW_ID}")))
@@ -79,7 +75,11 @@ pub(super) async fn prepare(
     let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
     let keys = unique::global_keys(&after, id, &shard_key);
     let added: Vec<Key> = keys.iter().filter(|key| key.name != "PRIMARY").cloned().collect();
-    if now == table && !added.is_empty() && unique::adds_alone(&before, &after, &added) {
+    if now == table
+        && until.is_none()
+        && !added.is_empty()
+        && unique::adds_alone(&before, &after, &added)
+    {
         return Ok(PreparedDdl::Unique(table.clone(), added));
     }
     definition.unique_keys.retain(|key| added.iter().all(|it| it.name != key.name));
@@ -116,11 +116,25 @@ pub(super) async fn prepare(
     let key_types = altered.build_indexes(&mut wanted, built)?;
     collations::prepare(&exec.shared, &key_types).await?;
     altered.add_foreign_keys(&mut wanted, checks_foreign_keys(exec), difference.only_speed)?;
-    wanted.online = difference.only_speed
+    let clauses = AlterClauses::of(sql, exec.mode);
+    let is_innodb = |text: &str| text.contains("\n) ENGINE=InnoDB");
+    let only_adds_keys = old.columns == altered.new.columns
+        && old.unique_keys.iter().all(|key| altered.new.unique_keys.contains(key));
+    let changes_no_result =
+        (difference.only_speed && clauses.drops.is_empty() && !clauses.may_remove_rows)
+            || (clauses.is_storage_only && is_innodb(&before) && is_innodb(&after))
+            || (clauses.algorithm.as_deref() == Some("NOCOPY")
+                && only_adds_keys
+                && wanted.back.is_some()
+                && now == table);
+    wanted.online = changes_no_result
         && restart.is_none()
         && wanted.behind.is_empty()
         && wanted.first.is_empty();
     wanted.changes.extend(restart);
+    let (old, new) =
+        (Shape { table: old, text: &before }, Shape { table: &altered.new, text: &after });
+    Alteration { catalog, old, new, clauses: &clauses, until }.choose(exec, &mut wanted).await?;
     Ok(PreparedDdl::Change(Box::new(wanted)))
 }
 

@@ -2,39 +2,33 @@
 //! driver. If another change holds the same objects, it waits for that and prepares again.
 
 use super::{
-    alter_table::NewForeignKey,
-    check_not_moving,
+    check_not_moving, job_wait,
     prepare::{self, PreparedDdl},
-    reshard, reshard_keys,
+    recycle, reshard, reshard_keys,
 };
-use crate::{cluster::schema::name_of, execute::diagnostics::Level};
 use crate::{
     cluster::{
-        schema::full_name,
+        schema::{full_name, name_of},
         schema_change::{self, of_state},
     },
     error::{SqlError, failure::Failure},
-    execute::Executor,
+    execute::{Executor, diagnostics::Level},
     session::Session,
 };
+use shardline_ddl::spec::NewForeignKey;
+pub(super) use shardline_ddl::spec::{SchemaChangeSpec, object};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
-    catalog::Catalog,
-    change::Change,
-    id::{Incarnation, JobId, TableId},
-    schema::{
-        ApplyDetection, NewSchemaChange, SchemaFill, SchemaObject, SchemaSettings, SchemaWork,
-    },
+    catalog::Catalog, change::Change, details::DetailsChange, id::JobId, moves::DesiredState,
+    schema::ApplyDetection, table_definition::ColocateWith, version::Requires,
 };
-use shardline_model::{details::DetailsChange, table_definition::ColocateWith, version::Requires};
-use shardline_router::plan::{Ddl, TableName};
 use shardline_router::{
     clause::of_table::clause_of,
-    plan::{LockedTable, ShardingClause},
+    plan::{Ddl, LockedTable, ShardingClause, TableName},
 };
 use std::{
     collections::BTreeSet,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 /// How long a schema change may block others while it waits for open transactions and for the
@@ -42,70 +36,10 @@ use std::{
 const HOLD_MAX: Duration = Duration::from_secs(50);
 /// Maximum wait behind other schema changes; the servers' default `lock_wait_timeout`.
 const WAIT: Duration = Duration::from_secs(86_400);
+/// The least wait before a conflicting change is prepared again.
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
 /// Timeout for dropping an unused table.
 const CLEARING_MAX: Duration = Duration::from_secs(10);
-/// Maximum length of the statement summary, in bytes.
-const SUMMARY_BYTES_MAX: usize = 400;
-
-/// A prepared schema change, without its owner and session settings.
-pub(super) struct SchemaChangeSpec {
-    pub(super) objects: BTreeSet<SchemaObject>,
-    pub(super) tables: BTreeSet<TableId>,
-    pub(super) online: bool,
-    pub(super) forward: Vec<u8>,
-    pub(super) back: Option<String>,
-    pub(super) told: ApplyDetection,
-    pub(super) also: Vec<String>,
-    pub(super) fills: Vec<SchemaFill>,
-    /// Whether the shards must not check foreign keys, because parent rows are on other shards.
-    pub(super) is_unchecked: bool,
-    /// The new foreign keys that the proxy must check for the existing rows.
-    pub(super) new_keys: Vec<NewForeignKey>,
-    pub(super) changes: Vec<Change>,
-    /// Prerequisite tables, created first by separate schema changes.
-    pub(super) first: Vec<(TableName, SchemaChangeSpec)>,
-    /// Tables to drop once the change is complete.
-    pub(super) behind: Vec<TableName>,
-}
-
-impl SchemaChangeSpec {
-    /// Converts the change into the form that the catalog accepts.
-    pub(super) fn asked_by(
-        self,
-        owner: Incarnation,
-        mut settings: SchemaSettings,
-    ) -> NewSchemaChange {
-        if self.is_unchecked {
-            settings.variables.push(("foreign_key_checks".to_owned(), "0".to_owned()));
-        }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let SchemaChangeSpec {
-            objects,
-            tables,
-            online,
-            forward,
-            back,
-            told,
-            also,
-            fills,
-            changes,
-            ..
-        } = self;
-        let mut summary = String::from_utf8_lossy(&forward).into_owned();
-        let cut = summary.floor_char_boundary(SUMMARY_BYTES_MAX);
-        summary.truncate(cut);
-        let mut fills = fills.into_iter();
-        let (fill, more_fills) = (fills.next(), fills.collect());
-        let work = SchemaWork { forward, back, told, settings, also, fill, more_fills, changes };
-        let created_unix_s = now.as_secs();
-        NewSchemaChange { objects, tables, online, work, owner, summary, created_unix_s }
-    }
-}
-
-/// Returns the schema object for a table.
-pub(super) fn object(table: &TableName) -> SchemaObject {
-    SchemaObject::Table(table.database.clone(), table.table.clone())
-}
 
 impl Session {
     /// Prepares and applies a schema change.
@@ -144,11 +78,12 @@ impl Session {
         deadline: Instant,
     ) -> Result<bool, Failure> {
         let keys = std::mem::take(&mut wanted.new_keys);
-        let locks = !keys.is_empty() && self.table_lock.is_none();
+        let names: BTreeSet<_> = keys.iter().flat_map(|key| key.tables.clone()).collect();
+        let written = names.into_iter().map(|name| LockedTable { name, writes: true });
+        let read = wanted.blocks_writes.take().map(|name| LockedTable { name, writes: false });
+        let tables: Vec<_> = written.chain(read).collect();
+        let locks = !tables.is_empty() && self.table_lock.is_none();
         if locks {
-            let names: BTreeSet<_> = keys.iter().flat_map(|key| key.tables.clone()).collect();
-            let tables: Vec<_> =
-                names.into_iter().map(|name| LockedTable { name, writes: true }).collect();
             self.lock_tables(&tables, false, None).await?;
         }
         let applied = async {
@@ -333,7 +268,7 @@ impl Session {
             if found.is_view() {
                 return Err(SqlError::is_a_view(&table.database, &table.table).into());
             }
-            let found = found.id;
+            let (dropped, found) = (found.clone(), found.id);
             if catalog.is_global_index(found) {
                 let instead = "use DROP INDEX name ON the indexed table";
                 return Err(super::global_index::is_one(&table.table, instead).into());
@@ -343,14 +278,15 @@ impl Session {
             let indexes: Vec<TableName> = indexes
                 .map(|own| TableName { database: own.database.clone(), table: own.name.clone() })
                 .collect();
-            drop(catalog);
             let (database, name) = (table.database.clone(), table.table.clone());
             let sql = format!("DROP TABLE {}", full_name(table));
-            let wanted = SchemaChangeSpec {
+            let mut wanted = SchemaChangeSpec {
                 told: ApplyDetection::Again(vec![super::NO_TABLE_TO_DROP]),
                 changes: vec![Change::DropTable { database, name }],
                 ..prepare::of_table(table, Some(found), sql.as_bytes())
             };
+            recycle::keep_rows(&mut self.exec, (&catalog, &dropped), &mut wanted).await?;
+            drop(catalog);
             if apply(&mut self.exec, wanted, deadline).await? {
                 self.forget_sequences();
                 for index in &indexes {
@@ -377,7 +313,7 @@ impl Session {
         // The job waits until all older catalog snapshots are released.
         drop::<(_, std::sync::Arc<Catalog>)>((at_rest, catalog));
         match wanted.background {
-            true => reshard::note_job(&mut self.exec, job),
+            true => reshard::note_job(&mut self.exec, job, "resharding"),
             false => reshard::wait_for_reshard(&mut self.exec, job).await?,
         }
         Ok(())
@@ -401,31 +337,35 @@ pub(super) async fn apply(
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
     let objects = wanted.objects.clone();
     let new = wanted.asked_by(me, of_state(&exec.state));
-    let mut epochs = exec.shared.meta.subscribe();
+    let wish = new.work.shadow.as_ref().map(|shadow| shadow.wish);
     let proposing = exec.shared.schema_changes.proposing();
     let begun = exec.shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await;
     let proposing = begun.is_ok().then_some(proposing);
     let id = match begun {
-        Ok(applied) => applied.first_move,
-        Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
-            if Instant::now() >= deadline {
-                return Err(SqlError::blocked_by("another schema change (see SHOW JOBS)").into());
+        Ok(applied) => match applied.job.zip(wish) {
+            Some((job, DesiredState::Finish)) => {
+                drop(proposing);
+                return job_wait::wait_for_copy(exec, job).await.map(|()| true);
             }
-            exec.registration.set_state("waiting for a schema change");
-            let shared = exec.shared.clone();
-            // Preparing holds a catalog snapshot, which the other change may be waiting for.
-            let wait = async {
-                while epochs.changed().await.is_ok() {
-                    let catalog = shared.meta.catalog();
-                    if objects.iter().all(|one| catalog.schema_change_of(one).is_none()) {
-                        return;
-                    }
-                }
+            Some((job, _)) => {
+                reshard::note_job(exec, job, "altering");
+                return Ok(true);
+            }
+            None => applied.first_move,
+        },
+        Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
+            let blocker = |catalog: &Catalog| {
+                let overlapping = objects.iter().find_map(|one| catalog.schema_change_of(one));
+                overlapping.or(catalog.swapping()).map(|one| one.job)
             };
-            let waited =
-                exec.await_interruptibly(tokio::time::timeout_at(deadline.into(), wait)).await;
-            exec.registration.set_state("");
-            return waited.map(|_| false);
+            // This proxy may not have seen the other change yet.
+            tokio::time::sleep(RETRY_PAUSE).await;
+            return match Instant::now() < deadline
+                && job_wait::wait_behind(exec, deadline, blocker).await?
+            {
+                true => Ok(false),
+                false => Err(SqlError::blocked_by("another schema change (see SHOW JOBS)").into()),
+            };
         }
         Err(ProposeError::Rejected(why)) => {
             return Err(SqlError::invalid_sharding(why.to_string()).into());
@@ -440,7 +380,7 @@ pub(super) async fn apply(
     let deadline = deadline.min(Instant::now() + HOLD_MAX);
     let mut asked = schema_change::begin(&shared, id, me, deadline);
     drop(proposing);
-    exec.registration.set_state("changing the schema");
+    exec.registration.set_state(crate::cluster::registry::CHANGING_SCHEMA);
     let ended = exec.await_interruptibly(&mut asked.ended).await;
     exec.registration.set_state("");
     match ended {

@@ -7,11 +7,11 @@ use crate::{
     cluster::{
         context::Shared,
         schema::{self, Definition, TextRow, full_name, texts},
-        schema_change::without_counter,
     },
     error::{SqlError, number},
 };
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
+use shardline_ddl::definition::without_counter;
 use shardline_model::{
     catalog::Catalog, change::Change, id::ShardId, schema::ApplyDetection, sql::quote_identifier,
     table_definition::TableSharding, version::ClusterVersion,

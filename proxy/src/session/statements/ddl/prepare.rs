@@ -11,6 +11,7 @@ use crate::{
     session::Session,
 };
 use shardline_ddl::definition::{self, Key};
+pub(super) use shardline_ddl::spec::{of_objects, of_table, restarted};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -115,6 +116,9 @@ pub(super) async fn prepared(
                 wanted.objects.insert(object(&name));
                 wanted.tables.insert(own.id);
             }
+            if let Some(found) = found {
+                super::recycle::keep_rows(&mut session.exec, (catalog, found), &mut wanted).await?;
+            }
             wanted
         }
         DdlKind::DropGlobalIndex { table, name } => {
@@ -156,7 +160,7 @@ pub(super) fn asked_number(
     mode: SqlMode,
 ) -> Option<Change> {
     column?;
-    dry_run::asked_counter(sql, mode).map(|next| restarted(table, next))
+    shardline_ddl::retarget::asked_counter(sql, mode).map(|next| restarted(table, next))
 }
 
 /// Builds the schema change that creates a database with this statement.
@@ -171,29 +175,6 @@ pub(super) fn new_database(name: &str, sql: &[u8]) -> SchemaChangeSpec {
 
 fn of_database(name: &str, sql: &[u8]) -> SchemaChangeSpec {
     of_objects(BTreeSet::from([SchemaObject::Database(name.to_owned())]), sql)
-}
-
-pub(super) fn of_table(table: &TableName, id: Option<TableId>, sql: &[u8]) -> SchemaChangeSpec {
-    let wanted = of_objects(BTreeSet::from([object(table)]), sql);
-    SchemaChangeSpec { tables: id.into_iter().collect(), ..wanted }
-}
-
-pub(super) fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSpec {
-    SchemaChangeSpec {
-        objects,
-        tables: BTreeSet::new(),
-        online: false,
-        forward: sql.to_vec(),
-        back: None,
-        told: ApplyDetection::ByDefinition,
-        also: Vec::new(),
-        fills: Vec::new(),
-        is_unchecked: false,
-        new_keys: Vec::new(),
-        changes: Vec::new(),
-        first: Vec::new(),
-        behind: Vec::new(),
-    }
 }
 
 fn renamed_tables(
@@ -229,10 +210,6 @@ fn renamed_tables(
     back.reverse();
     wanted.back = Some(format!("RENAME TABLE {}", back.join(", ")));
     Ok(wanted)
-}
-
-pub(super) fn restarted(table: &TableName, next: u64) -> Change {
-    Change::RestartSequence { database: table.database.clone(), name: table.table.clone(), next }
 }
 
 pub(super) fn known(catalog: &Catalog, table: &TableName) -> Result<TableId, SqlError> {

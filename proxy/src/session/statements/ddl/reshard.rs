@@ -156,8 +156,8 @@ pub(super) async fn wait_for_reshard(exec: &mut Executor, job: JobId) -> Result<
 }
 
 /// Adds a note with the id of the new job.
-pub(super) fn note_job(exec: &mut Executor, job: JobId) {
-    exec.diagnostics.push(Level::Note, NOTE, format!("job {job} is resharding the table"));
+pub(super) fn note_job(exec: &mut Executor, job: JobId, doing: &str) {
+    exec.diagnostics.push(Level::Note, NOTE, format!("job {job} is {doing} the table"));
 }
 
 /// Creates a job and starts the reshard in it.
@@ -203,6 +203,7 @@ pub(super) fn create_job(table: &Table, wanted: ReshardSpec<'_>) -> Change {
             owner: None,
             throttle: Throttle::default(),
             last_error: None,
+            totals: Default::default(),
         },
     }
 }
@@ -258,7 +259,7 @@ async fn ended(meta: &MetaClient, job: JobId) -> Option<(JobPhase, Option<String
 }
 
 /// Updates a job's state, retrying if its driver updates it concurrently.
-async fn set(
+pub(super) async fn set(
     meta: &MetaClient,
     id: JobId,
     change: impl Fn(&mut JobState),

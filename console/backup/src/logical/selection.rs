@@ -1,0 +1,65 @@
+//! Narrows a backup's manifest to some of its tables. No I/O.
+
+use super::manifest::{DefinitionEntry, Manifest, TableEntry};
+use shardline_admin::error::OperationError;
+use shardline_model::sql::quote_identifier;
+
+/// Keeps only `tables`, which are `database.table` names, and their triggers. With `rename`, the one
+/// table gets that name in its database, and has no foreign keys or triggers.
+///
+/// # Errors
+/// The backup lacks one of the tables, or `rename` is given for other than one table.
+pub fn select(
+    manifest: &mut Manifest,
+    tables: &[String],
+    rename: Option<&str>,
+) -> Result<(), OperationError> {
+    if rename.is_some() && tables.len() != 1 {
+        return Err(OperationError::usage(
+            "a new name needs exactly one table: --table database.table",
+        ));
+    }
+    if tables.is_empty() {
+        return Ok(());
+    }
+    if let Some(name) =
+        tables.iter().find(|name| manifest.tables.iter().all(|it| it.full_name() != **name))
+    {
+        return Err(OperationError::not_found("table in the backup", name)
+            .hint("use the form database.table"));
+    }
+    manifest.tables.retain(|table| tables.contains(&table.full_name()));
+    let kept = &mut manifest.tables;
+    manifest.databases.retain(|database| kept.iter().any(|it| it.database == database.name));
+    manifest
+        .definitions
+        .retain(|one| rename.is_none() && kept.iter().any(|it| is_trigger_of(one, it)));
+    if let Some((table, name)) = kept.first_mut().zip(rename) {
+        table.create = renamed(&table.create, name);
+        name.clone_into(&mut table.name);
+    }
+    Ok(())
+}
+
+fn is_trigger_of(definition: &DefinitionEntry, table: &TableEntry) -> bool {
+    let words: Vec<&str> = definition.create.split_whitespace().collect();
+    let is_end = |three: &[&str]| three.join(" ").eq_ignore_ascii_case("FOR EACH ROW");
+    let head = words[..words.windows(3).position(is_end).unwrap_or(0)].join(" ");
+    let names = [quote_identifier(&table.name), table.name.clone()];
+    definition.kind == "TRIGGER"
+        && definition.database == table.database
+        && names
+            .iter()
+            .filter_map(|name| head.strip_suffix(name))
+            .any(|rest| rest.ends_with([' ', '.']))
+}
+
+/// Renames a CREATE TABLE, and removes what must have a unique name in its database.
+fn renamed(create: &str, name: &str) -> String {
+    let lines = create.lines().skip(1).filter_map(|line| match line.starts_with("  CONSTRAINT ") {
+        true => line.split_once("` CHECK (").map(|(_, check)| format!("  CHECK ({check}")),
+        false => Some(line.to_owned()),
+    });
+    let body = lines.collect::<Vec<_>>().join("\n").replace(",\n)", "\n)");
+    format!("CREATE TABLE {} (\n{body}", quote_identifier(name))
+}

@@ -1,0 +1,202 @@
+//! Lists, restores and purges the tables that DROP TABLE and TRUNCATE put in the recycle bin.
+
+use crate::{Operations, monitoring::facts::FactDepth};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use shardline_admin::{error::OperationError, server::number};
+use shardline_base::unix_s;
+use shardline_model::{
+    change::Change,
+    id::ShardId,
+    recycle::{RECYCLED_MAX, RecycleBin, RecycleChange, RecyclePolicy, RecycledTable},
+    swap::INTERNAL_DATABASE,
+    version::Requires,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The recycle bin.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecycleBinView {
+    /// Hours for which a table is kept; 0 if the bin is disabled.
+    pub keep_hours: u32,
+    /// The oldest tables are purged early while a shard's disk has less free space, in percent.
+    pub free_percent_min: u8,
+    /// The tables, newest first.
+    pub items: Vec<RecycledView>,
+}
+
+/// A table in the recycle bin.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecycledView {
+    /// The entry's id.
+    pub id: u64,
+    /// The table's database.
+    pub database: String,
+    /// The table's name.
+    pub name: String,
+    /// `DROP TABLE` or `TRUNCATE`.
+    pub statement: String,
+    /// When the statement ran, in Unix seconds.
+    pub dropped_unix_s: u64,
+    /// When the table is purged at the latest, in Unix seconds.
+    pub expires_unix_s: u64,
+    /// Estimated size on all shards that answered, in bytes.
+    pub bytes: u64,
+}
+
+/// New limits of the recycle bin. Omitted fields are unchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RecyclePolicyRequest {
+    /// Hours for which a table is kept; 0 disables the bin and empties it.
+    pub keep_hours: Option<u32>,
+    /// Purge the oldest tables early while a shard's disk has less free space, in percent.
+    pub free_percent_min: Option<u8>,
+}
+
+/// A request to restore a table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct UndropRequest {
+    /// Another name in the same database. The table then has no foreign keys or triggers.
+    pub name: Option<String>,
+}
+
+/// A restored table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Undropped {
+    /// Its database.
+    pub database: String,
+    /// Its name.
+    pub name: String,
+}
+
+fn expiry(bin: &RecycleBin, table: &RecycledTable) -> u64 {
+    table.since_unix_s + u64::from(bin.policy.keep_hours) * 3_600
+}
+
+/// Returns the entries to purge now. `is_short` says that a disk lacks space; the oldest table then
+/// goes, and the next check sees what that has freed.
+fn due(bin: &RecycleBin, now_unix_s: u64, is_short: bool) -> Vec<u64> {
+    let surplus = bin.tables.len().saturating_sub(RECYCLED_MAX / 2).max(usize::from(is_short));
+    let tables = bin.tables.iter().enumerate();
+    let due =
+        tables.filter(|(at, it)| *at < surplus || it.is_purging || expiry(bin, it) <= now_unix_s);
+    due.map(|(_, table)| table.id).collect()
+}
+
+impl Operations {
+    /// Returns the recycle bin.
+    pub async fn recycle_bin(&self) -> RecycleBinView {
+        let (catalog, mut sizes) = (self.control.catalog(), BTreeMap::<String, u64>::new());
+        let sql = format!(
+            "SELECT table_name, data_length + index_length FROM information_schema.tables \
+             WHERE table_schema = '{INTERNAL_DATABASE}' AND table_name LIKE 'recycled%'"
+        );
+        let bin = &catalog.recycle_bin;
+        for shard in catalog.shards.values().filter(|_| !bin.tables.is_empty()) {
+            let Ok(mut server) = self.control.server(&shard.name, &shard.primary).await else {
+                continue;
+            };
+            for row in server.texts(&sql).await.unwrap_or_default() {
+                let [name, bytes] = row.as_slice() else { continue };
+                *sizes.entry(name.clone()).or_default() += number(bytes);
+            }
+        }
+        let items = bin.tables.iter().rev().filter(|it| !it.is_purging).map(|it| RecycledView {
+            id: it.id,
+            database: it.table.database.clone(),
+            name: it.table.name.clone(),
+            statement: if it.was_truncated { "TRUNCATE" } else { "DROP TABLE" }.to_owned(),
+            dropped_unix_s: it.since_unix_s,
+            expires_unix_s: expiry(bin, it),
+            bytes: sizes.get(&it.stored_as).copied().unwrap_or(0),
+        });
+        let RecyclePolicy { keep_hours, free_percent_min } = bin.policy;
+        RecycleBinView { keep_hours, free_percent_min, items: items.collect() }
+    }
+
+    fn recycled(&self, id: u64) -> Result<RecycledTable, OperationError> {
+        let found = self.control.catalog().recycled(id).map(|it| RecycledTable::clone(it));
+        found.ok_or_else(|| {
+            OperationError::not_found("recycled table", id).hint("run `shardline table recycled`")
+        })
+    }
+
+    /// Restores a table from the bin.
+    ///
+    /// # Errors
+    /// The entry does not exist, its name is taken, or some of its rows have left the cluster.
+    pub async fn undrop(
+        &self,
+        id: u64,
+        request: UndropRequest,
+    ) -> Result<Undropped, OperationError> {
+        let table = self.recycled(id)?.table;
+        let (database, name) =
+            (table.database.clone(), request.name.unwrap_or_else(|| table.name.clone()));
+        if self.control.catalog().table(&database, &name).is_some() {
+            let message = format!("table {database}.{name} exists");
+            return Err(OperationError::precondition("exists", message)
+                .hint("restore it under another name with --as NAME, or drop that table first"));
+        }
+        let restored = self.statistics.inside()?.undrop(id, &name).await;
+        restored.map_err(|error| OperationError::precondition("undrop", error.message_text()))?;
+        Ok(Undropped { database, name })
+    }
+
+    /// Deletes a table in the bin from all shards.
+    ///
+    /// # Errors
+    /// The entry does not exist or is being restored, or a shard is unreachable. Purging is then
+    /// completed later.
+    pub async fn purge(&self, id: u64) -> Result<(), OperationError> {
+        let name = self.recycled(id)?.sql_name();
+        self.control.propose(Change::Recycle(Requires, RecycleChange::Purge(id))).await?;
+        for shard in self.control.catalog().shards.values() {
+            let mut server = self.control.server(&shard.name, &shard.primary).await?;
+            server.texts(&format!("DROP TABLE IF EXISTS {name}")).await?;
+        }
+        self.control.propose(Change::Recycle(Requires, RecycleChange::Forget(id))).await.map(drop)
+    }
+
+    /// Sets the limits of the bin.
+    ///
+    /// # Errors
+    /// A limit is out of range.
+    pub async fn set_recycle_policy(
+        &self,
+        request: RecyclePolicyRequest,
+    ) -> Result<(), OperationError> {
+        let old = self.control.catalog().recycle_bin.policy;
+        let policy = RecyclePolicy {
+            keep_hours: request.keep_hours.unwrap_or(old.keep_hours),
+            free_percent_min: request.free_percent_min.unwrap_or(old.free_percent_min),
+        };
+        self.control
+            .propose(Change::Recycle(Requires, RecycleChange::SetPolicy(policy)))
+            .await
+            .map(drop)
+    }
+
+    /// Purges the tables that have expired, or whose space is needed.
+    pub(crate) async fn purge_when_due(&self) -> Result<(), OperationError> {
+        let catalog = self.control.catalog();
+        let bin = &catalog.recycle_bin;
+        if bin.tables.is_empty() {
+            return Ok(());
+        }
+        let used: BTreeSet<ShardId> = bin.tables.iter().flat_map(|it| it.shards.clone()).collect();
+        let servers = self.monitoring.facts(FactDepth::Quick).await.servers;
+        let is_used =
+            |name: &str| catalog.shard_named(name).is_some_and(|it| used.contains(&it.id));
+        let mut disks = servers.iter().filter(|it| is_used(&it.shard)).filter_map(|it| it.disk);
+        let is_short =
+            disks.any(|it| it.free < it.size / 100 * u64::from(bin.policy.free_percent_min));
+        for id in due(bin, unix_s(), is_short) {
+            tracing::info!(id, is_short, "purging a table from the recycle bin");
+            self.purge(id).await?;
+        }
+        Ok(())
+    }
+}

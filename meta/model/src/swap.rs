@@ -1,0 +1,239 @@
+//! Renames a table while its foreign keys and triggers stay with its name. A server would carry
+//! them along, so they are dropped before the rename and created again after it. No I/O.
+
+use crate::{
+    catalog::{Catalog, Table},
+    sql::{quote_identifier, quote_qualified, quote_string},
+};
+use serde::{Deserialize, Serialize};
+
+/// The database on each shard that holds shadow tables and the recycle bin.
+pub const INTERNAL_DATABASE: &str = "_shardline";
+
+const NO_SUCH_TABLE: u16 = 1146;
+const NO_SUCH_KEY: u16 = 1176;
+/// Errors for a constraint or table that is already gone.
+const GONE: [u16; 4] = [1091, 3821, 1049, NO_SUCH_TABLE];
+/// Errors of a rename that has already happened.
+const RENAMED: [u16; 3] = [1017, 1050, NO_SUCH_TABLE];
+
+/// A statement of a swap. All steps run in order on one connection, and the whole list can be
+/// repeated from its start after a crash at any step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwapStep {
+    /// The statement, in UTF-8.
+    pub sql: String,
+    /// Error numbers which mean that it has already run.
+    pub tolerated: Vec<u16>,
+}
+
+impl SwapStep {
+    /// A statement that succeeds when it is repeated.
+    pub fn new(sql: impl Into<String>) -> Self {
+        Self { sql: sql.into(), tolerated: Vec::new() }
+    }
+
+    /// An atomic rename of (from, to) pairs of quoted names.
+    pub fn rename(pairs: &[(&str, &str)]) -> Self {
+        let pairs: Vec<String> = pairs.iter().map(|(from, to)| format!("{from} TO {to}")).collect();
+        Self { sql: format!("RENAME TABLE {}", pairs.join(", ")), tolerated: RENAMED.into() }
+    }
+
+    /// The session settings of a swap.
+    pub fn settings() -> Self {
+        Self::new("SET NAMES utf8mb4, sql_mode = '', foreign_key_checks = 0, lock_wait_timeout = 5")
+    }
+}
+
+/// The steps of a swap, and those that undo any prefix of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Swap {
+    /// The steps that apply the change.
+    pub forward: Vec<SwapStep>,
+    /// The steps that undo it.
+    pub back: Vec<SwapStep>,
+}
+
+/// The definitions that belong to a table's name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachments {
+    /// The table's own constraints whose names are unique in their database.
+    pub own: Vec<Constraint>,
+    /// The foreign keys of other tables that reference it.
+    pub referencing: Vec<Constraint>,
+    /// Its triggers, in firing order.
+    pub triggers: Vec<TriggerDefinition>,
+}
+
+/// A constraint, as SHOW CREATE TABLE prints it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Constraint {
+    /// The quoted, qualified name of its table.
+    pub table: String,
+    /// The ALTER TABLE clause that drops it.
+    pub drop: String,
+    /// Its line in the table's definition.
+    pub line: String,
+    /// The quoted name of the index on exactly a foreign key's columns, if there is one.
+    pub index: Option<String>,
+}
+
+/// A trigger, as SHOW CREATE TRIGGER prints it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TriggerDefinition {
+    /// Its database.
+    pub database: String,
+    /// Its name.
+    pub name: String,
+    /// The `sql_mode` that it was created with.
+    pub sql_mode: String,
+    /// The `collation_connection` that it was created with.
+    pub collation: String,
+    /// The CREATE TRIGGER statement.
+    pub create: String,
+}
+
+/// A connection to a shard, with the [`SwapStep::settings`].
+pub trait DefinitionSource {
+    /// Why a query failed.
+    type Error;
+
+    /// Whether CHECK constraint names are unique in their database, as on MySQL.
+    fn has_global_check_names(&self) -> bool;
+
+    /// Runs a query, and returns its rows with NULL as an empty string.
+    fn texts(
+        &mut self,
+        sql: &str,
+    ) -> impl Future<Output = Result<Vec<Vec<String>>, Self::Error>> + Send;
+}
+
+impl Attachments {
+    /// Reads a table's attachments from a shard.
+    ///
+    /// # Errors
+    /// A query fails.
+    pub async fn read<S: DefinitionSource>(
+        source: &mut S,
+        catalog: &Catalog,
+        table: &Table,
+    ) -> Result<Self, S::Error> {
+        let mut found = Self::default();
+        let has_checks = source.has_global_check_names();
+        let own = constraints(source, table).await?.into_iter();
+        found.own = own.filter(|it| has_checks || it.drop.starts_with("DROP FOREIGN")).collect();
+        for (child, key) in catalog.children_of(table) {
+            let drop = format!("DROP FOREIGN KEY {}", quote_identifier(&key.name));
+            if child.id != table.id {
+                let all = constraints(source, child).await?;
+                found.referencing.extend(all.into_iter().filter(|it| it.drop == drop));
+            }
+        }
+        let names = format!(
+            "SELECT trigger_name FROM information_schema.triggers WHERE event_object_schema = {} \
+             AND event_object_table = {} ORDER BY action_order",
+            quote_string(&table.database),
+            quote_string(&table.name)
+        );
+        for name in source.texts(&names).await?.into_iter().flatten() {
+            let sql = format!("SHOW CREATE TRIGGER {}", quote_qualified(&table.database, &name));
+            for row in source.texts(&sql).await? {
+                let [_, sql_mode, create, _, collation, ..] = row.as_slice() else { continue };
+                found.triggers.push(TriggerDefinition {
+                    database: table.database.clone(),
+                    name: name.clone(),
+                    sql_mode: sql_mode.clone(),
+                    collation: collation.clone(),
+                    create: create.clone(),
+                });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the steps that drop these definitions, run `between`, and create those of `after`.
+    pub fn around(&self, between: Vec<SwapStep>, after: &Self) -> Vec<SwapStep> {
+        let mut steps = vec![SwapStep::settings()];
+        for Constraint { table, drop, .. } in self.own.iter().chain(&self.referencing) {
+            let sql = format!("ALTER TABLE {table} {drop}");
+            steps.push(SwapStep { sql, tolerated: GONE.into() });
+        }
+        for trigger in &self.triggers {
+            let name = quote_qualified(&trigger.database, &trigger.name);
+            steps.push(SwapStep::new(format!("DROP TRIGGER IF EXISTS {name}")));
+        }
+        steps.extend(between);
+        for Constraint { table, line, index, .. } in after.own.iter().chain(&after.referencing) {
+            // A server replaces an index that it created for a foreign key, unless it was renamed.
+            steps.extend(index.iter().map(|index| SwapStep {
+                sql: format!("ALTER TABLE {table} RENAME KEY {index} TO {index}"),
+                tolerated: vec![NO_SUCH_KEY],
+            }));
+            steps.push(SwapStep::new(format!("ALTER TABLE {table} ADD {line}")));
+        }
+        for trigger in &after.triggers {
+            let (mode, collation) = (&trigger.sql_mode, &trigger.collation);
+            let settings = format!(
+                "SET sql_mode = {}, collation_connection = {}",
+                quote_string(mode),
+                quote_string(collation)
+            );
+            let database = format!("USE {}", quote_identifier(&trigger.database));
+            steps.extend([settings, database, trigger.create.clone()].map(SwapStep::new));
+        }
+        steps
+    }
+}
+
+/// Reads the foreign keys and CHECK constraints of a table.
+async fn constraints<S: DefinitionSource>(
+    source: &mut S,
+    table: &Table,
+) -> Result<Vec<Constraint>, S::Error> {
+    let name = quote_qualified(&table.database, &table.name);
+    let rows = source.texts(&format!("SHOW CREATE TABLE {name}")).await?;
+    let definition = rows.first().and_then(|row| row.get(1)).map_or("", String::as_str);
+    Ok(definition.lines().filter_map(|line| constraint(&name, definition, line)).collect())
+}
+
+fn constraint(table: &str, definition: &str, line: &str) -> Option<Constraint> {
+    let line = line.trim().trim_end_matches(',');
+    let named = line.strip_prefix("CONSTRAINT ")?;
+    // The name ends after an even number of backticks.
+    let is_end = |at: &usize| named[..*at].matches('`').count() % 2 == 0;
+    let (name, rest) = named.split_at(named.match_indices(' ').map(|it| it.0).find(is_end)?);
+    let kind = ["FOREIGN KEY", "CHECK"].into_iter().find(|kind| rest[1..].starts_with(kind))?;
+    let drop = format!("DROP {kind} {name}");
+    let columns = rest.strip_prefix(" FOREIGN KEY").and_then(|it| it.split_once(" REFERENCES "));
+    let columns = columns.map(|(columns, _)| columns.replace("`, `", "`,`"));
+    let mut keys =
+        definition.lines().filter_map(|it| it.trim().trim_end_matches(',').strip_prefix("KEY "));
+    let index = keys.find_map(|key| key.strip_suffix(columns.as_deref()?)).map(str::to_owned);
+    Some(Constraint { table: table.to_owned(), drop, line: line.to_owned(), index })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_constraint_is_dropped_before_the_rename_and_added_after_it() {
+        let line = "  CONSTRAINT `a`` b` FOREIGN KEY (`p`) REFERENCES `p` (`id`),";
+        let own = Attachments {
+            own: vec![constraint("t", "  KEY `i` (`p`),", line).unwrap()],
+            ..Default::default()
+        };
+        let steps = own.around(vec![SwapStep::rename(&[("t", "u"), ("v", "t")])], &own);
+        let texts: Vec<&str> = steps[1..].iter().map(|step| &*step.sql).collect();
+        assert_eq!(
+            texts,
+            [
+                "ALTER TABLE t DROP FOREIGN KEY `a`` b`",
+                "RENAME TABLE t TO u, v TO t",
+                "ALTER TABLE t RENAME KEY `i` TO `i`",
+                "ALTER TABLE t ADD CONSTRAINT `a`` b` FOREIGN KEY (`p`) REFERENCES `p` (`id`)",
+            ]
+        );
+        assert_eq!(constraint("t", "", "  `CONSTRAINT` int,"), None);
+    }
+}

@@ -1,0 +1,227 @@
+//! Decides whether a shadow table can replace an ALTER TABLE, and how its rows are filled.
+
+use crate::{clauses::AlterClauses, definition};
+use shardline_model::{
+    catalog::{Catalog, Column, Table, TableKind},
+    key::KeyType,
+    shadow::{IdentityColumn, RowMapping},
+};
+
+/// The modes that affect how a value is converted to a column's type.
+const CONVERSION_MODES: [&str; 5] = ["STRICT_", "NO_ZERO_", "ALLOW_INVALID", "ERROR_FOR_", "TIME_"];
+
+/// Returns the part of a session's `sql_mode` under which rows are copied.
+pub fn conversion_mode(sql_mode: &str) -> String {
+    let converts = |mode: &&str| CONVERSION_MODES.iter().any(|prefix| mode.starts_with(prefix));
+    sql_mode.split(',').filter(converts).collect::<Vec<_>>().join(",")
+}
+
+/// One version of a table.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape<'a> {
+    /// Its catalog entry.
+    pub table: &'a Table,
+    /// Its SHOW CREATE TABLE output.
+    pub text: &'a str,
+}
+
+impl Shape<'_> {
+    /// Whether an index finds the rows with given values of these columns.
+    fn has_index_on(&self, columns: &[&str]) -> bool {
+        definition::keys(self.text).iter().any(|key| {
+            let first = key.parts.iter().take(columns.len());
+            let is_wanted = |name: &str| columns.iter().any(|it| it.eq_ignore_ascii_case(name));
+            first.filter(|(name, prefix)| *prefix == 0 && is_wanted(name)).count() == columns.len()
+        })
+    }
+}
+
+/// Returns the mapping from `old` to `new`, and the one back if there is one. `unix_s` is the time
+/// of the statement.
+///
+/// # Errors
+/// Why the change needs the server's own ALTER TABLE, as a clause.
+pub fn mappings(
+    catalog: &Catalog,
+    (old, new): (Shape<'_>, Shape<'_>),
+    clauses: &AlterClauses,
+    (is_strict, unix_s): (bool, u64),
+) -> Result<(RowMapping, Option<RowMapping>), String> {
+    let is = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
+    let successor = |column: &Column| {
+        let renamed = clauses.renames.iter().find(|(from, _)| is(from, &column.name));
+        let is_dropped = clauses.drops.iter().any(|name| is(name, &column.name));
+        new.table.column(renamed.map_or(&column.name, |(_, to)| to)).filter(|_| !is_dropped)
+    };
+    let pairs = old.table.columns.iter().filter_map(|from| Some((from, successor(from)?)));
+    let pairs: Vec<(&Column, &Column)> = pairs.collect();
+    let numbered = |shape: Shape<'_>| {
+        shape.table.auto_increment.map(|at| shape.table.columns[at].name.clone())
+    };
+    let was_numbered = pairs.iter().find(|(from, _)| numbered(old).as_ref() == Some(&from.name));
+    if numbered(new).is_some() && numbered(new) != was_numbered.map(|(_, to)| to.name.clone()) {
+        return Err("it adds AUTO_INCREMENT".into());
+    }
+    let is_explained = |column: &&Column| {
+        successor(column).is_some() || clauses.drops.iter().any(|it| is(it, &column.name))
+    };
+    if let Some(column) = old.table.columns.iter().find(|column| !is_explained(column)) {
+        return Err(format!("it is unclear what becomes of column '{}'", column.name));
+    }
+    if clauses.may_remove_rows {
+        return Err("it has IGNORE or a partition operation".into());
+    }
+    let is_plain =
+        |text: &str| text.contains("\n) ENGINE=InnoDB") && !text.contains(" SYSTEM VERSIONING");
+    if !is_plain(old.text) || !is_plain(new.text) {
+        return Err("the table is system-versioned, or does not use InnoDB".into());
+    }
+    check_attachments(catalog, (old, new), &pairs)?;
+    let mut forward = mapping((old, new), &pairs, is_strict)?;
+    for column in new.table.columns.iter().filter(|column| pairs.iter().all(|it| it.1 != *column)) {
+        let default = column.default.as_deref().unwrap_or_default().to_lowercase();
+        let reads_clock = ["curdate(", "curtime(", "current_", "now(", "utc_", "unix_timestamp("];
+        if default.trim_end_matches(|it: char| "()".contains(it) || it.is_ascii_digit())
+            == "current_timestamp"
+        {
+            // All existing rows get the time of the statement, on every shard.
+            forward.constants.push((column.name.clone(), format!("FROM_UNIXTIME({unix_s})")));
+        } else if old.table.kind == TableKind::Broadcast
+            && !default.starts_with('\'')
+            && reads_clock.iter().any(|it| default.contains(it))
+        {
+            return Err(format!(
+                "the default of '{}' would differ between the shards",
+                column.name
+            ));
+        }
+    }
+    let back: Vec<_> = pairs.iter().map(|(from, to)| (*to, *from)).collect();
+    let reverse = mapping((new, old), &back, true).ok().map(|reverse| {
+        let is_dropped = |column: &&Column| !column.generated && successor(column).is_none();
+        let kept = old.table.columns.iter().filter(is_dropped).map(|it| it.name.clone()).collect();
+        RowMapping { kept, ..reverse }
+    });
+    Ok((forward, reverse))
+}
+
+/// Checks that the foreign keys and triggers fit both versions, because they move between them.
+fn check_attachments(
+    catalog: &Catalog,
+    (old, new): (Shape<'_>, Shape<'_>),
+    pairs: &[(&Column, &Column)],
+) -> Result<(), String> {
+    let keys = |shape: Shape<'_>| definition::constraints(shape.text, "").foreign_keys;
+    if keys(old) != keys(new) {
+        return Err("it changes a foreign key".into());
+    }
+    let successor = |name: &str| pairs.iter().find(|it| it.0.name.eq_ignore_ascii_case(name));
+    let own = old.table.foreign_keys().iter().map(|key| (&key.name, &key.columns));
+    let children = catalog.children_of(old.table);
+    for (name, columns) in
+        own.chain(children.iter().map(|(_, key)| (&key.name, &key.parent_columns)))
+    {
+        let stays = |name: &String| {
+            let shape = |it: &Column| {
+                (it.name.clone(), it.column_type.clone(), it.collation.clone(), it.nullable)
+            };
+            successor(name).is_some_and(|(from, to)| shape(from) == shape(to))
+        };
+        let leads = |key: &definition::Key| {
+            key.parts.iter().map(|it| &it.0).take(columns.len()).eq(columns)
+        };
+        if !columns.iter().all(stays) || !definition::keys(new.text).iter().any(leads) {
+            return Err(format!("it changes a column or index of foreign key '{name}'"));
+        }
+    }
+    for column in &old.table.columns {
+        let is_gone = successor(&column.name).is_none_or(|(from, to)| from.name != to.name);
+        let name = column.name.to_lowercase();
+        let mut users = old.table.triggers().iter().filter(|_| is_gone);
+        if let Some(trigger) = users.find(|it| it.body.to_lowercase().contains(&name)) {
+            return Err(format!("trigger '{}' may use column '{}'", trigger.name, column.name));
+        }
+    }
+    Ok(())
+}
+
+fn mapping(
+    (source, target): (Shape<'_>, Shape<'_>),
+    pairs: &[(&Column, &Column)],
+    is_strict: bool,
+) -> Result<RowMapping, String> {
+    let has_prefix = |shape: Shape<'_>| {
+        let keys = definition::keys(shape.text);
+        keys.iter().any(|key| key.name == "PRIMARY" && key.parts.iter().any(|part| part.1 > 0))
+    };
+    if [source, target].iter().any(|it| it.table.primary_key().is_empty() || has_prefix(*it)) {
+        return Err("the table has no primary key of whole columns".into());
+    }
+    let lost = |name: &String| format!("primary key column '{name}' does not keep its values");
+    let mut identity = Vec::new();
+    for name in source.table.primary_key() {
+        identity.push(pairs.iter().find(|it| it.0.name == *name).ok_or_else(|| lost(name))?);
+    }
+    if !target.has_index_on(&identity.iter().map(|it| &*it.1.name).collect::<Vec<_>>()) {
+        for name in target.table.primary_key() {
+            let pair = pairs.iter().find(|it| it.1.name == *name).ok_or_else(|| lost(name))?;
+            identity.extend(Some(pair).filter(|pair| !identity.contains(pair)));
+        }
+    }
+    if let Some((from, _)) = identity.iter().find(|(from, to)| !keeps_values(from, to, is_strict)) {
+        return Err(lost(&from.name));
+    }
+    let is_new = |column: &&Column| !column.generated && pairs.iter().all(|it| it.1 != *column);
+    let is_clock = |column: &Column| ["timestamp", "datetime"].contains(&column.type_name());
+    let converts_time = pairs
+        .iter()
+        .any(|(from, to)| from.type_name() != to.type_name() && (is_clock(from) || is_clock(to)));
+    if identity.iter().any(|it| it.0.type_name() == "timestamp")
+        && (converts_time || target.table.columns.iter().filter(is_new).any(is_clock))
+    {
+        return Err("it depends on the time zone, and the primary key has a TIMESTAMP".into());
+    }
+    let needs_value = |column: &&Column| !column.nullable && column.default.is_none();
+    let constants = target.table.columns.iter().filter(is_new).filter(needs_value);
+    let copied = pairs.iter().filter(|(_, to)| !to.generated);
+    Ok(RowMapping {
+        columns: copied.map(|(from, to)| (from.name.clone(), to.name.clone())).collect(),
+        constants: constants.map(|it| (it.name.clone(), implicit_default(it).to_owned())).collect(),
+        kept: Vec::new(),
+        identity: Vec::from_iter(identity.iter().map(|(from, to)| IdentityColumn {
+            source: from.name.clone(),
+            target: to.name.clone(),
+            collation: to.collation.clone().filter(|_| from.collation != to.collation),
+        })),
+    })
+}
+
+/// Whether each value either arrives unchanged or is rejected.
+fn keeps_values(from: &Column, to: &Column, is_strict: bool) -> bool {
+    let is_integer = |column: &Column| column.type_name().ends_with("int");
+    let is_text = |column: &Column| ["char", "varchar"].contains(&column.type_name());
+    let is_wider = KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok());
+    let is_checked = (is_integer(from) && is_integer(to))
+        || (is_text(from) && from.type_name() == to.type_name());
+    let is_same = (&from.column_type, &from.collation) == (&to.column_type, &to.collation);
+    !from.generated
+        && !to.generated
+        && (is_same
+            || (is_strict && is_checked)
+            || is_wider.is_some_and(|(from, to)| from.fits_into(&to)))
+}
+
+/// The value that ALTER TABLE gives the existing rows in a new NOT NULL column without a default.
+fn implicit_default(column: &Column) -> &'static str {
+    match column.type_name() {
+        "enum" => "1",
+        "json" => "'null'",
+        "uuid" => "'00000000-0000-0000-0000-000000000000'",
+        "inet4" => "'0.0.0.0'",
+        "inet6" => "'::'",
+        name if ["char", "text", "blob", "binary", "set"].iter().any(|it| name.ends_with(it)) => {
+            "''"
+        }
+        _ => "0",
+    }
+}

@@ -1,0 +1,145 @@
+//! Builds the schema changes that move a table into the recycle bin, and back out of it.
+
+use crate::{
+    index_change,
+    spec::{self, SchemaChangeSpec},
+};
+use shardline_error::SqlError;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    change::Change,
+    global_index::GlobalIndex,
+    recycle::{RecycleChange, RecycledTable},
+    schema::ApplyDetection,
+    sql::quote_qualified,
+    swap::{Attachments, INTERNAL_DATABASE, Swap, SwapStep},
+    version::Requires,
+};
+use shardline_router::plan::TableName;
+use std::sync::Arc;
+
+/// What the servers have of a table.
+#[derive(Debug)]
+pub struct StoredTable {
+    /// Its SHOW CREATE TABLE output, from the opening parenthesis on.
+    pub definition: String,
+    /// Its constraints and triggers.
+    pub attachments: Attachments,
+}
+
+/// Makes a DROP TABLE or TRUNCATE keep the table's rows in the bin.
+pub fn keep_rows(
+    wanted: &mut SchemaChangeSpec,
+    (catalog, table): (&Catalog, &Arc<Table>),
+    StoredTable { definition, attachments }: StoredTable,
+    unix_s: u64,
+) {
+    let was_truncated = !wanted.changes.iter().any(|it| matches!(it, Change::DropTable { .. }));
+    let stored_as = format!("recycled_{}_{}", table.id.0, catalog.epoch.0);
+    let [bin, empty] = [stored_as.clone(), format!("{stored_as}_empty")]
+        .map(|name| quote_qualified(INTERNAL_DATABASE, &name));
+    let name = quote_qualified(&table.database, &table.name);
+    let schema = SwapStep::new(format!("CREATE DATABASE IF NOT EXISTS {INTERNAL_DATABASE}"));
+    let drop_empty = SwapStep::new(format!("DROP TABLE IF EXISTS {empty}"));
+    let (forward, back, left) = if was_truncated {
+        let create = SwapStep::new(format!("CREATE TABLE IF NOT EXISTS {empty} LIKE {name}"));
+        let (swap, swap_back) =
+            ([(&*name, &*bin), (&empty, &name)], [(&*name, &*empty), (&bin, &name)]);
+        (
+            vec![schema, create, SwapStep::rename(&swap), drop_empty.clone()],
+            vec![drop_empty.clone(), SwapStep::rename(&swap_back), drop_empty],
+            attachments.clone(),
+        )
+    } else {
+        // As after DROP TABLE with foreign_key_checks = 0, other tables go on referencing the name.
+        let referencing = attachments.referencing.clone();
+        (
+            vec![schema, SwapStep::rename(&[(&name, &bin)])],
+            vec![SwapStep::rename(&[(&bin, &name)])],
+            Attachments { referencing, ..Attachments::default() },
+        )
+    };
+    let (forward, back) =
+        (attachments.around(forward, &left), attachments.around(back, &attachments));
+    wanted.swap = Some(Swap { forward, back });
+    wanted.back = Some("DO 0".to_owned());
+    wanted.tables.extend(catalog.children_of(table).iter().map(|(child, _)| child.id));
+    let is_own =
+        |line: &&str| attachments.own.iter().all(|it| it.line != line.trim().trim_end_matches(','));
+    let entry = RecycledTable {
+        id: 0,
+        stored_as,
+        table: table.clone(),
+        group: table.group(catalog).cloned(),
+        indexes: catalog.global_indexes_of(table.id).cloned().collect(),
+        definition: definition
+            .lines()
+            .filter(is_own)
+            .collect::<Vec<_>>()
+            .join("\n")
+            .replace(",\n)", "\n)"),
+        attachments: Attachments { referencing: Vec::new(), ..attachments },
+        shards: catalog.shards.keys().copied().collect(),
+        was_truncated,
+        since_unix_s: unix_s,
+        is_purging: false,
+    };
+    wanted.changes.push(Change::Recycle(Requires, RecycleChange::Put(Arc::new(entry))));
+}
+
+/// Builds the change that restores an entry as the table `name` of its former database.
+///
+/// # Errors
+/// The name, or that of a trigger or foreign key, is taken; or the catalog rejects the table.
+pub fn restore(
+    catalog: &Catalog,
+    entry: &RecycledTable,
+    name: &str,
+) -> Result<SchemaChangeSpec, SqlError> {
+    let database = &entry.table.database;
+    let own =
+        Some(entry.attachments.clone()).filter(|_| name == entry.table.name).unwrap_or_default();
+    let names = |table: &Table| {
+        let triggers = table.triggers().iter().map(|it| ("trigger", it.name.clone()));
+        let keys = table.foreign_keys().iter().map(|it| ("foreign key", it.name.clone()));
+        triggers.chain(keys).collect::<Vec<_>>()
+    };
+    if catalog.table(database, name).is_some() {
+        return Err(SqlError::table_exists(name));
+    }
+    let mut taken = catalog.tables().filter(|it| it.database == *database).flat_map(|it| names(it));
+    if name == entry.table.name
+        && let Some((kind, taken)) = taken.find(|it| names(&entry.table).contains(it))
+    {
+        let reason = format!("another table has a {kind} named '{taken}' now");
+        return Err(SqlError::not_supported(reason, "restore the table under another name"));
+    }
+    let target = TableName { database: database.clone(), table: name.to_owned() };
+    let (full, bin) = (spec::full_name(&target), entry.sql_name());
+    // A shard that was added after the drop gets an empty table.
+    let create = SwapStep::new(format!("CREATE TABLE IF NOT EXISTS {full} {}", entry.definition));
+    let forward = own.around(vec![SwapStep::rename(&[(&bin, &full)]), create], &own);
+    let back = own.around(vec![SwapStep::rename(&[(&full, &bin)])], &Attachments::default());
+    let change = Change::Recycle(Requires, RecycleChange::Restore(entry.id, name.to_owned()));
+    let mut trial = catalog.clone();
+    trial.apply(&change).map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+    let mut wanted = SchemaChangeSpec {
+        swap: Some(Swap { forward, back }),
+        back: Some("DO 0".to_owned()),
+        told: ApplyDetection::Again(Vec::new()),
+        changes: vec![change],
+        ..spec::of_table(&target, None, format!("UNDROP TABLE {full}").as_bytes())
+    };
+    let table = trial.table(database, name).cloned();
+    let table = table.ok_or_else(|| SqlError::no_such_table(database, name))?;
+    for index in entry.indexes.iter().filter(|index| !index.filling) {
+        index_change::attach(&mut wanted, &mut trial, &table, GlobalIndex::clone(index), false)?;
+    }
+    for change in &mut wanted.changes {
+        if let Change::AddGlobalIndex { of, .. } = change {
+            *of = index_change::LAST_MADE;
+        }
+    }
+    wanted.changes.extend(table.auto_increment.map(|_| spec::restarted(&target, 1)));
+    Ok(wanted)
+}

@@ -1,0 +1,79 @@
+//! Reads a table's attachments from a shard, and runs the steps of a swap there. It uses the
+//! configured account, which is the definer of all triggers.
+
+use super::shards::ShardFailure;
+use crate::{
+    cluster::{context::Shared, schema::texts},
+    error::SqlError,
+};
+use shardline_ddl::definition::without_counter;
+use shardline_model::{
+    catalog::Table,
+    id::ShardId,
+    sql::quote_qualified,
+    swap::{DefinitionSource, SwapStep},
+};
+use shardline_txn_driver::control::{ControlConnection, ControlError};
+
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+
+/// A connection of its own, because a swap changes the session's settings.
+pub(crate) struct ShardDefinitions(ControlConnection);
+
+impl ShardDefinitions {
+    pub(crate) async fn open(shared: &Shared, shard: ShardId) -> Result<Self, ControlError> {
+        let mut connection = shared.distributed.control.new_connection(shard).await?;
+        connection.query(&SwapStep::settings().sql).await?;
+        Ok(Self(connection))
+    }
+
+    /// Returns a table's definition from the opening parenthesis on.
+    pub(crate) async fn definition(&mut self, table: &Table) -> Result<String, ControlError> {
+        let sql = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
+        let text = self.texts(&sql).await?.into_iter().flatten().nth(1).unwrap_or_default();
+        Ok(without_counter(&text[text.find("(\n").unwrap_or(0)..]))
+    }
+}
+
+impl DefinitionSource for ShardDefinitions {
+    type Error = ControlError;
+
+    fn has_global_check_names(&self) -> bool {
+        !self.0.server_version().contains("MariaDB")
+    }
+
+    async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, ControlError> {
+        let rows = texts(self.0.query(sql).await?).into_iter();
+        Ok(rows.map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect())
+    }
+}
+
+/// Runs the steps on a shard, each only while `is_owner` holds: this account is not fenced.
+pub(super) async fn run(
+    shared: &Shared,
+    shard: ShardId,
+    steps: &[SwapStep],
+    is_owner: impl Fn() -> bool,
+) -> Result<(), ShardFailure> {
+    let failure = |error: ControlError| match error {
+        ControlError::Refused(error) if error.code != LOCK_WAIT_TIMEOUT => {
+            ShardFailure::ServerError(SqlError::from_server(
+                error.code,
+                error.sql_state,
+                error.message.to_vec(),
+            ))
+        }
+        error => ShardFailure::Lost(error.to_string()),
+    };
+    let mut connection = ShardDefinitions::open(shared, shard).await.map_err(failure)?.0;
+    for step in steps {
+        if !is_owner() {
+            return Err(ShardFailure::Lost("this proxy has lost its lease".into()));
+        }
+        match connection.query(&step.sql).await {
+            Err(error) if error.number().is_some_and(|it| step.tolerated.contains(&it)) => {}
+            done => drop(done.map_err(failure)?),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! A DDL statement's waits for jobs: for those that are in its way, and for its own.
+
+use super::reshard;
+use crate::{
+    cluster::registry::{CHANGING_SCHEMA, WAITING_FOR_JOB},
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+};
+use shardline_model::{
+    catalog::Catalog,
+    id::JobId,
+    moves::{DesiredState, JobPhase, MoveState},
+};
+use std::time::{Duration, Instant};
+
+/// How long a statement waits behind a job that only an operator can advance.
+const OPERATOR_MAX: Duration = Duration::from_secs(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Waits until `blocker` finds no job. Returns false if it gives up. The caller must hold no catalog
+/// snapshot, because the job may be waiting for it.
+pub(super) async fn wait_behind(
+    exec: &mut Executor,
+    deadline: Instant,
+    blocker: impl Fn(&Catalog) -> Option<JobId>,
+) -> Result<bool, Failure> {
+    let meta = exec.shared.meta.clone();
+    let wait = async {
+        let (mut epochs, mut advanced) = (meta.subscribe(), Instant::now());
+        loop {
+            let catalog = meta.catalog();
+            let Some(job) = blocker(&catalog) else { return true };
+            let stands = [JobPhase::Ready, JobPhase::Watching, JobPhase::Paused, JobPhase::Failed];
+            if catalog.jobs.get(&job).is_none_or(|job| !stands.contains(&job.state.phase)) {
+                advanced = Instant::now();
+            }
+            drop(catalog);
+            if Instant::now() >= deadline.min(advanced + OPERATOR_MAX) {
+                return false;
+            }
+            let _ = tokio::time::timeout(POLL_INTERVAL, epochs.changed()).await;
+        }
+    };
+    exec.registration.set_state(WAITING_FOR_JOB);
+    let waited = exec.await_interruptibly(wait).await;
+    exec.registration.set_state("");
+    waited
+}
+
+/// Waits for the job that copies the table of an ALTER TABLE. Interrupting the statement before the
+/// cutover cancels the job.
+pub(super) async fn wait_for_copy(exec: &mut Executor, id: JobId) -> Result<(), Failure> {
+    let meta = exec.shared.meta.clone();
+    let ended = async {
+        let mut epochs = meta.subscribe();
+        loop {
+            let state = meta.catalog().jobs.get(&id)?.state.clone();
+            if state.phase.is_over() || state.phase == JobPhase::Failed {
+                return Some(state);
+            }
+            // An operator paused and resumed it.
+            if state.phase == JobPhase::Watching && matches!(state.wish, DesiredState::GoOn(_)) {
+                let _ = reshard::set(&meta, id, |state| state.wish = DesiredState::Finish).await;
+            }
+            let _ = tokio::time::timeout(POLL_INTERVAL, epochs.changed()).await;
+        }
+    };
+    exec.registration.set_state(CHANGING_SCHEMA);
+    let ended = exec.await_interruptibly(ended).await;
+    exec.registration.set_state("");
+    let is_copying = meta.catalog().transfers_of(id).any(|one| one.state == MoveState::Incoming);
+    if ended.is_err() && is_copying {
+        let _ = reshard::set(&meta, id, |state| state.wish = DesiredState::Cancel).await;
+    }
+    match ended? {
+        Some(state) if state.phase == JobPhase::Finished => Ok(()),
+        Some(state) => Err(match state.last_error {
+            Some(text) => shardline_ddl::alter::error_of_job(&text, exec.mode).into(),
+            None => SqlError::interrupted().into(),
+        }),
+        None => Err(SqlError::blocked_by(&format!("job {id}, whose outcome is unknown")).into()),
+    }
+}

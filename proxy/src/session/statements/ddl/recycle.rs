@@ -1,0 +1,113 @@
+//! The recycle bin's side of DROP TABLE and TRUNCATE, and the restore of a table from it.
+
+use super::{admin, online::has_more_rows, prepare::first_shard};
+use crate::{
+    cluster::{context::Shared, schema::full_name, schema_change::ShardDefinitions},
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+    session::pipeline::row_by_row::checks_foreign_keys,
+};
+use shardline_backend::state::{Names, SessionState};
+use shardline_ddl::{
+    recycle::{self, StoredTable},
+    spec::{self, SchemaChangeSpec},
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    change::Change,
+    id::ShardId,
+    schema::ApplyDetection,
+    swap::Attachments,
+};
+use shardline_router::utf8_literal;
+use shardline_txn_driver::control::ControlError;
+use std::sync::Arc;
+
+fn unreachable(catalog: &Catalog, shard: ShardId, error: &ControlError) -> SqlError {
+    SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
+}
+
+/// Makes a DROP TABLE or TRUNCATE keep the rows, if the table has any.
+pub(super) async fn keep_rows(
+    exec: &mut Executor,
+    (catalog, table): (&Catalog, &Arc<Table>),
+    wanted: &mut SchemaChangeSpec,
+) -> Result<(), Failure> {
+    let is_parent = catalog.children_of(table).iter().any(|(child, _)| child.id != table.id);
+    // The servers reject the statement for a parent table.
+    if !catalog.can_recycle()
+        || table.name.starts_with(shardline_ddl::index_change::PREFIX)
+        || (is_parent && checks_foreign_keys(exec))
+    {
+        return Ok(());
+    }
+    // A table that is damaged, or missing on a shard, must still be dropped.
+    match has_more_rows(exec, table, 0).await {
+        Ok(true) => {}
+        Err(Failure::Sql(error)) if !error.is_from_server() => return Err(error.into()),
+        Ok(false) | Err(Failure::Sql(_)) => return Ok(()),
+        Err(failure) => return Err(failure),
+    }
+    let shard = first_shard(catalog)?;
+    let read = async {
+        let mut source = ShardDefinitions::open(&exec.shared, shard).await?;
+        let definition = source.definition(table).await?;
+        Ok(StoredTable {
+            definition,
+            attachments: Attachments::read(&mut source, catalog, table).await?,
+        })
+    };
+    let stored = match read.await {
+        Err(ControlError::Refused(_)) => return Ok(()),
+        read => read.map_err(|error| unreachable(catalog, shard, &error))?,
+    };
+    let options = stored.definition.rsplit("\n)").next().unwrap_or_default();
+    if options.contains("ENGINE=InnoDB")
+        && !["SEQUENCE=", " VERSIONING"].iter().any(|it| options.contains(it))
+    {
+        recycle::keep_rows(wanted, (catalog, table), stored, shardline_base::unix_s());
+    }
+    Ok(())
+}
+
+/// Restores an entry of the recycle bin as the table `name`, and rebuilds its global indexes.
+pub(crate) async fn undrop(shared: &Arc<Shared>, id: u64, name: &str) -> Result<(), SqlError> {
+    let catalog = Catalog::clone(&shared.meta.catalog());
+    let gone = || SqlError::invalid_sharding(format!("the recycle bin has no entry {id}"));
+    let entry = catalog.recycled(id).ok_or_else(gone)?;
+    let mut wanted = recycle::restore(&catalog, entry, name)?;
+    let exists = format!(
+        "SELECT 1 FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+        utf8_literal(&entry.table.database),
+        utf8_literal(name)
+    );
+    for shard in catalog.shards.keys() {
+        let found = shared.distributed.control.query(*shard, &exists).await;
+        if !found.map_err(|error| unreachable(&catalog, *shard, &error))?.rows.is_empty() {
+            return Err(SqlError::table_exists(name));
+        }
+    }
+    let state = SessionState::new(Names::utf8mb4(), None);
+    let mut created = Vec::new();
+    let restored = async {
+        for (index, create) in std::mem::take(&mut wanted.first) {
+            admin::make(shared, &state, create, |_| false).await?;
+            created.push(index);
+        }
+        admin::make(shared, &state, wanted, |_| false).await
+    };
+    let restored = restored.await;
+    for index in created.into_iter().filter(|_| restored.is_err()) {
+        let sql = format!("DROP TABLE IF EXISTS {}", full_name(&index));
+        let mut drop = spec::of_table(&index, None, sql.as_bytes());
+        drop.told = ApplyDetection::Again(Vec::new());
+        drop.changes.push(Change::DropTable { database: index.database, name: index.table });
+        // A driver that is still completing the restore needs the table.
+        if shared.meta.catalog().recycled(id).is_some()
+            && shared.meta.catalog().schema_changes.is_empty()
+        {
+            admin::make(shared, &state, drop, |_| false).await?;
+        }
+    }
+    restored
+}

@@ -1,0 +1,292 @@
+//! The driver's connection to one shard of a schema change. It holds a named lock, and a new driver
+//! kills the holder, so a replaced driver changes nothing. Every step starts from the state on the
+//! server, and a step that fails or is dropped closes the connection.
+
+use super::{
+    ShadowJob,
+    replay::{self, CHUNK_ROWS, Replay, SIDE},
+    sql::CopySql,
+};
+use crate::{
+    MoveError, MovedRows, Progress, TableSpec,
+    binlog_stream::{self, Stream},
+    copy, estimate, flow,
+    in_flight::CopyProgress,
+    preflight,
+    progress::ProgressCounters,
+    session::{Session, WRITING},
+    state::{self, Direction},
+    table::Table,
+};
+use shardline_binlog::{
+    literal::{self, quote_identifier},
+    position::Position,
+    undo::SqlType,
+};
+use shardline_model::{id::ShardId, shadow::Version, sql::quote_string};
+use shardline_mysql::account::Endpoint;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+const WHAT: &str = "preparing the shadow table";
+/// How long a step copies before the driver looks at the catalog again.
+const SLICE: Duration = Duration::from_millis(300);
+
+/// One shard of a schema change.
+pub(crate) struct ShardLink {
+    pub(crate) shard: ShardId,
+    pub(super) endpoint: Endpoint,
+    pub(super) job: Arc<ShadowJob>,
+    pub(super) session: Option<Session>,
+    pub(super) replay: Option<Replay>,
+    /// Where the next replay starts, if this process recorded it. It saves a search by GTID.
+    pub(super) start: Option<(String, Position)>,
+    meter: ProgressCounters,
+    /// How long the last catch-up took.
+    lag: Option<Duration>,
+}
+
+impl ShardLink {
+    pub(crate) fn new(shard: ShardId, endpoint: Endpoint, job: Arc<ShadowJob>) -> Self {
+        let meter = ProgressCounters::default();
+        Self { shard, endpoint, job, session: None, replay: None, start: None, meter, lag: None }
+    }
+
+    /// Takes the connection out for one step, which puts it back if it succeeds.
+    pub(super) async fn take_session(&mut self) -> Result<Session, MoveError> {
+        if let Some(session) = self.session.take() {
+            return Ok(session);
+        }
+        self.replay = None;
+        let mut session = Session::open(SIDE, &self.endpoint, WRITING).await?;
+        let is_owner = || match (self.job.is_owner)() {
+            true => Ok(()),
+            false => Err(MoveError::NotOwner { id: self.job.names.id.clone() }),
+        };
+        is_owner()?;
+        let lock = quote_string(&format!("_shardline.{}", self.job.shadow.prefix));
+        if let Some(holder) =
+            session.one(WHAT, &format!("SELECT IS_USED_LOCK({lock})")).await?.text(0)
+        {
+            // The holder may have gone meanwhile.
+            let _ = session.one(WHAT, &format!("KILL {holder}")).await;
+        }
+        let locked = session.one(WHAT, &format!("SELECT GET_LOCK({lock}, 10)")).await?.text(0);
+        if locked.as_deref() != Some("1") {
+            let reason = "the previous connection of this job has not ended".to_owned();
+            return Err(MoveError::Lost { side: SIDE, reason });
+        }
+        is_owner()?;
+        Ok(session)
+    }
+
+    /// Returns the running direction, and whether its copy is complete.
+    pub(crate) fn running(&self) -> Option<(Direction, bool)> {
+        let replay = self.replay.as_ref().filter(|_| self.session.is_some())?;
+        Some((replay.direction, replay.copied.done))
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        let lag_ms = self.lag.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX));
+        Progress { lag_ms, ..self.meter.progress(self.running().is_some_and(|it| it.1)) }
+    }
+
+    pub(crate) fn stop(&mut self) {
+        (self.session, self.replay, self.lag) = (None, None, None);
+    }
+
+    /// Creates an empty shadow table, and records where its changes begin.
+    async fn create(&mut self, mut session: Session) -> Result<(), MoveError> {
+        if let Some(problems) = preflight::check_server(&mut session, SIDE).await? {
+            return Err(MoveError::Step {
+                id: self.job.names.id.clone(),
+                step: "begin",
+                reason: problems,
+            });
+        }
+        let (job, name) = (self.job.clone(), self.job.shadow.sql_name(Version::New));
+        flow::transaction(&mut session, WHAT, &self.forget()).await?;
+        session.one(WHAT, &format!("DROP TABLE IF EXISTS {name}")).await?;
+        session.one(WHAT, &format!("CREATE TABLE {name} LIKE {}", job.sql_name())).await?;
+        let settings = &job.settings;
+        let database = settings.database.as_ref().unwrap_or(&job.table.database);
+        session.one(WHAT, &format!("USE {}", quote_identifier(database))).await?;
+        let variables =
+            settings.variables.iter().map(|(name, value)| format!(", {name} = {value}"));
+        let set = format!(
+            "SET sql_mode = DEFAULT, time_zone = DEFAULT, character_set_client = {}, \
+             collation_connection = {}{}",
+            quote_string(&settings.client),
+            quote_string(&settings.collation),
+            variables.collect::<String>()
+        );
+        session.one(WHAT, &set).await?;
+        session.run(WHAT, &job.shadow.alter).await?;
+        // The client's settings end with this connection.
+        drop(session);
+        let mut session = self.take_session().await?;
+        session.one(WHAT, &job.names.begin_tables(1)).await?;
+        self.record_start(&mut session, Direction::Forward).await?;
+        self.session = Some(session);
+        Ok(())
+    }
+
+    /// Records that the table which receives rows in `direction` lacks no change so far.
+    pub(super) async fn record_start(
+        &mut self,
+        session: &mut Session,
+        direction: Direction,
+    ) -> Result<(), MoveError> {
+        let server = binlog_stream::server_name(session, SIDE).await?;
+        let position = binlog_stream::end_of_log(session, SIDE).await?;
+        let gtids = binlog_stream::gtid_state(session).await?;
+        session.one(WHAT, &replay::save_position(&self.job, direction, &gtids)).await?;
+        self.start = Some((server, position));
+        Ok(())
+    }
+
+    /// Starts or resumes copying in `direction`.
+    pub(crate) async fn start(&mut self, direction: Direction) -> Result<(), MoveError> {
+        if self.running().is_some_and(|running| running.0 == direction) {
+            return Ok(());
+        }
+        let (job, mut session) = (self.job.clone(), self.take_session().await?);
+        let cannot_revert = |reason: &str| MoveError::Step {
+            id: job.names.id.clone(),
+            step: "be reverted",
+            reason: format!("{reason}; finish the job"),
+        };
+        let mapping = job.mapping(direction);
+        let mapping =
+            mapping.ok_or_else(|| cannot_revert("the old primary key cannot be restored"))?;
+        for sql in state::SETUP.into_iter().chain([replay::POSITIONS]) {
+            session.one(WHAT, sql).await?;
+        }
+        let gtids = replay::read_position(&mut session, &job, direction).await?;
+        let stream = match (self.start.take(), gtids.filter(|gtids| !gtids.is_empty())) {
+            (Some((server, at)), _) => Stream::open(SIDE, &self.endpoint, &server, &at).await?,
+            (None, Some(gtids)) => Stream::open_after(SIDE, &self.endpoint, &gtids).await?,
+            (None, None) if direction == Direction::Reverse => {
+                return Err(cannot_revert("the server has no GTIDs to resume from"));
+            }
+            (None, None) => {
+                self.create(session).await?;
+                return Box::pin(self.start(direction)).await;
+            }
+        };
+        let spec = TableSpec {
+            database: job.table.database.clone(),
+            table: job.table.name.clone(),
+            key_columns: mapping.identity.iter().map(|column| column.source.clone()).collect(),
+            key_types: Vec::new(),
+            units: MovedRows::All,
+            proxies_enforce_keys: true,
+        };
+        session.run(WHAT, WRITING.as_bytes()).await?;
+        let source = Table::read(&mut session, SIDE, 0, &spec).await?;
+        flow::transaction(&mut session, WHAT, &job.names.claim()).await?;
+        let saved = flow::read_copy_progress(&mut session, &job.names, 1).await?;
+        let copied: CopyProgress = saved.into_iter().next().unwrap_or_default();
+        self.meter.begin(copied.rows, copied.bytes);
+        if !copied.done && self.meter.rows_estimated.load(Ordering::Relaxed) == 0 {
+            let rows = estimate::estimated_rows(&mut session, &source).await?;
+            self.meter.rows_estimated.store(rows as u64, Ordering::Relaxed);
+        }
+        let row_bytes = (copy::row_bytes(&mut session, &source).await? as u64).max(16);
+        session.one(WHAT, &conversion_settings(&job, direction, &source, &session)).await?;
+        let sql = CopySql { source, target: job.versions(direction).0, mapping: mapping.clone() };
+        if let Some(setup) = sql.setup() {
+            session.one(WHAT, &setup).await?;
+        }
+        self.replay = Some(Replay {
+            direction,
+            sql,
+            stream,
+            copied,
+            row_bytes,
+            chunk_rows: *CHUNK_ROWS.start(),
+            pending: Default::default(),
+            marks: Default::default(),
+            duplicates: Default::default(),
+        });
+        self.session = Some(session);
+        Ok(())
+    }
+
+    /// Copies for a moment, as the throttle allows, and catches up. Returns whether it had work.
+    pub(crate) async fn advance(&mut self) -> Result<bool, MoveError> {
+        let (Some(mut session), Some(replay)) = (self.session.take(), &mut self.replay) else {
+            return Err(MoveError::Stopped);
+        };
+        let (pace, begun) = (&self.job.pace, Instant::now());
+        while !replay.copied.done && begun.elapsed() < SLICE {
+            let Ok(_turn) = tokio::time::timeout(SLICE, pace.acquire_chunk_permit()).await else {
+                break;
+            };
+            let chunk_begun = Instant::now();
+            let (rows, bytes) = replay.copy_chunk(&mut session, &self.job).await?;
+            self.meter.copied(rows, bytes);
+            pace.pause(bytes, chunk_begun.elapsed()).await;
+            if rows == 0 {
+                break;
+            }
+        }
+        let begun = Instant::now();
+        let changes = replay.catch_up(&mut session, &self.job).await?;
+        self.meter.rows_streamed.fetch_add(changes, Ordering::Relaxed);
+        self.lag = replay.pending.is_empty().then(|| begun.elapsed());
+        self.session = Some(session);
+        Ok(changes > 0 || !replay.copied.done)
+    }
+
+    fn forget(&self) -> Vec<String> {
+        let id = literal::binary(self.job.names.id.as_bytes());
+        let mut statements = self.job.names.forget();
+        statements.push(format!("DELETE FROM _shardline.shadow_position WHERE move_id = {id}"));
+        statements
+    }
+
+    /// Deletes the copy's state, so that it starts again. Also drops the table that is not in use.
+    pub(crate) async fn clear(&mut self) -> Result<(), MoveError> {
+        const WHAT: &str = "dropping the unused table";
+        self.stop();
+        self.start = None;
+        let mut session = self.take_session().await?;
+        for sql in state::SETUP.into_iter().chain([replay::POSITIONS]) {
+            session.one(WHAT, sql).await?;
+        }
+        flow::transaction(&mut session, WHAT, &self.forget()).await?;
+        let (new, old) = self.job.versions(Direction::Forward);
+        session.one(WHAT, &format!("DROP TABLE IF EXISTS {new}, {old}")).await.map(drop)
+    }
+}
+
+/// Returns the settings under which values are converted as the client's ALTER TABLE would. A revert
+/// is always strict, because it must not lose data.
+fn conversion_settings(
+    job: &ShadowJob,
+    direction: Direction,
+    source: &Table,
+    session: &Session,
+) -> String {
+    let mode = match direction {
+        Direction::Forward => &job.shadow.sql_mode,
+        Direction::Reverse => "STRICT_ALL_TABLES,ALLOW_INVALID_DATES",
+    };
+    // Key literals are in UTC.
+    let is_timestamp =
+        |at: &usize| matches!(source.definition.columns[*at].kind, SqlType::Timestamp { .. });
+    let own_zone = job.settings.variables.iter().find(|(name, _)| name == "time_zone");
+    let zone = match source.shard_key.iter().any(is_timestamp) {
+        true => "'+00:00'",
+        false => own_zone.map_or("DEFAULT", |(_, zone)| zone),
+    };
+    let checks = match session.family() {
+        shardline_binlog::Family::Mariadb => ", check_constraint_checks = 1",
+        shardline_binlog::Family::Mysql => "",
+    };
+    let mode = quote_string(format!("{mode},NO_AUTO_VALUE_ON_ZERO").trim_start_matches(','));
+    format!("SET sql_mode = {mode}, time_zone = {zone}{checks}")
+}

@@ -1,0 +1,257 @@
+//! Keeps the receiving table of one shard current: copies the next chunk, and copies again the rows
+//! that the binlog names. Copying a row twice is harmless, so any earlier binlog position will do
+//! after a crash or a failover.
+
+use super::{
+    ShadowJob,
+    sql::{CopySql, KEYS_MAX, RowKey},
+};
+use crate::{
+    MoveError, Side,
+    binlog_stream::{self, Stream, StreamItem},
+    chunk::{self, KeyRange},
+    fault,
+    in_flight::{BinlogMarkers, CopyProgress},
+    route,
+    session::Session,
+    state::Direction,
+};
+use shardline_binlog::{RowChange, TableMap, literal, undo::image::ColumnMapping};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+/// Creates the table that stores, for each direction, the GTID state up to which it is current.
+pub(super) const POSITIONS: &str = "CREATE TABLE IF NOT EXISTS _shardline.shadow_position (\
+    move_id VARBINARY(64) NOT NULL, \
+    direction TINYINT UNSIGNED NOT NULL, \
+    gtids LONGBLOB NOT NULL, \
+    PRIMARY KEY (move_id, direction)) ENGINE=InnoDB";
+
+const WHAT: &str = "copying rows to the shadow table";
+const DUPLICATE: u16 = 1062;
+/// Changed keys are applied early when there are this many.
+const PENDING_MAX: usize = 50_000;
+/// A duplicate is real if the same one recurs this often in a row; a stale copy causes only one.
+const SAME_DUPLICATES_MAX: u32 = 5;
+/// The same limit for duplicates of any value.
+const DUPLICATES_MAX: u32 = 200;
+/// The intended duration of a chunk without clients, and beside them.
+const CHUNK_TIME: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(25)];
+/// Bounds on the rows of a chunk.
+pub(super) const CHUNK_ROWS: std::ops::RangeInclusive<u64> = 16..=50_000;
+
+/// Returns the statement that saves the GTID state up to which a direction is current.
+pub(super) fn save_position(job: &ShadowJob, direction: Direction, gtids: &str) -> String {
+    let [id, gtids] = [&job.names.id, gtids].map(|text| literal::binary(text.as_bytes()));
+    format!(
+        "REPLACE INTO _shardline.shadow_position VALUES ({id}, {}, {gtids})",
+        direction.number()
+    )
+}
+
+/// The duplicate key errors since the last progress.
+#[derive(Default)]
+pub(super) struct Duplicates {
+    last: Option<MoveError>,
+    same: u32,
+    all: u32,
+}
+
+impl Duplicates {
+    fn note(&mut self, error: MoveError) -> Result<(), MoveError> {
+        self.same = if self.last.as_ref() == Some(&error) { self.same + 1 } else { 1 };
+        self.all += 1;
+        if self.same >= SAME_DUPLICATES_MAX || self.all >= DUPLICATES_MAX {
+            return Err(error);
+        }
+        self.last = Some(error);
+        Ok(())
+    }
+}
+
+/// One direction of the copy on one shard.
+pub(super) struct Replay {
+    pub(super) direction: Direction,
+    pub(super) sql: CopySql,
+    pub(super) stream: Stream,
+    pub(super) copied: CopyProgress,
+    /// The estimated size of a row, in bytes.
+    pub(super) row_bytes: u64,
+    pub(super) chunk_rows: u64,
+    /// Rows whose copies are out of date.
+    pub(super) pending: BTreeSet<RowKey>,
+    pub(super) marks: BinlogMarkers,
+    /// Duplicates among changed rows, and in the next chunk.
+    pub(super) duplicates: [Duplicates; 2],
+}
+
+/// Runs statements in a transaction. Returns the rows that the first one wrote or, after rolling
+/// back, a duplicate key error.
+async fn transaction(
+    session: &mut Session,
+    statements: &[String],
+) -> Result<Result<u64, MoveError>, MoveError> {
+    let written = async {
+        session.one(WHAT, "BEGIN").await?;
+        let mut first = None;
+        for sql in statements {
+            first.get_or_insert(session.one(WHAT, sql).await?.affected);
+        }
+        Ok(first.unwrap_or(0))
+    };
+    match written.await {
+        Err(MoveError::Refused { error, side, what }) if error.code == DUPLICATE => {
+            session.one(WHAT, "ROLLBACK").await?;
+            Ok(Err(MoveError::Refused { error, side, what }))
+        }
+        written => written.map(Ok),
+    }
+}
+
+impl Replay {
+    /// Copies the next chunk, unless it collides with a stale copy. Returns its rows and bytes.
+    pub(super) async fn copy_chunk(
+        &mut self,
+        session: &mut Session,
+        job: &ShadowJob,
+    ) -> Result<(u64, u64), MoveError> {
+        let (source, begun) = (&self.sql.source, Instant::now());
+        let sql = chunk::boundary_sql(source, &self.copied.key, self.chunk_rows, false);
+        let until = chunk::boundary(session, source, &sql).await?;
+        let range = KeyRange { after: self.copied.key.clone(), until };
+        let rows = match transaction(session, &[self.sql.insert(&range.inside(source))]).await? {
+            Ok(rows) => rows,
+            Err(duplicate) => return self.duplicates[1].note(duplicate).map(|()| (0, 0)),
+        };
+        let bytes = rows * self.row_bytes;
+        let next = CopyProgress {
+            done: range.until.is_none(),
+            key: range.until.unwrap_or_default(),
+            rows: self.copied.rows + rows,
+            bytes: self.copied.bytes + bytes,
+        };
+        fault::point("shadow.chunk").await?;
+        let save = job.names.save_table(0, next.done, next.rows, next.bytes, &next.key);
+        session.run(WHAT, format!("{save}; COMMIT").as_bytes()).await?;
+        (self.copied, self.duplicates[1]) = (next, Duplicates::default());
+        let wanted = CHUNK_TIME[usize::from(job.pace.is_throttling())];
+        let factor = wanted.div_duration_f64(begun.elapsed()).min(4.0);
+        let rows_next = (self.chunk_rows as f64 * factor) as u64;
+        self.chunk_rows = rows_next.clamp(*CHUNK_ROWS.start(), *CHUNK_ROWS.end());
+        Ok((rows, bytes))
+    }
+
+    /// Applies all changes that are committed now, and returns their number. Rows that collide with
+    /// a stale copy stay in `pending`.
+    pub(super) async fn catch_up(
+        &mut self,
+        session: &mut Session,
+        job: &ShadowJob,
+    ) -> Result<u64, MoveError> {
+        let gtids = binlog_stream::gtid_state(session).await?;
+        // A server sends a transaction before it is visible. It commits in binlog order, so all that
+        // precede the marker are visible once the marker is.
+        let mark = self.marks.next();
+        session.one("writing a binlog marker", &job.names.mark(0, mark)).await?;
+        let is_source =
+            |map: &TableMap| *map.database == *job.table.database && *map.table == *job.table.name;
+        let wanted = |map: &TableMap| is_source(map) || route::is_marker_table(map);
+        let (mut changes, mut has_arrived, mut pending_max) = (0, false, PENDING_MAX);
+        while !has_arrived {
+            let StreamItem::Transaction(transaction, position) = self.stream.next(&wanted).await?
+            else {
+                continue;
+            };
+            for query in &transaction.statements {
+                route::check_rows_are_logged(query, &self.sql.source, &position)?;
+            }
+            for change in &transaction.changes {
+                if is_source(&change.table) {
+                    self.note(change)?;
+                    changes += 1;
+                } else {
+                    has_arrived |=
+                        route::marker(change, &job.names.id, &job.names.owner) == Some(mark);
+                }
+            }
+            if self.pending.len() >= pending_max {
+                self.apply(session).await?;
+                pending_max = PENDING_MAX + 2 * self.pending.len();
+            }
+        }
+        match self.apply(session).await? {
+            Some(duplicate) => self.duplicates[0].note(duplicate)?,
+            None => {
+                self.duplicates[0] = Duplicates::default();
+                session.one(WHAT, &save_position(job, self.direction, &gtids)).await?;
+            }
+        }
+        Ok(changes)
+    }
+
+    fn note(&mut self, change: &RowChange) -> Result<(), MoveError> {
+        // Nothing is copied yet, so no copy is stale.
+        if !self.copied.done && self.copied.key.is_empty() {
+            return Ok(());
+        }
+        let source = &self.sql.source;
+        let places = ColumnMapping::find(&source.definition, &change.table);
+        let places = places.map_err(|error| MoveError::row(&error))?;
+        for row in change.before.iter().chain(&change.after) {
+            self.pending.insert(source.shard_key_literals(&source.image(&places, row)?)?);
+        }
+        Ok(())
+    }
+
+    /// Copies the pending rows again. Returns the duplicate key error that keeps some pending.
+    async fn apply(&mut self, session: &mut Session) -> Result<Option<MoveError>, MoveError> {
+        let until = (!self.copied.done).then(|| self.copied.key.clone());
+        let copied = KeyRange { after: Vec::new(), until }.inside(&self.sql.source);
+        let keys: Vec<RowKey> = std::mem::take(&mut self.pending).into_iter().collect();
+        let mut collided = Vec::new();
+        for batch in keys.chunks(KEYS_MAX) {
+            match transaction(session, &self.sql.refresh(batch, &copied)).await? {
+                Ok(_) => drop(session.one(WHAT, "COMMIT").await?),
+                Err(_) => collided.extend_from_slice(batch),
+            }
+        }
+        if collided.is_empty() {
+            return Ok(None);
+        }
+        // They may have exchanged unique values across batches.
+        match transaction(session, &self.sql.refresh(&collided, &copied)).await? {
+            Ok(_) => session.one(WHAT, "COMMIT").await.map(|_| None),
+            Err(duplicate) => {
+                self.pending.extend(collided);
+                Ok(Some(duplicate))
+            }
+        }
+    }
+}
+
+/// Reads the GTID state up to which a direction is current; `None` if it has not begun.
+pub(super) async fn read_position(
+    session: &mut Session,
+    job: &ShadowJob,
+    direction: Direction,
+) -> Result<Option<String>, MoveError> {
+    let sql = format!(
+        "SELECT gtids FROM _shardline.shadow_position WHERE move_id = {} AND direction = {}",
+        literal::binary(job.names.id.as_bytes()),
+        direction.number()
+    );
+    Ok(session.one("reading the copy's position", &sql).await?.text(0))
+}
+
+/// The side that errors name: both tables are on the same server.
+pub(super) const SIDE: Side = Side::Source;
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_table_does_not_change_without_a_new_version() {
+        shardline_formats::layout::check("shadow-table", 1, &format!("{}\n", super::POSITIONS));
+    }
+}

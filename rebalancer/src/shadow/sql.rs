@@ -1,0 +1,172 @@
+//! Builds the statements that copy rows between the two versions of a table. No I/O.
+
+use crate::table::Table;
+use shardline_binlog::literal::quote_identifier as quoted;
+use shardline_model::shadow::{IdentityColumn, RowMapping};
+
+/// The session's temporary table for the values of [`RowMapping::kept`].
+const KEPT: &str = "_shardline.shadow_kept";
+/// Maximum number of keys in one statement.
+pub(super) const KEYS_MAX: usize = 500;
+
+/// The literals of a row's [`RowMapping::identity`] columns.
+pub(super) type RowKey = Vec<String>;
+
+/// The SQL for one direction of a copy.
+pub(super) struct CopySql {
+    pub(super) source: Table,
+    /// The quoted, qualified name of the receiving table.
+    pub(super) target: String,
+    pub(super) mapping: RowMapping,
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
+}
+
+/// Builds the condition that the target value `left` is the copy of the source value `right`.
+fn is_copy(column: &IdentityColumn, left: &str, right: &str) -> String {
+    let Some(collation) = &column.collation else { return format!("{left} = {right}") };
+    let charset = collation.split('_').next().unwrap_or_default();
+    let right = format!("CONVERT({right} USING {charset})");
+    // The target's collation may equate values that are distinct keys of the source.
+    format!(
+        "{left} = {right} COLLATE {collation} AND CAST({left} AS BINARY) = CAST({right} AS BINARY)"
+    )
+}
+
+impl CopySql {
+    /// The identity columns that are the source's primary key.
+    fn primary(&self) -> &[IdentityColumn] {
+        &self.mapping.identity[..self.source.primary.len().min(self.mapping.identity.len())]
+    }
+
+    fn select_kept(&self) -> String {
+        let keys = self.primary().iter().enumerate();
+        let keys = keys.map(|(at, key)| format!("{} AS `key {at}`", quoted(&key.target)));
+        let values = self.mapping.kept.iter().enumerate();
+        let values = values.map(|(at, name)| format!("{} AS `value {at}`", quoted(name)));
+        format!("SELECT {} FROM {}", list(keys.chain(values)), self.target)
+    }
+
+    /// Returns the statement that a session runs before [`CopySql::refresh`], if it needs one.
+    pub(super) fn setup(&self) -> Option<String> {
+        let keys = list((0..self.primary().len()).map(|at| format!("`key {at}`")));
+        (!self.mapping.kept.is_empty()).then(|| {
+            format!(
+                "CREATE TEMPORARY TABLE IF NOT EXISTS {KEPT} (PRIMARY KEY ({keys})) \
+                 ENGINE=InnoDB {} LIMIT 0",
+                self.select_kept()
+            )
+        })
+    }
+
+    fn insert_with(&self, more: &[(String, String)], rest: &str) -> String {
+        let columns = self.mapping.columns.iter();
+        let columns: Vec<_> = columns.map(|(from, to)| (to, quoted(from))).collect();
+        let all =
+            || columns.iter().map(|it| (it.0, &it.1)).chain(more.iter().map(|it| (&it.0, &it.1)));
+        format!(
+            "INSERT INTO {} ({}) SELECT {} FROM {} AS s FORCE INDEX (PRIMARY) {rest}",
+            self.target,
+            list(all().map(|(name, _)| quoted(name))),
+            list(all().map(|(_, value)| value.clone())),
+            self.source.sql_name
+        )
+    }
+
+    /// Copies the source rows that match `condition`.
+    pub(super) fn insert(&self, condition: &str) -> String {
+        self.insert_with(&self.mapping.constants, &format!("WHERE {condition}"))
+    }
+
+    fn copies_of(&self, keys: &[RowKey]) -> String {
+        if let [IdentityColumn { target, collation: None, .. }] = self.mapping.identity.as_slice() {
+            return format!("{} IN ({})", quoted(target), list(keys.iter().flatten().cloned()));
+        }
+        let row = |key: &RowKey| {
+            let parts = self.mapping.identity.iter().zip(key);
+            let parts =
+                parts.map(|(column, value)| is_copy(column, &quoted(&column.target), value));
+            format!("({})", parts.collect::<Vec<_>>().join(" AND "))
+        };
+        keys.iter().map(row).collect::<Vec<_>>().join(" OR ")
+    }
+
+    /// Returns the statements of a transaction that replaces the copies of these rows, of which only
+    /// those that match `copied` belong in the target yet. `keys` must be sorted. All deletes come
+    /// first, because a unique value may have gone from one of the rows to another.
+    pub(super) fn refresh(&self, keys: &[RowKey], copied: &str) -> Vec<String> {
+        let keeps = !self.mapping.kept.is_empty();
+        let mut statements = Vec::from_iter(keeps.then(|| format!("DELETE FROM {KEPT}")));
+        for condition in keys.chunks(KEYS_MAX).map(|keys| self.copies_of(keys)) {
+            let keep = || format!("REPLACE INTO {KEPT} {} WHERE {condition}", self.select_kept());
+            statements.extend(keeps.then(keep));
+            statements.push(format!("DELETE FROM {} WHERE {condition}", self.target));
+        }
+        let mut rows: Vec<RowKey> =
+            keys.iter().map(|key| key[..self.primary().len()].to_vec()).collect();
+        rows.dedup();
+        for rows in rows.chunks(KEYS_MAX) {
+            let condition = format!("{} AND {copied}", self.source.any_key(rows.iter()));
+            if !keeps {
+                statements.push(self.insert(&condition));
+                continue;
+            }
+            let same = self.primary().iter().enumerate().map(|(at, key)| {
+                is_copy(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
+            });
+            let same = same.collect::<Vec<_>>().join(" AND ");
+            let kept = self.mapping.kept.iter().enumerate();
+            let kept: Vec<_> =
+                kept.map(|(at, name)| (name.clone(), format!("`value {at}`"))).collect();
+            statements
+                .push(self.insert_with(&kept, &format!("JOIN {KEPT} ON {same} WHERE {condition}")));
+            let is_new = format!("NOT EXISTS (SELECT 1 FROM {KEPT} WHERE {same})");
+            statements.push(self.insert(&format!("{condition} AND {is_new}")));
+        }
+        statements
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::tests::table;
+
+    fn copy(identity: &[(&str, Option<&str>)]) -> CopySql {
+        let column = |(name, collation): &(&str, Option<&str>)| IdentityColumn {
+            source: (*name).into(),
+            target: (*name).into(),
+            collation: collation.map(Into::into),
+        };
+        let mapping = RowMapping {
+            columns: vec![("id".into(), "id".into()), ("note".into(), "text".into())],
+            constants: vec![("n".into(), "0".into())],
+            identity: identity.iter().map(column).collect(),
+            ..RowMapping::default()
+        };
+        CopySql { source: table(&[&["id"]]), target: "new".into(), mapping }
+    }
+
+    #[test]
+    fn changed_rows_are_deleted_and_copied_again() {
+        let keys = [vec!["1".to_owned()], vec!["2".to_owned()]];
+        assert_eq!(
+            copy(&[("id", None)]).refresh(&keys, "id < 9"),
+            [
+                "DELETE FROM new WHERE `id` IN (1, 2)",
+                "INSERT INTO new (`id`, `text`, `n`) SELECT `id`, `note`, 0 FROM `d`.`t` AS s \
+                 FORCE INDEX (PRIMARY) WHERE `id` IN (1, 2) AND id < 9"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_row_whose_new_primary_key_changed_is_copied_once() {
+        let keys = [["1", "'a'"], ["1", "'b'"]].map(|key| key.map(str::to_owned).to_vec());
+        let sql = copy(&[("id", None), ("note", Some("utf8mb4_bin"))]).refresh(&keys, "1");
+        assert!(sql[0].contains("`note` = CONVERT('b' USING utf8mb4) COLLATE utf8mb4_bin"));
+        assert!(sql[1].ends_with("WHERE `id` IN (1) AND 1"), "{}", sql[1]);
+    }
+}

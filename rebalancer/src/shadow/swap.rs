@@ -1,0 +1,161 @@
+//! The steps of a schema change's cutover on one shard.
+
+use super::{ShardLink, replay::SIDE};
+use crate::{
+    MoveError,
+    cutover_preparation::Anchors,
+    driver::sequence::counter,
+    fault,
+    session::{READING, Session},
+    state::Direction,
+};
+use shardline_binlog::Family;
+use shardline_model::{
+    catalog::Catalog,
+    swap::{Attachments, DefinitionSource, SwapStep},
+};
+use shardline_mysql::connection::text;
+use std::time::Duration;
+
+const WHAT: &str = "swapping the tables";
+/// How long MySQL, which has no NOWAIT for table locks, may wait for them.
+const LOCK_WAIT: Duration = Duration::from_millis(25);
+/// Errors for a lock that was not granted.
+const BUSY: [u16; 3] = [1205, 1213, 1317];
+
+impl DefinitionSource for Session {
+    type Error = MoveError;
+
+    fn has_global_check_names(&self) -> bool {
+        self.family() == Family::Mysql
+    }
+
+    async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, MoveError> {
+        let rows = self.one("reading a table definition", sql).await?.rows;
+        let texts =
+            |row: &_| (0..Vec::len(row)).map(|at| text(row, at).unwrap_or_default()).collect();
+        Ok(rows.iter().map(texts).collect())
+    }
+}
+
+impl ShardLink {
+    /// Reads the foreign keys and triggers that must stay with the table's name.
+    pub(crate) async fn attachments(
+        &mut self,
+        catalog: &Catalog,
+    ) -> Result<Attachments, MoveError> {
+        let mut session = self.take_session().await?;
+        let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
+        let found = Attachments::read(&mut session, catalog, table).await?;
+        self.session = Some(session);
+        Ok(found)
+    }
+
+    /// Whether no transaction uses `tables`, which are quoted names, or the receiving table.
+    pub(crate) async fn is_unused(
+        &mut self,
+        tables: &[String],
+        direction: Direction,
+    ) -> Result<bool, MoveError> {
+        let mut session = self.take_session().await?;
+        let others: String = tables.iter().map(|name| format!(", {name} WRITE")).collect();
+        let lock = format!("LOCK TABLES {} WRITE{others}", self.job.versions(direction).0);
+        let locked = match session.family() {
+            Family::Mariadb => session.one(WHAT, &format!("{lock} NOWAIT")).await,
+            Family::Mysql => {
+                let thread = session.one(WHAT, "SELECT CONNECTION_ID()").await?.text(0);
+                let mut locked = std::pin::pin!(session.one(WHAT, &lock));
+                match tokio::time::timeout(LOCK_WAIT, &mut locked).await {
+                    Ok(locked) => locked,
+                    Err(_) => {
+                        let mut other = Session::open(SIDE, &self.endpoint, READING).await?;
+                        other
+                            .one(WHAT, &format!("KILL QUERY {}", thread.unwrap_or_default()))
+                            .await?;
+                        locked.await
+                    }
+                }
+            }
+        };
+        let is_unused = match locked {
+            Err(MoveError::Refused { error, .. }) if BUSY.contains(&error.code) => false,
+            locked => locked.map(|_| true)?,
+        };
+        session.one(WHAT, "UNLOCK TABLES").await?;
+        self.session = Some(session);
+        Ok(is_unused)
+    }
+
+    /// Waits for the transactions that are in doubt now, and may yet be compensated. Returns false
+    /// if some still are after `limit`.
+    pub(crate) async fn settle(
+        &mut self,
+        anchors: &mut Anchors,
+        limit: Duration,
+    ) -> Result<bool, MoveError> {
+        let mut session = self.take_session().await?;
+        let is_settled = anchors.wait_for_in_doubt(&mut session, limit).await?;
+        self.session = Some(session);
+        Ok(is_settled)
+    }
+
+    /// Waits until all transactions that are open now have ended.
+    pub(crate) async fn wait_for_open_transactions(&mut self) -> Result<(), MoveError> {
+        let mut session = self.take_session().await?;
+        session.wait_for_open_transactions().await?;
+        self.session = Some(session);
+        Ok(())
+    }
+
+    /// Applies the last changes, and carries the AUTO_INCREMENT counter over. Nothing may write the
+    /// table meanwhile.
+    pub(crate) async fn drain(&mut self) -> Result<(), MoveError> {
+        let (Some(mut session), Some(replay)) = (self.session.take(), &mut self.replay) else {
+            return Err(MoveError::Stopped);
+        };
+        // Repeated duplicates end this with an error.
+        while replay.catch_up(&mut session, &self.job).await.map(|_| !replay.pending.is_empty())? {}
+        if self.job.table.auto_increment.is_some() {
+            let shown = format!("SHOW CREATE TABLE {}", self.job.sql_name());
+            if let Some(next) =
+                session.one(WHAT, &shown).await?.text(1).as_deref().and_then(counter)
+            {
+                let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", replay.sql.target);
+                session.one(WHAT, &sql).await?;
+            }
+        }
+        self.session = Some(session);
+        Ok(())
+    }
+
+    /// Puts the table that receives rows in `direction` in place, unless it is already. With `undo`,
+    /// puts the other one back.
+    pub(crate) async fn swap(
+        &mut self,
+        attachments: &Attachments,
+        direction: Direction,
+        undo: bool,
+    ) -> Result<(), MoveError> {
+        let mut session = self.take_session().await?;
+        self.replay = None;
+        let (name, (mut incoming, mut outgoing)) =
+            (self.job.sql_name(), self.job.versions(direction));
+        if undo {
+            std::mem::swap(&mut incoming, &mut outgoing);
+        }
+        let rename = SwapStep::rename(&[(&name, &outgoing), (&incoming, &name)]);
+        let has_happened = SwapStep::new(format!("SELECT 1 FROM {outgoing} LIMIT 0"));
+        for step in attachments.around(vec![rename, has_happened], attachments) {
+            match session.one(WHAT, &step.sql).await {
+                Err(MoveError::Refused { error, .. }) if step.tolerated.contains(&error.code) => {}
+                done => drop(done?),
+            }
+            fault::point("shadow.swap_step").await?;
+        }
+        if direction == Direction::Forward && !undo {
+            self.record_start(&mut session, Direction::Reverse).await?;
+        }
+        self.session = Some(session);
+        Ok(())
+    }
+}
