@@ -130,7 +130,8 @@ fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
     }
     for name in applied.user_variables.keys() {
         if !wanted.user_variables.contains_key(name) {
-            push_assignment(&mut list, format_args!("@{}=NULL", Quoted(name)));
+            // A plain NULL would keep the type that another session gave the variable.
+            push_assignment(&mut list, format_args!("@{}=CAST(NULL AS BINARY)", Quoted(name)));
         }
     }
     for (name, value) in &wanted.user_variables {

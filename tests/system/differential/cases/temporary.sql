@@ -120,6 +120,6 @@ CREATE TEMPORARY TABLE tset (a INT);
 INSERT INTO tset VALUES (4);
 SET @kept = 7;
 #! error 1054
-SET @kept = 8, @sum = (SELECT SUM(no_such_column) FROM tset);
-SELECT a, @kept, @sum FROM tset;
+SET @kept = 8, @unset = (SELECT SUM(no_such_column) FROM tset);
+SELECT a, @kept, @unset FROM tset;
 DROP TEMPORARY TABLE tset;

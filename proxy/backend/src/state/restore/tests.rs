@@ -244,7 +244,7 @@ fn one_difference_is_one_command() {
     );
     assert_eq!(
         diff(&other, &one).unwrap().commands.to_vec(),
-        [query("SET @@session.sql_mode=DEFAULT,@`x`=NULL")]
+        [query("SET @@session.sql_mode=DEFAULT,@`x`=CAST(NULL AS BINARY)")]
     );
     other = one.clone();
     other.set_database(Some("shop"));
