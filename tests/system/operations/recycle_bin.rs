@@ -16,6 +16,7 @@ async fn state(client: &mut Conn, table: &str) -> Result<Vec<String>> {
 async fn a_dropped_or_truncated_table_comes_back() -> Result<()> {
     let cluster = UpCluster::start(&["--shards", "2"], None).await?;
     let mut client = cluster.connect().await?;
+    ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
     let rows: Vec<String> = (1..=200).map(|id| format!("('m{id}', 1)")).collect();
     let statements = [
         "CREATE DATABASE d",
