@@ -71,7 +71,7 @@ impl Simulated {
             }
         } else if let Some(name) = name.strip_prefix('@') {
             let name = name[1..name.len() - 1].replace("``", "`");
-            if value == "NULL" {
+            if value == "NULL" || value == "CAST(NULL AS BINARY)" {
                 self.user_variables.remove(&name);
             } else {
                 self.user_variables.insert(name, value);
