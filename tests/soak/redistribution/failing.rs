@@ -248,6 +248,8 @@ fn every_fault_point_of_a_move_is_known() -> Result<()> {
             }
         }
     }
+    // These belong to online schema changes; the system suite's `online_alter` crashes at each.
+    found.retain(|point| !point.starts_with("shadow."));
     let known: BTreeSet<String> = POINTS.iter().map(|point| (*point).to_owned()).collect();
     ensure!(found == known, "there are {found:?}");
     Ok(())
