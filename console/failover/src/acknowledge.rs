@@ -26,12 +26,30 @@ impl Claim {
     /// A statement fails. The call can be retried.
     pub async fn acknowledge(&mut self, on: bool) -> Result<(), MemberError> {
         self.apply_all().await?;
-        self.execute_translated("STOP SLAVE").await?;
+        // Resuming from coordinates inside a transaction would skip its first events. Such a
+        // transaction is fetched again by GTID, and its acknowledgement covers all earlier ones.
+        let between = self.is_between_transactions().await?;
+        // MySQL's applier cannot stop inside one, but rolls it back when the I/O thread restarts.
+        if between || self.dialect == Dialect::Mariadb {
+            self.execute_translated("STOP SLAVE").await?;
+        }
         self.set_acknowledges(on).await?;
-        if on {
+        if on && between {
             self.acknowledge_received().await?;
         }
         self.execute_translated("START SLAVE").await
+    }
+
+    /// Whether the stopped I/O thread has received only whole transactions, all of them applied.
+    async fn is_between_transactions(&mut self) -> Result<bool, MemberError> {
+        let deadline = Instant::now() + APPLIER_STALL;
+        while self.place_received().await? != self.place_applied().await? {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(true)
     }
 
     /// Acknowledges events received before acknowledgement was enabled; commits waiting for them

@@ -17,7 +17,7 @@ use shardline_failover::{
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_mysql::account::Account;
 use shardline_tests::{
-    wait,
+    sql, wait,
     witness::{Clients, WitnessShard},
 };
 use std::time::{Duration, Instant};
@@ -109,4 +109,44 @@ async fn a_replica_that_is_added_during_switchovers_makes_no_second_primary() ->
     world.healthy().await?;
     ensure!(world.servers("s1").await?.len() == 3, "{}", world.journal().await?);
     world.check(&clients.finish().await?).await
+}
+
+/// The I/O thread can stop anywhere. A packet limit makes it stop between two rows of a transaction.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_received_in_part_is_whole_after_acknowledgement_is_enabled() -> Result<()> {
+    let mut world = FailoverFixture::start(2).await?;
+    world.settled().await?;
+    let servers = world.servers("s1").await?;
+    let (mut primary, mut replica) =
+        (world.connect(&servers[0]).await?, world.connect(&servers[1]).await?);
+    let mut claim = claim(&world, &servers[1], &premise(&world).await?).await?;
+    // The cluster's own supervisor would revoke the claim and repair the replica.
+    let supervisor = world.cluster.process().pid()?;
+    signal(supervisor, Signal::STOP)?;
+    sql::run(&mut replica, &["SET GLOBAL slave_max_allowed_packet = 65536"]).await?;
+    claim.acknowledge(false).await?;
+    let statements = [
+        "CREATE DATABASE scratch",
+        "CREATE TABLE scratch.t (id INT PRIMARY KEY, body LONGTEXT)",
+        "BEGIN",
+        "INSERT INTO scratch.t VALUES (1, 'small')",
+        "INSERT INTO scratch.t VALUES (2, REPEAT('x', 2000000))",
+        "COMMIT",
+    ];
+    sql::run(&mut primary, &statements).await?;
+    let deadline = Instant::now() + PATIENCE;
+    while claim.status().await?.replication.is_some_and(|threads| threads.receiving) {
+        ensure!(Instant::now() < deadline, "the I/O thread did not stop at the large row");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    sql::run(&mut replica, &["SET GLOBAL slave_max_allowed_packet = DEFAULT"]).await?;
+    claim.acknowledge(true).await?;
+    signal(supervisor, Signal::CONT)?;
+    wait::until("the replica has both rows", PATIENCE, || async {
+        let mut replica = world.connect(&servers[1]).await?;
+        let rows = sql::rows(&mut replica, "SELECT id FROM scratch.t").await?;
+        ensure!(rows.len() == 2, "it has {rows:?}");
+        Ok(())
+    })
+    .await
 }
