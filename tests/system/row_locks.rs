@@ -117,17 +117,31 @@ async fn a_limit_waits_for_a_row_that_may_come_back() -> Result<()> {
 }
 
 /// Runs the statements in two sessions at once, 25 times. `{n}` differs in every run.
+/// A COMMIT is occasionally refused because of the other session's in-doubt transaction. That is no
+/// InnoDB deadlock, and each session may retry once for it; any other error fails the test.
 async fn race(cluster: &Cluster, statements: &'static [&'static str]) -> Result<()> {
     let (gate, mut sessions) = (Arc::new(Barrier::new(2)), tokio::task::JoinSet::new());
     for session in 0..2 {
         let (mut client, gate) = (cluster.connect(0).await?, gate.clone());
         sessions.spawn(async move {
+            let mut retried = false;
             for round in 0..25 {
                 gate.wait().await;
-                for text in statements {
+                let mut next = 0;
+                while let Some(text) = statements.get(next) {
                     let text = text.replace("{n}", &(round * 2 + session).to_string());
                     let text = text.replace("{round}", &round.to_string());
-                    client.query_drop(&text).await.context(text)?;
+                    match client.query_drop(&text).await {
+                        Ok(()) => next += 1,
+                        Err(error)
+                            if text == "COMMIT"
+                                && !retried
+                                && error.to_string().contains("in-doubt transaction") =>
+                        {
+                            (next, retried) = (0, true);
+                        }
+                        Err(error) => return Err(error).context(text),
+                    }
                 }
             }
             anyhow::Ok(())
