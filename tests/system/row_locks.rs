@@ -117,31 +117,17 @@ async fn a_limit_waits_for_a_row_that_may_come_back() -> Result<()> {
 }
 
 /// Runs the statements in two sessions at once, 25 times. `{n}` differs in every run.
-/// A COMMIT is occasionally refused because of the other session's in-doubt transaction. That is no
-/// InnoDB deadlock, and each session may retry once for it; any other error fails the test.
 async fn race(cluster: &Cluster, statements: &'static [&'static str]) -> Result<()> {
     let (gate, mut sessions) = (Arc::new(Barrier::new(2)), tokio::task::JoinSet::new());
     for session in 0..2 {
         let (mut client, gate) = (cluster.connect(0).await?, gate.clone());
         sessions.spawn(async move {
-            let mut retried = false;
             for round in 0..25 {
                 gate.wait().await;
-                let mut next = 0;
-                while let Some(text) = statements.get(next) {
+                for text in statements {
                     let text = text.replace("{n}", &(round * 2 + session).to_string());
                     let text = text.replace("{round}", &round.to_string());
-                    match client.query_drop(&text).await {
-                        Ok(()) => next += 1,
-                        Err(error)
-                            if text == "COMMIT"
-                                && !retried
-                                && error.to_string().contains("in-doubt transaction") =>
-                        {
-                            (next, retried) = (0, true);
-                        }
-                        Err(error) => return Err(error).context(text),
-                    }
+                    client.query_drop(&text).await.context(text)?;
                 }
             }
             anyhow::Ok(())
@@ -165,6 +151,22 @@ async fn rows_that_are_locked_in_one_order_do_not_deadlock() -> Result<()> {
     race(&cluster, &[CHANGE]).await?;
     let states = "SELECT DISTINCT state FROM d.jobs WHERE id IN (1, 3, 4)";
     ensure!(cluster.connect(0).await?.query::<u64, _>(states).await? == [151]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_of_different_rows_do_not_deadlock() -> Result<()> {
+    let cluster = with_jobs(600).await?;
+    let mut client = cluster.connect(0).await?;
+    let table =
+        "CREATE TABLE d.g (id INT PRIMARY KEY, grp INT, n INT, KEY (grp)) SHARD BY HASH (id)";
+    sql::run(&mut client, &[table, "INSERT INTO d.g SELECT id, id % 50, 0 FROM d.jobs"]).await?;
+    // Without a shard key, both commits need the lock of the whole table on two shards.
+    const CHANGE: &str = "UPDATE d.g FORCE INDEX (grp) SET n = n + 1 WHERE grp = {n}";
+    for _ in 0..4 {
+        race(&cluster, &["BEGIN", CHANGE, "COMMIT"]).await?;
+    }
+    ensure!(client.query::<u64, _>("SELECT DISTINCT n FROM d.g").await? == [4]);
     Ok(())
 }
 

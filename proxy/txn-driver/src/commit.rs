@@ -19,14 +19,14 @@ use shardline_txn::{
     coordinator::Coordinator,
     forget::CommittedTxn,
     lock_key::{LockCheck, LockSet},
-    outcome::{BranchResolution, Outcome},
+    outcome::{BranchResolution, Decision, Outcome},
     rules::Rules,
     sql::{self, LockReads, OUT_OF_RANGE, StatementRole, TxnParticipants},
     xid::Xid,
 };
 use smallvec::SmallVec;
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{Arc, OnceLock},
     time::Instant,
 };
@@ -203,8 +203,10 @@ impl CommitDriver {
     }
 
     async fn run(mut self) -> CommitResult {
-        let fenced = self.distributed.clone();
-        let fenced = fenced.wait_until_fenced(self.machine.xid().incarnation);
+        let distributed = self.distributed.clone();
+        let entry = distributed.commits.enter(self.machine.xid(), &self.checks, &self.locks).await;
+        self.expect_lock_rows_of(&entry.earlier);
+        let fenced = distributed.wait_until_fenced(self.machine.xid().incarnation);
         tokio::pin!(fenced);
         let mut is_fenced = false;
         let mut wake: Option<Instant> = None;
@@ -232,6 +234,18 @@ impl CommitDriver {
                     Event::Time
                 }
             };
+        }
+    }
+
+    /// Lets the first packets pass the lock rows of those `earlier` transactions that have committed.
+    /// Finding these rows and their holders would take two more round trips.
+    fn expect_lock_rows_of(&mut self, earlier: &[(ShardId, BTreeSet<Xid>)]) {
+        let ledgers = &self.distributed.ledgers;
+        let has_committed = |xid: &Xid| ledgers.decision(*xid) == Some(Decision::Committed);
+        for (shard, xids) in earlier {
+            let Some(check) = self.own_checks.get_mut(shard) else { continue };
+            check.committed = xids.iter().copied().filter(has_committed).collect();
+            self.freed.insert(*shard, check.committed.clone());
         }
     }
 

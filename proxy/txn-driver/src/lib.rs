@@ -13,6 +13,7 @@ pub mod setup_steps;
 pub mod anchor;
 
 pub mod commit;
+mod commit_queue;
 pub(crate) mod guard;
 pub mod hold;
 
@@ -47,6 +48,7 @@ pub mod testing;
 
 use audit::follow::AuditFindings;
 use barrier::Barriers;
+use commit_queue::CommitQueue;
 use control::Control;
 use error::TxnError;
 use forget::LedgerDriver;
@@ -91,6 +93,8 @@ pub struct Distributed {
     holds: BlockedStatements,
     /// Reads that wait for a commit barrier.
     barriers: Barriers,
+    /// Orders commits whose locks conflict.
+    commits: CommitQueue,
     /// Allocates xids and forgets committed transactions.
     pub ledgers: Arc<LedgerDriver>,
     /// Resolves abandoned transactions and tracks stuck branches.
@@ -122,6 +126,7 @@ impl Distributed {
             raising,
             holds: BlockedStatements::default(),
             barriers: Barriers::default(),
+            commits: CommitQueue::default(),
             ledgers,
             recovery,
             background,

@@ -63,6 +63,7 @@ pub mod xid;
 pub mod outcome;
 pub mod rules;
 
+pub mod local_locks;
 pub mod lock_key;
 
 pub mod commit;

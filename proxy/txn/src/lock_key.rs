@@ -6,6 +6,7 @@
 //! key on both sides, and undoing a parent row that has gained another transaction's child would
 //! fail or cascade. A broadcast or single table has its own space.
 
+use crate::xid::Xid;
 use shardline_model::id::{GroupId, TableId};
 use smallvec::{SmallVec, smallvec};
 use std::{collections::BTreeSet, fmt};
@@ -160,6 +161,8 @@ pub struct LockCheck {
     /// Whole spaces (first and last key) that must have no `rlock` row: for a statement that does
     /// not identify its rows by key, and for the child tables of a broadcast table.
     pub spaces: SmallVec<[(LockKey, LockKey); 1]>,
+    /// Transactions that are known to have committed, so that their lock rows are no conflict.
+    pub committed: Vec<Xid>,
 }
 
 impl LockCheck {
@@ -191,7 +194,7 @@ impl LockCheck {
     /// Creates a check that conflicts with any lock, for a transaction with an unknown write set.
     pub fn everything() -> Self {
         let all = (LockKey([0; 16]), LockKey([u8::MAX; 16]));
-        Self { keys: SmallVec::new(), spaces: smallvec![all] }
+        Self { spaces: smallvec![all], ..Self::default() }
     }
 
     /// Adds another statement's check.
@@ -205,7 +208,7 @@ impl LockCheck {
             }
         }
         // A whole space subsumes its keys.
-        let Self { keys, spaces } = self;
+        let Self { keys, spaces, .. } = self;
         keys.retain(|key| !spaces.iter().any(|(first, last)| (*first..=*last).contains(key)));
         if keys.len() > LOCKS_PER_BRANCH_MAX {
             *self = Self::everything();
@@ -221,7 +224,7 @@ impl LockCheck {
     #[must_use]
     pub fn and(mut self, locks: &LockSet) -> Self {
         let keys = locks.keys().collect();
-        self.merge(&Self { keys, spaces: SmallVec::new() });
+        self.merge(&Self { keys, ..Self::default() });
         self
     }
 

@@ -146,15 +146,24 @@ impl Packet {
     fn then_check(self, check: &LockCheck, reads: LockReads) -> Self {
         // An overflow is an error under every sql_mode, and occurs only if a row matches.
         let fails = format!("{} + LENGTH(xid)", u64::MAX);
+        let committed = (!check.committed.is_empty())
+            .then(|| list(check.committed.iter().map(|xid| xid.to_bytes())));
         match handle_reads(check, reads) {
             Some(reads) => {
+                let fails = match committed {
+                    Some(xids) => format!("IF(xid IN ({xids}), 0, {fails})"),
+                    None => fails,
+                };
                 let looked = reads.fold(self, |packet, read| {
                     packet.then(StatementRole::Check, &format!("{read} WHERE {fails} LIMIT 1"))
                 });
                 Self { uses_handle: true, ..looked }
             }
             None => {
-                let condition = condition(check);
+                let condition = match committed {
+                    Some(xids) => format!("({}) AND xid NOT IN ({xids})", condition(check)),
+                    None => condition(check),
+                };
                 let sql = format!("SELECT {fails} FROM _shardline.rlock WHERE {condition} LIMIT 1");
                 self.then(StatementRole::Check, &sql)
             }
