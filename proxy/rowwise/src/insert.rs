@@ -5,6 +5,7 @@ use crate::{
     BATCH_ROWS, Host, Outcome, Run, Value,
     constraints::{DUPLICATE, is_violation},
     row::{Row, TableInfo, key_of, positions},
+    source_columns::SourceColumns,
     sql::{Expression, after_assignments, with_new_row},
 };
 use shardline_error::SqlError;
@@ -36,58 +37,57 @@ impl Outcome {
 impl<H: Host> Run<'_, H> {
     pub(crate) async fn insert(&mut self, insert: &Insert) -> Result<Outcome, H::Failure> {
         let info = self.info(&insert.table);
-        let mut rows = self.source(insert).await?;
-        let is_one = insert.query.is_none() && rows.len() == 1;
-        let size = if insert.query.is_some() { BATCH_ROWS } else { rows.len() };
+        let mode = self.settings.mode;
+        let source = SourceColumns::of(insert, self.catalog, mode);
         let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
+        let Some(query) = source.as_ref().map(|it| &it.query).or(insert.query.as_ref()) else {
+            let rows =
+                insert.rows.iter().map(|row| row.iter().map(|sql| Expression::of(sql, mode)));
+            let mut rows = new_rows(insert, rows)?;
+            self.insert_rows(insert, &info, &mut rows, &mut total).await?;
+            return Ok(Outcome {
+                counts: total.counts.filter(|_| insert.rows.len() != 1),
+                ..total
+            });
+        };
+        let is_locking = [&b"FOR UPDATE"[..], b"SHARE MODE", b"FOR SHARE"]
+            .iter()
+            .any(|end| query.to_ascii_uppercase().ends_with(end));
+        let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
+        let mut rows = self.host.query(&[query, lock].concat()).await?;
         if rows.is_empty() {
             self.return_row(&info, None).await?;
         }
-        for rows in rows.chunks_mut(size.max(1)) {
-            if let Some(outcome) = self.insert_together(insert, &info, rows).await? {
-                let is_generated =
-                    outcome.affected == rows.len() as u64 && self.generates_id(&info, &rows[0]);
-                total.add_rows(&outcome, rows.len(), is_generated);
-                continue;
-            }
-            self.return_row(&info, None).await?;
-            for row in rows {
-                let (outcome, is_generated) = Box::pin(self.insert_row(insert, &info, row)).await?;
-                total.add_rows(&outcome, 1, is_generated);
-            }
+        for rows in rows.chunks_mut(if source.is_some() { 1 } else { BATCH_ROWS }) {
+            let bound = source.as_ref().map(|source| source.bind(&mut rows[0]));
+            let mut rows =
+                new_rows(insert, rows.iter_mut().map(|row| row.drain(..).map(Expression::from)))?;
+            self.insert_rows(bound.as_ref().unwrap_or(insert), &info, &mut rows, &mut total)
+                .await?;
         }
-        Ok(Outcome { counts: total.counts.filter(|_| !is_one), ..total })
+        Ok(total)
     }
 
-    async fn source(&mut self, insert: &Insert) -> Result<Vec<NewRow>, H::Failure> {
-        let mode = self.settings.mode;
-        let given: Vec<Vec<Expression>> = match &insert.query {
-            Some(query) => {
-                let is_locking = [&b"FOR UPDATE"[..], b"SHARE MODE", b"FOR SHARE"]
-                    .iter()
-                    .any(|end| query.to_ascii_uppercase().ends_with(end));
-                let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
-                let rows = self.host.query(&[query, lock].concat()).await?.into_iter();
-                rows.map(|row| row.into_iter().map(Expression::from).collect()).collect()
-            }
-            None => insert
-                .rows
-                .iter()
-                .map(|row| row.iter().map(|sql| Expression::of(sql, mode)).collect())
-                .collect(),
-        };
-        let place = |(number, values): (usize, Vec<Expression>)| {
-            if !values.is_empty() && values.len() != insert.columns.len() {
-                let text = format!("Column count doesn't match value count at row {}", number + 1);
-                return Err(SqlError::of_program(1136, b"21S01", &text).into());
-            }
-            let mut row = vec![None; insert.table.columns.len()];
-            for (at, value) in insert.columns.iter().zip(values) {
-                row[*at] = Some(value).filter(|value| !value.is_default());
-            }
-            Ok(row)
-        };
-        given.into_iter().enumerate().map(place).collect()
+    /// Inserts at least one row, and adds the response to `total`.
+    async fn insert_rows(
+        &mut self,
+        insert: &Insert,
+        info: &TableInfo,
+        rows: &mut [NewRow],
+        total: &mut Outcome,
+    ) -> Result<(), H::Failure> {
+        if let Some(outcome) = self.insert_together(insert, info, rows).await? {
+            let is_generated =
+                outcome.affected == rows.len() as u64 && self.generates_id(info, &rows[0]);
+            total.add_rows(&outcome, rows.len(), is_generated);
+            return Ok(());
+        }
+        self.return_row(info, None).await?;
+        for row in rows {
+            let (outcome, is_generated) = Box::pin(self.insert_row(insert, info, row)).await?;
+            total.add_rows(&outcome, 1, is_generated);
+        }
+        Ok(())
     }
 
     /// Replaces the expressions and defaults for some columns by their values.
@@ -424,6 +424,25 @@ impl<H: Host> Run<'_, H> {
             ..done
         })
     }
+}
+
+/// Assigns each row's values to the statement's columns.
+fn new_rows<V: ExactSizeIterator<Item = Expression>>(
+    insert: &Insert,
+    rows: impl Iterator<Item = V>,
+) -> Result<Vec<NewRow>, SqlError> {
+    let place = |(number, values): (usize, V)| {
+        if ![0, insert.columns.len()].contains(&values.len()) {
+            let text = format!("Column count doesn't match value count at row {}", number + 1);
+            return Err(SqlError::of_program(1136, b"21S01", &text));
+        }
+        let mut row = vec![None; insert.table.columns.len()];
+        for (at, value) in insert.columns.iter().zip(values) {
+            row[*at] = Some(value).filter(|value| !value.is_default());
+        }
+        Ok(row)
+    };
+    rows.enumerate().map(place).collect()
 }
 
 fn insert_sql(info: &TableInfo, replaces: bool, ignores: bool, rows: &[NewRow]) -> Sql {

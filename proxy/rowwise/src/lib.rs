@@ -15,6 +15,7 @@ pub mod handler;
 mod insert;
 mod row;
 mod same_key;
+mod source_columns;
 mod sql;
 pub mod trigger;
 mod value;

@@ -124,7 +124,7 @@ pub(crate) fn with_new_row(
 }
 
 /// Returns the number of tokens from an opening parenthesis to its closing one.
-fn parenthesized(tokens: &Tokens<'_>, open: usize) -> usize {
+pub(crate) fn parenthesized(tokens: &Tokens<'_>, open: usize) -> usize {
     let mut depth = 0_usize;
     let close = (open..tokens.len()).find(|at| {
         match tokens.kind(*at) {

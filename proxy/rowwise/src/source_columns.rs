@@ -1,0 +1,111 @@
+//! The columns of an INSERT ... SELECT's source that its ON DUPLICATE KEY UPDATE reads. They are
+//! selected with each row, and replaced by that row's values.
+
+use crate::{
+    Value,
+    sql::{parenthesized, substitute},
+};
+use shardline_model::catalog::Catalog;
+use shardline_router::{
+    lexer::{Lexer, SqlMode, TokenKind, Tokens},
+    write_statement::{Insert, Sql},
+};
+use std::collections::BTreeSet;
+
+/// An upsert that may read its source.
+pub(crate) struct SourceColumns<'i> {
+    insert: &'i Insert,
+    mode: SqlMode,
+    /// The columns of the tables that the query names, and its column aliases, in lowercase.
+    names: BTreeSet<String>,
+    /// The references, in textual order.
+    references: Vec<Sql>,
+    /// The query, with the references as further columns.
+    pub(crate) query: Sql,
+}
+
+impl<'i> SourceColumns<'i> {
+    /// Returns `None` if no assignment reads the source, or further columns would change its rows.
+    pub(crate) fn of(insert: &'i Insert, catalog: &Catalog, mode: SqlMode) -> Option<Self> {
+        let query = insert.query.as_ref().filter(|_| !insert.on_duplicate.is_empty())?;
+        let tokens = Lexer::tokenize(query, mode).ok()?;
+        let (list, rest) = query.split_at(tokens.get(end_of_list(&tokens)?)?.span.range().start);
+        let names = column_names(&tokens, catalog);
+        let found = Self { insert, mode, names, references: Vec::new(), query: Sql::new() };
+        let mut references = Vec::new();
+        found.assignments(|reference| {
+            references.push(reference);
+            None
+        });
+        let query = [list, b",", &references.join(&b','), b" ", rest].concat();
+        (!references.is_empty()).then_some(Self { references, query, ..found })
+    }
+
+    /// Takes the further columns from a row of the query, and returns the upsert for that row.
+    pub(crate) fn bind(&self, row: &mut Vec<Value>) -> Insert {
+        let mut values = row.drain(row.len().saturating_sub(self.references.len())..);
+        let on_duplicate = self.assignments(|_| Some(format!("({})", values.next()?.sql()).into()));
+        Insert { on_duplicate, ..self.insert.clone() }
+    }
+
+    /// Returns the assignments, with each reference outside subqueries passed through `replace`.
+    fn assignments(&self, mut replace: impl FnMut(Sql) -> Option<Sql>) -> Vec<(usize, Sql)> {
+        let target = &self.insert.table;
+        let mut visit = |tokens: &Tokens<'_>, at: usize| {
+            let is = |at: usize, kind| tokens.kind(at) == Some(kind);
+            if is(at, TokenKind::LeftParen) && tokens.is_keyword(at + 1, "SELECT") {
+                return Some((parenthesized(tokens, at), None));
+            }
+            tokens.identifier(at)?;
+            let last = (at..).step_by(2).find(|last| !is(last + 1, TokenKind::Dot))?;
+            let name = tokens.identifier(last)?;
+            let is_of_source = if last > at {
+                tokens.identifier(last - 2)? != target.name
+                    || (last > at + 2 && tokens.identifier(at)? != target.database)
+            } else {
+                // After a value, a word is a keyword, as in INTERVAL 1 DAY.
+                !follows_value(tokens, at)
+                    && target.column_index(&name).is_none()
+                    && self.names.contains(&name.to_lowercase())
+            };
+            let text = (at..=last).flat_map(|at| tokens.text(at)).copied();
+            let is_column = is_of_source && !is(last + 1, TokenKind::LeftParen);
+            Some((last + 1 - at, is_column.then(|| replace(text.collect())).flatten()))
+        };
+        let assignments = self.insert.on_duplicate.iter();
+        assignments.map(|(column, sql)| (*column, substitute(sql, self.mode, &mut visit))).collect()
+    }
+}
+
+/// Returns the index of the FROM that ends the select list; `None` with DISTINCT.
+fn end_of_list(tokens: &Tokens<'_>) -> Option<usize> {
+    let opens = |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen);
+    let mut at = (0..tokens.len()).find(|at| !opens(*at))?;
+    while !tokens.is_keyword(at, "FROM") {
+        if at >= tokens.len()
+            || ["DISTINCT", "DISTINCTROW"].iter().any(|it| tokens.is_keyword(at, it))
+        {
+            return None;
+        }
+        at += if opens(at) { parenthesized(tokens, at) } else { 1 };
+    }
+    Some(at)
+}
+
+fn follows_value(tokens: &Tokens<'_>, at: usize) -> bool {
+    use TokenKind::{Decimal, Integer, RightParen, String};
+    matches!(tokens.kind(at.wrapping_sub(1)), Some(Decimal | Integer | RightParen | String))
+}
+
+fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for (at, name) in (1..tokens.len()).filter_map(|at| Some((at, tokens.identifier(at)?))) {
+        let ends_item =
+            tokens.kind(at + 1) == Some(TokenKind::Comma) || tokens.is_keyword(at + 1, "FROM");
+        let is_alias = tokens.is_keyword(at - 1, "AS") || (ends_item && follows_value(tokens, at));
+        names.extend((is_alias && !tokens.is_keyword(at, "END")).then(|| name.to_lowercase()));
+        let tables = catalog.databases.keys().filter_map(|database| catalog.table(database, &name));
+        names.extend(tables.flat_map(|table| &table.columns).map(|it| it.name.to_lowercase()));
+    }
+    names
+}
