@@ -123,6 +123,26 @@ impl Stream {
         Self::of(side, events, &Position::default())
     }
 
+    /// Returns where the first transaction after a [`gtid_state`] starts. Waits until there is one.
+    pub(crate) async fn position_after(
+        side: Side,
+        endpoint: &Endpoint,
+        gtids: &str,
+    ) -> Result<Position, MoveError> {
+        let mut stream = Self::open_after(side, endpoint, gtids).await?;
+        loop {
+            let Event { header, body, .. } = stream.event().await?;
+            match body {
+                EventBody::Rotate(rotate) => stream.file = rotate.file.to_string(),
+                EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => {
+                    let offset = header.end.saturating_sub(header.length).into();
+                    return Ok(Position { file: stream.file, offset });
+                }
+                _ => {}
+            }
+        }
+    }
+
     fn of(
         side: Side,
         events: Result<BinlogStream, Error>,

@@ -30,7 +30,6 @@ pub(crate) struct InitialCopy {
     pub(crate) names: FlowStateSql,
     pub(crate) tables: Vec<Arc<Table>>,
     pub(crate) run: Arc<InFlight>,
-    pub(crate) lanes: usize,
     /// Permits for chunks that are read but not yet written; `places_max` in total.
     pub(crate) places: Arc<Semaphore>,
     pub(crate) places_max: u32,
@@ -131,15 +130,15 @@ impl InitialCopy {
         session.one("writing a binlog marker", &self.names.mark(place, mark)).await?;
         fault::point("copy.marked").await?;
         let table = &self.tables[table];
-        let mut lanes = ChunkBuilder::new(self.lanes);
-        let rest = self.read_rows(session, table, range, &mut lanes).await?;
+        let mut builder = ChunkBuilder::default();
+        let rest = self.read_rows(session, table, range, &mut builder).await?;
         fault::point("copy.read").await?;
-        let bytes = lanes.bytes as u64;
+        let bytes = builder.bytes as u64;
         let chunk = ChunkRows {
             table: table.number,
-            rows: lanes.rows,
+            rows: builder.rows,
             bytes,
-            lanes: lanes.finish(),
+            groups: builder.groups,
             piece: rest.is_none().then_some(piece),
             permit: Arc::new(permit),
         };
@@ -153,7 +152,7 @@ impl InitialCopy {
         session: &mut Session,
         table: &Table,
         range: &KeyRange,
-        lanes: &mut ChunkBuilder,
+        builder: &mut ChunkBuilder,
     ) -> Result<Option<Vec<String>>, MoveError> {
         const WHAT: &str = "reading rows to copy";
         session.start_rows(WHAT, &range.select(table)).await?;
@@ -167,50 +166,29 @@ impl InitialCopy {
             let row = row.map_err(|_| MoveError::Answer { side: self.side, what: WHAT })?;
             tuple.clear();
             table.push_tuple(&mut tuple, &row)?;
-            let lane = table.worker_of_selected(&row, self.lanes)?;
-            lanes.push(lane, &tuple, table.guards_of_selected(&row));
-            if lanes.bytes > CHUNK_BYTES_MAX {
+            builder.push(&tuple, table.guards_of_selected(&row));
+            if builder.bytes > CHUNK_BYTES_MAX {
                 return table.key_literals(&row).map(Some);
             }
         }
     }
 }
 
-/// The rows of a chunk, grouped by apply worker and then by statement.
+/// The rows of a chunk, grouped by statement.
+#[derive(Default)]
 struct ChunkBuilder {
-    done: Vec<Vec<RowGroup>>,
-    open: Vec<RowGroup>,
+    groups: Vec<RowGroup>,
     rows: u64,
     bytes: usize,
 }
 
 impl ChunkBuilder {
-    fn new(lanes: usize) -> Self {
-        Self {
-            done: vec![Vec::new(); lanes],
-            open: vec![RowGroup::default(); lanes],
-            rows: 0,
-            bytes: 0,
-        }
-    }
-
-    fn push(&mut self, lane: usize, tuple: &[u8], guards: Vec<String>) {
-        if !self.open[lane].fits(tuple.len()) {
-            let full = std::mem::take(&mut self.open[lane]);
-            self.done[lane].push(full);
-        }
-        self.open[lane].push(tuple, guards.into_iter());
+    fn push(&mut self, tuple: &[u8], guards: Vec<String>) {
+        let mut group = self.groups.pop_if(|last| last.fits(tuple.len())).unwrap_or_default();
+        group.push(tuple, guards.into_iter());
+        self.groups.push(group);
         self.rows += 1;
         self.bytes += tuple.len();
-    }
-
-    fn finish(mut self) -> Vec<Vec<RowGroup>> {
-        for (done, open) in self.done.iter_mut().zip(self.open) {
-            if open.bytes() > 0 {
-                done.push(open);
-            }
-        }
-        self.done
     }
 }
 

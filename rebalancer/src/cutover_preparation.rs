@@ -3,6 +3,7 @@
 
 use crate::{
     binlog_stream,
+    checkpoint::{self, Checkpoint},
     error::{MoveError, Side},
     flow::sender,
     mover::{Mover, drain},
@@ -170,6 +171,7 @@ impl Mover {
         let from = sender(direction);
         let to = from.other();
         let (owner, mut receiver) = (self.session(from).await?, self.session(to).await?);
+        checkpoint::create_table(&mut receiver).await?;
         let receiver_name = binlog_stream::server_name(&mut receiver, to).await?;
         let drained = Duration::ZERO;
         let mut turn = CutoverPreparation { owner, receiver, receiver_name, anchors, drained };
@@ -201,15 +203,19 @@ impl Mover {
             let begun = Instant::now();
             drain(flow, &mut turn.owner, limit).await?;
             turn.drained = begun.elapsed();
+            if self.needs_repair() {
+                return Err(self.step("cut over", "it has not been verified since a failover"));
+            }
         }
         self.stop().await;
         let to = sender(direction).other();
-        let back = binlog_stream::end_of_log(&mut turn.receiver, to).await?;
+        let back = Checkpoint::take(&mut turn.receiver, to).await?;
         crate::fault::point("switch.before_record").await?;
-        let sql = self.names(direction).save_switch(epoch, &turn.receiver_name, &back);
+        let sql = self.names(direction).save_switch(epoch, &turn.receiver_name, &back.position);
         if turn.receiver.one("recording the cutover", &sql).await?.affected != 1 {
             return Err(MoveError::NotOwner { id: self.id().to_owned() });
         }
+        back.save(&mut turn.receiver, self.id()).await?;
         crate::fault::point("switch.recorded").await
     }
 }

@@ -103,8 +103,8 @@ pub enum MoveError {
     },
     /// The change stream started on a different server.
     #[error(
-        "the {side} changed from server {expected} to {found}, for example in a failover, so the \
-         saved binlog position is invalid; {}",
+        "the {side} changed from server {expected} to {found}, for example in a failover, and the \
+         new server has no GTID checkpoint of the move or lacks the binlog since then; {}",
         without_positions(*side)
     )]
     OtherServer {

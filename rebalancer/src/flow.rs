@@ -3,15 +3,17 @@
 
 use crate::{
     apply_worker::ApplyWorker,
-    binlog_stream::{self, Stream, StreamItem},
+    binlog_stream::{self, Stream},
+    checkpoint::{self, Checkpoint},
     copy,
+    dispatch::dispatch,
     error::{MoveError, Side},
     estimate::estimated_rows,
     fault,
-    in_flight::{ApplyWork, BinlogMarkers, ChunkRows, CopyProgress, InFlight},
+    in_flight::{BinlogMarkers, CopyProgress, InFlight},
     pace::JobThrottle,
     progress::{Progress, ProgressCounters},
-    route::{ChangeRouter, is_wanted},
+    route::ChangeRouter,
     session::{Session, WRITING},
     spec::MoveSpec,
     state::{self, Direction, FlowStateSql},
@@ -26,7 +28,10 @@ use shardline_mysql::{
     connection::{QueryResult, text},
 };
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 use tokio::{
@@ -40,6 +45,8 @@ const WORKER_BATCH_MAX: usize = 128;
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
 /// How often the flow's lag is measured.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(250);
+/// Minimum time between two GTID checkpoints.
+const CHECKPOINT_PERIOD: Duration = Duration::from_secs(2);
 /// The `move_mark.place` of heartbeats, distinct from those of the readers.
 const HEARTBEAT_PLACE: u32 = 1_000_000;
 /// The `move_mark.place` of drain requests.
@@ -104,6 +111,8 @@ pub(crate) struct Flow {
     pub(crate) meter: Arc<ProgressCounters>,
     pub(crate) state: watch::Sender<FlowState>,
     pub(crate) copied: watch::Sender<bool>,
+    /// The sender has had a failover, and no verification has passed since.
+    pub(crate) needs_repair: AtomicBool,
     pub(crate) pace: Arc<JobThrottle>,
     pub(crate) run: Mutex<Option<Arc<InFlight>>>,
 }
@@ -216,8 +225,9 @@ impl Flow {
         let (spec, names) = (self.spec.clone(), self.names.clone());
         let mut receiver = Session::open(to, endpoint(&spec, to), WRITING).await?;
         transaction(&mut receiver, "claiming the move", &names.claim()).await?;
-        let (record, written, copied) = self.read_state(&mut receiver).await?;
         let mut session = Session::open(from, endpoint(&spec, from), WRITING).await?;
+        self.follow_sender(&mut session, &mut receiver).await?;
+        let (record, written, copied) = self.read_state(&mut receiver).await?;
         let tables =
             self.tables.get_or_try_init(|| read_tables(&mut session, from, &spec)).await?.clone();
         self.begin_meter(&mut session, &tables, &copied).await?;
@@ -254,10 +264,22 @@ impl Flow {
         tasks.spawn(self.clone().save(receiver, run.clone()));
         tasks.spawn(self.clone().send_heartbeats(session, from, run.clone()));
         if copied.iter().any(|table| !table.done) {
-            self.spawn_copy(&mut tasks, tables, run, copied, record.lanes);
+            self.spawn_copy(&mut tasks, tables, run, copied);
         }
         self.state.send_replace(FlowState::Running);
         Err(first_error(&mut tasks).await)
+    }
+
+    async fn follow_sender(
+        &self,
+        sender: &mut Session,
+        receiver: &mut Session,
+    ) -> Result<(), MoveError> {
+        let (record, ..) = self.read_state(receiver).await?;
+        checkpoint::create_table(sender).await?;
+        let needs_repair = checkpoint::follow_sender(self, &record, sender, receiver).await?;
+        self.needs_repair.store(needs_repair, Ordering::SeqCst);
+        Ok(())
     }
 
     async fn read_state(
@@ -320,7 +342,6 @@ impl Flow {
         tables: Vec<Arc<Table>>,
         run: Arc<InFlight>,
         copied: Vec<CopyProgress>,
-        lanes: usize,
     ) {
         let (side, _) = self.sides();
         let places = u32::try_from(self.settings.chunks_max).unwrap_or(u32::MAX).max(1);
@@ -330,7 +351,6 @@ impl Flow {
             names: self.names.clone(),
             tables,
             run,
-            lanes,
             places: Arc::new(Semaphore::new(places as usize)),
             places_max: places,
             pace: self.pace.clone(),
@@ -382,14 +402,20 @@ impl Flow {
         }
     }
 
-    /// Writes heartbeat markers and measures the flow's lag.
+    /// Writes heartbeat markers and checkpoints, and measures the flow's lag.
     async fn send_heartbeats(
         self: Arc<Self>,
         mut session: Session,
         side: Side,
         run: Arc<InFlight>,
     ) -> Result<(), MoveError> {
+        let (mut pending, mut taken) =
+            (Checkpoint::take(&mut session, side).await?, Instant::now());
         loop {
+            if taken.elapsed() >= CHECKPOINT_PERIOD && run.applied() >= pending.position {
+                pending.save(&mut session, &self.names.id).await?;
+                (pending, taken) = (Checkpoint::take(&mut session, side).await?, Instant::now());
+            }
             let mark = self.marks.next();
             self.marks.heartbeat(mark);
             let sql = self.names.mark(HEARTBEAT_PLACE, mark);
@@ -441,69 +467,6 @@ async fn first_error(tasks: &mut JoinSet<Result<(), MoveError>>) -> MoveError {
     }
     tasks.shutdown().await;
     found.unwrap_or(MoveError::Stopped)
-}
-
-/// Reads the binlog and dispatches its changes to the apply workers.
-async fn dispatch(
-    mut stream: Stream,
-    mut router: ChangeRouter,
-    mut weigher: WeightFetcher,
-    lanes: Vec<mpsc::Sender<ApplyWork>>,
-    run: Arc<InFlight>,
-) -> Result<(), MoveError> {
-    let names = router.names();
-    let wanted = move |table: &shardline_binlog::TableMap| is_wanted(&names, table);
-    loop {
-        let (transaction, position) = match stream.next(&wanted).await? {
-            StreamItem::Transaction(transaction, position) => (transaction, position),
-            StreamItem::Position(position) => {
-                run.read_up_to(&position);
-                continue;
-            }
-        };
-        fault::point("stream.transaction").await?;
-        let weighed = weigher.weigh(&router.collect_unweighed(&transaction)?).await?;
-        router.weighed.extend(weighed);
-        let routed = router.route(&transaction, &position)?;
-        for mark in routed.marks {
-            match run.chunk_at(mark) {
-                Some(chunk) => {
-                    let chunk = chunk.await.map_err(|_| MoveError::Stopped)?;
-                    send_chunk(chunk, &position, &lanes, &run).await?;
-                }
-                None => run.begin_mark(&position, mark),
-            }
-        }
-        let used = routed.lanes.iter().filter(|ops| !ops.is_empty()).count();
-        if used == 0 {
-            run.read_up_to(&position);
-            continue;
-        }
-        let number = run.begin_changes(&position, used);
-        for (lane, ops) in lanes.iter().zip(routed.lanes) {
-            if !ops.is_empty() {
-                let work = ApplyWork::Changes { number, position: position.clone(), ops };
-                lane.send(work).await.map_err(|_| MoveError::Stopped)?;
-            }
-        }
-    }
-}
-
-async fn send_chunk(
-    chunk: ChunkRows,
-    position: &Position,
-    lanes: &[mpsc::Sender<ApplyWork>],
-    run: &InFlight,
-) -> Result<(), MoveError> {
-    let number = run.begin_chunk(position, &chunk);
-    let ChunkRows { table, lanes: rows, permit, .. } = chunk;
-    for (lane, rows) in lanes.iter().zip(rows) {
-        if !rows.is_empty() {
-            let work = ApplyWork::Rows { number, table, rows, permit: permit.clone() };
-            lane.send(work).await.map_err(|_| MoveError::Stopped)?;
-        }
-    }
-    Ok(())
 }
 
 /// Reads the copy progress of `count` tables.

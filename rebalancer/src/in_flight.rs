@@ -16,7 +16,7 @@ use std::{
     },
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 /// Maximum number of concurrent marker waiters.
 const WAITERS_MAX: usize = 10_000;
@@ -26,8 +26,8 @@ const WAITERS_MAX: usize = 10_000;
 pub(crate) struct ChunkRows {
     /// Index of the table within the move.
     pub(crate) table: usize,
-    /// The rows, grouped by apply worker and then by statement.
-    pub(crate) lanes: Vec<Vec<RowGroup>>,
+    /// The rows, grouped by statement.
+    pub(crate) groups: Vec<RowGroup>,
     /// Total number of rows.
     pub(crate) rows: u64,
     /// Bytes of their statements.
@@ -56,7 +56,7 @@ pub(crate) enum ApplyWork {
         number: u64,
         /// Index of the table within the move.
         table: usize,
-        /// This worker's rows, grouped by statement.
+        /// The rows, grouped by statement.
         rows: Vec<RowGroup>,
         /// Released once the rows are written.
         permit: Arc<OwnedSemaphorePermit>,
@@ -187,6 +187,8 @@ struct InFlightState {
 #[derive(Debug)]
 pub(crate) struct InFlight {
     inner: Mutex<InFlightState>,
+    /// Signalled when the last work in flight is written.
+    emptied: Notify,
     pub(crate) marks: Arc<BinlogMarkers>,
     pub(crate) meter: Arc<ProgressCounters>,
 }
@@ -201,7 +203,7 @@ impl InFlight {
         let pieces = |copied| TableCopyTracker { tracker: Tracker::default(), copied };
         let tables = copied.into_iter().map(pieces).collect();
         let inner = InFlightState { tables, applied: from, ..InFlightState::default() };
-        Self { inner: Mutex::new(inner), marks, meter }
+        Self { inner: Mutex::new(inner), emptied: Notify::new(), marks, meter }
     }
 
     /// Returns the position up to which the binlog is applied on the receiver.
@@ -243,9 +245,9 @@ impl InFlight {
         self.begin(0, point);
     }
 
-    /// Registers a chunk, with one part per apply worker that receives rows.
+    /// Registers a chunk, which one apply worker writes unless it is empty.
     pub(crate) fn begin_chunk(&self, position: &Position, chunk: &ChunkRows) -> u64 {
-        let lanes = chunk.lanes.iter().filter(|rows| !rows.is_empty()).count();
+        let lanes = usize::from(!chunk.groups.is_empty());
         let (table, piece, rows, bytes) = (chunk.table, chunk.piece, chunk.rows, chunk.bytes);
         let chunk = Some(Chunk { table, piece, rows, bytes });
         self.begin(lanes, Checkpoint { position: position.clone(), mark: None, chunk })
@@ -276,6 +278,16 @@ impl InFlight {
         let mut inner = self.inner.lock();
         inner.tracker.part_done(number);
         self.advance(&mut inner);
+        if inner.tracker.open() == 0 {
+            self.emptied.notify_one();
+        }
+    }
+
+    /// Waits until all registered work is written. Only one task may wait.
+    pub(crate) async fn wait_until_applied(&self) {
+        while self.inner.lock().tracker.open() > 0 {
+            self.emptied.notified().await;
+        }
     }
 
     fn advance(&self, inner: &mut InFlightState) {
@@ -343,7 +355,7 @@ mod tests {
             let permit = permits.clone().try_acquire_owned().expect("a permit");
             ChunkRows {
                 table: 0,
-                lanes: vec![],
+                groups: vec![],
                 rows: 3,
                 bytes: 9,
                 piece: Some(piece),

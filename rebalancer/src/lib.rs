@@ -20,8 +20,10 @@ mod binlog_stream;
 mod route;
 
 mod apply_worker;
+mod checkpoint;
 mod chunk;
 mod copy;
+mod dispatch;
 mod estimate;
 mod in_flight;
 mod lock_retry;
@@ -34,6 +36,7 @@ pub mod flow;
 mod latency_throttle;
 pub mod preflight;
 mod purge;
+mod repair;
 mod shadow;
 pub mod verify;
 mod weights;

@@ -4,6 +4,7 @@
 
 use crate::{
     binlog_stream,
+    checkpoint::{self, Checkpoint},
     error::{MoveError, Side},
     flow::{self, DRAIN_PLACE, Flow, FlowRecord, FlowSettings, FlowState, endpoint, sender},
     in_flight::BinlogMarkers,
@@ -150,9 +151,7 @@ impl Mover {
         let (mut source, mut target) =
             (self.session(Side::Source).await?, self.session(Side::Target).await?);
         for (session, side) in [(&mut source, Side::Source), (&mut target, Side::Target)] {
-            for sql in state::SETUP {
-                session.one(WHAT, sql).await?;
-            }
+            state::create_tables(session).await?;
             let version = session.one(WHAT, state::VERSIONS).await?.text(0);
             let version: Option<u32> = version.and_then(|text| text.parse().ok());
             if version != Some(state::VERSION) {
@@ -169,9 +168,10 @@ impl Mover {
         if flow::read_record(&mut target, &names).await?.is_some() {
             return Ok(());
         }
-        let at = binlog_stream::end_of_log(&mut source, Side::Source).await?;
+        let start = Checkpoint::take(&mut source, Side::Source).await?;
+        start.save(&mut source, self.id()).await?;
         let server = binlog_stream::server_name(&mut source, Side::Source).await?;
-        let mut statements = names.begin(0, self.settings.lanes, &server, &at);
+        let mut statements = names.begin(0, self.settings.lanes, &server, &start.position);
         statements.push(names.begin_tables(self.spec.tables.len()));
         flow::transaction(&mut target, WHAT, &statements).await?;
         Ok(())
@@ -196,15 +196,10 @@ impl Mover {
         Ok(CutoverRecords { forward: epoch(forward), reverse: epoch(reverse) })
     }
 
-    /// Whether the source differs from the server whose binlog the forward flow follows, as after a
-    /// failover. It is then unknown which of the replicated changes the source has.
-    ///
-    /// # Errors
-    /// A server cannot be queried.
-    pub async fn has_source_changed(&self) -> Result<bool, MoveError> {
-        let Some(record) = self.record(Direction::Forward).await? else { return Ok(false) };
-        let mut source = self.session(Side::Source).await?;
-        Ok(binlog_stream::server_name(&mut source, Side::Source).await? != record.sender)
+    /// Whether the running flow's sender has had a failover, so that [`Mover::verify`] must run before
+    /// a cutover.
+    pub fn needs_repair(&self) -> bool {
+        self.running.as_ref().is_some_and(|it| it.flow.needs_repair.load(Ordering::SeqCst))
     }
 
     async fn record(&self, direction: Direction) -> Result<Option<FlowRecord>, MoveError> {
@@ -273,6 +268,7 @@ impl Mover {
             meter: Arc::new(ProgressCounters::default()),
             state: watch::Sender::new(FlowState::Starting),
             copied: watch::Sender::new(false),
+            needs_repair: false.into(),
             pace: self.pace.clone(),
             run: Mutex::new(None),
         });
@@ -360,7 +356,8 @@ impl Mover {
         binlog_stream::end_of_log(&mut self.session(side).await?, side).await
     }
 
-    /// Compares the moving rows on both servers, online. The copy must be complete.
+    /// Compares the moving rows on both servers, online. The copy must be complete. After a failover
+    /// of the sender, rows that differ are copied again.
     ///
     /// # Errors
     /// A server cannot be queried, or the flow is not making progress.
@@ -378,7 +375,18 @@ impl Mover {
         };
         drained().await?;
         let tables = self.tables.get().cloned().ok_or(MoveError::Stopped)?;
-        verify::verify(&self.spec, tables, sender(flow.names.direction), drained).await
+        let repairs = self.needs_repair();
+        let mut report = verify::verify(flow, &tables, repairs, &drained).await?;
+        if repairs && !report.differences.is_empty() {
+            // A lost row in a later chunk may have held the unique value of an earlier row.
+            report = verify::verify(flow, &tables, repairs, &drained).await?;
+        }
+        if repairs && report.differences.is_empty() {
+            let mut session = self.session(sender(flow.names.direction)).await?;
+            checkpoint::set_needs_repair(&mut session, self.id(), false).await?;
+            flow.needs_repair.store(false, Ordering::SeqCst);
+        }
+        Ok(report)
     }
 
     /// Clears a cutover record that never reached the catalog and never will, so that the flow in
@@ -451,9 +459,7 @@ impl Mover {
         for side in [Side::Source, Side::Target] {
             let mut session = self.session(side).await?;
             // The move may have been cancelled before its state tables were created.
-            for sql in state::SETUP {
-                session.one("creating the move state tables", sql).await?;
-            }
+            state::create_tables(&mut session).await?;
             flow::transaction(&mut session, "deleting the move's state", &statements).await?;
         }
         Ok(())

@@ -33,9 +33,7 @@ pub(crate) async fn purge(
     gone: &AtomicU64,
 ) -> Result<(), MoveError> {
     let mut session = Session::open(side, endpoint(spec, side), WRITING).await?;
-    for sql in state::SETUP {
-        session.one("creating the move state tables", sql).await?;
-    }
+    state::create_tables(&mut session).await?;
     session.one(WHAT, &names.begin_purge()).await?;
     LockRetry::begin(&mut session).await?;
     for table in read_tables(&mut session, side, spec).await? {

@@ -4,6 +4,7 @@
 //! These rows contain the name of the owning driver. Every write checks that name, and changes
 //! nothing once another driver has claimed the flow.
 
+use crate::{checkpoint, error::MoveError, session::Session};
 use shardline_binlog::{literal, position::Position};
 
 /// Schema version of the state tables.
@@ -57,6 +58,12 @@ pub(crate) const SETUP: [&str; 8] = [
          step BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB",
     "INSERT IGNORE INTO _shardline.move_schema_version VALUES (1)",
 ];
+
+/// Creates the state tables, unless they exist.
+pub(crate) async fn create_tables(session: &mut Session) -> Result<(), MoveError> {
+    let sql = format!("{}; {}", SETUP.join("; "), checkpoint::TABLE);
+    session.run("creating the move state tables", sql.as_bytes()).await.map(drop)
+}
 
 /// Selects the latest schema version installed on a server.
 pub(crate) const VERSIONS: &str = "SELECT MAX(version) FROM _shardline.move_schema_version";
@@ -205,6 +212,26 @@ impl FlowStateSql {
         )
     }
 
+    /// Makes the flow and its apply workers continue at a position of another server.
+    pub(crate) fn change_sender(&self, sender: &str, at: &Position) -> Vec<String> {
+        let (flow, owned, file) = (self.flow(), self.owned(), quoted(&at.file));
+        let rest =
+            format!("log_file = {file}, log_offset = {} WHERE {flow} AND {owned}", at.offset);
+        vec![
+            format!("UPDATE _shardline.move_flow SET sender = {}, {rest}", quoted(sender)),
+            format!("UPDATE _shardline.move_lane SET {rest}"),
+        ]
+    }
+
+    /// Locks the flow's row; selects nothing after a cutover, or if another driver has taken over.
+    pub(crate) fn lock_flow(&self) -> String {
+        format!(
+            "SELECT 1 FROM _shardline.move_flow WHERE {} AND switched IS NULL AND {} FOR UPDATE",
+            self.flow(),
+            self.owned()
+        )
+    }
+
     /// Saves the position up to which an apply worker has applied its changes.
     pub(crate) fn save_lane(&self, lane: usize, at: &Position) -> String {
         format!(
@@ -278,7 +305,7 @@ impl FlowStateSql {
 
     /// Deletes all state of the move from a server.
     pub(crate) fn forget(&self) -> Vec<String> {
-        ["move_mark", "move_flow", "move_lane", "move_table", "move_purge"]
+        ["move_mark", "move_flow", "move_lane", "move_table", "move_purge", "move_checkpoint"]
             .map(|table| {
                 format!("DELETE FROM _shardline.{table} WHERE move_id = {}", quoted(&self.id))
             })

@@ -171,9 +171,9 @@ impl Table {
         })
     }
 
-    /// Returns the copy's select list: primary key, shard key, guards, then written columns.
+    /// Returns the copy's select list: primary key, guards, then written columns.
     pub(crate) fn select_list(&self) -> String {
-        let keys = self.primary.iter().chain(&self.shard_key).chain(&self.guards);
+        let keys = self.primary.iter().chain(&self.guards);
         let all = keys.chain(&self.written);
         let all: Vec<String> = all.map(|place| literal::selected(self.column(*place))).collect();
         all.join(", ")
@@ -204,7 +204,7 @@ impl Table {
         out: &mut Vec<u8>,
         row: &[Option<&[u8]>],
     ) -> Result<(), MoveError> {
-        let skipped = self.primary.len() + self.shard_key.len() + self.guards.len();
+        let skipped = self.primary.len() + self.guards.len();
         out.push(b'(');
         for (number, (place, value)) in
             self.written.iter().zip(row.iter().skip(skipped)).enumerate()
@@ -221,34 +221,13 @@ impl Table {
 
     /// The values of the guards of a row selected by [`Table::select_list`].
     pub(crate) fn guards_of_selected(&self, row: &[Option<&[u8]>]) -> Vec<String> {
-        let values = row.iter().skip(self.primary.len() + self.shard_key.len());
+        let values = row.iter().skip(self.primary.len());
         let literal = |(place, value): (&usize, &Option<&[u8]>)| {
             let value = (*value)?;
             literal::key_literal(&self.definition, self.column(*place), value).ok()
         };
         let values = self.guards.iter().zip(values).map(literal);
         values.map(|value| value.unwrap_or_else(|| "NULL".to_owned())).collect()
-    }
-
-    /// Returns the index of the apply worker for a selected row.
-    pub(crate) fn worker_of_selected(
-        &self,
-        row: &[Option<&[u8]>],
-        lanes: usize,
-    ) -> Result<usize, MoveError> {
-        let keys = self.primary.len();
-        let text = match self.spread {
-            WorkerPartitioning::SingleWorker => Vec::new(),
-            WorkerPartitioning::PrimaryKey => {
-                self.plain_text(row.iter().map(|value| value.unwrap_or_default()))
-            }
-            WorkerPartitioning::ShardKey => {
-                let key = row.get(keys..).unwrap_or_default().iter().copied();
-                let key = self.shard_key_of(key, &CanonicalValues::new())?;
-                hash::canonical_text(&key, self.units.types())
-            }
-        };
-        Ok(lane(self.number, &text, lanes))
     }
 
     fn plain_text<'a>(&self, values: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {

@@ -5,9 +5,9 @@
 use crate::{
     chunk::{self, KeyRange},
     error::{MoveError, Side},
-    flow::endpoint,
+    flow::{self, Flow, endpoint},
+    repair::RowRepair,
     session::{READING, Session},
-    spec::MoveSpec,
     table::Table,
 };
 use shardline_binlog::{
@@ -77,22 +77,30 @@ pub struct VerificationReport {
 
 type Hashes = BTreeMap<Vec<String>, Option<String>>;
 
-/// Compares all moving rows. `drained` waits until the receiver has caught up with the sender.
+/// Compares all moving rows. `drained` waits until the receiver has caught up with the sender. With
+/// `repairs`, a row is reported only if copying it again does not help.
 pub(crate) async fn verify<F>(
-    spec: &MoveSpec,
-    tables: Vec<Arc<Table>>,
-    from: Side,
+    flow: &Flow,
+    tables: &[Arc<Table>],
+    repairs: bool,
     drained: impl Fn() -> F,
 ) -> Result<VerificationReport, MoveError>
 where
     F: Future<Output = Result<(), MoveError>>,
 {
+    let (spec, from) = (&flow.spec, flow::sender(flow.names.direction));
     let mut sender = Session::open(from, endpoint(spec, from), READING).await?;
     let to = from.other();
     let mut receiver = Session::open(to, endpoint(spec, to), READING).await?;
     let mut verified = VerificationReport::default();
-    for table in tables {
-        let mut pair = TableVerifier { sender: &mut sender, receiver: &mut receiver, table };
+    let mut repair = match repairs {
+        true => Some(RowRepair::open(to, endpoint(spec, to), flow.names.clone()).await?),
+        false => None,
+    };
+    for table in tables.iter().cloned() {
+        let repair = repair.as_mut();
+        let mut pair =
+            TableVerifier { sender: &mut sender, receiver: &mut receiver, repair, table };
         let mut after = Vec::new();
         loop {
             let sql = chunk::boundary_sql(&pair.table, &after, ROWS, false);
@@ -111,6 +119,7 @@ where
 struct TableVerifier<'a> {
     sender: &'a mut Session,
     receiver: &'a mut Session,
+    repair: Option<&'a mut RowRepair>,
     table: Arc<Table>,
 }
 
@@ -175,6 +184,11 @@ impl TableVerifier<'_> {
                     continue;
                 }
                 if ours != now {
+                    left.push(key);
+                    continue;
+                }
+                if let Some(repair) = self.repair.as_mut().filter(|_| attempt + 1 < ATTEMPTS) {
+                    repair.copy(self.sender, &self.table, &key).await?;
                     left.push(key);
                     continue;
                 }
@@ -261,12 +275,14 @@ fn checksum(table: &Table, range: &KeyRange) -> String {
         format!("BIT_XOR(CAST(CONV(SUBSTRING(row_hash, {start}, 16), 16, 10) AS UNSIGNED))")
     };
     format!(
-        "SELECT COUNT(*), {}, {} FROM (SELECT {} AS row_hash FROM {} FORCE INDEX (PRIMARY) WHERE {}) AS t",
+        "SELECT COUNT(*), {}, {} FROM (SELECT {} AS row_hash FROM {} FORCE INDEX (PRIMARY) WHERE {} LIMIT {}) AS t",
         half(1),
         half(17),
         hash(table),
         table.sql_name,
-        range.inside(table)
+        range.inside(table),
+        // Without a limit the server merges the derived table, and hashes each row twice.
+        u64::MAX
     )
 }
 

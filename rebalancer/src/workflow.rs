@@ -61,6 +61,8 @@ pub struct MoveView {
     pub flow: FlowView,
     /// Verification found no differences.
     pub verified: bool,
+    /// The flow's sender has had a failover since the last verification.
+    pub needs_repair: bool,
     /// The last cutover attempt failed recently, so the next one must wait.
     pub backs_off: bool,
 }
@@ -148,7 +150,7 @@ fn incoming(wish: DesiredState, view: &MoveView) -> Step {
     if !copied {
         return Step::Wait(WaitReason::Copy);
     }
-    if !view.verified {
+    if !view.verified || view.needs_repair {
         return Step::Verify;
     }
     match wish {
@@ -171,6 +173,9 @@ fn outgoing(wish: DesiredState, view: &MoveView) -> Step {
     let FlowView::Running { direction: Direction::Reverse, calm, .. } = view.flow else {
         return Step::Start(Direction::Reverse);
     };
+    if view.needs_repair {
+        return Step::Verify;
+    }
     match wish {
         DesiredState::RollBack | DesiredState::Cancel => when_calm(calm, view, Direction::Reverse),
         DesiredState::GoOn(_) | DesiredState::Pause | DesiredState::Finish => Step::Idle,

@@ -66,10 +66,9 @@ pub fn changes(
             }
         }
     }
-    if let Some(rules) = &seed.rules
-        && catalog.rules != *rules
-    {
-        changes.push(Change::SetRules(rules.clone()));
+    if let Some(rules) = &seed.rules {
+        changes.extend((catalog.rules != *rules).then(|| Change::SetRules(rules.clone())));
+        changes.extend(seed.rotations.change(catalog));
     }
     for wanted in &seed.users {
         let known = catalog.users.get(&wanted.name).map(Arc::as_ref);
@@ -146,6 +145,7 @@ mod tests {
                 computes: false,
             }],
             rules: None,
+            rotations: Default::default(),
             users: vec![
                 SeedUser {
                     name: "root".into(),

@@ -1,7 +1,7 @@
 //! Exports the catalog as a `cluster.yaml`. Planning the export against the same catalog yields no
 //! steps. Passwords are omitted; an account declared without one keeps its current password.
 
-use crate::{SharedSettings, file::API_VERSION, step::StepKind};
+use crate::{SharedSettings, file::API_VERSION, rotation::Rotations, step::StepKind};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, TableRule, User},
     key::Literal,
@@ -131,6 +131,7 @@ fn databases(catalog: &Catalog, line: &mut impl FnMut(String)) -> Result<(), Str
     if !names.is_empty() {
         line("databases:".to_owned());
     }
+    let rotations = Rotations::of(catalog);
     for name in names {
         let Some(tables) = rules.get(name) else {
             line(format!("  {}: {{}}", scalar(name)));
@@ -146,6 +147,13 @@ fn databases(catalog: &Catalog, line: &mut impl FnMut(String)) -> Result<(), Str
             let entry = entry(&rule.clause).map_err(|why| {
                 format!("cannot export the rule for {name}.{table} to cluster.yaml: {why}")
             })?;
+            let entry = match (rotations.get(name, table), entry.strip_suffix('}')) {
+                (None, _) => entry,
+                (Some(rule), Some(open)) if !open.contains('\n') => {
+                    format!("{open}, rotation: {rule}}}")
+                }
+                (Some(rule), _) => format!("{entry}\n        rotation: {rule}"),
+            };
             line(format!("      {}:{entry}", scalar(table)));
         }
     }

@@ -4,6 +4,7 @@ use crate::{
     ValidationError, clause,
     environment::References,
     hosts::{self, HostSpec},
+    rotation::RotationSpec,
     settings::{Limits, PoliciesSpec, SettingsSpec},
 };
 use schemars::JsonSchema;
@@ -156,6 +157,8 @@ pub struct TableSpec {
     /// Key ranges of a range-sharded table, in ascending order.
     #[serde(default)]
     pub ranges: Vec<RangeSpec>,
+    /// Adds ranges ahead of time, and archives or drops old ones.
+    pub rotation: Option<RotationSpec>,
     /// Value lists of a list-sharded table.
     #[serde(default)]
     pub lists: Vec<ListSpec>,
@@ -364,7 +367,11 @@ impl ClusterFile {
         }
         for database in self.databases.values() {
             for (name, table) in &database.value.tables {
-                clause::render(&table.value).map_err(|message| {
+                let entry = &table.value;
+                let checked = clause::render(entry).and_then(|clause| {
+                    entry.rotation.iter().try_for_each(|rule| rule.check(entry, &clause))
+                });
+                checked.map_err(|message| {
                     ValidationError::at(table, format!("table {name}: {message}"))
                 })?;
             }

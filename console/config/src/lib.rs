@@ -5,6 +5,7 @@ pub mod clause;
 pub mod environment;
 pub mod file;
 pub mod hosts;
+pub mod rotation;
 pub mod seed;
 pub mod settings;
 

@@ -4,8 +4,12 @@
 //! Objects missing from the file are left alone unless `prune` is set, and an absent section is
 //! ignored. Nothing here moves rows: such steps are listed with the command that performs them.
 
+mod rotations;
 mod servers;
 mod tables;
+
+pub use rotations::rotations;
+pub(crate) use tables::follows_rule;
 
 #[cfg(test)]
 mod properties;
@@ -71,6 +75,7 @@ pub fn plan(catalog: &Catalog, wish: &DesiredState<'_>) -> Result<Vec<Step>, Str
     servers::plan(catalog, wish, &mut steps)?;
     plan_databases(catalog, wish, &mut steps);
     plan_rules(catalog, &rules, &mut steps);
+    rotations::plan(catalog, wish, &rules, &mut steps)?;
     tables::plan(catalog, &rules, &mut steps)?;
     steps.sort_by_key(|step| step.kind);
     Ok(steps)

@@ -1,6 +1,8 @@
 //! Converts a cluster file to a seed: the initial contents of a new cluster's catalog.
 
-use crate::{ClusterFile, ShardsSpec, SharedSettings, UserSpec, clause, file::ShardSpec};
+use crate::{
+    ClusterFile, ShardsSpec, SharedSettings, UserSpec, clause, file::ShardSpec, rotation::Rotations,
+};
 use serde_saphyr::Spanned;
 use shardline_model::{
     catalog::{ServerAddress, TableRule},
@@ -18,6 +20,8 @@ pub struct Seed {
     pub shards: Vec<SeedShard>,
     /// Sharding rules, matched by table name at CREATE TABLE. `None` keeps the existing rules.
     pub rules: Option<Vec<TableRule>>,
+    /// The rotation rules that belong to `rules`.
+    pub rotations: Rotations,
     /// Client accounts and their passwords.
     pub users: Vec<SeedUser>,
     /// Limits and settings for every proxy. `None` keeps the existing ones.
@@ -80,6 +84,7 @@ pub fn from_file(file: &ClusterFile) -> Result<Seed, String> {
         cluster: file.name().to_owned(),
         shards: servers.iter().map(shard).collect::<Result<_, _>>()?,
         rules: Some(rules(file)?),
+        rotations: Rotations::of_file(file),
         users: users(file),
         shared: Some(shared(file)),
         failover: file.policies.failover.map(Into::into),

@@ -8,6 +8,7 @@ pub mod view;
 pub mod cluster;
 
 pub mod recycle_bin;
+mod rotation;
 pub mod zones;
 
 pub mod access;

@@ -257,6 +257,7 @@ pub fn seed(
         cluster: state.cluster.clone(),
         shards: state.shards.iter().map(local).collect(),
         rules,
+        rotations: file.map(shardline_config::rotation::Rotations::of_file).unwrap_or_default(),
         users,
         shared: file.map(seed::shared),
         failover: file.and_then(|file| file.policies.failover).map(Into::into),

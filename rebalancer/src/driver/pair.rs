@@ -54,6 +54,7 @@ pub(super) fn empty_transfer_view(one: &Transfer, around: TransferContext) -> Mo
         checked: true,
         flow: FlowView::Running { direction, copied: true, calm: true },
         verified: true,
+        needs_repair: false,
         backs_off: around.backs_off,
     }
 }
@@ -94,21 +95,23 @@ impl ShardPair {
             None => self.mover.read_cutover_records().await?,
         };
         self.switches = Some((one.since, switches.clone()));
+        let flow = self.flow(LagRequirement::after(around.waited))?;
         Ok(MoveView {
             state: one.state,
             since: one.since,
             acknowledged: around.acknowledged,
             switches,
+            flow,
             checked: self.checked,
-            flow: self.flow(LagRequirement::after(around.waited))?,
             verified: self.verified,
+            needs_repair: self.mover.needs_repair(),
             backs_off: around.backs_off,
         })
     }
 
     fn flow(&mut self, asked: LagRequirement) -> Result<FlowView, MoveError> {
         let direction = match (self.mover.direction(), self.mover.state()) {
-            // The source has another primary: start again from the check step.
+            // The flow cannot resume on the new primary of the source: start again from the check step.
             (_, Some(FlowState::Failed(MoveError::OtherServer { side: Side::Source, .. }))) => {
                 (self.checked, self.verified, self.close_since) = (false, false, None);
                 return Ok(FlowView::Stopped);
@@ -163,10 +166,10 @@ impl ShardPair {
 
     /// Runs preflight checks. Schemas cannot change once every proxy has seen the transfer.
     async fn check(&mut self) -> Result<(), MoveError> {
-        if self.mover.has_source_changed().await? {
+        if let Some(FlowState::Failed(MoveError::OtherServer { .. })) = self.mover.state() {
             tracing::warn!(
                 source = %self.source,
-                "the source shard's primary changed; restarting the copy"
+                "cannot resume on the source shard's new primary; restarting the copy"
             );
             self.mover.purge(Side::Target).await?;
             self.mover.forget().await?;

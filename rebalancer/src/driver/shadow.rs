@@ -232,6 +232,7 @@ impl ShadowRun {
             Some([]) | None => FlowView::Stopped,
         };
         MoveView {
+            needs_repair: false,
             state: one.copy_state(),
             since: one.since,
             acknowledged: true,

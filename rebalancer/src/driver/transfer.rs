@@ -121,8 +121,8 @@ impl TransferRun {
         Some((one, catalog.jobs.get(&self.job)?.state.wish))
     }
 
-    /// Recreates the movers after a shard's primary changes. The new primary has everything written
-    /// on the old one; a change stream detects that its sender changed.
+    /// Recreates the movers after a shard's primary changes. Each flow then finds its
+    /// checkpoint in the new binlog.
     async fn follow_primaries(&mut self) -> Result<(), String> {
         let catalog = self.driver.meta.catalog();
         if self.pairs.iter().all(|pair| pair.is_current(&catalog)) {

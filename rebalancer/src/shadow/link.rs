@@ -161,9 +161,8 @@ impl ShardLink {
         let mapping = job.mapping(direction);
         let mapping =
             mapping.ok_or_else(|| cannot_revert("the old primary key cannot be restored"))?;
-        for sql in state::SETUP.into_iter().chain([replay::POSITIONS]) {
-            session.one(WHAT, sql).await?;
-        }
+        state::create_tables(&mut session).await?;
+        session.one(WHAT, replay::POSITIONS).await?;
         let gtids = replay::read_position(&mut session, &job, direction).await?;
         let stream = match (self.start.take(), gtids.filter(|gtids| !gtids.is_empty())) {
             (Some((server, at)), _) => Stream::open(SIDE, &self.endpoint, &server, &at).await?,
@@ -254,9 +253,8 @@ impl ShardLink {
         self.stop();
         self.start = None;
         let mut session = self.take_session().await?;
-        for sql in state::SETUP.into_iter().chain([replay::POSITIONS]) {
-            session.one(WHAT, sql).await?;
-        }
+        state::create_tables(&mut session).await?;
+        session.one(WHAT, replay::POSITIONS).await?;
         flow::transaction(&mut session, WHAT, &self.forget()).await?;
         let (new, old) = self.job.versions(Direction::Forward);
         session.one(WHAT, &format!("DROP TABLE IF EXISTS {new}, {old}")).await.map(drop)

@@ -55,9 +55,9 @@ pub(crate) fn spec(key_columns: Vec<String>) -> TableSpec {
 #[test]
 fn what_is_selected_and_written() {
     let table = table(&[&["k", "id"]]);
-    assert_eq!(table.select_list(), "`k`, `id`, `k`, `id`, `k`, `note`");
+    assert_eq!(table.select_list(), "`k`, `id`, `id`, `k`, `note`");
     assert_eq!(table.write_sql("REPLACE"), "REPLACE INTO `d`.`t` (`id`, `k`, `note`) VALUES ");
-    let row = [Some(&b"7"[..]), Some(b"1"), Some(b"7"), Some(b"1"), Some(b"7"), None];
+    let row = [Some(&b"7"[..]), Some(b"1"), Some(b"1"), Some(b"7"), None];
     let mut tuple = Vec::new();
     table.push_tuple(&mut tuple, &row).expect("a tuple");
     assert_eq!(tuple, b"(1,7,NULL)");
@@ -66,22 +66,6 @@ fn what_is_selected_and_written() {
     assert_eq!((&tuple.sql[..], tuple.guards.len()), (&b"(1,7,_latin1'a\\'b')"[..], 0));
     let literals = table.literals_of_image(&values).expect("literals");
     assert_eq!(table.any_key([&literals].into_iter()), "((`k` = 7 AND `id` = 1))");
-}
-
-#[test]
-fn both_ways_of_a_row_lead_to_one_lane() {
-    for keys in [&[&["k", "id"][..]][..], &[&["k", "id"], &["k", "note"]], &[&["id"], &["note"]]] {
-        let table = table(keys);
-        for number in 0..50 {
-            let text = number.to_string();
-            let text = Some(text.as_bytes());
-            let row = vec![text; 7];
-            let lane = table.worker_of_selected(&row, 7).expect("a lane");
-            let values = [Value::Int(number), Value::Int(number), Value::Null, Value::Null];
-            let key = table.key_of_image(&values, &CanonicalValues::new()).expect("a key");
-            assert_eq!(table.worker_of_image(&values, &key, 7), lane, "{keys:?}");
-        }
-    }
 }
 
 #[test]

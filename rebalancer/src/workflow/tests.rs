@@ -37,6 +37,7 @@ impl World {
             checked: self.checked,
             flow: self.flow,
             verified: self.verified,
+            needs_repair: false,
             backs_off: false,
         }
     }

@@ -12,6 +12,7 @@ mod new_server;
 mod odd_names;
 mod recycle_bin;
 mod replaced;
+mod rotation;
 mod steering;
 mod tables;
 mod together;

@@ -49,6 +49,12 @@ pub(super) fn plan(
     Ok(())
 }
 
+/// Returns whether a table is sharded as its rule says, and is not being resharded.
+pub(crate) fn follows_rule(catalog: &Catalog, table: &Table, rule: &TableRule) -> bool {
+    is_at_rest(catalog, table)
+        && parse(&rule.clause).is_ok_and(|clause| matches_clause(catalog, table, &clause))
+}
+
 /// Returns whether a table is not a view, not a global index and not being resharded.
 fn is_at_rest(catalog: &Catalog, table: &Table) -> bool {
     !table.is_view()

@@ -152,7 +152,8 @@ impl Configuring {
             }
             StepKind::Rule => {
                 let rules = planner::rules(&catalog, &wish).map_err(OperationError::usage)?;
-                Some(Change::SetRules(rules))
+                self.control.propose(Change::SetRules(rules)).await?;
+                planner::rotations(&catalog, &wish).change(&catalog)
             }
             StepKind::User => Some(user_change(wanted, &catalog, step)?),
             StepKind::Database => {

@@ -1,0 +1,69 @@
+//! Plans the changes to the rotation rules.
+
+use super::{DesiredState, full_name};
+use crate::{
+    rotation::{RotationSpec, Rotations},
+    step::{Step, StepAction, StepKind},
+};
+use shardline_model::catalog::{Catalog, TableRule};
+use std::collections::BTreeSet;
+
+/// Returns all desired rotation rules. A table's entry in the file replaces its earlier one.
+pub fn rotations(catalog: &Catalog, wish: &DesiredState<'_>) -> Rotations {
+    let (databases, mut rules) = (&wish.file.databases, Rotations::of(catalog));
+    rules.0.retain(|(database, table), _| {
+        let is_listed =
+            databases.get(database).is_some_and(|it| it.value.tables.contains_key(table));
+        !is_listed && !wish.prunes(databases.is_empty())
+    });
+    rules.0.extend(Rotations::of_file(wish.file).0);
+    rules
+}
+
+/// Adds a step for each changed rule. `steps` must already have those for the shards.
+pub(super) fn plan(
+    catalog: &Catalog,
+    wish: &DesiredState<'_>,
+    entries: &[TableRule],
+    steps: &mut Vec<Step>,
+) -> Result<(), String> {
+    let (now, then) = (Rotations::of(catalog), rotations(catalog, wish));
+    for key in now.0.keys().chain(then.0.keys()).collect::<BTreeSet<_>>() {
+        let (before, after) = (now.0.get(key), then.0.get(key));
+        if before == after {
+            continue;
+        }
+        let name = format!("{} rotation", full_name(&key.0, &key.1));
+        // A saved version was valid once, and must stay comparable with the catalog.
+        if let Some(rule) = after.filter(|_| !wish.whole) {
+            let planned = Catalog { rules: entries.to_vec(), ..catalog.clone() };
+            check(&planned, key, rule, steps).map_err(|why| format!("invalid {name}: {why}"))?;
+        }
+        let [old, new] = [before, after].map(|rule| rule.map(ToString::to_string));
+        let step = Step::new(StepKind::Rule, name, old, new);
+        steps.push(match after.and_then(|rule| rule.drop_after) {
+            Some(_) => step.destroying("irreversible: rows older than drop_after are deleted"),
+            None => step,
+        });
+    }
+    Ok(())
+}
+
+fn check(
+    catalog: &Catalog,
+    key: &(String, String),
+    rule: &RotationSpec,
+    steps: &[Step],
+) -> Result<(), String> {
+    for name in rule.shards.iter().chain(&rule.archive_on) {
+        let adds =
+            |it: &Step| (it.kind, it.sign, &it.name) == (StepKind::Shard, StepAction::Add, name);
+        if catalog.shard_named(name).is_none() && !steps.iter().any(adds) {
+            return Err(format!("shard {name} does not exist"));
+        }
+    }
+    for (table, rule) in Rotations([(key.clone(), rule.clone())].into()).tables(catalog) {
+        rule.group_of(catalog, table).map_err(|why| format!("table {}: {why}", table.name))?;
+    }
+    Ok(())
+}

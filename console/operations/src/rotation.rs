@@ -1,0 +1,159 @@
+//! Applies the rotation rules of `cluster.yaml`. Ranges are added and archived by ordinary rebalance
+//! jobs, and expired rows are deleted through the proxy, so that indexes and foreign keys follow.
+
+mod schedule;
+
+use crate::{Operations, PlanRequest, SCHEDULE_PAUSE, StartRequest, UntilRequest};
+use jiff::{Timestamp, civil::Date, tz::Offset};
+use shardline_admin::{
+    error::OperationError,
+    server::{Server, number},
+};
+use shardline_base::Shutdown;
+use shardline_config::{
+    planner::full_name,
+    rotation::{RotationSpec, Rotations},
+};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress, Table},
+    id::{ShardId, TableId},
+    sql::{quote_identifier, quote_qualified},
+};
+use shardline_mysql::account::Account;
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// Rows deleted per transaction.
+const DELETED_ROWS: u64 = 1_000;
+/// How long one table's rows are deleted before the rules are read again.
+const DELETE_TIME: Duration = Duration::from_secs(10);
+
+/// For each table, the day on which its expired rows were last all deleted, and the cutoff then.
+type Expired = HashMap<TableId, (Date, Date)>;
+
+impl Operations {
+    /// Applies the rules until `stop`, while this process runs the cluster's schedules.
+    pub async fn run_rotations(self: Arc<Self>, stop: Shutdown) {
+        let mut expired = Expired::new();
+        while stop.or(tokio::time::sleep(SCHEDULE_PAUSE)).await.is_some() {
+            if self.recovery.leads() {
+                stop.or(self.rotate_all(&mut expired)).await;
+            }
+        }
+    }
+
+    async fn rotate_all(&self, expired: &mut Expired) {
+        let (catalog, today) =
+            (self.control.catalog(), Offset::UTC.to_datetime(Timestamp::now()).date());
+        expired.retain(|_, (day, _)| *day == today);
+        for (table, rule) in Vec::from_iter(Rotations::of(&catalog).tables(&catalog)) {
+            let moved = self.move_ranges(&catalog, table, rule, today).await;
+            let cutoff = rule.drop_after.filter(|_| rule.group_of(&catalog, table).is_ok());
+            let cutoff =
+                cutoff.and_then(|kept| schedule::start(rule.every, today, -i32::from(kept)));
+            let mut deleted = Ok(false);
+            if let Some(cutoff) = cutoff.filter(|it| expired.get(&table.id) != Some(&(today, *it)))
+            {
+                deleted = self.delete_expired(table, rule, cutoff).await;
+                expired.extend((deleted == Ok(true)).then_some((table.id, (today, cutoff))));
+            }
+            for error in moved.err().into_iter().chain(deleted.err()) {
+                let table = full_name(&table.database, &table.name);
+                tracing::warn!(table, %error, "cannot rotate the table's ranges; will retry");
+            }
+        }
+    }
+
+    /// Starts the next job that the rule calls for, unless the table is being moved.
+    async fn move_ranges(
+        &self,
+        catalog: &Catalog,
+        table: &Table,
+        rule: &RotationSpec,
+        today: Date,
+    ) -> Result<(), OperationError> {
+        let group = rule.group_of(catalog, table).map_err(OperationError::usage)?;
+        let members =
+            || catalog.tables().filter(|it| it.group(catalog).is_some_and(|it| it.id == group.id));
+        let is_resharded =
+            catalog.reshards.values().any(|one| members().any(|it| it.id == one.table));
+        if catalog.move_of_group(group.id).is_some() || is_resharded {
+            return Ok(());
+        }
+        let named = |name: &String| {
+            let shard = catalog.shard_named(name).map(|shard| shard.id);
+            shard.ok_or_else(|| OperationError::not_found("shard", name))
+        };
+        let (open, archive) =
+            (catalog.open_shards(), rule.archive_on.as_ref().map(named).transpose()?);
+        let mut shards: Vec<ShardId> = rule.shards.iter().map(named).collect::<Result<_, _>>()?;
+        if shards.is_empty() {
+            shards.extend(open.iter().filter(|shard| Some(**shard) != archive));
+        }
+        shards.retain(|shard| open.contains(shard));
+        let archived =
+            || schedule::old_range(rule, group, archive.filter(|it| open.contains(it))?, today);
+        let Some((range, to)) = schedule::new_range(rule, group, &shards, today).or_else(archived)
+        else {
+            return Ok(());
+        };
+        let goal = PlanRequest {
+            tables: vec![full_name(&table.database, &table.name)],
+            range: Some(range),
+            to: vec![catalog.shard_name(to)],
+            ..PlanRequest::default()
+        };
+        let request =
+            StartRequest { goal: Some(goal), until: UntilRequest::Finished, ..Default::default() };
+        self.rebalancing.start(request).await.map(drop)
+    }
+
+    /// Deletes rows before `cutoff` for up to [`DELETE_TIME`]. Returns whether none is left.
+    async fn delete_expired(
+        &self,
+        table: &Table,
+        rule: &RotationSpec,
+        cutoff: Date,
+    ) -> Result<bool, OperationError> {
+        let login = self.recovery.own_login()?;
+        let address = ServerAddress { host: login.host, port: login.port, socket: None };
+        let account = Account { user: login.user, password: login.password, roots: None };
+        let mut proxy = Server::connect("(all)", &address, &account).await?;
+        proxy.run("SET foreign_key_checks = 1").await?;
+        // Rows that are read and not deleted then stay unlocked.
+        proxy.run("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
+        let name = quote_qualified(&table.database, &table.name);
+        let key = quote_identifier(&table.key_column_names().concat());
+        let delete = format!("DELETE FROM {name} WHERE {key} < '{cutoff}' LIMIT {DELETED_ROWS}");
+        let (begun, mut rows, mut is_done) = (Instant::now(), 0, false);
+        while !is_done && begun.elapsed() < DELETE_TIME && self.still_applies(table, rule) {
+            proxy.run(&delete).await?;
+            let deleted = number(&proxy.texts("SELECT ROW_COUNT()").await?.concat().concat());
+            (rows, is_done) = (rows + deleted, deleted == 0);
+        }
+        if rows > 0 {
+            tracing::info!(table = name, %cutoff, rows, "deleted expired rows");
+        }
+        Ok(is_done)
+    }
+
+    /// Whether neither the table nor its rule has changed.
+    fn still_applies(&self, table: &Table, rule: &RotationSpec) -> bool {
+        let catalog = self.control.meta.catalog();
+        Rotations::of(&catalog).tables(&catalog).any(|found| found == (table, rule))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shardline_config::rotation::StoredRotations;
+    use shardline_formats::{Walker, layout};
+
+    #[test]
+    fn the_record_does_not_change_without_a_new_version() {
+        layout::check("rotation-rules", 1, &Walker::json(&[]).layout::<StoredRotations>());
+    }
+}

@@ -1,0 +1,73 @@
+//! Reads a flow's binlog, and hands its changes and the copied chunks to the apply workers.
+//!
+//! Changes are partitioned by key. A chunk goes to one worker as a whole, because several that insert
+//! into one key range contend for its pages and split them in the middle. So that a row's chunk and
+//! its changes keep their order, the two kinds of work are never in flight together.
+
+use crate::{
+    binlog_stream::{Stream, StreamItem},
+    error::MoveError,
+    fault,
+    in_flight::{ApplyWork, ChunkRows, InFlight},
+    route::{ChangeRouter, is_wanted},
+    weights::WeightFetcher,
+};
+use shardline_binlog::TableMap;
+use std::{mem, sync::Arc};
+use tokio::sync::mpsc;
+
+/// Runs until the stream or a worker fails.
+pub(crate) async fn dispatch(
+    mut stream: Stream,
+    mut router: ChangeRouter,
+    mut weigher: WeightFetcher,
+    workers: Vec<mpsc::Sender<ApplyWork>>,
+    run: Arc<InFlight>,
+) -> Result<(), MoveError> {
+    let names = router.names();
+    let wanted = move |table: &TableMap| is_wanted(&names, table);
+    let (mut is_copying, mut next_worker) = (false, 0);
+    loop {
+        let (transaction, position) = match stream.next(&wanted).await? {
+            StreamItem::Transaction(transaction, position) => (transaction, position),
+            StreamItem::Position(position) => {
+                run.read_up_to(&position);
+                continue;
+            }
+        };
+        fault::point("stream.transaction").await?;
+        let weighed = weigher.weigh(&router.collect_unweighed(&transaction)?).await?;
+        router.weighed.extend(weighed);
+        let routed = router.route(&transaction, &position)?;
+        for mark in routed.marks {
+            let Some(chunk) = run.chunk_at(mark) else {
+                run.begin_mark(&position, mark);
+                continue;
+            };
+            let chunk = chunk.await.map_err(|_| MoveError::Stopped)?;
+            if !mem::replace(&mut is_copying, true) {
+                run.wait_until_applied().await;
+            }
+            let number = run.begin_chunk(&position, &chunk);
+            let ChunkRows { table, groups: rows, permit, .. } = chunk;
+            if !rows.is_empty() {
+                next_worker = (next_worker + 1) % workers.len();
+                let work = ApplyWork::Rows { number, table, rows, permit };
+                workers[next_worker].send(work).await.map_err(|_| MoveError::Stopped)?;
+            }
+        }
+        let used = routed.lanes.iter().filter(|ops| !ops.is_empty()).count();
+        if used == 0 {
+            run.read_up_to(&position);
+            continue;
+        }
+        if mem::take(&mut is_copying) {
+            run.wait_until_applied().await;
+        }
+        let number = run.begin_changes(&position, used);
+        for (worker, ops) in workers.iter().zip(routed.lanes).filter(|(_, ops)| !ops.is_empty()) {
+            let work = ApplyWork::Changes { number, position: position.clone(), ops };
+            worker.send(work).await.map_err(|_| MoveError::Stopped)?;
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Tests the rotation rules of `cluster.yaml` on a running cluster.
+
+use super::{check, ends_with};
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql, wait};
+use std::time::Duration;
+
+const RULE: &str = "{every: year, ahead: 1, archive_after: 2, archive_on: s3, drop_after: 6}";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_are_added_archived_and_dropped() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "3"], None).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+    let rows =
+        [-9, -4, 0, 3].map(|at| format!("({at}, UTC_DATE() + INTERVAL {at} YEAR, '2001-01-01')"));
+    for (table, key) in [("log", "day"), ("log_by_another_key", "other")] {
+        let create = format!(
+            "CREATE TABLE {table} (id INT PRIMARY KEY, day DATE NOT NULL, other DATE NOT NULL) \
+             SHARD BY RANGE ({key}) (VALUES LESS THAN (MAXVALUE) ON s1)"
+        );
+        sql::run(&mut client, &[create, format!("INSERT INTO {table} VALUES {}", rows.join(","))])
+            .await?;
+    }
+    let path = cluster.dir().join("rotation.yaml").display().to_string();
+    let file = format!(
+        "apiVersion: shardline/v1\ndatabases:\n  d:\n    tables:\n      \
+         'log*': {{shard_by: range(day), ranges: [{{on: s1}}], rotation: {RULE}}}\n"
+    );
+    tokio::fs::write(&path, file.replace("s3", "s9")).await?;
+    let refusal = ends_with(&cluster, 3, &["plan", "-f", &path]).await?;
+    ensure!(refusal.contains("shard s9 does not exist"), "{refusal}");
+    tokio::fs::write(&path, file).await?;
+    let plan = ends_with(&cluster, 0, &["plan", "-f", &path]).await?;
+    ensure!(plan.contains("irreversible"), "{plan}");
+    ends_with(&cluster, 0, &["apply", "-f", &path, "--yes"]).await?;
+
+    wait::until("the rotation", Duration::from_secs(240), async || {
+        for (shard, id) in [("s1", "0"), ("s2", "3"), ("s3", "-4")] {
+            let mut server = cluster.connect_shard(shard).await?;
+            let ids = sql::rows(&mut server, "SELECT id FROM d.log").await?;
+            ensure!(ids == [[id]], "{shard} has {ids:?}");
+        }
+        Ok(())
+    })
+    .await?;
+    ensure!(check(&cluster, "d", &["log", "log_by_another_key"]).await? == [3, 4]);
+    // The global index has lost the deleted row's entry.
+    sql::run(&mut client, &["INSERT INTO log VALUES (-9, UTC_DATE(), UTC_DATE())"]).await?;
+    let export = ends_with(&cluster, 0, &["export"]).await?;
+    ensure!(export.contains(RULE), "{export}");
+    ends_with(&cluster, 0, &["diff"]).await.map(drop)
+}
