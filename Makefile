@@ -84,7 +84,7 @@ package: ## build the release archive and Debian package in target/package
 guided: deps-bench ## build target/guided/shardline with profile-guided optimization (1 CPU hour)
 	benchmarks/guided.sh
 
-bench: deps-bench bench-build ## benchmark against peers into target/bench (under 40 min)
+bench: deps-bench bench-build ## benchmark against peers into target/bench (about 1 hour)
 	$(BENCH) run --results target/bench $(BENCH_FLAGS)
 	$(BENCH) idle --results target/bench
 	$(BENCH) scaling --results target/bench
@@ -92,6 +92,8 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (unde
 	$(BENCH) statements --results target/bench
 	$(BENCH) tpch --results target/bench
 	$(BENCH) moves --results target/bench
+	$(BENCH) alter --results target/bench
+	$(BENCH) growth --results target/bench
 
 bench-smoke budget: BENCH_PROFILE := $(QUICK)
 
@@ -103,6 +105,8 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) statements --smoke
 	$(BENCH) tpch --smoke
 	$(BENCH) moves --smoke
+	$(BENCH) alter --smoke
+	$(BENCH) growth --smoke
 
 bench-micro: ## run the microbenchmarks
 	$(CARGO) bench --locked -p shardline-benchmarks

@@ -42,6 +42,10 @@ enum Verb {
     Tpch(tpch::Args),
     /// Measure the copy speed of data moves and their effect on client latency
     Moves(moves::Args),
+    /// Measure online schema changes of a large table, and their reverts, under load
+    Alter(moves::alter::Args),
+    /// Measure the connections and memory of a large rebalance onto a new shard
+    Growth(moves::growth::Args),
 }
 
 fn main() -> ExitCode {
@@ -55,6 +59,8 @@ fn main() -> ExitCode {
         Verb::Transactions(args) => transactions::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpch(args) => tpch::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Alter(args) => moves::alter::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Growth(args) => moves::growth::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Moves(args) => moves::run(args).map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|error| {

@@ -1,8 +1,10 @@
 //! Benchmarks data moves: copy speed compared with `mariadb-dump | mariadb`, and client latency at
 //! 50% of peak throughput during the copy and during each cutover.
 
+pub mod alter;
 mod clients;
 mod fixture;
+pub mod growth;
 mod report;
 
 use anyhow::{Context, Result, ensure};
@@ -15,7 +17,7 @@ use std::{path::PathBuf, time::Duration};
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// Number of rows in the table; half of them move
-    #[arg(long, default_value_t = 400_000)]
+    #[arg(long, default_value_t = 2_000_000)]
     pub rows: u32,
     /// Number of copies, each alternating with a dump
     #[arg(long, default_value_t = 3)]

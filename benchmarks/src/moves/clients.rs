@@ -31,7 +31,9 @@ pub(super) struct Clients {
 
 /// The total work done by the clients.
 pub(super) struct ClientTotals {
-    statements: u64,
+    pub(super) statements: u64,
+    /// How many of the statements added 1 to a row's `n`.
+    pub(super) updates: u64,
     time: Duration,
 }
 
@@ -84,11 +86,12 @@ impl Clients {
     /// A statement failed or returned a wrong result.
     pub(super) async fn finish(self) -> Result<ClientTotals> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut statements = 0;
+        let (mut statements, mut updates) = (0, 0);
         for client in self.running {
-            statements += client.await.context("a client panicked")??;
+            let count = client.await.context("a client panicked")??;
+            (statements, updates) = (statements + count, updates + count / 2);
         }
-        Ok(ClientTotals { statements, time: self.begun.elapsed() })
+        Ok(ClientTotals { statements, updates, time: self.begun.elapsed() })
     }
 }
 

@@ -4,6 +4,7 @@ use super::clients::Clients;
 use crate::peers::binary;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{
     Cluster, ClusterConfig,
     server::{Server, account},
@@ -18,7 +19,7 @@ use std::{
 };
 
 /// Rows per INSERT.
-const INSERT_ROWS: u32 = 1_000;
+const INSERT_ROWS: u32 = 10_000;
 /// The slots of the first of two shards.
 pub(super) const HALF: Range<u16> = 0..8_192;
 /// Job polling interval.
@@ -26,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of polls, before a job reports a cutover, whose latency is attributed to it.
 const AROUND_LOOKS: usize = 25;
 /// A job that takes longer than this is considered stuck.
-const JOB_MAX: Duration = Duration::from_secs(600);
+const JOB_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) struct MoveFixture {
     pub(super) cluster: Cluster,
@@ -53,9 +54,14 @@ fn client(name: &str, server: &Server) -> Result<Command> {
 }
 
 impl MoveFixture {
+    /// The servers' settings. Their caches hold the data of every benchmark.
+    pub(super) fn tuning() -> ServerTuning {
+        ServerTuning { buffer_pool_mib: 2_048, ..ServerTuning::default() }
+    }
+
     pub(super) async fn start(rows: u32) -> Result<Self> {
-        let mut config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() };
-        config.tuning.buffer_pool_mib = 256;
+        let tuning = Self::tuning();
+        let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, tuning, ..Default::default() };
         let cluster = Cluster::start(config).await?;
         let mut control = cluster.connect(0).await?;
         let create = "CREATE TABLE b.row (id INT NOT NULL PRIMARY KEY, n INT NOT NULL, \
@@ -103,6 +109,20 @@ impl MoveFixture {
         );
         let rows = sql::rows(&mut self.control, &call).await?;
         rows.first().and_then(|row| row.first()).cloned().context("no job id was returned")
+    }
+
+    /// Starts a job that alters the table, and returns its id.
+    pub(super) async fn alter(&mut self, change: &str) -> Result<String> {
+        sql::run(&mut self.control, &[format!("ALTER TABLE b.row {change} ASYNC")]).await?;
+        sql::value(&mut self.control, "SELECT MAX(id) FROM shardline.jobs").await
+    }
+
+    /// Checks that the table has all its rows, and the effect of this many updates.
+    pub(super) async fn check_totals(&mut self, updates: u64) -> Result<()> {
+        let found = self.control.query_first("SELECT COUNT(*), SUM(n) FROM b.row").await?;
+        let expected = (self.rows, updates);
+        ensure!(found == Some(expected), "rows and updates are {found:?}, not {expected:?}");
+        Ok(())
     }
 
     /// Runs a job until it is ready. Returns its status and the duration of the copy.
@@ -166,7 +186,8 @@ impl MoveFixture {
                 return Ok(told);
             }
             ensure!(begun.elapsed() < JOB_MAX, "job {id} is stuck in phase {}", told.phase);
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // Frequent polls would load the servers, and count as client traffic for the throttle.
+            tokio::time::sleep((begun.elapsed() / 100).max(POLL_INTERVAL * 6)).await;
         }
     }
 }

@@ -29,6 +29,14 @@ pub(super) struct Report {
     pub(super) pauses_ms: Vec<(f64, f64)>,
 }
 
+/// Prints a report, and writes it to `name` in `directory`, if there is one.
+pub(super) fn publish(markdown: &str, directory: Option<&Path>, name: &str) -> Result<()> {
+    println!("{markdown}");
+    let Some(directory) = directory else { return Ok(()) };
+    fs::create_dir_all(directory).context("creating the results directory")?;
+    fs::write(directory.join(name), markdown).with_context(|| format!("writing {name}"))
+}
+
 fn sorted(figures: impl IntoIterator<Item = f64>) -> Vec<f64> {
     let mut all: Vec<f64> = figures.into_iter().collect();
     all.sort_by(f64::total_cmp);
@@ -86,9 +94,11 @@ impl Report {
         writeln!(
             text,
             "\n| metric | measured | target |\n|---|---|---|\n| copy rate / dump rate | {:.2} | \
-             at least 1 |\n| client p99, copy / baseline | {:.2} | at most {SLOWER_MAX} |\n| \
+             at least 2 |\n| copy rate, under load / idle | {:.2} | at least 0.25 |\n\
+             | client p99, copy / baseline | {:.2} | at most {SLOWER_MAX} |\n| \
              pause, p99 and max, ms | {:.0}, {:.0} | at most {p99_max}, {longest_max} |",
             dump / copy,
+            copy / self.yielding_s,
             self.copying.p99_ms / self.calm.p99_ms,
             at(&felt, 99),
             at(&felt, 100),
