@@ -8,8 +8,7 @@ mod rotations;
 mod servers;
 mod tables;
 
-pub use rotations::rotations;
-pub(crate) use tables::follows_rule;
+pub use rotations::{rotated_tables, rotations};
 
 #[cfg(test)]
 mod properties;

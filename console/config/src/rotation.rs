@@ -148,19 +148,6 @@ impl Rotations {
         self.0.get(&(database.to_owned(), table.to_owned()))
     }
 
-    /// Returns the tables that have a rule. One that is sharded differently from its entry has none, so
-    /// that no row expires by another column than the declared one.
-    pub fn tables<'a>(
-        &'a self,
-        catalog: &'a Catalog,
-    ) -> impl Iterator<Item = (&'a Table, &'a RotationSpec)> {
-        catalog.tables().filter(|_| !self.0.is_empty()).filter_map(|table| {
-            let entry = catalog.rule_for(&table.database, &table.name)?;
-            let rule = self.get(&entry.database, &entry.table)?;
-            crate::planner::follows_rule(catalog, table, entry).then_some((table.as_ref(), rule))
-        })
-    }
-
     /// Returns the change that stores these rules, or `None` if the catalog already has them.
     pub fn change(&self, catalog: &Catalog) -> Option<Change> {
         let stored = self.0.iter().map(|((database, table), rule)| (database, table, rule));

@@ -11,7 +11,7 @@ use shardline_admin::{
 };
 use shardline_base::Shutdown;
 use shardline_config::{
-    planner::full_name,
+    planner::{full_name, rotated_tables},
     rotation::{RotationSpec, Rotations},
 };
 use shardline_model::{
@@ -49,7 +49,7 @@ impl Operations {
         let (catalog, today) =
             (self.control.catalog(), Offset::UTC.to_datetime(Timestamp::now()).date());
         expired.retain(|_, (day, _)| *day == today);
-        for (table, rule) in Vec::from_iter(Rotations::of(&catalog).tables(&catalog)) {
+        for (table, rule) in Vec::from_iter(rotated_tables(&Rotations::of(&catalog), &catalog)) {
             let moved = self.move_ranges(&catalog, table, rule, today).await;
             let cutoff = rule.drop_after.filter(|_| rule.group_of(&catalog, table).is_ok());
             let cutoff =
@@ -143,7 +143,7 @@ impl Operations {
     /// Whether neither the table nor its rule has changed.
     fn still_applies(&self, table: &Table, rule: &RotationSpec) -> bool {
         let catalog = self.control.meta.catalog();
-        Rotations::of(&catalog).tables(&catalog).any(|found| found == (table, rule))
+        rotated_tables(&Rotations::of(&catalog), &catalog).any(|found| found == (table, rule))
     }
 }
 

@@ -1,11 +1,11 @@
 //! Plans the changes to the rotation rules.
 
-use super::{DesiredState, full_name};
+use super::{DesiredState, full_name, tables::follows_rule};
 use crate::{
     rotation::{RotationSpec, Rotations},
     step::{Step, StepAction, StepKind},
 };
-use shardline_model::catalog::{Catalog, TableRule};
+use shardline_model::catalog::{Catalog, Table, TableRule};
 use std::collections::BTreeSet;
 
 /// Returns all desired rotation rules. A table's entry in the file replaces its earlier one.
@@ -18,6 +18,19 @@ pub fn rotations(catalog: &Catalog, wish: &DesiredState<'_>) -> Rotations {
     });
     rules.0.extend(Rotations::of_file(wish.file).0);
     rules
+}
+
+/// Returns the tables that have a rule. One that is sharded differently from its entry has none, so
+/// that no row expires by another column than the declared one.
+pub fn rotated_tables<'a>(
+    rules: &'a Rotations,
+    catalog: &'a Catalog,
+) -> impl Iterator<Item = (&'a Table, &'a RotationSpec)> {
+    catalog.tables().filter(|_| !rules.0.is_empty()).filter_map(|table| {
+        let entry = catalog.rule_for(&table.database, &table.name)?;
+        let rule = rules.get(&entry.database, &entry.table)?;
+        follows_rule(catalog, table, entry).then_some((table.as_ref(), rule))
+    })
 }
 
 /// Adds a step for each changed rule. `steps` must already have those for the shards.
@@ -62,7 +75,7 @@ fn check(
             return Err(format!("shard {name} does not exist"));
         }
     }
-    for (table, rule) in Rotations([(key.clone(), rule.clone())].into()).tables(catalog) {
+    for (table, rule) in rotated_tables(&Rotations([(key.clone(), rule.clone())].into()), catalog) {
         rule.group_of(catalog, table).map_err(|why| format!("table {}: {why}", table.name))?;
     }
     Ok(())

@@ -50,7 +50,7 @@ pub(super) fn plan(
 }
 
 /// Returns whether a table is sharded as its rule says, and is not being resharded.
-pub(crate) fn follows_rule(catalog: &Catalog, table: &Table, rule: &TableRule) -> bool {
+pub(super) fn follows_rule(catalog: &Catalog, table: &Table, rule: &TableRule) -> bool {
     is_at_rest(catalog, table)
         && parse(&rule.clause).is_ok_and(|clause| matches_clause(catalog, table, &clause))
 }

@@ -210,14 +210,14 @@ INSERT INTO clerk VALUES (7, 1, 'a');
 UPDATE gtx SET id = 2 WHERE id = 1;
 
 -- ON DUPLICATE KEY UPDATE reads the source of a write that runs row by row.
-CREATE TABLE posting (clerk INT PRIMARY KEY, office INT, day INT, title VARCHAR(9)) /*!999999 SHARD BY HASH (clerk) */;
-INSERT INTO posting VALUES (7, 2, -3, 'it''s'), (8, 3, 4, NULL), (9, 1, 5, 'c');
-INSERT INTO clerk SELECT clerk, office, title FROM posting p ON DUPLICATE KEY UPDATE gtx = p.office, name = CONCAT(clerk.name, title, 1-day);
+CREATE TABLE assignment (clerk INT PRIMARY KEY, office INT, day INT, title VARCHAR(9)) /*!999999 SHARD BY HASH (clerk) */;
+INSERT INTO assignment VALUES (7, 2, -3, 'it''s'), (8, 3, 4, NULL), (9, 1, 5, 'c');
+INSERT INTO clerk SELECT clerk, office, title FROM assignment p ON DUPLICATE KEY UPDATE gtx = p.office, name = CONCAT(clerk.name, title, 1-day);
 SELECT * FROM clerk ORDER BY id;
-INSERT INTO clerk (id, gtx) SELECT clerk, 1 FROM posting ORDER BY 1 ON DUPLICATE KEY UPDATE name = CONCAT(schemas_.posting.day, DATE '2020-01-01' + INTERVAL 1 DAY);
+INSERT INTO clerk (id, gtx) SELECT clerk, 1 FROM assignment ORDER BY 1 ON DUPLICATE KEY UPDATE name = CONCAT(schemas_.assignment.day, DATE '2020-01-01' + INTERVAL 1 DAY);
 SELECT * FROM clerk ORDER BY id;
-INSERT INTO clerk (id, gtx) SELECT * FROM (SELECT MAX(clerk) AS latest, COUNT(*) n FROM posting) d ON DUPLICATE KEY UPDATE gtx = n, name = latest;
+INSERT INTO clerk (id, gtx) SELECT * FROM (SELECT MAX(clerk) AS latest, COUNT(*) n FROM assignment) d ON DUPLICATE KEY UPDATE gtx = n, name = latest;
 #! error 1452
-INSERT INTO clerk (id, gtx) SELECT clerk, office FROM posting ON DUPLICATE KEY UPDATE gtx = office + 1;
+INSERT INTO clerk (id, gtx) SELECT clerk, office FROM assignment ON DUPLICATE KEY UPDATE gtx = office + 1;
 SELECT * FROM clerk ORDER BY id;
 DROP DATABASE schemas_;
