@@ -170,11 +170,12 @@ fn outgoing(wish: DesiredState, view: &MoveView) -> Step {
     if view.switches.reverse > view.switches.forward {
         return Step::ClearCutoverRecord(Direction::Reverse);
     }
-    let FlowView::Running { direction: Direction::Reverse, calm, .. } = view.flow else {
+    let FlowView::Running { direction: Direction::Reverse, copied, calm } = view.flow else {
         return Step::Start(Direction::Reverse);
     };
     if view.needs_repair {
-        return Step::Verify;
+        // A reverse flow has nothing to copy, but reports that only once it has started.
+        return if copied { Step::Verify } else { Step::Wait(WaitReason::Copy) };
     }
     match wish {
         DesiredState::RollBack | DesiredState::Cancel => when_calm(calm, view, Direction::Reverse),

@@ -210,3 +210,13 @@ fn a_stream_that_is_never_close_is_not_waited_for_for_ever() {
         LagRequirement { lag_max: seconds(1), lasting: seconds(0) }
     );
 }
+
+#[test]
+fn a_repair_waits_until_the_reverse_flow_has_started() {
+    let step = |copied| {
+        let flow = FlowView::Running { direction: Direction::Reverse, copied, calm: false };
+        let view = MoveView { flow, needs_repair: true, ..World::new().view(MoveState::Outgoing) };
+        outgoing(DesiredState::RollBack, &view)
+    };
+    assert_eq!((step(false), step(true)), (Step::Wait(WaitReason::Copy), Step::Verify));
+}
