@@ -74,17 +74,9 @@ pub struct PlannedMove {
 }
 
 impl RebalancePlan {
-    /// Creates the plan for `groups`.
-    ///
-    /// # Errors
-    /// A goal is not possible for its group.
-    pub fn make(
-        catalog: &Catalog,
-        goal_text: String,
-        groups: &[(GroupSizes, Goal)],
-        max_mbps: Option<u32>,
-    ) -> Result<Self, PlanError> {
-        let mut plan = Self {
+    /// Creates a plan without moves.
+    pub fn new(catalog: &Catalog, goal_text: String) -> Self {
+        Self {
             goal: goal_text,
             epoch: catalog.epoch,
             state: catalog_hash(catalog),
@@ -94,23 +86,29 @@ impl RebalancePlan {
             minutes: 0.0,
             notes: Vec::new(),
             forecast: None,
-        };
-        for (sizes, goal) in groups {
-            let to = goal.placement(sizes)?;
-            for one in compute_moves(&sizes.placement, &to, &sizes.key_types)? {
-                plan.moves.extend(
-                    split_move(one).into_iter().map(|one| to_planned_move(catalog, sizes, one)),
-                );
-            }
         }
-        for one in &plan.moves {
-            plan.rows += one.rows;
-            plan.bytes += one.bytes;
+    }
+
+    /// Adds the moves of one group. It consumes the sizes, which can take a megabyte per group.
+    ///
+    /// # Errors
+    /// The goal is not possible for the group.
+    pub fn add_group(
+        &mut self,
+        catalog: &Catalog,
+        sizes: GroupSizes,
+        goal: &Goal,
+        max_mbps: Option<u32>,
+    ) -> Result<(), PlanError> {
+        let moves = compute_moves(&sizes.placement, &goal.placement(&sizes)?, &sizes.key_types)?;
+        for one in moves.into_iter().flat_map(split_move) {
+            let one = to_planned_move(catalog, &sizes, one);
+            self.rows += one.rows;
+            self.bytes += one.bytes;
+            self.moves.push(one);
+            self.minutes = estimate_minutes(self.rows, self.bytes, max_mbps);
         }
-        if !plan.moves.is_empty() {
-            plan.minutes = estimate_minutes(plan.rows, plan.bytes, max_mbps);
-        }
-        Ok(plan)
+        Ok(())
     }
 
     /// Converts the moves to the form that the catalog accepts.

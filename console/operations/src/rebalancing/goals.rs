@@ -33,7 +33,8 @@ impl Rebalancing {
             true => self.statistics.samples().await?,
             false => (Vec::new(), Vec::new()),
         };
-        let mut groups = Vec::new();
+        let mut plan = RebalancePlan::new(&catalog, describe_request(request));
+        let mut has_ranges = false;
         let (mut busy, mut servers) = (BTreeSet::new(), BTreeMap::new());
         // A goal that names keys is only weighed, which fine pieces do best.
         let is_general = request.all || request.drain.is_some();
@@ -55,14 +56,11 @@ impl Rebalancing {
                 sizes.add_load(&samples);
                 known_load(&sizes)?;
             }
-            groups.push((sizes, goal));
-        }
-        let mut plan =
-            RebalancePlan::make(&catalog, describe_request(request), &groups, request.max_mbps)
+            has_ranges |= !matches!(group.placement, Placement::Hash(_));
+            plan.add_group(&catalog, sizes, &goal, request.max_mbps)
                 .map_err(|error| refused(&error))?;
-        let is_ranged =
-            |(sizes, _): &(GroupSizes, Goal)| !matches!(sizes.placement, Placement::Hash(_));
-        if request.all && !request.allow_split && groups.iter().any(is_ranged) {
+        }
+        if request.all && !request.allow_split && has_ranges {
             plan.notes.push(
                 "declared ranges move whole; --allow-split balances them more evenly".to_owned(),
             );

@@ -68,7 +68,8 @@ fn busy_slots_go_to_the_shard_that_is_not() {
     sizes.add_load(&samples);
     assert_eq!(sizes.pieces.iter().map(|piece| piece.weight.load).sum::<u64>(), 100);
     let goal = Goal::Balance { onto: shards([1, 2]), by: Measure::Load };
-    let plan = RebalancePlan::make(&catalog, "even".into(), &[(sizes, goal)], None).unwrap();
+    let mut plan = RebalancePlan::new(&catalog, "even".into());
+    plan.add_group(&catalog, sizes, &goal, None).unwrap();
     let moved: usize = plan
         .moves
         .iter()
@@ -89,8 +90,8 @@ fn what_becomes_distributed_is_told() {
     let catalog = catalog();
     let samples = [sample(3.0, &[1, 2]), sample(1.0, &[1])];
     let goal = Goal::Move { units: Units::Slots(std::iter::once(2..3).collect()), to: ShardId(2) };
-    let plan =
-        RebalancePlan::make(&catalog, "move".into(), &[(sizes(&catalog), goal)], None).unwrap();
+    let mut plan = RebalancePlan::new(&catalog, "move".into());
+    plan.add_group(&catalog, sizes(&catalog), &goal, None).unwrap();
     let forecast = plan.forecast(&catalog, &samples).unwrap();
     let spread = |single_shard_statements, distributed_transactions, busiest_by_mean| {
         LoadDistribution { single_shard_statements, distributed_transactions, busiest_by_mean }
