@@ -17,6 +17,7 @@ use shardline_mysql::{account::Endpoint, connection::text};
 use std::time::{Duration, Instant};
 use std::{
     collections::VecDeque,
+    pin::pin,
     sync::{Arc, atomic::Ordering},
 };
 use tokio::sync::mpsc;
@@ -73,6 +74,16 @@ impl ApplyWorker {
                 match self.work.recv().await {
                     Some(work) => queue.push_back(work),
                     None => return Ok(()),
+                }
+            }
+            let mut due = pin!(self.run.changes_due());
+            while queue.len() < GATHERED_MAX
+                && matches!(queue.back(), Some(ApplyWork::Changes { .. }))
+            {
+                tokio::select! {
+                    biased;
+                    () = &mut due => break,
+                    Some(work) = self.work.recv() => queue.push_back(work),
                 }
             }
             while queue.len() < GATHERED_MAX

@@ -54,9 +54,11 @@ fn client(name: &str, server: &Server) -> Result<Command> {
 }
 
 impl MoveFixture {
-    /// The servers' settings. Their caches hold the data of every benchmark.
+    /// The servers' settings. Their caches hold the data of every benchmark, and their redo logs
+    /// have the size that `shardline deploy` chooses.
     pub(super) fn tuning() -> ServerTuning {
-        ServerTuning { buffer_pool_mib: 2_048, ..ServerTuning::default() }
+        let options = vec!["--innodb-log-file-size=512M".to_owned()];
+        ServerTuning { buffer_pool_mib: 2_048, options, ..ServerTuning::default() }
     }
 
     pub(super) async fn start(rows: u32) -> Result<Self> {
