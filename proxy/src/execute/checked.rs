@@ -17,7 +17,7 @@ use crate::{
 use shardline_backend::{BackendError, PooledConnection, TextLimits, TextResult};
 use shardline_txn::{
     commit::HolderState,
-    coordinator::{LOCK_TIMEOUT, RETRY_PAUSE},
+    coordinator::LOCK_TIMEOUT,
     lock_key::LockCheck,
     sql::{self, OUT_OF_RANGE, Packet, StatementRole},
 };
@@ -48,7 +48,7 @@ impl Executor {
         check: &LockCheck,
     ) -> Result<(), Failure> {
         self.step(|it| format!("run the statement on {}, and commit", it.shard_name(run.shard)));
-        let until = Instant::now() + LOCK_TIMEOUT;
+        let since = Instant::now();
         loop {
             let mut connection = self.connection(run.shard).await?;
             let ending = sql::check_and_commit(check, connection.lock_reads());
@@ -102,11 +102,13 @@ impl Executor {
             if is_kept {
                 self.warn_of_incomplete_rollback();
             }
-            let again = !is_kept && forwarded.end.kind == EndKind::Ok && Instant::now() < until;
+            let again =
+                !is_kept && forwarded.end.kind == EndKind::Ok && since.elapsed() < LOCK_TIMEOUT;
             if !again {
                 return Err(SqlError::locked_by_transaction(&name).into());
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            let distributed = self.shared.distributed.clone();
+            distributed.pause_for_holders(run.shard, check, since).await;
         }
     }
 

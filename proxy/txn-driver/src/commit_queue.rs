@@ -48,19 +48,38 @@ impl CommitQueue {
             let mut state = self.0.lock();
             for (shard, check) in checks {
                 let earlier = state.locks.conflicts(*shard, check);
-                ends.extend(
-                    earlier.iter().filter_map(|it| Some(state.running.get(it)?.subscribe())),
-                );
+                ends.extend(state.ends_of(&earlier));
                 entry.earlier.push((*shard, earlier));
             }
             state.locks.request(xid, &entry.locks);
             state.running.insert(xid, watch::Sender::new(()));
         }
-        let ended = futures_util::future::join_all(ends.iter_mut().map(watch::Receiver::changed));
         // After a timeout, the commit's own lock check finds the holder.
-        let _ = tokio::time::timeout(LOCK_TIMEOUT, ended).await;
+        let _ = tokio::time::timeout(LOCK_TIMEOUT, all_closed(ends)).await;
         entry
     }
+
+    /// Returns a future that ends with the running commits whose locks conflict with a check;
+    /// `None` if there are none.
+    pub(crate) fn end_of_conflicts(
+        &self,
+        shard: ShardId,
+        check: &LockCheck,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let state = self.0.lock();
+        let ends = state.ends_of(&state.locks.conflicts(shard, check));
+        (!ends.is_empty()).then(|| all_closed(ends))
+    }
+}
+
+impl QueueState {
+    fn ends_of(&self, commits: &BTreeSet<Xid>) -> Vec<watch::Receiver<()>> {
+        commits.iter().filter_map(|xid| Some(self.running.get(xid)?.subscribe())).collect()
+    }
+}
+
+async fn all_closed(mut ends: Vec<watch::Receiver<()>>) {
+    futures_util::future::join_all(ends.iter_mut().map(watch::Receiver::changed)).await;
 }
 
 impl Drop for QueueEntry<'_> {

@@ -5,12 +5,13 @@ use crate::{Distributed, anchor::holder_of};
 use shardline_model::id::ShardId;
 use shardline_txn::{
     commit::HolderState,
+    coordinator::{RETRY_PAUSE, lock_poll_pause},
     lock_key::LockCheck,
     outcome::Decision,
     sql::{self, HOLDERS_MAX},
     xid::Xid,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Instant};
 
 /// The holders of the conflicting locks on a shard.
 #[derive(Debug)]
@@ -33,6 +34,15 @@ impl AwaitedHolders {
 }
 
 impl Distributed {
+    /// Pauses a writer that has been waiting since `since` for locks that conflict with `check`. It
+    /// wakes as soon as this proxy's own holders are decided; those of other proxies are polled.
+    pub async fn pause_for_holders(&self, shard: ShardId, check: &LockCheck, since: Instant) {
+        match self.commits.end_of_conflicts(shard, check) {
+            Some(ended) => tokio::time::timeout(RETRY_PAUSE, ended).await.unwrap_or_default(),
+            None => tokio::time::sleep(lock_poll_pause(since.elapsed())).await,
+        }
+    }
+
     /// Finds the holders, other than `own`, of locks that conflict with `check` on a shard. All
     /// calls that share `waited` must run while the writer holds the same row locks.
     pub async fn holders(

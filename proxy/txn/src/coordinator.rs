@@ -12,6 +12,10 @@
 //! A participant's lock check runs in its own packet if that can see the latest commits. Otherwise
 //! it runs on a control connection; for a branch, before the branch prepares.
 
+mod lock_poll;
+
+pub use lock_poll::lock_poll_pause;
+
 use crate::{
     commit::{
         Alarm, BranchFate, Command, Commands, CommitEnding, DecideFailure, Event, HolderState,
@@ -21,6 +25,7 @@ use crate::{
     rules::{Rule, Rules},
     xid::Xid,
 };
+use lock_poll::next_lock_poll;
 use shardline_model::id::ShardId;
 use smallvec::{SmallVec, smallvec};
 use std::time::{Duration, Instant};
@@ -213,7 +218,7 @@ impl Coordinator {
             }
             HolderState::Held if now >= *until => self.abort(now, AbortReason::Locked(shard)),
             HolderState::Held => {
-                *again = Some(now + RETRY_PAUSE);
+                *again = Some(next_lock_poll(now, *until));
                 self.wake()
             }
         }
@@ -334,7 +339,7 @@ impl Coordinator {
                 self.abort(now, AbortReason::Locked(shard))
             }
             HolderState::Held => {
-                *state = BranchState::Locked { again: Some(now + RETRY_PAUSE), until };
+                *state = BranchState::Locked { again: Some(next_lock_poll(now, until)), until };
                 self.wake()
             }
         }

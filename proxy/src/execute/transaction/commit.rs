@@ -15,7 +15,7 @@ use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_txn::{
     commit::HolderState,
-    coordinator::{LOCK_TIMEOUT, RETRY_PAUSE},
+    coordinator::LOCK_TIMEOUT,
     guard::GUARD_WAIT_TIMEOUT,
     lock_key::{LockCheck, LockSet},
     outcome::{AbortReason, Outcome},
@@ -130,13 +130,13 @@ impl Executor {
     /// Waits until no in-doubt transaction's lock conflicts with `check`. False on timeout.
     pub(crate) async fn is_free(&self, shard: ShardId, check: &LockCheck) -> bool {
         let distributed = self.shared.distributed.clone();
-        let until = Instant::now() + LOCK_TIMEOUT;
+        let since = Instant::now();
         let mut waited = AwaitedHolders::default();
         loop {
             match distributed.holders(shard, check, None, &mut waited).await.holders {
                 HolderState::Free => return true,
-                HolderState::Held if Instant::now() >= until => return false,
-                HolderState::Held => tokio::time::sleep(RETRY_PAUSE).await,
+                HolderState::Held if since.elapsed() >= LOCK_TIMEOUT => return false,
+                HolderState::Held => distributed.pause_for_holders(shard, check, since).await,
             }
         }
     }

@@ -266,3 +266,13 @@ fn a_reader_is_looked_at_before_its_locks_go() {
     run.machine.checks.push((READER, CheckState::Looking { again: None, until: run.now }));
     run.check(Event::Checked(READER, HolderState::Free), &[Command::EndReader(READER)]);
 }
+
+#[test]
+fn lock_checks_back_off_from_one_millisecond() {
+    let mut run = Run::checking();
+    for pause in [1, 1, 2, 4, 8, 16, 32, 50, 50].map(Duration::from_millis) {
+        run.check(Event::Checked(ANCHOR, HolderState::Held), &[]);
+        run.after(pause / 2, &[]);
+        run.after(pause / 2, &[Command::Check(ANCHOR)]);
+    }
+}
