@@ -21,6 +21,7 @@ use shardline_model::{
     hash::canonical_text,
     id::{GroupId, ShardId, TableId},
     key::{Key, KeyType},
+    lock_scope::{LockScope, ROW_LOCKS_MAX, ROW_LOCKS_VERSION, RowAccess, RowHash},
 };
 use smallvec::SmallVec;
 use sqlparser::ast::Expr;
@@ -72,6 +73,8 @@ pub struct AccessedKey {
     pub canonical_text: Vec<u8>,
     /// The owning shard; None for a broadcast table, whose rows are on every shard.
     pub owner: Option<ShardId>,
+    /// Which of the key's rows are accessed. A key is listed once for each scope.
+    pub scope: LockScope,
 }
 
 impl AccessedRows {
@@ -82,7 +85,12 @@ impl AccessedRows {
         key_types: &[KeyType],
         catalog: &Catalog,
     ) -> Self {
-        let keys = keys.map(|keys| KeyOwner::of(table).listed(&keys, key_types, catalog));
+        let scope =
+            if table.has_one_row_per_key() { LockScope::Key } else { LockScope::KeyAndRows };
+        let scoped = |keys: Vec<Key>| {
+            KeyOwner::of(table).listed(keys.iter().map(|key| (key, scope)), key_types, catalog)
+        };
+        let keys = keys.map(scoped);
         Self { space: space_of(table), keys: keys.unwrap_or(Keys::Unpinned) }
     }
 }
@@ -165,6 +173,8 @@ struct SelectedRows {
     home: KeyOwner,
     /// The key predicates; None means any row.
     pins: Option<KeyPredicates>,
+    /// A single row is selected by its table and the predicates on its primary key.
+    scope: LockScope<(TableId, KeyPredicates)>,
 }
 
 /// How the owner of a key is determined.
@@ -185,11 +195,16 @@ impl KeyOwner {
     }
 
     /// Pairs keys with their owners. A key that no shard owns matches no row and is dropped.
-    fn listed(self, keys: &[Key], key_types: &[KeyType], catalog: &Catalog) -> Keys {
-        if keys.len() > KEYS_MAX {
+    fn listed<'k>(
+        self,
+        keys: impl Iterator<Item = (&'k Key, LockScope)> + Clone,
+        key_types: &[KeyType],
+        catalog: &Catalog,
+    ) -> Keys {
+        if keys.clone().count() > KEYS_MAX {
             return Keys::Unpinned;
         }
-        let touched = |key: &Key| {
+        let touched = |(key, scope): (&Key, LockScope)| {
             let owner = match self {
                 Self::Group(group) => {
                     let owner = catalog.groups.get(&group)?.placement.owner(key, key_types)?;
@@ -198,11 +213,16 @@ impl KeyOwner {
                 Self::All => None,
                 Self::Shard(shard) => Some(shard),
             };
-            Some(AccessedKey { canonical_text: canonical_text(key, key_types), owner })
+            Some(AccessedKey { canonical_text: canonical_text(key, key_types), owner, scope })
         };
-        let unique: BTreeSet<AccessedKey> = keys.iter().filter_map(touched).collect();
+        let unique: BTreeSet<AccessedKey> = keys.filter_map(touched).collect();
         Keys::Listed(unique.into_iter().collect())
     }
+}
+
+/// Whether a statement that accesses this many rows may lock each of them.
+fn may_lock_rows(count: usize, catalog: &Catalog) -> bool {
+    count <= ROW_LOCKS_MAX && catalog.version >= ROW_LOCKS_VERSION
 }
 
 /// Returns a table's key space.
@@ -215,6 +235,7 @@ pub(crate) fn space_of(table: &Table) -> RowKeySpace {
 
 /// The key-related parts of a statement that selects its rows by a condition.
 pub(crate) struct RowSelection<'a> {
+    pub(crate) catalog: &'a Catalog,
     pub(crate) facts: &'a BoundStatement,
     pub(crate) pieces: &'a Pieces<'a>,
     /// The tables written or locked.
@@ -251,16 +272,13 @@ impl AccessSetForm {
                 space: space_of(table),
                 home: KeyOwner::of(table),
                 pins: choice.pins(instance, table),
+                scope: choice.scope(instance, table),
             });
         }
         let called = choice.facts.called.iter().filter(|_| choice.change == Change::Lock);
         for table in called.flat_map(|called| &called.tables) {
             databases.add(table);
-            chosen.push(SelectedRows {
-                space: space_of(table),
-                home: KeyOwner::of(table),
-                pins: None,
-            });
+            chosen.push(SelectedRows::all(table));
         }
         let rows = Rows::Chosen(chosen);
         Self { databases: databases.into(), written: written.into(), rows }
@@ -272,7 +290,7 @@ impl AccessSetForm {
         let chosen = |table: &Table| {
             databases.add(table);
             written.push(name_of(table));
-            SelectedRows { space: space_of(table), home: KeyOwner::of(table), pins: None }
+            SelectedRows::all(table)
         };
         let rows = Rows::Chosen(tables.into_iter().map(chosen).collect());
         Self { databases: databases.into(), written: written.into(), rows }
@@ -329,12 +347,27 @@ impl AccessSetForm {
 }
 
 impl SelectedRows {
+    fn all(table: &Table) -> Self {
+        let (space, home) = (space_of(table), KeyOwner::of(table));
+        Self { space, home, pins: None, scope: LockScope::KeyAndRows }
+    }
+
     fn keys(&self, values: &Values<'_>, catalog: &Catalog) -> Keys {
         let Some(pins) = &self.pins else { return Keys::Unpinned };
-        match pins.listed(values) {
-            Some(keys) => self.home.listed(&keys, &pins.key_types, catalog),
-            None => Keys::Unpinned,
-        }
+        let Some(keys) = pins.listed(values) else { return Keys::Unpinned };
+        let scopes: SmallVec<[LockScope; 1]> = match &self.scope {
+            LockScope::Row((table, primary)) => match primary.listed(values) {
+                Some(rows) if may_lock_rows(rows.len() * keys.len(), catalog) => {
+                    let texts = rows.iter().map(|row| canonical_text(row, &primary.key_types));
+                    texts.map(|text| LockScope::Row(RowHash::of(*table, &text))).collect()
+                }
+                Some(_) | None => [LockScope::KeyAndRows].into(),
+            },
+            LockScope::Key => [LockScope::Key].into(),
+            LockScope::KeyAndRows => [LockScope::KeyAndRows].into(),
+        };
+        let keys = keys.iter().flat_map(|key| scopes.iter().map(move |scope| (key, *scope)));
+        self.home.listed(keys, &pins.key_types, catalog)
     }
 }
 
@@ -349,6 +382,33 @@ impl RowSelection<'_> {
                 Some(KeyPredicates::of_shard_key(self.facts, instance, table, sharding))
             }
             TableKind::Broadcast | TableKind::Single { .. } => self.primary_pins(instance, table),
+        }
+    }
+
+    /// Returns which rows of each key the statement accesses.
+    fn scope(&self, instance: usize, table: &Table) -> LockScope<(TableId, KeyPredicates)> {
+        if table.sharding().is_none() {
+            return LockScope::Key;
+        }
+        // A write that reads other rows of its keys must not act on in-doubt values.
+        let is_alone = self.facts.instances.len() == 1 && self.facts.called.is_none();
+        let assigned: Vec<usize>;
+        let access = match &self.change {
+            Change::Lock => RowAccess::Read,
+            Change::Delete if is_alone => RowAccess::Delete,
+            Change::Update(Some(changed)) if is_alone => {
+                assigned = changed.iter().map(|changed| changed.column).collect();
+                RowAccess::Update(&assigned)
+            }
+            Change::Delete | Change::Update(_) => return LockScope::KeyAndRows,
+        };
+        match self.catalog.lock_scope(table, access) {
+            LockScope::Row(()) => match self.primary_pins(instance, table) {
+                Some(primary) => LockScope::Row((table.id, primary)),
+                None => LockScope::KeyAndRows,
+            },
+            LockScope::Key => LockScope::Key,
+            LockScope::KeyAndRows => LockScope::KeyAndRows,
         }
     }
 

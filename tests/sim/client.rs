@@ -8,7 +8,10 @@ use crate::{
     proxy::{Open, Proxy},
     simulation::ACCOUNTS,
 };
-use shardline_model::id::{GroupId, ShardId};
+use shardline_model::{
+    id::{GroupId, ShardId},
+    lock_scope::{LockScope, RowHash},
+};
 use shardline_txn::{
     commit::HolderState,
     lock_key::{AffectedKeys, LockCheck, LockKey, LockSet, LockSpace},
@@ -20,16 +23,29 @@ const SPACE: LockSpace = LockSpace::Group(GroupId(1));
 
 /// Returns the write set. Two accounts on a shard share one shard key.
 fn touched(changes: &Changes) -> AffectedKeys {
-    AffectedKeys::Keys(changes.iter().map(|(account, _)| key_text(*account)).collect())
+    let keys = changes.iter().map(|(account, _)| (key_text(*account), scope(*account)));
+    AffectedKeys::Keys(keys.collect())
+}
+
+/// The accounts of every other shard key have row locks.
+fn scope(account: Account) -> LockScope {
+    match (account / (2 * crate::simulation::SHARDS)).is_multiple_of(2) {
+        true => LockScope::Key,
+        false => LockScope::Row(RowHash(account + 1)),
+    }
 }
 
 fn key_text(account: Account) -> Vec<u8> {
     (account / (2 * crate::simulation::SHARDS)).to_string().into_bytes()
 }
 
-/// Returns the lock for an account's shard key.
+/// Returns the lock that protects an account.
 pub(crate) fn lock_of(account: Account) -> LockKey {
-    LockKey::of_key(SPACE, &key_text(account))
+    let key = LockKey::of_key(SPACE, &key_text(account));
+    match scope(account) {
+        LockScope::Row(row) => key.row(row),
+        LockScope::Key | LockScope::KeyAndRows => key,
+    }
 }
 
 fn keys_of(changes: &Changes) -> Vec<LockKey> {

@@ -408,6 +408,7 @@ impl Commit {
                     true => self.keys(names.anchor),
                     false => Vec::new(),
                 };
+                proxy.network.may_crash_during_decision(names.anchor);
                 let packet = Packet::Decide { names: names.clone(), check };
                 match connection(names.anchor).request(packet).await {
                     Answer::Reply(Reply::Done) => commit::Event::Decided,

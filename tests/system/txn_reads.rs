@@ -2,6 +2,7 @@
 //! distributed transactions are running, delayed or aborted.
 
 mod parents;
+mod row_locks;
 mod strict;
 
 use anyhow::{Context, Result, ensure};

@@ -4,7 +4,10 @@
 use anyhow::Result;
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_local::settings::ServerTuning;
-use shardline_model::id::{GroupId, Incarnation, ShardId};
+use shardline_model::{
+    id::{GroupId, Incarnation, ShardId},
+    lock_scope::LockScope,
+};
 use shardline_tests::{Server, server::mysql_programs, sql as run};
 use shardline_txn::{
     lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace},
@@ -27,7 +30,7 @@ fn names(counter: u64) -> TxnParticipants<'static> {
 }
 
 fn key(text: &str) -> AffectedKeys {
-    AffectedKeys::Keys(vec![text.as_bytes().to_vec()])
+    AffectedKeys::Keys(vec![(text.as_bytes().to_vec(), LockScope::Key)])
 }
 
 fn locks(text: &str) -> LockSet {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 38] = [
+const ALLOWED: [(&str, &str); 39] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -14,7 +14,8 @@ const ALLOWED: [(&str, &str); 38] = [
     ("wire", ""),
     ("binlog", ""),
     ("lexer", "model"),
-    ("router", "model lexer"),
+    ("syntax", ""),
+    ("router", "model lexer syntax"),
     ("txn", "model"),
     ("sim", "model txn"),
     ("merge", "router wire"),
@@ -57,7 +58,7 @@ const SERVICES: &str =
 const ROOMS: [(&str, &[&str]); 8] = [
     ("openraft", &["meta"]),
     ("redb", &["meta"]),
-    ("sqlparser", &["router"]),
+    ("sqlparser", &["syntax", "router"]),
     ("mysql_async", &["admin", "backup", "failover", "local", "console", "tests", "benchmarks"]),
     ("object_store", &["backup"]),
     ("age", &["backup"]),

@@ -24,6 +24,7 @@ pub mod guard;
 pub mod hash;
 pub mod id;
 pub mod key;
+pub mod lock_scope;
 pub mod lookup;
 pub mod moves;
 pub mod pattern;

@@ -25,7 +25,7 @@ pub struct LocalLocks {
 impl LocalLocks {
     /// Returns the commits whose locks conflict with a check on a shard.
     pub fn conflicts(&self, shard: ShardId, check: &LockCheck) -> BTreeSet<Xid> {
-        let ranges = check.keys.iter().map(|key| (*key, *key)).chain(check.spaces.iter().copied());
+        let ranges = check.keys.iter().map(|key| (*key, *key)).chain(check.ranges.iter().copied());
         ranges
             .flat_map(|(first, last)| self.latest.range((shard, first)..=(shard, last)))
             .map(|(_, xid)| *xid)
@@ -55,7 +55,10 @@ impl LocalLocks {
 mod tests {
     use super::*;
     use crate::lock_key::{AffectedKeys, LockSpace};
-    use shardline_model::id::{GroupId, Incarnation};
+    use shardline_model::{
+        id::{GroupId, Incarnation},
+        lock_scope::LockScope,
+    };
 
     const SPACE: LockSpace = LockSpace::Group(GroupId(1));
     const SHARD: ShardId = ShardId(1);
@@ -73,7 +76,8 @@ mod tests {
         let mut locks = LocalLocks::default();
         locks.request(xid(1), &[lock("a"), lock("b")]);
         locks.request(xid(2), &[lock("a")]);
-        let keyed = LockCheck::of(SPACE, &AffectedKeys::Keys(vec![b"a".to_vec()]));
+        let keyed =
+            LockCheck::of(SPACE, &AffectedKeys::Keys(vec![(b"a".to_vec(), LockScope::Key)]));
         let whole = LockCheck::of(SPACE, &AffectedKeys::Unpinned);
         assert_eq!(locks.conflicts(SHARD, &keyed), [xid(2)].into());
         assert_eq!(locks.conflicts(SHARD, &whole), [xid(1), xid(2)].into());

@@ -5,11 +5,20 @@
 //! shard key locks its rows in all of them: a foreign key or join between them has the same shard
 //! key on both sides, and undoing a parent row that has gained another transaction's child would
 //! fail or cascade. A broadcast or single table has its own space.
+//!
+//! Locks have three levels: a space, a key, and a row within a key. A lock conflicts with those
+//! above it, and [`LockScope`] says whether a statement conflicts with those below.
 
 use crate::xid::Xid;
-use shardline_model::id::{GroupId, TableId};
+use shardline_model::{
+    id::{GroupId, TableId},
+    lock_scope::{LockScope, ROW_LOCKS_MAX, RowHash},
+};
 use smallvec::{SmallVec, smallvec};
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum keys that a transaction locks individually in one space on one shard. Beyond it, the
@@ -37,8 +46,8 @@ impl LockSpace {
     }
 }
 
-/// The key of an `rlock` row, `BINARY(16)`: the space and a 64-bit hash. A hash collision only
-/// causes an unnecessary wait.
+/// The key of an `rlock` row, `BINARY(16)`: the space and a 64-bit hash of the key. A row's lock
+/// has the row's hash in the last 32 bits. A hash collision only causes an unnecessary wait.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockKey(pub [u8; 16]);
 
@@ -64,11 +73,28 @@ impl LockKey {
         Self((u128::from(space.number()) << 64 | u128::from(hash)).to_be_bytes())
     }
 
+    /// The lock of a row with this key.
+    pub fn row(self, row: RowHash) -> Self {
+        self.with_last_bits(row.0.max(1))
+    }
+
+    /// The range that contains this key's lock and those of its rows.
+    fn with_rows(self) -> LockRange {
+        (self.with_last_bits(0), self.with_last_bits(u32::MAX))
+    }
+
+    fn with_last_bits(self, bits: u32) -> Self {
+        Self((u128::from_be_bytes(self.0) >> 32 << 32 | u128::from(bits)).to_be_bytes())
+    }
+
     /// The whole-space lock of the same space.
     pub fn space_lock(self) -> Self {
         Self((u128::from_be_bytes(self.0) >> 64 << 64).to_be_bytes())
     }
 }
+
+/// The first and the last lock of a range. Two ranges are either disjoint or nested.
+pub type LockRange = (LockKey, LockKey);
 
 impl fmt::Debug for LockKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -80,8 +106,8 @@ impl fmt::Debug for LockKey {
 /// The rows of a space that a statement writes, or locks by `FOR UPDATE` or `FOR SHARE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AffectedKeys {
-    /// The rows with these keys, given as canonical texts.
-    Keys(Vec<Vec<u8>>),
+    /// Rows with these keys, given as canonical texts.
+    Keys(Vec<(Vec<u8>, LockScope)>),
     /// Rows that the statement does not identify by key.
     Unpinned,
 }
@@ -90,6 +116,8 @@ pub enum AffectedKeys {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockSet {
     keys: BTreeSet<LockKey>,
+    /// The row locks among `keys`, each with the lock that replaces it on escalation.
+    rows: BTreeMap<LockKey, LockKey>,
 }
 
 /// A transaction needs more locks than one branch may hold.
@@ -98,8 +126,8 @@ pub struct LockSet {
 pub struct TooManyLocks;
 
 impl LockSet {
-    /// Adds the rows that one statement wrote. Escalates to the whole space beyond
-    /// [`KEYS_PER_SPACE_MAX`] keys.
+    /// Adds the rows that one statement wrote. Escalates from rows to their keys beyond
+    /// [`ROW_LOCKS_MAX`] rows, and to the whole space beyond [`KEYS_PER_SPACE_MAX`] keys.
     ///
     /// # Errors
     /// The set has more than [`LOCKS_PER_BRANCH_MAX`] locks even after escalation.
@@ -109,19 +137,44 @@ impl LockSet {
             return Ok(());
         }
         match touched {
-            AffectedKeys::Keys(texts) => {
-                self.keys.extend(texts.iter().map(|text| LockKey::of_key(space, text)));
+            AffectedKeys::Keys(keys) => {
+                for (text, scope) in keys {
+                    self.add_key(LockKey::of_key(space, text), *scope);
+                }
             }
             AffectedKeys::Unpinned => {
                 self.keys.insert(whole);
             }
         }
         let in_space = || whole..=LockKey::last_of(space);
-        if self.keys.contains(&whole) || self.keys.range(in_space()).count() > KEYS_PER_SPACE_MAX {
+        let is_full =
+            |keys: &BTreeSet<LockKey>| keys.range(in_space()).count() > KEYS_PER_SPACE_MAX;
+        let is_over_limit =
+            self.rows.len() > ROW_LOCKS_MAX || self.keys.len() > LOCKS_PER_BRANCH_MAX;
+        if !self.rows.is_empty() && (is_over_limit || is_full(&self.keys)) {
+            let rows = std::mem::take(&mut self.rows);
+            self.keys.retain(|key| !rows.contains_key(key));
+            self.keys.extend(rows.into_values());
+        }
+        if self.keys.contains(&whole) || is_full(&self.keys) {
             self.keys.retain(|key| !in_space().contains(key));
+            self.rows.retain(|row, _| !in_space().contains(row));
             self.keys.insert(whole);
         }
         if self.keys.len() > LOCKS_PER_BRANCH_MAX { Err(TooManyLocks) } else { Ok(()) }
+    }
+
+    fn add_key(&mut self, key: LockKey, scope: LockScope) {
+        match scope {
+            LockScope::Row(row) => {
+                if !self.keys.contains(&key) && self.keys.insert(key.row(row)) {
+                    self.rows.insert(key.row(row), key);
+                }
+            }
+            LockScope::Key | LockScope::KeyAndRows => {
+                self.keys.insert(key);
+            }
+        }
     }
 
     /// The keys in sorted order. Every transaction inserts its lock rows in this order, so that two
@@ -149,18 +202,18 @@ impl LockSet {
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys, rest) = bytes.as_chunks::<16>();
         (rest.is_empty() && keys.len() <= LOCKS_PER_BRANCH_MAX)
-            .then(|| Self { keys: keys.iter().copied().map(LockKey).collect() })
+            .then(|| Self { keys: keys.iter().copied().map(LockKey).collect(), ..Self::default() })
     }
 }
 
 /// The keys that a statement must find unlocked on a shard once it holds its row locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockCheck {
-    /// Individual `rlock` keys: the statement's keys and the whole-space lock of each.
+    /// Individual `rlock` keys, sorted: the statement's rows, keys and whole-space locks.
     pub keys: SmallVec<[LockKey; 4]>,
-    /// Whole spaces (first and last key) that must have no `rlock` row: for a statement that does
-    /// not identify its rows by key, and for the child tables of a broadcast table.
-    pub spaces: SmallVec<[(LockKey, LockKey); 1]>,
+    /// Sorted, disjoint ranges that must have no `rlock` row: whole spaces, for a statement that
+    /// does not identify its rows by key, and keys with all their rows.
+    pub ranges: SmallVec<[LockRange; 1]>,
     /// Transactions that are known to have committed, so that their lock rows are no conflict.
     pub committed: Vec<Xid>,
 }
@@ -175,49 +228,61 @@ impl LockCheck {
 
     /// Adds another table of the same statement.
     pub fn add(&mut self, space: LockSpace, touched: &AffectedKeys) {
-        let bounds = (LockKey::of_space(space), LockKey::last_of(space));
-        let keys: BTreeSet<LockKey> = match touched {
-            AffectedKeys::Keys(texts) if texts.len() <= KEYS_PER_SPACE_MAX => {
-                texts.iter().map(|text| LockKey::of_key(space, text)).chain([bounds.0]).collect()
+        match touched {
+            AffectedKeys::Keys(keys) if keys.len() <= KEYS_PER_SPACE_MAX => {
+                self.keys.push(LockKey::of_space(space));
+                for (text, scope) in keys {
+                    let key = LockKey::of_key(space, text);
+                    match scope {
+                        LockScope::Row(row) => self.keys.extend([key, key.row(*row)]),
+                        LockScope::Key => self.keys.push(key),
+                        LockScope::KeyAndRows => self.ranges.push(key.with_rows()),
+                    }
+                }
             }
             AffectedKeys::Keys(_) | AffectedKeys::Unpinned => {
-                if !self.spaces.contains(&bounds) {
-                    self.spaces.push(bounds);
-                }
-                return;
+                self.ranges.push((LockKey::of_space(space), LockKey::last_of(space)));
             }
-        };
-        self.keys
-            .extend(keys.into_iter().filter(|key| !self.keys.contains(key)).collect::<Vec<_>>());
+        }
+        self.normalize();
     }
 
     /// Creates a check that conflicts with any lock, for a transaction with an unknown write set.
     pub fn everything() -> Self {
         let all = (LockKey([0; 16]), LockKey([u8::MAX; 16]));
-        Self { spaces: smallvec![all], ..Self::default() }
+        Self { ranges: smallvec![all], ..Self::default() }
     }
 
     /// Adds another statement's check.
     pub fn merge(&mut self, other: &Self) {
-        let keys: BTreeSet<LockKey> =
-            self.keys.drain(..).chain(other.keys.iter().copied()).collect();
-        self.keys.extend(keys);
-        for bounds in &other.spaces {
-            if !self.spaces.contains(bounds) {
-                self.spaces.push(*bounds);
-            }
+        self.keys.extend_from_slice(&other.keys);
+        self.ranges.extend_from_slice(&other.ranges);
+        self.normalize();
+        let is_too_large =
+            |check: &Self| check.keys.len() + check.ranges.len() > LOCKS_PER_BRANCH_MAX;
+        if is_too_large(self) {
+            // The rows of one key become one range.
+            self.ranges.extend(self.keys.drain(..).map(LockKey::with_rows));
+            self.normalize();
         }
-        // A whole space subsumes its keys.
-        let Self { keys, spaces, .. } = self;
-        keys.retain(|key| !spaces.iter().any(|(first, last)| (*first..=*last).contains(key)));
-        if keys.len() > LOCKS_PER_BRANCH_MAX {
+        if is_too_large(self) {
             *self = Self::everything();
         }
     }
 
+    /// Sorts the keys and ranges, and drops those that a range contains.
+    fn normalize(&mut self) {
+        let Self { keys, ranges, .. } = self;
+        ranges.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.cmp(&one.1)));
+        ranges.dedup_by(|inner, outer| inner.1 <= outer.1);
+        keys.sort();
+        keys.dedup();
+        keys.retain(|key| !is_in(ranges, *key));
+    }
+
     /// Whether there is nothing to check.
     pub fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.spaces.is_empty()
+        self.keys.is_empty() && self.ranges.is_empty()
     }
 
     /// Adds the locks that the transaction will take.
@@ -230,9 +295,14 @@ impl LockCheck {
 
     /// Whether the lock `key` conflicts with this check.
     pub fn meets(&self, key: LockKey) -> bool {
-        self.keys.contains(&key)
-            || self.spaces.iter().any(|(first, last)| (*first..=*last).contains(&key))
+        self.keys.contains(&key) || is_in(&self.ranges, key)
     }
+}
+
+/// Whether one of the sorted, disjoint ranges contains a key.
+fn is_in(ranges: &[LockRange], key: LockKey) -> bool {
+    let at = ranges.partition_point(|(_, last)| *last < key);
+    ranges.get(at).is_some_and(|(first, _)| *first <= key)
 }
 
 #[cfg(test)]
@@ -243,7 +313,68 @@ mod tests {
     const TABLE: LockSpace = LockSpace::Table(TableId(7));
 
     fn keys(texts: &[&str]) -> AffectedKeys {
-        AffectedKeys::Keys(texts.iter().map(|text| text.as_bytes().to_vec()).collect())
+        AffectedKeys::Keys(
+            texts.iter().map(|text| (text.as_bytes().to_vec(), LockScope::Key)).collect(),
+        )
+    }
+
+    fn scoped(key: usize, scope: LockScope) -> AffectedKeys {
+        AffectedKeys::Keys(vec![(key.to_string().into_bytes(), scope)])
+    }
+
+    fn row(key: usize, row: usize) -> AffectedKeys {
+        scoped(key, LockScope::Row(RowHash::of(TableId(1), row.to_string().as_bytes())))
+    }
+
+    fn conflicts(locks: &LockSet, checked: &AffectedKeys) -> bool {
+        locks.keys().any(|key| LockCheck::of(GROUP, checked).meets(key))
+    }
+
+    /// Proxies of different releases must agree on these bytes.
+    #[test]
+    fn stored_locks_never_change() {
+        let key = LockKey::of_key(GROUP, b"5");
+        let row = key.row(RowHash::of(TableId(3), b"1:51:9"));
+        assert_eq!(format!("{key:?} {row:?}"), "14/dedb980100c87e72 14/dedb98015c14c630");
+    }
+
+    #[test]
+    fn a_row_lock_conflicts_with_its_row_and_with_checks_of_all_rows() {
+        let checks = [
+            row(5, 1),
+            row(5, 2),
+            row(6, 1),
+            scoped(5, LockScope::Key),
+            scoped(5, LockScope::KeyAndRows),
+            scoped(6, LockScope::KeyAndRows),
+            AffectedKeys::Unpinned,
+        ];
+        for (locked, expected) in [
+            (row(5, 1), [true, false, false, false, true, false, true]),
+            (scoped(5, LockScope::Key), [true, true, false, true, true, false, true]),
+            (scoped(5, LockScope::KeyAndRows), [true, true, false, true, true, false, true]),
+            (AffectedKeys::Unpinned, [true; 7]),
+        ] {
+            let mut locks = LockSet::default();
+            locks.add(GROUP, &locked).expect("few locks");
+            assert_eq!(checks.each_ref().map(|it| conflicts(&locks, it)), expected, "{locked:?}");
+        }
+    }
+
+    #[test]
+    fn many_rows_escalate_to_their_keys_and_no_further() {
+        let (mut locks, mut check) = (LockSet::default(), LockCheck::default());
+        let rows = (0..3 * LOCKS_PER_BRANCH_MAX / 2).map(|number| row(number % 10, number));
+        for row in rows.clone() {
+            locks.add(GROUP, &row).expect("few locks");
+            check.merge(&LockCheck::of(GROUP, &row));
+        }
+        assert_eq!(locks.keys().len(), 10);
+        assert!(rows.clone().all(|row| conflicts(&locks, &row)) && !conflicts(&locks, &row(10, 0)));
+        for row in rows {
+            assert!(LockCheck::of(GROUP, &row).keys.iter().all(|key| check.meets(*key)));
+        }
+        assert!(!check.meets(LockKey::of_key(GROUP, b"10")));
     }
 
     #[test]

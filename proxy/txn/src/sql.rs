@@ -480,7 +480,7 @@ pub fn probe_locks(check: &LockCheck, reads: LockReads) -> Option<Packet> {
 
 /// Builds one HANDLER read per key; `None` if the check needs a query instead.
 fn handle_reads(check: &LockCheck, reads: LockReads) -> Option<impl Iterator<Item = String>> {
-    let few = check.spaces.is_empty() && check.keys.len() <= HANDLE_READS_MAX;
+    let few = check.ranges.is_empty() && check.keys.len() <= HANDLE_READS_MAX;
     (few && reads == LockReads::Handle).then(|| {
         let read =
             |key: &LockKey| format!("HANDLER shardline_rlock READ `PRIMARY` = ({})", hex(&key.0));
@@ -561,7 +561,7 @@ fn condition(check: &LockCheck) -> String {
     if !check.keys.is_empty() {
         let _ = write!(condition, "lock_key IN ({})", list(check.keys.iter().map(|key| key.0)));
     }
-    for (first, last) in &check.spaces {
+    for (first, last) in &check.ranges {
         let or = if condition.is_empty() { "" } else { " OR " };
         let _ = write!(condition, "{or}lock_key BETWEEN {} AND {}", hex(&first.0), hex(&last.0));
     }

@@ -1,6 +1,8 @@
 //! The keys of the rows that an INSERT or REPLACE creates or conflicts with.
 
-use super::{AccessedRows, KeyOwner, Keys, has_other_unique_keys, primary_key_types, space_of};
+use super::{
+    AccessedRows, KeyOwner, Keys, has_other_unique_keys, may_lock_rows, primary_key_types, space_of,
+};
 use crate::{
     bind::{column_index, primary_key},
     lexer::TokenKind,
@@ -17,7 +19,9 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Catalog, Table},
+    hash::canonical_text,
     key::{Key, KeyType, KeyUse, Literal},
+    lock_scope::{LockScope, RowHash},
 };
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -30,8 +34,8 @@ pub(crate) struct PrimaryKeyPositions {
 }
 
 impl PrimaryKeyPositions {
-    /// Locates the key of a broadcast or single table. None if other keys may be affected: through
-    /// another unique key, or because an existing row's primary key is reassigned.
+    /// Locates the primary key. None if other keys may be affected: through another unique key of
+    /// an unsharded table, or because an existing row's primary key is reassigned.
     pub(crate) fn of(
         table: &Table,
         pieces: &Pieces<'_>,
@@ -41,7 +45,8 @@ impl PrimaryKeyPositions {
         let columns = primary_key(table)?.columns.iter();
         let columns = columns.map(|name| column_index(table, name));
         let columns = columns.collect::<Option<SmallVec<[usize; 1]>>>()?;
-        if has_other_unique_keys(table) || reassigns(table, pieces, tail, &columns) {
+        let has_other_keys = table.sharding().is_none() && has_other_unique_keys(table);
+        if has_other_keys || reassigns(table, pieces, tail, &columns) {
             return None;
         }
         let places = columns.into_iter().map(place).collect();
@@ -127,10 +132,22 @@ fn form_keys(form: &InsertForm, input: &BindInput<'_>, values: &Values<'_>) -> O
     });
     let keys = keys.collect::<Option<Vec<Key>>>()?;
     let key_types = match &form.primary {
-        Some(primary) => primary.key_types.as_slice(),
-        None => form.key_types.as_slice(),
+        Some(primary) if !sharded => primary.key_types.as_slice(),
+        Some(_) | None => form.key_types.as_slice(),
     };
-    Some(KeyOwner::of(&form.table).listed(&keys, key_types, input.catalog))
+    let row_hash = |number: usize| {
+        let primary = form.primary.as_ref().filter(|_| may_lock_rows(keys.len(), input.catalog))?;
+        let key = primary.key(&form.table, &form.rows[number], ids.get(number), values)?;
+        Some(RowHash::of(form.table.id, &canonical_text(&key, &primary.key_types)))
+    };
+    let scope = |number: usize| match form.scope {
+        LockScope::Row(()) => row_hash(number).map_or(LockScope::KeyAndRows, LockScope::Row),
+        LockScope::Key => LockScope::Key,
+        LockScope::KeyAndRows => LockScope::KeyAndRows,
+    };
+    let scopes: SmallVec<[LockScope; 1]> = (0..keys.len()).map(scope).collect();
+    let keys = keys.iter().zip(scopes.iter().copied());
+    Some(KeyOwner::of(&form.table).listed(keys, key_types, input.catalog))
 }
 
 /// Returns the rows of an INSERT into a single table, which is sent to its server unchanged.
@@ -155,5 +172,6 @@ fn text_keys(table: &Table, values: &Values<'_>, catalog: &Catalog) -> Option<Ke
         whole.then(|| primary.key(table, row, None, values)).flatten()
     });
     let keys = keys.collect::<Option<Vec<Key>>>()?;
-    Some(KeyOwner::of(table).listed(&keys, &primary.key_types, catalog))
+    let keys = keys.iter().map(|key| (key, LockScope::Key));
+    Some(KeyOwner::of(table).listed(keys, &primary.key_types, catalog))
 }

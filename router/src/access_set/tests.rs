@@ -11,8 +11,11 @@ use crate::{
 use proptest::prelude::*;
 use shardline_model::{
     catalog::{Catalog, Table, UniqueKey},
+    details::{ForeignKey, ReferentialAction, TableDetails},
     guard::{Guard, GuardState},
     id::{Epoch, GroupId, ShardId, TableId},
+    lock_scope::{LockScope, ROW_LOCKS_VERSION},
+    version::ClusterVersion,
 };
 use std::{fmt::Write, sync::Arc};
 
@@ -234,4 +237,87 @@ fn statements_behind_a_prefix() {
     let executed = of("SET STATEMENT max_statement_time=1 FOR DELETE FROM accounts WHERE id = 5");
     assert!(executed.starts_with("databases: bank\ngroup 1: 5@"), "{executed}");
     assert_eq!(of("EXPLAIN DELETE FROM accounts WHERE id = 5"), "databases: ");
+}
+
+/// Adds copies of `transfers`, which has many rows for each shard key, with various constraints.
+fn with_constraints(version: ClusterVersion) -> Catalog {
+    let mut catalog = Catalog { version, ..catalog::catalog(3) };
+    let mut bank = (*catalog.databases["bank"]).clone();
+    let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+    let key = |name: &str, list: &[&str]| UniqueKey { name: name.into(), columns: names(list) };
+    for (id, name) in (100..).zip(["plain", "uniq", "stamped", "parent", "child"]) {
+        let mut table = Table { name: name.into(), ..(*bank.tables["transfers"]).clone() };
+        (table.id, table.auto_increment) = (TableId(id), None);
+        table.unique_keys = vec![key("PRIMARY", &["account_id", "id"])];
+        table.unique_keys.extend(match name {
+            "uniq" => Some(key("u", &["account_id", "amount"])),
+            "stamped" => Some(key("u", &["account_id", "made"])),
+            _ => None,
+        });
+        bank.tables.insert(name.into(), Arc::new(table));
+    }
+    for table in bank.tables.values_mut().map(Arc::make_mut) {
+        let mut details = TableDetails::default();
+        details.constraints.foreign_keys.extend((table.name == "child").then(|| ForeignKey {
+            name: "f".into(),
+            columns: names(&["account_id", "amount"]),
+            parent_database: "bank".into(),
+            parent_table: "parent".into(),
+            parent_columns: names(&["account_id", "amount"]),
+            on_delete: ReferentialAction::Cascade,
+            on_update: ReferentialAction::Cascade,
+        }));
+        table.details = Some(Arc::new(details));
+    }
+    catalog.databases.insert("bank".into(), Arc::new(bank));
+    catalog
+}
+
+fn scopes(catalog: &Catalog, sql: &str) -> Vec<LockScope> {
+    let (_, touches) = planned(&Case::default(), catalog, sql.as_bytes()).unwrap();
+    let Keys::Listed(keys) = &touches.rows[0].keys else { panic!("{sql}") };
+    keys.iter().map(|key| key.scope).collect()
+}
+
+/// `r` is the row, `k` its key, and `a` the key with all its rows.
+#[test]
+fn a_row_is_locked_alone_unless_a_constraint_ties_it_to_others() {
+    let catalog = with_constraints(ROW_LOCKS_VERSION);
+    let statements = [
+        "SELECT * FROM $ WHERE account_id = 5 AND id = 9 FOR UPDATE",
+        "UPDATE $ SET made = NULL WHERE account_id = 5 AND id = 9.0",
+        "UPDATE $ SET amount = 1 WHERE id = '9' AND account_id = 5",
+        "INSERT INTO $ (id, account_id) VALUES (9, 5)",
+        "DELETE FROM $ WHERE account_id = 5 AND id = 9",
+        "REPLACE INTO $ (id, account_id) VALUES (9, 5)",
+        "INSERT INTO $ (id, account_id) VALUES (9, 5) ON DUPLICATE KEY UPDATE id = 8",
+        "UPDATE $ SET id = 8 WHERE account_id = 5 AND id = 9",
+        "UPDATE $ SET made = NULL WHERE account_id = 5 AND id > 9",
+        "UPDATE $ SET made = (SELECT opened FROM accounts WHERE id = 5) WHERE account_id = 5 AND id = 9",
+    ];
+    for (table, expected) in [
+        ("plain", "rrrrrraaaa"),
+        ("uniq", "rraraaaaaa"),
+        ("stamped", "raaraaaaaa"),
+        ("parent", "rrakaaaaaa"),
+        ("child", "rraraaaaaa"),
+    ] {
+        let found = statements.map(|sql| scopes(&catalog, &sql.replace('$', table)));
+        let letters = found.iter().map(|scopes| match scopes[..] {
+            [LockScope::Row(_)] if *scopes == found[0] => 'r',
+            [LockScope::Key] => 'k',
+            [LockScope::KeyAndRows] => 'a',
+            _ => '?',
+        });
+        assert_eq!(letters.collect::<String>(), expected, "{table}");
+    }
+    assert_eq!(scopes(&catalog, "DELETE FROM accounts WHERE id = 5"), [LockScope::Key]);
+    let delete = |count: usize| {
+        let ids: Vec<String> = (0..count).map(|id| id.to_string()).collect();
+        format!("DELETE FROM plain WHERE account_id = 5 AND id IN ({})", ids.join(","))
+    };
+    assert_eq!(scopes(&catalog, &delete(64)).len(), 64);
+    assert_eq!(scopes(&catalog, &delete(65)), [LockScope::KeyAndRows]);
+    // Proxies of an earlier release would not see a row lock.
+    assert_eq!(scopes(&with_constraints(ClusterVersion(4)), &delete(1)), [LockScope::KeyAndRows]);
 }

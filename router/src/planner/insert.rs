@@ -31,6 +31,7 @@ use global_index::InsertIndex;
 use shardline_model::{
     catalog::{Column, Table, TableKind},
     key::{KeyType, Literal},
+    lock_scope::{LockScope, RowAccess},
 };
 use std::{ops::Range, sync::Arc};
 use syntax::{InsertHead, ValueSource};
@@ -49,9 +50,10 @@ pub(crate) struct InsertForm {
     pub(crate) key_types: Vec<KeyType>,
     /// The AUTO_INCREMENT column, where the table has one.
     pub(crate) auto: Option<ColumnSource>,
-    /// The source of the primary key values of a broadcast or single table, when those keys are the
-    /// statement's entire write set.
+    /// The source of the primary key values, when those keys are the statement's entire write set.
     pub(crate) primary: Option<PrimaryKeyPositions>,
+    /// Which rows of each key it accesses.
+    pub(crate) scope: LockScope<()>,
     /// Whether a unique key lacks the shard key and relies on generated ids for uniqueness.
     pub(crate) id_is_uncovered: bool,
     /// ON DUPLICATE KEY UPDATE may assign the AUTO_INCREMENT column.
@@ -379,11 +381,13 @@ fn plan_values(
     let reassigns_id = table
         .auto_increment
         .is_some_and(|id| reassigns(&table, context.pieces, layout.tail.clone(), &[id]));
-    let primary = match &table.kind {
-        TableKind::Sharded(_) => None,
-        TableKind::Broadcast | TableKind::Single { .. } => {
-            PrimaryKeyPositions::of(&table, context.pieces, layout.tail.clone(), place)
-        }
+    let primary = PrimaryKeyPositions::of(&table, context.pieces, layout.tail.clone(), place);
+    let access =
+        if handles_duplicates(context.pieces) { RowAccess::Any } else { RowAccess::Insert };
+    let scope = match others.tables.is_empty() || table.sharding().is_none() {
+        true => context.catalog.lock_scope(&table, access),
+        // It may read other rows of the same key.
+        false => LockScope::KeyAndRows,
     };
     let indexes = InsertIndex::all(context.catalog, &table, place);
     let indexes = indexes.ok_or_else(|| {
@@ -401,6 +405,7 @@ fn plan_values(
         key_types,
         auto,
         primary,
+        scope,
         ids_only_generated: !context.view.allow_explicit_ids && id_is_uncovered,
         id_is_uncovered,
         reassigns_id,

@@ -291,6 +291,7 @@ fn write_set(
     let condition = condition(statement).filter(|_| own(facts).len() == 1);
     let pieces = context.pieces;
     AccessSetForm::of_choice(&RowSelection {
+        catalog: context.catalog,
         facts,
         pieces,
         instances: targets.to_vec(),

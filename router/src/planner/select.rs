@@ -176,6 +176,7 @@ fn lock_set(context: &Context<'_>, facts: &BoundStatement, query: &Query) -> Acc
         _ => None,
     };
     AccessSetForm::of_choice(&RowSelection {
+        catalog: context.catalog,
         facts,
         pieces: context.pieces,
         instances: (0..facts.instances.len()).collect(),

@@ -97,7 +97,7 @@ async fn upgrade(hosts: &Hosts) -> Result<()> {
     ensure!(json(hosts, "status")?["clusterVersion"]["active"] == 1, "it finalized by itself");
 
     an_old_node_blocks_finalization(hosts, &old).await?;
-    ensure!(json(hosts, "cluster finalize --yes")?["active"] == 4);
+    ensure!(json(hosts, "cluster finalize --yes")?["active"] == 5);
     let refused = hosts.operator(&["cluster", "rollback", "--yes"])?;
     let said = String::from_utf8_lossy(&refused.stderr);
     ensure!(refused.status.code() == Some(5) && said.contains("only version 1"), "{said}");

@@ -8,6 +8,7 @@ use shardline_local::settings::ServerTuning;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::{GroupId, Incarnation, ShardId},
+    lock_scope::LockScope,
 };
 use shardline_tests::{
     Server,
@@ -47,7 +48,7 @@ pub(crate) fn names(counter: u64) -> TxnParticipants<'static> {
 
 pub(crate) fn locks(counter: u64) -> LockSet {
     let mut locks = LockSet::default();
-    let key = AffectedKeys::Keys(vec![counter.to_string().into_bytes()]);
+    let key = AffectedKeys::Keys(vec![(counter.to_string().into_bytes(), LockScope::Key)]);
     locks.add(LockSpace::Group(GroupId(1)), &key).expect("one lock");
     locks
 }

@@ -182,11 +182,11 @@ fn touched_on(shard: ShardId, rows: &AccessedRows) -> Option<(LockSpace, Affecte
         Keys::Unpinned => AffectedKeys::Unpinned,
         Keys::Listed(keys) => {
             let here = keys.iter().filter(|key| key.owner.is_none_or(|owner| owner == shard));
-            let texts: Vec<_> = here.map(|key| key.canonical_text.clone()).collect();
-            if texts.is_empty() {
+            let keys: Vec<_> = here.map(|key| (key.canonical_text.clone(), key.scope)).collect();
+            if keys.is_empty() {
                 return None;
             }
-            AffectedKeys::Keys(texts)
+            AffectedKeys::Keys(keys)
         }
     };
     Some((space, touched))
@@ -195,7 +195,7 @@ fn touched_on(shard: ShardId, rows: &AccessedRows) -> Option<(LockSpace, Affecte
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shardline_model::id::GroupId;
+    use shardline_model::{id::GroupId, lock_scope::LockScope};
     use shardline_router::access_set::AccessedKey;
 
     const SHARDS: [ShardId; 2] = [ShardId(1), ShardId(2)];
@@ -207,7 +207,11 @@ mod tests {
     }
 
     fn key(owner: ShardId) -> WriteSetEntry {
-        let key = AccessedKey { canonical_text: b"1".to_vec(), owner: Some(owner) };
+        let key = AccessedKey {
+            canonical_text: b"1".to_vec(),
+            owner: Some(owner),
+            scope: LockScope::Key,
+        };
         note(Some(Keys::Listed(vec![key])))
     }
 

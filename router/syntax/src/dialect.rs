@@ -24,7 +24,7 @@ const RESERVED_FOR_TABLE_ALIAS: &[Keyword] =
 
 /// The dialect of the servers behind the proxy.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ServerDialect;
+pub struct ServerDialect;
 
 const MYSQL: MySqlDialect = MySqlDialect {};
 

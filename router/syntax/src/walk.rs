@@ -10,7 +10,7 @@ use sqlparser::ast::{
 use std::ops::ControlFlow;
 
 /// A node of a syntax tree.
-pub(crate) trait Walk: Visit + Sized {
+pub trait Walk: Visit + Sized {
     /// Visits this node and all nodes below it, until the visitor breaks.
     fn walk<V: Visitor>(&self, visitor: &mut V) -> ControlFlow<V::Break> {
         let mut kept = KeepBreak { visitor, value: None };
