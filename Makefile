@@ -89,6 +89,8 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (abou
 	$(BENCH) idle --results target/bench
 	$(BENCH) scaling --results target/bench
 	$(BENCH) transactions --results target/bench
+	$(BENCH) contention --results target/bench
+	$(BENCH) tpcc --results target/bench
 	$(BENCH) statements --results target/bench
 	$(BENCH) tpch --results target/bench
 	$(BENCH) moves --results target/bench
@@ -102,6 +104,8 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) idle --smoke
 	$(BENCH) scaling --smoke
 	$(BENCH) transactions --smoke
+	$(BENCH) contention --smoke
+	$(BENCH) tpcc --smoke
 	$(BENCH) statements --smoke
 	$(BENCH) tpch --smoke
 	$(BENCH) moves --smoke

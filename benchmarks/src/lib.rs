@@ -11,6 +11,7 @@ mod random;
 pub mod scaling;
 pub mod scatter;
 pub mod statements;
+pub mod tpcc;
 pub mod tpch;
 pub mod transactions;
 

@@ -19,7 +19,7 @@ use crate::peers::{
 };
 use anyhow::{Context, Result, ensure};
 use machine::Machine;
-use results::{Record, Results};
+use results::{Cell, Record, Results};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -35,6 +35,8 @@ const SCATTER_ROWS: u32 = 300_000;
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// Polling interval of that wait.
 const SETTLE_STEP: Duration = Duration::from_millis(100);
+/// While a cell's spread is wider, its workload is repeated, up to twice as often as requested.
+const SPREAD_MAX: f64 = 0.1;
 /// Exit code when a result misses its limit.
 const LIMIT_MISSED: u8 = 2;
 /// Workloads and table sizes of `--smoke`.
@@ -63,7 +65,7 @@ pub struct Args {
     /// Duration of each run, in seconds
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds: u64,
-    /// Runs per workload, client count and target; the median is reported
+    /// Runs per workload, client count and target; up to twice as many if they differ by over 10%
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     pub repetitions: u32,
     /// Number of rows per table
@@ -166,7 +168,7 @@ async fn measure(args: &Args) -> Result<Results> {
     for workload in &workloads {
         let clients = if args.clients.is_empty() { workload.clients } else { &args.clients };
         for clients in clients {
-            bench.cells(workload, *clients, &mut results.records).await?;
+            bench.cells(workload, *clients, &mut results).await?;
         }
         if let Some(folder) = &args.results {
             // Save partial results: the remaining workloads may take a long time.
@@ -185,14 +187,16 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     /// Runs one workload with one client count on all targets, interleaved.
-    async fn cells(
-        &self,
-        workload: &Workload,
-        clients: u32,
-        records: &mut Vec<Record>,
-    ) -> Result<()> {
+    async fn cells(&self, workload: &Workload, clients: u32, results: &mut Results) -> Result<()> {
         let mut refused: Vec<&str> = Vec::new();
-        for turn in 0..self.args.repetitions {
+        for turn in 0..2 * self.args.repetitions {
+            let is_steady = |target: &Target| {
+                let cell = Cell { workload: workload.name, clients, target: &target.name };
+                results.spread(cell) <= SPREAD_MAX
+            };
+            if turn >= self.args.repetitions && self.bed.targets.iter().all(is_steady) {
+                break;
+            }
             for target in &self.bed.targets {
                 if !workload.suits(&target.name) || refused.contains(&target.name.as_str()) {
                     continue;
@@ -211,7 +215,7 @@ impl Bench<'_> {
                 if let Outcome::Refused(_) = outcome {
                     refused.push(&target.name);
                 }
-                records.push(Record {
+                results.records.push(Record {
                     workload: workload.name.to_owned(),
                     clients,
                     target: target.name.clone(),

@@ -3,7 +3,7 @@
 
 use clap::{Parser, Subcommand};
 use shardline_benchmarks::{
-    budget, idle, macro_run, moves, peers, scaling, scatter, statements, tpch, transactions,
+    budget, idle, macro_run, moves, peers, scaling, scatter, statements, tpcc, tpch, transactions,
 };
 use std::process::ExitCode;
 
@@ -36,6 +36,10 @@ enum Verb {
     Scaling(scaling::Args),
     /// Measure the cost of distributed transactions, and of their lock check on other writes
     Transactions(transactions::Args),
+    /// Measure cross-shard writers that share shard key values or rows, on slow disks
+    Contention(transactions::contention::Args),
+    /// Run TPC-C on three shards, one server, HAProxy, Spider and three servers without a proxy
+    Tpcc(tpcc::Args),
     /// Measure small statements on two table sizes, beside a single server
     Statements(statements::Args),
     /// Compare the TPC-H queries on three shards with a single server
@@ -57,6 +61,8 @@ fn main() -> ExitCode {
         Verb::Budget(args) => budget::run(args),
         Verb::Scaling(args) => scaling::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Transactions(args) => transactions::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Contention(args) => transactions::contention::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Tpcc(args) => tpcc::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpch(args) => tpch::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Alter(args) => moves::alter::run(args).map(|()| ExitCode::SUCCESS),

@@ -8,6 +8,7 @@ pub mod fixture;
 pub mod haproxy;
 pub mod relay;
 pub mod servers;
+pub(crate) mod slowdisk;
 pub mod spider;
 pub mod target;
 pub mod usage;

@@ -6,7 +6,6 @@ mod cluster;
 mod cost;
 mod report;
 mod routing;
-mod slowdisk;
 mod writes;
 
 use crate::macro_run::machine::Machine;

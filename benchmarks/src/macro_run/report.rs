@@ -7,9 +7,9 @@ use super::{
 use std::fmt::Write as _;
 
 const HEAD: &str = "\
-| clients | target | transactions/s | queries/s | of direct | of HAProxy | p50 us | p95 us | p99 us \
+| clients | target | transactions/s | queries/s | spread | of direct | of HAProxy | p50 us | p95 us | p99 us \
 | proxy us/query | of relay | of HAProxy | servers us/query | client us/query | proxy MiB |
-|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|
+|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|
 ";
 
 /// Renders the results as Markdown.
@@ -17,7 +17,8 @@ pub fn markdown(results: &Results) -> String {
     let mut page = format!(
         "# Comparison with peers\n\nThe same sysbench scripts run against every target, \
          interleaved. Client, proxy and servers\nshare one machine: {}.\n\nEach figure is the \
-         median of {} runs of {} s (after a 1 s warm-up) on tables of {} rows.\nRatios are \
+         median of at least {} runs of {} s (after a 1 s warm-up) on tables of {} rows.\nMost \
+         runs lie within the spread; a workload with one over 10% was repeated. Ratios are \
          medians of the per-repetition ratios. CPU time is user plus system time per \
          query,\nfrom `/proc/PID/stat`, over the same interval. Latencies are per transaction. \
          `relay` is a\nminimal TCP relay: the lower bound for any proxy. Servers run \
@@ -47,7 +48,7 @@ pub fn markdown(results: &Results) -> String {
 fn row(page: &mut String, results: &Results, cell: Cell<'_>) {
     let Cell { clients, target, .. } = cell;
     if results.refusal(cell).is_some() {
-        let _ = writeln!(page, "| {clients} | {target} | refused{}", " |".repeat(13));
+        let _ = writeln!(page, "| {clients} | {target} | refused{}", " |".repeat(14));
         return;
     }
     let shown = |figure: Metric, digits: usize| number(results.median(cell, figure), digits);
@@ -57,6 +58,7 @@ fn row(page: &mut String, results: &Results, cell: Cell<'_>) {
         target.to_owned(),
         shown(|sample| Some(sample.tps), 0),
         shown(|sample| Some(sample.qps), 0),
+        format!("±{:.0}%", results.spread(cell) * 100.0),
         ratio("direct", |sample| Some(sample.qps)),
         ratio("haproxy", |sample| Some(sample.qps)),
         shown(|sample| Some(sample.p50_us), 0),
@@ -127,7 +129,7 @@ mod tests {
             ("shardline-1", &[(24_000.0, 20.0)]),
         ]));
         assert!(
-            page.contains("| 8 | shardline-1 | 24,000 | 24,000 | 0.60 | - | 100 | 200 | 300 | 20.0 | 1.25 | - | 30.0 | 15.0 | 4 |"),
+            page.contains("| 8 | shardline-1 | 24,000 | 24,000 | ±0% | 0.60 | - | 100 | 200 | 300 | 20.0 | 1.25 | - | 30.0 | 15.0 | 4 |"),
             "{page}"
         );
     }

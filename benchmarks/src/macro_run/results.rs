@@ -14,7 +14,7 @@ pub struct Results {
     pub machine: Machine,
     /// Length of one run, in seconds.
     pub seconds: u64,
-    /// Runs of each cell.
+    /// Minimum runs of each cell.
     pub repetitions: u32,
     /// Rows per table.
     pub table_rows: u32,
@@ -106,6 +106,12 @@ impl Results {
         median(self.turns(cell, figure).into_iter().map(|(_, value)| value).collect())
     }
 
+    /// Returns the [`spread`] of a cell's queries per second.
+    pub fn spread(&self, cell: Cell<'_>) -> f64 {
+        let rates = self.turns(cell, |sample| Some(sample.qps)).into_iter().map(|(_, rate)| rate);
+        spread(&rates.collect::<Vec<_>>())
+    }
+
     /// Returns the median of the per-repetition ratios of a metric between two cells.
     pub fn ratio(&self, cell: Cell<'_>, to: Cell<'_>, figure: Metric) -> Option<f64> {
         let others = self.turns(to, figure);
@@ -123,6 +129,14 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
     let upper = *values.get(values.len() / 2)?;
     let lower = values[(values.len() - 1) / 2];
     Some((lower + upper) / 2.0)
+}
+
+/// Returns the relative distance from the median within which most values lie.
+pub fn spread(values: &[f64]) -> f64 {
+    let Some(middle) = median(values.to_vec()).filter(|middle| *middle > 0.0) else { return 0.0 };
+    let mut distances: Vec<f64> = values.iter().map(|it| (it - middle).abs() / middle).collect();
+    distances.sort_by(f64::total_cmp);
+    distances[values.len() / 2]
 }
 
 #[cfg(test)]
@@ -180,6 +194,13 @@ pub(super) mod tests {
         assert_eq!(found.ratio(cells[0], cells[0].on("b"), |sample| Some(sample.qps)), Some(0.5));
         assert_eq!(found.ratio(cells[0], cells[0].on("b"), |sample| sample.proxy_us), Some(2.0));
         assert_eq!(found.ratio(cells[0], cells[0].on("c"), |sample| sample.proxy_us), None);
+    }
+
+    #[test]
+    fn one_outlier_among_three_runs_does_not_widen_the_spread() {
+        assert_eq!(spread(&[4_000.0, 68_000.0, 3_800.0]), 0.05);
+        assert_eq!(spread(&[100.0, 300.0]), 0.5);
+        assert_eq!(spread(&[]), 0.0);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::{binary, data::TableName, servers};
 use anyhow::{Context, Result, ensure};
 use mysql_async::Conn;
 use shardline_tests::{Server, server, sql, wait};
-use std::{fmt::Write as _, time::Duration};
+use std::time::Duration;
 
 /// Number of backend servers.
 pub const SERVERS: usize = 3;
@@ -60,18 +60,17 @@ pub async fn start(ports: &[u16]) -> Result<Server> {
 
 /// Returns the CREATE TABLE suffix that puts one partition on each backend.
 pub(super) fn suffix(table: &TableName, key: &str) -> String {
-    let mut text = format!("ENGINE=SPIDER PARTITION BY KEY ({key}) (");
-    for number in 1..=SERVERS {
-        let comma = if number > 1 { ", " } else { "" };
-        // Writing to a String cannot fail.
-        let _ = write!(
-            text,
-            "{comma}PARTITION p{number} COMMENT = 'wrapper \"mysql\", server \"s{number}\", \
-             database \"{}\", table \"{}\"'",
-            table.database, table.name
-        );
-    }
-    text + ")"
+    let partition =
+        |number| format!("PARTITION p{number} {}", link(number, &table.database, &table.name));
+    let partitions: Vec<String> = (1..=SERVERS).map(partition).collect();
+    format!("ENGINE=SPIDER PARTITION BY KEY ({key}) ({})", partitions.join(", "))
+}
+
+/// Returns the clause that stores a table or a partition on a backend, numbered from 1.
+pub(crate) fn link(server: usize, database: &str, table: &str) -> String {
+    format!(
+        "COMMENT = 'wrapper \"mysql\", server \"s{server}\", database \"{database}\", table \"{table}\"'"
+    )
 }
 
 /// Turns parallel backend reads on or off for new sessions. Their threads slow down single-server

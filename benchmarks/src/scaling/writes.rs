@@ -1,13 +1,8 @@
 //! Measures write throughput through one proxy on 1, 2, 3 and 6 shards, each of which has a fixed
 //! write capacity.
 
-use super::{
-    RunLength,
-    client::Client,
-    cluster::ProxyCluster,
-    median,
-    slowdisk::{Capacity, SlowDisk},
-};
+use super::{RunLength, client::Client, cluster::ProxyCluster, median};
+use crate::peers::slowdisk::{Capacity, SlowDisk};
 use anyhow::Result;
 use mysql_async::{Conn, prelude::Queryable};
 use serde::{Deserialize, Serialize};

@@ -145,6 +145,6 @@ fn add(id: u32, amount: i32) -> String {
     format!("UPDATE {GUARDED}.account SET balance = balance + {amount} WHERE id = {id}")
 }
 
-fn is_lost_lock(error: &mysql_async::Error) -> bool {
+pub(super) fn is_lost_lock(error: &mysql_async::Error) -> bool {
     matches!(error, mysql_async::Error::Server(told) if AGAIN.contains(&told.code))
 }

@@ -13,7 +13,7 @@ const SOURCE: &str = include_str!("../../slowdisk/slowdisk.c");
 
 /// The limit on a server's write throughput.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Capacity {
+pub(crate) enum Capacity {
     /// Latency added to each redo log sync, in microseconds. It limits the commit rate only with a
     /// fixed number of connections; otherwise group commit hides it.
     LatencyUs(u32),
@@ -22,13 +22,13 @@ pub(super) enum Capacity {
 }
 
 #[derive(Debug)]
-pub(super) struct SlowDisk {
+pub(crate) struct SlowDisk {
     library: PathBuf,
 }
 
 impl SlowDisk {
     /// Compiles the library into a directory.
-    pub(super) async fn compile(folder: &Path) -> Result<Self> {
+    pub(crate) async fn compile(folder: &Path) -> Result<Self> {
         let (source, library) = (folder.join("slowdisk.c"), folder.join("slowdisk.so"));
         fs::write(&source, SOURCE).context("writing slowdisk.c")?;
         let output = Command::new("cc")
@@ -43,7 +43,7 @@ impl SlowDisk {
     }
 
     /// Environment variables of a server with this capacity.
-    pub(super) fn environment(&self, capacity: Capacity) -> Vec<(OsString, OsString)> {
+    pub(crate) fn environment(&self, capacity: Capacity) -> Vec<(OsString, OsString)> {
         let (name, value) = match capacity {
             Capacity::LatencyUs(latency_us) => ("SLOWDISK_LATENCY_US", latency_us),
             Capacity::BytesPerSecond(bytes) => ("SLOWDISK_BYTES_PER_S", bytes),
