@@ -50,12 +50,12 @@ impl Network {
     /// Sometimes takes an anchor down for longer than a coordinator asks for the decision. Random
     /// crashes seldom hit that moment.
     pub(crate) fn may_crash_during_decision(&self, anchor: ShardId) {
-        if self.trouble.get() == 0 || !self.engine.per_mille(2) {
+        if self.trouble.get() == 0 || !self.engine.per_mille(20) {
             return;
         }
         let (engine, server) = (self.engine.clone(), self.server(anchor).clone());
         self.engine.spawn(NATURE, async move {
-            engine.sleep(engine.below(4 * MS)).await;
+            engine.sleep(engine.below(MS / 2)).await;
             if server.is_up() {
                 server.crash();
                 engine.sleep(7 * SECOND).await;
