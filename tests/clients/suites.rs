@@ -131,7 +131,7 @@ async fn django_with_its_tables_spread() -> Result<()> {
 
 /// Describes a suite that runs under pytest.
 fn pytest(folder: PathBuf, more: &[&str], ran_min: usize) -> Suite {
-    let options = ["-m", "pytest", "-q", "-rfE", "-p", "no:cacheprovider"];
+    let options = ["-m", "pytest", "-q", "-rfE", "--tb=line", "-p", "no:cacheprovider"];
     Suite {
         program: built("venv-suites/bin/python"),
         arguments: words(&[&options, more].concat()),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use shardline_backend::{PooledConnection, TextLimits, TextResult};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::ShardStatement;
+use shardline_txn::sql;
 use shardline_wire::OkPacket;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -29,7 +30,7 @@ impl Executor {
                 if ok.warnings > 0 && self.diagnostics.count() == 0 {
                     self.fetch_warnings(&mut connection, ok.warnings).await;
                 }
-                self.hold_or_release(connection);
+                self.release_after_query(connection).await;
                 Ok(ok)
             }
             Err(BackendFailure::Lost(reason)) => {
@@ -37,7 +38,7 @@ impl Executor {
                 Err(self.lost(shard, Access::WRITE, BackendFailure::Lost(reason)).await)
             }
             Err(BackendFailure::Told(error)) => {
-                self.hold_or_release(connection);
+                self.release_after_query(connection).await;
                 Err(error.into())
             }
         }
@@ -108,6 +109,22 @@ impl Executor {
 }
 
 impl Executor {
+    /// Holds or releases a connection after an internal query. Without autocommit, that query may
+    /// have begun a transaction, with which the connection and its temporary tables would be lost.
+    async fn release_after_query(&mut self, mut connection: PooledConnection) {
+        let shard = connection.shard();
+        // The status flags are stale after an error, which a pinned connection must survive.
+        if (connection.in_transaction() || self.temporary.is_at(shard))
+            && !self.transaction.autocommit()
+            && !self.transaction.is_branch(shard)
+            && !connection.is_broken()
+            && Box::pin(connection.query_ok(sql::COMMIT.as_bytes())).await.is_err()
+        {
+            connection.poison();
+        }
+        self.hold_or_release(connection);
+    }
+
     /// Holds or releases a connection after an internal query, and maps the query's error.
     pub(crate) async fn put_back<T>(
         &mut self,
@@ -121,11 +138,11 @@ impl Executor {
                 Err(self.lost(shard, Access::READ, BackendFailure::Lost(reason)).await)
             }
             Ok(value) => {
-                self.hold_or_release(connection);
+                self.release_after_query(connection).await;
                 Ok(value)
             }
             Err(BackendFailure::Told(error)) => {
-                self.hold_or_release(connection);
+                self.release_after_query(connection).await;
                 Err(error.into())
             }
         }

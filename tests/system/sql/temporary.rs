@@ -45,6 +45,28 @@ async fn nobody_meets_the_tables_of_another_session() -> Result<()> {
     Ok(())
 }
 
+/// DDL reads its table, which without autocommit begins a transaction on the pinned connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn temporary_tables_outlive_ddl_without_autocommit() -> Result<()> {
+    let database = Database::create(&SETUP).await?;
+    let mut client = database.connect(0).await?;
+    let made = ["SET autocommit = 0", "CREATE TEMPORARY TABLE mine AS SELECT id FROM t"];
+    sql::run(&mut client, &made).await?;
+    for statement in [
+        "CREATE INDEX by_v ON t (v)",
+        "ALTER TABLE t MODIFY v BIGINT",
+        "SET @rows = (SELECT COUNT(*) FROM mine)",
+        "SHOW COLUMNS FROM t",
+        "TRUNCATE t",
+        "DROP TABLE t",
+    ] {
+        sql::run(&mut client, &["COMMIT", statement]).await?;
+        let rows = sql::value(&mut client, "SELECT COUNT(*) FROM mine").await;
+        ensure!(rows.context(statement)? == "4", "after {statement}");
+    }
+    Ok(())
+}
+
 /// As on a single server, a temporary table does not shadow a table that a view reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_never_reads_a_temporary_table() -> Result<()> {
