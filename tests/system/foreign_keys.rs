@@ -82,3 +82,30 @@ async fn a_rebalance_and_a_drain_keep_constraints_and_triggers() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_checks_a_parent_with_the_same_shard_key_value() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2"], None).await?;
+    let (mut client, mut direct) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
+    let schema = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE stock (site INT, item INT, PRIMARY KEY (site, item)) SHARD BY RANGE (site) \
+         (VALUES LESS THAN (2) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "CREATE TABLE line (site INT, id INT, supplier INT, item INT, PRIMARY KEY (site, id), \
+         FOREIGN KEY (supplier, item) REFERENCES stock (site, item)) SHARD BY RANGE (site) COLOCATE (stock)",
+        "INSERT INTO stock VALUES (1, 1), (2, 2)",
+        "BEGIN",
+    ];
+    sql::run(&mut client, &schema).await?;
+    let savepoints = "SHOW GLOBAL STATUS LIKE 'Com_savepoint'";
+    let before = sql::rows(&mut direct, savepoints).await?;
+    client.exec_drop("INSERT INTO line VALUES (?, 1, ?, 1)", (1, 1)).await?;
+    ensure!(sql::error_of(&mut client, "INSERT INTO line VALUES (1, 2, 1, 2)").await? == 1452);
+    ensure!(sql::rows(&mut direct, savepoints).await? == before, "the proxy checked the key");
+    client.query_drop("INSERT INTO line VALUES (1, 3, 1, 1), (1, 4, 2, 2)").await?;
+    ensure!(sql::error_of(&mut client, "INSERT INTO line VALUES (1, 5, 2, 1)").await? == 1452);
+    ensure!(sql::error_of(&mut client, "DELETE FROM stock WHERE site = 1").await? == 1451);
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM line").await? == "3");
+    Ok(())
+}

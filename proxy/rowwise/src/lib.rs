@@ -13,6 +13,7 @@ mod constraints;
 pub mod effects;
 pub mod handler;
 mod insert;
+mod local_parents;
 mod row;
 mod same_key;
 mod source_columns;
@@ -21,6 +22,7 @@ pub mod trigger;
 mod value;
 
 pub use constraints::no_parent;
+pub use local_parents::has_local_parents;
 pub use value::Value;
 
 use row::TableInfo;

@@ -11,7 +11,10 @@ use crate::{
 };
 use host::SessionHost;
 use shardline_backend::state::SqlLiteral;
-use shardline_model::catalog::{Catalog, TableKind};
+use shardline_model::{
+    catalog::{Catalog, TableKind},
+    id::Epoch,
+};
 use shardline_router::{
     plan::{Plan, Rewrite, TableName, WriteEffects},
     side_effects,
@@ -19,7 +22,7 @@ use shardline_router::{
     view::SessionView,
     write_statement::{WriteBody, WriteStatement},
 };
-use shardline_rowwise::{Settings, effects};
+use shardline_rowwise::{Settings, effects, has_local_parents};
 use std::{sync::Arc, time::Instant};
 
 const FOREIGN_KEY_CHECKS: &str = "foreign_key_checks";
@@ -29,6 +32,8 @@ const FOREIGN_KEY_CHECKS: &str = "foreign_key_checks";
 pub(crate) struct RowByRow {
     /// Whether the running statement is a step of such a write, and so has no effects of its own.
     pub(crate) is_step: bool,
+    /// The plan epoch in which the running INSERT was found to need only parents on its own shards.
+    has_local_parents: Option<Epoch>,
     /// The tables whose triggers are running, which those must not write.
     pub(crate) in_use: Vec<TableName>,
     /// How many [`StatementScope`]s are open.
@@ -108,7 +113,8 @@ impl Session {
             return Err(PlanObstacle::Refused(SqlError::table_in_use(&table.table)));
         }
         let Some(effects) = self.effects(template, sql, catalog) else { return Ok(()) };
-        let checks = checks_foreign_keys(&self.exec);
+        let checks = checks_foreign_keys(&self.exec)
+            && self.row_by_row.has_local_parents != Some(catalog.planned);
         let mut needs_proxy = effects.fires_in_proxy || (checks && effects.checks_in_proxy);
         match planned {
             None if effects.is_load => return Ok(()),
@@ -168,6 +174,22 @@ impl Session {
         let Some(write) = write else {
             return Err(self.refusal(error, statement.sql, &catalog).await);
         };
+        let calls_functions =
+            side_effects::evaluation(&sql, self.exec.mode, self.exec.state.database(), &catalog)
+                .is_some();
+        // The second attempt comes back here if the statement has another reason to run row by row.
+        if self.row_by_row.has_local_parents.take().is_none()
+            && !calls_functions
+            && checks_foreign_keys(&self.exec)
+            && !error.is_explicit_id()
+            && has_local_parents(&write, &catalog, self.exec.mode)
+        {
+            self.row_by_row.has_local_parents = Some(catalog.planned);
+            drop((write, catalog));
+            let done = Box::pin(self.statement(statement, None, Instant::now())).await;
+            self.row_by_row.has_local_parents = None;
+            return done;
+        }
         if !self.views_inlined {
             self.check_text(&sql, &catalog)?;
         }
@@ -186,13 +208,7 @@ impl Session {
         let settings = Settings {
             mode: self.exec.mode,
             checks_foreign_keys: checks_foreign_keys(&self.exec),
-            calls_functions: side_effects::evaluation(
-                &sql,
-                self.exec.mode,
-                self.exec.state.database(),
-                &known,
-            )
-            .is_some(),
+            calls_functions,
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
         let observed = self.exec.observed.clone();
