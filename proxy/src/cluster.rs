@@ -11,7 +11,6 @@ pub(crate) mod memos;
 pub mod panics;
 pub mod peers;
 pub(crate) mod programs;
-pub mod registry;
 pub(crate) mod schema;
 pub(crate) mod schema_change;
 pub(crate) mod self_checks;
@@ -19,4 +18,6 @@ pub(crate) mod sessions;
 pub(crate) mod stream;
 pub(crate) mod table_locks;
 pub mod users;
-pub(crate) mod worker;
+
+pub use shardline_registry as registry;
+pub(crate) use shardline_registry::worker;

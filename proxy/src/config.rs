@@ -32,6 +32,8 @@ pub struct ProxyConfig {
     pub drain_timeout: Duration,
     /// Default read consistency level of sessions.
     pub read_consistency: ReadConsistency,
+    /// Whether that level is the cluster's default, which no setting has chosen.
+    pub read_consistency_is_default: bool,
     /// Default choice of servers that sessions read from.
     pub read_from: ReadFrom,
     /// Whether LOAD DATA LOCAL INFILE may request files from clients.
@@ -184,6 +186,7 @@ impl ProxyConfig {
             workers: default_workers(),
             drain_timeout: Duration::from_secs(8),
             read_consistency: ReadConsistency::default(),
+            read_consistency_is_default: true,
             read_from: ReadFrom::default(),
             local_infile: false,
             forwarders: Vec::new(),

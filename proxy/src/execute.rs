@@ -7,6 +7,7 @@ pub(crate) mod checked;
 pub(crate) mod client;
 pub(crate) mod committed;
 pub(crate) mod compute;
+pub(crate) mod consistency;
 pub(crate) mod load;
 mod lock_order;
 pub(crate) mod outgoing;
@@ -89,6 +90,10 @@ pub(crate) struct Executor {
     pub(crate) last_xid: Option<Xid>,
     /// The catalog snapshot of a cross-shard read, held until every shard starts to respond.
     pub(crate) in_use: Option<Arc<Catalog>>,
+    /// The digest of the last statement that may have opened a snapshot without reading from it.
+    snapshot_opener: u64,
+    /// The last read's response was discarded, and it should run again.
+    pub(crate) must_reread: bool,
     pub(crate) temporary: transaction::temporary::TemporaryTables,
     pub(crate) named_locks: named_lock::NamedLocks,
     pub(crate) client: Client,
@@ -138,6 +143,8 @@ impl Executor {
             seen: transaction::freshness::ReplicaFreshness::default(),
             last_xid: None,
             in_use: None,
+            snapshot_opener: 0,
+            must_reread: false,
             temporary: transaction::temporary::TemporaryTables::default(),
             named_locks: named_lock::NamedLocks::default(),
             diagnostics: Diagnostics::default(),

@@ -32,7 +32,9 @@ use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistratio
 use shardline_model::id::{Epoch, Incarnation};
 use shardline_router::router::{Router, RouterConfig};
 use shardline_stats::{self as stats, Statistics};
-use shardline_txn_driver::{Distributed, audit, deadlock, janitor, setup::SetupError};
+use shardline_txn_driver::{
+    Distributed, announce::upkeep, audit, deadlock, isolation, janitor, setup::SetupError,
+};
 use shardline_wire::{
     auth::Verifiers,
     capability::Capabilities,
@@ -317,6 +319,7 @@ impl Proxy {
         tracing::info!(sessions = sessions.len(), "draining");
         shared.registry.drain();
         sessions.stop_within(shared.config.drain_timeout).await;
+        shared.distributed.announcements().leave();
         // The threads have no sessions left, so they stop at once.
         let _ = tokio::task::spawn_blocking(|| workers.stop()).await;
         background.stop_within(Duration::from_secs(2)).await;
@@ -332,7 +335,7 @@ impl Proxy {
 /// Starts the proxy's background tasks. Each is restarted if it panics.
 fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
     type Start = fn(Arc<Shared>, Shutdown) -> BoxFuture<'static, ()>;
-    let all: [(&str, Start); 16] = [
+    let all: [(&str, Start); 19] = [
         ("pools", |shared, stop| Box::pin(shared.pools.clone().run(stop))),
         ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
         ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),
@@ -355,6 +358,15 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         }),
         ("guard waiters", |shared, stop| {
             Box::pin(crate::cluster::guard_waiters::run(shared, stop))
+        }),
+        ("announcements", |shared, stop| {
+            Box::pin(upkeep::run(shared.distributed.clone(), shared, stop))
+        }),
+        ("blocked writes", |shared, stop| {
+            Box::pin(crate::cluster::guard_waiters::restart_unchecked(shared, stop))
+        }),
+        ("isolation level", |shared, stop| {
+            Box::pin(isolation::follow(shared.distributed.clone(), stop))
         }),
         ("auditor", |shared, stop| Box::pin(audit::follow::run(shared.distributed.clone(), stop))),
         ("statistics", |shared, stop| Box::pin(record_points(shared, stop))),

@@ -171,8 +171,9 @@ impl Session {
         Ok(session)
     }
 
-    /// Serves commands until the client leaves, is killed, or the proxy is drained.
-    pub(crate) async fn run(&mut self) {
+    /// Serves commands until the client leaves, is killed, or the proxy is drained. Returns early
+    /// with the runtime of another thread if the session should continue there.
+    pub(crate) async fn run(&mut self) -> Option<tokio::runtime::Handle> {
         let reason = loop {
             let mut command = match self.next_command().await {
                 Ok(command) => command,
@@ -212,6 +213,13 @@ impl Session {
             }
             self.exec.registration.idle(ended);
             self.idle.begin(ended);
+            if self.exec.worker_slot.count_command()
+                && !self.exec.transaction.is_open()
+                && let Some(runtime) = self.exec.worker_slot.rebalance(ended)
+            {
+                self.idle = IdleTimer::default();
+                return Some(runtime);
+            }
         };
         tracing::debug!(session = self.exec.registration.id, %reason, "session ended");
         self.exec.branches.clear();
@@ -219,6 +227,7 @@ impl Session {
         if self.table_lock.is_some() && Box::pin(self.unlock_tables()).await.is_err() {
             tracing::warn!(session = self.exec.registration.id, "cannot release its table locks");
         }
+        None
     }
 
     /// Records statistics for a completed command.

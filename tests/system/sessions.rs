@@ -76,3 +76,36 @@ async fn why_a_session_keeps_connections_is_told() -> Result<()> {
     ensure!(!free.contains("transaction"), "{free}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_session_moves_to_an_idle_thread_with_its_state() -> Result<()> {
+    let config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() };
+    let mut cluster = Cluster::start(config).await?;
+    let variables =
+        [("SHARDLINE_WORKERS", "2"), ("SHARDLINE_LOG", "shardline_proxy::server=debug")];
+    cluster.proxies[0].process.kill().await?;
+    cluster.proxies[0]
+        .restart_in(variables.map(|(name, value)| (name.into(), value.into())).into())
+        .await?;
+    cluster.wait_proxy(0).await?;
+    sql::run(&mut cluster.connect(0).await?, &["CREATE DATABASE d"]).await?;
+    let mut sessions = Vec::new();
+    for _ in 0..8 {
+        let mut session = cluster.connect(0).await?;
+        sql::run(&mut session, &["SET @v = 7", "CREATE TEMPORARY TABLE d.t AS SELECT 1 AS a"])
+            .await?;
+        sessions.push(session);
+    }
+    // New sessions alternate between the threads, so every other one is on the same.
+    let begun = std::time::Instant::now();
+    while !cluster.proxies[0].process.log_text().contains("moving a session") {
+        ensure!(begun.elapsed() < shardline_tests::timing::HANG, "no session moved");
+        for turn in 0..600 {
+            sessions[2 + turn % 3 * 2].ping().await?;
+        }
+    }
+    for session in &mut sessions {
+        ensure!(sql::value(session, "SELECT a + @v FROM d.t").await? == "8");
+    }
+    Ok(())
+}

@@ -1,6 +1,7 @@
 //! Tests `shardline_read_consistency`: each level's guarantees and remaining anomalies while
 //! distributed transactions are running, delayed or aborted.
 
+mod defaults;
 mod parents;
 mod row_locks;
 mod strict;
@@ -149,7 +150,7 @@ async fn levels_are_set_and_kept_by_transactions() -> Result<()> {
     let bank = Bank::start(&programs()?).await?;
     let mut client = bank.cluster.connect(0).await?;
     let read = "SELECT @@shardline_read_consistency";
-    ensure!(sql::value(&mut client, read).await? == "local");
+    ensure!(sql::value(&mut client, read).await? == "atomic");
     for level in ["committed", "'atomic'", "strict", "local"] {
         client.query_drop(format!("SET SESSION shardline_read_consistency = {level}")).await?;
         ensure!(sql::value(&mut client, read).await? == level.trim_matches('\''));
@@ -171,6 +172,7 @@ async fn levels_are_set_and_kept_by_transactions() -> Result<()> {
     client.query_drop("COMMIT").await?;
 
     // A snapshot for each statement cannot be kept.
+    client.query_drop("SET shardline_read_consistency = strict").await?;
     for level in ["READ COMMITTED", "SERIALIZABLE"] {
         client.query_drop(format!("SET TRANSACTION ISOLATION LEVEL {level}")).await?;
         let refused = client.query_drop("BEGIN").await.err().context("it began")?;
@@ -180,6 +182,7 @@ async fn levels_are_set_and_kept_by_transactions() -> Result<()> {
         client.query_drop("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
         sql::run(&mut client, &["BEGIN", "SELECT 1", "ROLLBACK"]).await?;
     }
+    client.query_drop("SET shardline_read_consistency = committed").await?;
     // Warnings, errors, prepared statements, no rows and several results go as ever.
     let warned = "SELECT v, CAST('x' AS SIGNED) FROM d.t WHERE id = 3";
     ensure!(sql::rows(&mut client, warned).await? == [["100", "0"]]);
@@ -331,7 +334,7 @@ async fn who_has_locked_what_never_was_does_not_commit() -> Result<()> {
     bank.set_faults(1, "commit.after_prepare=pause:500,commit.before_decide=error").await?;
     let (from, to, other) = (bank.keys[0][0], bank.keys[1][0], bank.keys[0][1]);
     for writes in [false, true] {
-        let mut client = bank.cluster.connect(0).await?;
+        let mut client = bank.reader("local").await?;
         client.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE").await?;
         let transferring = bank.transfer(from, to).await?;
         bank.is_prepared().await?;
@@ -461,28 +464,16 @@ async fn atomic_totals_are_constant_under_load_on_mysql() -> Result<()> {
 /// without the earlier, if both commit between its two snapshots.
 #[tokio::test(flavor = "multi_thread")]
 async fn atomic_reads_may_see_single_shard_writes_out_of_order() -> Result<()> {
-    let mut bank = Bank::start(&programs()?).await?;
-    bank.set_faults(0, "read.before_snapshot/2=pause:3000").await?;
-    let mut atomic = bank.reader("atomic").await?;
-    let mut writer = bank.cluster.connect(1).await?;
-    let mut direct = bank.cluster.shards[0].connect().await?;
-    let reading = tokio::spawn(async move {
-        let rows = sql::rows(&mut atomic, "SELECT id, v FROM d.t ORDER BY id").await;
-        rows.map(|rows| rows.into_iter().map(|row| row[1].clone()).collect::<Vec<_>>())
-    });
-    // The first shard's snapshot is open, and the second's is held up.
-    let opened = "SELECT COUNT(*) FROM information_schema.innodb_trx";
-    let limit = Instant::now() + SOON;
-    while sql::value(&mut direct, opened).await? == "0" {
-        ensure!(Instant::now() < limit, "no snapshot is opened");
-        // The server shows the same picture to those who look again too soon.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let bank = Bank::start(&programs()?).await?;
+    let (mut atomic, mut writer) = (bank.reader("atomic").await?, bank.cluster.connect(1).await?);
+    // The anomaly needs announcements: without them, all snapshots are opened at the first read.
+    bank.sends_no_lock_check(0).await?;
+    atomic.query_drop("BEGIN").await?;
+    ensure!(value_of(&mut atomic, bank.keys[0][0]).await? == BEGIN_WITH);
     for keys in &bank.keys {
         writer.query_drop(format!("UPDATE d.t SET v = 7 WHERE id = {}", keys[0])).await?;
     }
-    let seen = reading.await??;
-    let of = |key: i64| seen[key as usize].clone();
-    ensure!((of(bank.keys[0][0]), of(bank.keys[1][0])) == ("100".into(), "7".into()), "{seen:?}");
+    ensure!(value_of(&mut atomic, bank.keys[0][0]).await? == BEGIN_WITH);
+    ensure!(value_of(&mut atomic, bank.keys[1][0]).await? == 7);
     Ok(())
 }

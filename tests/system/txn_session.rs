@@ -68,6 +68,8 @@ impl Bank {
     /// The values of the three keys.
     async fn values(&self) -> Result<Vec<String>> {
         let mut client = self.client().await?;
+        // In-doubt rows count too.
+        client.query_drop("SET shardline_read_consistency = local").await?;
         let rows = sql::rows(&mut client, "SELECT id, v FROM d.t WHERE v < 100000").await?;
         let of = |key: &i64| {
             let found = rows.iter().find(|row| row[0] == key.to_string());
@@ -316,16 +318,27 @@ async fn rows_of_an_undecided_transaction_are_left_alone() -> Result<()> {
     let (key, xid) = (bank.keys[0], "x'00000000000000ff0000000000000001'");
     let held = lock_of(&bank, key).await?;
     let mut direct = bank.server_of(key).await?;
+    // Its anchor does not exist, so the branch stays in doubt.
     let statements = [
         format!(
             "REPLACE INTO _shardline.branch VALUES \
-             ({xid}, 1, 1, x'00000002', 0, '', UTC_TIMESTAMP(6) + INTERVAL 1 HOUR)"
+             ({xid}, 1, 99, x'00000002', 0, '', UTC_TIMESTAMP(6) + INTERVAL 1 HOUR)"
         ),
         format!("INSERT INTO _shardline.rlock VALUES ({held}, {xid})"),
     ];
     for statement in &statements {
         direct.query_drop(statement).await?;
     }
+    wait::until(
+        "the proxy finds the unannounced branch",
+        shardline_tests::timing::HANG,
+        || async {
+            ensure!(number(bank.add(&mut bank.client().await?, 0, 0).await) == Some(1205));
+            Ok(())
+        },
+    )
+    .await?;
+    client.query_drop("SET shardline_read_consistency = local").await?;
 
     ensure!(number(bank.add(&mut client, 0, 1).await) == Some(1205));
     bank.add(&mut client, 1, 1).await?;
@@ -404,7 +417,7 @@ async fn who_comes_later_is_not_waited_for() -> Result<()> {
         let hash = hex(&LockKey::of_space(LockSpace::Table(TableId(1_000 + u64::from(number)))).0);
         let branch = format!(
             "INSERT INTO _shardline.branch VALUES \
-             ({xid}, 1, 1, x'00000002', 0, '', UTC_TIMESTAMP(6) + INTERVAL 1 HOUR)"
+             ({xid}, 1, 99, x'00000002', 0, '', UTC_TIMESTAMP(6) + INTERVAL 1 HOUR)"
         );
         let lock = format!("INSERT INTO _shardline.rlock VALUES ({hash}, {xid})");
         let gone = ["rlock", "branch"]

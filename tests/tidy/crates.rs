@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 39] = [
+const ALLOWED: [(&str, &str); 40] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -31,9 +31,10 @@ const ALLOWED: [(&str, &str); 39] = [
     ("stats", "BASE router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
     ("error", "wire router txn-driver"),
+    ("registry", "base model wire router backend txn txn-driver error"),
     (
         "proxy",
-        "BASE wire binlog mysql router txn backend txn-driver merge compute stats error ddl results programs rowwise",
+        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise",
     ),
     ("rebalancer", "BASE wire binlog mysql"),
     ("admin", "BASE mysql"),

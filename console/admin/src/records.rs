@@ -1,4 +1,7 @@
-//! Kinds of the catalog records that hold settings, which a backup includes.
+//! Kinds of the catalog records that hold settings.
+
+/// The settings that a cluster was created with, and uses where none is set.
+pub const DEFAULTS: &str = "config-defaults";
 
 /// Overrides of alarm rules.
 pub const RULE_SETTINGS: &str = "alarm-rule";

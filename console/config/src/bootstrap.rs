@@ -4,6 +4,7 @@
 use crate::{
     Seed,
     seed::{SeedShard, SeedUser},
+    settings::SharedSettings,
 };
 use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
@@ -41,6 +42,9 @@ pub fn changes(
     seed: &Seed,
 ) -> Result<Vec<Change>, Failure> {
     let mut changes = Vec::new();
+    if catalog.last_ids.shard == 0 && SharedSettings::default_read_level(catalog).is_none() {
+        changes.push(SharedSettings::defaults_of_new_cluster());
+    }
     // Keep an existing name: the cluster may have been renamed.
     if catalog.cluster.is_empty() {
         changes.push(Change::SetCluster { name: seed.cluster.clone() });
@@ -169,7 +173,7 @@ mod tests {
     fn a_second_sowing_changes_nothing_and_a_moved_server_is_corrected() {
         let mut catalog = Catalog::default();
         let first = changes(&catalog, &seed(4311)).expect("changes");
-        assert_eq!(first.len(), 4);
+        assert_eq!(first.len(), 5);
         for change in first {
             catalog.apply(&change).expect("valid");
         }

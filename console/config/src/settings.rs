@@ -5,6 +5,7 @@ use crate::step::StepKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
+use shardline_admin::records::DEFAULTS;
 use shardline_model::{
     catalog::Catalog, change::Change, record::Record, supervision::FailoverPolicy,
 };
@@ -253,6 +254,20 @@ impl SharedSettings {
         let from = record(catalog).map(|record| record.version);
         let (kind, name) = (RECORD_KIND.to_owned(), RECORD_NAME.to_owned());
         Some(Change::PutRecord { kind, name, from, text })
+    }
+
+    /// Returns the change that gives a new cluster its defaults. Existing clusters keep theirs.
+    pub fn defaults_of_new_cluster() -> Change {
+        let text = json!({"settings": {"read_consistency": ReadLevel::Atomic}}).to_string();
+        let (kind, name) = (DEFAULTS.to_owned(), RECORD_NAME.to_owned());
+        Change::PutRecord { kind, name, from: None, text }
+    }
+
+    /// The read level of a cluster that sets none; `None` if it was created with `local`.
+    pub fn default_read_level(catalog: &Catalog) -> Option<ReadLevel> {
+        let text = &catalog.records.get(DEFAULTS)?.get(RECORD_NAME)?.text;
+        let written: Value = serde_json::from_str(text).ok()?;
+        known::<SettingsSpec>(&written["settings"]).read_consistency
     }
 
     /// Returns each value as a string, keyed by kind and name.

@@ -6,7 +6,7 @@ use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::server::Readiness;
 use shardline_backend::config::BackendAccount;
 use shardline_base::{Shutdown, chain};
-use shardline_config::{self as config, SharedSettings, seed};
+use shardline_config::{self as config, seed};
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_proxy::config::{ClientTls, ProxyConfig};
 use std::{env, fs, time::Duration};
@@ -34,7 +34,7 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
                 format!("cannot connect to the metadata service: {}", chain(&error)),
             )
         })?;
-        nodes::apply(&mut config, &SharedSettings::of(&meta.catalog()));
+        nodes::apply_catalog(&mut config, &meta.catalog());
         if let Some(file) = &own {
             nodes::apply(&mut config, &seed::shared(file));
         }

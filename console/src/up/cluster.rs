@@ -16,7 +16,7 @@ use shardline_api::server::Readiness;
 use shardline_backend::config::BackendAccount;
 use shardline_backup::{archive::restore::RecoveryPlan, logical::session::wait_for_snapshot};
 use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
-use shardline_config::{ClusterFile, SharedSettings, bootstrap as sow, seed};
+use shardline_config::{ClusterFile, bootstrap as sow, seed};
 use shardline_failover::Supervisor;
 use shardline_local::{
     Account, ServerBinaries,
@@ -254,7 +254,7 @@ impl Cluster {
         config.tls = ClientTls::Files { certificate: paths.certificate, key: paths.key };
         config.server_version = self.programs.greeting();
         config.extended_metadata = self.programs.is_mariadb();
-        nodes::apply(&mut config, &SharedSettings::of(&meta.catalog()));
+        nodes::apply_catalog(&mut config, &meta.catalog());
         let parts = running.proxy.insert(TaskGroup::new("proxy"));
         nodes::start_proxy(parts, config, meta, data).await
     }

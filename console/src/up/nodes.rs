@@ -16,6 +16,7 @@ use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
 use shardline_config::{NetworkSpec, ReadLevel, ReadSource, SettingsSpec, SharedSettings};
 use shardline_failover::Supervisor;
 use shardline_meta_client::MetaClient;
+use shardline_model::catalog::Catalog;
 use shardline_mysql::account::Account;
 use shardline_operations::Operations;
 use shardline_proxy::config::{ClientTls, ProxyConfig, ReadConsistency};
@@ -307,12 +308,24 @@ pub fn apply(config: &mut ProxyConfig, shared: &SharedSettings) {
         };
     }
     if let Some(level) = read_consistency {
-        config.read_consistency = match level {
-            ReadLevel::Local => ReadConsistency::Local,
-            ReadLevel::Committed => ReadConsistency::Committed,
-            ReadLevel::Atomic => ReadConsistency::Atomic,
-            ReadLevel::Strict => ReadConsistency::Strict,
-        };
+        (config.read_consistency, config.read_consistency_is_default) =
+            (consistency(*level), false);
+    }
+}
+
+/// Applies the cluster's defaults, and then its limits and settings.
+pub fn apply_catalog(config: &mut ProxyConfig, catalog: &Catalog) {
+    config.read_consistency =
+        SharedSettings::default_read_level(catalog).map(consistency).unwrap_or_default();
+    apply(config, &SharedSettings::of(catalog));
+}
+
+fn consistency(level: ReadLevel) -> ReadConsistency {
+    match level {
+        ReadLevel::Local => ReadConsistency::Local,
+        ReadLevel::Committed => ReadConsistency::Committed,
+        ReadLevel::Atomic => ReadConsistency::Atomic,
+        ReadLevel::Strict => ReadConsistency::Strict,
     }
 }
 

@@ -276,7 +276,7 @@ impl BackendConnection {
     }
 
     /// Whether a response is outstanding, so that the server may still be executing.
-    pub(crate) fn is_answering(&self) -> bool {
+    pub fn is_answering(&self) -> bool {
         self.condition == ResponseState::Answering
     }
 

@@ -48,6 +48,19 @@ impl SqlError {
         )
     }
 
+    /// A transaction cannot read a shard as of its first read.
+    pub fn no_consistent_snapshot(shard: &str) -> Self {
+        let why = format!("it has no snapshot of shard {shard} that is consistent with its others");
+        Self::rolled_back("no_consistent_snapshot", &why)
+    }
+
+    /// A cross-shard read under READ COMMITTED could not hold back the commits on its rows.
+    pub fn cannot_hold_commits() -> Self {
+        Self::blocked_by(
+            "an in-doubt distributed transaction or an unreachable proxy (see SHOW TRANSACTIONS)",
+        )
+    }
+
     /// Every attempt to open snapshots saw only part of a distributed transaction.
     pub fn snapshots_torn(attempts: u32) -> Self {
         Self::new(

@@ -1,5 +1,5 @@
-//! Restarts the statements that keep a guard from being raised while they wait for a row lock. The
-//! lock's holder may be the transaction that needs the guard to commit, so neither could proceed.
+//! Restarts the statements that keep a guard from being raised, or a commit from being admitted,
+//! while they wait for a row lock. The lock's holder may be that commit, so neither could proceed.
 
 use super::context::Shared;
 use futures_util::future::join_all;
@@ -30,6 +30,31 @@ pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
             } else if epochs.changed().await.is_err() {
                 return;
             }
+        }
+    };
+    let _: Option<()> = stop.or(watch).await;
+}
+
+/// Restarts the unchecked writes that wait for a row lock and block a commit, until shutdown.
+pub(crate) async fn restart_unchecked(shared: Arc<Shared>, stop: Shutdown) {
+    let watch = async {
+        loop {
+            let announcements = shared.distributed.announcements();
+            while announcements.until_a_write_blocks().await {
+                let before = announcements.blocking_writes();
+                let shards: BTreeSet<ShardId> = before.iter().map(|it| it.thread.shard).collect();
+                let waiting =
+                    join_all(shards.into_iter().map(|it| waiting_on(&shared, it))).await.concat();
+                for write in announcements.blocking_writes() {
+                    if before.contains(&write)
+                        && waiting.contains(&write.thread)
+                        && let Some(session) = shared.registry.find(write.session.into())
+                    {
+                        session.kill.request_restart();
+                    }
+                }
+            }
+            tokio::time::sleep(PERIOD).await;
         }
     };
     let _: Option<()> = stop.or(watch).await;

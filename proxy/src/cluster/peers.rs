@@ -3,20 +3,22 @@
 
 use super::context::Shared;
 use aws_lc_rs::hmac;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use shardline_backend::{
-    ConnClass, PoolConfig, TextLimits, config::BackendAccount, connect::connect,
+    BackendConnection, ConnClass, PoolConfig, TextLimits, config::BackendAccount, connect::connect,
 };
-use shardline_meta_client::{CallError, LeaseStatus};
+use shardline_meta_client::{CallError, LeaseStatus, ProxyLease};
 use shardline_model::{
     catalog::ServerAddress,
     id::{ProxyId, ShardId},
 };
+use shardline_txn_driver::announce::upkeep;
 use shardline_wire::tls::{self, ServerTrust};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::{
     fmt::{self, Write as _},
     net::{IpAddr, SocketAddr},
+    sync::Arc,
     time::Duration,
 };
 
@@ -111,11 +113,7 @@ impl Shared {
         asked.unwrap_or_else(|_| Err(format!("no response within {} s", patience.as_secs())))
     }
 
-    pub(crate) async fn query_peer_without_timeout(
-        &self,
-        address: &str,
-        sql: &str,
-    ) -> Result<Vec<Vec<Option<String>>>, String> {
+    async fn log_in_to_peer(&self, address: &str) -> Result<BackendConnection, String> {
         let own = &self.config.backend;
         let password = peer_password(own).ok_or("the backend account has no password")?;
         let (host, port) = address
@@ -131,15 +129,34 @@ impl Shared {
         }
         let place = ServerAddress { host: host.to_owned(), port, socket: None };
         let (name, class) = (format!("proxy {address}").into(), ConnClass::default());
+        connect(ShardId(0), &name, &place, &config, class, &account)
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    pub(crate) async fn query_peer_without_timeout(
+        &self,
+        address: &str,
+        sql: &str,
+    ) -> Result<Vec<Vec<Option<String>>>, String> {
         let failed = |error: shardline_backend::BackendError| error.to_string();
-        let mut peer = connect(ShardId(0), &name, &place, &config, class, &account).await;
-        let peer = peer.as_mut().map_err(|error| error.to_string())?;
+        let mut peer = self.log_in_to_peer(address).await?;
         let result = peer.query_rows(sql.as_bytes(), LIMITS).await.map_err(failed)?;
         let text = |value: Option<bytes::Bytes>| {
             value.map(|value| String::from_utf8_lossy(&value).into_owned())
         };
         let rows = result.rows.into_iter();
         Ok(rows.map(|row| row.into_iter().map(text).collect()).collect())
+    }
+}
+
+impl upkeep::Host for Shared {
+    fn lease(&self) -> Option<Arc<ProxyLease>> {
+        self.lease.load_full()
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<BackendConnection, String>> {
+        Box::pin(self.log_in_to_peer(address))
     }
 }
 

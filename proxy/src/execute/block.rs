@@ -14,6 +14,10 @@ use crate::error::{
 use shardline_backend::PooledConnection;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{InsertId, StatementTraits};
+use shardline_txn_driver::{
+    announce::{ReadStatus, ShardChecks},
+    ticket::Ticket,
+};
 
 /// A block whose statements all run on one shard.
 #[derive(Debug)]
@@ -28,9 +32,22 @@ pub(crate) struct Block {
 }
 
 impl Executor {
+    /// Returns the ticket for a block with these reads; `None` if their rows may be in doubt now.
+    pub(crate) fn watch_block(&self, block: &Block, reads: &[WriteSetEntry]) -> Option<Ticket> {
+        let (distributed, shard) = (&self.shared.distributed, block.shard);
+        let checks: ShardChecks = reads.iter().map(|read| (shard, read.check(shard))).collect();
+        let watched = distributed.announcements().watch([shard])?;
+        (watched.status(&checks) == ReadStatus::Committed)
+            .then(|| Ticket::Poll(distributed.clone(), Some(watched), checks))
+    }
+
     /// Forwards the block's result sets, and returns its affected rows. A transaction that the block
     /// leaves open becomes the session's.
-    pub(crate) async fn run_block(&mut self, block: &Block) -> Result<u64, Failure> {
+    pub(crate) async fn run_block(
+        &mut self,
+        block: &Block,
+        ticket: Option<Ticket>,
+    ) -> Result<u64, Failure> {
         let Block { shard, writes, .. } = *block;
         let run = SingleRun {
             shard,
@@ -60,6 +77,13 @@ impl Executor {
             self.fetch_warnings(&mut connection, forwarded.end.warnings).await;
         }
         self.leave_block(connection, block, error.is_some()).await?;
+        if let Some(ticket) = ticket
+            && ticket.confirm().await.is_err()
+        {
+            let finish = self.transaction.finish(Verb::Rollback, Chain::No);
+            self.finish(finish).await?;
+            return Err(SqlError::read_undone(&self.shard_name(shard)).into());
+        }
         error.map_or(Ok(forwarded.end.affected_rows), |error: SqlError| Err(error.into()))
     }
 

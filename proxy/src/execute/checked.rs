@@ -1,10 +1,10 @@
 //! Single-shard autocommit writes while the guard is on. Such a write must not change rows of an
-//! in-doubt distributed transaction. One round trip sends BEGIN, the statement, and a packet that
-//! checks for such locks and commits only if there are none.
+//! in-doubt distributed transaction. Unless the commit announcements rule that out, one round trip
+//! sends BEGIN, the statement, and a packet that commits only if it finds no such lock.
 
 use super::{
     committed::roll_back,
-    single::{ForwardedResponse, SingleRun},
+    single::{Attempt, ForwardedResponse, SingleRun},
     transaction::Access,
 };
 use crate::{
@@ -15,13 +15,16 @@ use crate::{
     execute::Executor,
 };
 use shardline_backend::{BackendError, PooledConnection, TextLimits, TextResult};
+use shardline_router::plan::StatementTraits;
 use shardline_txn::{
     commit::HolderState,
     coordinator::LOCK_TIMEOUT,
     lock_key::LockCheck,
     sql::{self, OUT_OF_RANGE, Packet, StatementRole},
 };
-use shardline_txn_driver::holders::AwaitedHolders;
+use shardline_txn_driver::{
+    announce::WriteOrigin, holders::AwaitedHolders, open::BackendThread, ticket::Ticket,
+};
 use shardline_wire::relay::EndKind;
 use std::time::Instant;
 
@@ -41,7 +44,42 @@ enum CheckedCommit {
 }
 
 impl Executor {
-    /// Runs an autocommit write with the lock check.
+    /// Gets the ticket for an autocommit write without a lock check, and returns whether it did.
+    /// Conflicting commits wait for such a write, so it must be short and restartable.
+    pub(crate) fn begin_unchecked(
+        &mut self,
+        connection: &PooledConnection,
+        traits: StatementTraits,
+        check: &LockCheck,
+    ) -> bool {
+        if self.client.may_restart()
+            && !traits.returns_rows
+            && (traits.inserts_one_row || check.is_keyed())
+        {
+            let thread =
+                BackendThread { shard: connection.shard(), thread: connection.thread_id() };
+            let origin = WriteOrigin { session: self.registration.id, thread };
+            let write = self.shared.distributed.announcements().begin_write(origin, check);
+            self.client.ticket = write.map(Ticket::Write);
+        }
+        self.client.ticket.is_some()
+    }
+
+    async fn run_unchecked(
+        &mut self,
+        mut connection: PooledConnection,
+        run: SingleRun<'_>,
+    ) -> Result<(), Failure> {
+        let attempt = self.attempt(&mut connection, &run).await;
+        if let Attempt::ServerError(_) = attempt {
+            // An autocommit write is sent only after its preamble has succeeded.
+            self.client.confirm_now();
+        }
+        self.client.end_ticket();
+        self.handle_attempt(connection, &run, attempt, false).await.unwrap_or(Ok(()))
+    }
+
+    /// Runs an autocommit write, with the lock check if it needs one.
     pub(crate) async fn run_checked(
         &mut self,
         run: SingleRun<'_>,
@@ -51,6 +89,11 @@ impl Executor {
         let since = Instant::now();
         loop {
             let mut connection = self.connection(run.shard).await?;
+            if !self.transaction.has_characteristics()
+                && self.begin_unchecked(&connection, run.traits, check)
+            {
+                return self.run_unchecked(connection, run).await;
+            }
             let ending = sql::check_and_commit(check, connection.lock_reads());
             let name = self.shard_name(run.shard);
             let mut forwarded = self.send_checked(&mut connection, &run, &ending).await?;

@@ -8,6 +8,7 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use shardline_txn_driver::ticket::{Ticket, Unconfirmed};
 use shardline_wire::{
     capability::Capabilities,
     connection::{Connection, ConnectionError, Overflow},
@@ -33,6 +34,10 @@ pub(crate) struct Client {
     /// Capabilities negotiated in the handshake.
     pub(crate) capabilities: Capabilities,
     pub(crate) restart: Restart,
+    /// What must be confirmed before the running statement's response is sent.
+    pub(crate) ticket: Option<Ticket>,
+    /// Why that response is being discarded.
+    discarding: Option<Unconfirmed>,
 }
 
 /// Whether the running statement can be stopped and run again without the client noticing.
@@ -47,6 +52,41 @@ pub(crate) enum Restart {
 }
 
 impl Client {
+    pub(crate) fn new(connection: Connection, capabilities: Capabilities) -> Self {
+        Client {
+            connection,
+            capabilities,
+            restart: Restart::Impossible,
+            ticket: None,
+            discarding: None,
+        }
+    }
+
+    /// Like [`Self::confirm`] if that succeeds without waiting, and otherwise returns false.
+    pub(crate) fn confirm_now(&mut self) -> bool {
+        if self.ticket.is_some() {
+            self.ticket = self.ticket.take().and_then(Ticket::confirm_now);
+        }
+        self.ticket.is_none()
+    }
+
+    /// Confirms the ticket once the shards have begun to respond. If that fails, the statement's
+    /// output is discarded until [`Self::end_ticket`].
+    pub(super) async fn confirm(&mut self) {
+        let Some(confirming) = self.ticket.take().map(|it| Box::pin(it.confirm())) else { return };
+        if let Err(why) = confirming.await {
+            self.note_output();
+            self.connection.hold(0, Overflow::Drop);
+            self.discarding = Some(why);
+        }
+    }
+
+    /// Drops the statement's ticket, and returns why its output was discarded, if it was.
+    pub(crate) fn end_ticket(&mut self) -> Option<Unconfirmed> {
+        self.ticket = None;
+        self.discarding.take().inspect(|_| drop(self.connection.take_held()))
+    }
+
     /// Whether the running statement is restartable and has produced no output.
     pub(super) fn may_restart(&self) -> bool {
         self.restart == Restart::Possible { unsent: self.connection.unsent() }

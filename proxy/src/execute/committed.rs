@@ -238,7 +238,7 @@ impl Executor {
 
     /// Discards a snapshot that is not yet registered as a branch of the transaction.
     pub(crate) async fn take_back(&mut self, mut connection: PooledConnection) {
-        if !connection.is_broken() && connection.in_transaction() {
+        if !connection.is_broken() && !connection.is_answering() && connection.in_transaction() {
             roll_back(&mut connection).await;
         }
         self.hold_or_release(connection);
@@ -268,7 +268,7 @@ pub(super) async fn roll_back(connection: &mut BackendConnection) {
 }
 
 /// Returns a lookup's rows, or no rows if Shardline's tables are missing.
-pub(super) fn shown_rows(answer: PacketResponse) -> Result<Rows, BackendFailure> {
+fn shown_rows(answer: PacketResponse) -> Result<Rows, BackendFailure> {
     match &answer.failed {
         None => Ok(answer.results.into_iter().flat_map(|part| part.rows.rows).collect()),
         Some((_, error)) if NO_TABLE.contains(&error.code) => Ok(Vec::new()),

@@ -97,6 +97,9 @@ impl ActiveRelay {
         }
         loop {
             if self.due > 0 {
+                if !client.confirm_now() {
+                    return Poll::Ready(FastPathResult::Stuck);
+                }
                 let packets = &backend.buffered()[..self.due];
                 match client.connection.poll_write(cx, packets) {
                     Poll::Ready(Ok(count)) => self.forwarded(count, backend, client),
@@ -144,6 +147,9 @@ impl ActiveRelay {
         let mut interrupt = Some(interrupt);
         self.look(backend)?;
         loop {
+            if self.due > 0 || self.complete {
+                client.confirm().await;
+            }
             if self.due > 0 {
                 let packets = &backend.buffered()[..self.due];
                 client.send_raw(packets, kill).await.map_err(RelayFailure::Client)?;
@@ -280,6 +286,9 @@ impl Relay {
                     Interruption::Lost(lost) => return Err(RelayFailure::Client(lost)),
                 },
             };
+            if packets == 0 {
+                client.confirm().await;
+            }
             scratch.clear();
             packet::encode(&payload, &mut 0, &mut scratch);
             let progress = match tracker.feed(&scratch) {

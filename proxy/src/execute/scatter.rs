@@ -128,6 +128,7 @@ impl Executor {
         sources: &mut Sources,
     ) -> Result<(), Failure> {
         let mut merger = self.open_merger(plan, protocol, sources).await?;
+        self.client.confirm().await;
         if !self.transaction.is_transactional() {
             // Every shard has started to respond, so a later cutover cannot affect the result.
             self.in_use = None;

@@ -33,6 +33,9 @@ pub(crate) struct Settings {
     lowered: Option<ReadConsistency>,
     /// The configured default of `read_consistency`.
     usual_consistency: ReadConsistency,
+    /// Whether the configuration or the session has chosen the level.
+    is_level_chosen: bool,
+    is_level_configured: bool,
     /// `shardline_read_from`.
     pub(crate) read_from: ReadFrom,
     /// The configured default of `read_from`.
@@ -46,15 +49,15 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Raises a level below `atomic` to `strict`, for a consistent snapshot of all shards.
+    /// Raises the level to `strict`, for a consistent snapshot of all shards.
     pub(crate) fn raise(&mut self) {
-        match self.read_consistency {
-            ReadConsistency::Local | ReadConsistency::Committed => {
-                self.lowered = Some(self.read_consistency);
-                self.read_consistency = ReadConsistency::Strict;
-            }
-            ReadConsistency::Atomic | ReadConsistency::Strict => {}
-        }
+        self.lowered = Some(std::mem::replace(&mut self.read_consistency, ReadConsistency::Strict));
+    }
+
+    /// Whether a level above `local` was chosen. Unlike the default of a new cluster, it takes
+    /// precedence over replica reads, READ UNCOMMITTED and the servers' isolation level.
+    pub(crate) fn overrides_defaults(&self) -> bool {
+        self.is_level_chosen && self.read_consistency != ReadConsistency::Local
     }
 
     /// Restores the level that [`Self::raise`] replaced.
@@ -70,6 +73,8 @@ impl Settings {
         Settings {
             read_consistency: usual,
             usual_consistency: usual,
+            is_level_chosen: !config.read_consistency_is_default,
+            is_level_configured: !config.read_consistency_is_default,
             read_from: config.read_from,
             usual_source: config.read_from,
             read_lag: READ_LAG_USUAL,
@@ -95,6 +100,8 @@ impl Settings {
                     false => ReadConsistency::of(word)
                         .ok_or_else(|| SqlError::wrong_value(name, value))?,
                 };
+                self.is_level_chosen =
+                    self.is_level_configured || !word.eq_ignore_ascii_case("default");
                 Ok(())
             }
             "shardline_read_from" => {

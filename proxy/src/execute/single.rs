@@ -158,7 +158,11 @@ impl Executor {
         }
     }
 
-    async fn attempt(&mut self, connection: &mut PooledConnection, run: &SingleRun<'_>) -> Attempt {
+    pub(super) async fn attempt(
+        &mut self,
+        connection: &mut PooledConnection,
+        run: &SingleRun<'_>,
+    ) -> Attempt {
         match self.send_statement(connection, run.access(), run.outgoing).await {
             Ok(()) => {}
             Err(BackendFailure::Told(error)) => return Attempt::ServerError(error),

@@ -1,241 +1,282 @@
-//! Opens snapshots on several shards in which no distributed transaction is partially visible
-//! (`shardline_read_consistency = atomic` or `strict`). [`shardline_txn::snapshots`] validates
-//! them; torn snapshots are reopened.
+//! Gives a transaction its consistent snapshots (`shardline_read_consistency = atomic` or `strict`),
+//! and makes their connections its branches. See [`shardline_txn_driver::snapshot`].
 
 use super::{
-    committed::{roll_back, shown_rows},
+    Executor,
+    consistency::{ReadKind, ReadSet},
     settings::ReadConsistency,
-    transaction::{Access, branches::QueuedPreamble},
+    transaction::{Access, Chain, Verb},
 };
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
+use crate::error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
 };
-use bytes::Bytes;
-use shardline_backend::{PooledConnection, TextLimits};
-use shardline_model::id::ShardId;
-use shardline_txn::{
-    snapshots::{Branches, ClusterTxnRows, ShardTxnRows, judge},
-    sql::{self, Packet, SHOWN_MAX, StatementRole},
-    xid::Xid,
-};
+use futures_util::future::join_all;
+use shardline_backend::{BackendError, PooledConnection, TextLimits};
+use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_txn::{lock_key::LockCheck, sql};
 use shardline_txn_driver::{
-    anchor::{number, xid_of},
-    fault,
+    announce::CommitHold,
     reads::DeadlineBackoff,
+    snapshot::{
+        HOLD_LIMIT, OpenedShards, SnapshotStart, TxnSnapshot,
+        validated::{SnapshotError, Validated, read_txn_rows},
+    },
 };
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
 
-/// How long to wait for the compensation of aborted transactions not known to be stuck.
-const COMPENSATION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// When the shards' transaction state is read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum StateReadPoint {
-    /// Before any snapshot is opened.
-    Before,
-    /// Inside a newly opened snapshot.
-    InSnapshot,
+/// Which reads the snapshots must serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SnapshotScope {
+    /// One statement's.
+    Statement,
+    /// Any later read too, on any shard.
+    Transaction,
 }
 
 impl Executor {
-    /// Adds the shards as the first branches of the open transaction, with snapshots in which each
-    /// distributed transaction is visible on all of its shards or on none.
-    pub(crate) async fn open_snapshots(&mut self, shards: &[ShardId]) -> Result<(), Failure> {
-        if !self.transaction.branches().is_empty() {
-            let text = "cannot open consistent snapshots in a transaction that has already read";
-            return Err(SqlError::internal(text).into());
+    /// The first of a read's shards on which the transaction has no snapshot that can serve it.
+    pub(super) fn unreadable_shard(&self, read: &ReadSet) -> Option<ShardId> {
+        let Some(snapshot) = self.transaction.snapshot() else { return Some(ShardId(0)) };
+        let can_read = |(shard, rows): &&(ShardId, LockCheck)| {
+            self.transaction.is_branch(*shard)
+                && (!read.is_guarded || snapshot.can_read(*shard, rows))
+        };
+        read.checks.iter().find(|check| !can_read(check)).map(|(shard, _)| *shard)
+    }
+
+    /// Ensures that the open transaction has consistent snapshots of the statement's shards.
+    pub(super) async fn enter_snapshot(
+        &mut self,
+        read: &ReadSet,
+        scope: SnapshotScope,
+        catalog: &Catalog,
+    ) -> Result<(), Failure> {
+        if self.transaction.snapshot().is_none() {
+            self.open_snapshots((read.shards().collect(), read.rows()), scope, catalog).await?;
         }
-        self.transaction.open_snapshots();
-        let mut connections = Vec::with_capacity(shards.len());
-        let mut opened = Ok(());
-        // Every statement takes its connections in the same order.
-        for shard in shards {
-            match self.connection(*shard).await {
-                Ok(connection) => connections.push(connection),
-                Err(failure) => {
-                    opened = Err(failure);
-                    break;
-                }
+        if read.kind != ReadKind::Consistent {
+            return Ok(());
+        }
+        for shard in read.shards() {
+            let connection = self.connection(shard).await?;
+            self.hold_or_release(connection);
+        }
+        if let Some(shard) = self.unreadable_shard(read) {
+            let finish = self.transaction.finish(Verb::Rollback, Chain::No);
+            // A failure closes the connection, which rolls back too.
+            let _ = self.finish(finish).await;
+            return Err(SqlError::no_consistent_snapshot(&self.shard_name(shard)).into());
+        }
+        if self.transaction.shows_undone() {
+            self.enter_checked(&read.checks).await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Opens the transaction's first snapshots, for a read of `rows` on the shards `needed`.
+    pub(crate) async fn open_snapshots(
+        &mut self,
+        (mut needed, rows): (BTreeSet<ShardId>, LockCheck),
+        scope: SnapshotScope,
+        catalog: &Catalog,
+    ) -> Result<(), Failure> {
+        let mut others = Vec::new();
+        for shard in catalog.shards.keys().copied().filter(|_| scope == SnapshotScope::Transaction)
+        {
+            // No other connection can stand in for the one with the temporary tables.
+            if self.reads_strictly() || self.temporary.is_at(shard) {
+                needed.insert(shard);
+            } else if !needed.contains(&shard) && !catalog.is_compute_node(shard) {
+                others.push(shard);
             }
         }
-        if opened.is_ok() {
-            opened = match self.reads_strictly() {
-                true => self.open_behind_barrier(&mut connections).await,
-                false => self.open_until_atomic(&mut connections, DeadlineBackoff::start()).await,
-            };
+        needed.retain(|shard| !self.transaction.is_branch(*shard));
+        others.retain(|shard| !self.transaction.is_branch(*shard));
+        let mut connections = Vec::with_capacity(needed.len());
+        // Every statement takes its connections in the same order.
+        for shard in needed {
+            connections.push(self.connection(shard).await?);
         }
+        let snapshot = match self.open_under_hold(&mut connections, &others, (rows, scope)).await {
+            Ok(Some(snapshot)) => Ok(snapshot),
+            Ok(None) => Box::pin(self.open_all(&mut connections, others, catalog)).await,
+            Err(failure) => Err(failure),
+        };
+        let mut outcome = snapshot.map(|snapshot| self.transaction.set_snapshot(snapshot));
         for connection in connections {
-            match &opened {
-                Ok(()) => self.leave(connection, Access::READ, false).await?,
+            match outcome {
+                Ok(()) => outcome = self.adopt(connection).await.map(|it| self.branches.put(it)),
                 Err(_) => self.take_back(connection).await,
             }
         }
-        if opened.is_ok() {
-            self.transaction.note_snapshots();
-        }
-        opened
+        outcome
     }
 
-    pub(super) async fn open_until_atomic(
+    pub(super) fn snapshot_start(&self) -> SnapshotStart {
+        let is_default = !self.shared.distributed.server_isolation.has_differed()
+            && self.state.isolation().is_none();
+        SnapshotStart {
+            pools: self.shared.pools.clone(),
+            wanted: self.wanted(),
+            state: self.state.clone(),
+            statements: self.transaction.start_with_snapshot(is_default),
+        }
+    }
+
+    /// Opens snapshots on `connections` and the branches; `None` if announcements do not suffice.
+    async fn open_under_hold(
         &mut self,
         connections: &mut [PooledConnection],
-        mut patience: DeadlineBackoff,
-    ) -> Result<(), Failure> {
-        let distributed = self.shared.distributed.clone();
-        let (mut settled, mut attempts) = (BTreeSet::new(), 0_u32);
-        let mut undone = BTreeSet::new();
-        let begun = Instant::now();
-        let mut before = self.read_transaction_state(connections, StateReadPoint::Before).await?;
+        others: &[ShardId],
+        (rows, scope): (LockCheck, SnapshotScope),
+    ) -> Result<Option<TxnSnapshot>, Failure> {
+        let (announcements, start) =
+            (self.shared.distributed.announcements(), self.snapshot_start());
+        let mut shards = self.transaction.branches();
+        shards.extend(connections.iter().map(|connection| connection.shard()));
+        shards.extend(others.iter().copied().filter(|shard| announcements.is_responsive(*shard)));
+        if self.reads_strictly() || !announcements.covers(shards.clone()) {
+            return Ok(None);
+        }
+        let held = match scope {
+            SnapshotScope::Statement => rows.clone(),
+            SnapshotScope::Transaction => LockCheck::everything(),
+        };
+        let hold = self.await_interruptibly(announcements.hold(held, HOLD_LIMIT)).await?;
+        if !hold.covers(shards) || hold.has_overdue(&rows) {
+            return Ok(None);
+        }
+        let starting = join_all(connections.iter_mut().map(|connection| start.run(connection)));
+        let (started, _) = self.working(&[], starting).await?;
+        for (connection, started) in connections.iter_mut().zip(started) {
+            self.check_opened(connection, started).await?;
+        }
+        if hold.delay().is_none() {
+            return Ok(None);
+        }
+        let mut opened = self.open_on_branches(&hold).await?;
+        opened.extend(connections.iter().map(|connection| (connection.shard(), true)));
+        let distributed = &self.shared.distributed;
+        Ok(Some(TxnSnapshot::on_demand(distributed, (start, hold), &opened, others.to_vec())))
+    }
+
+    async fn open_on_branches(&mut self, hold: &CommitHold) -> Result<OpenedShards, Failure> {
+        let (distributed, mut opened) = (self.shared.distributed.clone(), OpenedShards::new());
+        let begun = self.multi_shard.begun();
+        let is_quiet = begun.is_some_and(|begun| distributed.announcements().is_quiet_since(begun));
+        for shard in self.transaction.branches() {
+            let Some(mut connection) = self.branches.take(shard) else { continue };
+            let is_current = if self.transaction.may_have_snapshot(shard) && !is_quiet {
+                distributed.has_current_snapshot(&mut connection).await
+            } else {
+                let read =
+                    connection.query_rows(sql::OPEN_SNAPSHOT.as_bytes(), TextLimits::default());
+                read.await.map(|_| true)
+            };
+            let is_current = self.put_back(connection, is_current.map_err(Into::into)).await?;
+            if !is_current {
+                // Next time, the snapshots are opened before that statement.
+                distributed.snapshot_openers.insert(self.snapshot_opener);
+            }
+            opened.push((shard, is_current && hold.delay().is_some()));
+        }
+        Ok(opened)
+    }
+
+    /// Opens validated snapshots on `connections`, the branches, and those of `others` that are up.
+    async fn open_all(
+        &mut self,
+        connections: &mut Vec<PooledConnection>,
+        others: Vec<ShardId>,
+        catalog: &Catalog,
+    ) -> Result<TxnSnapshot, Failure> {
+        let (announcements, start) =
+            (self.shared.distributed.announcements(), self.snapshot_start());
+        let mut opened: OpenedShards = connections.iter().map(|it| (it.shard(), true)).collect();
+        let (needed, branches) = (connections.len(), self.transaction.branches());
+        // A branch cannot reopen its snapshot, so another connection finds a consistent one first.
+        let spare =
+            others.iter().chain(&branches).map(|it| start.spare_connection(&announcements, *it));
+        connections.extend(self.await_interruptibly(join_all(spare)).await?.into_iter().flatten());
+        let validated = match self.reads_strictly() {
+            true => self.open_behind_barrier(connections).await?,
+            false => self.open_validated(connections, needed, DeadlineBackoff::start()).await?,
+        };
+        for shard in branches {
+            let Some(mut connection) = self.branches.take(shard) else { continue };
+            let rows = read_txn_rows(&mut connection).await.map_err(Into::into);
+            opened.push((shard, validated.agrees(shard, &self.put_back(connection, rows).await?)));
+        }
+        self.transaction.note_undone(validated.shows_undone());
+        Ok(TxnSnapshot::complete(start, &opened, connections.split_off(needed), catalog.epoch))
+    }
+
+    /// Opens consistent snapshots. A connection after the first `needed` is dropped if it fails.
+    pub(super) async fn open_validated(
+        &mut self,
+        connections: &mut Vec<PooledConnection>,
+        needed: usize,
+        backoff: DeadlineBackoff,
+    ) -> Result<Validated, Failure> {
+        let (distributed, start) = (self.shared.distributed.clone(), self.snapshot_start());
         loop {
-            let now = self.read_transaction_state(connections, StateReadPoint::InSnapshot).await?;
-            attempts += 1;
-            undone.extend(distributed.recovery.branch_resolver.stuck.xids());
-            let judgement = judge(&before, &now, &settled, &undone);
-            if judgement.ask.is_empty() && !judgement.torn {
-                self.transaction.note_undone(shows(&now, &undone));
-                return Ok(());
+            let opening = distributed.open_validated(&start, connections, backoff.clone());
+            let (shard, error) = match self.await_interruptibly(opening).await? {
+                Ok(validated) => return Ok(validated),
+                Err(SnapshotError::Torn(attempts)) => {
+                    return Err(SqlError::snapshots_torn(attempts).into());
+                }
+                Err(SnapshotError::Backend(shard, error)) => (shard, error),
+            };
+            let at = connections.iter().position(|it| it.shard() == shard).unwrap_or_default();
+            connections.remove(at).discard();
+            if at < needed {
+                return Err(self.lost(shard, Access::READ, error).await);
             }
-            let committed = self.await_interruptibly(distributed.committed(&judgement.ask)).await?;
-            if committed.len() == judgement.ask.len() && !judgement.torn {
-                self.transaction.note_undone(shows(&now, &undone));
-                return Ok(());
-            }
-            // A transaction not compensated by now may be stuck. Its keys stay locked, so
-            // statements that do not conflict with them need not wait.
-            if begun.elapsed() > COMPENSATION_TIMEOUT {
-                let doubted: Vec<_> = judgement.ask.iter().chain(&judgement.doubted).collect();
-                let aborted = distributed.aborted(&doubted);
-                undone.extend(self.await_interruptibly(aborted).await?);
-            }
-            if !self.await_interruptibly(patience.pause()).await? {
-                return Err(SqlError::snapshots_torn(attempts).into());
-            }
-            // These snapshots are the "before" picture for the next attempt.
-            settled.extend(committed);
-            before = now;
         }
     }
 
-    /// Reads the distributed transaction state of all shards concurrently.
-    async fn read_transaction_state(
+    /// Returns a connection with the snapshot of a shard that the transaction has not used yet.
+    pub(super) async fn join_snapshot(
         &mut self,
-        connections: &mut [PooledConnection],
-        moment: StateReadPoint,
-    ) -> Result<ClusterTxnRows, Failure> {
-        let look = Packet::default().then(StatementRole::Plain, &sql::show());
-        let mut entries = Vec::with_capacity(connections.len());
-        let mut outcome = Ok(());
-        for connection in connections.iter_mut() {
-            match self.send_show(connection, &look, moment).await {
-                Ok(entry) => entries.push(entry),
-                Err(failure) => {
-                    connection.poison();
-                    outcome = Err(self.lost(connection.shard(), Access::READ, failure).await);
-                    break;
-                }
-            }
+        shard: ShardId,
+    ) -> Result<PooledConnection, Failure> {
+        if let Some(snapshot) = self.transaction.snapshot()
+            && let Some(reserved) = snapshot.take_reserved(shard).await
+        {
+            return self.adopt(reserved).await;
         }
-        let mut picture = ClusterTxnRows::new();
-        for (connection, entry) in connections.iter_mut().zip(entries) {
-            // Read every pending response, even if another shard failed.
-            match self.read_show(connection, entry, &look).await {
-                Ok(shown) => {
-                    picture.insert(connection.shard(), shown);
-                }
-                Err(failure) => {
-                    connection.poison();
-                    outcome = Err(self.lost(connection.shard(), Access::READ, failure).await);
-                }
-            }
-        }
-        outcome.map(|()| picture)
+        let mut connection = self.connection_outside_transaction(shard).await?;
+        let Some(snapshot) = self.transaction.snapshot() else { return Ok(connection) };
+        let opening = snapshot.open_on(&mut connection);
+        let (opened, _) = self.working(&[], opening).await?;
+        self.check_opened(&mut connection, opened).await?;
+        self.adopt(connection).await
     }
 
-    async fn send_show(
+    /// Makes a branch of a connection on which the transaction was started.
+    async fn adopt(
+        &mut self,
+        mut connection: PooledConnection,
+    ) -> Result<PooledConnection, Failure> {
+        let saved = connection.run_batch(self.transaction.savepoints()).await;
+        self.check_opened(&mut connection, saved).await?;
+        self.transaction.add_snapshot_branch(connection.shard());
+        self.enter(connection.shard(), connection.thread_id());
+        Ok(connection)
+    }
+
+    async fn check_opened(
         &mut self,
         connection: &mut PooledConnection,
-        look: &Packet,
-        moment: StateReadPoint,
-    ) -> Result<Option<QueuedPreamble>, BackendFailure> {
-        if connection.in_transaction() {
-            roll_back(connection).await;
-        }
-        let entry = match moment {
-            StateReadPoint::Before => None,
-            StateReadPoint::InSnapshot => {
-                let reached = fault::point("read.before_snapshot", connection.shard()).await;
-                reached.map_err(|fault| BackendFailure::Lost(fault.to_string()))?;
-                Some(self.queue_entry(connection, Access::READ, b"").await?)
-            }
-        };
-        connection.queue_statements(look);
-        connection.flush().await?;
-        Ok(entry)
-    }
-
-    async fn read_show(
-        &mut self,
-        connection: &mut PooledConnection,
-        entry: Option<QueuedPreamble>,
-        look: &Packet,
-    ) -> Result<ShardTxnRows, BackendFailure> {
-        if let Some(entry) = entry {
-            self.read_entry(connection, entry).await?;
-        }
-        let limits = TextLimits { rows_max: SHOWN_MAX, ..TextLimits::default() };
-        let answer = connection.read_packet_response(look, limits).await?;
-        let rows = shown_rows(answer)?;
-        let told = |text: &str| BackendFailure::Told(SqlError::internal(text));
-        if rows.len() >= SHOWN_MAX {
-            return Err(told("a shard has too many in-doubt transactions to check"));
-        }
-        shown(&rows).ok_or_else(|| told("cannot decode a shard's list of transactions"))
-    }
-}
-
-fn shows(picture: &ClusterTxnRows, xids: &BTreeSet<Xid>) -> bool {
-    picture.values().any(|shown| shown.prepared.keys().any(|xid| xids.contains(xid)))
-}
-
-/// Decodes the rows of [`sql::show`].
-fn shown(rows: &[Vec<Option<Bytes>>]) -> Option<ShardTxnRows> {
-    let mut shown = ShardTxnRows::default();
-    for row in rows {
-        let [Some(kind), xid, first, second, participants] = row.as_slice() else { return None };
-        let branches = || {
-            let all = sql::participants_of(participants.as_ref()?)?;
-            Some(all.into_iter().collect::<Branches>())
-        };
-        match number(kind)? {
-            1 => {
-                let anchor = ShardId(number(first.as_ref()?)?.try_into().ok()?);
-                shown.prepared.insert(xid_of(xid.as_ref()?)?, (anchor, branches()?));
-            }
-            2 => {
-                shown.decided.insert(xid_of(xid.as_ref()?)?, branches()?);
-            }
-            3 => {
-                shown.marks.insert(number(first.as_ref()?)?, number(second.as_ref()?)?);
-            }
-            _ => return None,
-        }
-    }
-    Some(shown)
-}
-
-impl Executor {
-    /// Whether the new transaction keeps its first snapshot, as under REPEATABLE READ.
-    pub(crate) fn keeps_one_snapshot(&self) -> bool {
-        let chosen = self.transaction.isolation().map(str::to_owned);
-        let chosen = chosen.or_else(|| self.state.isolation());
-        chosen.is_none_or(|chosen| chosen.to_ascii_uppercase().contains("REPEATABLE READ"))
+        result: Result<(), BackendError>,
+    ) -> Result<(), Failure> {
+        let Err(error) = result else { return Ok(()) };
+        connection.poison();
+        Err(Box::pin(self.lost(connection.shard(), Access::READ, BackendFailure::from(error)))
+            .await)
     }
 
     /// Whether the session's snapshots are opened under a commit barrier.

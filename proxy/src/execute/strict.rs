@@ -9,6 +9,7 @@ use shardline_backend::PooledConnection;
 use shardline_txn_driver::{
     barrier::{NoBarrier, TURN_TIMEOUT},
     reads::DeadlineBackoff,
+    snapshot::validated::Validated,
 };
 use std::time::Instant;
 
@@ -21,22 +22,23 @@ impl Executor {
     /// decided while it is up.
     pub(super) async fn open_behind_barrier(
         &mut self,
-        connections: &mut [PooledConnection],
-    ) -> Result<(), Failure> {
+        connections: &mut Vec<PooledConnection>,
+    ) -> Result<Validated, Failure> {
         let distributed = self.shared.distributed.clone();
         let until = Instant::now() + TURN_TIMEOUT;
-        let mut torn = None;
+        let (all, mut torn) = (connections.len(), None);
         for _ in 0..TURNS_MAX {
             if torn.is_some() {
                 // A transaction that stays partially visible must not block commits repeatedly.
-                self.open_until_atomic(connections, DeadlineBackoff::until(until)).await?;
+                self.open_validated(connections, all, DeadlineBackoff::until(until)).await?;
             }
             let turn = self.await_interruptibly(distributed.barrier_turn()).await?;
             let turn = turn.map_err(|why| SqlError::no_barrier(&text(why)))?;
-            match self.open_until_atomic(connections, DeadlineBackoff::until(turn.until)).await {
-                Ok(()) => {
+            match self.open_validated(connections, all, DeadlineBackoff::until(turn.until)).await {
+                Ok(validated) => {
+                    validated.release_commits();
                     if self.await_interruptibly(turn.opened()).await? {
-                        return Ok(());
+                        return Ok(validated);
                     }
                 }
                 Err(Failure::Sql(error)) if error.is_torn_snapshots() => torn = Some(error),

@@ -21,6 +21,7 @@ pub(crate) mod write_set;
 use crate::error::SqlError;
 use shardline_model::id::ShardId;
 use shardline_router::plan::StatementTraits;
+use shardline_txn_driver::{announce::WatchedRead, snapshot::TxnSnapshot};
 use smallvec::SmallVec;
 
 /// Maximum number of savepoints in one transaction.
@@ -50,9 +51,12 @@ struct OpenTransaction {
     savepoints: Vec<Savepoint>,
     /// An implicit single-statement transaction, invisible to the client.
     of_statement: bool,
-    /// Whether snapshots are open on all shards that the transaction may read.
+    /// Whether every branch opens its snapshot when it begins.
     has_snapshots: bool,
     shows_undone: bool,
+    snapshot: Option<TxnSnapshot>,
+    /// At `committed`: a point before the first snapshot was opened.
+    watched: Option<WatchedRead>,
     branches: SmallVec<[ShardId; 4]>,
     /// The written shards, in order of first write.
     writers: SmallVec<[ShardId; 4]>,
@@ -277,7 +281,7 @@ impl Transaction {
         }
         if open.explicit {
             statements.extend(open.characteristics.set_isolation());
-            statements.push(open.start_transaction());
+            statements.push(open.start_transaction(open.consistent_snapshot));
         } else {
             statements.extend(open.characteristics.set_transaction());
         }
@@ -471,10 +475,10 @@ impl OpenTransaction {
         self.savepoints.iter().filter(move |point| point.unsent.contains(&shard))
     }
 
-    fn start_transaction(&self) -> Vec<u8> {
+    fn start_transaction(&self, with_snapshot: bool) -> Vec<u8> {
         let mut sql = b"START TRANSACTION".to_vec();
         let mut separator = " ";
-        if self.consistent_snapshot {
+        if with_snapshot {
             sql.extend_from_slice(b" WITH CONSISTENT SNAPSHOT");
             separator = ", ";
         }

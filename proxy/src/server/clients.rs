@@ -18,6 +18,7 @@ use shardline_wire::{
     stream::Stream,
 };
 use std::{io, sync::Arc, time::Duration};
+use tokio::{runtime::Handle, task::JoinSet};
 
 /// A client socket registered with the listener's event loop.
 pub(super) enum AcceptedSocket {
@@ -115,11 +116,40 @@ async fn serve(
     let login = Box::pin(log_in(&shared, socket, registration, worker_slot, shutdown));
     let Some(mut session) = login.await else { return };
     shared.metrics.sessions.increment(1.0);
-    if session.welcome().await.is_ok() {
-        session.run().await;
+    if session.welcome().await.is_ok()
+        && let Some(runtime) = session.run().await
+    {
+        Box::pin(serve_elsewhere(session, runtime)).await;
     }
-    drop(session);
     shared.metrics.sessions.decrement(1.0);
+}
+
+/// Continues a session on other threads. Cancelling the caller cancels the session.
+async fn serve_elsewhere(session: Box<Session>, runtime: Handle) {
+    const ATTEMPTS_MAX: u32 = 20;
+    let (mut next, mut task) = (Some((session, runtime)), JoinSet::new());
+    while let Some((mut session, runtime)) = next {
+        metrics::counter!("shardline_proxy_session_moves_total").increment(1);
+        tracing::debug!(
+            session = session.exec.registration.id,
+            "moving a session to another thread"
+        );
+        let resume = async move {
+            // A socket that cannot move still works, but wakes two threads.
+            for _ in 0..ATTEMPTS_MAX {
+                if session.exec.client.connection.socket_mut().move_to_this_thread().is_ok() {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            session.run().await.map(|runtime| (session, runtime))
+        };
+        task.spawn_on(resume, &runtime);
+        next = match task.join_next().await {
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            joined => joined.and_then(Result::ok).flatten(),
+        };
+    }
 }
 
 /// Authenticates a client and returns its session; `None` if the login fails.
@@ -147,8 +177,7 @@ async fn log_in(
         registration.set_host(client.to_string());
     }
     let capabilities = accepted.login.capabilities;
-    let client =
-        Client { connection: accepted.connection, capabilities, restart: Default::default() };
+    let client = Client::new(accepted.connection, capabilities);
     let admitted = AuthenticatedClient {
         client,
         registration,

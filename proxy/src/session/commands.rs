@@ -13,6 +13,7 @@ use bytes::Bytes;
 use shardline_backend::state::{Names, SessionState};
 use shardline_model::catalog::Shard;
 use shardline_router::{lexer::SqlMode, plan::SessionList, router::pieces};
+use shardline_txn_driver::announce::link;
 use shardline_wire::{
     OkPacket,
     command::Command,
@@ -121,6 +122,12 @@ impl Session {
             }
             Command::ChangeUser(rest) => self.change_user(rest).await,
             Command::Debug => Err(SqlError::unknown_command(payload[0]).into()),
+            Command::Unknown(link::COMMAND) if self.user == PEER_USER => {
+                let announcements = self.exec.shared.distributed.announcements();
+                let link = announcements.offered_link(payload).ok_or(ClientLost::Quit)?;
+                announcements.subscribe(link, self.lend_connection()?);
+                Err(ClientLost::Quit.into())
+            }
             Command::Unknown(code) => Err(SqlError::unknown_command(code).into()),
         }
     }

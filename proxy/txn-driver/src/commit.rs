@@ -4,7 +4,7 @@
 //! The commit runs as a separate task, so a client disconnect cannot leave it half done. Anything
 //! that it cannot finish is handed over to a resolver.
 
-use crate::{Distributed, fault, holders::AwaitedHolders};
+use crate::{Distributed, announce::AnnouncedCommit, fault, holders::AwaitedHolders};
 use futures_util::{
     StreamExt,
     future::{AbortHandle, BoxFuture, abortable},
@@ -13,13 +13,14 @@ use futures_util::{
 use shardline_backend::{BackendError, PacketResponse, PooledConnection, TextLimits};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_txn::{
+    announce::message::Ending,
     commit::{
         Alarm, BranchFate, Command, CommitEnding, DecideFailure, Event, HolderState, Participants,
     },
     coordinator::Coordinator,
     forget::CommittedTxn,
     lock_key::{LockCheck, LockSet},
-    outcome::{BranchResolution, Decision, Outcome},
+    outcome::{AbortReason, BranchResolution, Decision, Outcome},
     rules::Rules,
     sql::{self, LockReads, OUT_OF_RANGE, StatementRole, TxnParticipants},
     xid::Xid,
@@ -50,6 +51,8 @@ pub struct WrittenShard {
 pub struct CommitRequest {
     /// The shard that records the decision.
     pub anchor: WrittenShard,
+    /// The rows written on the anchor; `None` if they are unknown.
+    pub anchor_rows: Option<LockSet>,
     /// The other written shards, at least one.
     pub branches: Vec<WrittenShard>,
     /// Shards that were only read.
@@ -112,9 +115,10 @@ impl CommandResult {
 /// A commit in progress.
 struct CommitDriver {
     distributed: Arc<Distributed>,
-    machine: Coordinator,
+    xid: Xid,
     anchor: ShardId,
     anchor_thread: u64,
+    anchor_rows: Option<LockSet>,
     branches: SmallVec<[ShardId; 4]>,
     locks: HashMap<ShardId, LockSet>,
     checks: HashMap<ShardId, LockCheck>,
@@ -135,8 +139,8 @@ struct CommitDriver {
 impl Distributed {
     /// Commits a transaction atomically on all its shards.
     pub async fn commit(self: &Arc<Self>, xid: Xid, commit: CommitRequest) -> CommitResult {
-        let drive = CommitDriver::new(self.clone(), xid, commit);
-        match shardline_wire::meter::spawn(drive.run()).await {
+        let (drive, participants) = CommitDriver::new(self.clone(), xid, commit);
+        match shardline_wire::meter::spawn(drive.run(participants)).await {
             Ok(done) => done,
             // The task ended with the proxy; other proxies resolve what it left behind.
             Err(_) => {
@@ -148,7 +152,7 @@ impl Distributed {
 }
 
 impl CommitDriver {
-    fn new(distributed: Arc<Distributed>, xid: Xid, commit: CommitRequest) -> Self {
+    fn new(distributed: Arc<Distributed>, xid: Xid, commit: CommitRequest) -> (Self, Participants) {
         let anchor = commit.anchor.connection.shard();
         let anchor_thread = u64::from(commit.anchor.connection.thread_id());
         let branches: SmallVec<[ShardId; 4]> =
@@ -181,10 +185,10 @@ impl CommitDriver {
         checks.extend(commit.locked);
         let participants =
             Participants { anchor, branches: branches.clone(), readers, checks: aside };
-        let machine = Coordinator::new(xid, participants, Rules::default());
-        CommitDriver {
+        let driver = CommitDriver {
             distributed,
-            machine,
+            xid,
+            anchor_rows: commit.anchor_rows,
             anchor,
             anchor_thread,
             branches,
@@ -199,23 +203,38 @@ impl CommitDriver {
             outcome: None,
             refusal: Arc::default(),
             catalog: commit.catalog,
-        }
+        };
+        (driver, participants)
     }
 
-    async fn run(mut self) -> CommitResult {
+    async fn run(mut self, mut participants: Participants) -> CommitResult {
         let distributed = self.distributed.clone();
-        let entry = distributed.commits.enter(self.machine.xid(), &self.checks, &self.locks).await;
+        let entry = distributed.commits.enter(self.xid, &self.checks, &self.locks).await;
         self.expect_lock_rows_of(&entry.earlier);
-        let fenced = distributed.wait_until_fenced(self.machine.xid().incarnation);
+        if self.check_in_memory().await {
+            participants.checks.clear();
+        }
+        let branches: Vec<_> =
+            self.branches.iter().map(|it| (*it, self.locks[it].clone())).collect();
+        let announce =
+            distributed.announcements().announce(self.xid, &branches, self.anchor_rows.as_ref());
+        let Some(announced) = announce.await else {
+            // Closing the connections rolls the branches back.
+            self.outcome = Some(Outcome::Aborted(AbortReason::NotAdmitted));
+            distributed.ledgers.aborted(self.xid);
+            return self.into_result();
+        };
+        let mut machine = Coordinator::new(self.xid, participants, Rules::default());
+        let fenced = distributed.wait_until_fenced(self.xid.incarnation);
         tokio::pin!(fenced);
         let mut is_fenced = false;
         let mut wake: Option<Instant> = None;
         let mut event = Event::Begin;
         loop {
-            for command in self.machine.step(Instant::now(), event) {
+            for command in machine.step(Instant::now(), event) {
                 match command {
                     Command::WakeAt(at) => wake = Some(at),
-                    Command::Finish(ending) => return self.finish(ending),
+                    Command::Finish(ending) => return self.finish(ending, announced),
                     command => self.carry_out(command),
                 }
             }
@@ -237,15 +256,32 @@ impl CommitDriver {
         }
     }
 
+    /// Drops the packets' lock checks if the announcements show that they would pass.
+    async fn check_in_memory(&mut self) -> bool {
+        let checks: Vec<_> = self.checks.clone().into_iter().collect();
+        let is_clear = self.distributed.announcements().is_clear(&checks).await;
+        if is_clear {
+            self.own_checks.clear();
+            // A lock row may be left of another proxy's commit. A plain INSERT would take a shared
+            // lock on it, and could then deadlock with its cleanup.
+            for shard in &self.branches {
+                self.freed.entry(*shard).or_default().push(self.xid);
+            }
+        }
+        is_clear
+    }
+
     /// Lets the first packets pass the lock rows of those `earlier` transactions that have committed.
     /// Finding these rows and their holders would take two more round trips.
     fn expect_lock_rows_of(&mut self, earlier: &[(ShardId, BTreeSet<Xid>)]) {
         let ledgers = &self.distributed.ledgers;
         let has_committed = |xid: &Xid| ledgers.decision(*xid) == Some(Decision::Committed);
         for (shard, xids) in earlier {
-            let Some(check) = self.own_checks.get_mut(shard) else { continue };
-            check.committed = xids.iter().copied().filter(has_committed).collect();
-            self.freed.insert(*shard, check.committed.clone());
+            let committed: Vec<Xid> = xids.iter().copied().filter(has_committed).collect();
+            if let Some(check) = self.own_checks.get_mut(shard) {
+                check.committed.clone_from(&committed);
+            }
+            self.freed.insert(*shard, committed);
         }
     }
 
@@ -267,7 +303,7 @@ impl CommitDriver {
     }
 
     fn names(&self) -> TxnParticipants<'_> {
-        TxnParticipants { xid: self.machine.xid(), anchor: self.anchor, branches: &self.branches }
+        TxnParticipants { xid: self.xid, anchor: self.anchor, branches: &self.branches }
     }
 
     /// Starts a command; its event is delivered through `running`.
@@ -318,7 +354,7 @@ impl CommitDriver {
         self.own_checks.remove(&shard);
         let check = self.checks.get(&shard).cloned().unwrap_or_default();
         let mut waited = self.waited.remove(&shard).unwrap_or_default();
-        let (distributed, xid) = (self.distributed.clone(), self.machine.xid());
+        let (distributed, xid) = (self.distributed.clone(), self.xid);
         self.running.push(Box::pin(async move {
             if fault::point("commit.check", shard).await.is_err() {
                 return Some(CommandResult::of(event(shard, HolderState::Held)));
@@ -411,17 +447,14 @@ impl CommitDriver {
     where
         F: Future<Output = Event> + Send + 'static,
     {
-        let names = OwnedNames {
-            xid: self.machine.xid(),
-            anchor: self.anchor,
-            branches: self.branches.clone(),
-        };
+        let names =
+            OwnedNames { xid: self.xid, anchor: self.anchor, branches: self.branches.clone() };
         let work = work(self.distributed.clone(), names);
         self.running.push(Box::pin(async move { Some(CommandResult::of(work.await)) }));
     }
 
     fn alarm(&self, alarm: Alarm) {
-        let xid = self.machine.xid();
+        let xid = self.xid;
         match alarm {
             Alarm::CommittedByAnother => {
                 tracing::error!(%xid, "commit protocol violation: an aborted transaction is committed on \
@@ -438,24 +471,33 @@ impl CommitDriver {
         let mut locks = std::mem::take(&mut self.locks);
         let mut with_locks = |shard| (shard, locks.remove(&shard).unwrap_or_default());
         let branches = self.branches.iter().map(|shard| with_locks(*shard)).collect();
-        CommittedTxn { xid: self.machine.xid(), anchor: self.anchor, branches }
+        CommittedTxn { xid: self.xid, anchor: self.anchor, branches }
     }
 
-    fn finish(mut self, ending: CommitEnding) -> CommitResult {
-        let xid = self.machine.xid();
+    fn finish(mut self, ending: CommitEnding, announced: AnnouncedCommit) -> CommitResult {
+        let committed = self.committed();
         match ending {
             CommitEnding::Committed => {
-                let committed = self.committed();
                 self.distributed.ledgers.committed(committed);
+                announced.end(Ending::Clean);
             }
-            CommitEnding::Aborted | CommitEnding::NeverPrepared => {
-                self.distributed.ledgers.aborted(xid)
+            CommitEnding::NeverPrepared => {
+                self.distributed.ledgers.aborted(self.xid);
+                announced.end(Ending::Clean);
+            }
+            CommitEnding::Aborted => {
+                self.distributed.ledgers.aborted(self.xid);
+                announced.end(Ending::Compensated);
             }
             CommitEnding::HandedOver => {
-                let (committed, catalog) = (self.committed(), self.catalog.clone());
-                self.distributed.hand_over(committed, self.anchor_thread, catalog);
+                let catalog = self.catalog.clone();
+                self.distributed.hand_over((committed, announced), self.anchor_thread, catalog);
             }
         }
+        self.into_result()
+    }
+
+    fn into_result(self) -> CommitResult {
         for busy in self.busy.values() {
             busy.abort();
         }

@@ -137,6 +137,10 @@ impl Control {
         Ok(ControlConnection { connection, address, lane, _place: place })
     }
 
+    pub(crate) fn has_shard(&self, shard: ShardId) -> bool {
+        self.pools.address(shard).is_ok()
+    }
+
     fn lane(&self, shard: ShardId) -> Arc<ControlPool> {
         let lane = || {
             let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));

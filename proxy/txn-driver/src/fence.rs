@@ -27,6 +27,8 @@ use tokio::task::JoinSet;
 
 /// Timeout for one attempt. The next attempt uses the shards that exist then.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
+/// Interval between looks at connections that were killed.
+const KILL_PAUSE: Duration = Duration::from_millis(10);
 /// Part of the process list state of a thread that waits for a semi-sync acknowledgement.
 const WAITING_FOR_REPLICA: &str = "semi-sync";
 /// The process list's user for a connection that is still authenticating.
@@ -123,6 +125,34 @@ impl Distributed {
                 Ok(fencing::Event::MarkedDead(shard))
             }
         }
+    }
+
+    /// Kills the connections that an incarnation has to a shard now, and waits until they are gone.
+    /// Unlike fencing, it lets the incarnation connect again.
+    pub(crate) async fn disconnect(
+        &self,
+        shard: ShardId,
+        of: Incarnation,
+    ) -> Result<(), ControlError> {
+        let sql = format!(
+            "SELECT id, user, COALESCE(state, '') FROM information_schema.processlist \
+             WHERE user = '{}'",
+            account_name(of)
+        );
+        let mut left = processes(self.control.query(shard, &sql).await?);
+        let ids: BTreeSet<u64> = left.iter().map(|one| one.id).collect();
+        if !ids.is_empty() {
+            tracing::warn!(incarnation = %of, %shard, "killing the connections of a proxy that does not respond");
+        }
+        while !left.is_empty() {
+            for one in left.iter().filter(|one| !one.state.contains(WAITING_FOR_REPLICA)) {
+                self.control.kill(shard, one.id).await?;
+            }
+            tokio::time::sleep(KILL_PAUSE).await;
+            left = processes(self.control.query(shard, &sql).await?);
+            left.retain(|one| ids.contains(&one.id));
+        }
+        Ok(())
     }
 
     /// Kills the account's connections and returns how many remain.

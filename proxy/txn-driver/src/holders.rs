@@ -11,7 +11,10 @@ use shardline_txn::{
     sql::{self, HOLDERS_MAX},
     xid::Xid,
 };
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 /// The holders of the conflicting locks on a shard.
 #[derive(Debug)]
@@ -34,6 +37,22 @@ impl AwaitedHolders {
 }
 
 impl Distributed {
+    /// Waits until the transactions that now lock these rows have committed or are compensated.
+    /// Returns false after `timeout`.
+    pub async fn until_free(&self, shard: ShardId, check: &LockCheck, timeout: Duration) -> bool {
+        let (since, mut waited) = (Instant::now(), AwaitedHolders::default());
+        if self.announcements().is_clear(&[(shard, check.clone())]).await {
+            return true;
+        }
+        loop {
+            match self.holders(shard, check, None, &mut waited).await.holders {
+                HolderState::Free => return true,
+                HolderState::Held if since.elapsed() >= timeout => return false,
+                HolderState::Held => self.pause_for_holders(shard, check, since).await,
+            }
+        }
+    }
+
     /// Pauses a writer that has been waiting since `since` for locks that conflict with `check`. It
     /// wakes as soon as this proxy's own holders are decided; those of other proxies are polled.
     pub async fn pause_for_holders(&self, shard: ShardId, check: &LockCheck, since: Instant) {

@@ -17,6 +17,11 @@ mod commit_queue;
 pub(crate) mod guard;
 pub mod hold;
 
+pub mod announce;
+pub mod isolation;
+pub mod snapshot;
+pub mod ticket;
+
 pub mod barrier;
 
 mod fence;
@@ -46,6 +51,8 @@ pub(crate) mod telemetry;
 #[cfg(feature = "fault-points")]
 pub mod testing;
 
+use announce::{AnnouncedCommit, Announcements};
+use arc_swap::ArcSwap;
 use audit::follow::AuditFindings;
 use barrier::Barriers;
 use commit_queue::CommitQueue;
@@ -54,6 +61,7 @@ use error::TxnError;
 use forget::LedgerDriver;
 use guard::GuardRaises;
 use hold::BlockedStatements;
+use isolation::ServerIsolation;
 use resolve::Recovery;
 use resolve_branch::BranchResolver;
 use setup::{Readiness, Setup, SetupError};
@@ -65,7 +73,9 @@ use shardline_model::{
     id::{Incarnation, ShardId},
 };
 use shardline_router::plan::TableName;
-use shardline_txn::{forget::CommittedTxn, lock_key::LockSpace};
+use shardline_txn::{
+    announce::message::Ending, forget::CommittedTxn, lock_key::LockSpace, recovery::Resolution,
+};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -74,6 +84,7 @@ use std::{
     },
     time::Duration,
 };
+use ticket::DigestSet;
 use tokio::runtime::Handle;
 
 /// How often a commit checks whether its incarnation has ended.
@@ -95,6 +106,14 @@ pub struct Distributed {
     barriers: Barriers,
     /// Orders commits whose locks conflict.
     commits: CommitQueue,
+    /// The latest incarnation's commit announcements.
+    announcements: ArcSwap<Announcements>,
+    /// The cross-shard reads that delayed commits for longer than [`ticket::QUICK_READ`].
+    pub slow_reads: DigestSet,
+    /// The writes and locking reads that turned out to open their transaction's snapshot.
+    pub snapshot_openers: DigestSet,
+    /// The isolation level of sessions that choose none.
+    pub server_isolation: ServerIsolation,
     /// Allocates xids and forgets committed transactions.
     pub ledgers: Arc<LedgerDriver>,
     /// Resolves abandoned transactions and tracks stuck branches.
@@ -119,7 +138,14 @@ impl Distributed {
         let (raising, background, stop) =
             (GuardRaises::default(), Handle::current(), Shutdown::new());
         let (acts, findings) = (AtomicBool::new(false), AuditFindings::default());
+        let version = meta.catalog().version;
+        let none = Announcements::new(Incarnation(0), version, control.clone(), background.clone());
+        none.leave();
         Distributed {
+            announcements: ArcSwap::new(none),
+            slow_reads: DigestSet::default(),
+            snapshot_openers: DigestSet::default(),
+            server_isolation: ServerIsolation::default(),
             meta,
             control,
             setup,
@@ -134,6 +160,11 @@ impl Distributed {
             acts,
             findings,
         }
+    }
+
+    /// The latest incarnation's commit announcements.
+    pub fn announcements(&self) -> Arc<Announcements> {
+        self.announcements.load_full()
     }
 
     /// Whether this proxy's janitor was the active one at its last poll. Two may briefly both be.
@@ -155,12 +186,16 @@ impl Distributed {
     /// As [`Setup::begin`].
     pub fn begin(&self, incarnation: Incarnation) -> Result<(), SetupError> {
         self.setup.begin(incarnation)?;
+        let (version, control) = (self.meta.catalog().version, self.control.clone());
+        let next = Announcements::new(incarnation, version, control, self.background.clone());
+        self.announcements.swap(next).leave();
         self.ledgers.set_incarnation(Some(incarnation));
         Ok(())
     }
 
     /// Ends the incarnation after its lease has ended.
     pub fn end(&self) {
+        self.announcements().leave();
         self.setup.end();
         self.ledgers.set_incarnation(None);
     }
@@ -189,7 +224,17 @@ impl Distributed {
         tables: &[Arc<TableName>],
     ) -> Result<BTreeSet<LockSpace>, TxnError> {
         let checked = &self.recovery.branch_resolver.checked;
-        checked.undoable(&self.control, catalog, shard, tables).await
+        let spaces = checked.undoable(&self.control, catalog, shard, tables).await?;
+        for key in
+            tables.iter().map(|name| (shard, name.clone())).filter(|it| checked.claim_refresh(it))
+        {
+            let (resolver, control) = (self.recovery.branch_resolver.clone(), self.control.clone());
+            let catalog = self.meta.catalog();
+            // After a failure the entry expires, and the next commit reports the cause.
+            self.background
+                .spawn(async move { resolver.checked.refresh(&control, &catalog, key).await });
+        }
+        Ok(spaces)
     }
 
     /// Whether a table is known to use a nontransactional engine.
@@ -208,11 +253,30 @@ impl Distributed {
 
     /// Starts a resolver for a commit that its coordinator could not finish, and holds `catalog`
     /// until it ends. `thread` is the backend connection that had the anchor's transaction.
-    pub(crate) fn hand_over(&self, committed: CommittedTxn, thread: u64, catalog: Arc<Catalog>) {
-        let resolving = self.recovery.clone().resolve_now(committed, thread, self.stop.clone());
+    pub(crate) fn hand_over(
+        &self,
+        (committed, announced): (CommittedTxn, AnnouncedCommit),
+        thread: u64,
+        catalog: Arc<Catalog>,
+    ) {
+        let (recovery, stop) = (self.recovery.clone(), self.stop.clone());
         self.background.spawn(async move {
-            resolving.await;
+            let branches: Vec<_> = committed.branches.iter().map(|(shard, _)| *shard).collect();
+            let resolve = || recovery.clone().resolve_now(committed.clone(), thread, stop.clone());
+            let mut resolution = resolve().await;
             drop(catalog);
+            while matches!(resolution, Resolution::Stuck(_))
+                && announced.until_gone(&branches).await
+            {
+                // Beside a stuck branch, another may not be fenced yet.
+                resolution = if branches.len() > 1 { resolve().await } else { Resolution::Aborted };
+            }
+            match resolution {
+                Resolution::Committed => announced.end(Ending::Clean),
+                Resolution::Aborted | Resolution::Forgotten => announced.end(Ending::Compensated),
+                // The incarnation has ended.
+                Resolution::Stuck(_) | Resolution::Later => {}
+            }
         });
     }
 

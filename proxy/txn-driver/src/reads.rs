@@ -20,7 +20,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 const AT_ONCE: usize = 32;
 
 /// Exponential backoff with a deadline.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DeadlineBackoff {
     until: Instant,
     pause: Duration,

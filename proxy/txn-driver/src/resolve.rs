@@ -286,22 +286,24 @@ impl Recovery {
         committed: CommittedTxn,
         thread: u64,
         shutdown: Shutdown,
-    ) {
+    ) -> Resolution {
         let xid = committed.xid;
         let branches = committed.branches.iter().map(|(shard, _)| *shard).collect();
         let in_doubt = InDoubtTxn { xid, anchor: committed.anchor, branches };
         loop {
-            match self.resolve(in_doubt.clone(), thread).await {
-                Resolution::Committed => return self.ledgers.committed(committed),
+            let resolution = self.resolve(in_doubt.clone(), thread).await;
+            match resolution {
+                Resolution::Committed => self.ledgers.committed(committed),
                 Resolution::Aborted | Resolution::Stuck(_) | Resolution::Forgotten => {
-                    return self.ledgers.aborted(xid);
+                    self.ledgers.aborted(xid);
                 }
-                Resolution::Later => {}
+                Resolution::Later => {
+                    if shutdown.or(tokio::time::sleep(SCAN_PERIOD)).await.is_some() {
+                        continue;
+                    }
+                }
             }
-            tokio::select! {
-                () = shutdown.triggered() => return,
-                () = tokio::time::sleep(SCAN_PERIOD) => {}
-            }
+            return resolution;
         }
     }
 

@@ -51,11 +51,12 @@ struct CachedUndoCheck {
     epoch: Epoch,
     at: Instant,
     undo: UndoRequirement,
+    is_refreshing: bool,
 }
 
 /// What it takes to compensate the changes of a table.
 #[derive(Clone, Debug)]
-enum UndoRequirement {
+pub(crate) enum UndoRequirement {
     /// The branch must also lock these other lock spaces.
     Locking(Vec<LockSpace>),
     /// The engine is nontransactional: changes remain, as after ROLLBACK on a single server.
@@ -173,6 +174,24 @@ impl UndoCheckCache {
         {
             return Ok(known.undo.clone());
         }
+        self.refresh(control, catalog, key).await
+    }
+
+    /// Whether the caller should repeat a table's check now, so that no commit waits for it later.
+    pub(crate) fn claim_refresh(&self, key: &OnShard) -> bool {
+        let mut tables = self.tables.lock();
+        let aging = tables.get_mut(key).filter(|known| known.at.elapsed() > CHECK_AGE / 2);
+        aging.is_some_and(|known| !std::mem::replace(&mut known.is_refreshing, true))
+    }
+
+    /// Checks a table on its server, and caches the result if it passes.
+    pub(crate) async fn refresh(
+        &self,
+        control: &Control,
+        catalog: &Catalog,
+        key: OnShard,
+    ) -> Result<UndoRequirement, TxnError> {
+        let (shard, name) = (key.0, &key.1);
         let undo = check(control, catalog, shard, &name.database, &name.table).await?;
         let mut tables = self.tables.lock();
         if tables.len() >= CHECKED_MAX {
@@ -180,7 +199,12 @@ impl UndoCheckCache {
         }
         tables.insert(
             key,
-            CachedUndoCheck { epoch: catalog.planned, at: Instant::now(), undo: undo.clone() },
+            CachedUndoCheck {
+                epoch: catalog.planned,
+                at: Instant::now(),
+                undo: undo.clone(),
+                is_refreshing: false,
+            },
         );
         Ok(undo)
     }

@@ -22,6 +22,7 @@
 //! | [`fencing`], [`sweep`] | cleanup of a dead incarnation | the janitor |
 //! | [`snapshots`] | whether snapshots show transactions atomically | an `atomic` read |
 //! | [`guard`] | whether writers run lock checks | a proxy that needs them; the janitor |
+//! | [`announce`] | the in-doubt rows that a proxy knows from memory | each proxy |
 //! | [`barrier`] | the consistent snapshot of a `strict` read | readers and blocked statements |
 //! | [`sql`] | tables and multi-statement packets | the drivers |
 //!
@@ -48,7 +49,9 @@
 //!   [`guard::GuardState::checks`] holds, after taking its row locks and before committing. The
 //!   check is in the write's packet if that commits ([`sql::check_and_commit`]); otherwise it runs
 //!   on a control connection at COMMIT ([`sql::find_lock_holders`]), and only the commit follows
-//!   it. [`outcome::write_verdict`] decides how to handle a conflict.
+//!   it. [`outcome::write_verdict`] decides how to handle a conflict. On a shard that
+//!   [`announce::Announcer::covers`], the check may run in memory instead.
+//! - **Every commit is announced** before it prepares, and until no branch is in doubt.
 //! - **Incarnations**: every lease gets a fresh [`xid::Incarnation`] from the metadata service,
 //!   with its own account on the servers, and [`sql::register`] runs on each shard before the first
 //!   write there. When the lease ends, every coordinator receives `Event::Fenced`.
@@ -77,6 +80,8 @@ pub mod fencing;
 pub mod sweep;
 
 pub mod guard;
+
+pub mod announce;
 
 pub mod barrier;
 

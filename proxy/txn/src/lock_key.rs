@@ -188,6 +188,15 @@ impl LockSet {
         self.keys.is_empty()
     }
 
+    /// Whether one of the locks conflicts with a check.
+    pub fn meets(&self, check: &LockCheck) -> bool {
+        check.keys.iter().any(|key| self.keys.contains(key))
+            || check
+                .ranges
+                .iter()
+                .any(|(first, last)| self.keys.range(first..=last).next().is_some())
+    }
+
     /// Whether a whole space is locked.
     pub fn has_spaces(&self) -> bool {
         self.keys.iter().any(|key| key.space_lock() == *key)
@@ -283,6 +292,19 @@ impl LockCheck {
     /// Whether there is nothing to check.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.ranges.is_empty()
+    }
+
+    /// The whole-space lock of each key and range.
+    pub fn spaces(&self) -> impl Iterator<Item = LockKey> {
+        self.keys
+            .iter()
+            .chain(self.ranges.iter().map(|(first, _)| first))
+            .map(|key| key.space_lock())
+    }
+
+    /// Whether the statement identifies all its rows by key.
+    pub fn is_keyed(&self) -> bool {
+        self.ranges.iter().all(|(first, _)| *first != first.space_lock())
     }
 
     /// Adds the locks that the transaction will take.

@@ -39,6 +39,8 @@ pub enum AbortReason {
     Overruled,
     /// This proxy's lease has ended.
     Fenced,
+    /// A proxy did not admit the commit in time.
+    NotAdmitted,
 }
 
 impl AbortReason {
@@ -53,6 +55,10 @@ impl AbortReason {
                 name(shard)
             ),
             AbortReason::Lost(shard) => format!("lost connection to shard {}", name(shard)),
+            AbortReason::NotAdmitted => {
+                "timed out waiting for an unresponsive proxy, or for a write on the same rows"
+                    .into()
+            }
             AbortReason::Slow => "timed out waiting for the shards to prepare".into(),
             AbortReason::Overruled => {
                 "the anchor shard refused to record the commit (recovery may have aborted the \

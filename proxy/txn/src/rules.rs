@@ -23,6 +23,20 @@ pub enum Rule {
     BarrierBeforeSnapshots,
     /// Snapshots are valid only if the requester ended the barrier, proving it was up throughout.
     BarrierStoodToTheEnd,
+    /// A proxy admits a commit only after its unchecked writes on the same rows have ended.
+    AdmitAfterUncheckedWrites,
+    /// A proxy admits no commit on rows whose snapshots a reader is opening.
+    HoldExcludesCommits,
+    /// A read that ran beside a compensated commit on its rows is discarded.
+    AbortInvalidatesReads,
+    /// A proxy stops relying on announcements when a subscription is not renewed.
+    SubscriptionExpires,
+    /// A commit passes a silent proxy only after that proxy's backend connections are gone.
+    SilentProxyIsDisconnected,
+    /// A new proxy waits for the earlier ones, which may not know about it yet.
+    NewProxyAnnounces,
+    /// Writes run the lock check while a shard has a prepared branch of a fenced proxy.
+    OrphansAreChecked,
 }
 
 /// The set of enforced rules; by default, all of them.

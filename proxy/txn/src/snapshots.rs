@@ -26,6 +26,15 @@ pub struct ShardTxnRows {
     pub marks: BTreeMap<u64, u64>,
 }
 
+impl ShardTxnRows {
+    /// Whether this snapshot shows every distributed transaction that `other`, of the same shard,
+    /// shows. Rows disappear only together with a rise of a mark, or by compensation.
+    pub fn is_as_recent_as(&self, other: &Self) -> bool {
+        let has_risen = |(id, mark): (&u64, &u64)| Some(mark) > other.marks.get(id);
+        self == other || self.marks.iter().any(has_risen)
+    }
+}
+
 /// The commit protocol rows of all shards that a read uses.
 pub type ClusterTxnRows = BTreeMap<ShardId, ShardTxnRows>;
 

@@ -10,8 +10,10 @@
 //! it would starve inserts of lock rows. The other packets run on control connections, set up by
 //! [`CONTROL_SESSION`].
 
+mod counts;
 mod tables;
 
+pub use counts::{count_branches, count_left, count_orphans, count_prepared};
 pub use tables::{READ_VERSION, SCHEMA_VERSION, SETUP};
 
 use crate::{
@@ -66,6 +68,10 @@ pub const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 
 /// Rolls back a client's transaction; under CHAIN, a plain ROLLBACK would start a new one.
 pub const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
+
+/// Opens a running transaction's snapshot, by a lookup that finds no row.
+pub const OPEN_SNAPSHOT: &str =
+    "SELECT xid FROM _shardline.rlock WHERE lock_key = x'ffffffffffffffffffffffffffffffff' LIMIT 1";
 
 /// How a connection reads lock rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -440,20 +446,6 @@ pub fn sweep(incarnation: Incarnation) -> Packet {
             &format!("DELETE FROM _shardline.branch WHERE {range} AND state = {FENCED}"),
         )
         .then(StatementRole::Commit, "COMMIT")
-}
-
-/// Counts an incarnation's unresolved branches.
-pub fn count_branches(incarnation: Incarnation) -> String {
-    let range = range_of(incarnation);
-    format!("SELECT COUNT(*) FROM _shardline.branch WHERE {range} AND state = {PREPARED}")
-}
-
-/// Counts the prepared branches and lock rows, which keep a guard on.
-pub fn count_left() -> String {
-    format!(
-        "SELECT (SELECT COUNT(*) FROM _shardline.branch WHERE state = {PREPARED}) \
-         + (SELECT COUNT(*) FROM _shardline.rlock)"
-    )
 }
 
 /// Selects old prepared branches, oldest first: xid, anchor, participants, anchor_thread, locks. A

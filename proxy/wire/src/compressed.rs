@@ -72,6 +72,10 @@ impl CompressedStream {
         &self.inner
     }
 
+    pub(crate) fn inner_mut(&mut self) -> &mut Stream {
+        &mut self.inner
+    }
+
     /// Decompresses one buffered frame. Returns false if no complete frame is buffered.
     fn take_frame(&mut self) -> io::Result<bool> {
         let Some(header) = self.received.get(..HEADER_LENGTH) else { return Ok(false) };

@@ -117,6 +117,11 @@ impl Connection {
         &self.stream
     }
 
+    /// Returns the socket under the stream.
+    pub fn socket_mut(&mut self) -> &mut crate::socket::Socket {
+        self.stream.socket_mut()
+    }
+
     /// Changes the limit on received payloads, in bytes.
     pub fn set_max_allowed_packet(&mut self, max_allowed_packet: usize) {
         self.max_allowed_packet = max_allowed_packet;

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use rustix::net::{Shutdown, shutdown};
 use std::{
     io::{self, ErrorKind, IoSlice},
+    os::fd::AsFd,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -89,6 +90,32 @@ impl Socket {
             ReadHalf::Tcp(half) => SocketRef::Tcp(half.as_ref()),
             ReadHalf::Unix(half) => SocketRef::Unix(half.as_ref()),
         }
+    }
+
+    /// Registers the socket with the current thread's event loop instead of its earlier one.
+    ///
+    /// # Errors
+    /// `WouldBlock` while the earlier thread has bytes to send, or the system's error. The socket
+    /// is then unchanged.
+    pub fn move_to_this_thread(&mut self) -> io::Result<()> {
+        if Arc::get_mut(&mut self.outlet).is_none_or(|it| !it.waiting.get_mut().bytes.is_empty()) {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let moved = match self.kind() {
+            SocketRef::Tcp(it) => {
+                TcpStream::from_std(it.as_fd().try_clone_to_owned()?.into())?.into()
+            }
+            SocketRef::Unix(it) => {
+                UnixStream::from_std(it.as_fd().try_clone_to_owned()?.into())?.into()
+            }
+        };
+        // Dropping a write half would shut the connection down.
+        match Arc::into_inner(std::mem::replace(self, moved).outlet).map(|it| it.half) {
+            Some(WriteHalf::Tcp(half)) => half.forget(),
+            Some(WriteHalf::Unix(half)) => half.forget(),
+            None => {}
+        }
+        Ok(())
     }
 
     /// Retries `write` until the socket's send buffer has space.

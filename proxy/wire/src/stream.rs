@@ -51,6 +51,14 @@ impl Stream {
         }
     }
 
+    pub(crate) fn socket_mut(&mut self) -> &mut Socket {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => stream.get_mut().0,
+            Self::Compressed(stream) => stream.inner_mut().socket_mut(),
+        }
+    }
+
     /// Whether the stream is encrypted.
     pub fn is_tls(&self) -> bool {
         match self {

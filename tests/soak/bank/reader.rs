@@ -1,4 +1,4 @@
-//! A client that repeatedly reads all accounts at the `atomic` and `strict` levels. Every read must
+//! A client that repeatedly reads all accounts at the default and `strict` levels. Every read must
 //! see the full total, and equal `rounds` counters within each trio.
 
 use crate::bank::{
@@ -26,7 +26,7 @@ pub(crate) async fn read(proxies: Vec<Opts>, mut random: Random, stop: Shutdown)
         let Some(open) = &mut connection else {
             let proxy = proxies[turn % proxies.len()].clone();
             turn += 1;
-            level = if random.per_mille(500) { "atomic" } else { "strict" };
+            level = if random.per_mille(500) { "DEFAULT" } else { "strict" };
             let opened = tokio::time::timeout(PATIENCE, open_at(proxy, level)).await;
             connection = opened.ok().and_then(Result::ok);
             continue;

@@ -81,6 +81,16 @@ async fn strict_reads_show_nothing_that_is_taken_back() -> Result<()> {
     run(&STRICT, 3).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn default_reads_show_nothing_that_is_compensated() -> Result<()> {
+    run(&Level { reads: "DEFAULT", ..STRICT }, 4).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_committed_shows_nothing_that_is_compensated() -> Result<()> {
+    run(&Level { isolation: "READ COMMITTED", reads: "DEFAULT", ..STRICT }, 5).await
+}
+
 #[test]
 fn a_circle_is_found() -> Result<()> {
     let history = History::new(2);

@@ -204,12 +204,14 @@ async fn strict_reads_see_single_shard_writes_in_order() -> Result<()> {
     let mut client = bank.reader("atomic").await?;
     let mut disordered = 0;
     for _ in 0..10 {
+        // Only a transaction always opens its snapshots explicitly, where the delay is.
+        client.query_drop("BEGIN").await?;
         let (first, second, total) = look(&mut client, keys).await?;
         ensure!(total == TOTAL, "{total}");
         disordered += u64::from(second > first);
     }
     ensure!(disordered > 0, "the test cannot fail");
-    client.query_drop(STRICT).await?;
+    sql::run(&mut client, &["COMMIT", STRICT]).await?;
     for _ in 0..10 {
         let (first, second, total) = look(&mut client, keys).await?;
         ensure!(total == TOTAL, "{total}");

@@ -353,7 +353,9 @@ pub fn relocate_catalog(past: &Catalog, homes: &BTreeMap<ShardId, RestoreTarget>
     };
     // Schedules, alarm receivers and other records belong to the old cluster.
     let mut records = past.records.as_ref().clone();
-    records.retain(|kind, _| [function::KIND, event::KIND].contains(&kind.as_str()));
+    records.retain(|kind, _| {
+        [function::KIND, event::KIND, shardline_admin::records::DEFAULTS].contains(&kind.as_str())
+    });
     Catalog {
         shards: past.shards.iter().map(|(id, shard)| (*id, moved(shard))).collect(),
         barrier: None,

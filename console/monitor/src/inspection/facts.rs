@@ -42,6 +42,8 @@ pub struct Facts {
     pub archive_behind_s: Option<u64>,
     /// Age of the newest complete backup. `Some(None)`: no backup exists. `None`: unknown.
     pub backup_age_s: Option<Option<u64>>,
+    /// Whether reads are `local` only because the cluster predates the `atomic` default.
+    pub has_old_read_default: bool,
     /// The first audit log line that fails verification.
     pub audit_broken_at: Option<u64>,
     /// The failover policy.

@@ -9,6 +9,7 @@ use shardline_admin::{
     server::{Server, number, place},
 };
 use shardline_base::unix_s;
+use shardline_config::SharedSettings;
 use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
 use shardline_model::catalog::{Catalog, ServerAddress, ShardStatus, Table, TableKind};
 use shardline_monitor::inspection::{
@@ -108,6 +109,8 @@ impl Monitoring {
             let complete = backups.iter().filter(|one| one.state == COMPLETE);
             facts.backup_age_s = Some(complete.filter_map(|one| one.age_s).min());
             facts.tables = catalog.tables().map(|table| table_facts(&catalog, table)).collect();
+            facts.has_old_read_default = SharedSettings::default_read_level(&catalog).is_none()
+                && SharedSettings::of(&catalog).settings.read_consistency.is_none();
             facts.audit_broken_at = catalog.access.audit.verify().err();
         }
         facts

@@ -6,7 +6,6 @@ use crate::{
         memos::{DefinitionRow, SchemaVersion},
         schema::full_name,
     },
-    config::ReadConsistency,
     error::{SqlError, failure::Failure},
     execute::{Executor, relay::ColumnOverrides},
 };
@@ -180,7 +179,7 @@ impl Executor {
     }
 
     fn has_lasting_snapshots(&self) -> bool {
-        self.transaction.is_of_client() || self.settings.read_consistency != ReadConsistency::Local
+        self.transaction.is_of_client() || self.transaction.has_snapshots()
     }
 
     async fn fill_scan(

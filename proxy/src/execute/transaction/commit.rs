@@ -14,7 +14,6 @@ use futures_util::future::join_all;
 use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_txn::{
-    commit::HolderState,
     coordinator::LOCK_TIMEOUT,
     guard::GUARD_WAIT_TIMEOUT,
     lock_key::{LockCheck, LockSet},
@@ -23,7 +22,6 @@ use shardline_txn::{
 };
 use shardline_txn_driver::{
     commit::{CommitRequest, WrittenShard},
-    holders::AwaitedHolders,
     setup::Readiness,
 };
 use smallvec::SmallVec;
@@ -68,6 +66,7 @@ impl Executor {
                 && finish.writers.contains(shard)
                 && !finish.stale.contains(shard)
                 && !self.state.is_serializable()
+                && !self.shared.distributed.announcements().covers([*shard])
                 && let Some(done) = self.commit_unless_locked(finish, *shard, check).await
             {
                 return done;
@@ -129,16 +128,7 @@ impl Executor {
 
     /// Waits until no in-doubt transaction's lock conflicts with `check`. False on timeout.
     pub(crate) async fn is_free(&self, shard: ShardId, check: &LockCheck) -> bool {
-        let distributed = self.shared.distributed.clone();
-        let since = Instant::now();
-        let mut waited = AwaitedHolders::default();
-        loop {
-            match distributed.holders(shard, check, None, &mut waited).await.holders {
-                HolderState::Free => return true,
-                HolderState::Held if since.elapsed() >= LOCK_TIMEOUT => return false,
-                HolderState::Held => distributed.pause_for_holders(shard, check, since).await,
-            }
-        }
+        self.shared.distributed.until_free(shard, check, LOCK_TIMEOUT).await
     }
 
     /// Commits a transaction that wrote to several shards.
@@ -185,8 +175,10 @@ impl Executor {
             distributed.ledgers.aborted(xid);
             return Err(SqlError::internal("a branch of the transaction has no connection").into());
         };
+        let anchor_rows = Some(written.on(anchor)).filter(|it| it.whole).map(|it| it.locks);
         let anchor = writers.swap_remove(at);
-        let commit = CommitRequest { anchor, branches: writers, readers, locked, catalog };
+        let commit =
+            CommitRequest { anchor, anchor_rows, branches: writers, readers, locked, catalog };
         let done = distributed.commit(xid, commit).await;
         drop(done.connections);
         match done.outcome {

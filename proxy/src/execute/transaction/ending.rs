@@ -11,12 +11,9 @@ use crate::{
 };
 use shardline_backend::{BackendError, PooledConnection};
 use shardline_model::id::ShardId;
+use shardline_txn_driver::snapshot::roll_back_in_background;
 use shardline_wire::command::Command;
 use smallvec::SmallVec;
-use std::time::Duration;
-
-/// How long a branch that nobody waits for may take to end, before its connection is closed.
-const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Executor {
     /// Commits or rolls back all branches. The written branches determine the result.
@@ -112,11 +109,11 @@ impl Executor {
 
     /// Ends a transaction that has neither written nor locked rows, without waiting for the shards.
     pub(in crate::execute) fn finish_in_background(&mut self, finish: &TransactionEnd) {
-        for mut connection in finish.readers.iter().filter_map(|shard| self.branches.take(*shard)) {
-            // After a failure the connection is still in the transaction, so the pool closes it.
-            let end = async move { drop(connection.query_ok(Verb::Rollback.sql()).await) };
-            tokio::spawn(tokio::time::timeout(BACKGROUND_TIMEOUT, end));
-        }
+        finish
+            .readers
+            .iter()
+            .filter_map(|shard| self.branches.take(*shard))
+            .for_each(roll_back_in_background);
         self.written = Default::default();
         self.ended();
         self.settings.lower();

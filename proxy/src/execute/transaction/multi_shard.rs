@@ -23,6 +23,11 @@ pub(crate) struct MultiShardTxn {
 }
 
 impl MultiShardTxn {
+    /// When the transaction's first statement was received.
+    pub(crate) fn begun(&self) -> Option<Instant> {
+        self.begun
+    }
+
     fn enter(&mut self, place: BackendThread) {
         if !self.places.contains(&place) {
             self.places.retain(|other| other.shard != place.shard);

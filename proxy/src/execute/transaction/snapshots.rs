@@ -1,18 +1,17 @@
 //! Transaction state for read consistency levels above `local`. All reads on a shard use one
 //! snapshot, so a check made there once stays valid until the transaction ends.
 
-use super::{OpenTransaction, Transaction};
+use super::{OpenTransaction, Transaction, TransactionEnd, Verb, savepoint_sql};
+use shardline_backend::StatementBatch;
+use shardline_model::id::ShardId;
+use shardline_txn_driver::{announce::WatchedRead, snapshot::TxnSnapshot};
+use smallvec::SmallVec;
 
 /// The isolation level under which a shard's snapshot lasts for the whole transaction.
 const REPEATABLE_READ: &str = "ISOLATION LEVEL REPEATABLE READ";
 
 impl Transaction {
-    /// Whether a transaction is open that BEGIN, or an implicit equivalent, started.
-    pub(crate) fn is_begun(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.explicit)
-    }
-
-    /// Whether snapshots are open on all shards that the transaction may read.
+    /// Whether the branches' snapshots were opened ahead of their reads.
     pub(crate) fn has_snapshots(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.has_snapshots)
     }
@@ -43,14 +42,73 @@ impl Transaction {
         }
     }
 
-    /// Makes each shard's BEGIN open its snapshot immediately.
-    pub(crate) fn open_snapshots(&mut self) {
+    /// The statements that start the transaction with a snapshot. `is_default` says whether the
+    /// connections are known to use REPEATABLE READ anyway.
+    pub(crate) fn start_with_snapshot(&self, is_default: bool) -> Vec<Vec<u8>> {
+        let set = (!is_default).then(|| format!("SET TRANSACTION {REPEATABLE_READ}").into_bytes());
+        set.into_iter().chain(self.open.as_ref().map(|open| open.start_transaction(true))).collect()
+    }
+
+    /// The statements that set the transaction's savepoints on a new branch.
+    pub(crate) fn savepoints(&self) -> StatementBatch {
+        let mut batch = StatementBatch::default();
+        let all = self.open.iter().flat_map(|open| &open.savepoints);
+        all.for_each(|point| batch.push(&savepoint_sql(&point.name)));
+        batch
+    }
+
+    /// Adds a branch that has run [`Self::start_with_snapshot`] and [`Self::savepoints`].
+    pub(crate) fn add_snapshot_branch(&mut self, shard: ShardId) {
+        self.open.iter_mut().for_each(|open| open.branches.push(shard));
+    }
+
+    /// Forgets the branches and snapshots of a transaction that has only read.
+    pub(crate) fn leave_branches(&mut self) -> TransactionEnd {
+        let mut readers = SmallVec::new();
         if let Some(open) = &mut self.open {
-            open.consistent_snapshot = true;
+            readers = std::mem::take(&mut open.branches);
+            (open.snapshot, open.has_snapshots, open.shows_undone) = (None, false, false);
+            open.savepoints.iter_mut().for_each(|point| point.unsent.clear());
+            open.read.clear();
+        }
+        TransactionEnd {
+            verb: Verb::Rollback,
+            readers,
+            writers: SmallVec::new(),
+            stale: SmallVec::new(),
         }
     }
 
-    /// Records that snapshots are open on all shards that the transaction may read.
+    /// Whether an earlier statement may have opened the branch's snapshot.
+    pub(crate) fn may_have_snapshot(&self, shard: ShardId) -> bool {
+        self.open.as_ref().is_some_and(|open| open.read.contains(&shard))
+    }
+
+    /// The transaction's consistent snapshots, from its first read on.
+    pub(crate) fn snapshot(&self) -> Option<&TxnSnapshot> {
+        self.open.as_ref()?.snapshot.as_ref()
+    }
+
+    pub(crate) fn set_snapshot(&mut self, snapshot: TxnSnapshot) {
+        if let Some(open) = &mut self.open {
+            (open.snapshot, open.has_snapshots) = (Some(snapshot), true);
+        }
+    }
+
+    /// Returns a read that `start` began before the transaction had a snapshot, if there is one.
+    pub(crate) fn watched_read(
+        &mut self,
+        start: impl FnOnce() -> Option<WatchedRead>,
+    ) -> Option<WatchedRead> {
+        self.begin_implicitly();
+        let open = self.open.as_mut()?;
+        if open.read.is_empty() {
+            open.watched = start();
+        }
+        open.watched.clone()
+    }
+
+    /// Records that the branches' snapshots are opened ahead of their reads.
     pub(crate) fn note_snapshots(&mut self) {
         if let Some(open) = &mut self.open {
             open.has_snapshots = true;
@@ -72,22 +130,18 @@ impl Transaction {
 
     /// Treats the current transaction of a session without autocommit as if BEGIN had opened it.
     pub(crate) fn begin_implicitly(&mut self) {
-        let characteristics = std::mem::take(&mut self.next);
-        let savepoints = self.open.take().map(|open| open.savepoints).unwrap_or_default();
-        self.open = Some(OpenTransaction {
-            explicit: true,
-            characteristics,
-            savepoints,
+        let new = || OpenTransaction {
+            characteristics: std::mem::take(&mut self.next),
             ..OpenTransaction::default()
-        });
+        };
+        self.open.get_or_insert_with(new).explicit = true;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::execute::transaction::{Access, BranchAction, BranchStatus, Chain, Verb};
-    use shardline_model::id::ShardId;
+    use crate::execute::transaction::{Access, BranchAction, BranchStatus, Chain};
 
     const SHARD: ShardId = ShardId(1);
 
@@ -101,12 +155,11 @@ mod tests {
         let mut transaction = Transaction::default();
         transaction.set_next("ISOLATION LEVEL READ COMMITTED").unwrap();
         transaction.begin_read();
-        transaction.open_snapshots();
         let expected = [
             "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
             "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY",
         ];
-        assert_eq!(preamble(&transaction), expected);
+        assert_eq!(transaction.start_with_snapshot(false), expected.map(str::as_bytes));
         transaction.note_snapshots();
         assert!(transaction.has_snapshots() && !transaction.is_open());
         let answer = BranchStatus { in_transaction: true, failed: false };
@@ -120,10 +173,10 @@ mod tests {
         let mut transaction = Transaction::default();
         transaction.set_autocommit(false);
         transaction.savepoint("a").unwrap();
-        assert!(!transaction.is_begun());
+        assert!(!transaction.is_explicit());
         transaction.begin_implicitly();
         transaction.keep_snapshots();
-        assert!(transaction.is_begun() && !transaction.has_snapshots());
+        assert!(transaction.is_explicit() && !transaction.has_snapshots());
         let expected = [
             "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
             "START TRANSACTION",
@@ -131,6 +184,6 @@ mod tests {
         ];
         assert_eq!(preamble(&transaction), expected);
         transaction.finish(Verb::Commit, Chain::Yes);
-        assert!(transaction.is_begun());
+        assert!(transaction.is_explicit());
     }
 }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// A write set entry: what one statement writes or locks.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WriteSetEntry {
     /// The databases involved.
     pub(crate) databases: SmallVec<[Arc<str>; 1]>,
@@ -21,6 +21,13 @@ pub(crate) struct WriteSetEntry {
     pub(crate) touches: Option<AccessSet>,
     /// The statement writes nothing, but locks unspecified rows.
     pub(crate) reads: bool,
+}
+
+impl WriteSetEntry {
+    /// The lock check of a statement that is a transaction by itself.
+    pub(crate) fn check(&self, shard: ShardId) -> LockCheck {
+        self.touches.as_ref().map_or_else(LockCheck::everything, |touches| check_of(shard, touches))
+    }
 }
 
 /// A transaction's write set.

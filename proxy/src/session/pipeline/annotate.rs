@@ -9,11 +9,7 @@ use crate::{
     error::failure::Failure,
     execute::{
         single::SingleRun,
-        transaction::{
-            commit::is_guarded,
-            statement_timestamp,
-            write_set::{WriteSet, WriteSetEntry},
-        },
+        transaction::{commit::is_guarded, statement_timestamp, write_set::WriteSetEntry},
     },
     session::Session,
 };
@@ -34,8 +30,7 @@ impl Session {
         input: &BindInput<'_>,
         mut plan: Plan,
     ) -> Result<AnnotatedPlan, PlanObstacle> {
-        let reading = self.reads_hold_catalog();
-        let reading = reading.then(|| Box::new(self.reading(template, input, &plan)));
+        let reading = self.read_set(template, input, &plan);
         let note = self.note(template, input, &plan);
         if template.traits().writes {
             self.check_effects(
@@ -45,7 +40,7 @@ impl Session {
         }
         let scattered = matches!(&plan, Plan::Scatter(_));
         let lookup = scattered.then(|| template.lookup(input)).flatten();
-        let plain = reading.is_none() && lookup.is_none();
+        let plain = lookup.is_none();
         let check =
             if plain { self_check::check(&self.exec, template, input, &plan) } else { None };
         let timed = statement_timestamp::is_on_several(&plan) && template.reads_clock(input);
@@ -161,9 +156,7 @@ impl Session {
         if !run.traits.writes {
             return self.exec.run_single(run).await;
         }
-        let mut alone = WriteSet::default();
-        alone.note(run.shard, note)?;
-        let check = alone.on(run.shard).check;
+        let check = note.check(run.shard);
         Box::pin(self.exec.run_checked(SingleRun { held: true, ..run }, &check)).await
     }
 }

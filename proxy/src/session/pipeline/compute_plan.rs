@@ -44,11 +44,12 @@ impl Session {
         note: Option<WriteSetEntry>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
-        // Subquery and outer query need one snapshot; higher read levels open their own.
-        let has_snapshot = self.exec.keeps_one_snapshot() && !self.reads_hold_catalog();
+        // Subquery and outer query need one snapshot.
+        let has_snapshot = self.exec.keeps_one_snapshot();
         let is_text = statement.literals.is_none_or(<[_]>::is_empty);
         if !plan.first.is_empty() && !self.answers_whole && has_snapshot && is_text {
-            // Each step takes the current catalog.
+            // Each step takes the current catalog, and enforces the read level itself.
+            self.exec.client.end_ticket();
             drop(catalog);
             return Box::pin(self.answer_in_steps(plan, statement)).await;
         }
@@ -138,7 +139,7 @@ impl Session {
     }
 
     /// Runs a compute plan on the server of one of `shards`.
-    pub(crate) async fn compute(
+    async fn compute(
         &mut self,
         plan: &Compute,
         statement: &Statement<'_>,

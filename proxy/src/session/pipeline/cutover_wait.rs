@@ -159,11 +159,11 @@ impl Session {
             return Err(PlanObstacle::SnapshotTooOld);
         }
         let arrived = template.arrived(input, plan);
-        match arrived
-            .iter()
-            .filter_map(found)
-            .any(|one| self.was_there_before(&one, one.owned_since))
-        {
+        match arrived.iter().filter_map(found).any(|one| {
+            let snapshot = self.exec.transaction.snapshot();
+            self.was_there_before(&one, one.owned_since)
+                || snapshot.is_some_and(|it| it.predates(one.owned_since))
+        }) {
             true => Err(PlanObstacle::SnapshotTooOld),
             false => Ok(()),
         }

@@ -64,13 +64,9 @@ impl Session {
         if !plain || !self.exec.transaction.is_entered(shard) {
             return None;
         }
-        if let Some(note) = note {
-            // Outside a transaction the statement needs a lock check, on the slow path.
-            let kept = self.exec.transaction.is_transactional()
-                && self.exec.written.note(shard, note).is_ok();
-            if !kept {
-                return None;
-            }
+        let is_transactional = self.exec.transaction.is_transactional();
+        if let Some(note) = note.filter(|_| is_transactional) {
+            self.exec.written.note(shard, note).ok()?;
         }
         let mut connection = match self.exec.branches.take(shard) {
             Some(held) => held,
@@ -80,7 +76,12 @@ impl Session {
                 None => self.exec.shared.pools.try_checkout(shard, self.exec.wanted())?,
             },
         };
-        if !self.queue_fast_path(&mut connection, single, statement) {
+        let needs_check = note.filter(|_| !is_transactional && traits.writes).is_some_and(|note| {
+            !self.exec.begin_unchecked(&connection, traits, &note.check(shard))
+        });
+        if needs_check || !self.queue_fast_path(&mut connection, single, statement) {
+            // Nothing was sent.
+            self.exec.client.confirm_now();
             self.exec.hold_or_release(connection);
             return None;
         }

@@ -1,10 +1,10 @@
 //! The result of planning: an annotated plan, or the reason why there is none.
 
-use super::{read_consistency::ReadPreparation, self_check::SelfCheckPlan};
+use super::self_check::SelfCheckPlan;
 use crate::{
     cluster::{holds::ObservedHold, table_locks::ObservedLock},
     error::SqlError,
-    execute::transaction::write_set::WriteSetEntry,
+    execute::{consistency::ReadSet, transaction::write_set::WriteSetEntry},
 };
 use shardline_model::{catalog::Catalog, id::TableId};
 use shardline_router::{
@@ -37,8 +37,8 @@ impl PlannedStatement {
 pub(crate) struct AnnotatedPlan {
     pub(crate) plan: Plan,
     pub(crate) note: Option<WriteSetEntry>,
-    /// The preparation that a read consistency level above `local` requires.
-    pub(super) reading: Option<Box<ReadPreparation>>,
+    /// What the statement reads, if its read consistency level must be enforced.
+    pub(super) reading: Option<Box<ReadSet>>,
     /// The global index lookup to run first.
     pub(crate) lookup: Option<Box<IndexLookup>>,
     /// The alternative plan, if the statement is self-checked.

@@ -3,7 +3,6 @@
 use super::{
     index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, runnable},
-    read_consistency::ReadPreparation,
     replicas, self_check,
 };
 use crate::{
@@ -81,7 +80,7 @@ impl Session {
         let was_open = self.exec.transaction.is_open();
         let done = if let Ok(AnnotatedPlan { plan: Plan::Single(single), note, reading, .. }) =
             &planned.plan
-            && reading.as_deref().is_none_or(ReadPreparation::is_plain)
+            && reading.as_deref().is_none_or(|read| self.is_ready_now(read, &planned.catalog))
             && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
         {
             let mut catalog = Some(planned.catalog);
@@ -100,8 +99,11 @@ impl Session {
                 return self.end_fast_path(running);
             }
             let run = single_run(single, running.shard(), &statement);
-            Box::pin(self.continue_on_slow_path(running, quick, run)).await
+            let done = Box::pin(self.continue_on_slow_path(running, quick, run)).await;
+            drop(catalog);
+            Box::pin(self.finish_fast_read(reading.as_deref(), statement, done)).await
         } else {
+            self.exec.client.end_ticket();
             Box::pin(self.carry_out(planned, statement)).await
         };
         match std::mem::take(&mut self.exec.client.restart) {
@@ -166,7 +168,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let PlannedStatement { catalog, plan } =
             self.replan_when_ready(planned, &statement).await?;
-        let noted = match plan {
+        let mut noted = match plan {
             Ok(noted) => noted,
             Err(PlanObstacle::Refused(error)) => {
                 return Err(Box::pin(self.refusal(error, statement.sql, &catalog)).await);
@@ -197,7 +199,10 @@ impl Session {
                 | Plan::Session(SessionStatement::Call { .. })
         );
         let lifted = is_unlimited.then(|| self.exec.lift_limits());
-        let done = self.run_plan(noted, statement, catalog).await;
+        let done = match noted.reading.take() {
+            Some(read) => Box::pin(self.run_at_level((read, noted), statement, catalog)).await,
+            None => self.run_plan(noted, statement, catalog).await,
+        };
         if let Some(lifted) = lifted {
             self.exec.restore_limits(lifted);
         }
@@ -207,19 +212,13 @@ impl Session {
         done
     }
 
-    async fn run_plan(
+    pub(super) async fn run_plan(
         &mut self,
         noted: AnnotatedPlan,
         statement: Statement<'_>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
-        let AnnotatedPlan { plan, note, reading, lookup, check, .. } = noted;
-        if let Some(reading) = reading
-            && let Some(done) =
-                Box::pin(self.read_at_level(&reading, &plan, &statement, &catalog)).await
-        {
-            return done;
-        }
+        let AnnotatedPlan { plan, note, lookup, check, .. } = noted;
         match plan {
             Plan::Single(single) if single.traits.locks_names => {
                 drop(catalog);

@@ -1,10 +1,13 @@
-//! Enforces `shardline_read_consistency` before a statement runs. At level `local`, the only cost
-//! is one check of the level.
+//! Derives what a statement reads, for a `shardline_read_consistency` above `local`.
+//! [`crate::execute::consistency`] enforces the level.
 
+use super::planned::{AnnotatedPlan, PlannedStatement};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{
+        consistency::{Prepared, ReadKind, ReadSet},
         settings::ReadConsistency,
+        snapshots::SnapshotScope,
         statement::{Statement, single_run},
         transaction::{
             Chain, Verb,
@@ -14,120 +17,74 @@ use crate::{
     },
     session::Session,
 };
+use shardline_backend::config::ReadFrom;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
-    access_set::AccessSet,
     plan::{Plan, Single, Target},
     template::{BindInput, Template},
 };
-use shardline_txn::lock_key::LockCheck;
-
-/// The preparation that a statement needs at a level above `local`.
-#[derive(Debug)]
-pub(crate) enum ReadPreparation {
-    /// None, except that the statement holds its catalog snapshot until it completes.
-    Plain,
-    /// The statement starts a transaction, which must keep its snapshots.
-    Begin,
-    /// The transaction's snapshots are opened first, on all shards.
-    Open(AccessSet),
-    /// These rows must not be in doubt in the snapshot that is read.
-    Checked(AccessSet),
-    /// The statement gets its own snapshots, which show no transaction partially.
-    Whole(AccessSet),
-}
-
-/// The guarantee for a cross-shard read outside a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AutocommitReadMode {
-    /// No shard shows in-doubt rows.
-    Checked,
-    /// No transaction is partially visible.
-    Whole,
-}
-
-/// Returns the lock check for each shard of the plan. `any` is the shard for [`Target::Any`].
-fn checks_of(plan: &Plan, touches: &AccessSet, any: Option<ShardId>) -> Vec<(ShardId, LockCheck)> {
-    let shards: Vec<ShardId> = match plan {
-        Plan::Single(Single { target: Target::Shard(shard), .. }) => vec![*shard],
-        Plan::Single(Single { target: Target::Any, .. }) => any.into_iter().collect(),
-        Plan::Scatter(scatter) => scatter.parts.iter().map(|part| part.shard).collect(),
-        Plan::Compute(compute) => compute.shards(),
-        Plan::Write(_)
-        | Plan::StagedWrite(_)
-        | Plan::Ddl(_)
-        | Plan::Session(_)
-        | Plan::Rewrite(..)
-        | Plan::Refuse(_) => Vec::new(),
-    };
-    shards.into_iter().map(|shard| (shard, check_of(shard, touches))).collect()
-}
-
-impl ReadPreparation {
-    /// Whether the statement needs no preparation.
-    pub(crate) fn is_plain(&self) -> bool {
-        match self {
-            ReadPreparation::Plain => true,
-            ReadPreparation::Begin
-            | ReadPreparation::Open(_)
-            | ReadPreparation::Checked(_)
-            | ReadPreparation::Whole(_) => false,
-        }
-    }
-}
+use shardline_txn_driver::isolation::Isolation;
+use smallvec::{SmallVec, smallvec};
+use std::sync::Arc;
 
 impl Session {
-    /// Determines the preparation that the session's level, above `local`, requires.
-    pub(super) fn reading(
+    /// Returns what the statement reads; `None` if the session's level requires nothing of it.
+    pub(super) fn read_set(
         &self,
         template: &Template,
         input: &BindInput<'_>,
         plan: &Plan,
-    ) -> ReadPreparation {
-        let traits = template.traits();
-        let reads = !traits.writes && !traits.locks;
-        let (one_shard, reads) = match plan {
-            Plan::Single(_) => (true, reads),
-            Plan::Scatter(_) | Plan::Compute(_) => (false, reads),
-            Plan::Write(_) | Plan::StagedWrite(_) => (false, false),
-            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => {
-                return ReadPreparation::Plain;
-            }
-        };
-        let guarded = reads && is_guarded(input.catalog, template.touched_databases());
-        let transactional = self.exec.transaction.is_transactional();
-        match self.exec.settings.read_consistency {
-            ReadConsistency::Atomic | ReadConsistency::Strict if transactional => {
-                let touches = || if reads { template.touches(input) } else { AccessSet::default() };
-                match self.exec.transaction.has_snapshots() {
-                    true if self.exec.transaction.shows_undone() => {
-                        ReadPreparation::Checked(touches())
-                    }
-                    true => ReadPreparation::Plain,
-                    false => ReadPreparation::Open(touches()),
-                }
-            }
-            ReadConsistency::Atomic if guarded && !one_shard => {
-                ReadPreparation::Whole(template.touches(input))
-            }
-            // Even single-shard transactions are ordered relative to each other.
-            ReadConsistency::Strict if reads && !one_shard => {
-                ReadPreparation::Whole(template.touches(input))
-            }
-            // One shard shows its part of a transaction atomically.
-            ReadConsistency::Strict | ReadConsistency::Atomic | ReadConsistency::Committed
-                if guarded =>
-            {
-                ReadPreparation::Checked(template.touches(input))
-            }
-            ReadConsistency::Strict
-            | ReadConsistency::Atomic
-            | ReadConsistency::Committed
-            | ReadConsistency::Local => match transactional && !self.exec.transaction.is_begun() {
-                true => ReadPreparation::Begin,
-                false => ReadPreparation::Plain,
-            },
+    ) -> Option<Box<ReadSet>> {
+        let (exec, traits) = (&self.exec, template.traits());
+        let in_transaction = exec.transaction.is_transactional();
+        let is_guarded = is_guarded(input.catalog, template.touched_databases());
+        let uses_replicas =
+            exec.settings.read_from != ReadFrom::Primary && !exec.settings.overrides_defaults();
+        if exec.settings.read_consistency == ReadConsistency::Local
+            || traits.locks_names
+            || (!in_transaction && (traits.writes || uses_replicas))
+            || !(is_guarded
+                || exec.reads_strictly()
+                || (in_transaction && is_sharded(input.catalog)))
+        {
+            return None;
         }
+        let mut shards: SmallVec<[ShardId; 4]> = match plan {
+            Plan::Single(Single { target: Target::Shard(shard), .. }) => smallvec![*shard],
+            Plan::Single(_) if !template.touched_databases().is_empty() => {
+                self.shards_for(input.sql, input.catalog)
+            }
+            Plan::Scatter(scatter) => scatter.parts.iter().map(|part| part.shard).collect(),
+            Plan::Compute(compute) => compute.shards().into(),
+            Plan::Single(_) | Plan::Write(_) | Plan::StagedWrite(_) => SmallVec::new(),
+            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => return None,
+        };
+        let is_cross_shard = !matches!(plan, Plan::Single(_));
+        if is_cross_shard {
+            shards.sort_unstable();
+            shards.dedup();
+        }
+        let kind = match exec.isolation() {
+            _ if traits.writes || shards.is_empty() => ReadKind::Write,
+            _ if traits.locks => ReadKind::Locking,
+            Isolation::Serializable if in_transaction => ReadKind::Locking,
+            Isolation::ReadUncommitted if !exec.settings.overrides_defaults() => return None,
+            _ => ReadKind::Consistent,
+        };
+        let touches = (is_guarded && kind != ReadKind::Write).then(|| template.touches(input));
+        let touches = touches.unwrap_or_default();
+        Some(Box::new(ReadSet {
+            kind,
+            checks: shards.into_iter().map(|shard| (shard, check_of(shard, &touches))).collect(),
+            is_guarded,
+            is_cross_shard,
+            may_open_snapshot: !template.touched_databases().is_empty()
+                && (!traits.opens_no_snapshot || is_cross_shard),
+            opens_snapshot: matches!(plan, Plan::Write(write) if write.taken.is_some()),
+            is_repeatable: !traits.assigns_variables && template.side_effects().is_none(),
+            digest: template.digest().key,
+            attempt: 0,
+        }))
     }
 
     /// Returns the entry for a plain read under SERIALIZABLE, which may lock any row.
@@ -141,205 +98,120 @@ impl Session {
         Some(WriteSetEntry { databases, touches: None, reads: true })
     }
 
-    /// Whether the level is above `local`. Such reads hold their catalog snapshot until they
-    /// finish, so raising a guard waits for them.
-    pub(super) fn reads_hold_catalog(&self) -> bool {
-        self.exec.settings.read_consistency != ReadConsistency::Local
+    /// Prepares a statement for the fast path, and returns whether that was possible.
+    pub(super) fn is_ready_now(&mut self, read: &ReadSet, catalog: &Catalog) -> bool {
+        self.check_isolation().is_ok() && self.exec.prepare_read_now(read, catalog)
     }
 
-    /// Performs the preparation. `None` means that the caller must still run the statement.
-    pub(super) async fn read_at_level(
+    /// Ends the ticket of a statement that left the fast path, and runs a discarded read again.
+    pub(super) async fn finish_fast_read(
         &mut self,
-        reading: &ReadPreparation,
-        plan: &Plan,
-        statement: &Statement<'_>,
-        catalog: &Catalog,
-    ) -> Option<Result<(), Failure>> {
-        if self.exec.transaction.is_transactional()
-            && !self.exec.transaction.is_begun()
-            && !reading.is_plain()
-            && let Err(error) = self.begin_without_autocommit()
-        {
-            return Some(Err(error.into()));
-        }
-        let entered = match (reading, plan) {
-            (ReadPreparation::Open(touches), _) => {
-                let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
-                match self.exec.open_snapshots(&shards).await {
-                    Ok(()) if self.exec.transaction.shows_undone() => {
-                        self.exec
-                            .enter_checked(&checks_of(
-                                plan,
-                                touches,
-                                self.exec.transaction.preferred(),
-                            ))
-                            .await
-                    }
-                    opened => opened,
-                }
-            }
-            (ReadPreparation::Checked(touches), Plan::Single(single)) => {
-                return self.read_single(single, touches, statement, catalog).await;
-            }
-            (ReadPreparation::Checked(touches), Plan::Scatter(_) | Plan::Compute(_)) => {
-                let checks = checks_of(plan, touches, None);
-                if !self.exec.transaction.is_transactional() {
-                    let read = self.read_alone(
-                        plan,
-                        &checks,
-                        AutocommitReadMode::Checked,
-                        statement,
-                        catalog,
-                    );
-                    return Some(read.await);
-                }
-                self.exec.enter_checked(&checks).await
-            }
-            (ReadPreparation::Whole(touches), Plan::Scatter(_) | Plan::Compute(_)) => {
-                let checks = checks_of(plan, touches, None);
-                let read =
-                    self.read_alone(plan, &checks, AutocommitReadMode::Whole, statement, catalog);
-                return Some(read.await);
-            }
-            (
-                ReadPreparation::Plain
-                | ReadPreparation::Begin
-                | ReadPreparation::Checked(_)
-                | ReadPreparation::Whole(_),
-                _,
-            ) => Ok(()),
-        };
-        entered.err().map(Err)
-    }
-
-    /// Runs a checked read on one shard. Outside a transaction, check and read are pipelined.
-    async fn read_single(
-        &mut self,
-        single: &Single,
-        touches: &AccessSet,
-        statement: &Statement<'_>,
-        catalog: &Catalog,
-    ) -> Option<Result<(), Failure>> {
-        let candidates = match single.target {
-            Target::Shard(shard) => smallvec::smallvec![shard],
-            Target::Any => self.exec.any_shards(catalog),
-        };
-        let mut candidates = candidates.into_iter().peekable();
-        while let Some(shard) = candidates.next() {
-            let check = check_of(shard, touches);
-            if check == LockCheck::default() {
-                return None;
-            }
-            let outcome = if self.exec.transaction.is_transactional() {
-                self.exec.enter_checked(&[(shard, check)]).await
-            } else {
-                let run = single_run(single, shard, statement);
-                self.exec.run_checked_read(run, &check).await
-            };
-            match outcome {
-                Err(Failure::Sql(error))
-                    if error.is_unreachable_shard() && candidates.peek().is_some() => {}
-                Ok(()) if self.exec.transaction.is_transactional() => {
-                    // Read from the shard that was checked.
-                    let run = single_run(single, shard, statement);
-                    return Some(self.exec.run_single(run).await);
-                }
-                outcome => return Some(outcome),
-            }
-        }
-        Some(Err(SqlError::no_shards().into()))
-    }
-
-    /// Runs a cross-shard autocommit read in a transaction of its own.
-    async fn read_alone(
-        &mut self,
-        plan: &Plan,
-        checks: &[(ShardId, LockCheck)],
-        alone: AutocommitReadMode,
-        statement: &Statement<'_>,
-        catalog: &Catalog,
+        read: Option<&ReadSet>,
+        statement: Statement<'_>,
+        done: Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.exec.transaction.begin_read();
-        let entered = match alone {
-            AutocommitReadMode::Checked => self.exec.enter_checked(checks).await,
-            AutocommitReadMode::Whole => {
-                let mut shards: Vec<_> = checks.iter().map(|(shard, _)| *shard).collect();
-                shards.sort_unstable();
-                shards.dedup();
-                match self.exec.open_snapshots(&shards).await {
-                    Ok(()) if self.exec.transaction.shows_undone() => {
-                        self.exec.enter_checked(checks).await
-                    }
-                    opened => opened,
-                }
-            }
+        let Some(read) = read else {
+            self.exec.client.end_ticket();
+            return done;
         };
-        let done = match (entered, plan) {
-            (Ok(()), Plan::Scatter(scatter)) => self.exec.run_scatter(scatter, statement).await,
-            (Ok(()), Plan::Compute(compute)) => {
-                let shards = catalog.shards.keys().copied().collect();
-                Box::pin(self.compute(compute, statement, shards)).await
-            }
-            (
-                Ok(()),
-                Plan::Single(_)
-                | Plan::Write(_)
-                | Plan::StagedWrite(_)
-                | Plan::Ddl(_)
-                | Plan::Session(_)
-                | Plan::Rewrite(..)
-                | Plan::Refuse(_),
-            ) => Err(SqlError::internal("expected the plan of a cross-shard read").into()),
-            (Err(failure), _) => Err(failure),
-        };
-        // An error may already have ended the transaction.
+        let done = self.exec.end_read_ticket(read, done);
+        if !std::mem::take(&mut self.exec.must_reread) {
+            return done;
+        }
+        let planned = self.plan_reread(&statement, 1);
+        Box::pin(self.carry_out(planned, statement)).await
+    }
+
+    /// Runs a plan at the session's level.
+    pub(super) async fn run_at_level(
+        &mut self,
+        (mut read, noted): (Box<ReadSet>, AnnotatedPlan),
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
         if self.exec.transaction.is_transactional() {
-            let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
-            let finished = self.exec.finish(finish).await;
-            done?;
-            return finished;
+            self.check_isolation()?;
+        }
+        let (Plan::Single(single @ Single { target: Target::Any, .. }), [_, ..]) =
+            (&noted.plan, &read.checks[..])
+        else {
+            return self.run_prepared((&read, noted), statement, catalog).await;
+        };
+        let edited = match self.asks_of_server(single, statement.sql) {
+            true => Box::pin(self.as_one_server(single, statement.sql)).await?,
+            false => None,
+        };
+        let single = edited.as_ref().unwrap_or(single);
+        // The read can run on any of its shards: use the first that is reachable.
+        let mut done = Ok(());
+        for (shard, check) in std::mem::take(&mut read.checks) {
+            read.checks = smallvec![(shard, check)];
+            let plan = Plan::Single(Single { target: Target::Shard(shard), ..single.clone() });
+            let (note, timed) = (noted.note.clone(), noted.timed);
+            let noted =
+                AnnotatedPlan { plan, note, reading: None, lookup: None, check: None, timed };
+            done = Box::pin(self.run_prepared((&read, noted), statement, catalog.clone())).await;
+            if !matches!(&done, Err(Failure::Sql(error)) if error.is_unreachable_shard()) {
+                break;
+            }
         }
         done
     }
 
-    /// At a level above `local`, rejects isolation levels that do not keep one snapshot.
-    pub(crate) fn check_isolation(&self) -> Result<(), SqlError> {
-        if self.exec.settings.read_consistency == ReadConsistency::Local {
-            return Ok(());
+    async fn run_prepared(
+        &mut self,
+        (read, mut noted): (&ReadSet, AnnotatedPlan),
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let in_transaction = self.exec.transaction.is_transactional();
+        let prepared = Box::pin(self.exec.prepare_read(read, &catalog)).await?;
+        // A self-check needs a transaction of its own.
+        noted.check.take_if(|_| prepared != Prepared::Ready);
+        let done = match (prepared, &noted.plan, &read.checks[..]) {
+            (Prepared::NeedsLockCheck, Plan::Single(single), [(shard, check)]) => {
+                let run = single_run(single, *shard, &statement);
+                Box::pin(self.exec.run_checked_read(run, check)).await
+            }
+            _ => Box::pin(self.run_plan(noted, statement, catalog)).await,
+        };
+        self.exec.finish_read((read, prepared), in_transaction, done).await
+    }
+
+    /// Plans a read again after `attempts` whose responses were discarded.
+    pub(super) fn plan_reread(
+        &mut self,
+        statement: &Statement<'_>,
+        attempts: u32,
+    ) -> PlannedStatement {
+        self.exec.shared.metrics.count_retry();
+        let mut planned = self.planned(statement, None);
+        if let Ok(AnnotatedPlan { reading: Some(read), .. }) = &mut planned.plan {
+            read.attempt = attempts;
         }
-        let chosen = self.exec.transaction.next_isolation().map(str::to_owned);
-        let Some(chosen) = chosen.or_else(|| self.exec.state.isolation()) else { return Ok(()) };
-        if chosen.to_ascii_uppercase().contains("REPEATABLE READ") {
+        planned
+    }
+
+    /// At `strict`, rejects isolation levels that do not keep one snapshot.
+    pub(crate) fn check_isolation(&self) -> Result<(), SqlError> {
+        if !self.exec.reads_strictly() || self.exec.keeps_one_snapshot() {
             return Ok(());
         }
         Err(SqlError::not_supported(
-            format!(
-                "shardline_read_consistency = {} requires one snapshot for the whole \
-                 transaction, but the transaction would use {}",
-                self.exec.settings.read_consistency.name(),
-                chosen
-            ),
+            "shardline_read_consistency = strict requires one snapshot for the whole transaction",
             "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, or read with \
-             shardline_read_consistency = local",
+             shardline_read_consistency = atomic",
         ))
     }
 
-    /// At a level above `local`, makes the transaction just opened by BEGIN keep its snapshots.
-    pub(crate) fn keep_snapshots(&mut self) {
-        if self.exec.settings.read_consistency != ReadConsistency::Local {
-            self.exec.transaction.keep_snapshots();
-        }
-    }
-
-    /// START TRANSACTION WITH CONSISTENT SNAPSHOT: opens the snapshots at `atomic` and `strict`.
+    /// START TRANSACTION WITH CONSISTENT SNAPSHOT: opens `strict` snapshots of all shards.
     pub(crate) async fn begin_snapshots(&mut self) -> Result<(), Failure> {
-        match self.exec.settings.read_consistency {
-            ReadConsistency::Atomic | ReadConsistency::Strict => {}
-            ReadConsistency::Local | ReadConsistency::Committed => return Ok(()),
-        }
+        self.exec.settings.raise();
+        self.exec.transaction.keep_snapshots();
         let catalog = self.exec.catalog();
-        let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
-        let opened = Box::pin(self.exec.open_snapshots(&shards)).await;
+        let opened =
+            self.exec.open_snapshots(Default::default(), SnapshotScope::Transaction, &catalog);
+        let opened = opened.await;
         drop(catalog);
         if opened.is_err() && self.exec.transaction.is_transactional() {
             let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
@@ -348,17 +220,9 @@ impl Session {
         }
         opened
     }
+}
 
-    fn begin_without_autocommit(&mut self) -> Result<(), SqlError> {
-        self.check_isolation()?;
-        if !self.exec.transaction.branches().is_empty() {
-            return Err(SqlError::not_supported(
-                "the open transaction did not keep its first snapshot",
-                "COMMIT or ROLLBACK it first",
-            ));
-        }
-        self.exec.transaction.begin_implicitly();
-        self.exec.transaction.keep_snapshots();
-        Ok(())
-    }
+/// Whether more than one shard stores rows.
+fn is_sharded(catalog: &Catalog) -> bool {
+    catalog.shards.keys().filter(|shard| !catalog.is_compute_node(**shard)).nth(1).is_some()
 }

@@ -124,10 +124,17 @@ impl Session {
         // A statement that contains other statements never runs twice.
         let is_plain = !planned.may_end_transaction();
         let began = Instant::now();
-        let (mut repeats, mut falls_back) = (0, false);
+        let (mut repeats, mut rereads, mut falls_back) = (0, 0, false);
         loop {
             let is_read = !planned.is_silent_write();
             let done = self.run_planned_once(planned, statement).await;
+            if std::mem::take(&mut self.exec.must_reread)
+                && (self.exec.transaction.is_open() || !was_open)
+            {
+                rereads += 1;
+                planned = self.plan_reread(&statement, rereads);
+                continue;
+            }
             self.exec.values.falls_back = false;
             if let Err(Failure::Sql(error)) = &done
                 && error.is_fallback()

@@ -44,12 +44,9 @@ impl Session {
                 let finish = self.exec.transaction.begin(read_only, consistent_snapshot);
                 self.exec.finish(finish).await?;
                 if consistent_snapshot && self.exec.keeps_one_snapshot() {
-                    self.exec.settings.raise();
-                }
-                self.keep_snapshots();
-                if consistent_snapshot {
                     Box::pin(self.begin_snapshots()).await?;
                 }
+                self.exec.pin_isolation();
             }
             SessionStatement::Commit { chain, release } => {
                 return self.end_transaction(Verb::Commit, chain, release, position).await;

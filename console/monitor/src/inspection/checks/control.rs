@@ -89,6 +89,21 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
     Check {
+        id: "reads_not_atomic",
+        level: Medium,
+        title: LocalizedText("Reads can see part of a transaction", "读取可能只看到事务的一部分"),
+        impact: LocalizedText(
+            "Cross-shard totals can be wrong while transactions commit.",
+            "事务提交期间，跨分片汇总结果可能不正确。",
+        ),
+        look: |facts| {
+            let fix =
+                "shardline apply -f cluster.yaml  # with settings: {read_consistency: atomic}";
+            let found = RawFinding::new("settings", "read_consistency = local", Fix::shell(fix));
+            facts.has_old_read_default.then_some(found).into_iter().collect()
+        },
+    },
+    Check {
         id: "job_failed",
         level: High,
         title: LocalizedText("Job failed", "任务失败"),

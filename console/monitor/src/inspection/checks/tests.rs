@@ -252,6 +252,7 @@ const TABLES: &[Case] = &[
 
 const CLUSTER: &[Case] = &[
     ("transaction_undecided", |facts| facts.transactions.push(transaction("undecided"))),
+    ("reads_not_atomic", |facts| facts.has_old_read_default = true),
     ("backup_old", |facts| facts.backup_age_s = Some(None)),
     ("transaction_stuck", |facts| facts.transactions.push(transaction("stuck"))),
     ("transaction_broken", |facts| facts.transactions.push(transaction("violation"))),

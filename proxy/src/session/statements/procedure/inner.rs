@@ -84,7 +84,7 @@ impl Session {
             && database.collation == self.text_collation
             && !exec.temporary.is_any()
             && !exec.named_locks.is_any()
-            && exec.settings.read_consistency == ReadConsistency::Local
+            && !exec.reads_strictly()
             && exec.settings.read_from == ReadFrom::Primary
             && exec.state.variable("completion_type").is_none()
             && !exec.state.is_serializable()
@@ -101,8 +101,21 @@ impl Session {
         if body.returns_rows && !takes_rows {
             return None;
         }
-        let is_guarded = body.notes().iter().any(|note| is_guarded(&catalog, &note.databases));
-        let pushed = body.finish(frame, self.exec.transaction.is_transactional(), is_guarded)?;
+        let mut reads = std::mem::take(&mut body.reads);
+        let is_local = self.exec.settings.read_consistency == ReadConsistency::Local;
+        reads.retain(|read| !is_local && !read.databases.is_empty());
+        let in_transaction = self.exec.transaction.is_transactional();
+        // Only the proxy can keep a transaction's snapshots consistent.
+        if in_transaction && !reads.is_empty() {
+            return None;
+        }
+        reads.retain(|read| is_guarded(&catalog, &read.databases));
+        let is_guarded = body.notes().iter().any(|note| is_guarded(&catalog, &note.databases))
+            || (body.writes && !reads.is_empty());
+        let mut pushed = body.finish(frame, in_transaction, is_guarded)?;
+        if !reads.is_empty() {
+            pushed.ticket = Some(self.exec.watch_block(&pushed.block, &reads)?);
+        }
         self.enter_block(&pushed.block, catalog.epoch);
         self.exec.state.set_privileged(is_privileged);
         self.exec.in_use = Some(catalog);
@@ -113,7 +126,7 @@ impl Session {
     pub(super) async fn run_pushed(
         &mut self,
         frame: &mut Frame,
-        Pushdown { block, outputs, needs_commit }: Pushdown,
+        Pushdown { block, outputs, needs_commit, ticket }: Pushdown,
     ) -> Result<(), ProcedureStepError> {
         let names = match outputs.is_empty() {
             true => None,
@@ -123,7 +136,7 @@ impl Session {
             self.exec.client.connection.hold(ROWS_BYTES_MAX, Overflow::Drop);
         }
         self.exec.diagnostics.clear();
-        let affected = self.exec.run_block(&block).await;
+        let affected = self.exec.run_block(&block, ticket).await;
         // The commit takes a newer catalog, and may wait for this one to be released.
         self.exec.in_use = None;
         let held = names.map(|names| {

@@ -9,6 +9,7 @@ use shardline_router::{
     plan::{InsertId, Plan, SessionStatement, ShardSql, Single, Target},
     procedure::{self, Instruction, Outline, ParameterMode, Part, ProgramSql, TransactionControl},
 };
+use shardline_txn_driver::ticket::Ticket;
 
 /// Maximum number of statements and expressions; each is planned for every call.
 const STATEMENTS_MAX: usize = 256;
@@ -22,6 +23,8 @@ pub(super) struct Pushdown {
     pub(super) outputs: Vec<usize>,
     /// Whether the block leaves its COMMIT to the session, for the lock check.
     pub(super) needs_commit: bool,
+    /// What must be confirmed about the block's reads before it commits.
+    pub(super) ticket: Option<Ticket>,
 }
 
 /// What the plans of a body's statements have in common.
@@ -30,8 +33,10 @@ pub(super) struct BodyPlan {
     shard: Option<ShardId>,
     /// The instructions that may write or lock rows.
     locking: Vec<usize>,
-    writes: bool,
+    pub(super) writes: bool,
     notes: Vec<WriteSetEntry>,
+    /// What the other statements read. It is known only under a guard.
+    pub(super) reads: Vec<WriteSetEntry>,
     control: TransactionControl,
     pub(super) returns_rows: bool,
 }
@@ -90,6 +95,7 @@ impl BodyPlan {
                     traits.returns_rows && matches!(instruction, Instruction::Run(_));
                 self.writes |= traits.writes;
                 if !traits.writes && !traits.locks {
+                    self.reads.push(note());
                     return Some(());
                 }
                 self.notes.push(note());
@@ -149,6 +155,7 @@ impl BodyPlan {
             block,
             outputs,
             needs_commit,
+            ticket: None,
         })
     }
 }

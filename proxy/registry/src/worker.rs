@@ -1,7 +1,9 @@
-//! The session threads. Each has its own event loop, and a session stays on one thread, so its
-//! client socket and backend connections wake the same thread. There is no work stealing, so no
-//! statement pays for a cross-thread wake-up.
+//! The session threads. Each has its own event loop, so a session's client socket and backend
+//! connections wake the same thread. There is no work stealing, so no statement pays for a
+//! cross-thread wake-up; a busy session moves only between transactions, to balance the threads.
 
+use crate::balance::{Balance, REPORT_COMMANDS};
+use parking_lot::Mutex;
 use shardline_backend::WorkerId;
 use shardline_base::Shutdown;
 use std::{
@@ -11,43 +13,75 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
     thread,
+    time::Instant,
 };
 use tokio::runtime::{Builder, Handle};
 
 /// Maximum number of threads; more than any machine needs.
-pub(crate) const WORKERS_MAX: usize = 1_024;
+pub const WORKERS_MAX: usize = 1_024;
 
 /// All session threads of a proxy. Dropping this signals them to stop.
 #[derive(Debug)]
-pub(crate) struct Workers {
-    workers: Vec<Worker>,
+pub struct Workers {
+    loads: Arc<Loads>,
+    threads: Vec<thread::JoinHandle<()>>,
     stop: Shutdown,
+}
+
+/// The threads' runtimes and loads.
+#[derive(Debug)]
+struct Loads {
+    workers: Vec<Worker>,
+    balance: Mutex<Balance>,
 }
 
 #[derive(Debug)]
 struct Worker {
     handle: Handle,
-    sessions: Arc<AtomicUsize>,
-    thread: thread::JoinHandle<()>,
+    sessions: AtomicUsize,
 }
 
 /// Counts a session toward a thread's load until dropped.
 #[derive(Debug)]
-pub(crate) struct WorkerSlot {
-    worker: WorkerId,
-    sessions: Arc<AtomicUsize>,
+pub struct WorkerSlot {
+    number: usize,
+    loads: Arc<Loads>,
+    /// The commands since the last report, and when that was.
+    commands: u32,
+    reported: Instant,
 }
 
 impl WorkerSlot {
     /// Returns the thread's id.
-    pub(crate) fn worker(&self) -> WorkerId {
-        self.worker
+    #[inline]
+    pub fn worker(&self) -> WorkerId {
+        WorkerId(self.number as u16)
+    }
+
+    /// Counts a command, and returns whether [`Self::rebalance`] is due.
+    #[inline]
+    pub fn count_command(&mut self) -> bool {
+        self.commands = self.commands.saturating_add(1);
+        self.commands >= REPORT_COMMANDS
+    }
+
+    /// Reports the session's load. Returns a runtime if the slot has moved to that thread.
+    pub fn rebalance(&mut self, now: Instant) -> Option<Handle> {
+        let took = now.duration_since(std::mem::replace(&mut self.reported, now));
+        let commands = std::mem::take(&mut self.commands);
+        let next = self.loads.balance.lock().report(now, self.number, commands, took);
+        let (workers, last) = (&self.loads.workers, std::mem::replace(&mut self.number, next));
+        (next != last).then(|| {
+            workers[last].sessions.fetch_sub(1, Ordering::Relaxed);
+            workers[next].sessions.fetch_add(1, Ordering::Relaxed);
+            workers[next].handle.clone()
+        })
     }
 }
 
 impl Drop for WorkerSlot {
     fn drop(&mut self) {
-        self.sessions.fetch_sub(1, Ordering::Relaxed);
+        self.loads.workers[self.number].sessions.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -56,32 +90,31 @@ impl Workers {
     ///
     /// # Errors
     /// The system cannot create a thread or an event queue.
-    pub(crate) fn start(count: usize) -> io::Result<Self> {
+    pub fn start(count: usize) -> io::Result<Self> {
         let stop = Shutdown::new();
-        let mut workers = Vec::new();
-        for number in 0..count.clamp(1, WORKERS_MAX) {
-            workers.push(Worker::start(number, stop.clone())?);
-        }
-        Ok(Self { workers, stop })
+        let started = (0..count.clamp(1, WORKERS_MAX)).map(|it| Worker::start(it, stop.clone()));
+        let (workers, threads): (Vec<_>, _) = started.collect::<io::Result<_>>()?;
+        let balance = Mutex::new(Balance::new(workers.len(), Instant::now()));
+        Ok(Self { loads: Arc::new(Loads { workers, balance }), threads, stop })
     }
 
     /// Assigns a session to the least loaded thread, and returns that thread's runtime.
-    pub(crate) fn assign_slot(&self) -> (WorkerSlot, &Handle) {
-        let load = |number: &usize| self.workers[*number].sessions.load(Ordering::Relaxed);
+    pub fn assign_slot(&self) -> (WorkerSlot, &Handle) {
+        let workers = &self.loads.workers;
+        let load = |number: &usize| workers[*number].sessions.load(Ordering::Relaxed);
         // `start` creates at least one worker.
-        let number = (0..self.workers.len()).min_by_key(load).unwrap_or(0);
-        let worker = &self.workers[number];
-        worker.sessions.fetch_add(1, Ordering::Relaxed);
-        let worker_slot =
-            WorkerSlot { worker: WorkerId(number as u16), sessions: worker.sessions.clone() };
-        (worker_slot, &worker.handle)
+        let number = (0..workers.len()).min_by_key(load).unwrap_or(0);
+        workers[number].sessions.fetch_add(1, Ordering::Relaxed);
+        let slot =
+            WorkerSlot { number, loads: self.loads.clone(), commands: 0, reported: Instant::now() };
+        (slot, &workers[number].handle)
     }
 
     /// Stops the threads, dropping their remaining tasks, and blocks until they exit.
-    pub(crate) fn stop(mut self) {
+    pub fn stop(mut self) {
         self.stop.trigger();
-        for worker in self.workers.drain(..) {
-            if worker.thread.join().is_err() {
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
                 tracing::error!("a proxy thread panicked");
             }
         }
@@ -95,7 +128,7 @@ impl Drop for Workers {
 }
 
 impl Worker {
-    fn start(number: usize, stop: Shutdown) -> io::Result<Self> {
+    fn start(number: usize, stop: Shutdown) -> io::Result<(Self, thread::JoinHandle<()>)> {
         let runtime = Builder::new_current_thread()
             // Large statements are planned on the blocking threads.
             .thread_stack_size(shardline_router::STACK_BYTES)
@@ -109,7 +142,7 @@ impl Worker {
             .name(format!("proxy {number}"))
             .stack_size(shardline_router::STACK_BYTES)
             .spawn(move || runtime.block_on(stop.triggered()))?;
-        Ok(Self { handle, sessions: Arc::default(), thread })
+        Ok((Self { handle, sessions: AtomicUsize::new(0) }, thread))
     }
 }
 

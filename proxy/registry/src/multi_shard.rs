@@ -128,7 +128,7 @@ impl Registry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::registry::Kill;
+    use crate::Kill;
     use shardline_model::id::ShardId;
     use shardline_txn_driver::open::BackendThread;
     use smallvec::smallvec;

@@ -1,14 +1,16 @@
 //! The registry of this proxy's sessions: cluster-unique connection ids, each session's activity,
 //! and the kill switch that lets one session kill another.
 
+mod balance;
 mod kill;
 mod multi_shard;
+pub mod worker;
 
 pub use kill::{Kill, KillSwitch};
 
-use crate::error::SqlError;
 use multi_shard::MultiShardTxns;
 use parking_lot::Mutex;
+use shardline_error::SqlError;
 use shardline_model::id::{Epoch, ShardId};
 use shardline_txn_driver::open::{BackendThread, OpenTransactions};
 use smallvec::SmallVec;
@@ -32,11 +34,11 @@ const STATEMENT_BYTES_MAX: usize = 4_096;
 /// The command shown for an idle session.
 const SLEEP: &str = "Sleep";
 /// The state of a session whose statement waits for a hold.
-pub(crate) const WAITING_FOR_CUTOVER: &str = "waiting for cutover";
+pub const WAITING_FOR_CUTOVER: &str = "waiting for cutover";
 /// The state of a session whose DDL statement waits for another job.
-pub(crate) const WAITING_FOR_JOB: &str = "waiting for a schema change";
+pub const WAITING_FOR_JOB: &str = "waiting for a schema change";
 /// The state of a session that waits for its own schema change.
-pub(crate) const CHANGING_SCHEMA: &str = "changing the schema";
+pub const CHANGING_SCHEMA: &str = "changing the schema";
 const WITHOUT_PLAN: [&str; 3] = [WAITING_FOR_CUTOVER, WAITING_FOR_JOB, CHANGING_SCHEMA];
 
 /// All sessions of a proxy.
@@ -214,10 +216,7 @@ impl Registry {
 
     /// Lists the sessions whose command began before `moment`, once for each backend connection on
     /// which it may be waiting.
-    pub(crate) fn running_since_before(
-        &self,
-        moment: Instant,
-    ) -> Vec<(Arc<SessionEntry>, BackendThread)> {
+    pub fn running_since_before(&self, moment: Instant) -> Vec<(Arc<SessionEntry>, BackendThread)> {
         let entries: Vec<_> = self.sessions.lock().by_id.values().cloned().collect();
         let (transactions, mut found) = (self.multi_shard(), Vec::new());
         for entry in entries {
@@ -239,11 +238,7 @@ impl Registry {
 
     /// Whether a command that began before `moment` is running, and `matters` by its text. A truncated
     /// text always does. A session that waits for a hold or a job has no plan, and will make a new one.
-    pub(crate) fn is_running_since(
-        &self,
-        moment: Instant,
-        matters: impl Fn(&[u8]) -> bool,
-    ) -> bool {
+    pub fn is_running_since(&self, moment: Instant, matters: impl Fn(&[u8]) -> bool) -> bool {
         let entries: Vec<_> = self.sessions.lock().by_id.values().cloned().collect();
         entries.iter().any(|entry| {
             let activity = entry.activity.lock();
@@ -280,19 +275,20 @@ impl SessionEntry {
         self.writing.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_writing(&self, writing: bool) {
+    /// Records whether the open transaction has written or locked rows.
+    pub fn set_writing(&self, writing: bool) {
         if self.is_writing() != writing {
             self.writing.store(writing, Ordering::SeqCst);
         }
     }
 
     /// Records the connection that a statement is being sent on.
-    pub(crate) fn set_backend(&self, BackendThread { shard, thread }: BackendThread) {
+    pub fn set_backend(&self, BackendThread { shard, thread }: BackendThread) {
         self.backend.store(u64::from(shard.0) << 32 | u64::from(thread), Ordering::Relaxed);
     }
 
     /// Records whether temporary tables and named locks pin backend connections.
-    pub(crate) fn set_pins(&self, tables: bool, locks: bool) {
+    pub fn set_pins(&self, tables: bool, locks: bool) {
         let pins = (u8::from(tables) * TABLES) | (u8::from(locks) * LOCKS);
         // Only the session's own task writes this field.
         if self.pins.load(Ordering::Relaxed) != pins {

@@ -50,27 +50,31 @@ impl KillSwitch {
     }
 
     /// Whether the transaction is a deadlock victim and must roll back.
+    #[inline]
     pub fn is_deadlock(&self) -> bool {
         self.deadlock.load(Ordering::SeqCst)
     }
 
     /// Asks the session to run its statement again, on the current catalog.
-    pub(crate) fn request_restart(&self) {
+    pub fn request_restart(&self) {
         self.restart.store(true, Ordering::SeqCst);
         self.waiting.wake();
     }
 
-    pub(crate) fn wants_restart(&self) -> bool {
+    /// Whether a restart has been requested.
+    #[inline]
+    pub fn wants_restart(&self) -> bool {
         self.restart.load(Ordering::SeqCst)
     }
 
     /// Discards a request that was meant for an earlier statement.
-    pub(crate) fn forget_restart(&self) {
+    #[inline]
+    pub fn forget_restart(&self) {
         self.restart.store(false, Ordering::Relaxed);
     }
 
     /// Waits for a restart request. Cancel-safe.
-    pub(crate) async fn restart_requested(&self) {
+    pub async fn restart_requested(&self) {
         std::future::poll_fn(|cx| {
             self.watch(cx);
             if self.wants_restart() { Poll::Ready(()) } else { Poll::Pending }
@@ -85,11 +89,13 @@ impl KillSwitch {
     }
 
     /// Whether the proxy is shutting down.
+    #[inline]
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
     }
 
     /// Returns the pending kill request, if any.
+    #[inline]
     pub fn state(&self) -> Option<Kill> {
         match self.state.load(Ordering::SeqCst) {
             KILL_NONE => None,
@@ -99,6 +105,7 @@ impl KillSwitch {
     }
 
     /// Clears a KILL QUERY that arrived while the session was idle. Call when a statement starts.
+    #[inline]
     pub fn rearm(&self) {
         if self.state.load(Ordering::Relaxed) == KILL_QUERY {
             self.deadlock.store(false, Ordering::SeqCst);
@@ -108,6 +115,7 @@ impl KillSwitch {
     }
 
     /// Registers `cx` to be woken by the next kill or drain. Check the state afterwards.
+    #[inline]
     pub fn watch(&self, cx: &Context<'_>) {
         self.waiting.register(cx.waker());
     }
