@@ -21,6 +21,7 @@ mod supervisor;
 
 mod simulation;
 
+mod announcements;
 mod barrier_simulation;
 
 mod invariants;
