@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use shardline_model::version::ClusterVersion;
-use shardline_tests::{UpCluster, process, released};
+use shardline_tests::{UpCluster, process, released, sql};
 use std::{path::Path, process::Stdio};
 
 /// Runs a command of one build on the cluster. Returns its success and its output.
@@ -72,4 +72,23 @@ async fn a_released_directory_opens_and_its_rebalance_rolls_back() -> Result<()>
     cluster.restart(&[]).await?;
     ensure!(released::checksums(&mut cluster.connect().await?).await? == checksums);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_cluster_keeps_its_in_doubt_transactions_and_its_read_level() -> Result<()> {
+    let mut cluster = UpCluster::start_program(&released::program()?, &[], None, &[]).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE bank"]).await?;
+    sql::run(&mut cluster.connect_shard("s1").await?, &[released::BLOCK_DECISIONS]).await?;
+    released::leave_in_doubt(&mut client).await?;
+    cluster.process().kill().await?;
+
+    cluster.restart(&[]).await?;
+    let mut client = cluster.connect().await?;
+    ensure!(sql::value(&mut client, "SELECT @@shardline_read_consistency").await? == "local");
+    let report = cluster.command("inspect", &["run", "-o", "json"]).await?.stdout;
+    ensure!(String::from_utf8(report)?.contains("read_consistency = local"), "no advice");
+    released::check_in_doubt(&mut client).await?;
+    sql::run(&mut cluster.connect_shard("s1").await?, &[released::ALLOW_DECISIONS]).await?;
+    released::until_compensated(cluster.options()).await
 }

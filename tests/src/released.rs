@@ -33,3 +33,40 @@ pub async fn checksums(client: &mut Conn) -> Result<String> {
     }
     Ok(lines)
 }
+
+/// Run on the first shard, this rejects every decision there, so its transactions stay in doubt.
+pub const BLOCK_DECISIONS: &str = "SET sql_log_bin = 0; CREATE TRIGGER _shardline.undecided \
+    BEFORE INSERT ON _shardline.gtx FOR EACH ROW SIGNAL SQLSTATE \"45000\"";
+/// Reverts [`BLOCK_DECISIONS`].
+pub const ALLOW_DECISIONS: &str = "SET sql_log_bin = 0; DROP TRIGGER _shardline.undecided";
+
+/// Leaves a transaction in doubt, after [`BLOCK_DECISIONS`].
+pub async fn leave_in_doubt(client: &mut Conn) -> Result<()> {
+    let statements = [
+        "CREATE TABLE bank.doubt (id INT PRIMARY KEY, v INT) SHARD BY RANGE (id) \
+         (VALUES LESS THAN (2) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "BEGIN",
+        "INSERT INTO bank.doubt VALUES (1, 1)",
+        "INSERT INTO bank.doubt VALUES (2, 1)",
+    ];
+    sql::run(client, &statements).await?;
+    ensure!(sql::error_of(client, "COMMIT").await? == 1213);
+    check_in_doubt(client).await
+}
+
+/// Checks that the row of that transaction's branch cannot be written.
+pub async fn check_in_doubt(client: &mut Conn) -> Result<()> {
+    let refused = sql::error_of(client, "UPDATE bank.doubt SET v = 7 WHERE id = 2").await?;
+    ensure!(refused == 1205, "error {refused} for a write to an in-doubt row");
+    Ok(())
+}
+
+/// Waits until that transaction is compensated, after [`ALLOW_DECISIONS`].
+pub async fn until_compensated(options: mysql_async::OptsBuilder) -> Result<()> {
+    crate::wait::until("the branch is compensated", crate::timing::HANG, || async {
+        let mut client = sql::connect(options.clone()).await?;
+        ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM bank.doubt").await? == "0");
+        Ok(())
+    })
+    .await
+}

@@ -83,21 +83,34 @@ async fn upgrade(hosts: &Hosts) -> Result<()> {
         })
     };
 
+    let on_s1 = |sql: &str| {
+        let socket = "/var/lib/shardline/sockets/10.77.0.1-3311.sock";
+        hosts.said("db1", &format!("mariadb -u root -S {socket} -e '{sql}'"))
+    };
     let clients = Clients::start(8, &addresses);
     for (step, runs_old) in [("upgrade", false), ("rollback", true), ("upgrade", false)] {
         tokio::time::sleep(STEADY).await;
+        // Each build resolves a transaction that the other has left in doubt.
+        on_s1(released::BLOCK_DECISIONS)?;
+        released::leave_in_doubt(&mut sql::connect(options(&addresses[0])).await?).await?;
         hosts.operate(&["cluster", step, "--yes"])?;
+        released::check_in_doubt(&mut sql::connect(options(&addresses[1])).await?).await?;
+        on_s1(released::ALLOW_DECISIONS)?;
+        released::until_compensated(options(&addresses[1])).await?;
         all_run_old(runs_old)?;
         ensure!(checksums().await? == before, "after the {step}");
         // Each build writes catalog changes that the other must read.
         let mut client = sql::connect(options(&addresses[2])).await?;
-        sql::run(&mut client, &["CREATE TABLE bank.scratch (id INT)", "DROP TABLE bank.scratch"])
-            .await?;
+        sql::run(
+            &mut client,
+            &["CREATE TABLE bank.scratch (id INT)", "DROP TABLE bank.scratch, bank.doubt"],
+        )
+        .await?;
     }
     ensure!(json(hosts, "status")?["clusterVersion"]["active"] == 1, "it finalized by itself");
 
     an_old_node_blocks_finalization(hosts, &old).await?;
-    ensure!(json(hosts, "cluster finalize --yes")?["active"] == 5);
+    ensure!(json(hosts, "cluster finalize --yes")?["active"] == 6);
     let refused = hosts.operator(&["cluster", "rollback", "--yes"])?;
     let said = String::from_utf8_lossy(&refused.stderr);
     ensure!(refused.status.code() == Some(5) && said.contains("only version 1"), "{said}");
