@@ -90,6 +90,7 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (abou
 	$(BENCH) scaling --results target/bench
 	$(BENCH) transactions --results target/bench
 	$(BENCH) contention --results target/bench
+	$(BENCH) interference --results target/bench
 	$(BENCH) tpcc --results target/bench
 	$(BENCH) statements --results target/bench
 	$(BENCH) tpch --results target/bench
@@ -105,6 +106,7 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) scaling --smoke
 	$(BENCH) transactions --smoke
 	$(BENCH) contention --smoke
+	$(BENCH) interference --smoke
 	$(BENCH) tpcc --smoke
 	$(BENCH) statements --smoke
 	$(BENCH) tpch --smoke

@@ -38,6 +38,8 @@ enum Verb {
     Transactions(transactions::Args),
     /// Measure cross-shard writers that share shard key values or rows, on slow disks
     Contention(transactions::contention::Args),
+    /// Measure what running cross-shard transfers cost keyed statements and cross-shard sums
+    Interference(transactions::interference::Args),
     /// Run TPC-C on three shards, one server, HAProxy, Spider and three servers without a proxy
     Tpcc(tpcc::Args),
     /// Measure small statements on two table sizes, beside a single server
@@ -62,6 +64,9 @@ fn main() -> ExitCode {
         Verb::Scaling(args) => scaling::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Transactions(args) => transactions::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Contention(args) => transactions::contention::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Interference(args) => {
+            transactions::interference::run(args).map(|()| ExitCode::SUCCESS)
+        }
         Verb::Tpcc(args) => tpcc::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpch(args) => tpch::run(args).map(|()| ExitCode::SUCCESS),

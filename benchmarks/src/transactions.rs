@@ -4,6 +4,7 @@
 
 pub mod contention;
 mod fixture;
+pub mod interference;
 mod report;
 mod work;
 
