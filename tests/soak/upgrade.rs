@@ -86,8 +86,11 @@ async fn a_released_cluster_keeps_its_in_doubt_transactions_and_its_read_level()
     cluster.restart(&[]).await?;
     let mut client = cluster.connect().await?;
     ensure!(sql::value(&mut client, "SELECT @@shardline_read_consistency").await? == "local");
-    let report = cluster.command("inspect", &["run", "-o", "json"]).await?.stdout;
-    ensure!(String::from_utf8(report)?.contains("read_consistency = local"), "no advice");
+    let dir = cluster.dir().display().to_string();
+    let mut inspect = tokio::process::Command::new(process::shardline()?);
+    let report = inspect.args(["inspect", "run", "-o", "json", "--dir", &dir]).output().await?;
+    let findings = String::from_utf8_lossy(&report.stdout);
+    ensure!(findings.contains("read_consistency = local"), "{report:?}");
     released::check_in_doubt(&mut client).await?;
     sql::run(&mut cluster.connect_shard("s1").await?, &[released::ALLOW_DECISIONS]).await?;
     released::until_compensated(cluster.options()).await
