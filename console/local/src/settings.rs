@@ -82,6 +82,8 @@ impl ServerSettings {
                 "--binlog-format=ROW".to_owned(),
                 "--binlog-row-image=FULL".to_owned(),
                 "--binlog-row-metadata=FULL".to_owned(),
+                // Row events replicate any function correctly.
+                "--log-bin-trust-function-creators=ON".to_owned(),
                 "--max-binlog-size=128M".to_owned(),
                 "--binlog-expire-logs-seconds=259200".to_owned(),
                 "--character-set-server=utf8mb4".to_owned(),

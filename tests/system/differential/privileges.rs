@@ -183,7 +183,8 @@ impl Client {
             outcome(&mut self.sharded, statement)
         );
         let (theirs, ours) = (theirs.context("on the plain server")?, ours?);
-        self.both("ROLLBACK").await?;
+        let after = || format!("after {statement}, which gave {ours}");
+        self.both("ROLLBACK").await.with_context(after)?;
         if statement.starts_with("LOCK") {
             self.both("UNLOCK TABLES").await?;
         }
@@ -200,8 +201,6 @@ async fn outcome(client: &mut Conn, statement: &str) -> Result<u16> {
 
 async fn set_up(bench: &Bench) -> Result<Client> {
     let mut pair = bench.pair().await?;
-    // Otherwise the server asks for SUPER to create a function.
-    sql::run(&mut pair.plain, &["SET GLOBAL log_bin_trust_function_creators = ON"]).await?;
     // Shardline grants nothing to a routine's creator.
     sql::run(&mut pair.plain, &["SET GLOBAL automatic_sp_privileges = OFF"]).await?;
     for user in USERS.iter().chain(&["dba"]) {

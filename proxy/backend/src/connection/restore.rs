@@ -39,9 +39,10 @@ impl BackendConnection {
         &mut self,
         wanted: &SessionState,
     ) -> Result<(Restore, SessionState), BackendError> {
-        // A stored program may have selected a database. The transaction cannot change connections.
+        // A stored program may have selected a database. Neither a transaction nor temporary tables
+        // can change connections.
         let keeps_database = wanted.database().is_none() && self.applied.database().is_some();
-        let kept = (keeps_database && self.in_transaction()).then(|| {
+        let kept = (keeps_database && (self.in_transaction() || self.scratch)).then(|| {
             let mut kept = wanted.clone();
             kept.set_database(self.applied.database());
             kept
