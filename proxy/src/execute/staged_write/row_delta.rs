@@ -114,7 +114,14 @@ impl Executor {
                 Some(((step, outcome), sql.as_deref()?))
             })
         });
-        let (steps, queries): (Vec<_>, Vec<_>) = steps.unzip();
+        let mut steps: Vec<_> = steps.collect();
+        if self.moves_nontransactional_rows(outcomes).await {
+            // No rollback would bring a deleted row back if its new key is a duplicate.
+            steps.sort_by_key(|((step, outcome), _)| {
+                outcome.index.is_none().then_some(*step == RowChangeKind::Gone)
+            });
+        }
+        let (steps, queries): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
         self.step(|_| "write the changed rows to the shards".into());
         scratch.send_queries(&queries).await?;
         let mut added_or_deleted = 0;
@@ -132,6 +139,18 @@ impl Executor {
             Some(target) => self.refuse_parent(target, "replace rows").await,
             None => Ok(()),
         }
+    }
+
+    async fn moves_nontransactional_rows(&self, outcomes: &[RowDelta]) -> bool {
+        for outcome in outcomes.iter().filter(|outcome| outcome.moves && outcome.gone.is_some()) {
+            let (catalog, table) = (self.catalog(), outcome.table.clone().into());
+            if let Some(shard) = outcome.shards.first()
+                && self.shared.distributed.is_nontransactional(&catalog, *shard, &table).await
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Applies the rows of the next query, and returns their count.
