@@ -247,7 +247,7 @@ impl Session {
         };
         let slow = self.exec.shared.statistics.was_slow(&self.exec.observed, ended - started);
         let end = StatementEnd {
-            sample: if slow { self.sample(command) } else { None },
+            sample: if slow { pipeline::sample::of(self, command) } else { None },
             started,
             ended,
             error,

@@ -38,6 +38,22 @@ pub fn replace_keeping_names(
     text
 }
 
+/// Returns the bytes of each select item's expression, and its alias; `None` if the query is not parsed.
+pub fn select_items(sql: &[u8], mode: SqlMode) -> Option<Vec<(Range<usize>, Option<String>)>> {
+    let pieces = Pieces::of(sql, mode).ok()?;
+    let unaliased = unaliased_items(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
+    let item = |item: Range<usize>| {
+        let (mut end, mut alias) = (item.end, None);
+        if !unaliased.contains(&item) && pieces.text(end - 1) != b"*" {
+            let text = String::from_utf8_lossy(pieces.text(end - 1));
+            alias = Some(text.trim_matches(['`', '"', '\'']).to_owned());
+            end -= 1 + usize::from(pieces.is_word(end - 2, "AS"));
+        }
+        (pieces.start_of(item.start)..pieces.end_of(end), alias)
+    };
+    Some(shape::items_behind(&pieces, 0).into_iter().map(item).collect())
+}
+
 /// Returns the unaliased select items: from the tree for a query, else from the tokens.
 pub(crate) fn unaliased_items(
     pieces: &Pieces<'_>,

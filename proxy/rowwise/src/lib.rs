@@ -8,6 +8,7 @@
 //! A row is always written before its constraints are checked, and checks are locking reads. Of two
 //! conflicting writers, at least one therefore waits for the other and then sees its row.
 
+pub mod calls;
 mod change;
 mod constraints;
 pub mod effects;

@@ -92,12 +92,12 @@ fn end_of_list(tokens: &Tokens<'_>) -> Option<usize> {
     Some(at)
 }
 
-fn follows_value(tokens: &Tokens<'_>, at: usize) -> bool {
+pub(crate) fn follows_value(tokens: &Tokens<'_>, at: usize) -> bool {
     use TokenKind::{Decimal, Integer, RightParen, String};
     matches!(tokens.kind(at.wrapping_sub(1)), Some(Decimal | Integer | RightParen | String))
 }
 
-fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> {
+pub(crate) fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (at, name) in (1..tokens.len()).filter_map(|at| Some((at, tokens.identifier(at)?))) {
         let ends_item =

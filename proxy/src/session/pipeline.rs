@@ -15,5 +15,5 @@ mod retry;
 mod rewrite;
 pub(crate) mod row_by_row;
 pub(super) mod row_counts;
-mod sample;
+pub(super) mod sample;
 pub(crate) mod self_check;

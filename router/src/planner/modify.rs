@@ -117,7 +117,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     let route = Route::of(&facts);
     let pieces = context.pieces;
     let returning = (0..pieces.len()).any(|index| pieces.is_word(index, "RETURNING"));
-    let assigns_variables = functions::assigns_variables(pieces);
+    let assigns_variables = functions::assigns_variables(pieces)
+        || super::session_call::hides_insert_id(pieces, context.catalog, context.view.database);
     let traits = StatementTraits {
         writes: true,
         opens_no_snapshot: facts.instances.len() == 1 && functions::locks_all_it_reads(pieces, 0),

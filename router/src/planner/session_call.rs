@@ -5,6 +5,7 @@ use crate::{
     lexer::TokenKind,
     parse::Pieces,
     planner::{functions, named_lock, sequence},
+    table_refs,
     template::{INSERT_ID_VARIABLE, SessionValues},
 };
 use shardline_model::catalog::Catalog;
@@ -91,6 +92,22 @@ impl SessionCall {
     }
 }
 
+/// Whether a trigger may clear the LAST_INSERT_ID(expr) value in the OK packet of an UPDATE.
+pub(crate) fn hides_insert_id(
+    pieces: &Pieces<'_>,
+    catalog: &Catalog,
+    database: Option<&str>,
+) -> bool {
+    let has_triggers = |place: &Range<usize>| {
+        let name = table_refs::named(pieces, place, database);
+        let table = name.and_then(|(database, name)| catalog.table(&database, &name));
+        table.is_some_and(|table| !table.triggers().is_empty())
+    };
+    pieces.is_word(0, "UPDATE")
+        && functions::sets_insert_id(pieces)
+        && table_refs::tables(pieces).iter().any(has_triggers)
+}
+
 /// Finds all calls in a statement that must be replaced.
 pub(crate) fn all(
     pieces: &Pieces<'_>,
@@ -111,7 +128,7 @@ pub(crate) fn all(
             let starts = Vec::from_iter(functions::insert_ids(pieces));
             !starts.is_empty() && (is_asked || !are_whole_items(pieces, &starts))
         }
-        false => functions::keeps_insert_id(pieces),
+        false => functions::keeps_insert_id(pieces) || hides_insert_id(pieces, catalog, database),
     };
     if needs_variable {
         for call in calls.iter_mut().filter(|call| call.function == SessionFunction::LastInsertId) {

@@ -65,8 +65,12 @@ pub(crate) fn plan(context: &Context<'_>, error: &AnalysisError) -> Result<PlanF
     }
     let candidates = candidates(context);
     let words = 0..pieces.len();
-    let assigns_variables =
-        if reads { functions::leaves_values(pieces) } else { functions::assigns_variables(pieces) };
+    let assigns_variables = if reads {
+        functions::leaves_values(pieces)
+    } else {
+        functions::assigns_variables(pieces)
+            || super::session_call::hides_insert_id(pieces, context.catalog, context.view.database)
+    };
     // Sequences cannot be used on replicas.
     let locks = sequence::is_changed(pieces)
         || words.clone().any(|i| crate::parse::locking_clause(pieces, i) > 0);

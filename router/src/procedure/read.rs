@@ -217,13 +217,20 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
             self.cursor.accept_kind(TokenKind::Comma);
         }
         if self.is_function {
-            // Shardline gives every function the characteristic SQL SECURITY.
-            let ends = ["READS", "MODIFIES", "NO", "CONTAINS", "DETERMINISTIC", "SQL"];
+            // The type ends at a characteristic or at the body, which may have a label.
+            let ends = "READS MODIFIES NO CONTAINS NOT DETERMINISTIC SQL COMMENT LANGUAGE \
+                        BEGIN RETURN IF CASE LOOP WHILE REPEAT FOR";
+            let mut ends = Vec::from_iter(ends.split(' '));
             self.cursor.accept("RETURNS");
-            let start = self.cursor.index;
-            let kind = VariableType::read(&mut self.cursor, &ends).unwrap_or(VariableType::Any);
+            let (tokens, start) = (self.cursor.tokens, self.cursor.index);
+            let mut end = self.until(&ends).end;
+            let label = tokens.identifier(end.saturating_sub(2));
+            let label = label.filter(|_| tokens.text(end.saturating_sub(1)) == b":");
+            end -= if label.is_some() { 2 } else { 0 };
+            ends.extend(label.as_deref());
             self.cursor.index = start;
-            self.until(&ends);
+            let kind = VariableType::read(&mut self.cursor, &ends).unwrap_or(VariableType::Any);
+            self.cursor.index = end;
             self.declare(String::new(), kind);
         }
         loop {

@@ -2,6 +2,7 @@
 //! runs as many statements in one transaction; see [`shardline_rowwise`].
 
 mod host;
+mod safe_updates;
 
 use super::planned::PlanObstacle;
 use crate::{
@@ -22,7 +23,7 @@ use shardline_router::{
     view::SessionView,
     write_statement::{WriteBody, WriteStatement},
 };
-use shardline_rowwise::{Settings, effects, has_local_parents};
+use shardline_rowwise::{Settings, calls, effects, has_local_parents};
 use std::{sync::Arc, time::Instant};
 
 const FOREIGN_KEY_CHECKS: &str = "foreign_key_checks";
@@ -175,8 +176,7 @@ impl Session {
             return Err(self.refusal(error, statement.sql, &catalog).await);
         };
         let calls_functions =
-            side_effects::evaluation(&sql, self.exec.mode, self.exec.state.database(), &catalog)
-                .is_some();
+            calls::has_calls(&sql, self.exec.mode, self.exec.state.database(), &catalog);
         // The second attempt comes back here if the statement has another reason to run row by row.
         if self.row_by_row.has_local_parents.take().is_none()
             && !calls_functions
@@ -201,6 +201,9 @@ impl Session {
         {
             // Parts of the statement may never run, so a server must check it as a whole.
             self.validate(&sql, &catalog).await?;
+        }
+        if let WriteBody::Change(change) = &write.body {
+            safe_updates::check(self, change, &sql).await?;
         }
         // Each step takes the current catalog. This copy does not delay changes to it.
         let known = Catalog::clone(&catalog);

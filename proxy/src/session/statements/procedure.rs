@@ -2,6 +2,7 @@
 //! see the whole cluster and join the client's transaction. If they all go to one shard, that shard
 //! runs the body instead. The shards store the definitions.
 
+mod calls;
 pub(crate) mod context;
 pub(crate) mod convert;
 mod inline;

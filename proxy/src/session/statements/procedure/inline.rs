@@ -1,39 +1,23 @@
 //! Triggers, stored functions and events, which the proxy interprets as procedures.
 
-use super::{
-    ProcedureStepError,
-    context::ProcedureDefinition,
-    convert::{Cell, as_query},
-    frame::Frame,
-};
+use super::{ProcedureStepError, context::ProcedureDefinition, convert::Cell, frame::Frame};
 use crate::{
     error::{SqlError, failure::Failure},
-    execute::{answer::Protocol, statement::Statement},
+    execute::answer::Protocol,
     session::Session,
 };
-use bytes::Bytes;
-use shardline_backend::TextResult;
 use shardline_model::event::Event;
-use shardline_model::{
-    catalog::{Catalog, Table},
-    definer::Definer,
-    details::Trigger,
-};
-use shardline_results::answer::Table as ResultTable;
+use shardline_model::{catalog::Table, definer::Definer, details::Trigger};
 use shardline_router::{
-    naming,
     plan::{Routine, TableName},
     procedure::{Target, read::RETURNED},
-    side_effects::{self, Call, Evaluation},
 };
 use shardline_rowwise::Value as RowValue;
 use shardline_rowwise::{
     Value,
     trigger::{Argument, TriggerProgram},
 };
-use shardline_wire::column::ColumnDefinition;
-use shardline_wire::connection::Overflow;
-use std::{mem::replace, sync::Arc};
+use std::mem::replace;
 
 impl Session {
     /// Runs a trigger for one row. Returns the new value of each argument that it assigned.
@@ -124,108 +108,39 @@ impl Session {
         run
     }
 
-    /// Runs a statement's functions with side effects, then the statement with their results.
-    pub(crate) async fn call_functions(
+    /// Returns the definition of a function that the session may call.
+    async fn function(
         &mut self,
-        statement: Statement<'_>,
-        error: SqlError,
-        catalog: Arc<Catalog>,
-    ) -> Result<(), Failure> {
-        let sql = self.with_literals(&statement)?;
-        let (mode, database) = (self.exec.mode, self.exec.state.database());
-        let found = side_effects::evaluation(&sql, mode, database, &catalog);
-        let (calls, query) = match found.filter(|_| !self.row_by_row.is_step) {
-            Some(Evaluation::Once(calls)) => (calls, None),
-            Some(Evaluation::PerRow(calls, query)) => (calls, Some(query)),
-            Some(Evaluation::InWrite) => {
-                return Box::pin(self.run_row_by_row(statement, error, catalog)).await;
-            }
-            None => return Err(error.into()),
-        };
-        drop(catalog);
-        let scope = self.begin_scope()?;
-        let run = async {
-            let mut given = Vec::new().into_iter();
-            if let Some(query) = &query {
-                let mut result = self.rows(query).await?;
-                let extra: usize = calls.iter().map(|call| call.arguments.len()).sum();
-                let columns = result.columns.split_off(result.columns.len() - extra);
-                let cells = |row: &mut Vec<Option<Bytes>>| {
-                    let values = columns.iter().cloned().zip(row.split_off(row.len() - extra));
-                    values.map(|(column, value)| Cell { column, value }).collect::<Vec<_>>()
-                };
-                let mut arguments: Vec<_> = result.rows.iter_mut().map(cells).collect();
-                if arguments.len() != 1 {
-                    let table = self.call_for_rows(&calls, result, arguments, error).await?;
-                    return Ok(Err(table));
-                }
-                given = arguments.swap_remove(0).into_iter();
-            }
-            let mut edits = Vec::new();
-            for call in calls {
-                let mut arguments: Vec<_> = given.by_ref().take(call.arguments.len()).collect();
-                for argument in call.arguments.iter().filter(|_| query.is_none()) {
-                    arguments.push(self.cell(&as_query(&sql[argument.clone()], mode)).await?);
-                }
-                let value = Box::pin(self.call_function(&call.name, arguments)).await?;
-                edits.push((call.text, value.into_bytes()));
-            }
-            let text = naming::replace_keeping_names(&sql, mode, edits);
-            // The response waits for the commit.
-            self.held(statement.written_as(&text), super::inner::ROWS_BYTES_MAX, Overflow::Send)
-                .await
-                .map(Ok)
-        };
-        let done = run.await.map_err(Failure::from);
-        let held = match self.end_scope(scope, done).await? {
-            Ok(held) => held,
-            Err(table) => {
-                return self.exec.answer_table(&table, statement.protocol, statement.position);
-            }
-        };
-        self.exec.client.connection.queue_raw(&held.packets);
-        self.exec.client.connection.set_sequence(held.sequence);
-        Ok(())
+        name: &TableName,
+    ) -> Result<ProcedureDefinition, ProcedureStepError> {
+        let definer: Option<Definer> =
+            self.exec.catalog().function(&name.database, &name.table).and_then(|it| it.definer);
+        self.check_execute(name, definer.as_ref(), &self.exec.catalog())?;
+        Ok(ProcedureDefinition { definer, ..self.definition(Routine::Function, name).await? })
     }
 
-    /// Fills in the result columns that are calls. `error` applies if a call is only part of one.
-    async fn call_for_rows(
+    /// Returns the name of the conversion to a function's result type.
+    pub(super) async fn result_conversion(
         &mut self,
-        calls: &[Call],
-        mut result: TextResult,
-        arguments: Vec<Vec<Cell>>,
-        error: SqlError,
-    ) -> Result<ResultTable, ProcedureStepError> {
-        let is_utf8 = self.exec.state.names().results().is_none_or(|it| it.starts_with("utf8"));
-        for (row, arguments) in result.rows.iter_mut().zip(arguments) {
-            let mut arguments = arguments.into_iter();
-            for call in calls {
-                let at = call.column.filter(|_| is_utf8).ok_or_else(|| error.clone())?;
-                let own = arguments.by_ref().take(call.arguments.len()).collect();
-                let value = Box::pin(self.call_function(&call.name, own)).await?;
-                let Cell { column, value } =
-                    self.cell(format!("SELECT {value}").as_bytes()).await?;
-                let known = &mut result.columns[at];
-                if value.is_some() && column.length >= known.length {
-                    *known = ColumnDefinition { name: known.name.clone(), ..column };
-                }
-                row[at] = value;
-            }
-        }
-        Ok(result.into())
+        name: &TableName,
+    ) -> Result<Option<String>, ProcedureStepError> {
+        let definition = self.function(name).await?;
+        let mut frame = Frame::new(definition.procedure.clone());
+        let result = frame.procedure.variables.get(frame.procedure.parameters.len());
+        let before = self.enter_context(&definition, name)?;
+        frame.conversions = vec![result.and_then(|it| self.conversion(&it.kind))];
+        self.leave_context(before);
+        self.prepare_conversions(&frame).await;
+        Ok(frame.conversions.pop().flatten().map(|conversion| conversion.function))
     }
 
     /// Interprets a function, and returns its result as SQL.
-    async fn call_function(
+    pub(super) async fn call_function(
         &mut self,
         name: &TableName,
         arguments: Vec<Cell>,
     ) -> Result<String, ProcedureStepError> {
-        let definer: Option<Definer> =
-            self.exec.catalog().function(&name.database, &name.table).and_then(|it| it.definer);
-        self.check_execute(name, definer.as_ref(), &self.exec.catalog())?;
-        let definition =
-            ProcedureDefinition { definer, ..self.definition(Routine::Function, name).await? };
+        let definition = self.function(name).await?;
         let mut frame = Frame::new(definition.procedure.clone());
         let (expected, got) = (frame.procedure.parameters.len(), arguments.len());
         if expected != got {

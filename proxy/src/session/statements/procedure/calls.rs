@@ -1,0 +1,216 @@
+//! Runs a statement whose stored functions have side effects; see [`shardline_rowwise::calls`].
+
+use super::{
+    ProcedureStepError,
+    convert::{Cell, as_query},
+    frame::value::Value,
+    inner::ROWS_BYTES_MAX,
+};
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::statement::Statement,
+    session::Session,
+};
+use bytes::Bytes;
+use shardline_backend::TextResult;
+use shardline_model::catalog::Catalog;
+use shardline_router::naming;
+use shardline_rowwise::calls::{self, Evaluation, MARKER, Program, RowItem, Step, Template};
+use shardline_wire::{
+    column::{BINARY_CHARSET, ColumnDefinition},
+    connection::Overflow,
+    value::ColumnType,
+};
+use std::sync::Arc;
+
+/// For each slot of a program, the function that gives a call's result its declared type.
+type Conversions = Vec<Option<String>>;
+
+fn typed(conversion: &Option<String>, value: &str) -> String {
+    conversion.as_ref().map_or_else(|| value.to_owned(), |it| format!("{it}({value})"))
+}
+
+fn nulls(conversions: &Conversions) -> Vec<String> {
+    conversions.iter().map(|conversion| typed(conversion, "NULL")).collect()
+}
+
+impl Session {
+    /// Runs the statement as one unit. `error` applies if the proxy cannot make its calls.
+    pub(crate) async fn call_functions(
+        &mut self,
+        statement: Statement<'_>,
+        error: SqlError,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let sql = self.with_literals(&statement)?;
+        let mode = self.exec.mode;
+        let found = calls::evaluation(&sql, mode, self.exec.state.database(), &catalog);
+        match found.filter(|_| !self.row_by_row.is_step).ok_or_else(|| error.clone())? {
+            Evaluation::InWrite => Box::pin(self.run_row_by_row(statement, error, catalog)).await,
+            Evaluation::PerRow(items) => {
+                drop(catalog);
+                let scope = self.begin_scope()?;
+                let done = self.call_for_rows(&sql, &items).await.map_err(Failure::from);
+                let table = self.end_scope(scope, done).await?.into();
+                self.exec.answer_table(&table, statement.protocol, statement.position)
+            }
+            Evaluation::Once(program) => {
+                drop(catalog);
+                let scope = self.begin_scope()?;
+                let run = async {
+                    let conversions = self.result_conversions(&program).await?;
+                    let mut slots = nulls(&conversions);
+                    self.run_steps(&program, &conversions, &mut slots).await?;
+                    let edits = program.result.edits(&slots);
+                    let text = naming::replace_keeping_names(&sql, mode, edits);
+                    // The response waits for the commit.
+                    self.held(statement.written_as(&text), ROWS_BYTES_MAX, Overflow::Send).await
+                };
+                let done = run.await.map_err(Failure::from);
+                let held = self.end_scope(scope, done).await?;
+                self.exec.client.connection.queue_raw(&held.packets);
+                self.exec.client.connection.set_sequence(held.sequence);
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks the privileges for all calls, made or not, as a server does.
+    async fn result_conversions(
+        &mut self,
+        program: &Program,
+    ) -> Result<Conversions, ProcedureStepError> {
+        let mut conversions = vec![None; program.slots];
+        for (slot, name) in program.calls() {
+            let conversion = self.result_conversion(name).await?;
+            conversions[slot] = conversion.filter(|_| program.needs_types);
+        }
+        Ok(conversions)
+    }
+
+    async fn run_steps(
+        &mut self,
+        program: &Program,
+        conversions: &Conversions,
+        slots: &mut [String],
+    ) -> Result<(), ProcedureStepError> {
+        let mut next = 0;
+        while let Some(step) = program.steps.get(next) {
+            next += 1;
+            match step {
+                Step::Evaluate(slot, value) => {
+                    slots[*slot] = self.cell_of(value, slots).await?.literal()?
+                }
+                Step::SkipUnless(condition, to) => {
+                    if self.cell_of(condition, slots).await?.value.as_deref() != Some(b"1") {
+                        next = *to;
+                    }
+                }
+                Step::Call(slot, name, arguments) => {
+                    let mut cells = Vec::new();
+                    for argument in arguments {
+                        cells.push(self.cell_of(argument, slots).await?);
+                    }
+                    let value = Box::pin(self.call_function(name, cells)).await?;
+                    slots[*slot] = typed(&conversions[*slot], &value);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn cell_of(
+        &mut self,
+        value: &Template,
+        slots: &[String],
+    ) -> Result<Cell, ProcedureStepError> {
+        self.cell(&as_query(&value.fill(slots), self.exec.mode)).await
+    }
+
+    /// Reads the query's rows, then evaluates the items for each.
+    async fn call_for_rows(
+        &mut self,
+        sql: &[u8],
+        items: &[RowItem],
+    ) -> Result<TextResult, ProcedureStepError> {
+        let mut conversions = Vec::new();
+        for item in items {
+            conversions.push(self.result_conversions(&item.program).await?);
+        }
+        let empty: Vec<_> = conversions.iter().map(nulls).collect();
+        let read = self.rows(&calls::row_query(sql, self.exec.mode, items, &empty)).await?;
+        let is_marker = |column: &ColumnDefinition| column.name == MARKER.as_bytes();
+        let (mut result, mut places) = (TextResult::default(), Vec::new());
+        let (mut at, mut rest) = (0, items.iter().zip(conversions.iter().zip(&empty)));
+        while let Some(column) = read.columns.get(at) {
+            let item = is_marker(column).then(|| rest.next()).flatten();
+            at += item.map_or(0, |(item, _)| 1 + 2 * item.inputs.len());
+            result.columns.extend(read.columns.get(at).cloned());
+            places.push((at, item));
+            at += 1;
+        }
+        for row in &read.rows {
+            let mut values = Vec::new();
+            for ((at, item), known) in places.iter().zip(&mut result.columns) {
+                let Some((item, (conversions, empty))) = item else {
+                    values.push(row[*at].clone());
+                    continue;
+                };
+                let mut slots = Vec::clone(empty);
+                for (input, slot) in (at - 2 * item.inputs.len()..).step_by(2).zip(&item.inputs) {
+                    let collation =
+                        row[input + 1].as_deref().and_then(|it| str::from_utf8(it).ok());
+                    let value = Value::of(&read.columns[input], row[input].as_deref(), collation);
+                    let value = value.map_err(|error| SqlError::internal(error.to_string()))?;
+                    value.typed().clone_into(&mut slots[*slot]);
+                }
+                self.run_steps(&item.program, conversions, &mut slots).await?;
+                values.push(self.item_value(item, &slots, known).await?);
+            }
+            result.rows.push(values);
+        }
+        self.transcode(&mut result).await?;
+        Ok(result)
+    }
+
+    /// Evaluates an item whose calls are made. Widens `known` if the type depends on the value.
+    async fn item_value(
+        &mut self,
+        item: &RowItem,
+        slots: &[String],
+        known: &mut ColumnDefinition,
+    ) -> Result<Option<Bytes>, ProcedureStepError> {
+        let mut value = item.program.result.fill(slots);
+        // An operand that is NULL has lost its scale.
+        if item.has_fixed_type && known.kind == ColumnType::NewDecimal {
+            let scale = format!(" AS DECIMAL(65,{}))", known.decimals);
+            value = [b"CAST(", &value[..], scale.as_bytes()].concat();
+        }
+        let Cell { column, value } = self.cell(&[b"SELECT ", &value[..]].concat()).await?;
+        if !item.has_fixed_type && value.is_some() && column.length >= known.length {
+            *known = ColumnDefinition { name: known.name.clone(), ..column };
+        }
+        Ok(value)
+    }
+
+    /// Converts a result's strings from UTF-8 to the session's `character_set_results`.
+    async fn transcode(&mut self, result: &mut TextResult) -> Result<(), ProcedureStepError> {
+        if self.exec.state.names().results().is_none_or(|it| it.starts_with("utf8")) {
+            return Ok(());
+        }
+        let shown = self.rows_as_shown(b"SELECT _utf8mb4''").await?;
+        let charset = shown.columns.first().map_or(BINARY_CHARSET, |it| it.charset);
+        let columns = result.columns.iter_mut().enumerate();
+        for (at, column) in columns.filter(|(_, it)| it.charset != BINARY_CHARSET) {
+            for row in
+                result.rows.iter_mut().filter(|it| it[at].as_ref().is_some_and(|it| !it.is_ascii()))
+            {
+                let text = Cell { column: column.clone(), value: row[at].take() }.literal()?;
+                let mut shown = self.rows_as_shown(format!("SELECT {text}").as_bytes()).await?;
+                row[at] = shown.rows.pop().and_then(|mut it| it.pop()).flatten();
+            }
+            column.charset = charset;
+        }
+        Ok(())
+    }
+}
