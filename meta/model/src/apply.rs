@@ -110,6 +110,9 @@ impl Catalog {
                 self.change_details((database, name), change)?;
             }
             Change::Recycle(_, change) => self.recycle(change)?,
+            Change::RenameInTable(_, database, name, renames) => {
+                self.rename_in_table((database, name), renames)?;
+            }
             Change::SetRules(rules) => self.set_rules(rules)?,
             Change::PutUser(user) => self.put_user(user)?,
             Change::DropUser { name } => {

@@ -425,6 +425,8 @@ pub enum Change {
     ChangeDetails(Requires<4>, String, String, DetailsChange),
     /// Updates the recycle bin.
     Recycle(Requires<4>, crate::recycle::RecycleChange),
+    /// Renames columns and global indexes of the table with this database and name.
+    RenameInTable(Requires<7>, String, String, crate::renames::Renames),
 }
 
 impl Change {
@@ -456,6 +458,7 @@ impl Change {
             | Change::FinalizeUpgrade(..)
             | Change::CorrectCollations(..)
             | Change::ChangeDetails(..)
+            | Change::RenameInTable(..)
             | Change::AddShard { .. }
             | Change::JoinShard { .. }
             | Change::SetApart { .. }

@@ -63,6 +63,17 @@ impl KeyType {
     }
 }
 
+impl Column {
+    /// Whether this column stores every value of `other` unchanged, and compares it alike.
+    pub fn covers(&self, other: &Column) -> bool {
+        // The key of a TIMESTAMP ignores its precision.
+        let key =
+            |it| KeyType::of_column(it).ok().filter(|it| !matches!(it, KeyType::Timestamp(_)));
+        (&self.column_type, &self.collation) == (&other.column_type, &other.collation)
+            || key(other).zip(key(self)).is_some_and(|(other, own)| other.fits_into(&own))
+    }
+}
+
 fn fix_for(type_name: &str) -> &'static str {
     match type_name {
         "float" | "double" | "real" => "declare it DECIMAL or an integer type",

@@ -33,6 +33,7 @@ pub mod predicate;
 pub mod privileges;
 pub mod record;
 pub mod recycle;
+pub mod renames;
 pub mod reshard;
 pub mod roles;
 pub mod rule;

@@ -99,8 +99,13 @@ impl Catalog {
     }
 
     /// Returns what must not be used while a table is swapped: the table, its child tables, the
-    /// tables whose cascades or checks reach it, and the views of all these.
+    /// tables whose cascades or checks reach it, and the views of all these. An index table is
+    /// used through its base table.
     pub fn tables_of_swap(&self, table: &Arc<Table>) -> BTreeSet<TableId> {
+        let index = self.global_indexes.get(&table.id);
+        if let Some(base) = index.and_then(|index| self.table_by_id(index.of)) {
+            return self.tables_of_swap(base).into_iter().chain([table.id]).collect();
+        }
         let (mut found, mut open) = (vec![table.clone()], vec![table.clone()]);
         while let Some(child) = open.pop() {
             for parent in child.foreign_keys().iter().filter_map(|key| self.parent_of(key)) {

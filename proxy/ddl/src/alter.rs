@@ -38,6 +38,22 @@ pub fn before_primary_key(sql: &[u8], mode: SqlMode, clause: &str) -> Option<Vec
     Some([head, clause.as_bytes(), b", ", rest].concat())
 }
 
+/// Removes `index` from each `CONSTRAINT name FOREIGN KEY index (`; `None` if there is none. MariaDB
+/// ignores it, but names the constraint after it when it does not check the existing rows.
+pub fn without_ignored_index_names(sql: &[u8], mode: SqlMode) -> Option<Vec<u8>> {
+    let tokens = Lexer::tokenize(sql, mode).ok()?;
+    let is_ignored = |at: &usize| {
+        tokens.is_keyword(at - 4, "CONSTRAINT")
+            && tokens.is_keyword(at - 2, "FOREIGN")
+            && tokens.kind(at + 1) == Some(TokenKind::LeftParen)
+    };
+    let mut edited = sql.to_vec();
+    for at in (4..tokens.len()).rev().filter(is_ignored) {
+        edited.drain(tokens.get(at)?.span.range());
+    }
+    (edited.len() < sql.len()).then_some(edited)
+}
+
 /// Turns the error of a job that copied a table into the one that the server's ALTER TABLE gives.
 pub fn error_of_job(text: &str, mode: SqlMode) -> SqlError {
     let parse = || {

@@ -1,7 +1,10 @@
 //! The clauses of an ALTER TABLE, CREATE INDEX or DROP INDEX that decide how it can run online.
 
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
-use shardline_model::moves::{DesiredState, StopPoint};
+use shardline_model::{
+    catalog::{Column, Table},
+    moves::{DesiredState, StopPoint},
+};
 
 /// Clauses that change how rows are stored, but no result.
 const STORAGE: [&str; 10] = [
@@ -95,6 +98,13 @@ impl AlterClauses {
                 self.drops.extend(name(column));
             }
         }
+    }
+
+    /// Returns the column of the altered table `new` that has the values of the column `name`.
+    pub fn successor<'t>(&self, new: &'t Table, name: &str) -> Option<&'t Column> {
+        let renamed = self.renames.iter().find(|(from, _)| from.eq_ignore_ascii_case(name));
+        let is_dropped = self.drops.iter().any(|it| it.eq_ignore_ascii_case(name));
+        new.column(renamed.map_or(name, |(_, to)| to)).filter(|_| !is_dropped)
     }
 
     /// Whether the statement has `LOCK=kind`.

@@ -11,19 +11,22 @@ use shardline_model::{
 /// Rows per backfill chunk. They are locked while they are copied.
 const PAGE: usize = 500;
 
+/// Returns the definition of an index table's column.
+pub fn column_sql(column: &Column) -> String {
+    let collation = column.collation.as_ref().map(|name| format!(" COLLATE {name}"));
+    // Without a default, a server may give a TIMESTAMP column ON UPDATE.
+    let rest = match (column.nullable, column.column_type.starts_with("timestamp")) {
+        (true, _) => "NULL",
+        (false, true) => "NOT NULL DEFAULT '2000-01-01 12:00:00'",
+        (false, false) => "NOT NULL",
+    };
+    let name = quote_identifier(&column.name);
+    format!("{name} {}{} {rest}", column.column_type, collation.unwrap_or_default())
+}
+
 /// Returns the CREATE TABLE for an index of `table`; `None` if that lacks one of its columns.
 pub fn create_sql(name: &str, table: &Table, index: &GlobalIndex) -> Option<String> {
-    let column = |(column, _): (Column, String)| {
-        let collation = column.collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
-        // Without a default, a server may give a TIMESTAMP column ON UPDATE.
-        let rest = match (column.nullable, column.column_type.starts_with("timestamp")) {
-            (true, _) => "NULL",
-            (false, true) => "NOT NULL DEFAULT '2000-01-01 12:00:00'",
-            (false, false) => "NOT NULL",
-        };
-        format!("{} {}{collation} {rest}", quote_identifier(&column.name), column.column_type)
-    };
-    let columns: Vec<String> = index.entry(table, "")?.into_iter().map(column).collect();
+    let columns: Vec<String> = index.entry(table, "")?.iter().map(|it| column_sql(&it.0)).collect();
     let key: Vec<String> = index.primary_key().iter().map(|name| quote_identifier(name)).collect();
     let name = quote_qualified(&table.database, name);
     Some(format!(

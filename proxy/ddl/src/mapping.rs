@@ -3,7 +3,6 @@
 use crate::{clauses::AlterClauses, definition};
 use shardline_model::{
     catalog::{Catalog, Column, Table, TableKind},
-    key::KeyType,
     shadow::{IdentityColumn, RowMapping},
 };
 
@@ -48,11 +47,7 @@ pub fn mappings(
     (is_strict, unix_s): (bool, u64),
 ) -> Result<(RowMapping, Option<RowMapping>), String> {
     let is = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
-    let successor = |column: &Column| {
-        let renamed = clauses.renames.iter().find(|(from, _)| is(from, &column.name));
-        let is_dropped = clauses.drops.iter().any(|name| is(name, &column.name));
-        new.table.column(renamed.map_or(&column.name, |(_, to)| to)).filter(|_| !is_dropped)
-    };
+    let successor = |column: &Column| clauses.successor(new.table, &column.name);
     let pairs = old.table.columns.iter().filter_map(|from| Some((from, successor(from)?)));
     let pairs: Vec<(&Column, &Column)> = pairs.collect();
     let numbered = |shape: Shape<'_>| {
@@ -197,18 +192,19 @@ fn mapping(
 }
 
 /// Whether each value either arrives unchanged or is rejected.
-fn keeps_values(from: &Column, to: &Column, is_strict: bool) -> bool {
+pub(crate) fn keeps_values(from: &Column, to: &Column, is_strict: bool) -> bool {
     let is_integer = |column: &Column| column.type_name().ends_with("int");
     let is_text = |column: &Column| ["char", "varchar"].contains(&column.type_name());
-    let is_wider = KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok());
+    // Even a strict mode cuts off trailing spaces, which a NO PAD collation does not ignore.
+    let pads = |name: &String| !name.contains("nopad") && !name.contains("_0900_");
+    let length = |column: &Column| {
+        let digits = column.column_type.trim_matches(|it: char| !it.is_ascii_digit());
+        digits.parse::<u32>().ok()
+    };
+    let is_uncut = length(from) <= length(to) || to.collation.iter().all(pads);
     let is_checked = (is_integer(from) && is_integer(to))
-        || (is_text(from) && from.type_name() == to.type_name());
-    let is_same = (&from.column_type, &from.collation) == (&to.column_type, &to.collation);
-    !from.generated
-        && !to.generated
-        && (is_same
-            || (is_strict && is_checked)
-            || is_wider.is_some_and(|(from, to)| from.fits_into(&to)))
+        || (is_text(from) && from.type_name() == to.type_name() && is_uncut);
+    !from.generated && !to.generated && (to.covers(from) || (is_strict && is_checked))
 }
 
 /// The value that ALTER TABLE gives the existing rows in a new NOT NULL column without a default.

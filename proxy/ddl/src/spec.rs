@@ -41,14 +41,16 @@ pub struct SchemaChangeSpec {
     pub fills: Vec<SchemaFill>,
     /// Whether the shards must not check foreign keys, because parent rows are on other shards.
     pub is_unchecked: bool,
-    /// The new foreign keys that the proxy must check for the existing rows.
-    pub new_keys: Vec<NewForeignKey>,
+    /// What the proxy must check of the existing rows first.
+    pub checks: Vec<RowCheck>,
     /// Steps that run instead of `forward` and `back`.
     pub swap: Option<Swap>,
     /// The shadow table that is filled instead of running `forward`.
     pub shadow: Option<Shadow>,
     /// A table that other sessions may only read meanwhile.
     pub blocks_writes: Option<TableName>,
+    /// A trial of `forward` on copies of the rows, while `blocks_writes` applies.
+    pub trial: Option<Trial>,
     /// The catalog changes.
     pub changes: Vec<Change>,
     /// Prerequisite tables, created first by separate schema changes.
@@ -105,14 +107,24 @@ pub fn object(table: &TableName) -> SchemaObject {
     SchemaObject::Table(table.database.clone(), table.table.clone())
 }
 
-/// A new foreign key whose parent rows may be on other shards.
-pub struct NewForeignKey {
-    /// The child and parent tables.
-    pub tables: [TableName; 2],
-    /// A query that returns a row if an existing row has no parent.
-    pub orphans: String,
-    /// The error for such a row.
-    pub error: SqlError,
+/// The table of an ALTER TABLE that is tried on copies first.
+pub struct Trial {
+    /// Its name.
+    pub table: TableName,
+    /// Its name after the statement.
+    pub new_name: TableName,
+    /// The columns to copy.
+    pub columns: Vec<String>,
+}
+
+/// A condition on the existing rows that no single shard can check.
+pub struct RowCheck {
+    /// The tables that it reads.
+    pub tables: Vec<TableName>,
+    /// A query that returns a value if the condition does not hold.
+    pub query: String,
+    /// Builds the error for that value.
+    pub error: Box<dyn Fn(&str) -> SqlError + Send + Sync>,
 }
 
 /// Starts a change of one table, which has the id `id` if it exists.
@@ -133,10 +145,11 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         also: Vec::new(),
         fills: Vec::new(),
         is_unchecked: false,
-        new_keys: Vec::new(),
+        checks: Vec::new(),
         swap: None,
         shadow: None,
         blocks_writes: None,
+        trial: None,
         changes: Vec::new(),
         first: Vec::new(),
         behind: Vec::new(),

@@ -46,9 +46,6 @@ pub(super) fn alter_table(
     }
     let mut renamed = None;
     while !cursor.at_end() {
-        if let Some(table) = table {
-            check_key_column(cursor, table)?;
-        }
         refuse_change(cursor)?;
         if let Some(new) = renaming(cursor, &name.database)? {
             renamed = Some(new);
@@ -90,47 +87,6 @@ fn refuse_change(cursor: &Cursor<'_, '_>) -> Result<(), Refusal> {
             "move the rows with INSERT and DELETE",
         )),
     }
-}
-
-/// Refuses to drop or rename a shard key column. Type changes are checked on the new definition.
-fn check_key_column(cursor: &Cursor<'_, '_>, table: &Table) -> Result<(), Refusal> {
-    let TableKind::Sharded(sharding) = &table.kind else { return Ok(()) };
-    let mut at = *cursor;
-    let changes = at.is("CHANGE");
-    if !at.accept_any(&["RENAME COLUMN", "DROP COLUMN", "CHANGE COLUMN", "DROP", "CHANGE"]) {
-        return Ok(());
-    }
-    at.accept("IF EXISTS");
-    let parts = [
-        "INDEX",
-        "KEY",
-        "PRIMARY",
-        "FOREIGN",
-        "CONSTRAINT",
-        "PARTITION",
-        "PERIOD",
-        "SYSTEM",
-        "CHECK",
-    ];
-    if parts.iter().any(|word| at.is(word)) {
-        return Ok(());
-    }
-    let Some(column) = at.identifier() else { return Ok(()) };
-    let is_key = sharding
-        .key_columns
-        .iter()
-        .filter_map(|&index| table.columns.get(index))
-        .any(|key| key.name.eq_ignore_ascii_case(&column));
-    if !is_key || (changes && at.identifier().is_some_and(|new| new == column)) {
-        return Ok(());
-    }
-    Err(Refusal::not_supported(
-        format!(
-            "cannot drop or rename {column}: it is a shard key column of {}.{}",
-            table.database, table.name
-        ),
-        "create a table with the new shard key and copy the rows",
-    ))
 }
 
 /// Whether only the table COMMENT changes, which some schema tools do after CREATE TABLE.

@@ -54,6 +54,8 @@ const FILES: &[(&str, &str)] = &[
     ("pushed", include_str!("cases/pushed.sql")),
     ("schemas", include_str!("cases/schemas.sql")),
     ("programs", include_str!("cases/programs.sql")),
+    ("side_effects", include_str!("cases/side_effects.sql")),
+    ("migrations", include_str!("cases/migrations.sql")),
     ("insert_id", include_str!("cases/insert_id.sql")),
 ];
 

@@ -1,5 +1,6 @@
 //! Tests ALTER TABLE through a shadow table: no write is lost, whatever fails meanwhile.
 
+mod keys;
 mod load;
 
 use crate::operations::{ends_with, json};

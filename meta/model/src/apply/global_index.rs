@@ -1,4 +1,5 @@
-//! Catalog changes for global indexes. The base table must exist; its indexed columns are frozen.
+//! Catalog changes for global indexes. The base table must exist, and its indexed columns must fit
+//! the index table.
 
 use super::{check_limit, unknown};
 use crate::details::DETAILS_VERSION;
@@ -9,6 +10,8 @@ use crate::{
     id::TableId,
     key::KeyType,
     placement::Placement,
+    renames::{KEY_CHANGES_VERSION, Renames},
+    validate,
 };
 use std::sync::Arc;
 
@@ -73,19 +76,45 @@ impl Catalog {
         self.global_indexes.retain(|own, index| *own != table && index.of != table);
     }
 
-    /// Rejects changes to the definition of columns that a global index contains.
+    pub(super) fn rename_in_table(
+        &mut self,
+        (database, name): (&str, &str),
+        renames: &Renames,
+    ) -> Result<(), ChangeError> {
+        let old = self.table(database, name).ok_or_else(|| unknown("table", name))?;
+        let table = renames.table(old);
+        validate::definition(&table)?;
+        for index in self.global_indexes.values_mut().filter(|index| index.of == table.id) {
+            *index = Arc::new(renames.global_index(index));
+        }
+        self.database_mut(database)?.tables.insert(name.to_owned(), Arc::new(table));
+        Ok(())
+    }
+
+    /// Rejects a definition whose values would not fit the table of a global index.
     pub(super) fn check_indexed_columns(
         &self,
         old: &Table,
         columns: &[Column],
         new: &Table,
     ) -> Result<(), ChangeError> {
-        if self.is_global_index(old.id) {
+        let may_change = self.version >= KEY_CHANGES_VERSION;
+        let covers = |(wide, other): (&Column, &Column)| {
+            (&wide.name, wide.nullable) == (&other.name, other.nullable) && wide.covers(other)
+        };
+        let is_widened = columns != old.columns
+            && (columns.len(), &new.unique_keys) == (old.columns.len(), &old.unique_keys)
+            && columns.iter().zip(&old.columns).all(covers);
+        if self.is_global_index(old.id) && !(may_change && is_widened) {
             return Err(index_error(old, &old.name, "index tables cannot be altered"));
         }
         for index in self.global_indexes_of(old.id) {
             let wrong = |reason: &str| Err(index_error(old, &index.name, reason));
-            for name in index.columns.iter().chain(&index.kept) {
+            let own = self.table_by_id(index.table).filter(|_| may_change);
+            let fits = own.zip(index.entry(new, "")).is_some_and(|(own, entry)| {
+                own.columns.iter().zip(&entry).all(|(stored, (value, _))| stored.covers(value))
+            });
+            for name in index.columns.iter().chain(&index.kept).filter(|_| !fits) {
                 let is = |column: &&Column| column.name.eq_ignore_ascii_case(name);
                 let now = columns.iter().find(is);
                 let same = now.zip(old.column(name)).is_some_and(|(now, before)| {

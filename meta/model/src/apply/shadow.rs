@@ -36,7 +36,8 @@ impl Catalog {
             for change in if reverts { &shadow.reverse_changes } else { &found.work.changes } {
                 self.step(change)?;
             }
-            self.rebuilt.insert(shadow.table, since);
+            let base = self.global_indexes.get(&shadow.table).map(|index| index.of);
+            self.rebuilt.extend(base.into_iter().chain([shadow.table]).map(|id| (id, since)));
             // The new table is not kept current after a revert.
             state = if reverts { MoveState::Clearing } else { state };
         }

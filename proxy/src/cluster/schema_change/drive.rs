@@ -6,7 +6,7 @@
 
 use super::{
     SchemaChangeResult, backfill, compare,
-    progress::is_done_already,
+    progress::{has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
     swap,
@@ -278,7 +278,7 @@ impl SchemaChangeDriver {
         if self.asker.is_none() && self.await_acknowledgments(change.since).await.is_err() {
             return DriverAction::Pause;
         }
-        if self.arrive("schema.running").await.is_err() {
+        if point("schema.running", ShardId(0)).await.is_err() {
             return DriverAction::Pause;
         }
         let mut done = self.each_shard(change, before, way).await;
@@ -288,7 +288,7 @@ impl SchemaChangeDriver {
         match done {
             Ok(()) => {
                 let end = if back { SchemaEnd::Undone } else { SchemaEnd::Done };
-                if self.arrive("schema.before_end").await.is_err() {
+                if point("schema.before_end", ShardId(0)).await.is_err() {
                     return DriverAction::Pause;
                 }
                 self.end(change, end).await
@@ -395,7 +395,8 @@ impl SchemaChangeDriver {
         before: &BTreeMap<ShardId, u64>,
         way: Direction,
     ) -> Result<(), (ShardId, ShardFailure)> {
-        let left = self.pending_shards(change, before, way).await?;
+        let mut left = self.pending_shards(change, before, way).await?;
+        left.sort_by_key(|shard| !has_single_table(&self.shared.meta.catalog(), change, *shard));
         let Some((first, others)) = left.split_first() else { return Ok(()) };
         let told = self.one_shard(change, *first, way).await.map_err(|error| (*first, error))?;
         if self.done.is_empty() && way == Direction::Forward {
@@ -592,9 +593,5 @@ impl SchemaChangeDriver {
         };
         let within = tokio::time::timeout(FOLLOW_MAX, followed).await;
         within.map_err(|_| "an earlier statement is still running".to_owned())
-    }
-
-    async fn arrive(&self, name: &'static str) -> Result<(), shardline_txn_driver::fault::Fault> {
-        point(name, ShardId(0)).await
     }
 }

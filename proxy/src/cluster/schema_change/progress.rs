@@ -4,9 +4,9 @@ use super::shards::Direction;
 use crate::{cluster::context::Shared, error::SqlError};
 use shardline_ddl::held_names::HeldNames;
 use shardline_model::{
-    catalog::Catalog,
+    catalog::{Catalog, TableKind},
     details::DETAILS_VERSION,
-    id::Epoch,
+    id::{Epoch, ShardId},
     schema::{ApplyDetection, SchemaChange},
 };
 use std::time::Instant;
@@ -18,6 +18,12 @@ pub(super) fn is_done_already(change: &SchemaChange, error: &SqlError, way: Dire
         (Direction::Forward, ApplyDetection::ByDefinition) => false,
         (Direction::Back, _) => UNDONE_ALREADY.contains(&error.number),
     }
+}
+
+/// Whether the shard has all rows of a changed table, so that no other shard can reject the change.
+pub(super) fn has_single_table(catalog: &Catalog, change: &SchemaChange, shard: ShardId) -> bool {
+    let mut tables = change.tables.iter().filter_map(|table| catalog.table_by_id(*table));
+    tables.any(|table| table.kind == TableKind::Single { shard })
 }
 
 /// Server errors meaning that there is nothing to undo.

@@ -12,6 +12,8 @@ mod view;
 pub(crate) mod global_index;
 
 mod dry_run;
+mod trial;
+mod unsharded;
 mod values;
 
 pub(crate) mod admin;

@@ -27,6 +27,8 @@ pub(crate) struct InsertIndex {
     places: Vec<ColumnSource>,
     /// The types of the indexed columns.
     key_types: Vec<KeyType>,
+    /// The base table's type of each column that is wider in the index table.
+    narrower: Vec<Option<KeyType>>,
 }
 
 impl InsertIndex {
@@ -40,7 +42,17 @@ impl InsertIndex {
             let own = catalog.table_by_id(index.table)?.clone();
             let places = index.pairs().map(|(name, _)| column_index(table, name).map(&place));
             let (places, key_types) = (places.collect::<Option<_>>()?, own.key_types().ok()?);
-            Some(Self { index: index.clone(), own, places, key_types })
+            let entry = index.entry(table, "")?.into_iter().zip(&own.columns);
+            let narrower = entry.map(|((column, _), stored)| {
+                KeyType::of_column(&column).ok().filter(|_| !column.covers(stored))
+            });
+            Some(Self {
+                index: index.clone(),
+                narrower: narrower.collect(),
+                own,
+                places,
+                key_types,
+            })
         };
         catalog.global_indexes_of(table.id).map(of).collect()
     }
@@ -77,10 +89,15 @@ impl InsertIndex {
                 owner.ok_or_else(|| self.refuse_unknown_value("no shard owns the row's value"))?;
             let sql = parts.entry(owner).or_insert_with(|| head.clone().into_bytes());
             let mut separator = if sql.len() > head.len() { &b",("[..] } else { b"(" };
-            for place in &self.places {
+            for (place, narrower) in self.places.iter().zip(&self.narrower) {
+                let literal = self.literal(form, row, place, values, id)?;
+                // Non-strict modes would store a different value in the base table.
+                if let Some(narrower) = narrower.as_ref().filter(|_| literal != Literal::Null) {
+                    store(narrower, &literal, &form.table.columns[place.column].name)?;
+                }
                 sql.extend_from_slice(separator);
                 separator = b",";
-                match (self.literal(form, row, place, values, id)?, place.position) {
+                match (literal, place.position) {
                     (_, Some(position)) => {
                         let value = row.values.get(position).map(|(pieces, _)| pieces.clone());
                         sql.extend_from_slice(&splicer.text(value.unwrap_or_default()));

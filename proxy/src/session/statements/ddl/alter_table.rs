@@ -1,4 +1,4 @@
-//! Prepares ALTER TABLE. A global index whose columns change is rebuilt within the same schema
+//! Prepares ALTER TABLE. A global index that cannot be kept is rebuilt within the same schema
 //! change, so the table is never without it.
 
 use super::{
@@ -8,14 +8,16 @@ use super::{
     global_index,
     online::Alteration,
     prepare::{PreparedDdl, asked_number, first_shard, known, of_table, restarted},
-    rename, replacement, values,
+    rename, replacement,
+    unsharded::UnshardedAlter,
+    values,
 };
 use crate::{
     cluster::{
         collations,
-        schema::{full_name, name_of},
+        schema::{Definition, full_name, name_of, texts},
     },
-    error::{SqlError, failure::Failure},
+    error::{SqlError, failure::Failure, number::NOT_SUPPORTED},
     execute::Executor,
     session::pipeline::row_by_row::checks_foreign_keys,
 };
@@ -23,12 +25,13 @@ use shardline_ddl::{
     alter,
     clauses::{self, AlterClauses},
     definition::{self, Key},
+    key_changes::{KeyChanges, Widening, renaming_back},
     mapping::Shape,
-    spec::NewForeignKey,
+    spec::RowCheck,
     unique,
 };
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Table, TableKind},
     change::Change,
     details::{ForeignKey, ROW_ID},
     global_index::GlobalIndex,
@@ -37,11 +40,14 @@ use shardline_model::{
 };
 use shardline_router::{lexer::SqlMode, plan::TableName};
 
+/// A key that needs a new global index, and the index that it had.
+type NewIndex<'a> = (Key, Option<&'a GlobalIndex>);
+
 /// A table before and after the statement.
 struct Altered<'a> {
     catalog: &'a Catalog,
     old: &'a Table,
-    new: Table,
+    new: &'a Table,
     /// The SHOW CREATE TABLE output.
     before: &'a str,
     after: &'a str,
@@ -63,6 +69,8 @@ pub(super) async fn prepare(
         return Err(SqlError::table_exists(&now.table).into());
     }
     let (sql, until) = clauses::without_async(sql, exec.mode);
+    let unnamed = alter::without_ignored_index_names(sql, exec.mode);
+    let sql = unnamed.as_deref().filter(|_| checks_foreign_keys(exec)).unwrap_or(sql);
     let own_key = old
         .has_row_id()
         .then(|| alter::before_primary_key(sql, exec.mode, &format!("DROP {ROW_ID}")))
@@ -70,7 +78,16 @@ pub(super) async fn prepare(
     let sql = own_key.as_deref().unwrap_or(sql);
     let AlterDryRun { mut definition, difference, texts: (before, after) } =
         dry_run::dry_run_alter(exec, catalog, first_shard(catalog)?, (table, now), sql).await?;
-    let shard_key = old.key_column_names();
+    let clauses = AlterClauses::of(sql, exec.mode);
+    let columns = definition.columns.clone();
+    let (database, name) = (now.database.clone(), now.table.clone());
+    let auto_increment = definition.auto_increment;
+    let mut new = Table { columns, database, name, auto_increment, ..Table::clone(old) };
+    let key_columns = old.key_column_names().into_iter();
+    let key_columns = key_columns.filter_map(|name| clauses.successor(&new, name));
+    let key_columns: Vec<usize> = key_columns.filter_map(|it| new.column_index(&it.name)).collect();
+    let shard_key: Vec<&str> =
+        key_columns.iter().map(|at| &*definition.columns[*at].name).collect();
     values::check_key(&shard_key, &after)?;
     let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
     let keys = unique::global_keys(&after, id, &shard_key);
@@ -83,74 +100,107 @@ pub(super) async fn prepare(
         return Ok(PreparedDdl::Unique(table.clone(), added));
     }
     definition.unique_keys.retain(|key| added.iter().all(|it| it.name != key.name));
-    values::check_key_stays(old, &definition, (&before, &after))?;
+    new.unique_keys.clone_from(&definition.unique_keys);
+    if let TableKind::Sharded(sharding) = &mut new.kind {
+        sharding.key_columns = key_columns.into_iter().collect();
+    }
+    let mode = texts(exec.query_shard(first_shard(catalog)?, "SELECT @@sql_mode").await?);
+    let sql_mode = mode.into_iter().flatten().flatten().collect::<String>();
+    let changes = KeyChanges {
+        catalog,
+        old: Shape { table: old, text: &before },
+        new: Shape { table: &new, text: &after },
+        clauses: &clauses,
+        is_strict: sql_mode.contains("STRICT_") && !clauses.may_remove_rows,
+    };
+    let wanted = SchemaChangeSpec { back: difference.back, ..of_table(table, Some(old.id), sql) };
+    let alteration = Alteration { changes, sql_mode, until };
+    match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
+        Err(Failure::Sql(refusal)) if refusal.number == NOT_SUPPORTED && until.is_none() => {
+            let Some([from, to]) = changes.sharding_clauses() else { return Err(refusal.into()) };
+            let (before, after) = ((table.clone(), from), (now.clone(), to));
+            Ok(PreparedDdl::Unsharded(Box::new(UnshardedAlter { before, after, refusal })))
+        }
+        prepared => prepared,
+    }
+}
+
+/// Adds the catalog changes and the method to `wanted`. `keys` are the shards' unique keys that
+/// need a global index, and `only_speed` means that only plain indexes change.
+async fn complete(
+    exec: &mut Executor,
+    alteration: &Alteration<'_>,
+    mut wanted: SchemaChangeSpec,
+    (definition, keys, only_speed): (Definition, Vec<Key>, bool),
+) -> Result<PreparedDdl, Failure> {
+    let changes = &alteration.changes;
+    let (catalog, clauses, old, new) =
+        (changes.catalog, changes.clauses, changes.old.table, changes.new.table);
+    let (before, after, table, now) =
+        (changes.old.text, changes.new.text, &name_of(old), &name_of(new));
+    changes.check_shard_key()?;
+    let keeps_zero = alteration.sql_mode.contains("NO_AUTO_VALUE_ON_ZERO");
+    wanted.checks.extend(changes.unnumbered_rows(keeps_zero));
     values::check_new_columns(exec, old, &definition).await?;
-    let mut restart = asked_number(now, definition.auto_increment, sql, exec.mode);
+    let mut restart = asked_number(now, definition.auto_increment, &wanted.forward, exec.mode);
     if old.auto_increment.is_none() && definition.auto_increment.is_some() {
         // AUTO_INCREMENT continues after the highest existing value.
         restart.get_or_insert_with(|| restarted(now, 1));
     }
-    let (columns, unique_keys) = (definition.columns.clone(), definition.unique_keys.clone());
-    let mut new = Table {
-        columns,
-        unique_keys,
-        database: now.database.clone(),
-        name: now.table.clone(),
-        ..Table::clone(old)
-    };
-    if let shardline_model::catalog::TableKind::Sharded(sharding) = &mut new.kind {
-        let find = |name: &&str| {
-            definition.columns.iter().position(|it| it.name.eq_ignore_ascii_case(name))
-        };
-        sharding.key_columns = shard_key.iter().filter_map(find).collect();
+    let altered = Altered { catalog, old, new, before, after };
+    let (built, widened) = altered.drop_changed_indexes(&mut wanted, changes, keys, exec.mode)?;
+    if !widened.is_empty() {
+        return Ok(PreparedDdl::Widen(widened));
     }
-    let altered = Altered { catalog, old, new, before: &before, after: &after };
-    let mut wanted =
-        SchemaChangeSpec { back: difference.back, ..of_table(table, Some(old.id), sql) };
-    let built = altered.drop_changed_indexes(&mut wanted, keys, (sql, exec.mode))?;
     if now != table {
         wanted.objects.insert(object(now));
         wanted.changes.push(rename(table, now));
     }
     wanted.changes.push(replacement(now, definition));
-    let key_types = altered.build_indexes(&mut wanted, built)?;
+    let key_types = altered.build_indexes(&mut wanted, changes, built)?;
     collations::prepare(&exec.shared, &key_types).await?;
-    altered.add_foreign_keys(&mut wanted, checks_foreign_keys(exec), difference.only_speed)?;
-    let clauses = AlterClauses::of(sql, exec.mode);
+    altered.add_foreign_keys(&mut wanted, checks_foreign_keys(exec), only_speed)?;
     let is_innodb = |text: &str| text.contains("\n) ENGINE=InnoDB");
     let only_adds_keys = old.columns == altered.new.columns
         && old.unique_keys.iter().all(|key| altered.new.unique_keys.contains(key));
-    let changes_no_result =
-        (difference.only_speed && clauses.drops.is_empty() && !clauses.may_remove_rows)
-            || (clauses.is_storage_only && is_innodb(&before) && is_innodb(&after))
-            || (clauses.algorithm.as_deref() == Some("NOCOPY")
-                && only_adds_keys
-                && wanted.back.is_some()
-                && now == table);
+    let changes_no_result = (only_speed && clauses.drops.is_empty() && !clauses.may_remove_rows)
+        || (clauses.is_storage_only && is_innodb(before) && is_innodb(after))
+        || (clauses.algorithm.as_deref() == Some("NOCOPY")
+            && only_adds_keys
+            && wanted.back.is_some()
+            && now == table);
     wanted.online = changes_no_result
         && restart.is_none()
         && wanted.behind.is_empty()
-        && wanted.first.is_empty();
+        && wanted.first.is_empty()
+        && wanted.changes.iter().all(|change| renaming_back(change).is_none());
     wanted.changes.extend(restart);
-    let (old, new) =
-        (Shape { table: old, text: &before }, Shape { table: &altered.new, text: &after });
-    Alteration { catalog, old, new, clauses: &clauses, until }.choose(exec, &mut wanted).await?;
+    alteration.choose(exec, &mut wanted).await?;
+    // Statements use an index table through its base table.
+    if let Some(base) =
+        catalog.global_indexes.get(&old.id).and_then(|it| catalog.table_by_id(it.of))
+    {
+        wanted.objects.insert(object(&name_of(base)));
+        wanted.tables.extend(wanted.shadow.is_none().then_some(base.id));
+    }
     Ok(PreparedDdl::Change(Box::new(wanted)))
 }
 
 impl Altered<'_> {
     /// Drops the global indexes that do not fit the new definition. `keys` are the unique keys of
-    /// the shards that need one. Returns the keys to build an index for, each with its predecessor.
+    /// the shards that need one. Returns the keys to build an index for, and the index tables to
+    /// widen.
     fn drop_changed_indexes(
         &self,
         wanted: &mut SchemaChangeSpec,
+        changes: &KeyChanges<'_>,
         mut keys: Vec<Key>,
-        (sql, mode): (&[u8], SqlMode),
-    ) -> Result<Vec<(Key, Option<&GlobalIndex>)>, SqlError> {
+        mode: SqlMode,
+    ) -> Result<(Vec<NewIndex<'_>>, Vec<Widening>), SqlError> {
         let find = |text: &str, name: &str| {
             definition::keys(text).into_iter().find(|key| key.name.eq_ignore_ascii_case(name))
         };
-        let mut built = Vec::new();
+        let (mut built, mut widened, mut renamed) = (Vec::new(), Vec::new(), Vec::new());
         for index in self.catalog.global_indexes_of(self.old.id) {
             global_index::check_cascades(self.catalog, &name_of(self.old), self.after)?;
             let key = match find(self.before, &index.name) {
@@ -161,12 +211,18 @@ impl Altered<'_> {
                     at.map(|at| keys.remove(at))
                 }
                 Some(_) => {
-                    let key = alter::index_name(sql, mode, &index.name)
+                    let key = alter::index_name(&wanted.forward, mode, &index.name)
                         .and_then(|name| find(self.after, &name));
                     key.filter(|key| !key.is_unique).map(|key| unique::declared(index, key))
                 }
             };
-            if key.as_ref().is_some_and(|key| self.still_fits(index, key)) {
+            if let Some(key) = &key
+                && let Some(widening) = changes.keep(index, key)
+            {
+                widened.extend(widening);
+                renamed.extend(
+                    (key.name != index.name).then(|| (index.name.clone(), key.name.clone())),
+                );
                 continue;
             }
             wanted.changes.push(Change::DropGlobalIndex { table: index.table });
@@ -178,42 +234,16 @@ impl Altered<'_> {
             built.extend(key.map(|key| (key, Some(index.as_ref()))));
         }
         built.extend(keys.into_iter().map(|key| (key, None)));
-        Ok(built)
-    }
-
-    fn still_fits(&self, index: &GlobalIndex, key: &Key) -> bool {
-        let parts = index
-            .columns
-            .iter()
-            .enumerate()
-            .map(|(at, name)| (name.clone(), index.part(at).prefix()));
-        let shape = |table: &Table, name: &str| {
-            table
-                .column(name)
-                .map(|it| (it.column_type.clone(), it.collation.clone(), it.generated))
-        };
-        let is_same = |name: &String| {
-            let is_generated = self.old.column(name).is_some_and(|column| column.generated);
-            let becomes_nullable = [self.old, &self.new]
-                .map(|it| it.column(name).is_some_and(|it| it.nullable))
-                == [false, true];
-            shape(self.old, name) == shape(&self.new, name)
-                && !(becomes_nullable && index.kept.contains(name))
-                && (!is_generated
-                    || definition::column_line(self.before, name)
-                        == definition::column_line(self.after, name))
-        };
-        key.name == index.name
-            && key.parts.iter().cloned().eq(parts)
-            && self.old.primary_key() == self.new.primary_key()
-            && index.columns.iter().chain(&index.kept).all(is_same)
+        wanted.changes.extend(changes.renaming(renamed));
+        Ok((built, widened))
     }
 
     /// Adds the new global indexes to the change, and returns their key types.
     fn build_indexes(
         &self,
         wanted: &mut SchemaChangeSpec,
-        keys: Vec<(Key, Option<&GlobalIndex>)>,
+        changes: &KeyChanges<'_>,
+        keys: Vec<NewIndex<'_>>,
     ) -> Result<Vec<KeyType>, SqlError> {
         if keys.is_empty() {
             return Ok(Vec::new());
@@ -228,23 +258,23 @@ impl Altered<'_> {
                 && !before.is_some_and(|before| self.stays_unique(before, &key))
                 && !self.is_empty_key(&key)
             {
-                return Err(SqlError::not_supported(
+                wanted.checks.push(changes.duplicates(&key).ok_or_else(|| SqlError::not_supported(
                     format!(
                         "unique key '{}' must be checked across shards, and this statement could not be undone if it found duplicates",
                         key.name
                     ),
                     "drop or rename columns in a separate statement",
-                ));
+                ))?);
             }
-            let index = global_index::described(&self.new, &key, &self.new.key_column_names())?;
+            let index = global_index::described(self.new, &key, &self.new.key_column_names())?;
             if key.line.starts_with("UNIQUE ") {
-                let (table, name) = (full_name(&name_of(&self.new)), quote_identifier(&key.name));
+                let (table, name) = (full_name(&name_of(self.new)), quote_identifier(&key.name));
                 wanted.also.push(format!(
                     "ALTER TABLE {table} DROP INDEX {name}, ADD {}",
                     unique::plain_line(&index, Some(&key.line))
                 ));
             }
-            global_index::attach(wanted, &mut trial, &self.new, index, false)?;
+            global_index::attach(wanted, &mut trial, self.new, index, false)?;
         }
         let added =
             trial.groups.values().filter(|group| !self.catalog.groups.contains_key(&group.id));
@@ -292,8 +322,8 @@ impl Altered<'_> {
             let parent = self
                 .catalog
                 .parent_of(key)
-                .map(|it| if it.id == self.old.id { &self.new } else { it });
-            parent.is_some_and(|parent| !key.is_colocated(&self.new, parent))
+                .map(|it| if it.id == self.old.id { self.new } else { it.as_ref() });
+            parent.is_some_and(|parent| !key.is_colocated(self.new, parent))
         };
         wanted.is_unchecked = !only_speed && keys.iter().any(is_apart);
         let existed = |key: &ForeignKey| {
@@ -304,26 +334,22 @@ impl Altered<'_> {
                     && (old.columns == key.columns || is_renamed)
             })
         };
-        for key in
-            keys.iter().filter(|key| wanted.is_unchecked && !existed(key)).collect::<Vec<_>>()
-        {
+        // One shard must not find an orphan after the others have changed for good.
+        let is_irreversible = wanted.back.is_none() && self.old.sharding().is_some();
+        let checks_first = wanted.is_unchecked || (checks && is_irreversible);
+        for key in keys.iter().filter(|key| checks_first && !existed(key)) {
             let parent = self.catalog.parent_of(key);
             wanted.tables.extend(parent.map(|parent| parent.id));
             if checks {
                 let parent = parent.ok_or_else(|| {
                     SqlError::no_such_table(&key.parent_database, &key.parent_table)
                 })?;
-                let (tables, error) = (
-                    [name_of(self.old), name_of(parent)],
-                    shardline_rowwise::no_parent(key, &self.new),
-                );
-                wanted.new_keys.extend(
-                    self.orphans_sql(key, parent).map(|orphans| NewForeignKey {
-                        tables,
-                        orphans,
-                        error,
-                    }),
-                );
+                let error = shardline_rowwise::no_parent(key, self.new);
+                wanted.checks.extend(self.orphans_sql(key, parent).map(|query| RowCheck {
+                    tables: vec![name_of(self.old), name_of(parent)],
+                    query,
+                    error: Box::new(move |_| error.clone()),
+                }));
             }
         }
         Ok(())

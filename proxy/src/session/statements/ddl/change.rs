@@ -4,7 +4,7 @@
 use super::{
     check_not_moving, job_wait,
     prepare::{self, PreparedDdl},
-    recycle, reshard, reshard_keys,
+    recycle, reshard, reshard_keys, trial, unsharded,
 };
 use crate::{
     cluster::{
@@ -15,7 +15,7 @@ use crate::{
     execute::{Executor, diagnostics::Level},
     session::Session,
 };
-use shardline_ddl::spec::NewForeignKey;
+use shardline_ddl::spec::RowCheck;
 pub(super) use shardline_ddl::spec::{SchemaChangeSpec, object};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
@@ -61,41 +61,55 @@ impl Session {
                     }
                     return Ok(());
                 }
+                PreparedDdl::Unsharded(alter) => {
+                    drop(catalog);
+                    return Box::pin(unsharded::run(self, *alter, ddl, deadline)).await;
+                }
+                PreparedDdl::Widen(tables) => {
+                    drop(catalog);
+                    for (table, clauses) in &tables {
+                        Box::pin(self.alter(table, clauses, deadline)).await?;
+                    }
+                    continue;
+                }
             };
             // The driver waits until this catalog snapshot is released.
             drop(catalog);
-            if self.apply_with_foreign_keys(*wanted, deadline).await? {
+            if self.check_and_apply(*wanted, deadline).await? {
                 return Ok(());
             }
         }
     }
 
-    /// Checks existing rows against new cross-shard foreign keys, and applies the change, while no
-    /// other session can write their tables.
-    async fn apply_with_foreign_keys(
+    /// Checks the existing rows and applies the change, while no other session can write them.
+    async fn check_and_apply(
         &mut self,
         mut wanted: SchemaChangeSpec,
         deadline: Instant,
     ) -> Result<bool, Failure> {
-        let keys = std::mem::take(&mut wanted.new_keys);
-        let names: BTreeSet<_> = keys.iter().flat_map(|key| key.tables.clone()).collect();
+        let checks = std::mem::take(&mut wanted.checks);
+        let names: BTreeSet<_> = checks.iter().flat_map(|check| check.tables.clone()).collect();
+        let read = wanted.blocks_writes.take().filter(|name| !names.contains(name));
         let written = names.into_iter().map(|name| LockedTable { name, writes: true });
-        let read = wanted.blocks_writes.take().map(|name| LockedTable { name, writes: false });
+        let read = read.map(|name| LockedTable { name, writes: false });
         let tables: Vec<_> = written.chain(read).collect();
         let locks = !tables.is_empty() && self.table_lock.is_none();
         if locks {
             self.lock_tables(&tables, false, None).await?;
         }
         let applied = async {
-            for NewForeignKey { orphans, error, .. } in keys {
+            for RowCheck { query, error, .. } in checks {
                 let was_checked = std::mem::replace(&mut self.views_inlined, true);
-                let found = Box::pin(self.rows(orphans.as_bytes())).await;
+                let found = Box::pin(self.rows(query.as_bytes())).await;
                 self.views_inlined = was_checked;
                 self.exec.commit_implicitly().await?;
                 self.sync_entered_shards();
-                if !found?.rows.is_empty() {
-                    return Err(error.into());
+                if let Some(value) = found?.rows.into_iter().flatten().next() {
+                    return Err(error(&String::from_utf8_lossy(&value.unwrap_or_default())).into());
                 }
+            }
+            if let Some(trial) = &wanted.trial {
+                Box::pin(trial::run(&mut self.exec, trial, &wanted.forward)).await?;
             }
             self.apply_with_index_tables(wanted, deadline).await
         };

@@ -230,13 +230,13 @@ fn retarget_create(
     Ok(inherited.unwrap_or(sql))
 }
 
-fn copy(exec: &Executor, kind: &str) -> TableName {
+pub(super) fn copy(exec: &Executor, kind: &str) -> TableName {
     let table = format!("{kind}_{}", exec.registration.id);
     TableName { database: OWN_SCHEMA.to_owned(), table }
 }
 
 /// Runs `made`, dropping the scratch tables or views in `copies` before and after it.
-async fn in_own_schema<T>(
+pub(super) async fn in_own_schema<T>(
     exec: &mut Executor,
     kind: &str,
     shard: ShardId,
@@ -265,7 +265,7 @@ async fn in_own_schema<T>(
 }
 
 /// Creates an empty copy of the table and returns its definition text.
-async fn make_copy(
+pub(super) async fn make_copy(
     exec: &mut Executor,
     shard: ShardId,
     table: &TableName,
@@ -347,7 +347,7 @@ pub(super) async fn definition_text(
     Ok(shardline_ddl::definition::without_counter(&format!("(\n{body}")))
 }
 
-fn not_found(what: &str) -> SqlError {
+pub(super) fn not_found(what: &str) -> SqlError {
     SqlError::not_supported(
         format!("cannot find the table name in this {what} statement"),
         "put the name directly after TABLE or ON",
@@ -355,7 +355,7 @@ fn not_found(what: &str) -> SqlError {
 }
 
 /// Replaces the copy's name with the real table's name in a server error.
-fn renamed(failure: Failure, copy: &TableName, table: &TableName) -> Failure {
+pub(super) fn renamed(failure: Failure, copy: &TableName, table: &TableName) -> Failure {
     match failure {
         Failure::Sql(mut error) if error.is_from_server() => {
             let text = error.message_text();

@@ -117,7 +117,7 @@ impl Session {
         Ok(keys.into_iter().find(|key| key.name.eq_ignore_ascii_case(&index.name)))
     }
 
-    async fn alter(
+    pub(super) async fn alter(
         &mut self,
         table: &TableName,
         clauses: &str,
@@ -138,7 +138,9 @@ impl Session {
         let Some(table) = catalog.table(&name.database, &name.table) else { return Ok(()) };
         for index in catalog.unique_global_indexes(table.id) {
             let Some(key) = self.shards_key(name, index).await? else { continue };
-            if !key.covers(&table.key_column_names()) {
+            // The ALTER TABLE for an earlier index may have dropped this one too.
+            let is_gone = !self.exec.catalog().is_global_index(index.table);
+            if is_gone || !key.covers(&table.key_column_names()) {
                 continue;
             }
             if key.is_unique {

@@ -3,20 +3,20 @@
 
 use super::dry_run;
 use crate::{
-    cluster::schema::{full_name, name_of, texts},
+    cluster::schema::{full_name, name_of},
     error::{SqlError, failure::Failure},
     execute::{Executor, diagnostics::Level},
     session::statements::{maintain, table_status::counts},
 };
 use shardline_ddl::{
-    clauses::AlterClauses,
     definition,
+    key_changes::{KeyChanges, renaming_back},
     mapping::{self, Shape},
     retarget::retarget,
-    spec::SchemaChangeSpec,
+    spec::{SchemaChangeSpec, Trial},
 };
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::Table,
     change::Change,
     details::{Constraints, DetailsChange},
     moves::DesiredState,
@@ -24,7 +24,7 @@ use shardline_model::{
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
-use shardline_router::plan::TableName;
+use shardline_router::{lexer::SqlMode, plan::TableName};
 
 /// A server rebuilds this many rows in about the time of a cutover.
 const SMALL_ROWS_MAX: u64 = 10_000;
@@ -33,10 +33,9 @@ const NOT_ONLINE: u16 = 1846;
 
 /// An ALTER TABLE that has passed its dry run.
 pub(super) struct Alteration<'a> {
-    pub(super) catalog: &'a Catalog,
-    pub(super) old: Shape<'a>,
-    pub(super) new: Shape<'a>,
-    pub(super) clauses: &'a AlterClauses,
+    pub(super) changes: KeyChanges<'a>,
+    /// The session's `sql_mode`.
+    pub(super) sql_mode: String,
     /// How far the job of an ASYNC statement runs.
     pub(super) until: Option<DesiredState>,
 }
@@ -58,43 +57,65 @@ pub(super) async fn has_more_rows(
 }
 
 impl Alteration<'_> {
-    /// Gives the change a shadow table if it needs one and can have one.
+    /// Gives the change a shadow table if it needs one and can have one. Otherwise, if a shard may
+    /// reject it after others have changed for good, has it tried on copies first.
     pub(super) async fn choose(
         &self,
         exec: &mut Executor,
         wanted: &mut SchemaChangeSpec,
     ) -> Result<(), Failure> {
-        let (table, mut is_large) = (self.old.table, true);
-        if self.until.is_none() {
-            if wanted.online || self.clauses.locks("EXCLUSIVE") {
-                return Ok(());
-            }
-            is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
-            // One shard may reject a change that the others cannot undo.
-            let is_risky = wanted.back.is_none() && self.catalog.shards.len() > 1;
-            if !(is_large || (is_risky && has_more_rows(exec, table, 0).await?)) {
-                return Ok(());
-            }
-            let names = (&name_of(table), &name_of(self.new.table));
-            let is_quick = wanted.first.is_empty()
-                && !dry_run::reads_all_rows(exec, self.catalog, names, &wanted.forward).await?;
-            if is_quick {
-                return Ok(());
-            }
+        if self.until.is_some() {
+            return self.add_shadow(exec, wanted);
         }
-        let reason = match self.shadow(exec, wanted).await? {
+        if wanted.online {
+            return Ok(());
+        }
+        let (catalog, table) = (self.changes.catalog, self.changes.old.table);
+        let is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
+        let is_risky = (wanted.back.is_none() || self.changes.may_lose_values())
+            && table.sharding().is_some()
+            && catalog.shards.len() > 1;
+        if !(is_large || (is_risky && has_more_rows(exec, table, 0).await?)) {
+            return Ok(());
+        }
+        let names = (&name_of(table), &name_of(self.changes.new.table));
+        let reads_rows = dry_run::reads_all_rows(exec, catalog, names, &wanted.forward).await?;
+        let is_slow = is_large && (reads_rows || !wanted.first.is_empty());
+        if is_slow && !self.changes.clauses.locks("EXCLUSIVE") {
+            self.add_shadow(exec, wanted)?;
+        }
+        if is_risky && reads_rows && wanted.shadow.is_none() {
+            let columns = table.columns.iter().filter(|column| !column.generated);
+            let columns = columns.map(|column| column.name.clone()).collect();
+            wanted.blocks_writes = Some(name_of(table));
+            wanted.trial =
+                Some(Trial { table: name_of(table), new_name: names.1.clone(), columns });
+        }
+        Ok(())
+    }
+
+    /// Adds the shadow table. Without one, fails if the statement forbids blocking the table.
+    fn add_shadow(
+        &self,
+        exec: &mut Executor,
+        wanted: &mut SchemaChangeSpec,
+    ) -> Result<(), Failure> {
+        let table = self.changes.old.table;
+        let reason = match self.shadow(exec.mode, wanted)? {
             Ok(shadow) => {
-                wanted.changes.push(self.constraints(self.new));
-                wanted.blocks_writes = self.clauses.locks("SHARED").then(|| name_of(table));
+                wanted.changes.push(self.constraints(self.changes.new));
+                wanted.blocks_writes = self.changes.clauses.locks("SHARED").then(|| name_of(table));
                 (wanted.shadow, wanted.online) = (Some(shadow), false);
                 return Ok(());
             }
             Err(reason) => reason,
         };
         if self.until.is_some()
-            || (is_large && (self.clauses.locks("NONE") || self.clauses.locks("SHARED")))
+            || self.changes.clauses.locks("NONE")
+            || self.changes.clauses.locks("SHARED")
         {
             let asked = self
+                .changes
                 .clauses
                 .lock
                 .as_ref()
@@ -106,22 +127,22 @@ impl Alteration<'_> {
             );
             return Err(SqlError::from_server(NOT_ONLINE, *b"0A000", text.into_bytes()).into());
         }
-        if is_large {
-            let text = format!("The table is blocked during this change, because {reason}");
-            exec.diagnostics.push(Level::Note, NOT_ONLINE, text);
-        }
+        let text = format!("The table is blocked during this change, because {reason}");
+        exec.diagnostics.push(Level::Note, NOT_ONLINE, text);
         Ok(())
     }
 
     /// Describes the shadow table, or why there can be none.
-    async fn shadow(
+    fn shadow(
         &self,
-        exec: &mut Executor,
+        mode: SqlMode,
         wanted: &SchemaChangeSpec,
     ) -> Result<Result<Shadow, String>, Failure> {
-        let (catalog, table) = (self.catalog, self.old.table);
+        let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         let has_checks = |text: &str| text.contains("` CHECK (");
-        let blocks = self.clauses.locks("SHARED") || self.clauses.locks("EXCLUSIVE");
+        let blocks =
+            self.changes.clauses.locks("SHARED") || self.changes.clauses.locks("EXCLUSIVE");
+        let renamings = Vec::from_iter(wanted.changes.iter().filter_map(renaming_back));
         let obstacles = [
             (blocks && self.until.is_some(), "a background job cannot keep the table locked"),
             (!catalog.has_all_details(), "the upgrade to cluster version 4 is not finalized"),
@@ -130,29 +151,29 @@ impl Alteration<'_> {
                 "a shard is joining the cluster",
             ),
             (!wanted.first.is_empty() || !wanted.behind.is_empty(), "it changes a global index"),
-            (wanted.changes.len() > 1, "it renames the table or sets AUTO_INCREMENT"),
             (
-                matches!(self.clauses.algorithm.as_deref(), Some("INSTANT" | "NOCOPY")),
+                wanted.changes.len() > 1 + renamings.len(),
+                "it renames the table or sets AUTO_INCREMENT",
+            ),
+            (
+                matches!(self.changes.clauses.algorithm.as_deref(), Some("INSTANT" | "NOCOPY")),
                 "its ALGORITHM forbids a copy",
             ),
             (
-                !exec.mode.is_mariadb() && (has_checks(self.old.text) || has_checks(self.new.text)),
+                !mode.is_mariadb()
+                    && (has_checks(self.changes.old.text) || has_checks(self.changes.new.text)),
                 "MySQL lets no two tables have CHECK constraints of the same name",
             ),
         ];
         if let Some((_, reason)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Ok(Err(reason.to_owned()));
         }
-        let shard = super::prepare::first_shard(catalog)?;
-        let mode = texts(exec.query_shard(shard, "SELECT @@sql_mode").await?);
-        let sql_mode =
-            mapping::conversion_mode(&mode.into_iter().flatten().flatten().collect::<String>());
-        let shapes = (self.old, self.new);
+        let shapes = (self.changes.old, self.changes.new);
         let (forward, reverse) = match mapping::mappings(
             catalog,
             shapes,
-            self.clauses,
-            (sql_mode.contains("STRICT_"), shardline_base::unix_s()),
+            self.changes.clauses,
+            (self.changes.is_strict, shardline_base::unix_s()),
         ) {
             Ok(found) => found,
             Err(reason) => return Ok(Err(reason)),
@@ -160,28 +181,30 @@ impl Alteration<'_> {
         let prefix = format!("shadow_{}_{}", table.id.0, catalog.epoch.0);
         let name =
             TableName { database: INTERNAL_DATABASE.to_owned(), table: Version::New.name(&prefix) };
-        let alter = retarget(&wanted.forward, exec.mode, &name, None);
+        let alter = retarget(&wanted.forward, mode, &name, None);
         let alter = alter.ok_or_else(|| SqlError::internal("the table name was not found"))?;
         let Table { database, name, columns, unique_keys, auto_increment, .. } = table.clone();
         let back = Change::ReplaceTable { database, name, columns, unique_keys, auto_increment };
+        let mut reverse_changes = renamings;
+        reverse_changes.extend([back, self.constraints(self.changes.old)]);
         let mut trial = catalog.clone();
         let reverts =
-            wanted.changes.iter().chain([&back]).all(|change| trial.apply(change).is_ok());
+            wanted.changes.iter().chain(&reverse_changes).all(|change| trial.apply(change).is_ok());
         Ok(Ok(Shadow {
             table: table.id,
             prefix,
             alter,
-            sql_mode,
+            sql_mode: mapping::conversion_mode(&self.sql_mode),
             forward,
             reverse: reverse.filter(|_| reverts),
-            reverse_changes: vec![back, self.constraints(self.old)],
+            reverse_changes,
             wish: self.until.unwrap_or(DesiredState::Finish),
         }))
     }
 
     fn constraints(&self, shape: Shape<'_>) -> Change {
-        let Table { database, name, .. } = self.old.table;
-        let foreign_keys = self.old.table.foreign_keys().to_vec();
+        let Table { database, name, .. } = self.changes.old.table;
+        let foreign_keys = self.changes.old.table.foreign_keys().to_vec();
         let all = Constraints { foreign_keys, ..definition::constraints(shape.text, database) };
         Change::ChangeDetails(
             Requires,

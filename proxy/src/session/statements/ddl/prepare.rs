@@ -10,8 +10,11 @@ use crate::{
     error::{SqlError, failure::Failure},
     session::Session,
 };
-use shardline_ddl::definition::{self, Key};
 pub(super) use shardline_ddl::spec::{of_objects, of_table, restarted};
+use shardline_ddl::{
+    definition::{self, Key},
+    key_changes::Widening,
+};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -31,6 +34,10 @@ pub(super) enum PreparedDdl {
     Answered,
     /// The statement only adds unique keys that need global indexes.
     Unique(TableName, Vec<Key>),
+    /// These index tables must be widened, and the statement prepared again.
+    Widen(Vec<Widening>),
+    /// The table must be on one shard for the statement.
+    Unsharded(Box<super::unsharded::UnshardedAlter>),
 }
 
 /// Placeholder for the collation that the servers report once they have created the database.

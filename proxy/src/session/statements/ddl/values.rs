@@ -6,10 +6,8 @@ use crate::{
     execute::Executor,
     session::statements::maintain,
 };
-use shardline_ddl::definition::column_line;
 use shardline_model::{
     catalog::{Table, TableKind},
-    key::KeyType,
     sql::quote_identifier,
 };
 use shardline_router::plan::TableName;
@@ -29,36 +27,6 @@ pub(super) fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlEr
   format!("shard key column '{name}' has ON UPDATE, which would leave updated rows on the wrong shard"),
   "remove ON UPDATE",
  )))
-}
-
-/// Rejects a new definition that could change the shard key values of existing rows.
-pub(super) fn check_key_stays(
-    table: &Table,
-    after: &Definition,
-    texts: (&str, &str),
-) -> Result<(), SqlError> {
-    for &place in table.sharding().iter().flat_map(|sharding| &sharding.key_columns) {
-        let old = &table.columns[place];
-        let new = after.columns.iter().position(|new| new.name.eq_ignore_ascii_case(&old.name));
-        let Some(new) = new else { continue };
-        // The catalog rejects types that are not valid for a shard key.
-        let types = KeyType::of_column(old).ok().zip(KeyType::of_column(&after.columns[new]).ok());
-        // Adding AUTO_INCREMENT would replace a 0 with a generated value.
-        let is_numbered = after.auto_increment == Some(new) && table.auto_increment != Some(place);
-        let is_regenerated = (old.generated || after.columns[new].generated)
-            && column_line(texts.0, &old.name) != column_line(texts.1, &old.name);
-        if is_numbered || is_regenerated || types.is_some_and(|(old, new)| !old.fits_into(&new)) {
-            return Err(SqlError::not_supported(
-                format!(
-                    "this change may alter the values of shard key column '{}' and leave rows on \
-                     the wrong shard",
-                    old.name
-                ),
-                "only widen the column's type, or create a new table and copy the rows",
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Rejects a new column that each shard would fill independently for the existing rows.

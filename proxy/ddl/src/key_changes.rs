@@ -1,0 +1,201 @@
+//! What an ALTER TABLE does to the columns of the shard key and of the global indexes. An index
+//! whose values stay as they are is kept, and its table is widened first if necessary.
+
+use crate::{
+    clauses::AlterClauses,
+    definition::{self, Key},
+    index_table,
+    mapping::{Shape, keeps_values},
+    spec::name_of,
+};
+use shardline_error::SqlError;
+use shardline_model::{
+    catalog::{Catalog, Column, Table},
+    change::Change,
+    global_index::{GlobalIndex, IndexPart},
+    key::KeyType,
+    placement::Placement,
+    renames::{KEY_CHANGES_VERSION, Renames},
+    version::Requires,
+};
+use shardline_router::plan::{ShardingClause, TableName};
+
+/// A table before and after an ALTER TABLE.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyChanges<'a> {
+    /// The catalog before the statement.
+    pub catalog: &'a Catalog,
+    /// The table before it.
+    pub old: Shape<'a>,
+    /// The table after it.
+    pub new: Shape<'a>,
+    /// The statement's clauses.
+    pub clauses: &'a AlterClauses,
+    /// Whether the statement fails if a value does not fit its new type.
+    pub is_strict: bool,
+}
+
+/// The ALTER TABLE clauses that widen an index table.
+pub type Widening = (TableName, String);
+
+impl KeyChanges<'_> {
+    pub(crate) fn pair(&self, name: &str) -> Option<(&Column, &Column)> {
+        self.old.table.column(name).zip(self.clauses.successor(self.new.table, name))
+    }
+
+    pub(crate) fn is_regenerated(&self, from: &Column, to: &Column) -> bool {
+        (from.generated || to.generated)
+            && definition::column_line(self.old.text, &from.name)
+                != definition::column_line(self.new.text, &to.name)
+    }
+
+    /// Whether the catalog can follow the statement's new names.
+    fn may_rename(&self) -> bool {
+        let old = self.old.table;
+        let is_free = |name: &str| {
+            old.column(name).is_none()
+                || self.clauses.renames.iter().any(|(from, _)| from.eq_ignore_ascii_case(name))
+        };
+        let mut renames = self.clauses.renames.iter().filter(|it| old.column(&it.0).is_some());
+        self.catalog.version >= KEY_CHANGES_VERSION && renames.all(|(_, to)| is_free(to))
+    }
+
+    /// Whether a column keeps its name, or the catalog can follow it to the new one.
+    fn follows(&self, from: &str, to: &str) -> bool {
+        from.eq_ignore_ascii_case(to) || self.may_rename()
+    }
+
+    /// Checks that every row keeps its shard key value.
+    ///
+    /// # Errors
+    /// A column of the shard key is dropped, or its values may change.
+    pub fn check_shard_key(&self) -> Result<(), SqlError> {
+        let old = self.old.table;
+        for name in old.key_column_names() {
+            let Some((from, to)) = self.pair(name) else {
+                return Err(SqlError::invalid_sharding(format!(
+                    "cannot drop column '{name}', which is in the shard key of table '{}'; choose \
+                     another key with ALTER TABLE .. SHARD BY first",
+                    old.name
+                )));
+            };
+            if !self.follows(&from.name, &to.name) {
+                return Err(SqlError::invalid_sharding(format!(
+                    "cannot rename shard key column '{name}' to '{}'; finalize any upgrade, and \
+                     drop a column with that name in a separate statement",
+                    to.name
+                )));
+            }
+            // The catalog rejects types that are not valid for a shard key.
+            let types = KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok());
+            let is_converted =
+                types.is_some_and(|(from, to)| !from.fits_into(&to)) && !self.keeps_keys(from, to);
+            if is_converted || self.is_regenerated(from, to) {
+                return Err(SqlError::not_supported(
+                    format!(
+                        "this change may alter the values of shard key column '{name}' and leave \
+                         rows on the wrong shard"
+                    ),
+                    "shard the table by another key or make it SINGLE, alter it, and shard it again",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether each value stays as it is or fails the statement, and compares as before.
+    pub(crate) fn keeps_keys(&self, from: &Column, to: &Column) -> bool {
+        let types = KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok());
+        keeps_values(from, to, self.is_strict)
+            && types.is_some_and(|(from, to)| from.colocates_with(&to))
+    }
+
+    /// Returns what the table of `index` needs if it can serve `key` after the statement: nothing,
+    /// or a widening. `None` if the index must be rebuilt.
+    pub fn keep(&self, index: &GlobalIndex, key: &Key) -> Option<Option<Widening>> {
+        let may_change = self.catalog.version >= KEY_CHANGES_VERSION;
+        for (at, (name, _)) in index.pairs().enumerate() {
+            let ((from, to), prefix) = (self.pair(name)?, index.part(at).prefix());
+            let is_same = (&from.column_type, &from.collation) == (&to.column_type, &to.collation);
+            let is_stored_alike = at >= index.columns.len()
+                || IndexPart::of(from, prefix) == IndexPart::of(to, prefix);
+            let stays = self.follows(&from.name, &to.name)
+                && (is_same || (may_change && is_stored_alike && self.keeps_keys(from, to)))
+                && (from.nullable || !to.nullable || at < index.columns.len());
+            if !stays || self.is_regenerated(from, to) {
+                return None;
+            }
+        }
+        let renames = Renames { columns: self.renamed_columns(), ..Renames::default() };
+        let now = renames.global_index(index);
+        let parts = now.columns.iter().enumerate().map(|(at, name)| (name, now.part(at).prefix()));
+        let is_same_key = key.parts.iter().map(|(name, prefix)| (name, *prefix)).eq(parts)
+            && (key.name == index.name || self.may_rename())
+            && renames.table(self.old.table).primary_key() == self.new.table.primary_key();
+        let own = self.catalog.table_by_id(index.table).filter(|_| is_same_key)?;
+        let mut clauses = Vec::new();
+        for (stored, (needed, _)) in own.columns.iter().zip(now.entry(self.new.table, "")?) {
+            if !stored.covers(&needed) {
+                let recoded = Column { collation: needed.collation.clone(), ..stored.clone() };
+                let mut types = [&needed, &recoded].into_iter();
+                let wide = types.find(|it| it.covers(stored) && it.covers(&needed))?;
+                clauses.push(format!("MODIFY {}", index_table::column_sql(wide)));
+            }
+        }
+        Some((!clauses.is_empty()).then(|| (name_of(own), clauses.join(", "))))
+    }
+
+    fn renamed_columns(&self) -> Vec<(String, String)> {
+        let pairs = self.old.table.columns.iter().filter_map(|column| self.pair(&column.name));
+        let renamed = pairs.filter(|(from, to)| from.name != to.name);
+        renamed.map(|(from, to)| (from.name.clone(), to.name.clone())).collect()
+    }
+
+    /// Returns the catalog change for the new names of columns and of these global indexes, which
+    /// precedes the new definition. `None` if neither the shard key nor an index is affected.
+    pub fn renaming(&self, global_indexes: Vec<(String, String)>) -> Option<Change> {
+        let old = self.old.table;
+        let renames = Renames { columns: self.renamed_columns(), global_indexes };
+        let mut indexes = self.catalog.global_indexes_of(old.id);
+        let matters = renames.table(old).key_column_names() != old.key_column_names()
+            || indexes.any(|index| renames.global_index(index) != **index);
+        (matters && self.may_rename()).then(|| {
+            Change::RenameInTable(Requires, old.database.clone(), old.name.clone(), renames)
+        })
+    }
+
+    /// Returns the clauses that shard the table as it is, before and after the statement. `None`
+    /// unless it is hashed, keeps its key columns and can stay in its colocation group.
+    pub fn sharding_clauses(&self) -> Option<[ShardingClause; 2]> {
+        let (old, new) = (self.old.table, self.new.table);
+        let group = old.group(self.catalog).filter(|_| !self.catalog.is_global_index(old.id))?;
+        let other = self.catalog.tables().find(|other| {
+            other.id != old.id && other.sharding().is_some_and(|it| it.group == group.id)
+        });
+        let types = new.key_types().ok().filter(|it| it.len() == group.key_types.len())?;
+        let may_stay = other.is_none()
+            || types.iter().zip(&group.key_types).all(|(new, known)| new.colocates_with(known));
+        let clause = |table: &Table| ShardingClause::Hash {
+            columns: table.key_column_names().into_iter().map(str::to_owned).collect(),
+            colocate: other.map(|other| name_of(other)),
+        };
+        (matches!(group.placement, Placement::Hash(_)) && may_stay).then(|| [old, new].map(clause))
+    }
+
+    /// Whether undoing the statement could leave other values than the rows had.
+    pub fn may_lose_values(&self) -> bool {
+        let mut pairs = self.old.table.columns.iter().filter_map(|it| self.pair(&it.name));
+        pairs.any(|(from, to)| !from.generated && !keeps_values(from, to, true))
+    }
+}
+
+/// Returns the change that undoes a [`KeyChanges::renaming`]; `None` for any other change.
+pub fn renaming_back(change: &Change) -> Option<Change> {
+    let Change::RenameInTable(_, database, table, renames) = change else { return None };
+    let back = |pairs: &[(String, String)]| {
+        pairs.iter().map(|(old, new)| (new.clone(), old.clone())).collect()
+    };
+    let renames =
+        Renames { columns: back(&renames.columns), global_indexes: back(&renames.global_indexes) };
+    Some(Change::RenameInTable(Requires, database.clone(), table.clone(), renames))
+}

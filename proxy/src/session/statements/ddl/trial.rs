@@ -1,0 +1,48 @@
+//! Tries an ALTER TABLE that cannot be undone on a copy of the rows. A shard that would reject it
+//! then does so before any shard has changed.
+
+use super::dry_run::{copy, in_own_schema, make_copy, not_found, renamed};
+use crate::{
+    cluster::schema::full_name,
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+    session::statements::maintain,
+};
+use shardline_backend::state::SqlLiteral;
+use shardline_ddl::{retarget::retarget, spec::Trial};
+use shardline_model::sql::quote_identifier;
+
+/// The mode in which rows are copied as they are.
+const EXACT_MODE: &[u8] = b"NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
+
+/// Runs the trial on each shard but the first, where the change itself runs before all others.
+///
+/// # Errors
+/// A server rejects the statement.
+pub(super) async fn run(exec: &mut Executor, trial: &Trial, sql: &[u8]) -> Result<(), Failure> {
+    let (table, now) = (&trial.table, &trial.new_name);
+    let (copy, moved) = (copy(exec, "trial"), copy(exec, "moved"));
+    let alter = retarget(sql, exec.mode, &copy, (table != now).then_some(&moved));
+    let alter = alter.ok_or_else(|| not_found("ALTER TABLE"))?;
+    let columns = Vec::from_iter(trial.columns.iter().map(|it| quote_identifier(it))).join(",");
+    let (from, to) = (full_name(table), full_name(&copy));
+    let fill = format!("INSERT INTO {to} ({columns}) SELECT {columns} FROM {from}");
+    let internal = |error: &dyn std::error::Error| SqlError::internal(error.to_string());
+    let exact = SqlLiteral::text(EXACT_MODE, None).map_err(|error| internal(&error))?;
+    let notes = std::mem::take(&mut exec.diagnostics);
+    for (shard, _) in maintain::asked_shards(exec).into_iter().skip(1) {
+        let tried = async |exec: &mut Executor| {
+            make_copy(exec, shard, table, &copy).await?;
+            let own = exec.state.clone();
+            exec.state.set_variable("sql_mode", exact.clone()).map_err(|it| internal(&it))?;
+            let filled = exec.query_shard(shard, &fill).await;
+            exec.state = own;
+            filled?;
+            exec.on_shard(shard, &alter).await.map(drop)
+        };
+        let tried = in_own_schema(exec, "TABLE", shard, &[&copy, &moved], tried).await;
+        tried.map_err(|failure| renamed(renamed(failure, &copy, table), &moved, now))?;
+    }
+    exec.diagnostics = notes;
+    Ok(())
+}

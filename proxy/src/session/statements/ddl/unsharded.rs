@@ -1,0 +1,66 @@
+//! Runs an ALTER TABLE that the shards cannot run side by side, such as one that converts the shard
+//! key. The table moves to one shard for it, and is sharded again afterwards.
+
+use super::reshard::{self, ReshardSpec};
+use crate::{
+    error::{SqlError, failure::Failure},
+    session::Session,
+};
+use shardline_router::plan::{Ddl, ShardingClause, TableName};
+use std::time::Instant;
+
+/// An ALTER TABLE that needs all rows of its table on one shard.
+pub(super) struct UnshardedAlter {
+    /// The table's name and sharding before the statement.
+    pub(super) before: (TableName, ShardingClause),
+    /// The same after it.
+    pub(super) after: (TableName, ShardingClause),
+    /// Why it cannot run on the sharded table.
+    pub(super) refusal: SqlError,
+}
+
+/// Fails with the statement's refusal if the table is too large to move within the statement.
+pub(super) async fn run(
+    session: &mut Session,
+    alter: UnshardedAlter,
+    ddl: &Ddl,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let single = (alter.before.0.clone(), ShardingClause::Single { shard: None });
+    let spec = ReshardSpec { table: &single.0, sharding: &single.1, background: false };
+    // The reshard would wait for the session's own lock.
+    if session.table_lock.is_some() || reshard::validate(&mut session.exec, spec).await.is_err() {
+        return Err(alter.refusal.into());
+    }
+    let altered = async {
+        distribute(session, &single, deadline).await?;
+        Box::pin(session.change_schema(ddl, deadline)).await
+    };
+    let altered = altered.await;
+    let (notes, back) = (
+        std::mem::take(&mut session.exec.diagnostics),
+        if altered.is_ok() { &alter.after } else { &alter.before },
+    );
+    let sharded = distribute(session, back, deadline).await;
+    session.exec.diagnostics = notes;
+    altered.and(sharded.map_err(|failure| {
+        match failure {
+            Failure::Sql(error) => SqlError::invalid_sharding(format!(
+                "table '{}' was altered, but is now on one shard: {}; run ALTER TABLE .. SHARD BY",
+                back.0.table,
+                error.message_text()
+            ))
+            .into(),
+            failure => failure,
+        }
+    }))
+}
+
+async fn distribute(
+    session: &mut Session,
+    (table, sharding): &(TableName, ShardingClause),
+    deadline: Instant,
+) -> Result<(), Failure> {
+    session.reshard(ReshardSpec { table, sharding, background: false }).await?;
+    Box::pin(session.drop_needless_indexes(table, deadline)).await
+}

@@ -1,0 +1,61 @@
+-- Functions with side effects inside expressions, over several rows and under conditions.
+#! loosely
+#! origins
+CREATE DATABASE side_effects;
+USE side_effects;
+CREATE TABLE item (id INT PRIMARY KEY, name VARCHAR(9), price DECIMAL(7,2)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE counter (name VARCHAR(9) PRIMARY KEY, n INT NOT NULL) /*!999999 SHARD BY HASH (name) */;
+INSERT INTO item VALUES (1, 'one', 1.50), (2, 'Two', NULL), (3, NULL, 3.25), (4, 'été', 4.00);
+INSERT INTO counter VALUES ('a', 0), ('b', 100), ('c', 200);
+CREATE FUNCTION draw(which VARCHAR(9)) RETURNS INT READS SQL DATA BEGIN UPDATE counter SET n = n + 1 WHERE name = which; RETURN (SELECT n FROM counter WHERE name = which); END;
+CREATE FUNCTION label(given VARCHAR(9)) RETURNS VARCHAR(20) READS SQL DATA RETURN CONCAT(draw('c'), '-', given);
+SELECT id, draw('a') + id AS n, CONCAT(draw('b'), '#', name) AS text FROM item ORDER BY id;
+SELECT id, draw('a') * price AS total, UPPER(label(name)) AS text FROM item ORDER BY id;
+SELECT id, IF(id % 2 = 0, draw('a'), draw('b')) AS n FROM item ORDER BY id;
+SELECT id, CASE WHEN price > 3 THEN draw('a') WHEN name = 'two' THEN draw('b') ELSE 0 END AS n FROM item ORDER BY id;
+SELECT id, COALESCE(name, label('none')) AS text, IFNULL(price, draw('a')) AS n FROM item ORDER BY id;
+SELECT id, id > 2 AND draw('a') > 0 AS both_, id > 2 OR draw('b') > 0 AS either FROM item ORDER BY id;
+SELECT id, draw('a') + 1 AS n FROM item WHERE id = 3;
+SELECT id, draw('a') AS n FROM item WHERE id > 9;
+SELECT * FROM counter ORDER BY name;
+SELECT IF(1 > 2, draw('a'), draw('b')) AS n, (SELECT draw('c')) AS m;
+SET @n = CASE WHEN 1 THEN draw('a') ELSE draw('b') END;
+INSERT INTO item (id, name) VALUES (IF(@n > 0, 1000 + draw('a'), draw('b')), label('new'));
+UPDATE item SET price = IF(price IS NULL, draw('b'), price) ORDER BY id;
+SELECT * FROM item ORDER BY id;
+BEGIN;
+SELECT id, draw('a') * 2 AS n FROM item ORDER BY id;
+ROLLBACK;
+SELECT * FROM counter ORDER BY name;
+
+-- A trigger does not hide the value of LAST_INSERT_ID(expr).
+CREATE TABLE lone (id INT PRIMARY KEY, n INT);
+INSERT INTO lone VALUES (1, 5);
+CREATE TRIGGER native AFTER UPDATE ON lone FOR EACH ROW SET @seen = NEW.n;
+CREATE TRIGGER logged AFTER UPDATE ON counter FOR EACH ROW UPDATE lone SET n = n + 1;
+CREATE FUNCTION next_id() RETURNS INT READS SQL DATA BEGIN UPDATE counter SET n = LAST_INSERT_ID(n + 1) WHERE name = 'b'; RETURN LAST_INSERT_ID(); END;
+UPDATE lone SET n = LAST_INSERT_ID(n + 1) WHERE id = 1;
+SELECT LAST_INSERT_ID() AS n;
+UPDATE counter SET n = LAST_INSERT_ID(n + 1) WHERE name = 'c';
+SELECT LAST_INSERT_ID() AS n;
+SELECT next_id() AS n;
+CREATE FUNCTION unmarked() RETURNS INT RETURN next_id();
+SELECT unmarked() AS n;
+CREATE FUNCTION labelled() RETURNS DECIMAL(7,1) again: LOOP IF next_id() % 3 > 0 THEN ITERATE again; END IF; RETURN 1.25; END LOOP;
+SELECT labelled() AS n;
+
+-- Safe update mode applies to writes whose triggers the proxy runs.
+CREATE TRIGGER removed AFTER DELETE ON counter FOR EACH ROW UPDATE lone SET n = n + 1 WHERE id = 1;
+DROP TRIGGER logged;
+SET sql_safe_updates = 1;
+#! error 1175
+DELETE FROM counter;
+#! error 1175
+DELETE FROM counter WHERE n > 0;
+DELETE FROM counter WHERE n < 0 LIMIT 1;
+DELETE FROM counter WHERE name = 'c';
+SET sql_safe_updates = 0;
+SELECT * FROM counter ORDER BY name;
+#! refused
+SELECT SUM(draw('a')) AS n FROM item;
+DROP DATABASE side_effects;
