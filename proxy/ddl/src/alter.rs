@@ -54,6 +54,26 @@ pub fn without_ignored_index_names(sql: &[u8], mode: SqlMode) -> Option<Vec<u8>>
     (edited.len() < sql.len()).then_some(edited)
 }
 
+/// Turns each `DROP CONSTRAINT` of a name that `is_index` into `DROP INDEX`; `None` if there is none.
+/// The shards have a global unique key as a plain index, which is no constraint.
+pub fn with_indexes_dropped(
+    sql: &[u8],
+    mode: SqlMode,
+    is_index: impl Fn(&str) -> bool,
+) -> Option<Vec<u8>> {
+    let tokens = Lexer::tokenize(sql, mode).ok()?;
+    let drops_index = |at: &usize| {
+        tokens.is_keyword(at - 1, "DROP")
+            && tokens.is_keyword(*at, "CONSTRAINT")
+            && tokens.identifier(after_if_exists(&tokens, at + 1)).is_some_and(|it| is_index(&it))
+    };
+    let mut edited = sql.to_vec();
+    for at in (1..tokens.len()).rev().filter(drops_index) {
+        edited.splice(tokens.get(at)?.span.range(), *b"INDEX");
+    }
+    (edited.len() < sql.len()).then_some(edited)
+}
+
 /// Turns the error of a job that copied a table into the one that the server's ALTER TABLE gives.
 pub fn error_of_job(text: &str, mode: SqlMode) -> SqlError {
     let parse = || {

@@ -62,7 +62,7 @@ pub(crate) async fn proxy(
             node.process.kill().await?;
             done.add("proxy killed");
         }
-        let plan = faults::plan(point, &mut random);
+        let plan = faults::plan(point, &hits, &mut random);
         node.restart_in(vec![("SHARDLINE_FAULTS".into(), plan.into())]).await?;
         let life = Duration::from_millis(random.between(LIFE_MS.0, LIFE_MS.1));
         let end = Instant::now() + life;

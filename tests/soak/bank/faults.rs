@@ -126,10 +126,10 @@ impl Hits {
 
 /// Builds `SHARDLINE_FAULTS` for one proxy lifetime: the faults that lead to `point`, then an
 /// error, a pause and a crash at it.
-pub(crate) fn plan(point: &'static str, random: &mut Random) -> String {
+pub(crate) fn plan(point: &'static str, hits: &Hits, random: &mut Random) -> String {
     let mut plan = provoked(point);
     // A proxy lives for seconds, and on a slow server it may reach a rare point only once.
-    let is_rare = ["commit.reader", "settle.after_fence"].contains(&point);
+    let is_rare = ["commit.reader", "settle.after_fence"].contains(&point) || hits.all(point) == 0;
     let first = random.between(1, 4).min(if is_rare { 1 } else { 4 });
     // Some pauses outlast a scan, so that others act meanwhile, and some what a commit waits.
     let pause_ms = [40, 300, 300, 2_700, 5_500][random.below(5) as usize];

@@ -202,14 +202,17 @@ async fn replicas_are_copied_when_the_log_is_gone() -> Result<()> {
 
     // One that is lost gets a copy too, by itself.
     let replica = world.servers("s1").await?.into_iter().nth(1).context("a replica")?;
-    let mut connection = world.connect(&replica).await?;
-    let stop = fixture::says(&mut connection, "STOP SLAVE").await?;
-    let open = match stop.contains("REPLICA") {
-        true => "SET GLOBAL super_read_only = OFF",
-        false => "SET GLOBAL gtid_strict_mode = OFF",
-    };
-    let own = [&stop, open, "INSERT INTO f.entry VALUES (1, 3000, 1)"];
-    sql::run(&mut connection, &own).await?;
+    // The supervisor may restart replication meanwhile, and close this connection for that.
+    wait::until("an errant write", Duration::from_secs(60), || async {
+        let mut connection = world.connect(&replica).await?;
+        let stop = fixture::says(&mut connection, "STOP SLAVE").await?;
+        let open = match stop.contains("REPLICA") {
+            true => "SET GLOBAL super_read_only = OFF",
+            false => "SET GLOBAL gtid_strict_mode = OFF",
+        };
+        sql::run(&mut connection, &[&stop, open, "REPLACE INTO f.entry VALUES (1, 3000, 1)"]).await
+    })
+    .await?;
     world.journal_says("was rebuilt from a copy of the primary").await?;
     world.healthy().await?;
     let seen = clients.finish().await?;

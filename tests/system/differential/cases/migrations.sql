@@ -93,6 +93,14 @@ INSERT INTO login VALUES (4, 'a', 4);
 #! error 1062
 UPDATE login SET token = 1 WHERE id = 4;
 
+-- A global unique key is a constraint.
+ALTER TABLE login ADD zone INT NOT NULL DEFAULT 0, ADD CONSTRAINT one_token UNIQUE (token, zone);
+#! mariadb
+#! error 1072
+ALTER TABLE login DROP zone;
+ALTER TABLE login DROP CONSTRAINT one_token, DROP CONSTRAINT token;
+UPDATE login SET token = 1;
+
 -- A row of a nontransactional table survives a duplicate of its new key.
 CREATE TABLE plain_rows (id INT PRIMARY KEY) ENGINE=MyISAM /*!999999 SHARD BY HASH (id) */;
 INSERT INTO plain_rows VALUES (1), (2), (3), (4), (5), (6);

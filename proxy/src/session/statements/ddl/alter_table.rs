@@ -71,6 +71,11 @@ pub(super) async fn prepare(
     let (sql, until) = clauses::without_async(sql, exec.mode);
     let unnamed = alter::without_ignored_index_names(sql, exec.mode);
     let sql = unnamed.as_deref().filter(|_| checks_foreign_keys(exec)).unwrap_or(sql);
+    let dropping = alter::with_indexes_dropped(sql, exec.mode, |name| {
+        catalog.global_index(old, name).is_some_and(|index| index.unique && !index.is_primary())
+            && old.foreign_keys().iter().all(|key| !key.name.eq_ignore_ascii_case(name))
+    });
+    let sql = dropping.as_deref().unwrap_or(sql);
     let own_key = old
         .has_row_id()
         .then(|| alter::before_primary_key(sql, exec.mode, &format!("DROP {ROW_ID}")))
@@ -216,6 +221,14 @@ impl Altered<'_> {
                     key.filter(|key| !key.is_unique).map(|key| unique::declared(index, key))
                 }
             };
+            // MariaDB does not drop a part of a unique key, but the shards have a plain one.
+            let is_dropped = |name: &&String| changes.clauses.successor(self.new, name).is_none();
+            if let Some(name) = index.columns.iter().find(is_dropped)
+                && key.as_ref().is_some_and(|key| key.parts.len() < index.columns.len())
+                && (index.unique && !index.is_primary() && mode.is_mariadb())
+            {
+                return Err(SqlError::no_such_key_column(name));
+            }
             if let Some(key) = &key
                 && let Some(widening) = changes.keep(index, key)
             {
