@@ -28,8 +28,11 @@ const WORDS: [(&str, &str); 7] = [
 const WAIT_FOR_ROOM: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE state IN \
      ('Waiting for someone to free space', 'Waiting for disk space')";
 /// MySQL's process list shows only that commits wait. Its error log says why, every 10 minutes.
+/// The table also has the entries from before the server started.
 const MYSQLS_WAIT_FOR_ROOM: &str = "SELECT IF(COUNT(*) = 0, 0, (SELECT COUNT(*) FROM \
-     performance_schema.error_log WHERE error_code = 'MY-000035' AND logged > NOW() - INTERVAL 11 MINUTE)) \
+     performance_schema.error_log WHERE error_code = 'MY-000035' AND logged > NOW() - INTERVAL \
+     (SELECT LEAST(660, variable_value + 0) FROM performance_schema.global_status \
+     WHERE variable_name = 'Uptime') SECOND)) \
      FROM information_schema.processlist WHERE state = 'waiting for handler commit' AND time >= 1";
 
 impl Dialect {
