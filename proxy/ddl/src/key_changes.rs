@@ -90,7 +90,10 @@ impl KeyChanges<'_> {
             let types = KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok());
             let is_converted =
                 types.is_some_and(|(from, to)| !from.fits_into(&to)) && !self.keeps_keys(from, to);
-            if is_converted || self.is_regenerated(from, to) {
+            // NULL is on the shard of 0 and '', but not on that of these types' implicit defaults.
+            let moves_nulls = !self.keeps_nulls(from, to)
+                && ["date", "datetime", "time", "timestamp", "enum"].contains(&to.type_name());
+            if is_converted || moves_nulls || self.is_regenerated(from, to) {
                 return Err(SqlError::not_supported(
                     format!(
                         "this change may alter the values of shard key column '{name}' and leave \
@@ -104,10 +107,17 @@ impl KeyChanges<'_> {
     }
 
     /// Whether each value stays as it is or fails the statement, and compares as before.
-    pub(crate) fn keeps_keys(&self, from: &Column, to: &Column) -> bool {
-        let types = KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok());
-        keeps_values(from, to, self.is_strict)
-            && types.is_some_and(|(from, to)| from.colocates_with(&to))
+    fn keeps_keys(&self, from: &Column, to: &Column) -> bool {
+        let compares_alike = match KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok()) {
+            Some((from, to)) => from.colocates_with(&to),
+            None => from.collation.is_some() && from.collation == to.collation,
+        };
+        compares_alike && keeps_values(from, to, self.is_strict)
+    }
+
+    /// Whether a NULL stays or fails the statement, instead of becoming a value.
+    pub fn keeps_nulls(&self, from: &Column, to: &Column) -> bool {
+        to.nullable || !from.nullable || (self.is_strict && to.type_name() != "timestamp")
     }
 
     /// Returns what the table of `index` needs if it can serve `key` after the statement: nothing,
@@ -120,6 +130,7 @@ impl KeyChanges<'_> {
             let is_stored_alike = at >= index.columns.len()
                 || IndexPart::of(from, prefix) == IndexPart::of(to, prefix);
             let stays = self.follows(&from.name, &to.name)
+                && self.keeps_nulls(from, to)
                 && (is_same || (may_change && is_stored_alike && self.keeps_keys(from, to)))
                 && (from.nullable || !to.nullable || at < index.columns.len());
             if !stays || self.is_regenerated(from, to) {
@@ -185,7 +196,10 @@ impl KeyChanges<'_> {
     /// Whether undoing the statement could leave other values than the rows had.
     pub fn may_lose_values(&self) -> bool {
         let mut pairs = self.old.table.columns.iter().filter_map(|it| self.pair(&it.name));
-        pairs.any(|(from, to)| !from.generated && !keeps_values(from, to, true))
+        pairs.any(|(from, to)| {
+            !(from.generated
+                || (keeps_values(from, to, self.is_strict) && self.keeps_nulls(from, to)))
+        })
     }
 }
 

@@ -194,16 +194,18 @@ fn mapping(
 /// Whether each value either arrives unchanged or is rejected.
 pub(crate) fn keeps_values(from: &Column, to: &Column, is_strict: bool) -> bool {
     let is_integer = |column: &Column| column.type_name().ends_with("int");
-    let is_text = |column: &Column| ["char", "varchar"].contains(&column.type_name());
+    let is_varying = |it: &Column| it.type_name() == "varchar" || it.type_name().ends_with("text");
+    let is_text =
+        [from, to].map(Column::type_name) == ["char"; 2] || (is_varying(from) && is_varying(to));
     // Even a strict mode cuts off trailing spaces, which a NO PAD collation does not ignore.
     let pads = |name: &String| !name.contains("nopad") && !name.contains("_0900_");
     let length = |column: &Column| {
         let digits = column.column_type.trim_matches(|it: char| !it.is_ascii_digit());
         digits.parse::<u32>().ok()
     };
-    let is_uncut = length(from) <= length(to) || to.collation.iter().all(pads);
-    let is_checked = (is_integer(from) && is_integer(to))
-        || (is_text(from) && from.type_name() == to.type_name() && is_uncut);
+    let is_uncut = length(from).zip(length(to)).is_some_and(|(from, to)| from <= to)
+        || to.collation.iter().all(pads);
+    let is_checked = (is_integer(from) && is_integer(to)) || (is_text && is_uncut);
     !from.generated && !to.generated && (to.covers(from) || (is_strict && is_checked))
 }
 

@@ -4,6 +4,7 @@
 use crate::{
     definition::Key,
     key_changes::KeyChanges,
+    mapping::keeps_values,
     spec::{RowCheck, full_name, name_of},
 };
 use shardline_error::SqlError;
@@ -22,13 +23,17 @@ impl KeyChanges<'_> {
         let (mut values, mut present) = (Vec::new(), Vec::new());
         for (name, prefix) in &key.parts {
             let (from, to) = self.predecessor(name)?;
-            let is_same = to.covers(from) || self.keeps_keys(from, to);
-            // A NULL in a column that becomes NOT NULL may be replaced.
-            let keeps_null = self.is_strict || to.nullable || !from.nullable;
-            if !is_same || !keeps_null || self.is_regenerated(from, to) {
+            let is_kept = to.covers(from) || keeps_values(from, to, self.is_strict);
+            if !is_kept || !self.keeps_nulls(from, to) || self.is_regenerated(from, to) {
                 return None;
             }
-            let column = quote_identifier(&from.name);
+            let mut column = quote_identifier(&from.name);
+            if let Some(collation) =
+                to.collation.as_ref().filter(|_| to.collation != from.collation)
+            {
+                let charset = collation.split('_').next()?;
+                column = format!("(CONVERT({column} USING {charset}) COLLATE {collation})");
+            }
             present.push(format!("{column} IS NOT NULL"));
             values.push(if *prefix == 0 { column } else { format!("LEFT({column},{prefix})") });
         }

@@ -93,6 +93,36 @@ INSERT INTO login VALUES (4, 'a', 4);
 #! error 1062
 UPDATE login SET token = 1 WHERE id = 4;
 
+-- A non-strict mode turns NULL into a value, which a global index must then have.
+CREATE TABLE badge (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE, about TEXT, spare INT, UNIQUE (about(5))) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO badge VALUES (1, 'a', 'first', 0), (2, NULL, NULL, 0), (3, 'c', 'third', 0), (6, NULL, NULL, 0);
+SET sql_mode = '';
+#! error 1062
+ALTER TABLE badge MODIFY code VARCHAR(9) NOT NULL;
+DELETE FROM badge WHERE id = 6 AND code IS NULL;
+#! cluster
+ALTER TABLE badge MODIFY code VARCHAR(9) NOT NULL;
+#! plain
+ALTER TABLE badge MODIFY code VARCHAR(9) NOT NULL;
+SET sql_mode = DEFAULT;
+#! error 1062
+INSERT INTO badge (id, code) VALUES (4, '');
+#! cluster
+ALTER TABLE badge DROP spare, MODIFY about MEDIUMTEXT;
+#! plain
+ALTER TABLE badge DROP spare, MODIFY about MEDIUMTEXT;
+#! error 1062
+INSERT INTO badge VALUES (5, 'e', 'firstly');
+DELETE FROM badge WHERE id = 2;
+#! cluster
+ALTER TABLE badge ADD spare INT, MODIFY code VARCHAR(9) COLLATE utf8mb4_bin NOT NULL;
+#! plain
+ALTER TABLE badge ADD spare INT, MODIFY code VARCHAR(9) COLLATE utf8mb4_bin NOT NULL;
+INSERT INTO badge (id, code) VALUES (8, 'A');
+#! error 1062
+ALTER TABLE badge DROP spare, MODIFY code VARCHAR(9) COLLATE utf8mb4_general_ci NOT NULL;
+SELECT * FROM badge ORDER BY id;
+
 -- A global unique key is a constraint.
 ALTER TABLE login ADD zone INT NOT NULL DEFAULT 0, ADD CONSTRAINT one_token UNIQUE (token, zone);
 #! mariadb

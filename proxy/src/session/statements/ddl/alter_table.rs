@@ -266,9 +266,9 @@ impl Altered<'_> {
             trial.apply(change).map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
         }
         for (key, before) in keys {
-            if wanted.back.is_none()
+            if (wanted.back.is_none() || changes.may_lose_values())
                 && key.is_unique
-                && !before.is_some_and(|before| self.stays_unique(before, &key))
+                && !before.is_some_and(|before| self.stays_unique(changes, before, &key))
                 && !self.is_empty_key(&key)
             {
                 wanted.checks.push(changes.duplicates(&key).ok_or_else(|| SqlError::not_supported(
@@ -276,7 +276,7 @@ impl Altered<'_> {
                         "unique key '{}' must be checked across shards, and this statement could not be undone if it found duplicates",
                         key.name
                     ),
-                    "drop or rename columns in a separate statement",
+                    "drop, rename or convert columns in a separate statement, and use a strict SQL mode",
                 ))?);
             }
             let index = global_index::described(self.new, &key, &self.new.key_column_names())?;
@@ -295,7 +295,7 @@ impl Altered<'_> {
     }
 
     /// Whether every value of a unique index stays as it is, so that no duplicate can arise.
-    fn stays_unique(&self, before: &GlobalIndex, key: &Key) -> bool {
+    fn stays_unique(&self, changes: &KeyChanges<'_>, before: &GlobalIndex, key: &Key) -> bool {
         let fits = |(at, (name, prefix)): (usize, &(String, u32))| {
             let Some((old, new)) = self.old.column(&before.columns[at]).zip(self.new.column(name))
             else {
@@ -304,6 +304,7 @@ impl Altered<'_> {
             let types = KeyType::of_column(old).ok().zip(KeyType::of_column(new).ok());
             let is_same = (&old.column_type, &old.collation) == (&new.column_type, &new.collation);
             *prefix == before.part(at).prefix()
+                && changes.keeps_nulls(old, new)
                 && (is_same || types.is_some_and(|(old, new)| old.fits_into(&new)))
         };
         key.parts.len() == before.columns.len() && key.parts.iter().enumerate().all(fits)
