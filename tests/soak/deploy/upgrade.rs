@@ -9,6 +9,7 @@ use super::{
 };
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use shardline_model::version::ClusterVersion;
 use shardline_tests::{released, sql, timing, wait};
 use std::fs;
 
@@ -110,7 +111,7 @@ async fn upgrade(hosts: &Hosts) -> Result<()> {
     ensure!(json(hosts, "status")?["clusterVersion"]["active"] == 1, "it finalized by itself");
 
     an_old_node_blocks_finalization(hosts, &old).await?;
-    ensure!(json(hosts, "cluster finalize --yes")?["active"] == 6);
+    ensure!(json(hosts, "cluster finalize --yes")?["active"] == ClusterVersion::CURRENT.0);
     let refused = hosts.operator(&["cluster", "rollback", "--yes"])?;
     let said = String::from_utf8_lossy(&refused.stderr);
     ensure!(refused.status.code() == Some(5) && said.contains("only version 1"), "{said}");
