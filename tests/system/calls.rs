@@ -100,9 +100,8 @@ async fn what_would_see_one_shard_is_refused(client: &mut Conn) -> Result<()> {
         "CREATE TABLE u (k INT PRIMARY KEY, who VARCHAR(80) DEFAULT (USER()))",
         "LOAD DATA LOCAL INFILE 'x' INTO TABLE t (k) SET v = (SELECT COUNT(*) FROM w)",
         "CREATE TABLE u (at DATETIME ON UPDATE NOW() PRIMARY KEY) SHARD BY HASH (at)",
-        "ALTER TABLE t ADD serial INT NOT NULL AUTO_INCREMENT, ADD KEY (serial)",
         "ALTER TABLE copies ADD u CHAR(36) DEFAULT (UUID())",
-        "ALTER TABLE t RENAME COLUMN k TO v, RENAME COLUMN v TO k",
+        "ALTER TABLE t DROP k",
         "SET completion_type = 1",
     ] {
         let error = sql::error_of(client, statement).await?;

@@ -205,10 +205,10 @@ async fn keys_that_are_wider_than_their_groups_first_one_move() -> Result<()> {
         "INSERT INTO d.beside VALUES (100000), (200001), (300002), (400003), (500004), (600005)",
     ];
     sql::run(&mut client, &made).await?;
-    for changed in ["SMALLINT NOT NULL", "INT UNSIGNED NOT NULL", "INT NOT NULL AUTO_INCREMENT"] {
-        let alter = format!("ALTER TABLE d.beside MODIFY id {changed}");
-        ensure!(sql::error_of(&mut client, &alter).await? == 1235, "{alter}");
-    }
+    let narrower = "ALTER TABLE d.beside MODIFY id SMALLINT NOT NULL";
+    ensure!(sql::error_of(&mut client, narrower).await? == 1264);
+    let unsigned = "ALTER TABLE d.beside MODIFY id INT UNSIGNED NOT NULL AUTO_INCREMENT";
+    sql::run(&mut client, &[unsigned]).await?;
     let moved = async |slots, to| {
         let units = ["--table", "d.narrow", "--slots", slots, "--to", to, "--until", "finished"];
         ends_with(&cluster, 0, &[&["rebalance", "start"][..], &units].concat()).await
