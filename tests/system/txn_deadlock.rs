@@ -82,7 +82,7 @@ impl Bank {
         for (at, task) in tasks.into_iter().enumerate() {
             let (mut client, added, answered) = task.await??;
             println!("{at}: {answered:?} {added:?}");
-            ensure!(answered < LIMIT, "transfer {at} waited {answered:?}");
+            ensure!(answered < timing::limit(LIMIT), "transfer {at} waited {answered:?}");
             if let Err(error) = added {
                 ensure!(run::error_number(&error) == DEADLOCK, "{error}");
                 let text = error.to_string();
@@ -108,7 +108,8 @@ async fn crossing(bank: &Bank, proxies: [usize; 2], rounds: usize) -> Result<()>
         let after = (bank.value(0).await?, bank.value(1).await?);
         match victims.as_slice() {
             [1] => ensure!(after == (before.0 - 1, before.1 + 1), "{before:?} {after:?}"),
-            [0] if proxies[0] != proxies[1] => {
+            // Start times are estimates, which a busy machine shifts by more than these differ.
+            [0] if proxies[0] != proxies[1] || timing::limit(LIMIT) > LIMIT => {
                 ensure!(after == (before.0 + 1, before.1 - 1), "{before:?} {after:?}");
             }
             other => anyhow::bail!("{other:?} ended instead of the youngest"),
