@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 
 const NO_SUCH_TABLE: u16 = 1146;
+/// With GTIDs, MySQL refuses to lock transactional and nontransactional tables in one statement.
+const MIXED_ENGINES: u16 = 1785;
 
 /// Why a step failed on a shard.
 pub(super) enum ShardFailure {
@@ -43,7 +45,7 @@ pub(super) enum Direction {
 
 /// Locks on a schema change's tables, on all shards except joining ones.
 pub(super) struct Locks {
-    shards: Vec<(ShardId, ControlConnection)>,
+    shards: Vec<(ShardId, Vec<ControlConnection>)>,
     tables: bool,
 }
 
@@ -66,14 +68,13 @@ impl Locks {
             if !names.is_empty() {
                 connection.query(LOCK_WAIT).await?;
                 match connection.query(&sql).await {
-                    // A table is missing on this shard, so nothing can be using it.
-                    Err(error) if error.number() == Some(NO_SUCH_TABLE) => {
-                        lock_those_there(&mut connection, &tables).await?;
+                    Err(error) if matches!(error.number(), Some(NO_SUCH_TABLE | MIXED_ENGINES)) => {
+                        return Ok((*shard, lock_by_engine(control, *shard, &tables).await?));
                     }
                     locked => drop(locked?),
                 }
             }
-            Ok::<_, ControlError>((*shard, connection))
+            Ok::<_, ControlError>((*shard, vec![connection]))
         });
         let mut locks = Locks { shards: Vec::new(), tables: !names.is_empty() };
         let mut failed = None;
@@ -113,7 +114,7 @@ impl Locks {
     /// Releases the locks. Connections that locked are closed: their lock timeout was changed.
     pub(super) async fn release(self) {
         let tables = self.tables;
-        let given = self.shards.into_iter().map(|(_, mut connection)| async move {
+        let given = self.shards.into_iter().flat_map(|it| it.1).map(|mut connection| async move {
             if tables {
                 let _ = connection.query("UNLOCK TABLES").await;
             } else {
@@ -128,26 +129,33 @@ fn write_lock((database, table): (&str, &str)) -> String {
     format!("{}.{} WRITE", quote_identifier(database), quote_identifier(table))
 }
 
-/// Locks those of `tables` that exist on the shard.
-async fn lock_those_there(
-    connection: &mut ControlConnection,
+/// Locks those of `tables` that exist on the shard, with one connection for each storage engine.
+/// Nothing can be using a missing table.
+async fn lock_by_engine(
+    control: &Control,
+    shard: ShardId,
     tables: &[(&str, &str)],
-) -> Result<(), ControlError> {
-    let mut there = Vec::new();
+) -> Result<Vec<ControlConnection>, ControlError> {
+    let mut engines = BTreeMap::<String, Vec<String>>::new();
     for (database, table) in tables {
         let sql = format!(
-            "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+            "SELECT IFNULL(engine, '') FROM information_schema.tables \
+             WHERE table_schema = {} AND table_name = {}",
             utf8_literal(database),
             utf8_literal(table)
         );
-        if first_text(&connection.query(&sql).await?, 0).is_some_and(|count| count != "0") {
-            there.push(write_lock((database, table)));
+        if let Some(engine) = first_text(&control.query(shard, &sql).await?, 0) {
+            engines.entry(engine).or_default().push(write_lock((database, table)));
         }
     }
-    if !there.is_empty() {
-        connection.query(&format!("LOCK TABLES {}", there.join(", "))).await?;
+    let mut connections = Vec::new();
+    for locks in engines.values() {
+        let mut connection = control.connection(shard).await?;
+        connection.query(LOCK_WAIT).await?;
+        connection.query(&format!("LOCK TABLES {}", locks.join(", "))).await?;
+        connections.push(connection);
     }
-    Ok(())
+    Ok(connections)
 }
 
 /// Returns the shards that have the full schema: all except joining ones.

@@ -142,7 +142,6 @@ UPDATE plain_rows SET id = 1 WHERE id = 3;
 UPDATE plain_rows SET id = 1 WHERE id = 4;
 UPDATE plain_rows SET id = id + 10 WHERE id > 4;
 SELECT id FROM plain_rows ORDER BY id;
-DROP TABLE plain_rows;
 
 -- A procedure selects a database on the connection that has the temporary table.
 CREATE PROCEDURE peek() SELECT COUNT(*) AS n FROM member;
