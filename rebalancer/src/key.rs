@@ -3,7 +3,9 @@
 
 use crate::error::MoveError;
 use shardline_binlog::{Value, undo::SqlType};
-use shardline_model::key::{KeyCharset, KeyCollation, KeyPart, KeyType, KeyUse, Literal};
+use shardline_model::key::{
+    KeyCharset, KeyCollation, KeyPart, KeyType, KeyUse, Literal, whole_number,
+};
 use std::borrow::Cow;
 
 /// Bytes of a UUID in a row image.
@@ -20,7 +22,7 @@ pub(crate) fn canonical_part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPar
         {
             bytes = rest;
         }
-        return Some(KeyPart::Text(bytes.to_vec())).filter(|part| key_type.holds(part));
+        return Some(KeyPart::Text(bytes.to_vec()));
     }
     if let KeyType::Binary { .. } = key_type {
         return key_type.canonical(&Literal::Bytes(Cow::Borrowed(stored)), KeyUse::Store).ok();
@@ -39,9 +41,12 @@ pub(crate) fn canonical_part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPar
     let literal = match key_type {
         KeyType::Integer { .. } | KeyType::Enum(..) => Literal::Integer(text.parse().ok()?),
         KeyType::Decimal { .. } => Literal::Decimal(Cow::Borrowed(text)),
-        KeyType::Text { .. } | KeyType::Collated(..) | KeyType::Uuid => {
-            Literal::Text(Cow::Borrowed(text))
+        // A TEXT column can hold more characters than its key type guarantees.
+        KeyType::Text { .. } => {
+            return key_type.canonical(&Literal::Text(Cow::Borrowed(text)), KeyUse::Compare).ok();
         }
+        KeyType::Collated(..) | KeyType::Uuid => Literal::Text(Cow::Borrowed(text)),
+        KeyType::Numeric(..) => return text.parse().ok().map(whole_number),
         KeyType::Binary { .. } => return None,
         KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } | KeyType::Timestamp(_) => {
             Literal::Temporal(Cow::Borrowed(text))
@@ -64,7 +69,9 @@ pub(crate) fn selected_bytes(value: &Value) -> Option<Cow<'_, [u8]>> {
         Value::DateTime(moment) => text(moment.to_string()),
         Value::Timestamp(moment) => text(moment.to_string()),
         Value::Bytes(bytes) => Some(Cow::Borrowed(bytes)),
-        Value::Null | Value::Float(_) | Value::Double(_) | Value::Json(_) => None,
+        Value::Float(number) => text(f64::from(*number).to_string()),
+        Value::Double(number) => text(number.to_string()),
+        Value::Null | Value::Json(_) => None,
     }
 }
 

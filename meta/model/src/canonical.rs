@@ -63,7 +63,7 @@ impl KeyType {
                 _ => None,
             }
             .map(|position| KeyPart::Integer(position as i128)),
-            KeyType::Timestamp(_) => None,
+            KeyType::Timestamp(_) | KeyType::Numeric(..) => None,
             KeyType::Uuid => match literal {
                 Literal::Text(text) => uuid::parse(text).map(|bytes| KeyPart::Bytes(bytes.into())),
                 Literal::Bytes(bytes) => {
@@ -86,7 +86,10 @@ impl KeyType {
     /// As for [`KeyType::canonical`].
     pub fn canonical_in_utc(&self, literal: &Literal<'_>) -> Result<KeyPart, KeyError> {
         let number = match (self, literal) {
-            (KeyType::Timestamp(_) | KeyType::Enum(..), Literal::Integer(number)) => Some(*number),
+            (
+                KeyType::Timestamp(_) | KeyType::Enum(..) | KeyType::Numeric(..),
+                Literal::Integer(number),
+            ) => Some(*number),
             (KeyType::Timestamp(_), Literal::Text(text) | Literal::Temporal(text)) => {
                 temporal::unix_seconds(text).map(i128::from)
             }

@@ -9,9 +9,12 @@ use crate::{
         YEAR_MIN,
     },
     server_collation::ServerCollation,
-    version::Requires,
+    version::{ClusterVersion, Requires},
 };
 use smallvec::SmallVec;
+
+/// From this version on, a shard key may have a type that [`KeyType::of_column`] refuses.
+pub(crate) const ANY_KEY_VERSION: ClusterVersion = ClusterVersion(8);
 
 /// Why a column cannot be a shard key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,10 +29,42 @@ pub struct KeyTypeError {
 }
 
 impl KeyType {
-    /// Returns the key type of a column.
+    /// Returns the key type that places the rows of a table that is sharded by `column`.
     ///
     /// # Errors
     /// The column's type cannot be a shard key.
+    pub fn of_shard_key(column: &Column) -> Result<KeyType, KeyTypeError> {
+        KeyType::of_column(column).or_else(|error| {
+            let column_type = column.column_type.trim().to_ascii_lowercase();
+            let parsed = TypeText::parse(&column_type);
+            let length = match parsed.name {
+                "tinytext" | "tinyblob" => (1 << 8) - 1,
+                "text" | "blob" => (1 << 16) - 1,
+                "mediumtext" | "mediumblob" => (1 << 24) - 1,
+                "longtext" | "longblob" => u32::MAX,
+                _ => parsed.numbers.first().copied().unwrap_or(1),
+            };
+            let string = |chars_max| string(column.collation.as_deref(), chars_max, false).ok();
+            match parsed.name {
+                "varchar" => string(length),
+                // The limit is in bytes, and a character takes up to 4.
+                "tinytext" | "text" | "mediumtext" | "longtext" => string(length / 4),
+                "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => {
+                    Some(KeyType::Binary { bytes_max: length, fixed: false })
+                }
+                "float" | "double" | "real" | "decimal" | "numeric" | "bit" | "set" => {
+                    Some(KeyType::Numeric(Requires, column.column_type.clone()))
+                }
+                _ => None,
+            }
+            .ok_or(error)
+        })
+    }
+
+    /// Returns the key type of a column, if that describes exactly which values the column stores.
+    ///
+    /// # Errors
+    /// The column has another type.
     pub fn of_column(column: &Column) -> Result<KeyType, KeyTypeError> {
         let refuse = |reason: String, fix: &str| {
             Err(KeyTypeError { column: column.name.clone(), reason, fix: fix.to_owned() })
@@ -76,13 +111,8 @@ impl Column {
 
 fn fix_for(type_name: &str) -> &'static str {
     match type_name {
-        "float" | "double" | "real" => "declare it DECIMAL or an integer type",
-        "set" | "tinytext" | "text" | "mediumtext" | "longtext" | "json" => "declare it VARCHAR",
-        "tinyblob" | "blob" | "mediumblob" | "longblob" | "bit" => "declare it VARBINARY",
         "inet4" | "inet6" => "declare it VARBINARY(16)",
-        _ => {
-            "choose a column of an integer, DECIMAL, CHAR, VARCHAR, BINARY, VARBINARY, DATE, DATETIME, TIMESTAMP, TIME, ENUM or UUID type"
-        }
+        _ => "choose a column of a numeric, string, date or time type, or a generated column",
     }
 }
 
@@ -141,7 +171,10 @@ fn text(parsed: &TypeText<'_>, name: Option<&str>) -> Result<KeyType, Refused> {
             "declare it VARCHAR(1024) or shorter",
         ));
     }
-    let padded_char = parsed.name == "char";
+    string(name, chars_max, parsed.name == "char")
+}
+
+fn string(name: Option<&str>, chars_max: u32, padded_char: bool) -> Result<KeyType, Refused> {
     match name.and_then(collation::of_name) {
         // Servers compare a NO PAD CHAR without padding, but sort it with padding.
         Some((_, KeyCollation::NopadBin)) if padded_char => {}
@@ -250,8 +283,8 @@ mod tests {
 
     #[test]
     fn refusals_say_the_fix() {
-        let text = |column: &Column| KeyType::of_column(column).unwrap_err().to_string();
-        assert!(text(&column("decimal(65,30)", None)).contains("38 digits"));
+        let text = |column: &Column| KeyType::of_shard_key(column).unwrap_err().to_string();
+        assert!(text(&column("inet6", None)).contains("VARBINARY(16)"));
         assert!(
             KeyType::of_column(&Column { nullable: true, ..column("timestamp", None) }).is_ok()
         );

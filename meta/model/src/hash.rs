@@ -7,6 +7,7 @@
 //! |---|---|
 //! | integer, YEAR | decimal digits, with `-` if negative: `0`, `-17` |
 //! | ENUM, TIMESTAMP | as an integer: the value's position, or Unix time in whole seconds |
+//! | FLOAT, DOUBLE, BIT, SET, DECIMAL of over 38 digits | as an integer: [`crate::key::whole_number`] of the value as a DOUBLE |
 //! | DECIMAL(p,s) | digits with all `s` fractional digits: `-0.50` |
 //! | text `_bin` | the bytes: UTF-8, or latin1 for latin1; no trailing spaces under PAD SPACE |
 //! | text `general_ci` | two big-endian bytes for each character's weight |

@@ -12,8 +12,7 @@ use std::{cmp::Ordering, fmt};
 
 /// The properties of a shard-key column's type that placement depends on.
 ///
-/// Types not listed here (FLOAT, JSON, TEXT) cannot be shard keys. A NULL is placed like the type's
-/// [`KeyType::null_substitute`].
+/// A NULL is placed like the type's [`KeyType::null_substitute`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum KeyType {
     /// TINYINT to BIGINT, YEAR, BOOL.
@@ -32,7 +31,7 @@ pub enum KeyType {
         /// Whether the column is UNSIGNED.
         unsigned: bool,
     },
-    /// CHAR and VARCHAR under a collation that this crate implements.
+    /// CHAR, VARCHAR and TEXT under a collation that this crate implements.
     Text {
         /// The column's character set.
         charset: KeyCharset,
@@ -43,7 +42,7 @@ pub enum KeyType {
         /// CHAR: trailing spaces are not stored.
         padded_char: bool,
     },
-    /// VARBINARY(n) and BINARY(n).
+    /// VARBINARY(n), BINARY(n) and BLOB.
     Binary {
         /// Length in bytes.
         bytes_max: u32,
@@ -64,13 +63,24 @@ pub enum KeyType {
     },
     /// MariaDB's UUID.
     Uuid,
-    /// CHAR and VARCHAR under any other collation.
+    /// CHAR, VARCHAR and TEXT under any other collation.
     Collated(Requires<3>, CollatedType),
     /// ENUM with these values. The key is the value's position, from 1.
     Enum(Requires<4>, Vec<String>),
     /// TIMESTAMP. The key is Unix time in whole seconds. A literal depends on the session's time
     /// zone, so only a server can compute its key.
     Timestamp(Requires<4>),
+    /// Another type with a numeric value, as declared: FLOAT, DOUBLE, BIT, SET or a long DECIMAL.
+    /// The key is [`whole_number`] of the value, which only a server can compute from a literal.
+    Numeric(Requires<8>, String),
+}
+
+/// The largest key of a [`KeyType::Numeric`].
+pub(crate) const WHOLE_MAX: i64 = 1_000_000_000_000_000;
+
+/// Returns the key of a [`KeyType::Numeric`] value: rounded down, and clamped to 10^15.
+pub fn whole_number(value: f64) -> KeyPart {
+    KeyPart::Integer((value.floor() as i64).clamp(-WHOLE_MAX, WHOLE_MAX).into())
 }
 
 /// A string column whose collation's weights come from the servers.
@@ -93,9 +103,9 @@ impl CollatedType {
 
 /// Maximum precision of a DECIMAL key; the most digits that fit an `i128`.
 pub const DECIMAL_DIGITS_MAX: u8 = 38;
-/// Maximum length of a string key, in characters.
+/// Maximum length of a CHAR or VARCHAR whose values the proxy compares, in characters.
 pub const TEXT_CHARS_MAX: u32 = 1_024;
-/// Maximum length of a binary key, in bytes.
+/// The same for BINARY and VARBINARY, in bytes.
 pub const BINARY_BYTES_MAX: u32 = 3_072;
 /// The smallest YEAR accepted as a key. 0000 is rejected, and 1 or 2 digits denote a different
 /// year. No other integer type has a positive minimum.
@@ -228,6 +238,7 @@ impl KeyType {
             | (KeyType::Timestamp(_), KeyType::Timestamp(_))
             | (KeyType::Uuid, KeyType::Uuid) => true,
             (KeyType::Enum(_, a), KeyType::Enum(_, b)) => a.starts_with(b) || b.starts_with(a),
+            (KeyType::Numeric(_, a), KeyType::Numeric(_, b)) => a == b,
             (KeyType::Decimal { scale: a, .. }, KeyType::Decimal { scale: b, .. })
             | (KeyType::DateTime { fsp: a }, KeyType::DateTime { fsp: b })
             | (KeyType::Time { fsp: a }, KeyType::Time { fsp: b }) => a == b,
@@ -253,7 +264,8 @@ impl KeyType {
                 | KeyType::Uuid
                 | KeyType::Collated(..)
                 | KeyType::Enum(..)
-                | KeyType::Timestamp(_),
+                | KeyType::Timestamp(_)
+                | KeyType::Numeric(..),
                 _,
             ) => false,
         }
@@ -306,9 +318,10 @@ impl KeyType {
     /// Returns the value that stands for NULL in placements: 0, the empty string or the first date.
     pub fn null_substitute(&self) -> KeyPart {
         match self {
-            KeyType::Integer { .. } | KeyType::Enum(..) | KeyType::Timestamp(_) => {
-                KeyPart::Integer(0)
-            }
+            KeyType::Integer { .. }
+            | KeyType::Enum(..)
+            | KeyType::Timestamp(_)
+            | KeyType::Numeric(..) => KeyPart::Integer(0),
             KeyType::Decimal { .. } => KeyPart::Decimal(0),
             KeyType::Text { .. } => KeyPart::Text(Vec::new()),
             KeyType::Collated(_, column) => column.collation.empty_text().into(),
@@ -360,6 +373,7 @@ impl KeyType {
                 usize::try_from(*position).is_ok_and(|position| position <= values.len())
             }
             (KeyType::Timestamp(_), KeyPart::Integer(seconds)) => *seconds >= 0,
+            (KeyType::Numeric(..), KeyPart::Integer(value)) => value.abs() <= WHOLE_MAX.into(),
             (KeyType::Collated(_, column), KeyPart::Collated(_, value)) => {
                 value.text.chars().count() <= column.chars_max as usize
             }
@@ -374,7 +388,8 @@ impl KeyType {
                 | KeyType::Uuid
                 | KeyType::Collated(..)
                 | KeyType::Enum(..)
-                | KeyType::Timestamp(_),
+                | KeyType::Timestamp(_)
+                | KeyType::Numeric(..),
                 _,
             ) => false,
         }
@@ -431,6 +446,7 @@ impl fmt::Display for KeyType {
             KeyType::Uuid => write!(f, "UUID"),
             KeyType::Enum(_, values) => write!(f, "ENUM({})", values.join(",")),
             KeyType::Timestamp(_) => write!(f, "TIMESTAMP"),
+            KeyType::Numeric(_, declared) => f.write_str(declared),
             KeyType::Collated(_, CollatedType { collation, chars_max, padded_char }) => {
                 let name = if *padded_char { "CHAR" } else { "VARCHAR" };
                 write!(f, "{name}({chars_max}) COLLATE {}", collation.name())

@@ -149,7 +149,7 @@ impl Table {
         indexes
             .iter()
             .filter_map(|index| self.columns.get(*index))
-            .map(KeyType::of_column)
+            .map(KeyType::of_shard_key)
             .collect()
     }
 }

@@ -11,7 +11,7 @@
 use crate::{
     hash,
     id::ShardId,
-    key::{Key, KeyCharset, KeyCollation, KeyPart, KeyType},
+    key::{Key, KeyCharset, KeyCollation, KeyPart, KeyType, WHOLE_MAX},
     placement::{ListMap, Placement, RangeUnit, SLOTS, SlotMap, Units},
     sql::quote_identifier,
     temporal, uuid,
@@ -105,7 +105,9 @@ fn with_null(condition: String, columns: &[String], is_included: bool) -> String
 fn operands(types: &[KeyType], columns: &[String]) -> String {
     let each = types.iter().zip(columns).map(|(key_type, column)| {
         let value = match key_type {
-            KeyType::Enum(..) | KeyType::Timestamp(_) => text_expression(key_type, column),
+            KeyType::Enum(..) | KeyType::Timestamp(_) | KeyType::Numeric(..) => {
+                text_expression(key_type, column)
+            }
             _ => column.clone(),
         };
         let null = literal_sql(&key_type.null_substitute(), key_type);
@@ -193,6 +195,9 @@ fn text_expression(key_type: &KeyType, column: &str) -> String {
             format!("{column} + 0")
         }
         KeyType::Timestamp(_) => format!("IFNULL(FLOOR(UNIX_TIMESTAMP({column})), 0)"),
+        KeyType::Numeric(..) => format!(
+            "CAST(FLOOR(GREATEST(LEAST({column} * 1e0, {WHOLE_MAX}), -{WHOLE_MAX})) AS SIGNED)"
+        ),
         KeyType::Text { collation, .. } => match collation {
             KeyCollation::Bin => format!("RTRIM({column})"),
             KeyCollation::NopadBin => column.to_owned(),

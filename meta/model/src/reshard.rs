@@ -98,7 +98,7 @@ impl RowOwner {
         let placement = catalog.groups.get(&sharding.group)?.placement.clone();
         let columns = sharding.key_columns.iter().map(|index| table.columns.get(*index));
         let columns: Vec<_> = columns.collect::<Option<_>>()?;
-        let types = columns.iter().map(|column| KeyType::of_column(column).ok());
+        let types = columns.iter().map(|column| KeyType::of_shard_key(column).ok());
         let types = types.collect::<Option<_>>()?;
         let columns = columns.iter().map(|column| column.name.clone()).collect();
         Some(RowOwner::ByKey { columns, types, placement })

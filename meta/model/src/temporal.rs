@@ -38,6 +38,7 @@ pub(crate) fn parse(key_type: &KeyType, text: &str) -> Option<i64> {
         | KeyType::Binary { .. }
         | KeyType::Enum(..)
         | KeyType::Timestamp(_)
+        | KeyType::Numeric(..)
         | KeyType::Uuid => None,
     }
 }
@@ -101,6 +102,7 @@ pub(crate) fn print(key_type: &KeyType, value: i64, text: &mut String) {
         | KeyType::Binary { .. }
         | KeyType::Enum(..)
         | KeyType::Timestamp(_)
+        | KeyType::Numeric(..)
         | KeyType::Uuid => return,
     };
     if fsp > 0 {

@@ -4,10 +4,12 @@
 use crate::details::DETAILS_VERSION;
 use crate::{
     apply::{check_limit, check_name, unknown},
+    catalog::Column,
     catalog::{Catalog, Table, TableKind},
     change::{
         COLUMNS_MAX, ChangeError, KEY_COLUMNS_MAX, LIST_KEYS_MAX, RANGE_UNITS_MAX, UNIQUE_KEYS_MAX,
     },
+    column_type::ANY_KEY_VERSION,
     guard::GuardState,
     id::{GroupId, ShardId},
     key::{Key, KeyType},
@@ -88,7 +90,7 @@ pub(crate) fn shard_key(
         }
         indexes.push(index);
         types.push(
-            KeyType::of_column(&table.columns[index])
+            KeyType::of_shard_key(&table.columns[index])
                 .map_err(|source| ChangeError::KeyType { table: table.name.clone(), source })?,
         );
     }
@@ -109,6 +111,19 @@ pub(crate) fn unique_keys(catalog: &Catalog, table: &Table) -> Result<(), Change
                 "column '{}' is nullable or generated; finish the upgrade with `shardline cluster \
                  finalize` first",
                 column.name
+            ),
+        });
+    }
+    let mut columns = shard_key.iter().filter_map(|name| table.column(name));
+    let is_refused =
+        |one: &&Column| catalog.version < ANY_KEY_VERSION && KeyType::of_column(one).is_err();
+    if let Some(column) = columns.find(is_refused) {
+        return Err(ChangeError::BadKey {
+            table: table.name.clone(),
+            reason: format!(
+                "column '{}' has the type {}, which needs cluster version {ANY_KEY_VERSION}; \
+                 finish the upgrade with `shardline cluster finalize` first",
+                column.name, column.column_type
             ),
         });
     }

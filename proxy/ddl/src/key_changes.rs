@@ -87,9 +87,8 @@ impl KeyChanges<'_> {
                 )));
             }
             // The catalog rejects types that are not valid for a shard key.
-            let types = KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok());
-            let is_converted =
-                types.is_some_and(|(from, to)| !from.fits_into(&to)) && !self.keeps_keys(from, to);
+            let is_valid = KeyType::of_shard_key(to).is_ok();
+            let is_converted = is_valid && !fits(from, to) && !self.keeps_keys(from, to);
             // NULL is on the shard of 0 and '', but not on that of these types' implicit defaults.
             let moves_nulls = !self.keeps_nulls(from, to)
                 && ["date", "datetime", "time", "timestamp", "enum"].contains(&to.type_name());
@@ -108,7 +107,8 @@ impl KeyChanges<'_> {
 
     /// Whether each value stays as it is or fails the statement, and compares as before.
     fn keeps_keys(&self, from: &Column, to: &Column) -> bool {
-        let compares_alike = match KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok()) {
+        let types = KeyType::of_shard_key(from).ok().zip(KeyType::of_shard_key(to).ok());
+        let compares_alike = match types {
             Some((from, to)) => from.colocates_with(&to),
             None => from.collation.is_some() && from.collation == to.collation,
         };
@@ -212,4 +212,12 @@ pub fn renaming_back(change: &Change) -> Option<Change> {
     let renames =
         Renames { columns: back(&renames.columns), global_indexes: back(&renames.global_indexes) };
     Some(Change::RenameInTable(Requires, database.clone(), table.clone(), renames))
+}
+
+/// Whether a shard key column keeps the key of each value in any SQL mode.
+fn fits(from: &Column, to: &Column) -> bool {
+    match KeyType::of_column(from).ok().zip(KeyType::of_column(to).ok()) {
+        Some((from, to)) => from.fits_into(&to),
+        None => to.covers(from),
+    }
 }

@@ -132,7 +132,7 @@ fn key_part(text: &str, name: &str, definition: &[Column]) -> Result<KeyPart, Sq
     let column = found.ok_or_else(|| {
         SqlError::invalid_sharding(format!("unknown column '{name}' in the sharding clause"))
     })?;
-    let key_type = KeyType::of_column(column)
+    let key_type = KeyType::of_shard_key(column)
         .map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
     let literal = literal_value(text).ok_or_else(|| {
         SqlError::invalid_sharding(format!("{text} in the sharding clause is not a literal value"))

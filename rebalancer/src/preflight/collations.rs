@@ -16,7 +16,7 @@ pub(super) async fn check(
     let mut findings = Vec::new();
     for (name, key_type) in table.key_columns.iter().zip(types).filter(|(_, one)| one.is_string()) {
         let column = real_column(source, table, name).await?;
-        if !KeyType::of_column(&column).is_ok_and(|real| real.colocates_with(key_type)) {
+        if !KeyType::of_shard_key(&column).is_ok_and(|real| real.colocates_with(key_type)) {
             let real = column.collation.unwrap_or_default();
             findings.push(Finding::blocking(
                 "collation",

@@ -301,7 +301,7 @@ impl<'a> Fields<'a> {
             None => {
                 let default = definition.default.clone().map(|text| ColumnDefault { text });
                 let place = ColumnSource { column, position: None, default };
-                let key_type = shardline_model::key::KeyType::of_column(definition);
+                let key_type = shardline_model::key::KeyType::of_shard_key(definition);
                 let key_type = key_type.map_err(|error| {
                     Refusal::not_supported(error.to_string(), "add the column to the column list")
                 })?;

@@ -193,10 +193,7 @@ fn check(target: &WriteTarget, facts: &BoundStatement) -> Result<(), Refusal> {
         )
         .unless_row_by_row());
     };
-    let inexact = |name: &&String| {
-        let column = table.column(name);
-        column.is_none_or(|column| column.generated || column.column_type.starts_with("float"))
-    };
+    let inexact = |name: &&String| table.column(name).is_none_or(|column| column.generated);
     match key.columns.iter().find(inexact) {
         None => Ok(()),
         Some(name) => Err(Refusal::not_supported(

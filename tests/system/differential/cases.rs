@@ -56,6 +56,7 @@ const FILES: &[(&str, &str)] = &[
     ("programs", include_str!("cases/programs.sql")),
     ("side_effects", include_str!("cases/side_effects.sql")),
     ("migrations", include_str!("cases/migrations.sql")),
+    ("key_types", include_str!("cases/key_types.sql")),
     ("insert_id", include_str!("cases/insert_id.sql")),
 ];
 

@@ -11,6 +11,7 @@ use shardline_binlog::Family;
 use shardline_model::{
     key::{Key, KeyCharset, KeyCollation, KeyPart, KeyType, KeyUse, Literal},
     placement::Units,
+    version::Requires,
 };
 use shardline_rebalancer::{Direction, Mover, Side, preflight::Severity};
 use shardline_tests::sql;
@@ -93,6 +94,13 @@ fn uuids() -> (Case, &'static str, KeyLiteral) {
     (Case { tables: TABLES.into(), key_type: KeyType::Uuid, units }, "UUID", uuid)
 }
 
+fn doubles() -> (Case, &'static str, KeyLiteral) {
+    let units = Units::Slots(vec![0..3_000, 9_000..12_000]);
+    let key_type = KeyType::Numeric(Requires, "double".to_owned());
+    let literal = |number| format!("{:e}", (number as f64 - 100.0).powi(7) / 1e2);
+    (Case { tables: TABLES.into(), key_type, units }, "DOUBLE", literal)
+}
+
 /// Moves rows under write load until all are verified, then cuts over.
 async fn switch(
     bench: &Bench,
@@ -170,6 +178,11 @@ async fn hash_on_mariadb() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn uuids_on_mariadb() -> Result<()> {
     whole_life(Family::Mariadb, uuids()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doubles_on_mariadb() -> Result<()> {
+    whole_life(Family::Mariadb, doubles()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

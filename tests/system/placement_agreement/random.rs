@@ -58,7 +58,7 @@ impl Random {
     /// A literal that could be a value of the type.
     pub(super) fn literal(&mut self, key_type: &KeyType) -> Literal<'static> {
         match key_type {
-            KeyType::Enum(..) | KeyType::Timestamp(_) => {
+            KeyType::Enum(..) | KeyType::Timestamp(_) | KeyType::Numeric(..) => {
                 unreachable!("the differential cases cover these")
             }
             KeyType::Integer { min, max } => Literal::Integer(self.integer(*min, *max)),

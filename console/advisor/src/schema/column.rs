@@ -51,7 +51,7 @@ pub(crate) enum TypeFamily {
     /// A date or time type, with its fractional digits.
     Temporal(String, u32),
     Enum,
-    /// A type that cannot be a shard key.
+    /// A type that makes a poor shard key, or none.
     #[default]
     Other,
 }
