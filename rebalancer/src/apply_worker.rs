@@ -228,7 +228,7 @@ impl ApplyWorker {
 
     /// Checks the packet limit. An oversized row is always alone in its statement.
     fn check_length(&self, statement: &Statement, limit: usize) -> Result<(), MoveError> {
-        let bytes = statement.sql().len() + STATEMENT_ROOM;
+        let bytes = statement.bytes() + STATEMENT_ROOM;
         if bytes <= limit {
             return Ok(());
         }
@@ -256,7 +256,9 @@ impl ApplyWorker {
         let mut guards = vec![None, None];
         let mut first = true;
         for statement in statements {
-            if packet.len() + statement.sql().len() > STATEMENT_BYTES {
+            if matches!(statement, Statement::Bulk(..))
+                || packet.len() + statement.bytes() > STATEMENT_BYTES
+            {
                 if let Some(guard) = self.send(session, &packet, &guards, first, WHAT).await? {
                     return Ok(Some(guard));
                 }
@@ -264,13 +266,18 @@ impl ApplyWorker {
                 packet.clear();
                 guards.clear();
             }
+            if let Statement::Bulk(sql, types, rows) = statement {
+                let written = session.connection.run_bulk(sql, types, rows).await;
+                written.map_err(|error| MoveError::of(self.side, WHAT, error))?;
+                continue;
+            }
             if !packet.is_empty() {
                 packet.extend_from_slice(b"; ");
             }
             packet.extend_from_slice(statement.sql());
             guards.push(match statement {
                 Statement::Guard(guard, _) => Some(guard),
-                Statement::Write(_) => None,
+                Statement::Write(_) | Statement::Bulk(..) => None,
             });
         }
         if let Some(guard) = self.send(session, &packet, &guards, first, WHAT).await? {

@@ -1,8 +1,10 @@
 //! Converts row changes into the statements of one transaction. Only the last change to a row is
 //! applied. Deletes come first, so that they cannot conflict with the writes. No I/O.
 
+use crate::parameters::parameter_type;
 use crate::table::Table;
 use crate::table::row_sql;
+use shardline_wire::statement::ParameterType;
 use std::ops::Range;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,6 +71,8 @@ pub(crate) enum Method {
 pub(crate) enum Statement {
     /// A DELETE or REPLACE.
     Write(Vec<u8>),
+    /// An INSERT or REPLACE with placeholders, their types, and rows of [`crate::parameters`].
+    Bulk(String, Vec<ParameterType>, Vec<u8>),
     /// A collision check: any returned row is a conflict.
     Guard(Guard, String),
 }
@@ -94,7 +98,15 @@ impl Statement {
     pub(crate) fn sql(&self) -> &[u8] {
         match self {
             Statement::Write(sql) => sql,
-            Statement::Guard(_, sql) => sql.as_bytes(),
+            Statement::Guard(_, sql) | Statement::Bulk(sql, ..) => sql.as_bytes(),
+        }
+    }
+
+    /// Returns the size of its largest packet.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Statement::Bulk(sql, _, rows) => sql.len() + rows.len(),
+            Statement::Write(_) | Statement::Guard(..) => self.sql().len(),
         }
     }
 }
@@ -183,8 +195,9 @@ fn build_upserts<'a>(
 /// The rows of one REPLACE statement.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowGroup {
-    /// Comma-separated value lists.
+    /// Comma-separated value lists, or the parameters of a bulk execution.
     tuples: Vec<u8>,
+    is_bulk: bool,
     /// For each row, its bytes in `tuples` and its guard values.
     rows: Vec<(Range<usize>, Vec<String>)>,
 }
@@ -193,6 +206,11 @@ pub(crate) struct RowGroup {
 const TUPLES_MAX: usize = 10_000;
 
 impl RowGroup {
+    /// Creates an empty group for value lists, or for rows of [`crate::parameters`].
+    pub(crate) fn new(is_bulk: bool) -> Self {
+        Self { is_bulk, ..Self::default() }
+    }
+
     /// Whether a tuple still fits. The first always does.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         self.rows.is_empty()
@@ -204,7 +222,7 @@ impl RowGroup {
     }
 
     pub(crate) fn push(&mut self, tuple: &[u8], guards: impl Iterator<Item = String>) {
-        if !self.rows.is_empty() {
+        if !self.rows.is_empty() && !self.is_bulk {
             self.tuples.push(b',');
         }
         self.rows.push((self.tuples.len()..self.tuples.len() + tuple.len(), guards.collect()));
@@ -213,7 +231,7 @@ impl RowGroup {
 
     /// Removes the rows with a key value.
     pub(crate) fn withdraw(&mut self, guard: &Guard, value: &str) {
-        let Self { tuples, rows } = std::mem::take(self);
+        let Self { tuples, rows, .. } = std::mem::replace(self, Self::new(self.is_bulk));
         for (bytes, guards) in rows.into_iter().filter(|row| !guard.matches(&row.1, value)) {
             self.push(&tuples[bytes], guards.into_iter());
         }
@@ -241,9 +259,14 @@ impl RowGroup {
             });
         }
         let inserts = method == Method::Insert && !statements.is_empty();
-        let mut sql = table.write_sql(if inserts { "INSERT" } else { "REPLACE" }).into_bytes();
-        sql.extend_from_slice(&self.tuples);
-        statements.push(Statement::Write(sql));
+        let sql = table.write_sql(if inserts { "INSERT" } else { "REPLACE" });
+        statements.push(if self.is_bulk {
+            let types: Vec<_> = table.written_columns().map(parameter_type).collect();
+            let sql = format!("{sql}({})", vec!["?"; types.len()].join(","));
+            Statement::Bulk(sql, types, self.tuples.clone())
+        } else {
+            Statement::Write([sql.as_bytes(), &self.tuples].concat())
+        });
         statements
     }
 }

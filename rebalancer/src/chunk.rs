@@ -25,7 +25,7 @@ pub(crate) fn rows_for(row_bytes: f64, share: f64) -> u64 {
 
 /// Shrinks a chunk under client load, so that it occupies a server for only milliseconds.
 pub(crate) fn shrink_for_throttling(rows: u64) -> u64 {
-    (rows / 16).max(*ROWS.start() as u64)
+    (rows / 4).max(*ROWS.start() as u64)
 }
 
 /// Builds an indexable condition for the keys above or below `key`.

@@ -9,10 +9,12 @@ use crate::{
     fault,
     in_flight::{ChunkRows, CopyProgress, InFlight},
     pace::JobThrottle,
+    parameters,
     session::{READING, Session},
     state::FlowStateSql,
     table::Table,
 };
+use bytes::BytesMut;
 use shardline_binlog::literal;
 use shardline_mysql::{account::Endpoint, connection::NextRow};
 use shardline_wire::row::TextRow;
@@ -34,6 +36,8 @@ pub(crate) struct InitialCopy {
     pub(crate) places: Arc<Semaphore>,
     pub(crate) places_max: u32,
     pub(crate) pace: Arc<JobThrottle>,
+    /// Whether the receiver has bulk execution.
+    pub(crate) has_bulk: bool,
 }
 
 /// A primary key range of a table, copied as one or more chunks.
@@ -130,7 +134,10 @@ impl InitialCopy {
         session.one("writing a binlog marker", &self.names.mark(place, mark)).await?;
         fault::point("copy.marked").await?;
         let table = &self.tables[table];
-        let mut builder = ChunkBuilder::default();
+        // Many MariaDB releases mishandle triggers in a bulk execution.
+        let is_bulk =
+            self.has_bulk && !table.has_triggers && table.written_columns().next().is_some();
+        let mut builder = ChunkBuilder { is_bulk, ..ChunkBuilder::default() };
         let rest = self.read_rows(session, table, range, &mut builder).await?;
         fault::point("copy.read").await?;
         let bytes = builder.bytes as u64;
@@ -156,7 +163,7 @@ impl InitialCopy {
     ) -> Result<Option<Vec<String>>, MoveError> {
         const WHAT: &str = "reading rows to copy";
         session.start_rows(WHAT, &range.select(table)).await?;
-        let mut tuple = Vec::new();
+        let (mut tuple, mut parameters) = (Vec::new(), BytesMut::new());
         loop {
             let payload = match session.next_row(WHAT).await? {
                 NextRow::Row(payload) => payload,
@@ -164,9 +171,16 @@ impl InitialCopy {
             };
             let row: Result<Vec<Option<&[u8]>>, _> = TextRow::new(&payload).collect();
             let row = row.map_err(|_| MoveError::Answer { side: self.side, what: WHAT })?;
-            tuple.clear();
-            table.push_tuple(&mut tuple, &row)?;
-            builder.push(&tuple, table.guards_of_selected(&row));
+            let encoded: &[u8] = if builder.is_bulk {
+                parameters.clear();
+                parameters::push_row(&mut parameters, table, &row)?;
+                &parameters
+            } else {
+                tuple.clear();
+                table.push_tuple(&mut tuple, &row)?;
+                &tuple
+            };
+            builder.push(encoded, table.guards_of_selected(&row));
             if builder.bytes > CHUNK_BYTES_MAX {
                 return table.key_literals(&row).map(Some);
             }
@@ -177,6 +191,7 @@ impl InitialCopy {
 /// The rows of a chunk, grouped by statement.
 #[derive(Default)]
 struct ChunkBuilder {
+    is_bulk: bool,
     groups: Vec<RowGroup>,
     rows: u64,
     bytes: usize,
@@ -184,7 +199,8 @@ struct ChunkBuilder {
 
 impl ChunkBuilder {
     fn push(&mut self, tuple: &[u8], guards: Vec<String>) {
-        let mut group = self.groups.pop_if(|last| last.fits(tuple.len())).unwrap_or_default();
+        let open = self.groups.pop_if(|last| last.fits(tuple.len()));
+        let mut group = open.unwrap_or_else(|| RowGroup::new(self.is_bulk));
         group.push(tuple, guards.into_iter());
         self.groups.push(group);
         self.rows += 1;

@@ -221,9 +221,10 @@ fn without_positions(side: Side) -> &'static str {
     }
 }
 
-/// Retryable server errors: lock wait timeout, deadlock, shutdown, read-only, kill, network.
-const TRANSIENT: [u16; 12] =
-    [1205, 1213, 1053, 1077, 1079, 1290, 1317, 1152, 1158, 1159, 1160, 1161];
+/// Retryable server errors: lock wait timeout, deadlock, shutdown, read-only, kill, network, and
+/// too many prepared statements.
+const TRANSIENT: [u16; 13] =
+    [1461, 1205, 1213, 1053, 1077, 1079, 1290, 1317, 1152, 1158, 1159, 1160, 1161];
 /// Errors that mean that a disk is full.
 const FULL: [u16; 4] = [1021, 1114, 1026, 3];
 

@@ -240,6 +240,9 @@ impl Flow {
             copied.clone(),
         ));
         *self.run.lock() = Some(run.clone());
+        let has_bulk = receiver.connection.can_run_bulk().await;
+        let has_bulk =
+            has_bulk.map_err(|error| MoveError::of(to, "preparing a statement", error))?;
         let mut tasks = JoinSet::new();
         let mut lanes = Vec::with_capacity(record.lanes);
         for (number, written) in written.into_iter().enumerate() {
@@ -264,7 +267,7 @@ impl Flow {
         tasks.spawn(self.clone().save(receiver, run.clone()));
         tasks.spawn(self.clone().send_heartbeats(session, from, run.clone()));
         if copied.iter().any(|table| !table.done) {
-            self.spawn_copy(&mut tasks, tables, run, copied);
+            self.spawn_copy(&mut tasks, tables, run, copied, has_bulk);
         }
         self.state.send_replace(FlowState::Running);
         Err(first_error(&mut tasks).await)
@@ -342,6 +345,7 @@ impl Flow {
         tables: Vec<Arc<Table>>,
         run: Arc<InFlight>,
         copied: Vec<CopyProgress>,
+        has_bulk: bool,
     ) {
         let (side, _) = self.sides();
         let places = u32::try_from(self.settings.chunks_max).unwrap_or(u32::MAX).max(1);
@@ -354,6 +358,7 @@ impl Flow {
             places: Arc::new(Semaphore::new(places as usize)),
             places_max: places,
             pace: self.pace.clone(),
+            has_bulk,
         };
         let (pieces, cut) = mpsc::channel(self.settings.readers.max(1));
         let cut = Arc::new(tokio::sync::Mutex::new(cut));

@@ -29,6 +29,7 @@ mod in_flight;
 mod lock_retry;
 
 pub mod pace;
+mod parameters;
 pub mod progress;
 pub mod state;
 

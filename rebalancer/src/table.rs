@@ -59,6 +59,8 @@ pub(crate) struct Table {
     guard_keys: Vec<Range<usize>>,
     /// An SQL condition that matches exactly the moving rows.
     pub(crate) inside: String,
+    /// Whether it has a trigger, even one that fires only for client statements.
+    pub(crate) has_triggers: bool,
     /// The moving rows.
     pub(crate) units: Membership,
 }
@@ -75,8 +77,10 @@ impl Table {
         let [own @ .., cascades] = definition::queries(&spec.database, &spec.table);
         // Finding cascades opens every table of the server.
         let cascades = if spec.proxies_enforce_keys { "DO 0" } else { &cascades };
-        let packet = format!("{}; {cascades}; {}", own.join("; "), unique_keys_sql(spec));
+        let (keys, triggers) = (unique_keys_sql(spec), triggers_sql(spec));
+        let packet = format!("{}; {cascades}; {keys}; {triggers}", own.join("; "));
         let mut results = session.run(WHAT, packet.as_bytes()).await?;
+        let has_triggers = !results.pop().unwrap_or_default().rows.is_empty();
         let rows = results.pop().unwrap_or_default().rows;
         let mut answers: [Vec<definition::TextRow>; 5] = Default::default();
         for (answer, result) in answers.iter_mut().zip(results) {
@@ -84,8 +88,8 @@ impl Table {
         }
         let definition = TableDefinition::from_rows(&spec.database, &spec.table, answers);
         let definition = definition.map_err(|error| MoveError::row(&error))?;
-        Table::of(number, definition, unique_keys(&rows), spec)
-            .ok_or_else(|| missing_column(side, spec))
+        let table = Table::of(number, definition, unique_keys(&rows), spec);
+        Ok(Self { has_triggers, ..table.ok_or_else(|| missing_column(side, spec))? })
     }
 
     fn of(
@@ -140,6 +144,7 @@ impl Table {
             guarded,
             guards,
             guard_keys,
+            has_triggers: false,
             definition,
         })
     }
@@ -198,21 +203,32 @@ impl Table {
             .collect()
     }
 
+    /// Returns the columns to write.
+    pub(crate) fn written_columns(&self) -> impl Iterator<Item = &ColumnDefinition> {
+        self.written.iter().map(|place| self.column(*place))
+    }
+
+    /// Pairs them with their values in a row selected by [`Table::select_list`].
+    pub(crate) fn written_values<'a>(
+        &self,
+        row: &[Option<&'a [u8]>],
+    ) -> impl Iterator<Item = (&ColumnDefinition, Option<&'a [u8]>)> {
+        let skipped = self.primary.len() + self.guards.len();
+        self.written_columns().zip(row.iter().skip(skipped).copied())
+    }
+
     /// Appends the value list `(...)` for a row selected by [`Table::select_list`].
     pub(crate) fn push_tuple(
         &self,
         out: &mut Vec<u8>,
         row: &[Option<&[u8]>],
     ) -> Result<(), MoveError> {
-        let skipped = self.primary.len() + self.guards.len();
         out.push(b'(');
-        for (number, (place, value)) in
-            self.written.iter().zip(row.iter().skip(skipped)).enumerate()
-        {
+        for (number, (column, value)) in self.written_values(row).enumerate() {
             if number > 0 {
                 out.push(b',');
             }
-            literal::push_selected(out, &self.definition, self.column(*place), *value)
+            literal::push_selected(out, &self.definition, column, value)
                 .map_err(|error| MoveError::row(&error))?;
         }
         out.push(b')');
@@ -399,11 +415,21 @@ fn missing_column(side: Side, spec: &TableSpec) -> MoveError {
     MoveError::Row { table: format!("{} on the {side}", spec.full_name()), reason }
 }
 
+/// Returns a condition that compares a column of `information_schema` with a name exactly.
+fn is(column: &str, name: &str) -> String {
+    let name = shardline_binlog::literal::text("utf8mb4", name.as_bytes());
+    format!("{column} = {name} AND CAST({column} AS BINARY) = CAST({name} AS BINARY)")
+}
+
+fn triggers_sql(spec: &TableSpec) -> String {
+    format!(
+        "SELECT 1 FROM information_schema.TRIGGERS WHERE {} AND {}",
+        is("EVENT_OBJECT_SCHEMA", &spec.database),
+        is("EVENT_OBJECT_TABLE", &spec.table)
+    )
+}
+
 fn unique_keys_sql(spec: &TableSpec) -> String {
-    let is = |column: &str, name: &str| {
-        let name = shardline_binlog::literal::text("utf8mb4", name.as_bytes());
-        format!("{column} = {name} AND CAST({column} AS BINARY) = CAST({name} AS BINARY)")
-    };
     format!(
         "SELECT INDEX_NAME, COLUMN_NAME FROM information_schema.STATISTICS \
          WHERE {} AND {} AND NON_UNIQUE = 0 ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX",

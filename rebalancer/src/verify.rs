@@ -15,7 +15,12 @@ use shardline_binlog::{
     undo::{ColumnDefinition, Generated, SqlType},
 };
 use shardline_mysql::connection::text;
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// Rows scanned per checksum.
 const ROWS: u64 = 5_000;
@@ -103,13 +108,15 @@ where
             TableVerifier { sender: &mut sender, receiver: &mut receiver, repair, table };
         let mut after = Vec::new();
         loop {
+            let begun = Instant::now();
             let sql = chunk::boundary_sql(&pair.table, &after, ROWS, false);
             let until = chunk::boundary(pair.sender, &pair.table, &sql).await?;
             let range = KeyRange { after, until: until.clone() };
             pair.verify_chunk(&range, &drained, &mut verified).await?;
-            match until {
-                Some(key) => after = key,
-                None => break,
+            let Some(key) = until else { break };
+            after = key;
+            if flow.pace.is_throttling() {
+                flow.pace.pause(0, begun.elapsed()).await;
             }
         }
     }

@@ -2,14 +2,17 @@
 //! session settings of its own.
 
 use crate::account::Endpoint;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use shardline_base::chain;
 use shardline_binlog::Family;
 use shardline_wire::{
-    Capabilities, ErrPacket, OkPacket, Status,
+    Capabilities, ErrPacket, OkPacket, Status, bulk,
     client::{self, Backend},
-    column, response,
+    column,
+    command::code,
+    response,
     row::TextRow,
+    statement::{ParameterType, PrepareOk},
 };
 use std::time::Duration;
 
@@ -99,7 +102,10 @@ impl Connection {
     /// Connects. `UPDATE` reports matched rows, not changed rows.
     pub async fn open(endpoint: &Endpoint) -> Result<Self, Error> {
         let mut options = endpoint.options.clone();
-        options.capabilities = options.capabilities.union(Capabilities::FOUND_ROWS);
+        options.capabilities = options
+            .capabilities
+            .union(Capabilities::FOUND_ROWS)
+            .union(Capabilities::BULK_OPERATIONS);
         Ok(Self { backend: client::connect(&options).await.map_err(connection_error)? })
     }
 
@@ -113,14 +119,67 @@ impl Connection {
         &self.backend.server_version
     }
 
-    async fn send(&mut self, sql: &[u8]) -> Result<(), Error> {
+    async fn send(&mut self, code: u8, argument: &[u8]) -> Result<(), Error> {
+        self.send_with(|out| {
+            out.extend_from_slice(&[code]);
+            out.extend_from_slice(argument);
+        })
+        .await
+    }
+
+    async fn send_with(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), Error> {
         let connection = &mut self.backend.connection;
         connection.set_sequence(0);
-        connection.queue_with(|out| {
-            out.extend_from_slice(&[3]);
-            out.extend_from_slice(sql);
-        });
+        connection.queue_with(encode);
         connection.flush().await.map_err(connection_error)
+    }
+
+    /// Whether [`Connection::run_bulk`] works now: the server is MariaDB, and has not reached
+    /// `max_prepared_stmt_count`.
+    pub async fn can_run_bulk(&mut self) -> Result<bool, Error> {
+        if !self.backend.capabilities.contains(Capabilities::BULK_OPERATIONS) {
+            return Ok(false);
+        }
+        match self.prepare("DO 1").await {
+            Ok(id) => self.send(code::STMT_CLOSE, &id.to_le_bytes()).await.map(|()| true),
+            Err(Error::Refused(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Runs an INSERT or REPLACE with many rows of parameters, as [`bulk::encode`] takes them.
+    pub async fn run_bulk(
+        &mut self,
+        sql: &str,
+        types: &[ParameterType],
+        rows: &[u8],
+    ) -> Result<(), Error> {
+        let id = self.prepare(sql).await?;
+        self.send_with(|out| bulk::encode(id, types, rows, out)).await?;
+        let result = self.head().await;
+        self.send(code::STMT_CLOSE, &id.to_le_bytes()).await?;
+        result?.map(drop).ok_or(Error::Malformed)
+    }
+
+    async fn prepare(&mut self, sql: &str) -> Result<u32, Error> {
+        self.send(code::STMT_PREPARE, sql.as_bytes()).await?;
+        let head = self.packet().await?;
+        if head.first() == Some(&ERR) {
+            return Err(refused(&head));
+        }
+        let prepared = PrepareOk::decode(&head).map_err(|_| Error::Malformed)?;
+        for count in [prepared.parameters, prepared.columns].into_iter().filter(|it| *it > 0) {
+            self.skip_definitions(count.into()).await?;
+        }
+        Ok(prepared.statement_id)
+    }
+
+    async fn skip_definitions(&mut self, count: usize) -> Result<(), Error> {
+        let ends = usize::from(!self.backend.capabilities.deprecate_eof());
+        for _ in 0..count + ends {
+            self.packet().await?;
+        }
+        Ok(())
     }
 
     async fn packet(&mut self) -> Result<Bytes, Error> {
@@ -131,7 +190,7 @@ impl Connection {
 
     /// Runs one or more statements and returns their results. Execution stops at the first error.
     pub async fn run(&mut self, sql: &[u8]) -> Result<Vec<QueryResult>, Error> {
-        self.send(sql).await?;
+        self.send(code::QUERY, sql).await?;
         let mut answers = Vec::new();
         let mut room = (ROWS_MAX, BYTES_MAX);
         loop {
@@ -186,18 +245,14 @@ impl Connection {
             Some(&LOCAL_INFILE) | None => Err(Error::Malformed),
             Some(_) => {
                 let count = column::decode_count(&head).map_err(|_| Error::Malformed)?;
-                let ends = usize::from(!self.backend.capabilities.deprecate_eof());
-                for _ in 0..count + ends {
-                    self.packet().await?;
-                }
-                Ok(None)
+                self.skip_definitions(count).await.map(|()| None)
             }
         }
     }
 
     /// Sends a statement whose rows are then read one by one.
     pub async fn start_rows(&mut self, sql: &str) -> Result<(), Error> {
-        self.send(sql.as_bytes()).await?;
+        self.send(code::QUERY, sql.as_bytes()).await?;
         match self.head().await? {
             None => Ok(()),
             Some(_) => Err(Error::Malformed),

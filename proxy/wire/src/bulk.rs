@@ -6,10 +6,27 @@ use crate::{
     statement::{ParameterType, ParameterTypes, decode_types},
     value::Value,
 };
+use bytes::{BufMut, BytesMut};
 use smallvec::SmallVec;
 
 /// `SEND_TYPES_TO_SERVER`: the packet contains the parameter types.
 const TYPES: u16 = 128;
+
+/// The indicator before a parameter's value.
+pub const VALUE: u8 = 0;
+/// The indicator of a NULL, which no value follows.
+pub const NULL: u8 = 1;
+
+/// Appends a payload. In `rows`, each parameter is an indicator and its binary encoding.
+pub fn encode(statement_id: u32, types: &[ParameterType], rows: &[u8], out: &mut BytesMut) {
+    out.put_u8(code::STMT_BULK_EXECUTE);
+    out.put_u32_le(statement_id);
+    out.put_u16_le(TYPES);
+    for one in types {
+        out.put_slice(&[one.kind as u8, if one.unsigned { 0x80 } else { 0 }]);
+    }
+    out.put_slice(rows);
+}
 
 /// One parameter in a row of a bulk execution.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -66,12 +83,12 @@ impl<'a> BulkExecute<'a> {
         let mut row = SmallVec::with_capacity(types.len());
         for parameter in types {
             row.push(match self.rows.u8("indicator")? {
-                0 => BulkParameter::Value(Value::decode(
+                VALUE => BulkParameter::Value(Value::decode(
                     &mut self.rows,
                     parameter.kind,
                     parameter.unsigned,
                 )?),
-                1 => BulkParameter::Value(Value::Null),
+                NULL => BulkParameter::Value(Value::Null),
                 2 => BulkParameter::Default,
                 3 => BulkParameter::Ignore,
                 _ => return Err(DecodeError::Invalid { field: "indicator" }),

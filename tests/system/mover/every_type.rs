@@ -16,8 +16,9 @@ use shardline_tests::sql;
 
 const SESSION: &str = "SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
 
-async fn every_type(family: Family) -> Result<()> {
-    let bench = Bench::of(family, &[]).await?;
+/// `is_bulk` is whether the copy is expected to use bulk execution.
+async fn every_type(family: Family, options: &[&str], is_bulk: bool) -> Result<()> {
+    let bench = Bench::of(family, options).await?;
     let (mut source, mut target) = bench.connect().await?;
     let mut random = Random::new(42);
     let mut table = Table::create(&mut source, family).await?;
@@ -41,6 +42,8 @@ async fn every_type(family: Family) -> Result<()> {
     mover.copied().await?;
     mover.drain(PATIENCE).await?;
     content::same(&bench, &case).await.context("after the copy")?;
+    let executions = sql::rows(&mut target, "SHOW GLOBAL STATUS LIKE 'Com_stmt_execute'").await?;
+    ensure!((executions[0][1] != "0") == is_bulk, "{executions:?}");
     for _ in 0..150 {
         let change = table.change(&mut random);
         match source.query_drop(&change).await {
@@ -74,10 +77,15 @@ async fn every_type(family: Family) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_mariadb() -> Result<()> {
-    every_type(Family::Mariadb).await
+    every_type(Family::Mariadb, &[], true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_prepared_statements() -> Result<()> {
+    every_type(Family::Mariadb, &["--max-prepared-stmt-count=0"], false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_mysql() -> Result<()> {
-    every_type(Family::Mysql).await
+    every_type(Family::Mysql, &[], false).await
 }
