@@ -10,8 +10,10 @@ mod report;
 use anyhow::{Context, Result, ensure};
 use clients::Clients;
 use fixture::MoveFixture;
-use report::Report;
-use std::{path::PathBuf, time::Duration};
+use mysql_async::Conn;
+use report::{LoadedCopy, Report};
+use shardline_tests::server::Server;
+use std::{path::PathBuf, process::Command, time::Duration};
 
 /// Options of the data move benchmark
 #[derive(Clone, Debug, clap::Args)]
@@ -61,29 +63,29 @@ async fn measure(args: &Args) -> Result<()> {
     );
     let mut bed = MoveFixture::start(args.rows).await?;
     let mut report = Report { clients: args.clients, ..Report::default() };
+    let new = bed.add_shard().await?;
+    let (mut second, mut third) = (bed.cluster.shards[1].connect().await?, new.connect().await?);
     for _ in 0..args.turns {
-        report.dumps_s.push(bed.dump().await?.as_secs_f64());
-        let (job, took) = bed.copy().await?;
+        report.dumps_s.push(bed.dump(&new).await?.as_secs_f64());
+        let (job, took) = bed.copy("s3").await?;
         report.copies_s.push(took.as_secs_f64());
         report.rows = job.rows;
-        bed.call_job_verb(&job.id, "cancel").await?;
-        bed.reaches(&job.id, &["cancelled"]).await?;
+        bed.cancel(&job.id, &mut third).await?;
     }
+    let (job, took) = bed.copy("s2").await?;
+    report.interleaved_s = took.as_secs_f64();
+    bed.cancel(&job.id, &mut second).await?;
     let clients = Clients::start(&bed, args.clients, None).await?;
     tokio::time::sleep(CALM / 2).await;
     report.most_per_second = clients.finish().await?.per_second();
     let half = report.most_per_second / 2.0;
     let clients = Clients::start(&bed, args.clients, Some(half)).await?;
-    tokio::time::sleep(CALM).await;
-    report.calm = clients.since_last();
-    let (job, took) = bed.copy().await?;
-    report.copying = clients.since_last();
-    report.yielding_s = took.as_secs_f64();
-    bed.call_job_verb(&job.id, "cancel").await?;
-    bed.reaches(&job.id, &["cancelled"]).await?;
+    report.loaded = copy_under_load(&mut bed, &clients, &mut third).await?;
+    deprioritize(&new)?;
+    report.isolated = copy_under_load(&mut bed, &clients, &mut third).await?;
     for number in 0..args.switches.div_ceil(2) {
         let first = (number as u16 * SLOTS) % fixture::HALF.end;
-        let id = bed.begin(&(first..first + SLOTS), "moved").await?;
+        let id = bed.begin(&(first..first + SLOTS), "s2", "moved").await?;
         for (phase, verb) in [("watching", "rollback"), ("rolled back", "")] {
             let told = bed.wait_for_cutover(&id, phase, &clients).await?;
             report.pauses_ms.push(told);
@@ -98,4 +100,28 @@ async fn measure(args: &Args) -> Result<()> {
         Some(folder) => report.write(folder),
         None => Ok(()),
     }
+}
+
+/// Copies to the new shard beside clients, and compares their latency with that just before.
+async fn copy_under_load(
+    fixture: &mut MoveFixture,
+    clients: &Clients,
+    target: &mut Conn,
+) -> Result<LoadedCopy> {
+    clients.since_last();
+    tokio::time::sleep(CALM).await;
+    let calm = clients.since_last();
+    let (job, took) = fixture.copy("s3").await?;
+    let copying = clients.since_last();
+    fixture.cancel(&job.id, target).await?;
+    Ok(LoadedCopy { yielding_s: took.as_secs_f64(), calm, copying })
+}
+
+/// Lets a server run only on idle CPUs. Like one on its own machine, it then delays no client.
+fn deprioritize(server: &Server) -> Result<()> {
+    let pid = server.process()?.pid()?.to_string();
+    let mut chrt = Command::new("chrt");
+    let status = chrt.args(["--all-tasks", "--idle", "--pid", "0", &pid]).status();
+    ensure!(status.context("running chrt, from util-linux")?.success(), "chrt failed");
+    Ok(())
 }

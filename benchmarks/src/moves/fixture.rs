@@ -1,4 +1,4 @@
-//! Fixture: two shards and a table, half of whose rows move from the first to the second.
+//! Fixture: two shards and a table, half of whose rows move from the first to another shard.
 
 use super::clients::Clients;
 use crate::peers::binary;
@@ -80,9 +80,17 @@ impl MoveFixture {
         Ok(Self { cluster, rows, control })
     }
 
+    /// Starts a server and adds it as the empty shard `s3`.
+    pub(super) async fn add_shard(&mut self) -> Result<Server> {
+        let new = Server::start_with(Self::tuning(), 98).await?;
+        let add = format!("CALL shardline.shard_add('s3', '127.0.0.1:{}')", new.port());
+        sql::rows(&mut self.control, &add).await?;
+        Ok(new)
+    }
+
     /// Times `mariadb-dump | mariadb` for the rows of the first shard.
-    pub(super) async fn dump(&self) -> Result<Duration> {
-        let [from, to] = self.cluster.shards.as_slice() else { anyhow::bail!("need 2 shards") };
+    pub(super) async fn dump(&self, to: &Server) -> Result<Duration> {
+        let from = self.cluster.shards.first().context("no shard")?;
         let mut server = to.connect().await?;
         let fresh = ["DROP DATABASE IF EXISTS dumped", "CREATE DATABASE dumped"];
         sql::run(&mut server, &fresh).await?;
@@ -103,11 +111,16 @@ impl MoveFixture {
         Ok(took)
     }
 
-    /// Starts a job that moves `slots` to the second shard, and returns its id.
-    pub(super) async fn begin(&mut self, slots: &Range<u16>, until: &str) -> Result<String> {
+    /// Starts a job that moves `slots` to a shard, and returns its id.
+    pub(super) async fn begin(
+        &mut self,
+        slots: &Range<u16>,
+        to: &str,
+        until: &str,
+    ) -> Result<String> {
         let (first, last) = (slots.start, slots.end - 1);
         let call = format!(
-            "CALL shardline.rebalance_start('table=b.row', 'slots={first}-{last}', 'to=s2', 'until={until}')"
+            "CALL shardline.rebalance_start('table=b.row', 'slots={first}-{last}', 'to={to}', 'until={until}')"
         );
         let rows = sql::rows(&mut self.control, &call).await?;
         rows.first().and_then(|row| row.first()).cloned().context("no job id was returned")
@@ -128,12 +141,20 @@ impl MoveFixture {
     }
 
     /// Runs a job until it is ready. Returns its status and the duration of the copy.
-    pub(super) async fn copy(&mut self) -> Result<(JobStatus, Duration)> {
+    pub(super) async fn copy(&mut self, to: &str) -> Result<(JobStatus, Duration)> {
         let begun = Instant::now();
-        let id = self.begin(&HALF, "ready").await?;
+        let id = self.begin(&HALF, to, "ready").await?;
         self.reaches(&id, &["catching up", "verifying", "ready"]).await?;
         let took = begun.elapsed();
         Ok((self.reaches(&id, &["ready"]).await?, took))
+    }
+
+    /// Cancels a job, and waits until its target has no trace of the rows left to purge.
+    pub(super) async fn cancel(&mut self, id: &str, target: &mut Conn) -> Result<()> {
+        self.call_job_verb(id, "cancel").await?;
+        self.reaches(id, &["cancelled"]).await?;
+        // Returns when InnoDB's history list is this short.
+        sql::run(target, &["SET GLOBAL innodb_max_purge_lag_wait = 100"]).await
     }
 
     /// Calls `shardline.rebalance_<verb>` on a job.

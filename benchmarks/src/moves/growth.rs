@@ -3,7 +3,7 @@
 use super::{fixture::MoveFixture, report::publish};
 use crate::peers::usage::resident_peak_kib;
 use anyhow::{Context, Result};
-use shardline_tests::{Server, sql};
+use shardline_tests::sql;
 use std::{path::PathBuf, time::Instant};
 
 /// Options of the cluster growth benchmark
@@ -41,9 +41,7 @@ async fn measure(rows: u32, tables: u32) -> Result<String> {
         let fill = format!("INSERT INTO b.t{number} VALUES (1),(2),(3),(4),(5),(6),(7),(8)");
         sql::run(&mut client, &[create, fill]).await?;
     }
-    let new = Server::start_with(MoveFixture::tuning(), 98).await?;
-    let add = format!("CALL shardline.shard_add('s3', '127.0.0.1:{}')", new.port());
-    sql::rows(&mut client, &add).await?;
+    let new = fixture.add_shard().await?;
     let mut servers = Vec::new();
     for server in fixture.cluster.shards.iter().chain([&new]) {
         let mut server = server.connect().await?;

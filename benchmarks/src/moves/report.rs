@@ -21,12 +21,23 @@ pub(super) struct Report {
     pub(super) rows: u64,
     pub(super) dumps_s: Vec<f64>,
     pub(super) copies_s: Vec<f64>,
-    /// Duration of the throttled copy under client load, in seconds.
+    /// Duration of a copy to a shard that has rows between the moved ones, in seconds.
+    pub(super) interleaved_s: f64,
+    #[serde(flatten)]
+    pub(super) loaded: LoadedCopy,
+    /// The same with a target that takes no CPU time from the clients.
+    pub(super) isolated: LoadedCopy,
+    /// Per cutover, in ms: the highest client latency, and the pause reported by the job.
+    pub(super) pauses_ms: Vec<(f64, f64)>,
+}
+
+/// A throttled copy under client load.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct LoadedCopy {
+    /// Duration in seconds.
     pub(super) yielding_s: f64,
     pub(super) calm: LatencyStats,
     pub(super) copying: LatencyStats,
-    /// Per cutover, in ms: the highest client latency, and the pause reported by the job.
-    pub(super) pauses_ms: Vec<(f64, f64)>,
 }
 
 /// Prints a report, and writes it to `name` in `directory`, if there is one.
@@ -56,7 +67,7 @@ impl Report {
         let told = sorted(self.pauses_ms.iter().map(|(_, told)| *told));
         let mut text = format!(
             "# Data moves\n\nClients, proxy and servers share one machine: {}.\n\n{} rows move \
-             between two shards, alternately by a job and by `mariadb-dump | mariadb`. Then {} \
+             to a new shard, alternately by a job and by `mariadb-dump | mariadb`. Then {} \
              clients read and write single rows at {:.0} statements/s, 50% of their peak \
              rate.\n\n| | seconds | rows/s |\n|---|---|---|\n",
             Machine::ask()?.sentence(),
@@ -68,12 +79,19 @@ impl Report {
         for (what, seconds) in [
             ("`mariadb-dump \\| mariadb`", dump),
             ("job copy, no clients", copy),
-            ("job copy, throttled under client load", self.yielding_s),
+            ("job copy, no clients, to a shard that has rows", self.interleaved_s),
+            ("job copy, throttled under client load", self.loaded.yielding_s),
+            ("the same, target on idle CPU time only", self.isolated.yielding_s),
         ] {
             writeln!(text, "| {what} | {seconds:.1} | {:.0} |", rows / seconds)?;
         }
         text += "\n| client latency | p50, ms | p99, ms | max, ms |\n|---|---|---|---|\n";
-        for (what, felt) in [("baseline", self.calm), ("during the copy", self.copying)] {
+        for (what, felt) in [
+            ("baseline", self.loaded.calm),
+            ("during the copy", self.loaded.copying),
+            ("second baseline", self.isolated.calm),
+            ("during the copy, target on idle CPU time only", self.isolated.copying),
+        ] {
             let LatencyStats { p50_ms, p99_ms, longest_ms, .. } = felt;
             writeln!(text, "| {what} | {p50_ms:.2} | {p99_ms:.2} | {longest_ms:.1} |")?;
         }
@@ -94,15 +112,21 @@ impl Report {
         writeln!(
             text,
             "\n| metric | measured | target |\n|---|---|---|\n| copy rate / dump rate | {:.2} | \
-             at least 2 |\n| copy rate, under load / idle | {:.2} | at least 0.25 |\n\
-             | client p99, copy / baseline | {:.2} | at most {SLOWER_MAX} |\n| \
-             pause, p99 and max, ms | {:.0}, {:.0} | at most {p99_max}, {longest_max} |",
+             at least 2 |\n| pause, p99 and max, ms | {:.0}, {:.0} | at most {p99_max}, \
+             {longest_max} |",
             dump / copy,
-            copy / self.yielding_s,
-            self.copying.p99_ms / self.calm.p99_ms,
             at(&felt, 99),
             at(&felt, 100),
         )?;
+        for (how, run) in [("", &self.loaded), (", target on idle CPU time only", &self.isolated)] {
+            writeln!(
+                text,
+                "| copy rate, under load / idle{how} | {:.2} | at least 0.25 |\n\
+                 | client p99, copy / baseline{how} | {:.2} | at most {SLOWER_MAX} |",
+                copy / run.yielding_s,
+                run.copying.p99_ms / run.calm.p99_ms,
+            )?;
+        }
         Ok(text)
     }
 
