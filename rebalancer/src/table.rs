@@ -291,7 +291,9 @@ impl Table {
         places: &image::ColumnMapping,
         row: &Row,
     ) -> Result<Vec<Value>, MoveError> {
-        places.values(&self.definition, row).map_err(|error| MoveError::row(&error))
+        let keys = [&self.primary, &self.shard_key, &self.guards];
+        let is_needed = |at| keys.iter().any(|key| key.contains(&at));
+        places.values(&self.definition, row, is_needed).map_err(|error| MoveError::row(&error))
     }
 
     /// The shard key of a row image.

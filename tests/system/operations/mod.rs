@@ -6,6 +6,7 @@ mod batches;
 mod collations;
 mod compute_nodes;
 mod encrypted;
+mod generated_key;
 mod growing;
 mod load;
 mod new_server;

@@ -12,7 +12,7 @@ use crate::{rows::Row, table_map::TableMap, value::Value};
 pub struct ColumnMapping(Vec<Option<usize>>);
 
 impl ColumnMapping {
-    /// Locates every column except virtual generated ones.
+    /// Locates every column. A virtual generated one may be absent.
     ///
     /// # Errors
     /// The definition differs from the one in effect when the rows were logged.
@@ -20,13 +20,25 @@ impl ColumnMapping {
         plan::map_columns(definition, map).map(Self)
     }
 
-    /// Returns one value per definition column. Virtual generated columns are NULL.
+    /// Returns one value per definition column. A generated column is NULL unless its index
+    /// `is_needed`, because MariaDB 11.8 omits such columns from most images.
     ///
     /// # Errors
-    /// The image lacks a column, or a value does not match its column's type.
-    pub fn values(&self, definition: &TableDefinition, row: &Row) -> Result<Vec<Value>, UndoError> {
-        let columns = definition.columns.iter().zip(&self.0);
-        columns.map(|(column, place)| value(definition, column, *place, row)).collect()
+    /// The image lacks another column, or a value does not match its column's type.
+    pub fn values(
+        &self,
+        definition: &TableDefinition,
+        row: &Row,
+        is_needed: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Value>, UndoError> {
+        let columns = definition.columns.iter().zip(&self.0).enumerate();
+        let each = columns.map(|(at, (column, place))| {
+            match column.generated == Generated::No || is_needed(at) {
+                true => value(definition, column, *place, row),
+                false => Ok(Value::Null),
+            }
+        });
+        each.collect()
     }
 }
 
@@ -36,9 +48,6 @@ fn value(
     place: Option<usize>,
     row: &Row,
 ) -> Result<Value, UndoError> {
-    if column.generated == Generated::Virtual {
-        return Ok(Value::Null);
-    }
     let value = place.and_then(|place| row.get(place)?.as_ref());
     let value = value.ok_or_else(|| UndoError::PartialImage {
         table: definition.full_name(),

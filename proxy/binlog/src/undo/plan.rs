@@ -44,7 +44,10 @@ impl<'a, 'f> MappedTableCache<'a, 'f> {
         let definition = (self.definition)(&map.database, &map.table)
             .ok_or_else(|| UndoError::NoDefinition { table: map.full_name() })?;
         definition.check()?;
-        let places = map_columns(definition, map)?;
+        let places = map_columns(definition, map)?.into_iter().zip(&definition.columns);
+        let places = places
+            .map(|(place, column)| place.filter(|_| column.generated != Generated::Virtual))
+            .collect();
         let matched = Rc::new(MappedTable { definition, places, _map: Arc::clone(map) });
         self.known.insert(Arc::as_ptr(map), Rc::clone(&matched));
         Ok(matched)
@@ -72,12 +75,14 @@ pub(super) fn map_columns(
     let mut places = Vec::with_capacity(definition.columns.len());
     for (place, column) in definition.columns.iter().enumerate() {
         let found = if named { logged.remove(column.name.as_str()) } else { Some(place) };
+        let fits =
+            |at: &usize| map.columns.get(*at).is_some_and(|logged| column.kind.fits(logged.kind));
         if column.generated == Generated::Virtual {
-            places.push(None);
+            places.push(found.filter(fits));
             continue;
         }
         let found = found.ok_or_else(|| altered(format!("column {} was added", column.name)))?;
-        if !map.columns.get(found).is_some_and(|logged| column.kind.fits(logged.kind)) {
+        if !fits(&found) {
             return Err(altered(format!("column {} changed type", column.name)));
         }
         places.push(Some(found));
@@ -107,9 +112,15 @@ impl<'a> MappedTable<'a> {
                 (self.insert(&before)?, Some(self.count(&before)?))
             }
             ChangeKind::Update => {
-                let before = self.normalize_row(change.before.as_ref(), None)?;
+                let mut before = self.normalize_row(change.before.as_ref(), None)?;
                 // Columns missing from the after image are taken from the before image.
-                let after = self.normalize_row(change.after.as_ref(), change.before.as_ref())?;
+                let mut after =
+                    self.normalize_row(change.after.as_ref(), change.before.as_ref())?;
+                if before.len() != after.len() || before.iter().zip(&after).any(|(a, b)| a.0 != b.0)
+                {
+                    before.retain(|(column, _)| is_written(column));
+                    after.retain(|(column, _)| is_written(column));
+                }
                 if same(&before, &after) {
                     return Ok(None);
                 }
@@ -127,6 +138,11 @@ impl<'a> MappedTable<'a> {
         let columns = self.definition.columns.iter().zip(&self.places);
         columns
             .filter_map(|(column, place)| place.map(|place| (column, place)))
+            // MariaDB 11.8 omits stored generated columns from some images.
+            .filter(|(column, place)| {
+                is_written(column)
+                    || row.is_some_and(|row| matches!(row.get(*place), Some(Some(_))))
+            })
             .map(|(column, place)| {
                 let of = |row: Option<&Row>| row.and_then(|row| row.get(place)?.clone());
                 let value = of(row).or_else(|| of(behind));
