@@ -21,9 +21,9 @@ use tokio::{
 
 /// Number of packets to send; `SHARDLINE_PACKETS` overrides it.
 const PACKETS: u64 = 1_000_000;
-/// Allowed memory growth after warm-up, in KiB. Mutated statements keep filling the plan cache,
-/// which holds at most 32,768 plans of about 2 KiB.
-const GROWTH_MAX_KIB: u64 = 80 * 1024;
+/// Allowed memory growth over the second half of the packets, in KiB. Mutated statements fill the
+/// plan cache during the first 400,000; after that the resident size varies by about 20 MiB.
+const GROWTH_MAX_KIB: u64 = 40 * 1024;
 /// Number of commands that a connection sends before it reads the responses.
 const COMMANDS_PER_CONNECTION: u64 = 40;
 const WORKERS: u64 = 32;
@@ -305,7 +305,7 @@ async fn a_million_mutated_packets() -> Result<()> {
         let proxy = &mut cluster.proxies[0].process;
         proxy.check_running()?;
         // By then pools and caches are full.
-        if warm_kib.is_none() && sent.load(Ordering::Relaxed) > packets / 5 {
+        if warm_kib.is_none() && sent.load(Ordering::Relaxed) > packets / 2 {
             warm_kib = Some(proxy.resident_kib()?);
         }
         ensure!(!good.is_finished(), "the good client failed: {:?}", good.await);
