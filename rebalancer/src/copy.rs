@@ -134,7 +134,7 @@ impl InitialCopy {
         session.one("writing a binlog marker", &self.names.mark(place, mark)).await?;
         fault::point("copy.marked").await?;
         let table = &self.tables[table];
-        // Many MariaDB releases mishandle triggers in a bulk execution.
+        // A precaution: triggers skip moved rows, which is tested only for SQL text.
         let is_bulk =
             self.has_bulk && !table.has_triggers && table.written_columns().next().is_some();
         let mut builder = ChunkBuilder { is_bulk, ..ChunkBuilder::default() };

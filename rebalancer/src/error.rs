@@ -300,6 +300,7 @@ impl MoveError {
             | UndoError::UnsupportedType { table, .. }
             | UndoError::Altered { table, .. }
             | UndoError::PartialImage { table, .. }
+            | UndoError::GeneratedKeyNotLogged { table, .. }
             | UndoError::Value { table, .. }
             | UndoError::TooLarge { table, .. } => table.clone(),
         };

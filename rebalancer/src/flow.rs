@@ -243,6 +243,13 @@ impl Flow {
         let has_bulk = receiver.connection.can_run_bulk().await;
         let has_bulk =
             has_bulk.map_err(|error| MoveError::of(to, "preparing a statement", error))?;
+        if !has_bulk {
+            tracing::info!(
+                side = %to,
+                "copying rows as SQL text: the server has no bulk execution, or has reached \
+                 max_prepared_stmt_count"
+            );
+        }
         let mut tasks = JoinSet::new();
         let mut lanes = Vec::with_capacity(record.lanes);
         for (number, written) in written.into_iter().enumerate() {

@@ -113,6 +113,17 @@ pub enum UndoError {
         /// The column name.
         column: String,
     },
+    /// A row image lacks a generated column that a key has.
+    #[error(
+        "generated key column {column} of {table} is missing from the binary log, as with UPDATE \
+         and DELETE on MariaDB 11.8: cancel the job, and retry while nothing writes to the table"
+    )]
+    GeneratedKeyNotLogged {
+        /// The table, as `database.table`.
+        table: String,
+        /// The column name.
+        column: String,
+    },
     /// A value does not match its column's type, or is JSON that no SQL function can produce.
     #[error("column {column} of {table}: the value cannot be expressed in SQL")]
     Value {

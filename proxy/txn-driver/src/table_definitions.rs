@@ -304,6 +304,7 @@ fn refusal(error: &UndoError) -> TxnError {
         | UndoError::NoDefinition { .. }
         | UndoError::Altered { .. }
         | UndoError::PartialImage { .. }
+        | UndoError::GeneratedKeyNotLogged { .. }
         | UndoError::Value { .. }
         | UndoError::TooLarge { .. } => "Write the table only in single-shard transactions",
     };

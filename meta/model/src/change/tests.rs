@@ -379,3 +379,16 @@ fn a_shard_that_joins_or_leaves_gets_no_data() {
     assert_ne!(catalog.databases["e"].home, new);
     catalog.validate().unwrap();
 }
+
+#[test]
+fn new_shard_key_types_are_refused_until_the_upgrade_is_finalized() {
+    for column_type in ["blob", "double", "bit(8)", "set('a','b')"] {
+        let mut catalog = Catalog { version: ClusterVersion(7), ..catalog() };
+        let table = definition("t", &[("k", column_type)]);
+        let by_hash = sharded(&["k"], ShardingFunction::Hash, None);
+        let refused = create(&mut catalog, table.clone(), by_hash.clone()).unwrap_err();
+        assert!(refused.to_string().contains("shardline cluster finalize"), "{refused}");
+        catalog.version = ClusterVersion(8);
+        create(&mut catalog, table, by_hash).unwrap();
+    }
+}

@@ -49,9 +49,12 @@ fn value(
     row: &Row,
 ) -> Result<Value, UndoError> {
     let value = place.and_then(|place| row.get(place)?.as_ref());
-    let value = value.ok_or_else(|| UndoError::PartialImage {
-        table: definition.full_name(),
-        column: column.name.clone(),
+    let value = value.ok_or_else(|| {
+        let (table, name) = (definition.full_name(), column.name.clone());
+        match column.generated {
+            Generated::No => UndoError::PartialImage { table, column: name },
+            _ => UndoError::GeneratedKeyNotLogged { table, column: name },
+        }
     })?;
     expression::normalize(value, &column.kind).map_err(|_| unfit(definition, column))
 }

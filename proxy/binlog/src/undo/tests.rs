@@ -114,6 +114,43 @@ fn images_that_hold_only_changes_are_completed() {
 }
 
 #[test]
+fn images_without_a_stored_generated_column_are_undone() {
+    let mut stored = definition();
+    stored.columns[2].generated = Generated::Stored;
+    let without = |name| {
+        let mut image = row(1, name);
+        image[2] = None;
+        Some(image)
+    };
+    let expected = |kind, before, after| planned(&[change(kind, before, after)], &definition());
+    for (kind, before, after) in [
+        (ChangeKind::Delete, without("a"), None),
+        (ChangeKind::Update, without("a"), without("b")),
+        (ChangeKind::Update, Some(row(1, "a")), without("b")),
+    ] {
+        let undo = planned(&[change(kind, before.clone(), after.clone())], &stored);
+        assert_eq!(undo.as_ref().map(Vec::len), Ok(1), "{kind:?}");
+        assert_eq!(undo, expected(kind, before, after), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_generated_column_is_required_only_in_a_key() {
+    let places = image::ColumnMapping::find(&definition(), &map()).expect("a mapping");
+    let mut image = row(1, "a");
+    image[2] = Some(Value::Int(7));
+    let values = places.values(&definition(), &image, |at| at == 2).expect("values");
+    assert_eq!(values[2], Value::Int(7));
+    image[2] = None;
+    let values = places.values(&definition(), &image, |_| false).expect("values");
+    assert_eq!(values[2], Value::Null);
+    assert_eq!(
+        places.values(&definition(), &image, |at| at == 2),
+        Err(UndoError::GeneratedKeyNotLogged { table: "d.t".to_owned(), column: "v".to_owned() })
+    );
+}
+
+#[test]
 fn an_altered_table_is_refused() {
     let insert = [change(ChangeKind::Insert, None, Some(row(1, "a")))];
     let refused = |alter: fn(&mut TableDefinition)| {
