@@ -34,7 +34,7 @@ const BACK: Duration = Duration::from_secs(30);
 
 /// How long the supervisor remembers a replaced primary.
 const WINDOW: Duration = Duration::from_secs(301);
-/// A fault this soon after the shard's previous one may find a replica not yet caught up.
+/// A fault this soon after the shard has recovered may find a replica not yet caught up.
 const SOON: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,6 +47,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     let until = Instant::now() + Duration::from_secs(number("SHARDLINE_FAILOVER_SECONDS", SECONDS));
     let (mut outages, mut faults) = (Vec::new(), 0);
     let mut healed: BTreeMap<WitnessShard, Instant> = BTreeMap::new();
+    let mut recovering = Vec::new();
     while faults == 0 || Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(random.below(700) as u64 + 300)).await;
         let place = if random.below(2) == 0 { WitnessShard::One } else { WitnessShard::Two };
@@ -61,6 +62,8 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
         let healthy = random.below(4) != 0;
         if healthy {
             world.healthy().await.context("before the next fault")?;
+            // A killed server's crash recovery can take longer than `SOON`.
+            healed.extend(recovering.drain(..).map(|place| (place, Instant::now())));
         }
         let struck = world.strike(place, fault, &mut random).await?;
         faults += 1;
@@ -72,7 +75,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
             || world.was_made_anew(place, at.elapsed() + SOON).await?;
         let alone = !healthy || (back.is_err() && soon && world.may_lack_something(place).await?);
         struck.heal().await?;
-        healed.insert(place, Instant::now());
+        recovering.push(place);
         if back.is_err() && alone && stopped.is_some() {
             // Something else was wrong already, so that nobody could take over.
             back = clients.success_after(place, at, BACK).await;
