@@ -22,7 +22,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A batch starts when this many are waiting (measured: 2.6-2.9x cheaper than one at a time).
+/// A batch starts when this many branches are waiting on one shard, since each shard gets its own
+/// packet (measured: 2.6-2.9x cheaper than one at a time).
 pub const BATCH_MIN: usize = 50;
 /// Maximum number of transactions in a batch.
 pub const BATCH_MAX: usize = 500;
@@ -96,6 +97,8 @@ pub struct Ledger {
     next: u64,
     in_doubt: BTreeSet<u64>,
     waiting: VecDeque<(Instant, CommittedTxn)>,
+    /// The number of branches in `waiting` on each shard.
+    waiting_on: BTreeMap<ShardId, usize>,
     /// Transactions that could not be forgotten. One batch of them is retried at `again`, so that
     /// an unavailable shard is not retried in a tight loop.
     failed: VecDeque<CommittedTxn>,
@@ -114,6 +117,7 @@ impl Ledger {
             next: 1,
             in_doubt: BTreeSet::new(),
             waiting: VecDeque::new(),
+            waiting_on: BTreeMap::new(),
             failed: VecDeque::new(),
             again: None,
             kept: BTreeMap::new(),
@@ -146,6 +150,9 @@ impl Ledger {
             Event::Committed(one) => {
                 self.in_doubt.remove(&one.xid.counter);
                 if self.unforgotten() < WAITING_MAX {
+                    for (shard, _) in &one.branches {
+                        *self.waiting_on.entry(*shard).or_default() += 1;
+                    }
                     self.waiting.push_back((now, one));
                 }
                 self.start(now)
@@ -177,10 +184,11 @@ impl Ledger {
             return Vec::new();
         }
         let due = self.waiting.front().map(|(since, _)| *since + BATCH_AGE);
-        let enough = self.waiting.len() >= BATCH_MIN || due.is_some_and(|due| now >= due);
+        let enough = self.waiting.len() >= BATCH_MAX
+            || self.waiting_on.values().any(|count| *count >= BATCH_MIN)
+            || due.is_some_and(|due| now >= due);
         let batch: Vec<_> = if enough {
-            let count = self.waiting.len().min(BATCH_MAX);
-            self.waiting.drain(..count).map(|(_, one)| one).collect()
+            self.take_waiting()
         } else if self.again.is_some_and(|again| now >= again) {
             let count = self.failed.len().min(BATCH_MAX);
             self.failed.drain(..count).collect()
@@ -201,6 +209,16 @@ impl Ledger {
             return self.forget_decisions(batch);
         }
         self.forget_branches(batch)
+    }
+
+    /// Takes up to one batch of the transactions that wait to be forgotten.
+    fn take_waiting(&mut self) -> Vec<CommittedTxn> {
+        let count = self.waiting.len().min(BATCH_MAX);
+        let batch: Vec<_> = self.waiting.drain(..count).map(|(_, one)| one).collect();
+        for (shard, _) in batch.iter().flat_map(|one| &one.branches) {
+            self.waiting_on.entry(*shard).and_modify(|count| *count -= 1);
+        }
+        batch
     }
 
     /// Takes up to one batch of transactions whose `gtx` rows may be deleted.

@@ -2,7 +2,7 @@
 //! `rlock` rows remain the authority, so a missing entry costs time and never atomicity.
 
 use crate::{
-    forget::BATCH_MIN,
+    forget::BATCH_MAX,
     lock_key::{LockCheck, LockKey},
     xid::Xid,
 };
@@ -10,7 +10,7 @@ use shardline_model::id::ShardId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Number of ended commits whose locks are listed. The lock rows of older ones are usually deleted.
-const ENDED_MAX: usize = 2 * BATCH_MIN;
+const ENDED_MAX: usize = BATCH_MAX;
 
 /// A lock on one shard.
 pub type ShardLock = (ShardId, LockKey);

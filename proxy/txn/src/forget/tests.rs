@@ -65,6 +65,21 @@ fn a_full_batch_starts_at_once_and_one_is_under_way_at_a_time() {
 }
 
 #[test]
+fn a_batch_is_full_when_one_shard_has_enough_branches() {
+    for (shards, expected) in [(3, 3 * BATCH_MIN - 2), (64, BATCH_MAX)] {
+        let (mut ledger, now) = (ledger(), Instant::now());
+        let batch_size = (1..=BATCH_MAX).find(|count| {
+            let xid = ledger.begin().expect("few are in doubt");
+            let shard = ShardId(BRANCH.0 + (count % shards) as u32);
+            let branches = smallvec![(shard, LockSet::default())];
+            let event = Event::Committed(CommittedTxn { xid, anchor: ANCHOR, branches });
+            matches!(ledger.step(now, event)[..], [Command::ForgetBranches { .. }, ..])
+        });
+        assert_eq!(batch_size, Some(expected));
+    }
+}
+
+#[test]
 fn what_fails_is_tried_again() {
     let (mut ledger, now) = (ledger(), Instant::now());
     let xid = ledger.begin().expect("none is undecided");
