@@ -14,7 +14,7 @@ use shardline_txn_driver::{
     announce::{ReadStatus, ShardChecks},
     isolation::Isolation,
     reads::DeadlineBackoff,
-    ticket::{QUICK_READ, Ticket, Unconfirmed},
+    ticket::{Ticket, Unconfirmed, quick_read_limit},
 };
 use std::time::{Duration, Instant};
 
@@ -100,7 +100,8 @@ pub(crate) enum Prepared {
     Ready,
     /// Run it with [`Executor::run_checked_read`].
     NeedsLockCheck,
-    /// Run it, and then end the branches that were begun for it at this time.
+    /// Run it, and then end the branches that were begun for it. If it ends before this time, the
+    /// next one with its digest needs no snapshots of its own.
     OwnBranches(Instant),
 }
 
@@ -215,7 +216,8 @@ impl Executor {
             return Ok(Prepared::Ready);
         }
         let in_transaction = self.transaction.is_transactional();
-        let own = Prepared::OwnBranches(Instant::now());
+        let started = Instant::now();
+        let own = Prepared::OwnBranches(started);
         let (prepared, entered) = match self.method(read) {
             Method::Direct => (Prepared::Ready, Ok(())),
             Method::Poll if in_transaction || !read.is_cross_shard => {
@@ -252,10 +254,14 @@ impl Executor {
                 (own, self.enter_snapshot(read, SnapshotScope::Statement, catalog).await)
             }
         };
-        if entered.is_err() && prepared == own {
+        if prepared != own {
+            return entered.map(|()| prepared);
+        }
+        if entered.is_err() {
             self.end_own_branches(read, in_transaction).await;
         }
-        entered.map(|()| prepared)
+        let now = Instant::now();
+        entered.map(|()| Prepared::OwnBranches(now + quick_read_limit(now - started)))
     }
 
     async fn begin_polled_read(&mut self, read: &ReadSet) -> Result<(), Failure> {
@@ -302,8 +308,8 @@ impl Executor {
         in_transaction: bool,
         done: Result<(), Failure>,
     ) -> Result<(), Failure> {
-        if let Prepared::OwnBranches(since) = prepared {
-            if since.elapsed() < QUICK_READ {
+        if let Prepared::OwnBranches(quick_until) = prepared {
+            if Instant::now() < quick_until {
                 self.shared.distributed.slow_reads.remove(read.digest);
             }
             self.end_own_branches(read, in_transaction).await;

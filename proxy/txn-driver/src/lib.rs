@@ -108,7 +108,7 @@ pub struct Distributed {
     commits: CommitQueue,
     /// The latest incarnation's commit announcements.
     announcements: ArcSwap<Announcements>,
-    /// The cross-shard reads that delayed commits for longer than [`ticket::QUICK_READ`].
+    /// The cross-shard reads that delayed commits for longer than [`ticket::quick_read_limit`].
     pub slow_reads: DigestSet,
     /// The writes and locking reads that turned out to open their transaction's snapshot.
     pub snapshot_openers: DigestSet,

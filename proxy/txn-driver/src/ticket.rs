@@ -15,11 +15,19 @@ use std::{
     time::Duration,
 };
 
-/// A cross-shard read that takes longer opens its snapshots first, instead of holding commits until
-/// it responds.
-pub const QUICK_READ: Duration = Duration::from_millis(5);
+/// How long a cross-shard read may hold commits if it has not waited for any.
+const QUICK_READ: Duration = Duration::from_millis(5);
+/// The same after a long wait.
+const QUICK_READ_MAX: Duration = Duration::from_millis(25);
 /// Number of slots in a [`DigestSet`].
 const DIGESTS_MAX: usize = 4_096;
+
+/// A cross-shard read that takes longer than this opens its snapshots first, instead of holding
+/// commits until it responds. The limit grows with the time that it `waited` for them, because on
+/// busy servers every read is slower, and opening snapshots only adds work.
+pub fn quick_read_limit(waited: Duration) -> Duration {
+    (QUICK_READ + waited).min(QUICK_READ_MAX)
+}
 
 /// A statement's registration with the commit announcements.
 pub enum Ticket {
@@ -77,7 +85,7 @@ impl Ticket {
             }
             Ticket::Hold(distributed, hold, digest) => {
                 let delay = hold.delay();
-                if delay.is_none_or(|delay| delay > QUICK_READ) {
+                if delay.is_none_or(|delay| delay > quick_read_limit(hold.waited())) {
                     distributed.slow_reads.insert(digest);
                 }
                 delay.is_some()
@@ -129,5 +137,16 @@ impl DigestSet {
         if self.contains(digest) {
             self.slot(digest).store(u64::MAX, Ordering::Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_may_hold_commits_longer_after_waiting_for_them() {
+        let limit_ms = |waited_ms| quick_read_limit(Duration::from_millis(waited_ms)).as_millis();
+        assert_eq!([0, 8, 500].map(limit_ms), [5, 13, 25]);
     }
 }

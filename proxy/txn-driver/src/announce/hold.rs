@@ -10,7 +10,10 @@ use shardline_txn::{
     },
     lock_key::LockCheck,
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// A hold on the commits that write certain rows. Dropping it lets them go on.
 pub struct CommitHold {
@@ -19,6 +22,7 @@ pub struct CommitHold {
     /// `None` if some commits may be unannounced, and so not held.
     start: Option<ReadStart>,
     overdue: Vec<Arc<Announcement>>,
+    waited: Duration,
 }
 
 impl Announcements {
@@ -29,8 +33,11 @@ impl Announcements {
             let start = state.announcer.begin_read(now, []);
             (state.announcer.gate.request_hold(now, rows, limit), start)
         });
-        let mut hold = CommitHold { announcements: self, id, start, overdue: Vec::new() };
+        let (requested, overdue) = (Instant::now(), Vec::new());
+        let mut hold =
+            CommitHold { announcements: self, id, start, overdue, waited: Duration::ZERO };
         hold.wait_while(HoldState::Waiting).await;
+        hold.waited = requested.elapsed();
         hold.overdue = hold.announcements.state.lock().announcer.gate.overdue(id);
         hold
     }
@@ -45,6 +52,11 @@ impl CommitHold {
     /// Waits until the hold is asked to end, or has ended.
     pub(crate) async fn until_wanted(&self) {
         self.wait_while(HoldState::Granted).await;
+    }
+
+    /// How long the hold waited for running commits.
+    pub(crate) fn waited(&self) -> Duration {
+        self.waited
     }
 
     /// How long the hold has delayed a commit; `None` if a commit may have started under it.
