@@ -270,7 +270,9 @@ impl Client {
     /// Tries the next proxy.
     async fn connect(&mut self) -> Result<bool> {
         let options = self.proxies.all[self.at % self.proxies.all.len()].clone();
-        let connected = tokio::time::timeout(SILENCE, sql::connect(options)).await;
+        // Like a statement, a login can wait for a failover.
+        let limit = if self.proxies.may_fail { SILENCE } else { STUCK };
+        let connected = tokio::time::timeout(limit, sql::connect(options)).await;
         match connected.context("a login takes long").flatten() {
             Ok(connection) => self.connection = Some(connection),
             Err(error) if !self.proxies.may_fail => return Err(error),
