@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Write, fs, path::Path, time::Duration};
 
-/// Target: maximum latency of a two-shard transfer relative to a single-shard one.
-const TWO_SHARDS_MAX: f64 = 1.6;
+/// Target: maximum server CPU time of a two-shard transfer, relative to XA.
+const SERVER_CPU_MAX: f64 = 1.0;
 /// Target: minimum single-write throughput with the guard on, relative to off.
-const GUARDED_MIN: f64 = 0.85;
+const GUARDED_MIN: f64 = 0.95;
 
 /// The results of all rounds.
 pub(super) struct Report {
@@ -44,6 +44,7 @@ struct Document<'a> {
     cases: Vec<Line>,
     two_shards_of_one_shard_p50: f64,
     two_shards_of_xa_p50: f64,
+    two_shards_of_xa_servers_us: f64,
     guard_on_of_off_rate: f64,
 }
 
@@ -92,6 +93,8 @@ impl Report {
             cases: Case::ALL.iter().map(|case| self.line(*case)).collect(),
             two_shards_of_one_shard_p50: p50(Case::TwoShards) / p50(Case::OneShard),
             two_shards_of_xa_p50: p50(Case::TwoShards) / p50(Case::Xa),
+            two_shards_of_xa_servers_us: self.line(Case::TwoShards).servers_us
+                / self.line(Case::Xa).servers_us,
             guard_on_of_off_rate: self.line(Case::GuardOn).per_second
                 / self.line(Case::GuardOff).per_second,
         }
@@ -118,10 +121,12 @@ impl Report {
         writeln!(
             text,
             "\n| ratio | measured | target |\n|---|---|---|\n| two shards / one shard, p50 | \
-             {:.2} | at most {TWO_SHARDS_MAX} |\n| two shards / XA, p50 | {:.2} | - |\n| \
+             {:.2} | - |\n| two shards / XA, p50 | {:.2} | - |\n| \
+             two shards / XA, server CPU | {:.2} | at most {SERVER_CPU_MAX} |\n| \
              single-write rate, guard on / off | {:.2} | at least {GUARDED_MIN} |",
             document.two_shards_of_one_shard_p50,
             document.two_shards_of_xa_p50,
+            document.two_shards_of_xa_servers_us,
             document.guard_on_of_off_rate
         )?;
         Ok(text)
