@@ -91,6 +91,7 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (abou
 	$(BENCH) transactions --results target/bench
 	$(BENCH) contention --results target/bench
 	$(BENCH) interference --results target/bench
+	$(BENCH) binlog --results target/bench
 	$(BENCH) tpcc --results target/bench
 	$(BENCH) statements --results target/bench
 	$(BENCH) tpch --results target/bench
@@ -107,6 +108,7 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) transactions --smoke
 	$(BENCH) contention --smoke
 	$(BENCH) interference --smoke
+	$(BENCH) binlog --smoke
 	$(BENCH) tpcc --smoke
 	$(BENCH) statements --smoke
 	$(BENCH) tpch --smoke
@@ -139,7 +141,7 @@ target/lint/ready: .ci/lint/requirements.txt | deps-tests
 
 clients: $(CLIENTS)/venv/ready $(CLIENTS)/venv-schema/ready $(CLIENTS)/go-client $(CLIENTS)/c-client \
 	$(CLIENTS)/django/source $(CLIENTS)/mysqlclient/source $(CLIENTS)/go-driver-tests $(CLIENTS)/go-orm $(CLIENTS)/java/Orm.class \
-	tests/clients/node/node_modules/ready
+	$(CLIENTS)/debezium/Follow.class tests/clients/node/node_modules/ready
 	CARGO_TARGET_DIR=$(CLIENTS)/sqlx $(CARGO) build --locked --manifest-path tests/clients/sqlx/Cargo.toml
 
 $(CLIENTS)/venv/ready: tests/clients/python/requirements.txt
@@ -178,6 +180,11 @@ $(CLIENTS)/java/Orm.class: tests/clients/java/Orm.java tests/clients/java/pom.xm
 	mvn --quiet --batch-mode --file tests/clients/java/pom.xml dependency:copy-dependencies \
 		-DoutputDirectory="$(CURDIR)/$(CLIENTS)/java/jars"
 	javac -Xlint -d $(CLIENTS)/java -cp "$(CLIENTS)/java/jars/*" tests/clients/java/Orm.java
+
+$(CLIENTS)/debezium/Follow.class: tests/clients/debezium/Follow.java tests/clients/debezium/pom.xml
+	mvn --quiet --batch-mode --file tests/clients/debezium/pom.xml dependency:copy-dependencies \
+		-DoutputDirectory="$(CURDIR)/$(@D)/jars"
+	javac -Xlint:all,-path -d $(@D) -cp "$(@D)/jars/*" $<
 
 $(CLIENTS)/c-client: tests/clients/c/client.c
 	mkdir -p $(CLIENTS)

@@ -40,6 +40,8 @@ enum Verb {
     Contention(transactions::contention::Args),
     /// Measure what running cross-shard transfers cost keyed statements and cross-shard sums
     Interference(transactions::interference::Args),
+    /// Measure what the cluster binlog costs writing clients, and its lag
+    Binlog(transactions::binlog::Args),
     /// Run TPC-C on three shards, one server, HAProxy, Spider and three servers without a proxy
     Tpcc(tpcc::Args),
     /// Measure small statements on two table sizes, beside a single server
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
         Verb::Interference(args) => {
             transactions::interference::run(args).map(|()| ExitCode::SUCCESS)
         }
+        Verb::Binlog(args) => transactions::binlog::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpcc(args) => tpcc::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpch(args) => tpch::run(args).map(|()| ExitCode::SUCCESS),

@@ -2,6 +2,7 @@
 //! on the same servers, and single writes with the guard off and on. The cases are interleaved, so
 //! that their ratios are meaningful on a shared machine.
 
+pub mod binlog;
 pub mod contention;
 mod fixture;
 pub mod interference;

@@ -6,6 +6,7 @@ pub mod alarm_arguments;
 pub mod approval_arguments;
 pub mod arguments;
 pub mod backup_arguments;
+pub mod cdc_arguments;
 pub mod configuration_arguments;
 pub mod deploy_arguments;
 pub mod inspect_arguments;
@@ -23,6 +24,7 @@ mod audit;
 mod backup;
 mod backup_archive;
 mod backup_schedule;
+mod cdc;
 pub mod client;
 mod completion;
 pub(crate) mod configuration;
@@ -114,7 +116,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Backup(verb) => runtime("backup", 1)?.block_on(backup::backup(&verb)),
         Verb::Restore(verb) => runtime("restore", 1)?.block_on(backup::restore(&verb)),
         Verb::Cluster(verb) => runtime("cluster", 1)?.block_on(live::cluster(&verb)),
-        Verb::Cdc(verb) => runtime("cdc", 1)?.block_on(live::streams(&verb)),
+        Verb::Cdc(verb) => runtime("cdc", 1)?.block_on(cdc::run(&verb)),
         Verb::Database(verb) => runtime("database", 1)?.block_on(live::database(&verb)),
         Verb::Table(verb) => runtime("table", 1)?.block_on(live::tables(&verb)),
         Verb::Session(verb) => runtime("session", 1)?.block_on(live::session(&verb)),

@@ -171,6 +171,12 @@ impl Default for Limits {
 }
 
 impl ProxyConfig {
+    /// Returns the backend account for connections outside the pools.
+    pub fn account(&self) -> shardline_mysql::account::Account {
+        let BackendAccount { user, password } = self.backend.clone();
+        shardline_mysql::account::Account { user, password, roots: self.backend_roots.clone() }
+    }
+
     /// A configuration with default limits.
     pub fn new(listen: SocketAddr, backend: BackendAccount) -> Self {
         ProxyConfig {

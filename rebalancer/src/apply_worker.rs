@@ -251,9 +251,13 @@ impl ApplyWorker {
     ) -> Result<Option<&'s Guard>, MoveError> {
         const WHAT: &str = "writing moved rows";
         fault::point("lane.begin").await?;
-        let mut packet =
-            format!("BEGIN; {}", self.names.save_lane(self.number, position)).into_bytes();
-        let mut guards = vec![None, None];
+        let mut head = vec!["BEGIN".to_owned(), self.names.save_lane(self.number, position)];
+        if *position == self.written {
+            // Binlog readers recognize this transaction by its row, and only a change is logged.
+            let other = Position { offset: position.offset + 1, ..position.clone() };
+            head.insert(1, self.names.save_lane(self.number, &other));
+        }
+        let (mut packet, mut guards) = (head.join("; ").into_bytes(), vec![None; head.len()]);
         let mut first = true;
         for statement in statements {
             if matches!(statement, Statement::Bulk(..))

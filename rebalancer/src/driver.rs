@@ -18,6 +18,7 @@ use job::JobRun;
 pub use movers::names_on_targets;
 use parking_lot::Mutex;
 use shardline_base::Shutdown;
+use shardline_cdc::ClusterBinlog;
 use shardline_meta_client::{
     MetaClient, ProposeError, RejectionKind,
     job::{JobSet, Resumable, RunningJob, Takeover, Unfinished, resume_orphans},
@@ -62,6 +63,7 @@ pub struct Driver {
     running: JobSet<JobId>,
     meta: Arc<MetaClient>,
     account: Account,
+    binlog: ClusterBinlog,
     settings: FlowSettings,
     /// Returns this process's current incarnation, or `None` while it is not serving.
     incarnation: Box<dyn Fn() -> Option<Incarnation> + Send + Sync>,
@@ -89,6 +91,7 @@ impl Driver {
         let (status, paces, to_verify) = (Mutex::default(), Mutex::default(), Mutex::default());
         Arc::new(Self {
             running: JobSet::default(),
+            binlog: ClusterBinlog::new(meta.clone(), account.clone()),
             meta,
             account,
             settings,

@@ -547,6 +547,8 @@ pub enum SessionStatement {
     ShowTransactionStatus { xid: Option<String> },
     /// `CALL shardline.txn_resolve('xid', 'choice' [, shard])`.
     TransactionResolve { xid: String, choice: ResolveChoice, shard: Option<String> },
+    /// `SHOW MASTER STATUS`, or with `files`, `SHOW BINARY LOGS`.
+    ShowBinlog { files: bool },
     /// `SHOW JOBS`.
     ShowJobs,
     /// `CALL shardline.procedure(..)`: a cluster operation, with its arguments as strings.

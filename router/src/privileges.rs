@@ -504,6 +504,8 @@ impl PrivilegeCollector<'_> {
             | SessionStatement::CallOperation { .. } => self.everywhere(Privileges::SUPER),
             // The session checks these: they depend on whose account, session or database is named.
             SessionStatement::Account(_)
+            // Either of two privileges suffices.
+            | SessionStatement::ShowBinlog { .. }
             | SessionStatement::ShowGrants { .. }
             | SessionStatement::ShowSessions(_)
             | SessionStatement::ShowDatabases { .. }

@@ -6,6 +6,7 @@
 //! `make test-clients` builds and installs the drivers into `target/clients`.
 
 mod cli;
+mod debezium;
 mod dumps;
 mod object_storage;
 mod orms;

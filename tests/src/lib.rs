@@ -21,6 +21,7 @@ pub mod load;
 pub mod random;
 pub mod relay;
 pub mod released;
+pub mod replica;
 pub mod rows;
 pub mod sql;
 pub mod tpch;

@@ -8,6 +8,7 @@ mod backend_pool;
 mod backups;
 mod binlog;
 mod calls;
+mod cdc;
 mod compute;
 mod configuration;
 mod ddl;

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 40] = [
+const ALLOWED: [(&str, &str); 42] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -27,6 +27,8 @@ const ALLOWED: [(&str, &str); 40] = [
     ("meta-client", "base model"),
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
+    ("cdc", "BASE lexer binlog mysql"),
+    ("cdc-merger", "BASE binlog mysql cdc"),
     ("backend", "base model wire router txn"),
     ("stats", "BASE router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
@@ -34,9 +36,9 @@ const ALLOWED: [(&str, &str); 40] = [
     ("registry", "base model wire router backend txn txn-driver error"),
     (
         "proxy",
-        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise",
+        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc",
     ),
-    ("rebalancer", "BASE wire binlog mysql"),
+    ("rebalancer", "BASE wire binlog mysql cdc"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
     ("config", "BASE wire router mysql admin"),
@@ -44,7 +46,7 @@ const ALLOWED: [(&str, &str); 40] = [
     ("backup", "BASE binlog mysql router txn admin local"),
     ("failover", "BASE wire binlog mysql admin local backup"),
     ("monitor", "BASE wire admin local"),
-    ("operations", "BASE SERVICES"),
+    ("operations", "BASE SERVICES cdc cdc-merger"),
     ("api", "BASE SERVICES advisor operations"),
     ("console", "BASE SERVICES advisor operations api backend meta allocator"),
     ("tests", "BASE wire local"),

@@ -6,6 +6,7 @@ pub mod alarms;
 mod approvals;
 pub mod audit;
 mod backups;
+mod cdc;
 mod cluster;
 pub mod configuration;
 mod events;
@@ -32,6 +33,7 @@ pub fn all() -> Vec<Endpoint> {
         backups::table(),
         live::table(),
         recycle_bin::table(),
+        cdc::table(),
         events::table(),
         inspections::table(),
         alarms::table(),

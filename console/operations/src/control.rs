@@ -24,6 +24,7 @@ pub(crate) type Late<T> = Arc<OnceLock<T>>;
 pub struct ControlPlane {
     pub(crate) meta: Arc<MetaClient>,
     pub(crate) account: Account,
+    pub(crate) binlog: shardline_cdc::ClusterBinlog,
 }
 
 impl ControlPlane {

@@ -7,6 +7,7 @@ pub mod view;
 
 pub mod cluster;
 
+pub mod cdc;
 pub mod recycle_bin;
 mod rotation;
 pub mod zones;
@@ -76,7 +77,8 @@ impl Operations {
     /// operations run on the caller's runtime.
     pub fn new(meta: Arc<MetaClient>, account: Account) -> Arc<Self> {
         let (inside, local, supervisor) = (Late::default(), Late::default(), Late::default());
-        let control = Arc::new(ControlPlane { meta, account });
+        let binlog = shardline_cdc::ClusterBinlog::new(meta.clone(), account.clone());
+        let control = Arc::new(ControlPlane { meta, account, binlog });
         let access = Arc::new(AccessControl { control: control.clone() });
         let statistics = Arc::new(Statistics {
             control: control.clone(),

@@ -457,6 +457,14 @@ impl Operations {
                 self.topology.undrain_shard(shard).await?;
                 Ok(self.rows_of(VirtualTable::Shards).await)
             }
+            ("cdc_enable" | "cdc_disable", []) => {
+                let view = match name.as_str() {
+                    "cdc_enable" => self.control.enable_binlog(&Default::default()).await?,
+                    _ => self.control.disable_binlog().await?,
+                };
+                let columns = [("state", false), ("position", false), ("gtid", false)];
+                Ok(table_of(&columns, vec![vec![some(view.state), view.position, view.gtid]]))
+            }
             ("shard_remove", [shard]) => {
                 self.topology.remove_shard(shard).await?;
                 Ok(self.rows_of(VirtualTable::Shards).await)

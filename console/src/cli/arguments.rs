@@ -6,14 +6,15 @@ use super::{
     alarm_arguments::AlarmVerb,
     approval_arguments::ApprovalVerb,
     backup_arguments::{BackupVerb, RestoreVerb},
+    cdc_arguments::CdcVerb,
     configuration_arguments::{
         ApplyArguments, ConfigVerb, DiffArguments, PlanArguments as ConfigPlanArguments,
     },
     deploy_arguments::{CallArguments, HostVerb},
     inspect_arguments::InspectVerb,
     live_arguments::{
-        ClusterVerb, DatabaseVerb, ExplainArguments, SessionVerb, StatisticsVerb, StreamVerb,
-        TableVerb, TransactionVerb,
+        ClusterVerb, DatabaseVerb, ExplainArguments, SessionVerb, StatisticsVerb, TableVerb,
+        TransactionVerb,
     },
     operator_arguments::{ApiArguments, JobVerbArguments, RebalanceVerb, ShardVerb},
     zone_arguments::ZoneVerb,
@@ -70,9 +71,9 @@ pub enum Verb {
     /// Monitor, deploy and upgrade the cluster
     #[command(subcommand)]
     Cluster(ClusterVerb),
-    /// Show where to read row changes for change data capture (CDC)
+    /// Serve one binlog to replicas and change data capture (CDC) tools
     #[command(subcommand)]
-    Cdc(StreamVerb),
+    Cdc(CdcVerb),
     /// List databases
     #[command(subcommand)]
     Database(DatabaseVerb),

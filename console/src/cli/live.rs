@@ -6,7 +6,7 @@ use super::{
     deploy,
     live_arguments::{
         ClusterVerb, DatabaseVerb, ExplainArguments, HeatArguments, SessionVerb, StatisticsVerb,
-        StreamVerb, TableArguments, TableVerb, TransactionVerb,
+        TableArguments, TableVerb, TransactionVerb,
     },
     shard::client,
     show::{bytes, count, table},
@@ -26,7 +26,6 @@ use shardline_operations::{
             DigestListing, DigestView, PlanView, SeriesView, ServerPlanView, SessionRow,
             ShardTimeView, SlowView, TransactionRow,
         },
-        streams::StreamView,
         tables::{DatabaseView, TableView},
     },
     view::Listing,
@@ -53,20 +52,6 @@ fn rows(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String 
         table.add_row(row);
     }
     table.to_string()
-}
-
-/// Runs `shardline cdc`.
-pub(super) async fn streams(verb: &StreamVerb) -> Result<(), Failure> {
-    let StreamVerb::Endpoints(api) = verb;
-    let all: Listing<StreamView> = client(api)?.get("/api/v1/streams").await?;
-    print_output(&all, api.output, || {
-        let row = |stream: &StreamView| {
-            let gtid = stream.gtid.as_ref().or(stream.problem.as_ref());
-            let (shard, address) = (stream.shard.clone(), stream.address.clone());
-            vec![shard, address, maybe(gtid), maybe(stream.place.as_ref())]
-        };
-        rows(&["SHARD", "SERVER", "GTID", "BINLOG POSITION"], all.items.iter().map(row))
-    })
 }
 
 /// Runs `shardline cluster`.

@@ -40,13 +40,6 @@ pub enum ClusterVerb {
     SetNodes(NodesArguments),
 }
 
-/// Subcommands of `shardline cdc`.
-#[derive(Clone, Debug, Subcommand)]
-pub enum StreamVerb {
-    /// List each shard's binlog endpoint and current position
-    Endpoints(ApiArguments),
-}
-
 /// Arguments of `shardline cluster rates`.
 #[derive(Args, Clone, Debug)]
 pub struct RatesArguments {

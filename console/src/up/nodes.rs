@@ -17,7 +17,6 @@ use shardline_config::{NetworkSpec, ReadLevel, ReadSource, SettingsSpec, SharedS
 use shardline_failover::Supervisor;
 use shardline_meta_client::MetaClient;
 use shardline_model::catalog::Catalog;
-use shardline_mysql::account::Account;
 use shardline_operations::Operations;
 use shardline_proxy::config::{ClientTls, ProxyConfig, ReadConsistency};
 use shardline_rebalancer::{FlowSettings, driver::Driver};
@@ -236,11 +235,7 @@ pub async fn start_proxy(
     data: &tokio::runtime::Handle,
 ) -> Result<Arc<Operations>, Failure> {
     let listen = config.listen;
-    let account = Account {
-        user: config.backend.user.clone(),
-        password: config.backend.password.clone(),
-        roots: config.backend_roots.clone(),
-    };
+    let account = config.account();
     let (jobs, names) = (meta.clone(), meta.clone());
     let traces_to = config.traces_to.clone();
     let operations = Operations::new(meta.clone(), account.clone());
@@ -269,12 +264,14 @@ pub async fn start_proxy(
             crate::traces::send(collector.clone(), inside.clone(), names.clone(), stop)
         });
     }
-    let [journal, alarms, backups, archive, rotation] = [(); 5].map(|()| operations.clone());
+    let [journal, alarms, backups, archive, rotation, binlog] =
+        [(); 6].map(|()| operations.clone());
     parts.keep_running("journal", move |stop| journal.clone().run(stop));
     parts.keep_running("alarms", move |stop| alarms.monitoring.clone().watch_alarms(stop));
     parts.keep_running("backups", move |stop| backups.clone().run_schedules(stop));
     parts.keep_running("archive", move |stop| archive.recovery.clone().run_archiver(stop));
     parts.keep_running("rotation", move |stop| rotation.clone().run_rotations(stop));
+    parts.keep_running("binlog", move |stop| binlog.clone().run_binlog_merger(stop));
     parts.keep_running("jobs", move |stop| driver.clone().run(stop));
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));

@@ -449,7 +449,7 @@ impl Change {
             | Change::NoteSupervision { .. }
             | Change::RestartSequence { .. } => false,
             Change::PutRecord { kind, .. } | Change::DropRecord { kind, .. } => {
-                kind == crate::function::KIND
+                kind == crate::function::KIND || kind == crate::binlog::KIND
             }
             Change::Recycle(_, change) => {
                 matches!(change, crate::recycle::RecycleChange::Restore(..))

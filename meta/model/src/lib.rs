@@ -10,6 +10,7 @@ pub mod access;
 mod apply;
 pub mod audit;
 pub mod barrier;
+pub mod binlog;
 pub mod canonical;
 pub mod catalog;
 pub mod change;

@@ -47,6 +47,7 @@ mod flags {
             const CREATE_TEMPORARY_TABLES = 1 << 15;
             const LOCK_TABLES = 1 << 16;
             const EXECUTE = 1 << 17;
+            const REPLICATION_SLAVE = 1 << 18;
             const REPLICATION_CLIENT = 1 << 19;
             const CREATE_VIEW = 1 << 20;
             const SHOW_VIEW = 1 << 21;

@@ -4,6 +4,7 @@
 
 use crate::version::{Requires, Since};
 use crate::{
+    binlog::Logged,
     catalog::{Catalog, ColocationGroup, Column},
     change::Change,
     id::{Epoch, Incarnation, JobId, MoveId, ShardId, TableId},
@@ -102,6 +103,9 @@ pub struct SchemaWork {
     /// The shadow table that is built instead of running `forward`.
     #[serde(default, with = "Since::<4>")]
     pub shadow: Option<Shadow>,
+    /// What the cluster binlog gets; nothing for a change that clients cannot see.
+    #[serde(default, with = "Since::<9>")]
+    pub logged: Option<Logged>,
     /// The catalog changes, applied in a single epoch.
     pub changes: Vec<Change>,
 }

@@ -4,6 +4,7 @@
 use crate::{
     compress,
     control::{self, Checksum, Family, FormatDescription, Heartbeat, Query, Rotate},
+    encode::CHECKSUM_LENGTH,
     error::DecodeError,
     gtid::{
         mariadb::{self, MariadbGtid, MariadbGtidEvent},
@@ -21,7 +22,6 @@ use std::{collections::HashMap, sync::Arc};
 pub const EVENT_MAX: usize = 1 << 30;
 /// Maximum number of table maps per statement.
 const TABLES_MAX: usize = 16_384;
-const CHECKSUM_LENGTH: usize = 4;
 
 /// A decoded binlog event.
 #[derive(Clone, Debug)]
@@ -30,6 +30,8 @@ pub struct Event {
     pub header: EventHeader,
     /// The type-specific content.
     pub body: EventBody,
+    /// The encoded content, without the checksum.
+    pub data: Bytes,
 }
 
 /// The decoded content of a binlog event.
@@ -98,13 +100,13 @@ impl Decoder {
             Checksum::None => event.len(),
             Checksum::Crc32 => verify_checksum(&event, header)?,
         };
-        let body = if end < HEADER_LENGTH {
+        let data = if end < HEADER_LENGTH {
             return Err(DecodeError::Truncated { field: "checksum" });
         } else {
             event.slice(HEADER_LENGTH..end)
         };
-        let body = self.body(header, body, false)?;
-        Ok(Event { header, body })
+        let body = self.body(header, data.clone(), false)?;
+        Ok(Event { header, body, data })
     }
 
     /// Decodes a format description event and adopts its settings. This event has a checksum field
@@ -118,7 +120,8 @@ impl Decoder {
         self.family = format.family();
         self.table_id_length = format.table_id_length;
         self.tables.clear();
-        Ok(Event { header, body: EventBody::Format(format) })
+        let data = event.slice(HEADER_LENGTH..event.len() - CHECKSUM_LENGTH);
+        Ok(Event { header, body: EventBody::Format(format), data })
     }
 
     fn body(
@@ -253,8 +256,8 @@ impl Decoder {
                 .ok_or(DecodeError::Truncated { field })?;
             let event = bytes.split_to(length);
             let header = EventHeader::decode(&event)?;
-            let body = self.body(header, event.slice(HEADER_LENGTH..), true)?;
-            events.push(Event { header, body });
+            let data = event.slice(HEADER_LENGTH..);
+            events.push(Event { header, body: self.body(header, data.clone(), true)?, data });
         }
         Ok(events)
     }

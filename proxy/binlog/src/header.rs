@@ -18,6 +18,8 @@ bitflags! {
     impl EventFlags: u16 {
         /// The binlog file has not been closed. Set in the first event of the active file.
         const IN_USE = 0x01;
+        /// A query event's database is only for filters; it need not exist.
+        const SUPPRESS_USE = 0x08;
         /// The server generated the event for this stream; it is not in any binlog file.
         const ARTIFICIAL = 0x20;
         /// A reader that does not recognize the event type may skip the event.

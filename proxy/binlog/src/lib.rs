@@ -1,5 +1,5 @@
-//! Decodes binlog events of MariaDB (10.6 and later) and MySQL (8.0 and later), and generates the
-//! statements that undo a transaction's row changes.
+//! Decodes and encodes binlog events of MariaDB (10.6 and later) and MySQL (8.0 and later), and
+//! generates the statements that undo a transaction's row changes.
 //!
 //! The crate is synchronous, does no I/O, and does not panic on any input. A binlog client sends
 //! the commands built by [`request`], passes each event to a [`Decoder`], collects a transaction's
@@ -25,6 +25,7 @@ pub mod gtid;
 mod compress;
 
 pub mod decoder;
+pub mod encode;
 pub mod request;
 pub mod transaction;
 

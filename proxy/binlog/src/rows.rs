@@ -1,5 +1,7 @@
 //! Rows events: the before and after images of inserted, updated or deleted rows of one table.
 
+mod encode;
+
 use crate::{
     compress,
     error::DecodeError,

@@ -11,6 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 
+mod encode;
 mod metadata;
 
 /// Maximum number of columns in a table.

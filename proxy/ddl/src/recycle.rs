@@ -6,6 +6,7 @@ use crate::{
 };
 use shardline_error::SqlError;
 use shardline_model::{
+    binlog::Logged,
     catalog::{Catalog, Table},
     change::Change,
     global_index::GlobalIndex,
@@ -128,6 +129,9 @@ pub fn restore(
         back: Some("DO 0".to_owned()),
         told: ApplyDetection::Again(Vec::new()),
         changes: vec![change],
+        logged: Some(Logged::Incident(format!(
+            "table {full} was restored from the recycle bin; copy it from the cluster"
+        ))),
         ..spec::of_table(&target, None, format!("UNDROP TABLE {full}").as_bytes())
     };
     let table = trial.table(database, name).cloned();

@@ -2,7 +2,8 @@
 
 use shardline_error::SqlError;
 use shardline_model::{
-    catalog::Table,
+    binlog::{BINLOG_VERSION, Logged},
+    catalog::{Catalog, Table},
     change::Change,
     id::{Incarnation, TableId},
     schema::{
@@ -51,6 +52,8 @@ pub struct SchemaChangeSpec {
     pub blocks_writes: Option<TableName>,
     /// A trial of `forward` on copies of the rows, while `blocks_writes` applies.
     pub trial: Option<Trial>,
+    /// What the cluster binlog gets.
+    pub logged: Option<Logged>,
     /// The catalog changes.
     pub changes: Vec<Change>,
     /// Prerequisite tables, created first by separate schema changes.
@@ -61,7 +64,12 @@ pub struct SchemaChangeSpec {
 
 impl SchemaChangeSpec {
     /// Converts the change into the form that the catalog accepts.
-    pub fn asked_by(self, owner: Incarnation, mut settings: SchemaSettings) -> NewSchemaChange {
+    pub fn asked_by(
+        self,
+        owner: Incarnation,
+        mut settings: SchemaSettings,
+        catalog: &Catalog,
+    ) -> NewSchemaChange {
         if self.is_unchecked {
             settings.variables.push(("foreign_key_checks".to_owned(), "0".to_owned()));
         }
@@ -78,6 +86,7 @@ impl SchemaChangeSpec {
             changes,
             swap,
             shadow,
+            logged,
             ..
         } = self;
         let mut summary = String::from_utf8_lossy(&forward).into_owned();
@@ -95,6 +104,7 @@ impl SchemaChangeSpec {
             more_fills,
             swap,
             shadow,
+            logged: logged.filter(|_| catalog.version >= BINLOG_VERSION),
             changes,
         };
         let created_unix_s = now.as_secs();
@@ -150,6 +160,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         shadow: None,
         blocks_writes: None,
         trial: None,
+        logged: None,
         changes: Vec::new(),
         first: Vec::new(),
         behind: Vec::new(),

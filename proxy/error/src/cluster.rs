@@ -221,6 +221,11 @@ impl SqlError {
         Self::new(1105, b"HY000", "operation", RetryClass::Never, message)
     }
 
+    /// A replica's position is not in the cluster binlog, or its request is invalid.
+    pub fn binlog_unreadable(reason: &str) -> Self {
+        Self::new(1236, b"HY000", "binlog", RetryClass::Never, reason.to_owned())
+    }
+
     /// Cluster operations cannot be issued as prepared statements.
     pub fn operation_not_prepared() -> Self {
         Self::not_supported(

@@ -235,6 +235,7 @@ impl<'c> Analysis<'c> {
             if action != ReferentialAction::Restrict {
                 self.effects.cascades = true;
                 self.effects.checks_in_proxy |= catalog.is_moving(child)
+                    || catalog.has_binlog()
                     || catalog.global_indexes_of(child.id).next().is_some()
                     || (action == ReferentialAction::SetNull && table.sharding().is_some())
                     || (table.sharding().is_none()

@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     /// for others, so the limit is below a shard's connection limit.
     pub(crate) computing: tokio::sync::Semaphore,
     pub(crate) merging: shardline_merge::SharedMergeBudget,
+    /// The cluster binlog.
+    pub(crate) binlog: shardline_cdc::ClusterBinlog,
     /// The schema changes that this proxy drives.
     pub(crate) schema_changes: SchemaChanges,
 }

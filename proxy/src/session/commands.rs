@@ -1,6 +1,6 @@
 //! Decodes and dispatches one client command.
 
-use super::{Session, prepared::Statements};
+use super::{Session, prepared::Statements, statements::binlog};
 use crate::{
     cluster::{peers::PEER_USER, registry::Kill},
     error::{
@@ -11,20 +11,16 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SessionState};
-use shardline_model::catalog::Shard;
 use shardline_router::{lexer::SqlMode, plan::SessionList, router::pieces};
 use shardline_txn_driver::announce::link;
 use shardline_wire::{
     OkPacket,
-    command::Command,
+    command::{Command, code},
     connection::Connection,
     server::{self, AcceptError},
     stream::Stream,
 };
-use std::{ops::Range, sync::Arc, time::Instant};
-
-/// Maximum number of shards listed in an error message.
-const SHARDS_NAMED: usize = 5;
+use std::{ops::Range, time::Instant};
 
 impl Session {
     /// Handles a command received at `now`. The caller flushes the queued response.
@@ -84,7 +80,9 @@ impl Session {
             Command::StmtBulkExecute { statement_id, payload } => {
                 self.execute_bulk(statement_id, payload, now).await
             }
-            Command::BinlogDump => Err(self.streams_elsewhere().into()),
+            Command::BinlogDump | Command::Unknown(code::REGISTER_SLAVE) => {
+                binlog::serve_replica(self, payload, now).await
+            }
             Command::InitDb(name) => {
                 self.exec.registration.begin("Init DB", name, now);
                 self.exec.diagnostics.clear();
@@ -290,19 +288,6 @@ impl Session {
             (true, Kill::Query) => Err(SqlError::interrupted()),
             (true, Kill::Connection) | (false, Kill::Query | Kill::Connection) => Ok(()),
         }
-    }
-
-    /// Builds the error for a binlog dump request, listing the shards' addresses.
-    fn streams_elsewhere(&self) -> SqlError {
-        let catalog = self.exec.catalog();
-        let address = |shard: &Arc<Shard>| {
-            format!("{} at {}:{}", shard.name, shard.primary.host, shard.primary.port)
-        };
-        let shards: Vec<String> = catalog.shards.values().take(SHARDS_NAMED).map(address).collect();
-        SqlError::not_supported(
-            format!("the proxy has no binlog; each shard has its own: {}", shards.join(", ")),
-            "run one binlog reader per shard; `shardline cdc endpoints` lists the addresses",
-        )
     }
 
     fn statistics(&self) -> String {

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod audit_log;
+pub(super) mod binlog;
 pub(crate) mod ddl;
 mod event;
 mod explain;

@@ -5,6 +5,7 @@
 use super::{sequence, transfer::TransferRun};
 use crate::{cutover_preparation::CutoverPreparation, fault::point, state::Direction};
 use futures_util::future::try_join_all;
+use shardline_cdc::{CdcError, mark::Markers};
 use shardline_model::{change::Change, id::Epoch, moves::MoveState, reshard::Transfer};
 use std::{
     collections::BTreeSet,
@@ -16,6 +17,13 @@ use std::{
 const MARGIN: Duration = Duration::from_millis(100);
 /// Polling interval for proxy acknowledgements.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
+
+/// Keeps the order of a row's changes in the cluster binlog `stream` across a cutover.
+struct CutoverMarkers {
+    stream: u64,
+    senders: Markers,
+    receivers: Markers,
+}
 
 impl TransferRun {
     /// Makes one cutover attempt.
@@ -34,6 +42,7 @@ impl TransferRun {
         };
         let turns = self.pairs.iter().map(|pair| pair.mover.turn(self.driver.shards()));
         let mut turns = try_join_all(turns).await.map_err(text)?;
+        let mut markers = self.open_markers(direction).await.map_err(text)?;
         let (mut laps, begun) = (CutoverTimings::default(), Instant::now());
         let hold_max = one.hold_max.saturating_sub(MARGIN);
         let hold = Change::SetMove { id: self.id, from: (one.state, one.since), to: Some(held) };
@@ -45,7 +54,12 @@ impl TransferRun {
         laps.held = begun.elapsed();
         point("cutover.held").await.map_err(text)?;
         let budget = hold_max.saturating_sub(begun.elapsed());
-        let ready = self.run_held_steps(direction, &mut turns, (since, hold_max), &mut laps);
+        let ready = self.run_held_steps(
+            direction,
+            (&mut turns, &mut markers),
+            (since, hold_max),
+            &mut laps,
+        );
         let ready = tokio::time::timeout(budget, ready).await;
         let (to, why) = match ready {
             Ok(Ok(())) => (moved, None),
@@ -73,12 +87,28 @@ impl TransferRun {
         }
     }
 
+    async fn open_markers(&self, direction: Direction) -> Result<Option<CutoverMarkers>, CdcError> {
+        let binlog = &self.driver.binlog;
+        let Some(stream) = binlog.settings().map(|it| it.id) else { return Ok(None) };
+        let ends = self.pairs.iter().map(|pair| match direction {
+            Direction::Forward => (pair.source, pair.target),
+            Direction::Reverse => (pair.target, pair.source),
+        });
+        let (senders, receivers): (BTreeSet<_>, BTreeSet<_>) = ends.unzip();
+        let senders = Markers::open(binlog, stream, senders).await?;
+        Ok(Some(CutoverMarkers {
+            stream,
+            senders,
+            receivers: Markers::open(binlog, stream, receivers).await?,
+        }))
+    }
+
     /// Runs the steps between the hold and the catalog update. On success, no statement can reach
     /// the old owners, and the new owners have all rows and have recorded the cutover.
     async fn run_held_steps(
         &mut self,
         direction: Direction,
-        turns: &mut [CutoverPreparation],
+        (turns, markers): (&mut [CutoverPreparation], &mut Option<CutoverMarkers>),
         (since, hold_max): (Epoch, Duration),
         laps: &mut CutoverTimings,
     ) -> Result<(), String> {
@@ -89,6 +119,14 @@ impl TransferRun {
         laps.acknowledged = Some(lap.elapsed());
         point("cutover.acknowledged").await.map_err(text)?;
         lap = Instant::now();
+        if self.driver.binlog.settings().map(|it| it.id) != markers.as_ref().map(|it| it.stream) {
+            return Err("the cluster binlog was enabled or disabled meanwhile".into());
+        }
+        // The marks precede the wait, so that the branches before them are decided before the barrier.
+        let marks = match markers {
+            Some(markers) => markers.senders.mark().await.map_err(text)?,
+            None => Vec::new(),
+        };
         // No new in-doubt transaction can appear now. An owner that sends no rows keeps them all.
         let mut seen = BTreeSet::new();
         let senders = self.pairs.iter().zip(turns.iter_mut()).filter(|(pair, _)| {
@@ -98,6 +136,9 @@ impl TransferRun {
             })
         });
         try_join_all(senders.map(|(_, turn)| turn.wait_for_in_doubt())).await.map_err(text)?;
+        if let Some(markers) = markers {
+            markers.receivers.barrier(marks, Vec::new(), None).await.map_err(text)?;
+        }
         let catalog = self.driver.meta.catalog();
         sequence::advance(&self.driver, &catalog, self.id, direction).await?;
         drop(catalog);

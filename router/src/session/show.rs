@@ -111,12 +111,13 @@ pub(super) fn recognise(
     if cursor.accept("TABLE STATUS") {
         return session(table_status(cursor)?);
     }
-    if BINLOGS.iter().any(|words| cursor.are(words)) {
-        return Err(Refusal::not_supported(
-            "the cluster has no single binlog position: each shard has its own binlog",
-            "dump without --master-data (--single-transaction is consistent across shards), and \
-             replicate from each server that SHOW SHARDS lists",
-        ));
+    if cursor.accept_any(&["MASTER STATUS", "BINLOG STATUS", "BINARY LOG STATUS"]) {
+        end(cursor)?;
+        return session(SessionStatement::ShowBinlog { files: false });
+    }
+    if cursor.accept_any(&["MASTER LOGS", "BINARY LOGS"]) {
+        end(cursor)?;
+        return session(SessionStatement::ShowBinlog { files: true });
     }
     if cursor.accept("GRANTS") {
         return session(grants(cursor)?);
@@ -193,8 +194,6 @@ fn table_from(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Tab
     Ok(table)
 }
 
-/// SHOW variants that would report one shard's binlog position.
-const BINLOGS: [&str; 4] = ["MASTER STATUS", "MASTER LOGS", "BINARY LOGS", "BINLOG STATUS"];
 /// Columns for which a shard has only partial values: table statistics and key uniqueness.
 const OF_CLUSTER: [&str; 10] = [
     "Key",

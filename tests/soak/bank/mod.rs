@@ -19,6 +19,7 @@ mod uptime;
 
 mod audit;
 mod constraints;
+mod follower;
 mod run;
 
 use shardline_sim as random;

@@ -5,6 +5,7 @@ use crate::bank::{
     audit,
     failures::{self, Done},
     faults::Hits,
+    follower::Follower,
     ledger::Bank,
     random::Random,
     reader,
@@ -52,15 +53,30 @@ fn number(name: &str) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn money_is_constant_whatever_dies() -> Result<()> {
-    run(false).await
+    run(Extra::None).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_keys_and_audit_triggers_hold_whatever_dies() -> Result<()> {
-    run(true).await
+    run(Extra::Constraints).await
 }
 
-async fn run(has_constraints: bool) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_of_the_cluster_is_exact_whatever_dies() -> Result<()> {
+    run(Extra::Replica).await
+}
+
+/// What runs beside the transfers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    None,
+    Constraints,
+    /// A replica of the cluster binlog, and a rebalance.
+    Replica,
+}
+
+async fn run(extra: Extra) -> Result<()> {
+    let has_constraints = extra == Extra::Constraints;
     let seconds = number("SHARDLINE_BANK_SECONDS").unwrap_or(SECONDS);
     let seed = match number("SHARDLINE_BANK_SEED") {
         Some(seed) => seed,
@@ -74,6 +90,10 @@ async fn run(has_constraints: bool) -> Result<()> {
         constraints::create(&cluster).await?;
     }
     let mut day = Day::begin(cluster, bank, Random::new(seed));
+    let replica = match extra {
+        Extra::Replica => Some(Follower::start(&day.cluster).await?),
+        Extra::None | Extra::Constraints => None,
+    };
     let racers = (0..if has_constraints { 4 } else { 0 }).map(|number| {
         let proxy = day.cluster.options(number % 2).into();
         tokio::spawn(constraints::race(proxy, Random::new(day.random.next()), day.stop.clone()))
@@ -81,6 +101,9 @@ async fn run(has_constraints: bool) -> Result<()> {
     let racers: Vec<_> = racers.collect();
     let outcome = async {
         day.run(seconds).await?;
+        if let Some(replica) = replica {
+            replica.check(&day.cluster).await?;
+        }
         if !has_constraints {
             return Ok(());
         }
@@ -305,6 +328,7 @@ impl Day {
         println!("{} unfinished ones seen, the worst of them {worst:?}", times.len());
         println!("answers but OK: {:#?}", reasons(&operations));
         self.forgotten().await?;
+        Follower::wait_for_rebalance(&self.cluster).await?;
         let told = audit::audit(&self.cluster, &self.bank, &operations).await?;
         println!("{told:?}");
         self.logs()

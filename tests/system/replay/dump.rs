@@ -198,7 +198,7 @@ async fn dump_and_restore(program: &Path, ways: &[&[&str]]) -> Result<()> {
     let asks = ["--skip-ssl", "--single-transaction", "--master-data", "--databases", "shop"];
     let refused = run(Path::new("mariadb-dump"), Target::of(&source), &asks, Stdio::null()).await;
     let told = refused.err().context("--master-data told a place in one shard's binlog")?;
-    ensure!(format!("{told:#}").contains("SHOW SHARDS lists"), "{told:#}");
+    ensure!(format!("{told:#}").contains("shardline cdc enable"), "{told:#}");
     Ok(())
 }
 

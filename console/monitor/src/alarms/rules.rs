@@ -192,6 +192,21 @@ pub const RULES: &[Rule] = &[
         },
     },
     Rule {
+        id: "binlog_behind",
+        level: High,
+        title: LocalizedText("Cluster binlog is lagging", "集群 binlog 未包含最近的数据"),
+        advice: LocalizedText("Find the cause: shardline cdc status", "查看原因：shardline cdc status"),
+        page: "shards",
+        limit: 5,
+        unit: "min",
+        for_s: 0,
+        look: |facts, limit| {
+            let behind_s = facts.binlog_behind_s.filter(|behind_s| *behind_s >= limit * 60);
+            let signal = |behind_s| Signal::new("binlog", format!("{} min behind", behind_s / 60));
+            behind_s.map(signal).into_iter().collect()
+        },
+    },
+    Rule {
         id: "inspection_news",
         level: Medium,
         title: LocalizedText("Scheduled inspection has new findings", "定期巡检发现新问题"),

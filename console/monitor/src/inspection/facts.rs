@@ -40,6 +40,8 @@ pub struct Facts {
     pub found_anew: Vec<(String, String)>,
     /// Seconds of recent history that cannot be restored; `None` if archiving is off or unknown.
     pub archive_behind_s: Option<u64>,
+    /// Seconds of changes that the cluster binlog lacks; `None` if it is disabled or unreadable.
+    pub binlog_behind_s: Option<u64>,
     /// Age of the newest complete backup. `Some(None)`: no backup exists. `None`: unknown.
     pub backup_age_s: Option<Option<u64>>,
     /// Whether reads are `local` only because the cluster predates the `atomic` default.

@@ -90,7 +90,7 @@ mod tests {
             shardline_meta_client::mismatch::SelfCheckMismatch,
             shardline_model::function::FunctionDependencies,
         ),
-        shardline_meta_client::panic::ReportedPanic,
+        (shardline_meta_client::panic::ReportedPanic, shardline_model::binlog::BinlogSettings),
     );
 
     #[test]

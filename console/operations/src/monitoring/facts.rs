@@ -103,6 +103,7 @@ impl Monitoring {
         facts.difference = shardline_meta_client::mismatch::SelfCheckMismatch::last(&catalog);
         facts.panic = shardline_meta_client::panic::ReportedPanic::last(&catalog);
         facts.found_anew = self.inspection_news();
+        facts.binlog_behind_s = self.control.binlog_behind_s().await;
         facts.archive_behind_s = self.recovery.archive_behind_s().await;
         if depth == FactDepth::Whole {
             let backups = self.recovery.backups().await;

@@ -143,6 +143,7 @@ impl Topology {
         }
         let id = now.shard_named(&request.name).map(|shard| shard.id);
         let id = id.ok_or_else(|| OperationError::not_found("shard", &request.name))?;
+        self.control.join_binlog(id).await?;
         let apart = request.compute.then_some(ShardStatus::Computing);
         let epoch = self.control.propose(Change::SetApart { id, apart }).await?.epoch;
         // Only now: an attempt interrupted before this point needs the stream state to resume.

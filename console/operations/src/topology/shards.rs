@@ -134,6 +134,10 @@ impl Topology {
             let message = format!("cannot remove {name}: it is the only shard");
             return Err(OperationError::precondition("last_shard", message));
         }
+        // The proposal below reports a shard that is not empty.
+        if catalog.check(&Change::RemoveShard { id }).is_ok() && !catalog.is_joining(id) {
+            self.control.release_from_binlog(id).await?;
+        }
         if let Some(local) = self.local.get() {
             // Prevents a restart after a crash from adding the shard again.
             local.set_in_catalog(&view.name, false).await?;

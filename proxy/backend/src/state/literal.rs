@@ -44,7 +44,8 @@ impl SqlLiteral {
 
     /// Returns the decoded characters of a string literal, or else the literal itself.
     pub fn plain_text(&self) -> std::borrow::Cow<'_, str> {
-        let digits = self.0.strip_prefix("_utf8mb4 x'").and_then(|rest| rest.split('\'').next());
+        let mut parts = self.0.split('\'');
+        let digits = parts.next().filter(|head| head.ends_with('x')).and(parts.next());
         let bytes = digits.and_then(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok());
         match bytes {
             Some(bytes) => String::from_utf8_lossy(&bytes).into_owned().into(),

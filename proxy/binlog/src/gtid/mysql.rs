@@ -157,6 +157,22 @@ impl GtidSet {
         intervals.iter().any(|(start, end)| (*start..*end).contains(&number))
     }
 
+    /// Returns the set of a source's first `count` GTIDs.
+    pub fn first(source: GtidSource, count: u64) -> Self {
+        let mut set = Self::default();
+        if count > 0 {
+            set.add(source, 1, count.saturating_add(1));
+        }
+        set
+    }
+
+    /// Returns each source, with the number of its GTIDs that the set has from 1 on without a gap.
+    pub fn leading(&self) -> impl Iterator<Item = (&GtidSource, u64)> {
+        self.intervals.iter().map(|(source, intervals)| {
+            (source, intervals.first().filter(|it| it.0 == 1).map_or(0, |it| it.1 - 1))
+        })
+    }
+
     /// Adds the GTID `source:number`.
     pub fn insert(&mut self, source: GtidSource, number: u64) {
         self.add(source, number, number.saturating_add(1));

@@ -18,10 +18,7 @@ pub(super) fn read(
     family: Family,
     columns: &mut [Column],
 ) -> Result<(), DecodeError> {
-    let is_text = match family {
-        Family::Mariadb => is_text_or_geometry,
-        Family::Mysql => is_text_or_vector,
-    };
+    let is_text = has_charset(family);
     while !reader.is_empty() {
         let kind = reader.u8(FIELD)?;
         let mut value = Reader::new(reader.lenenc_bytes(FIELD)?);
@@ -54,6 +51,14 @@ pub(super) fn read(
     Ok(())
 }
 
+/// Returns the test for the columns that have an entry in the character set metadata.
+pub(super) fn has_charset(family: Family) -> fn(&Column) -> bool {
+    match family {
+        Family::Mariadb => is_text_or_geometry,
+        Family::Mysql => is_text_or_vector,
+    }
+}
+
 fn is_text(column: &Column) -> bool {
     column.kind.is_text()
 }
@@ -68,15 +73,15 @@ fn is_text_or_vector(column: &Column) -> bool {
     is_text(column) || is_vector(column)
 }
 
-fn is_set(column: &Column) -> bool {
+pub(super) fn is_set(column: &Column) -> bool {
     matches!(column.kind, ColumnType::Set { .. })
 }
 
-fn is_enum(column: &Column) -> bool {
+pub(super) fn is_enum(column: &Column) -> bool {
     matches!(column.kind, ColumnType::Enum { .. })
 }
 
-fn is_label(column: &Column) -> bool {
+pub(super) fn is_label(column: &Column) -> bool {
     is_set(column) || is_enum(column)
 }
 

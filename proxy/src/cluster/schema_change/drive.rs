@@ -6,7 +6,7 @@
 
 use super::{
     SchemaChangeResult, backfill, compare,
-    progress::{has_single_table, is_done_already},
+    progress::{self, has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
     swap,
@@ -520,6 +520,9 @@ impl SchemaChangeDriver {
         let error = self.error.as_ref().map(|error| error.message_text());
         let Some(now) = self.mine() else { return DriverAction::Over };
         let ended = Change::EndSchemaChange { id: self.id, from: now.since, end, also, error };
+        if end == SchemaEnd::Done && !progress::log(&self.shared, &now, &ended).await {
+            return DriverAction::Pause;
+        }
         match self.shared.meta.propose(ended).await {
             Ok(_) => DriverAction::Over,
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {

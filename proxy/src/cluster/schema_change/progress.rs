@@ -45,3 +45,19 @@ pub(crate) fn acknowledge_holds(shared: &Shared, catalog: &Catalog, seen: Instan
         lease.acknowledge_schema(catalog.epoch);
     }
 }
+
+/// Writes a change to the cluster binlog, unless the catalog will reject its end. Returns false if
+/// that must be retried.
+pub(super) async fn log(
+    shared: &Shared,
+    change: &SchemaChange,
+    end: &shardline_model::change::Change,
+) -> bool {
+    if !shared.meta.catalog().has_binlog() || shared.meta.catalog().check(end).is_err() {
+        return true;
+    }
+    let logged = shared.binlog.log_change(change, false).await;
+    logged
+        .inspect_err(|error| tracing::warn!(%error, "cannot write to the cluster binlog yet"))
+        .is_ok()
+}

@@ -16,7 +16,7 @@ use crate::{
         statement::{Statement, single_run},
         transaction::{Chain, Verb, write_set::WriteSetEntry},
     },
-    session::{Session, prepared::CachedTemplate},
+    session::{Session, prepared::CachedTemplate, statements::binlog},
 };
 use shardline_backend::config::ReadFrom;
 use shardline_model::{
@@ -223,6 +223,12 @@ impl Session {
             Plan::Single(single) if single.traits.locks_names => {
                 drop(catalog);
                 Box::pin(self.exec.named_lock(&single, &statement)).await
+            }
+            Plan::Single(Single { target: Target::Any, .. })
+                if binlog::shows_variables(self, statement.sql) =>
+            {
+                drop(catalog);
+                Box::pin(binlog::show_variables(self, statement)).await
             }
             Plan::Single(single) => self.single(&single, statement, note, catalog).await,
             Plan::Scatter(mut scatter) => {

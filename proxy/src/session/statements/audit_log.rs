@@ -70,7 +70,11 @@ impl Session {
         change: impl AsyncFnOnce(&mut Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let asked = self.note_asked(concern, sql).await?;
-        let done = change(self).await;
+        let mut done = change(self).await;
+        // Other schema changes are cluster jobs, which write to the binlog themselves.
+        if done.is_ok() && matches!(concern, AuditCategory::Routines | AuditCategory::Triggers) {
+            done = Box::pin(super::binlog::log(self, sql)).await;
+        }
         self.note_ended(asked, &done).await;
         done
     }

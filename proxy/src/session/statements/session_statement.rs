@@ -2,7 +2,7 @@
 
 use super::{
     audit_log::AuditCategory,
-    maintain, table_status,
+    binlog, maintain, table_status,
     transactions::{self, transaction_resolve_columns, transaction_status_columns},
 };
 use crate::{
@@ -215,6 +215,9 @@ impl Session {
                         .await?;
                 return self.exec.answer_table(&table, protocol, position);
             }
+            SessionStatement::ShowBinlog { files } => {
+                return Box::pin(binlog::show(self, files, protocol, position)).await;
+            }
             SessionStatement::ShowJobs => {
                 let table = self.jobs_table().await?;
                 return self.exec.answer_table(&table, protocol, position);
@@ -293,6 +296,9 @@ impl Session {
                 transactions::transactions_table(&self.exec).columns
             }
             SessionStatement::ShowJobs => self.jobs_columns(),
+            SessionStatement::ShowBinlog { files } => {
+                binlog::columns(*files, self.exec.mode.is_mariadb()).columns
+            }
             SessionStatement::ShowTransactionStatus { .. } => transaction_status_columns().columns,
             SessionStatement::TransactionResolve { .. } => transaction_resolve_columns().columns,
             SessionStatement::ShowStatus { .. } | SessionStatement::ShowVariables { .. } => {

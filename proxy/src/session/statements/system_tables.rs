@@ -3,12 +3,15 @@
 //! derived tables, which servers merge into the query. These hide the internal schema and tables,
 //! and add cluster-wide statistics, global unique keys and the cluster's sessions.
 
-mod references;
 mod substitute;
 
-use super::table_status::{MergedTableStatus, counts};
+use super::{
+    binlog,
+    table_status::{MergedTableStatus, counts},
+};
 use crate::{error::failure::Failure, session::Session};
-use references::Query;
+use shardline_cdc::variables;
+use shardline_ddl::system_query::{self, Query};
 use shardline_router::plan::{ShardSql, Single, Target};
 use substitute::{FIGURES, PARTITIONS, PROCESSLIST, SubstituteTable, TABLES, name_of};
 
@@ -29,12 +32,14 @@ fn status_of(table: &str) -> String {
 }
 
 impl Session {
-    /// Whether a plan may read `information_schema` and need rewriting. Most do not.
+    /// Whether a plan may read `information_schema` or binlog variables, and need rewriting.
     pub(crate) fn asks_of_server(&self, single: &Single, sql: &[u8]) -> bool {
-        single.target == Target::Any && references::is_mentioned(sql, self.exec.state.database())
+        single.target == Target::Any
+            && (system_query::is_mentioned(sql, self.exec.state.database())
+                || (self.exec.catalog().has_binlog() && variables::is_mentioned(sql)))
     }
 
-    /// Rewrites a plan's `information_schema` tables; `None` if there is nothing to replace.
+    /// Rewrites a plan's `information_schema` tables and binlog variables; `None` if there is nothing to replace.
     pub(crate) async fn as_one_server(
         &mut self,
         single: &Single,
@@ -44,7 +49,19 @@ impl Session {
             ShardSql::Unchanged => (sql, true),
             ShardSql::Edited { sql, keeps_parameters } => (sql.as_slice(), *keeps_parameters),
         };
-        let Some(query) = Query::read(sql, &self.view()) else { return Ok(None) };
+        let edited = |sql: Vec<u8>| Single {
+            sql: ShardSql::Edited { sql, keeps_parameters },
+            ..single.clone()
+        };
+        let (cluster, mode) = (self.exec.shared.binlog.clone(), self.exec.mode);
+        let own = self
+            .exec
+            .await_interruptibly(cluster.substitute(sql, mode))
+            .await?
+            .map_err(binlog::failed)?;
+        let Some(query) = Query::read(own.as_deref().unwrap_or(sql), &self.view()) else {
+            return Ok(own.map(edited));
+        };
         let catalog = self.exec.catalog();
         let (status, mariadb) = (&self.own_status(), self.exec.mode.is_mariadb());
         let has_figures = query.reads_any(&FIGURES) && catalog.shards.len() > 1;
@@ -68,8 +85,7 @@ impl Session {
             let columns = columns.iter().map(|one| String::from_utf8_lossy(&one.name).into_owned());
             texts.push((table, temp_table.text(table, &columns.collect::<Vec<_>>())));
         }
-        let sql = query.with(&texts);
-        Ok(Some(Single { sql: ShardSql::Edited { sql, keeps_parameters }, ..single.clone() }))
+        Ok(Some(edited(query.with(&texts))))
     }
 
     /// Returns cluster-wide rows per table or partition: `schema NUL name`, then [`FIGURES`].

@@ -202,6 +202,16 @@ impl ShadowRun {
             }
             (Err(error), _) => return Err(error),
         };
+        while !undo
+            && let Err(error) =
+                self.driver.binlog.log_change(one, direction == Direction::Reverse).await
+        {
+            tracing::warn!(schema_change = %self.id, %error, "cannot write to the cluster binlog yet");
+            tokio::time::sleep(BACK_OFF).await;
+            if self.current().is_none_or(|now| now.since != one.since) || !(self.job.is_owner)() {
+                return Ok(());
+            }
+        }
         point("shadow.swapped").await.map_err(|error| (0, error))?;
         self.set(one, Some(to)).await;
         Ok(())

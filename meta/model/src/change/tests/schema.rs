@@ -36,6 +36,7 @@ fn new(catalog: &Catalog, objects: &[SchemaObject], changes: Vec<Change>) -> Cha
         work: SchemaWork {
             swap: None,
             shadow: None,
+            logged: None,
             forward: b"DROP TABLE t".to_vec(),
             back: None,
             told: ApplyDetection::ByDefinition,

@@ -20,7 +20,7 @@ use shardline_backend::state::{Names, SessionState};
 use shardline_ddl::definition::constraints;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
-    catalog::Catalog, change::Change, id::JobId, sql::quote_identifier,
+    binlog::Logged, catalog::Catalog, change::Change, id::JobId, sql::quote_identifier,
     table_definition::TableSharding,
 };
 use shardline_model::{
@@ -46,12 +46,9 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// Creates a database on all shards, and registers the tables that a shard has in it already.
 pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<(), SqlError> {
     super::check_database(name)?;
-    let wanted = existing::database(
-        shared,
-        name,
-        format!("CREATE DATABASE {}", quote_identifier(name)).as_bytes(),
-    )
-    .await;
+    let sql = format!("CREATE DATABASE {}", quote_identifier(name)).into_bytes();
+    let mut wanted = existing::database(shared, name, &sql).await;
+    wanted.logged = Some(Logged::Statement { sql, user: String::new() });
     let state = SessionState::new(Names::utf8mb4(), None);
     make(shared, &state, wanted, |catalog| catalog.databases.contains_key(name)).await?;
     for problem in existing::register(shared, name).await {
@@ -70,7 +67,7 @@ pub(super) async fn make(
     let deadline = Instant::now() + WAIT_MAX;
     let lease = shared.lease.load_full().filter(|lease| lease.valid());
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
-    let new = Box::new(wanted.asked_by(me, of_state(state)));
+    let new = Box::new(wanted.asked_by(me, of_state(state), &shared.meta.catalog()));
     while !is_done(&shared.meta.catalog()) {
         let proposing = shared.schema_changes.proposing();
         let begun = shared.meta.propose(Change::BeginSchemaChange(new.clone())).await;

@@ -15,12 +15,12 @@ use crate::{
     execute::{Executor, diagnostics::Level},
     session::Session,
 };
-use shardline_ddl::spec::RowCheck;
 pub(super) use shardline_ddl::spec::{SchemaChangeSpec, object};
+use shardline_ddl::{logged, spec::RowCheck};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
-    catalog::Catalog, change::Change, details::DetailsChange, id::JobId, moves::DesiredState,
-    schema::ApplyDetection, table_definition::ColocateWith, version::Requires,
+    binlog::Logged, catalog::Catalog, change::Change, details::DetailsChange, id::JobId,
+    moves::DesiredState, schema::ApplyDetection, table_definition::ColocateWith, version::Requires,
 };
 use shardline_router::{
     clause::of_table::clause_of,
@@ -42,17 +42,30 @@ const RETRY_PAUSE: Duration = Duration::from_millis(5);
 const CLEARING_MAX: Duration = Duration::from_secs(10);
 
 impl Session {
-    /// Prepares and applies a schema change.
+    /// Prepares and applies a client's schema change.
     pub(super) async fn change_schema(
         &mut self,
         ddl: &Ddl,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let logged = logged::of_statement(ddl, self.exec.mode, self.current_user());
+        self.change_schema_as(ddl, logged, deadline).await
+    }
+
+    /// Prepares and applies a schema change, for which the cluster binlog gets `logged`.
+    pub(super) async fn change_schema_as(
+        &mut self,
+        ddl: &Ddl,
+        logged: Option<Logged>,
         deadline: Instant,
     ) -> Result<(), Failure> {
         loop {
             let catalog = self.exec.catalog();
             check_not_moving(&catalog, &ddl.kind)?;
             let wanted = match prepare::prepared(self, &catalog, ddl).await? {
-                PreparedDdl::Change(wanted) => wanted,
+                PreparedDdl::Change(wanted) => {
+                    SchemaChangeSpec { logged: logged.clone(), ..*wanted }
+                }
                 PreparedDdl::Answered => return Ok(()),
                 PreparedDdl::Unique(table, keys) => {
                     drop(catalog);
@@ -68,14 +81,14 @@ impl Session {
                 PreparedDdl::Widen(tables) => {
                     drop(catalog);
                     for (table, clauses) in &tables {
-                        Box::pin(self.alter(table, clauses, deadline)).await?;
+                        Box::pin(self.alter(table, clauses, None, deadline)).await?;
                     }
                     continue;
                 }
             };
             // The driver waits until this catalog snapshot is released.
             drop(catalog);
-            if self.check_and_apply(*wanted, deadline).await? {
+            if self.check_and_apply(wanted, deadline).await? {
                 return Ok(());
             }
         }
@@ -297,6 +310,7 @@ impl Session {
             let mut wanted = SchemaChangeSpec {
                 told: ApplyDetection::Again(vec![super::NO_TABLE_TO_DROP]),
                 changes: vec![Change::DropTable { database, name }],
+                logged: logged::of_table(table, &sql),
                 ..prepare::of_table(table, Some(found), sql.as_bytes())
             };
             recycle::keep_rows(&mut self.exec, (&catalog, &dropped), &mut wanted).await?;
@@ -350,7 +364,7 @@ pub(super) async fn apply(
     let lease = exec.shared.lease.load_full().filter(|lease| lease.valid());
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
     let objects = wanted.objects.clone();
-    let new = wanted.asked_by(me, of_state(&exec.state));
+    let new = wanted.asked_by(me, of_state(&exec.state), &exec.catalog());
     let wish = new.work.shadow.as_ref().map(|shadow| shadow.wish);
     let proposing = exec.shared.schema_changes.proposing();
     let begun = exec.shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await;

@@ -13,8 +13,8 @@ use crate::{
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_ddl::definition::without_counter;
 use shardline_model::{
-    catalog::Catalog, change::Change, id::ShardId, schema::ApplyDetection, sql::quote_identifier,
-    table_definition::TableSharding, version::ClusterVersion,
+    binlog::Logged, catalog::Catalog, change::Change, id::ShardId, schema::ApplyDetection,
+    sql::quote_identifier, table_definition::TableSharding, version::ClusterVersion,
 };
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
 use std::{collections::BTreeMap, sync::Arc};
@@ -120,6 +120,10 @@ async fn register_one(
         back: Some(NOTHING.into()),
         told: ApplyDetection::Again(vec![number::TABLE_EXISTS]),
         changes: vec![change],
+        logged: Some(Logged::Incident(format!(
+            "{} already existed on a shard; copy it from the cluster",
+            full_name(name)
+        ))),
         ..prepare::of_table(name, None, sql.as_bytes())
     };
     let mut state = SessionState::new(Names::utf8mb4(), Some(database));

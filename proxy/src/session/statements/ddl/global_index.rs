@@ -13,12 +13,13 @@ pub(crate) use shardline_ddl::index_change::{
 };
 use shardline_ddl::{
     definition::{self, Key},
+    logged,
     spec::SchemaChangeSpec,
     unique,
 };
 use shardline_model::{
-    catalog::Catalog, global_index::GlobalIndex, id::Incarnation, schema::NewSchemaChange,
-    sql::quote_identifier,
+    binlog::Logged, catalog::Catalog, global_index::GlobalIndex, id::Incarnation,
+    schema::NewSchemaChange, sql::quote_identifier,
 };
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use std::time::Instant;
@@ -103,7 +104,11 @@ impl Session {
         }
         let line =
             unique::plain_line(index, Some(key.line.as_str()).filter(|line| !line.is_empty()));
-        self.alter(table, &format!("ADD {line}"), deadline).await
+        let shown =
+            if index.unique { unique::shown_line(index, Some(&line)) } else { line.clone() };
+        let logged =
+            logged::of_table(table, &format!("ALTER TABLE {} ADD {shown}", full_name(table)));
+        self.alter(table, &format!("ADD {line}"), logged, deadline).await
     }
 
     /// Returns the shards' index with a global index's name.
@@ -121,11 +126,12 @@ impl Session {
         &mut self,
         table: &TableName,
         clauses: &str,
+        logged: Option<Logged>,
         deadline: Instant,
     ) -> Result<(), Failure> {
         let sql = format!("ALTER TABLE {} {clauses}", full_name(table));
         let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
-        self.change_schema(&Ddl { kind, sql: sql.into_bytes() }, deadline).await
+        self.change_schema_as(&Ddl { kind, sql: sql.into_bytes() }, logged, deadline).await
     }
 
     /// After a reshard, leaves to the shards the unique keys that they can now enforce themselves.
@@ -151,6 +157,7 @@ impl Session {
                 self.alter(
                     name,
                     &format!("DROP INDEX {}, ADD {line}", quote_identifier(&key.name)),
+                    None,
                     deadline,
                 )
                 .await?;
@@ -169,5 +176,5 @@ pub(crate) fn abandoned(
     let table = catalog.table_by_id(index.of)?;
     let name = TableName { database: table.database.clone(), table: table.name.clone() };
     let state = SessionState::new(Names::utf8mb4(), None);
-    Some(dropped(catalog, &name, &index.name).ok()?.asked_by(owner, of_state(&state)))
+    Some(dropped(catalog, &name, &index.name).ok()?.asked_by(owner, of_state(&state), catalog))
 }

@@ -114,6 +114,13 @@ async fn check_movable(
     };
     for table in tables.values().filter(moves) {
         let name = name_of(table);
+        if catalog.has_binlog() {
+            let reason = format!(
+                "the cluster binlog would report the relocated rows of {}",
+                full_name(&name)
+            );
+            return Err(SqlError::not_supported(reason, "run `shardline cdc disable` first"));
+        }
         if table.unique_keys.first().is_none_or(|key| key.name != "PRIMARY") {
             return Err(SqlError::not_supported(
                 format!("{} has no primary key, so its rows cannot be moved", full_name(&name)),

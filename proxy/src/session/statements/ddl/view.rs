@@ -115,6 +115,7 @@ pub(super) async fn drop_views(
                 back: Some(create_sql(view, false, select)),
                 told: ApplyDetection::Again(Vec::new()),
                 changes: vec![dropped(view)],
+                logged: shardline_ddl::logged::of_table(view, &drop_sql(view)),
                 ..of_view(view, drop_sql(view))
             };
             if change::apply(&mut session.exec, wanted, deadline).await? {

@@ -1,7 +1,7 @@
 //! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
 
-use super::references::Query;
 use crate::{cluster::registry::SessionView, session::statements::ddl::global_index::PREFIX};
+use shardline_ddl::system_query::Query;
 use shardline_model::details::ROW_ID;
 use shardline_model::{
     catalog::{Catalog, Table},
@@ -15,23 +15,6 @@ use shardline_txn_driver::restricted::ROLE_PREFIX;
 pub(super) const TABLES: &str = "TABLES";
 pub(super) const PARTITIONS: &str = "PARTITIONS";
 pub(super) const PROCESSLIST: &str = "PROCESSLIST";
-/// The tables that are replaced.
-pub(super) const CORRECTED: [&str; 14] = [
-    "APPLICABLE_ROLES",
-    "COLUMNS",
-    "ENABLED_ROLES",
-    "EVENTS",
-    "GLOBAL_STATUS",
-    "KEY_COLUMN_USAGE",
-    PARTITIONS,
-    PROCESSLIST,
-    "SCHEMATA",
-    "SESSION_STATUS",
-    "STATISTICS",
-    "TABLE_CONSTRAINTS",
-    TABLES,
-    "TRIGGERS",
-];
 /// The columns of TABLES and PARTITIONS that hold per-server statistics.
 pub(super) const FIGURES: [&str; 7] = [
     "TABLE_ROWS",

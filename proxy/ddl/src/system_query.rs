@@ -1,6 +1,5 @@
 //! Finds the `information_schema` tables to replace in a query, and its column spellings. No I/O.
 
-use super::substitute::CORRECTED;
 use shardline_model::sql::quote_identifier;
 use shardline_router::{
     lexer::{Lexer, TokenKind, Tokens},
@@ -9,6 +8,23 @@ use shardline_router::{
 use std::{borrow::Cow, ops::Range};
 
 const SCHEMA: &str = "information_schema";
+/// The tables that are replaced.
+const CORRECTED: [&str; 14] = [
+    "APPLICABLE_ROLES",
+    "COLUMNS",
+    "ENABLED_ROLES",
+    "EVENTS",
+    "GLOBAL_STATUS",
+    "KEY_COLUMN_USAGE",
+    "PARTITIONS",
+    "PROCESSLIST",
+    "SCHEMATA",
+    "SESSION_STATUS",
+    "STATISTICS",
+    "TABLE_CONSTRAINTS",
+    "TABLES",
+    "TRIGGERS",
+];
 /// Keywords that precede a table name.
 const BEFORE_TABLES: [&str; 3] = ["FROM", "JOIN", "STRAIGHT_JOIN"];
 /// Keywords that can follow a table name and are not an alias.
@@ -45,7 +61,7 @@ const COLUMN_TOKENS: usize = 5;
 const NAME_MAX: usize = 256;
 
 /// Whether the SQL mentions `information_schema`, or that is the default database.
-pub(super) fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
+pub fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
     is_schema(database)
         || sql.windows(SCHEMA.len()).any(|text| text.eq_ignore_ascii_case(SCHEMA.as_bytes()))
 }
@@ -55,7 +71,7 @@ fn is_schema(database: Option<&str>) -> bool {
 }
 
 /// A query that reads `information_schema` tables that must be replaced.
-pub(super) struct Query<'a> {
+pub struct Query<'a> {
     sql: &'a [u8],
     tokens: Tokens<'a>,
     /// The token range and the table of each reference, as a row source or a column qualifier.
@@ -65,7 +81,7 @@ pub(super) struct Query<'a> {
 
 impl<'a> Query<'a> {
     /// Parses a query; `None` if it reads no such table, or names one in an unknown position.
-    pub(super) fn read(sql: &'a [u8], view: &SessionView<'_>) -> Option<Self> {
+    pub fn read(sql: &'a [u8], view: &SessionView<'_>) -> Option<Self> {
         let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
         let place = |index: usize| match named(&tokens, index) {
             Some(table) => Some((index..index + 3, table)),
@@ -89,7 +105,7 @@ impl<'a> Query<'a> {
     }
 
     /// Returns the distinct tables that the query references.
-    pub(super) fn tables(&self) -> Vec<&'static str> {
+    pub fn tables(&self) -> Vec<&'static str> {
         let mut tables: Vec<_> = self.places.iter().map(|(_, table)| *table).collect();
         tables.sort_unstable();
         tables.dedup();
@@ -97,12 +113,12 @@ impl<'a> Query<'a> {
     }
 
     /// Whether the query may read any of these columns.
-    pub(super) fn reads_any(&self, columns: &[&str]) -> bool {
+    pub fn reads_any(&self, columns: &[&str]) -> bool {
         self.all_columns || columns.iter().any(|column| self.written(column).is_some())
     }
 
     /// Returns the query's spelling of a column, for the result header; `None` if it uses `*`.
-    pub(super) fn spelling(&self, column: &str) -> Option<Cow<'_, str>> {
+    pub fn spelling(&self, column: &str) -> Option<Cow<'_, str>> {
         self.written(column).filter(|_| !self.all_columns)
     }
 
@@ -112,7 +128,7 @@ impl<'a> Query<'a> {
     }
 
     /// Returns the SQL with each table replaced by its entry in `texts`.
-    pub(super) fn with(&self, texts: &[(&'static str, String)]) -> Vec<u8> {
+    pub fn with(&self, texts: &[(&'static str, String)]) -> Vec<u8> {
         let mut edits = self.names();
         for (name, table) in &self.places {
             let place = self.start(name.start)..self.end(name.end - 1);

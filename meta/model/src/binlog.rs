@@ -1,0 +1,57 @@
+//! The catalog's part of the cluster binlog: its settings, and what a schema change writes to it.
+
+use crate::{
+    catalog::Catalog,
+    id::{Epoch, ShardId},
+    version::ClusterVersion,
+};
+use serde::{Deserialize, Serialize};
+
+/// The kind and name of the record with the [`BinlogSettings`].
+pub const KIND: &str = "binlog";
+/// The cluster version from which every proxy reports its schema changes and cutovers.
+pub const BINLOG_VERSION: ClusterVersion = ClusterVersion(9);
+
+/// The settings of an enabled cluster binlog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BinlogSettings {
+    /// Identifies this binlog. One that is enabled later has a greater id.
+    pub id: u64,
+    /// Whether its events are MariaDB's rather than MySQL's.
+    pub is_mariadb: bool,
+    /// The shard that stores it.
+    pub shard: ShardId,
+    /// The shard to which it is being moved.
+    pub moves_to: Option<ShardId>,
+    /// Files are purged this many hours after their last event.
+    pub keep_hours: u32,
+    /// The oldest files are purged while all are larger than this, in MiB.
+    pub max_mib: u64,
+}
+
+/// What the cluster binlog gets for a schema change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Logged {
+    /// A statement that a plain server accepts.
+    Statement {
+        /// Its text, in the session's character set.
+        sql: Vec<u8>,
+        /// The account that ran it, which is the default definer.
+        user: String,
+    },
+    /// An incident event with this message: no statement has the effect of the change.
+    Incident(String),
+}
+
+impl Catalog {
+    /// Whether the cluster binlog is enabled.
+    pub fn has_binlog(&self) -> bool {
+        self.records.contains_key(KIND)
+    }
+
+    /// Returns the settings of the cluster binlog and their version, if it is enabled.
+    pub fn binlog(&self) -> Option<(BinlogSettings, Epoch)> {
+        let record = self.records.get(KIND)?.get(KIND)?;
+        Some((serde_json::from_str(&record.text).ok()?, record.version))
+    }
+}

@@ -1,0 +1,212 @@
+//! Writes schema changes to the cluster binlog, and encodes their query events.
+
+use crate::{
+    CdcError, ClusterBinlog,
+    mark::{Action, Markers},
+    server::{Primary, hex, number},
+};
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use shardline_binlog::{Family, encode};
+use shardline_model::{
+    binlog::Logged,
+    schema::{SchemaChange, SchemaObject, SchemaSettings},
+};
+use shardline_mysql::connection::text;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The SQL modes by bit number, up to where both families agree.
+const SQL_MODES: &str = "REAL_AS_FLOAT PIPES_AS_CONCAT ANSI_QUOTES IGNORE_SPACE \
+    IGNORE_BAD_TABLE_OPTIONS ONLY_FULL_GROUP_BY NO_UNSIGNED_SUBTRACTION NO_DIR_IN_CREATE POSTGRESQL \
+    ORACLE MSSQL DB2 MAXDB NO_KEY_OPTIONS NO_TABLE_OPTIONS NO_FIELD_OPTIONS MYSQL323 MYSQL40 ANSI \
+    NO_AUTO_VALUE_ON_ZERO NO_BACKSLASH_ESCAPES STRICT_TRANS_TABLES STRICT_ALL_TABLES NO_ZERO_IN_DATE \
+    NO_ZERO_DATE ALLOW_INVALID_DATES ERROR_FOR_DIVISION_BY_ZERO TRADITIONAL NO_AUTO_CREATE_USER \
+    HIGH_NOT_PRECEDENCE NO_ENGINE_SUBSTITUTION PAD_CHAR_TO_FULL_LENGTH";
+const MARIADB_MODES: &str = "EMPTY_STRING_IS_NULL SIMULTANEOUS_ASSIGNMENT TIME_ROUND_FRACTIONAL";
+const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
+/// Bits of a query event's `flags2`.
+const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
+const MARIADB_EXPLICIT_DEFAULTS: u32 = 1 << 24;
+/// The id of `utf8mb4_0900_ai_ci`. Without it, a MySQL replica assumes the default of 5.7.
+const MYSQL_UTF8MB4: u16 = 255;
+
+/// A schema change as the body of its query event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statement {
+    /// The body, in hexadecimal.
+    body: String,
+    /// Whether its database is the one that it creates or drops, which cannot be selected.
+    pub is_about_database: bool,
+}
+
+impl Statement {
+    /// Returns the body of the query event.
+    pub fn body(&self) -> Vec<u8> {
+        HEXLOWER.decode(self.body.as_bytes()).unwrap_or_default()
+    }
+}
+
+/// The session state of a statement, as a server resolves it.
+struct Session {
+    sql_mode: String,
+    time_zone: String,
+    explicit_defaults: bool,
+    /// The collation ids of the client, the connection and the server.
+    collations: [u16; 3],
+}
+
+impl Session {
+    async fn read(primary: &mut Primary, settings: &SchemaSettings) -> Result<Self, CdcError> {
+        let variable = |name: &str| {
+            let set = settings.variables.iter().rfind(|(known, _)| known == name);
+            set.map_or_else(|| format!("@@global.{name}"), |(_, literal)| literal.clone())
+        };
+        let id = |condition: String| {
+            format!("(SELECT MIN(id) FROM information_schema.collations WHERE {condition})")
+        };
+        let named =
+            |name: String| id(format!("CAST(collation_name AS BINARY) = CAST({name} AS BINARY)"));
+        let client = hex(settings.client.as_bytes());
+        let sql = format!(
+            "SELECT {}, {}, {}, {}, {}, {}",
+            variable("sql_mode"),
+            variable("time_zone"),
+            variable("explicit_defaults_for_timestamp"),
+            id(format!("CAST(character_set_name AS BINARY) = {client}")),
+            named(hex(settings.collation.as_bytes())),
+            named(variable("collation_server")),
+        );
+        let row = primary.run(&sql).await?.rows.pop().unwrap_or_default();
+        // MariaDB lists its UCA 14 collations without ids.
+        let mut collations = [3, 4, 5].map(|column| number(&row, column) as u16);
+        if collations.contains(&0) && primary.connection.family() == Family::Mariadb {
+            let names = [hex(settings.collation.as_bytes()), variable("collation_server")];
+            for (id, name) in collations[1..].iter_mut().zip(names).filter(|(id, _)| **id == 0) {
+                let sql = format!(
+                    "SELECT id FROM information_schema.collation_character_set_applicability \
+                     WHERE CAST(full_collation_name AS BINARY) = CAST({name} AS BINARY)"
+                );
+                *id = primary.run(&sql).await?.rows.first().map_or(0, |row| number(row, 0) as u16);
+            }
+        }
+        let utf8mb4_general_ci = 45;
+        Ok(Self {
+            sql_mode: text(&row, 0).unwrap_or_default(),
+            time_zone: text(&row, 1).unwrap_or_else(|| "SYSTEM".to_owned()),
+            explicit_defaults: matches!(text(&row, 2).as_deref(), Some("1" | "ON")),
+            collations: collations.map(|id| if id == 0 { utf8mb4_general_ci } else { id }),
+        })
+    }
+
+    /// Encodes the status variables of a query event. A replica checks no foreign keys, as for rows.
+    fn encode(&self, family: Family, user: &str) -> Vec<u8> {
+        let is_explicit = family == Family::Mariadb && self.explicit_defaults;
+        let flags = NO_FOREIGN_KEY_CHECKS | if is_explicit { MARIADB_EXPLICIT_DEFAULTS } else { 0 };
+        let short = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
+        let mut variables = vec![
+            (0, flags.to_le_bytes().to_vec()),
+            (1, sql_mode_bits(&self.sql_mode, family).to_le_bytes().to_vec()),
+            (6, short("std")),
+            (4, self.collations.iter().flat_map(|id| id.to_le_bytes()).collect()),
+            (5, short(&self.time_zone)),
+        ];
+        if (1..256).contains(&user.len()) {
+            variables.push((11, [short(user), short("%")].concat()));
+        }
+        if family == Family::Mysql {
+            variables.push((16, vec![u8::from(self.explicit_defaults)]));
+            variables.push((18, MYSQL_UTF8MB4.to_le_bytes().to_vec()));
+        }
+        variables.into_iter().flat_map(|(code, value)| [vec![code], value].concat()).collect()
+    }
+}
+
+fn sql_mode_bits(modes: &str, family: Family) -> u64 {
+    let own = if family == Family::Mariadb { MARIADB_MODES } else { MYSQL_MODES };
+    let is_set = |name: &str| modes.split(',').any(|mode| mode.eq_ignore_ascii_case(name));
+    let names = SQL_MODES.split(' ').chain(own.split(' '));
+    names.enumerate().map(|(bit, name)| u64::from(is_set(name)) << bit).sum()
+}
+
+impl ClusterBinlog {
+    /// Writes a schema change that all shards have applied, or its revert. The caller still holds
+    /// the tables. Repeating the call is harmless. Does nothing if the binlog is disabled.
+    ///
+    /// # Errors
+    /// A shard is unavailable.
+    pub async fn log_change(&self, change: &SchemaChange, is_revert: bool) -> Result<(), CdcError> {
+        let (work, objects) = (&change.work, change.objects.iter().cloned().collect());
+        let Some(logged) = &work.logged else { return Ok(()) };
+        // A shadow table can be swapped in and out many times.
+        let turn = work.shadow.as_ref().map(|_| change.since);
+        let id = xxh3_64(format!("{} {turn:?}", change.id).as_bytes());
+        if !is_revert {
+            return self.log(id, logged, &work.settings, objects).await;
+        }
+        let logged = match &work.back {
+            Some(sql) => Logged::Statement { sql: sql.clone().into_bytes(), user: String::new() },
+            None => Logged::Incident(format!(
+                "job {} reverted an ALTER TABLE that has no inverse; copy its table from the cluster",
+                change.job
+            )),
+        };
+        let (client, collation) = ("utf8mb4".to_owned(), "utf8mb4_general_ci".to_owned());
+        self.log(
+            id,
+            &logged,
+            &SchemaSettings { client, collation, ..work.settings.clone() },
+            objects,
+        )
+        .await
+    }
+
+    /// Writes a statement or incident, ordered with the changes of `objects`, or with all changes.
+    /// Repeating the call with the same `id` is harmless. Does nothing if the binlog is disabled.
+    ///
+    /// # Errors
+    /// A shard is unavailable.
+    pub async fn log(
+        &self,
+        id: u64,
+        logged: &Logged,
+        settings: &SchemaSettings,
+        objects: Vec<SchemaObject>,
+    ) -> Result<(), CdcError> {
+        let Some(binlog) = self.settings() else { return Ok(()) };
+        let mut markers = Markers::open(self, binlog.id, self.serving_shards()).await?;
+        let action = match logged {
+            Logged::Incident(message) => Action::Incident(message.clone()),
+            Logged::Statement { sql, user } => {
+                let session = Session::read(markers.any_primary()?, settings).await?;
+                let variables = session.encode(self.identity(&binlog).family, user);
+                let is_alter =
+                    sql.trim_ascii().get(..5).is_some_and(|it| it.eq_ignore_ascii_case(b"ALTER"));
+                let subject = match objects.as_slice() {
+                    [SchemaObject::Database(name)] if !is_alter => Some(name),
+                    _ => None,
+                };
+                let database = subject.or(settings.database.as_ref()).map_or("", String::as_str);
+                let body = HEXLOWER.encode(&encode::query(database, &variables, sql));
+                Action::Statement(Statement { body, is_about_database: subject.is_some() })
+            }
+        };
+        let after = markers.mark().await?;
+        markers.barrier(after, objects, Some((id, action))).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sql_modes_have_the_servers_numbers() {
+        let mariadb = "STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION";
+        assert_eq!(sql_mode_bits(mariadb, Family::Mariadb), 1_411_383_296);
+        assert_eq!(
+            sql_mode_bits("ansi_quotes,TIME_TRUNCATE_FRACTIONAL", Family::Mysql),
+            4 | 1 << 32
+        );
+        assert_eq!(sql_mode_bits("", Family::Mysql), 0);
+    }
+}
