@@ -92,6 +92,7 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (abou
 	$(BENCH) contention --results target/bench
 	$(BENCH) interference --results target/bench
 	$(BENCH) binlog --results target/bench
+	$(BENCH) import --results target/bench
 	$(BENCH) tpcc --results target/bench
 	$(BENCH) statements --results target/bench
 	$(BENCH) tpch --results target/bench
@@ -109,6 +110,7 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) contention --smoke
 	$(BENCH) interference --smoke
 	$(BENCH) binlog --smoke
+	$(BENCH) import --smoke
 	$(BENCH) tpcc --smoke
 	$(BENCH) statements --smoke
 	$(BENCH) tpch --smoke

@@ -4,6 +4,7 @@
 
 pub mod budget;
 pub mod idle;
+pub mod import;
 pub mod macro_run;
 pub mod moves;
 pub mod peers;

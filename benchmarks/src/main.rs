@@ -42,6 +42,8 @@ enum Verb {
     Interference(transactions::interference::Args),
     /// Measure what the cluster binlog costs writing clients, and its lag
     Binlog(transactions::binlog::Args),
+    /// Measure an import against `mariadb-dump | mariadb`
+    Import(shardline_benchmarks::import::Args),
     /// Run TPC-C on three shards, one server, HAProxy, Spider and three servers without a proxy
     Tpcc(tpcc::Args),
     /// Measure small statements on two table sizes, beside a single server
@@ -69,6 +71,7 @@ fn main() -> ExitCode {
         Verb::Interference(args) => {
             transactions::interference::run(args).map(|()| ExitCode::SUCCESS)
         }
+        Verb::Import(args) => shardline_benchmarks::import::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Binlog(args) => transactions::binlog::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpcc(args) => tpcc::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),

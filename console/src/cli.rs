@@ -9,6 +9,7 @@ pub mod backup_arguments;
 pub mod cdc_arguments;
 pub mod configuration_arguments;
 pub mod deploy_arguments;
+pub mod import_arguments;
 pub mod inspect_arguments;
 pub mod live_arguments;
 pub mod operator_arguments;
@@ -33,6 +34,8 @@ mod deploy;
 mod down;
 mod finalize;
 pub mod help;
+mod import;
+mod import_show;
 mod inspect;
 mod job;
 mod live;
@@ -116,6 +119,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Backup(verb) => runtime("backup", 1)?.block_on(backup::backup(&verb)),
         Verb::Restore(verb) => runtime("restore", 1)?.block_on(backup::restore(&verb)),
         Verb::Cluster(verb) => runtime("cluster", 1)?.block_on(live::cluster(&verb)),
+        Verb::Import(verb) => runtime("import", 1)?.block_on(import::run(&verb)),
         Verb::Cdc(verb) => runtime("cdc", 1)?.block_on(cdc::run(&verb)),
         Verb::Database(verb) => runtime("database", 1)?.block_on(live::database(&verb)),
         Verb::Table(verb) => runtime("table", 1)?.block_on(live::tables(&verb)),

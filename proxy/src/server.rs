@@ -153,6 +153,7 @@ impl ProxyConfig {
             port: address.port(),
             registry: Arc::new(Registry::new(limits.client_connections_max)),
             sequences: Sequences::new(meta.clone(), limits.sequence_block),
+            pass_through: Default::default(),
             binlog: shardline_cdc::ClusterBinlog::new(meta.clone(), self.account()),
             config: self,
             meta,

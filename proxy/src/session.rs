@@ -9,7 +9,6 @@ mod commands;
 mod cursor;
 mod idle;
 mod login;
-pub mod multibyte;
 mod parameters;
 mod pipeline;
 mod prepared;
@@ -28,9 +27,9 @@ use crate::{
     execute::{Executor, client::Client},
 };
 use idle::IdleTimer;
-use multibyte::AsciiUnsafeCharset;
 use prepared::Statements;
-use shardline_router::{plan::TableName, router::Scratch};
+use shardline_model::id::Incarnation;
+use shardline_router::{lexer::multibyte::AsciiUnsafeCharset, plan::TableName, router::Scratch};
 use shardline_stats::StatementEnd;
 use shardline_wire::{
     auth::Scramble,
@@ -82,6 +81,8 @@ pub(crate) struct Session {
     /// The stored functions that the proxy is interpreting.
     functions: Vec<TableName>,
     row_by_row: pipeline::row_by_row::RowByRow,
+    /// For an import's own session, the proxy's incarnation in which it began.
+    importer: Option<Incarnation>,
     /// Whether it runs an event, whose result sets nobody reads.
     discards_results: bool,
     /// The tables that HANDLER has opened.
@@ -143,6 +144,7 @@ impl Session {
             called: Vec::new(),
             functions: Vec::new(),
             row_by_row: Default::default(),
+            importer: None,
             discards_results: false,
             handlers: Default::default(),
             nesting: 0,

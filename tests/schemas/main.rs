@@ -7,6 +7,7 @@ mod application;
 mod client;
 mod contents;
 mod generator;
+mod import;
 mod original;
 mod restore;
 mod sites;

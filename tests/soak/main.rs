@@ -3,6 +3,7 @@
 mod bank;
 mod deploy;
 mod failover;
+mod import;
 mod isolation;
 mod redistribution;
 mod upgrade;

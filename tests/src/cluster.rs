@@ -79,6 +79,8 @@ pub struct Cluster {
 pub struct Node {
     name: String,
     port: Port,
+    /// The port of its HTTP API, if it has one.
+    api: Option<Port>,
     arguments: Vec<OsString>,
     log: PathBuf,
     /// The process, running or ended.
@@ -90,7 +92,7 @@ impl Node {
         let process =
             Process::start(name, &process::shardline()?, arguments.clone(), Vec::new(), &log)
                 .await?;
-        Ok(Self { name: name.to_owned(), port, arguments, log, process })
+        Ok(Self { name: name.to_owned(), port, api: None, arguments, log, process })
     }
 
     /// Restarts the process with the same arguments.
@@ -203,6 +205,20 @@ impl Cluster {
         let log = self.folder.path().join(format!("proxy{number}.log"));
         self.proxies.push(Node::start(&format!("proxy {number}"), port, arguments, log).await?);
         Ok(())
+    }
+
+    /// Restarts a proxy (zero-based) with the HTTP API, and returns the CLI's arguments for that.
+    pub async fn serve_api(&mut self, number: usize) -> Result<Vec<OsString>> {
+        let (proxy, token) = (&mut self.proxies[number], self.folder.path().join("token"));
+        let address = format!("127.0.0.1:{}", proxy.api.insert(Port::take()?).number());
+        proxy.process.terminate(READY).await?;
+        proxy.arguments.extend(["--admin-listen".into(), (&address).into()]);
+        proxy.arguments.extend(["--admin-token-file".into(), (&token).into()]);
+        proxy.restart().await?;
+        self.wait_proxy(number).await?;
+        let listens = || async { Ok(tokio::net::TcpStream::connect(&address).await?) };
+        wait::until("the API listens", READY, listens).await?;
+        Ok(vec!["--api".into(), (&address).into(), "--token-file".into(), token.into()])
     }
 
     /// Waits until a proxy (zero-based) answers a statement.

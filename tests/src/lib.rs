@@ -17,6 +17,7 @@ pub mod database;
 pub mod server;
 pub mod up;
 
+pub mod import;
 pub mod load;
 pub mod random;
 pub mod relay;

@@ -21,6 +21,7 @@ mod formats;
 mod forwarded;
 mod fuzz;
 mod global_index;
+mod import;
 mod inspections;
 mod logins;
 mod manual;

@@ -1,11 +1,17 @@
 //! The manual against the product: the reference pages match the code, and the commands of the
-//! README and the tutorial work as pasted. `UPDATE_EXPECT=1` rewrites the generated pages.
+//! README, the tutorial and the migration guide work as pasted.
+//! `UPDATE_EXPECT=1` rewrites the generated pages.
 
 use anyhow::{Context, Result, ensure};
 use clap::Arg;
 use shardline_api::handlers;
 use shardline_console::cli::help;
-use shardline_tests::{checkout, process, up::UpCluster};
+use shardline_tests::{
+    checkout,
+    import::{Source, compare},
+    process, server,
+    up::UpCluster,
+};
 use std::{collections::BTreeSet, fs, os::unix::fs::symlink, time::Duration};
 
 const MARKER: &str = "<!-- generated below: UPDATE_EXPECT=1 rewrites it -->\n";
@@ -95,19 +101,57 @@ fn every_key_of_cluster_yaml_and_every_metric_is_documented() -> Result<()> {
     Ok(())
 }
 
-/// Runs the `sh` and `sql` blocks, except those after a `not run` comment. Each line of a `text`
-/// block must be in the output of the block before it.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_readme_and_the_tutorial_work() -> Result<()> {
     let cluster = UpCluster::start(&["--demo", "--compute", "1"], None).await?;
+    run_blocks(&cluster, &["README.md", "docs/tutorial.md"], String::new(), "shardline sql bank")
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_the_migration_guide_work() -> Result<()> {
+    let (source, cluster) =
+        tokio::try_join!(Source::start("shop"), UpCluster::start(&["--shards", "3"], None))?;
+    source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.customer (id INT PRIMARY KEY, name TEXT)",
+            "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, customer_id INT NOT NULL, \
+             total DECIMAL(9,2), FOREIGN KEY (customer_id) REFERENCES customer (id))",
+            "INSERT INTO shop.customer SELECT seq, 'name' FROM shop.seq_1_to_100",
+            "INSERT INTO shop.orders SELECT seq, seq % 100 + 1, 5 FROM shop.seq_1_to_1000",
+        ])
+        .await?;
+    let (account, port) = (server::account(), source.server.port());
+    let exports = format!("export PATH=$PWD/target/release:$PATH OLD={}\n", source.address());
+    let client = format!(
+        "MYSQL_PWD={} mariadb --no-defaults -h 127.0.0.1 -P {port} -u {}",
+        account.password, account.user
+    );
+    run_blocks(&cluster, &["docs/guides/migrating.md"], exports, &client).await?;
+    ensure!(
+        compare(&mut source.server.connect().await?, &mut cluster.connect().await?, "shop").await?
+            == 1_102
+    );
+    Ok(())
+}
+
+/// Runs the `sh` blocks, and the `sql` blocks with `client`, except those after a `not run` comment.
+/// Each line of a `text` block must be in the output of the block before it.
+async fn run_blocks(
+    cluster: &UpCluster,
+    pages: &[&str],
+    mut exports: String,
+    client: &str,
+) -> Result<()> {
     // A checkout after `make demo`.
     let directory = tempfile::tempdir()?;
     fs::create_dir_all(directory.path().join("target/release"))?;
     symlink(process::shardline()?, directory.path().join("target/release/shardline"))?;
     symlink(cluster.dir(), directory.path().join(".shardline"))?;
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (mut exports, mut output, mut count) = (String::new(), String::new(), 0);
-    for name in ["README.md", "docs/tutorial.md"] {
+    let (mut output, mut count) = (String::new(), 0);
+    for name in pages {
         let text = page(name)?;
         for [before, block] in text.split("```").collect::<Vec<_>>().as_chunks().0 {
             let (language, code) = block.split_once('\n').context("a code block")?;
@@ -116,7 +160,7 @@ async fn the_commands_of_the_readme_and_the_tutorial_work() -> Result<()> {
                     continue;
                 }
                 "sh" => code.to_owned(),
-                "sql" => format!("shardline sql bank <<'END'\n{code}END\n"),
+                "sql" => format!("{client} <<'END'\n{code}END\n"),
                 "text" => {
                     let missing = code.lines().find(|line| !words(&output).contains(&words(line)));
                     ensure!(missing.is_none(), "{name}: {missing:?} is not in\n{output}");

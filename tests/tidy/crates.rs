@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 42] = [
+const ALLOWED: [(&str, &str); 44] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -34,21 +34,23 @@ const ALLOWED: [(&str, &str); 42] = [
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
     ("error", "wire router txn-driver"),
     ("registry", "base model wire router backend txn txn-driver error"),
+    ("passthrough", "BASE router backend error"),
     (
         "proxy",
-        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc",
+        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough",
     ),
     ("rebalancer", "BASE wire binlog mysql cdc"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
     ("config", "BASE wire router mysql admin"),
     ("advisor", "lexer config"),
+    ("import", "BASE wire binlog mysql router ddl passthrough advisor"),
     ("backup", "BASE binlog mysql router txn admin local"),
     ("failover", "BASE wire binlog mysql admin local backup"),
     ("monitor", "BASE wire admin local"),
-    ("operations", "BASE SERVICES cdc cdc-merger"),
+    ("operations", "BASE SERVICES cdc cdc-merger passthrough import"),
     ("api", "BASE SERVICES advisor operations"),
-    ("console", "BASE SERVICES advisor operations api backend meta allocator"),
+    ("console", "BASE SERVICES advisor import operations api backend meta allocator"),
     ("tests", "BASE wire local"),
     ("benchmarks", "BASE SERVICES merge tests"),
 ];

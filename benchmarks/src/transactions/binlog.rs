@@ -50,7 +50,13 @@ pub fn run(args: Args) -> Result<()> {
 }
 
 async fn measure(args: &Args) -> Result<String> {
-    let config = ClusterConfig { shards: 3, meta: 1, proxies: 1, tuning: servers::tuning(), ..Default::default() };
+    let config = ClusterConfig {
+        shards: 3,
+        meta: 1,
+        proxies: 1,
+        tuning: servers::tuning(),
+        ..Default::default()
+    };
     let cluster = Cluster::start(config).await?;
     let mut admin = cluster.connect(0).await?;
     let rows: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id}, 0)")).collect();
@@ -70,13 +76,15 @@ async fn measure(args: &Args) -> Result<String> {
         for _ in 0..args.turns {
             disabled.push(rate(&cluster, transfers, time).await?);
             sql::run(&mut admin, &["CALL shardline.cdc_enable()"]).await?;
-            let (rate, lag) = tokio::try_join!(rate(&cluster, transfers, time), lags_ms(&mut admin, time))?;
+            let (rate, lag) =
+                tokio::try_join!(rate(&cluster, transfers, time), lags_ms(&mut admin, time))?;
             enabled.push(rate);
             lags.extend(lag);
             sql::run(&mut admin, &["CALL shardline.cdc_disable()"]).await?;
         }
         let relative = median(enabled.iter().zip(&disabled).map(|(on, off)| on / off).collect());
-        let (spread, longest) = (spread(&enabled) * 100.0, lags.iter().copied().fold(0.0, f64::max));
+        let (spread, longest) =
+            (spread(&enabled) * 100.0, lags.iter().copied().fold(0.0, f64::max));
         text += &format!(
             "| {name} | {:.0} | {:.0} | ±{spread:.0}% | {relative:.2} | {:.0} | {longest:.0} |\n",
             median(disabled),
@@ -102,7 +110,12 @@ async fn lags_ms(admin: &mut Conn, time: Duration) -> Result<Vec<f64>> {
 async fn rate(cluster: &Cluster, transfers: bool, time: Duration) -> Result<f64> {
     let (until, mut clients, mut commits) = (Instant::now() + time, Vec::new(), 0);
     for seed in 1..=CLIENTS {
-        clients.push(tokio::spawn(write(cluster.connect(0).await?, transfers, Random::new(seed), until)));
+        clients.push(tokio::spawn(write(
+            cluster.connect(0).await?,
+            transfers,
+            Random::new(seed),
+            until,
+        )));
     }
     for client in clients {
         commits += client.await.context("a client panicked")??;
@@ -111,18 +124,30 @@ async fn rate(cluster: &Cluster, transfers: bool, time: Duration) -> Result<f64>
     Ok(f64::from(commits) / time.as_secs_f64())
 }
 
-async fn write(mut session: Conn, transfers: bool, mut random: Random, until: Instant) -> Result<u32> {
+async fn write(
+    mut session: Conn,
+    transfers: bool,
+    mut random: Random,
+    until: Instant,
+) -> Result<u32> {
     let add = |id: u64| format!("UPDATE b.account SET balance = balance + 1 WHERE id = {id}");
     let mut commits = 0;
     while Instant::now() < until {
         let (one, other) = (random.below(ACCOUNTS), random.below(ACCOUNTS));
         let statements = match transfers {
-            true => vec!["BEGIN".to_owned(), add(one.min(other)), add(one.max(other)), "COMMIT".to_owned()],
+            true => vec![
+                "BEGIN".to_owned(),
+                add(one.min(other)),
+                add(one.max(other)),
+                "COMMIT".to_owned(),
+            ],
             false => vec![add(one)],
         };
         match sql::run(&mut session, &statements).await {
             Ok(()) => commits += 1,
-            Err(error) if error.downcast_ref().is_some_and(is_lost_lock) => session.query_drop("ROLLBACK").await?,
+            Err(error) if error.downcast_ref().is_some_and(is_lost_lock) => {
+                session.query_drop("ROLLBACK").await?
+            }
             Err(error) => return Err(error),
         }
     }

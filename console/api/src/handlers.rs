@@ -10,6 +10,7 @@ mod cdc;
 mod cluster;
 pub mod configuration;
 mod events;
+mod imports;
 mod inspections;
 mod jobs;
 pub mod live;
@@ -34,6 +35,7 @@ pub fn all() -> Vec<Endpoint> {
         live::table(),
         recycle_bin::table(),
         cdc::table(),
+        imports::table(),
         events::table(),
         inspections::table(),
         alarms::table(),

@@ -23,7 +23,7 @@ pub mod configuration;
 pub mod take;
 
 mod load;
-mod row_router;
+mod row_values;
 
 pub mod compare;
 pub mod restore;

@@ -15,6 +15,7 @@ pub mod zones;
 pub mod access;
 pub mod configuring;
 pub mod control;
+pub mod imports;
 pub mod monitoring;
 mod procedure_arguments;
 pub mod rebalancing;
@@ -64,6 +65,8 @@ pub struct Operations {
     pub monitoring: Arc<Monitoring>,
     /// Exports, plans and applies `cluster.yaml`, and keeps its history.
     pub configuring: Arc<Configuring>,
+    /// Imports databases from running servers.
+    pub imports: imports::Imports,
 }
 
 impl std::fmt::Debug for Operations {
@@ -125,6 +128,7 @@ impl Operations {
             applying: Default::default(),
         });
         Arc::new(Self {
+            imports: imports::Imports::new(control.clone(), monitoring.clone(), inside),
             control,
             access,
             statistics,

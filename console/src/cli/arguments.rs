@@ -11,6 +11,7 @@ use super::{
         ApplyArguments, ConfigVerb, DiffArguments, PlanArguments as ConfigPlanArguments,
     },
     deploy_arguments::{CallArguments, HostVerb},
+    import_arguments::ImportVerb,
     inspect_arguments::InspectVerb,
     live_arguments::{
         ClusterVerb, DatabaseVerb, ExplainArguments, SessionVerb, StatisticsVerb, TableVerb,
@@ -71,6 +72,9 @@ pub enum Verb {
     /// Monitor, deploy and upgrade the cluster
     #[command(subcommand)]
     Cluster(ClusterVerb),
+    /// Move databases from a running server into the cluster, without downtime
+    #[command(subcommand)]
+    Import(ImportVerb),
     /// Serve one binlog to replicas and change data capture (CDC) tools
     #[command(subcommand)]
     Cdc(CdcVerb),

@@ -264,14 +264,15 @@ pub async fn start_proxy(
             crate::traces::send(collector.clone(), inside.clone(), names.clone(), stop)
         });
     }
-    let [journal, alarms, backups, archive, rotation, binlog] =
-        [(); 6].map(|()| operations.clone());
+    let [journal, alarms, backups, archive, rotation, binlog, imports] =
+        [(); 7].map(|()| operations.clone());
     parts.keep_running("journal", move |stop| journal.clone().run(stop));
     parts.keep_running("alarms", move |stop| alarms.monitoring.clone().watch_alarms(stop));
     parts.keep_running("backups", move |stop| backups.clone().run_schedules(stop));
     parts.keep_running("archive", move |stop| archive.recovery.clone().run_archiver(stop));
     parts.keep_running("rotation", move |stop| rotation.clone().run_rotations(stop));
     parts.keep_running("binlog", move |stop| binlog.clone().run_binlog_merger(stop));
+    parts.keep_running("imports", move |stop| imports.imports.run(stop));
     parts.keep_running("jobs", move |stop| driver.clone().run(stop));
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));

@@ -11,6 +11,9 @@ import { Audit } from "./pages/audit";
 import { Backups } from "./pages/backups";
 import { ConfigPage } from "./pages/config";
 import { Databases, TablePage } from "./pages/databases";
+import { ImportPage } from "./pages/import";
+import { ImportWizard } from "./pages/import_wizard";
+import { Imports } from "./pages/imports";
 import { InspectionPage } from "./pages/inspection";
 import { JobPage } from "./pages/job";
 import { Jobs } from "./pages/jobs";
@@ -46,6 +49,7 @@ const GROUPS: { title?: Key; entries: Entry[] }[] = [
     { page: "topology", label: "nav.topology", icon: "topology", there: () => has("/shards"), draw: ([name]) => (name ? <ShardPage key={name} name={name} /> : <Topology />) },
     { page: "databases", label: "nav.databases", icon: "databases", there: () => has("/databases"), draw: ([database, table]) => (database && table ? <TablePage key={`${database}.${table}`} database={database} name={table} /> : <Databases />) },
     { page: "jobs", label: "nav.jobs", icon: "jobs", also: ["rebalance"], there: () => has("/jobs"), draw: ([id]) => (id ? <JobPage key={id} id={id} /> : <Jobs />) },
+    { page: "imports", label: "nav.imports", icon: "arrow", there: () => has("/imports"), draw: ([id]) => (id === "new" ? <ImportWizard /> : id ? <ImportPage key={id} id={id} /> : <Imports />) },
   ] },
   { title: "nav.group.work", entries: [
     { page: "sql", label: "nav.sql", icon: "sql", there: () => sql_tabs().length > 0, draw: () => <Sql /> },

@@ -449,7 +449,8 @@ impl Change {
             | Change::NoteSupervision { .. }
             | Change::RestartSequence { .. } => false,
             Change::PutRecord { kind, .. } | Change::DropRecord { kind, .. } => {
-                kind == crate::function::KIND || kind == crate::binlog::KIND
+                [crate::function::KIND, crate::binlog::KIND, crate::import::ROUTES]
+                    .contains(&&**kind)
             }
             Change::Recycle(_, change) => {
                 matches!(change, crate::recycle::RecycleChange::Restore(..))

@@ -24,6 +24,7 @@ pub mod global_index;
 pub mod guard;
 pub mod hash;
 pub mod id;
+pub mod import;
 pub mod key;
 pub mod lock_scope;
 pub mod lookup;

@@ -28,7 +28,11 @@ impl Catalog {
 
     /// The name of a shard, or its id if the shard no longer exists.
     pub fn shard_name(&self, shard: ShardId) -> String {
-        self.shards.get(&shard).map_or_else(|| shard.to_string(), |found| found.name.clone())
+        match self.shards.get(&shard) {
+            Some(found) => found.name.clone(),
+            None if shard.is_import_source() => "import source".to_owned(),
+            None => shard.to_string(),
+        }
     }
 
     /// Looks up a shard by case-insensitive name.

@@ -25,9 +25,6 @@ use shardline_wire::{
 };
 use std::{io, sync::Arc};
 
-/// COM_QUIT as a packet.
-const QUIT: [u8; 5] = [1, 0, 0, 0, 1];
-
 /// The connection's position in the request/response cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ResponseState {
@@ -305,14 +302,9 @@ impl BackendConnection {
 
     /// Closes the connection, first sending COM_QUIT if that does not block.
     pub(crate) fn close(self) {
-        if self.condition != ResponseState::Quiet || self.connection.stream().is_tls() {
-            return;
+        if self.condition == ResponseState::Quiet {
+            self.connection.stream().try_quit();
         }
-        // If the write fails, the server merely logs an aborted connection.
-        let _ = match self.connection.stream().socket().kind() {
-            SocketRef::Tcp(stream) => stream.try_write(&QUIT),
-            SocketRef::Unix(stream) => stream.try_write(&QUIT),
-        };
     }
 }
 

@@ -10,6 +10,7 @@ pub mod connect;
 mod connection;
 mod failover_wait;
 mod health;
+pub mod import_sources;
 mod kept_tables;
 mod logins;
 mod open;

@@ -3,6 +3,7 @@
 
 use crate::{
     BackendConnection, BackendError, ConnRequest, PooledConnection, health,
+    import_sources::ImportSources,
     logins::{LoginProvider, SharedLoginProvider},
     overflow::OverflowPermits,
     pool::{AbandonedQuery, ShardPool},
@@ -120,6 +121,7 @@ pub struct PoolSet {
     /// Indexed by shard id; ids are assigned from 1 without gaps.
     pools: ArcSwap<Vec<Option<Arc<ShardPool>>>>,
     pub(super) readers: ReadReplicas,
+    sources: ImportSources,
     /// The epoch of the last applied catalog. Locked while the pools are updated.
     changing: Mutex<Epoch>,
     changed: Notify,
@@ -138,6 +140,7 @@ impl PoolSet {
             config: Arc::new(config),
             pools: ArcSwap::default(),
             readers: ReadReplicas::default(),
+            sources: ImportSources::default(),
             changing: Mutex::default(),
             changed: Notify::new(),
             logins: SharedLoginProvider::default(),
@@ -183,6 +186,20 @@ impl PoolSet {
             .cloned()
             .collect();
         let others = self.readers.follow(catalog, |server, home| self.open(server, home));
+        // A source has none of the proxy's own accounts.
+        let others = others
+            | self.sources.follow(catalog, &self.config, |source, config| {
+                let (orphans, reserve) = (self.orphans.clone(), self.reserve.clone());
+                let logins = SharedLoginProvider::default();
+                Arc::new(ShardPool::new(
+                    source,
+                    source.id,
+                    Arc::new(config),
+                    orphans,
+                    logins,
+                    reserve,
+                ))
+            });
         if same && gone.is_empty() && !others {
             return;
         }
@@ -204,7 +221,7 @@ impl PoolSet {
     pub fn try_checkout(&self, shard: ShardId, wanted: ConnRequest) -> Option<PooledConnection> {
         match self.pools.load().get(shard.0 as usize).and_then(Option::as_ref) {
             Some(pool) => pool.try_checkout(wanted),
-            None => self.readers.pool(shard)?.try_checkout(wanted),
+            None => self.other_pool(shard)?.try_checkout(wanted),
         }
     }
 
@@ -333,14 +350,19 @@ impl PoolSet {
     fn pool(&self, shard: ShardId) -> Result<Arc<ShardPool>, BackendError> {
         let pools = self.pools.load();
         let pool = pools.get(shard.0 as usize).and_then(Option::as_ref).cloned();
-        pool.or_else(|| self.readers.pool(shard)).ok_or(BackendError::UnknownShard { shard })
+        pool.or_else(|| self.other_pool(shard)).ok_or(BackendError::UnknownShard { shard })
     }
 
-    /// The pools of all shards and of all read replicas.
+    /// The pool of a read replica or of an import's source.
+    fn other_pool(&self, id: ShardId) -> Option<Arc<ShardPool>> {
+        self.readers.pool(id).or_else(|| self.sources.pool(id))
+    }
+
+    /// The pools of all shards, read replicas and sources.
     fn all_pools(&self) -> Vec<Arc<ShardPool>> {
         let (pools, readers) = (self.pools.load(), self.readers.all());
         let readers = readers.values().map(|reader: &Arc<ReadReplica>| reader.pool.clone());
-        pools.iter().flatten().cloned().chain(readers).collect()
+        pools.iter().flatten().cloned().chain(readers).chain(self.sources.all()).collect()
     }
 }
 

@@ -134,6 +134,8 @@ pub struct Query {
     pub error: u16,
     /// The default database; empty for none.
     pub database: Box<str>,
+    /// The bits of the session's `sql_mode`.
+    pub sql_mode: u64,
     /// The statement in the session's character set.
     pub sql: Bytes,
 }
@@ -147,12 +149,18 @@ impl Query {
         let database_length = usize::from(reader.u8(field)?);
         let error = reader.u16(field)?;
         let variables = usize::from(reader.u16(field)?);
-        reader.skip(variables, "query status variables")?;
+        // Servers write `flags2` and then `sql_mode`, each after its code.
+        let sql_mode = match reader.bytes(variables, "query status variables")?[..] {
+            [0, _, _, _, _, 1, ref rest @ ..] | [1, ref rest @ ..] => {
+                rest.first_chunk().map_or(0, |bits| u64::from_le_bytes(*bits))
+            }
+            _ => 0,
+        };
         let database = reader.bytes(database_length, "default database")?;
         reader.skip(1, "default database")?;
         let sql =
             if compressed { compress::decompress_event_rest(&mut reader)? } else { reader.rest() };
-        Ok(Self { thread_id, error, database: text(&database, "default database")?, sql })
+        Ok(Self { thread_id, error, database: text(&database, "default database")?, sql_mode, sql })
     }
 
     /// Whether the SQL text equals `statement`, ignoring case and surrounding whitespace.
@@ -168,12 +176,16 @@ impl Query {
 }
 
 /// Decodes an `INCIDENT_EVENT` into the error that reports it.
-pub(crate) fn incident(body: Bytes) -> Result<DecodeError, DecodeError> {
+pub(crate) fn incident(body: Bytes, end: u32) -> Result<DecodeError, DecodeError> {
     let mut reader = Reader::new(body);
     let number = reader.u16("incident")?;
     let length = usize::from(reader.u8("incident")?);
     let message = reader.bytes(length, "incident")?;
-    Ok(DecodeError::Incident { number, message: String::from_utf8_lossy(&message).into_owned() })
+    Ok(DecodeError::Incident {
+        number,
+        message: String::from_utf8_lossy(&message).into_owned(),
+        end,
+    })
 }
 
 #[cfg(test)]

@@ -147,7 +147,7 @@ impl Decoder {
             EventKind::Xid => EventBody::Xid(Reader::new(body).u64("transaction XID")?),
             EventKind::TableMap => EventBody::TableMap(self.table(body)?),
             EventKind::Rows(kind) => self.rows(body, kind)?,
-            EventKind::Incident => return Err(control::incident(body)?),
+            EventKind::Incident => return Err(control::incident(body, header.end)?),
             EventKind::Heartbeat => EventBody::Heartbeat(Heartbeat::decode(body, header.end)?),
             EventKind::HeartbeatV2 => EventBody::Heartbeat(Heartbeat::decode_v2(body)?),
             EventKind::RowsQuery => {

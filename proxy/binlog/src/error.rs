@@ -58,6 +58,8 @@ pub enum DecodeError {
         number: u16,
         /// The server's description of the incident.
         message: String,
+        /// The event's end position.
+        end: u32,
     },
     /// A rows event has no preceding table map event.
     #[error("rows event for table id {table_id} has no preceding table map event")]

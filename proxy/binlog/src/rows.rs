@@ -53,6 +53,8 @@ pub struct Rows {
 const NO_TABLE: u64 = 0xff_ffff;
 /// `STMT_END_F`: set on the last rows event of a statement.
 const STATEMENT_END: u16 = 1;
+/// `NO_FOREIGN_KEY_CHECKS_F`.
+const NO_FOREIGN_KEY_CHECKS: u16 = 2;
 
 /// A rows event not yet matched with its table map.
 pub(crate) struct RawRows {
@@ -131,6 +133,11 @@ impl Rows {
     /// Whether this is the last rows event of its statement.
     pub fn ends_statement(&self) -> bool {
         self.flags & STATEMENT_END != 0
+    }
+
+    /// Whether the session had `foreign_key_checks` on, so that unlogged cascades took place.
+    pub fn checks_foreign_keys(&self) -> bool {
+        self.flags & NO_FOREIGN_KEY_CHECKS == 0
     }
 
     fn image(&mut self, second: bool) -> Result<Row, DecodeError> {

@@ -6,6 +6,7 @@ use shardline_model::{
     id::ShardId,
     key::{Key, KeyPart, KeyType},
     placement::{Placement, RangeUnit},
+    sql::quote_identifier,
     table_definition::{ColocateWith, ListUnit, ShardingFunction, TableSharding},
 };
 use shardline_router::{
@@ -49,6 +50,23 @@ pub fn sharding_from_clause(
         .as_ref()
         .map(|other| ColocateWith { database: other.database.clone(), table: other.table.clone() });
     Ok(TableSharding::Sharded { columns: columns.clone(), function, colocate })
+}
+
+/// Refuses a shard key that has ON UPDATE in `text`, the table's SHOW CREATE TABLE.
+///
+/// # Errors
+/// A column of `key` has ON UPDATE in the table's definition `text`.
+pub fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
+    let changes = |name: &&str| {
+        let mut lines =
+            text.lines().filter(|line| line.trim_start().starts_with(&quote_identifier(name)));
+        lines.any(|line| line.to_lowercase().contains(" on update current_timestamp"))
+    };
+    let Some(name) = key.iter().map(AsRef::as_ref).find(changes) else { return Ok(()) };
+    let reason = format!(
+        "shard key column '{name}' has ON UPDATE, which would leave updated rows on the wrong shard"
+    );
+    Err(SqlError::not_supported(reason, "remove ON UPDATE"))
 }
 
 /// Qualifies the COLOCATE table of a rule's clause with `database`, if it names none.

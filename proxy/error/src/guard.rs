@@ -17,6 +17,15 @@ impl SqlError {
         )
     }
 
+    /// A write to a database that only follows the source of an import.
+    pub fn follows_source(import: u32) -> Self {
+        let text = format!(
+            "The database is read-only, because it follows the source of import {import}. Hint: \
+             write to the source, or run `shardline import cutover {import}`"
+        );
+        Self::new(1290, b"HY000", "follows_source", RetryClass::Never, text)
+    }
+
     /// A statement timed out waiting for a cutover.
     pub fn held_too_long(limit: std::time::Duration) -> Self {
         Self::held(

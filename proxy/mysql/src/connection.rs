@@ -16,7 +16,7 @@ use shardline_wire::{
 };
 use std::time::Duration;
 
-/// Timeout for each packet of a response.
+/// The default timeout for each packet of a response.
 const PACKET_MAX: Duration = Duration::from_secs(300);
 
 /// Maximum number of rows in a buffered response.
@@ -96,6 +96,8 @@ fn refused(packet: &[u8]) -> Error {
 #[derive(Debug)]
 pub struct Connection {
     pub(crate) backend: Backend,
+    /// Timeout for each packet of a response.
+    pub timeout: Duration,
 }
 
 impl Connection {
@@ -106,12 +108,18 @@ impl Connection {
             .capabilities
             .union(Capabilities::FOUND_ROWS)
             .union(Capabilities::BULK_OPERATIONS);
-        Ok(Self { backend: client::connect(&options).await.map_err(connection_error)? })
+        let backend = client::connect(&options).await.map_err(connection_error)?;
+        Ok(Self { backend, timeout: PACKET_MAX })
     }
 
     /// Whether the server is MariaDB or MySQL.
     pub fn family(&self) -> Family {
         if self.backend.mariadb { Family::Mariadb } else { Family::Mysql }
+    }
+
+    /// Announces the end of an idle connection, which the caller then drops.
+    pub fn quit(&self) {
+        self.backend.connection.stream().try_quit();
     }
 
     /// Returns the server version from the handshake.
@@ -183,7 +191,8 @@ impl Connection {
     }
 
     async fn packet(&mut self) -> Result<Bytes, Error> {
-        let packet = tokio::time::timeout(PACKET_MAX, self.backend.connection.read_packet()).await;
+        let packet =
+            tokio::time::timeout(self.timeout, self.backend.connection.read_packet()).await;
         let silent = || Error::Lost("no response".to_owned());
         packet.map_err(|_| silent())?.map_err(connection_error)
     }
@@ -251,8 +260,8 @@ impl Connection {
     }
 
     /// Sends a statement whose rows are then read one by one.
-    pub async fn start_rows(&mut self, sql: &str) -> Result<(), Error> {
-        self.send(code::QUERY, sql.as_bytes()).await?;
+    pub async fn start_rows(&mut self, sql: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.send(code::QUERY, sql.as_ref()).await?;
         match self.head().await? {
             None => Ok(()),
             Some(_) => Err(Error::Malformed),

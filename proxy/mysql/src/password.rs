@@ -2,7 +2,7 @@
 
 use shardline_model::catalog::User;
 use shardline_wire::auth::{
-    Verifiers, ed25519,
+    Sha2Verifier, Verifiers, ed25519,
     scramble::{self, RandomError},
 };
 
@@ -13,7 +13,8 @@ use shardline_wire::auth::{
 pub fn with_password(user: User, password: &str) -> Result<User, RandomError> {
     let (native_verifier, sha2_verifier) = match Verifiers::of_password(password.as_bytes())? {
         Verifiers::Password { native, sha2 } => {
-            (native.to_vec(), String::from_utf8_lossy(&sha2.text()).into_owned())
+            let sha2 = sha2.as_ref().map(Sha2Verifier::text).unwrap_or_default();
+            (native.map(Vec::from).unwrap_or_default(), String::from_utf8_lossy(&sha2).into_owned())
         }
         Verifiers::Empty | Verifiers::Ed25519 { .. } => (Vec::new(), String::new()),
     };
@@ -30,7 +31,10 @@ pub fn with_ed25519(user: User, password: &str) -> User {
 pub fn has_password(user: &User, password: &str) -> bool {
     match (user.ed25519_key, password.as_bytes()) {
         (Some(key), password) => key == ed25519::public_key(password),
-        (None, []) => user.native_verifier.is_empty(),
+        (None, []) => user.native_verifier.is_empty() && user.sha2_verifier.is_empty(),
+        (None, some) if user.native_verifier.is_empty() => {
+            Sha2Verifier::parse(user.sha2_verifier.as_bytes()).is_ok_and(|it| it.check(some))
+        }
         (None, some) => user.native_verifier == scramble::native_verifier(some),
     }
 }

@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) merging: shardline_merge::SharedMergeBudget,
     /// The cluster binlog.
     pub(crate) binlog: shardline_cdc::ClusterBinlog,
+    /// The state of the imports' routes.
+    pub(crate) pass_through: shardline_passthrough::PassThrough,
     /// The schema changes that this proxy drives.
     pub(crate) schema_changes: SchemaChanges,
 }

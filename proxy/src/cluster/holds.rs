@@ -19,6 +19,7 @@ use shardline_model::{
     reshard::{Transfer, TransferKind},
     schema::SchemaChange,
 };
+use shardline_passthrough::hold::{held_since, switching_databases};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{
@@ -115,13 +116,16 @@ impl Holds {
 
 /// Whether the catalog has any hold or table lock.
 pub(crate) fn is_any(catalog: &Catalog) -> bool {
-    catalog.held().next().is_some() || !catalog.table_locks.is_empty()
+    catalog.held().next().is_some()
+        || !catalog.table_locks.is_empty()
+        || held_since(catalog).next().is_some()
 }
 
-/// Discards the AUTO_INCREMENT blocks of tables being resharded (a server may issue the same ids
-/// meanwhile) and of tables whose sequence restarts. Must run before a hold is acknowledged.
+/// Discards the AUTO_INCREMENT blocks of tables being resharded or imported (a server may issue the
+/// same ids) and of tables whose sequence restarts. Must run before a hold is acknowledged.
 pub(crate) fn forget_sequences(catalog: &Catalog, sequences: &Sequences) {
-    if catalog.reshards.is_empty() && catalog.schema_changes.is_empty() {
+    let imported = switching_databases(catalog);
+    if catalog.reshards.is_empty() && catalog.schema_changes.is_empty() && imported.is_empty() {
         return;
     }
     let restarts = |change: &SchemaChange| change.holds() && change.restarts().next().is_some();
@@ -130,6 +134,7 @@ pub(crate) fn forget_sequences(catalog: &Catalog, sequences: &Sequences) {
         .values()
         .filter(|change| restarts(change))
         .flat_map(|change| change.tables.iter().copied())
+        .chain(catalog.tables().filter(|it| imported.contains(&it.database)).map(|it| it.id))
         .collect();
     let is_held = |table| {
         restarting.contains(&table)
@@ -150,7 +155,10 @@ pub(crate) fn acknowledgeable(oldest: Epoch, catalog: &Catalog, registry: &Regis
         .values()
         .filter(|lock| lock.since <= oldest && table_locks::is_hindered(lock, registry))
         .map(|lock| Epoch(lock.since.0.saturating_sub(1)));
-    hindered.chain(locked).min().unwrap_or(oldest)
+    let switching = held_since(catalog)
+        .filter(|since| *since <= oldest && registry.has_older_transaction(*since, false))
+        .map(|since| Epoch(since.0.saturating_sub(1)));
+    hindered.chain(locked).chain(switching).min().unwrap_or(oldest)
 }
 
 /// Whether a local transaction has had a branch on an owner shard since before the hold. Schema

@@ -11,6 +11,7 @@ use crate::{
     session::{AuthenticatedClient, Session},
 };
 use shardline_base::{Policy, Shutdown, Tasks};
+use shardline_model::import::ImportRoute;
 use shardline_wire::{
     Connection, ErrPacket,
     capability::Capabilities,
@@ -169,7 +170,13 @@ async fn log_in(
         }
     };
     let users = shared.users();
-    let login = server::accept(stream, id, &shared.wire, &users);
+    // MySQL does not send MariaDB's extended column definitions, and results are relayed as they are.
+    let is_mysql = |(route, _): (ImportRoute, _)| route.passes_through && !route.source.is_mariadb;
+    let plain = shared.meta.catalog().import_routes().any(is_mysql).then(|| {
+        let capabilities = shared.wire.capabilities.difference(Capabilities::EXTENDED_METADATA);
+        Box::new(server::ServerConfig { capabilities, ..shared.wire.clone() })
+    });
+    let login = server::accept(stream, id, plain.as_deref().unwrap_or(&shared.wire), &users);
     let accepted = shutdown.or(login).await?.inspect_err(|error| log_refused(id, error)).ok()?;
     // `users` would keep its catalog in use.
     drop(users);

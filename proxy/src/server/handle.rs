@@ -18,7 +18,7 @@ use shardline_meta_client::CallError;
 use shardline_model::id::{Incarnation, JobId, ProxyId};
 use shardline_router::{digest::Digest, lexer::SqlMode, plan::TableName, view::SessionView};
 use shardline_stats::{DigestStat, Statistics};
-use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 /// A handle to a proxy for other components in the same process.
 #[derive(Clone)]
@@ -140,6 +140,17 @@ impl ProxyHandle {
         let plan = self.plan_statement(database, sql.as_bytes())?;
         let parts = if servers { &plan.parts[..] } else { &[] };
         Ok((plan.lines, self.server_plans(database, parts).await))
+    }
+
+    /// Counts the shards that a statement would reach first; `None` if it cannot be planned.
+    pub fn shards_reached(&self, database: Option<&str>, sql: &str) -> Option<usize> {
+        let parts = self.plan_statement(database, sql.as_bytes()).ok()?.parts;
+        Some(BTreeSet::from_iter(parts.iter().map(|part| part.shard)).len())
+    }
+
+    /// Takes the samples of the statements that have passed through to the sources of imports.
+    pub fn take_samples(&self) -> shardline_passthrough::sampler::Sampled {
+        self.shared.pass_through.sampler.take()
     }
 
     fn plan_statement(

@@ -11,6 +11,7 @@ use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
+        number,
     },
     execute::{
         Position,
@@ -24,8 +25,10 @@ use bytes::Bytes;
 use shardline_backend::BackendStatement;
 use shardline_model::{catalog::Catalog, sql::quote_identifier};
 use shardline_router::{
+    lexer::Lexer,
     plan::{Plan, Rewrite, SessionStatement, TableName},
     privileges::PrivilegeRequirement,
+    refusal::NO_SUCH_TABLE,
     router::Scratch,
     template::BindInput,
 };
@@ -35,6 +38,9 @@ use shardline_wire::{
     statement::{Execute, PrepareOk},
 };
 use std::{borrow::Cow, sync::Arc, time::Instant};
+
+/// ER_UNSUPPORTED_PS: the server can run the statement but not prepare it.
+const UNPREPARABLE: u16 = 1295;
 
 impl Session {
     /// COM_STMT_PREPARE.
@@ -60,7 +66,7 @@ impl Session {
         sql: &[u8],
         protocol: Protocol,
     ) -> Result<Arc<BackendStatement>, Failure> {
-        let catalog = self.exec.catalog_of(sql);
+        let catalog = super::pipeline::import::planning_catalog(self, sql);
         let mut scratch = Scratch::new();
         let mut text = Cow::Borrowed(sql);
         let mut template = self.template(&text, &catalog, &mut scratch).await;
@@ -176,6 +182,36 @@ impl Session {
             return self.exec.put_back(connection, prepared).await;
         }
         last
+    }
+
+    /// Chooses the error for an unsupported statement. If a server rejects it too (a typo, an
+    /// unknown column), the server's error is returned.
+    pub(crate) async fn refusal(
+        &mut self,
+        error: SqlError,
+        sql: &[u8],
+        catalog: &Catalog,
+    ) -> Failure {
+        let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"];
+        let asks = [number::NOT_SUPPORTED, NO_SUCH_TABLE].contains(&error.number)
+            && Lexer::tokenize(sql, self.exec.mode)
+                .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)));
+        if !asks {
+            return error.into();
+        }
+        // The server's error would reveal tables that the account may not use.
+        if !self.views_inlined
+            && let Err(denied) = self.check_text(sql, catalog)
+        {
+            return denied.into();
+        }
+        match self.prepare_on_shard(sql, catalog).await {
+            Err(Failure::Sql(told)) if told.is_from_server() && told.number != UNPREPARABLE => {
+                told.into()
+            }
+            Err(Failure::Client(lost)) => lost.into(),
+            Ok(_) | Err(_) => error.into(),
+        }
     }
 
     fn answer_prepare(&mut self, id: u32, statement: &BackendStatement) {

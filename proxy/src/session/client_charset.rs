@@ -1,12 +1,10 @@
 //! Handling of the client character set.
 
-use super::{
-    Session,
-    multibyte::{AsciiUnsafeCharset, TranscodeError},
-};
+use super::Session;
 use crate::error::{SqlError, failure::Failure};
 use data_encoding::HEXUPPER;
 use shardline_backend::state::{Names, SqlLiteral};
+use shardline_router::lexer::multibyte::{AsciiUnsafeCharset, TranscodeError};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, literal::unquote},
     naming,

@@ -4,6 +4,7 @@ mod annotate;
 pub(crate) mod compute_plan;
 pub(super) mod cutover_wait;
 mod fast_path;
+pub(super) mod import;
 mod index_lookup;
 mod large_statement;
 pub(super) mod planned;

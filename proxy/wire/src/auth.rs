@@ -5,6 +5,7 @@ pub mod cache;
 pub mod ed25519;
 pub mod rsa;
 pub mod scramble;
+pub mod sealed;
 pub mod sha256_crypt;
 pub mod verifier;
 

@@ -83,7 +83,7 @@ pub fn server_login(bytes: &[u8]) {
     // A dummy verifier that matches no password; computing a real one is too slow here.
     let text = [b"$A$005$".as_slice(), &[b'x'; 63]].concat();
     let Ok(sha2) = Sha2Verifier::parse(&text) else { return };
-    let decoy = Verifiers::Password { native: [7; 20], sha2 };
+    let decoy = Verifiers::Password { native: Some([7; 20]), sha2: Some(sha2) };
     let terms = HandshakeSettings {
         offered: Capabilities::SERVER.union(Capabilities::SSL),
         default_plugin: crate::auth::Plugin::CachingSha2,

@@ -278,8 +278,10 @@ async fn drive(
                 let user = &handshake.login().user;
                 let verifiers = authenticator.look_up(user);
                 let cached = match &verifiers {
-                    Some(Verifiers::Password { sha2, .. }) => config.cache.get(user, sha2),
-                    Some(Verifiers::Empty | Verifiers::Ed25519 { .. }) | None => None,
+                    Some(Verifiers::Password { sha2: Some(sha2), .. }) => {
+                        config.cache.get(user, sha2)
+                    }
+                    Some(_) | None => None,
                 };
                 handshake.account(verifiers, cached)
             }

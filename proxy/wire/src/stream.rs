@@ -42,6 +42,17 @@ impl From<UnixStream> for Stream {
 }
 
 impl Stream {
+    /// Sends COM_QUIT if that needs no TLS and does not block. Otherwise the server merely logs an
+    /// aborted connection.
+    pub fn try_quit(&self) {
+        const QUIT: [u8; 5] = [1, 0, 0, 0, 1];
+        let _ = match self.socket().kind() {
+            _ if self.is_tls() => Ok(0),
+            crate::socket::SocketRef::Tcp(stream) => stream.try_write(&QUIT),
+            crate::socket::SocketRef::Unix(stream) => stream.try_write(&QUIT),
+        };
+    }
+
     /// Returns the underlying socket.
     pub fn socket(&self) -> &Socket {
         match self {

@@ -12,7 +12,13 @@ fn router(unique_keys: &[&[&str]]) -> ChangeRouter {
 }
 
 fn query(database: &str, sql: &str) -> Query {
-    Query { thread_id: 1, error: 0, database: database.into(), sql: sql.as_bytes().to_vec().into() }
+    Query {
+        thread_id: 1,
+        error: 0,
+        database: database.into(),
+        sql_mode: 0,
+        sql: sql.as_bytes().to_vec().into(),
+    }
 }
 
 fn at() -> Position {

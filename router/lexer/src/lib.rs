@@ -6,6 +6,7 @@ pub mod charset;
 pub mod lines;
 pub mod literal;
 pub mod mode;
+pub mod multibyte;
 mod scanner;
 #[cfg(test)]
 mod tests;

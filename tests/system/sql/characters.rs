@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
-use shardline_proxy::session::multibyte::AsciiUnsafeCharset;
+use shardline_router::lexer::multibyte::AsciiUnsafeCharset;
 use shardline_tests::{Database, sql};
 
 /// 誠 and 中 in GBK; the second byte of the first is a backslash.

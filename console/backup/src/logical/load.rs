@@ -1,12 +1,13 @@
 //! Loads a backup's rows through a proxy, using several sessions that each load one file at a time.
 
 use super::{
-    manifest::PartEntry, progress::Progress, row_router::RowRouter, session::Session,
+    manifest::PartEntry, progress::Progress, row_values::values, session::Session,
     store::StoredBackup, worker_pool::given_up,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_model::id::ShardId;
+use shardline_router::row_owner::RowOwners;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -20,7 +21,7 @@ pub(super) struct TableLoad {
     /// The INSERT prefix, up to `VALUES`.
     pub(super) insert: String,
     /// Predicts each row's shard; `None` if all rows go to the same servers.
-    pub(super) spread: Option<RowRouter>,
+    pub(super) spread: Option<RowOwners>,
 }
 
 /// State shared by the workers.
@@ -74,7 +75,10 @@ impl Loader {
         let mut reader = self.kept.read(part).map_err(damaged)?;
         let mut batches: BTreeMap<Option<ShardId>, Batch> = BTreeMap::new();
         while let Some(row) = reader.next_row().map_err(damaged)? {
-            let owner = table.spread.as_ref().and_then(|spread| spread.owner(row));
+            let owner = table.spread.as_ref().and_then(|spread| {
+                let values = values(row);
+                spread.owner(|place| values.get(place).copied())
+            });
             let batch = batches.entry(owner).or_default();
             if batch.rows == 0 {
                 batch.sql.extend_from_slice(table.insert.as_bytes());

@@ -5,7 +5,6 @@ use super::{
     load::{Loader, TableLoad},
     manifest::{Manifest, TableEntry},
     progress::Progress,
-    row_router::RowRouter,
     session::{Login, Session},
     slice::TableReader,
     store::StoredBackup,
@@ -18,6 +17,7 @@ use shardline_model::{
     catalog::Catalog,
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_router::row_owner::RowOwners;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -191,7 +191,7 @@ async fn prepare_tables(
             let message = format!("the columns of {} differ from the backup", entry.full_name());
             return Err(OperationError::precondition("columns", message));
         }
-        let spread = RowRouter::of(&catalog, table, &entry.columns);
+        let spread = RowOwners::of(&catalog, table, &entry.columns);
         all.push(TableLoad { insert: reading.insert(), spread });
     }
     Ok(all)

@@ -195,7 +195,10 @@ pub const RULES: &[Rule] = &[
         id: "binlog_behind",
         level: High,
         title: LocalizedText("Cluster binlog is lagging", "集群 binlog 未包含最近的数据"),
-        advice: LocalizedText("Find the cause: shardline cdc status", "查看原因：shardline cdc status"),
+        advice: LocalizedText(
+            "Find the cause: shardline cdc status",
+            "查看原因：shardline cdc status",
+        ),
         page: "shards",
         limit: 5,
         unit: "min",

@@ -91,6 +91,10 @@ mod tests {
             shardline_model::function::FunctionDependencies,
         ),
         (shardline_meta_client::panic::ReportedPanic, shardline_model::binlog::BinlogSettings),
+        (
+            (shardline_model::import::ImportRoute, shardline_import::rehearsal::Report),
+            (shardline_import::job::Job, shardline_import::job::Control),
+        ),
     );
 
     #[test]

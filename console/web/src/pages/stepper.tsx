@@ -16,18 +16,20 @@ export function reached(job: Job): number {
 }
 
 export function Stepper({ job }: { job: Job }): JSX.Element {
-  const now = reached(job);
-  const stopped = job.phase === "failed" || job.phase === "paused";
-  const over = job.phase === "finished";
   const none = job.phase === "rolled back" || job.phase === "cancelled";
+  const now = none ? -1 : job.phase === "finished" ? PHASES.length : reached(job);
+  return <Steps phases={PHASES} now={now} stopped={job.phase === "paused" ? "pause" : job.phase === "failed" ? "bad" : undefined} />;
+}
+
+/** Shows the phases before `now` as done. `stopped` is the icon of a current phase that does not advance. */
+export function Steps({ phases, now, stopped }: { phases: readonly string[]; now: number; stopped: "pause" | "bad" | undefined }): JSX.Element {
   return (
     <ol class="steps" tabIndex={0} aria-label={t("job.phases")}>
-      {PHASES.map((phase, index) => {
-        const done = !none && (index < now || over);
-        const here = !none && !over && index === now;
+      {phases.map((phase, index) => {
+        const [done, here] = [index < now, index === now];
         return (
           <li key={phase} class={here ? (stopped ? "stopped" : "now") : done ? "done" : ""} aria-current={here ? "step" : undefined}>
-            <span class="dot">{done ? <Icon name="check" size={14} /> : here && stopped ? <Icon name={job.phase === "paused" ? "pause" : "bad"} size={14} /> : index + 1}</span>
+            <span class="dot">{done ? <Icon name="check" size={14} /> : here && stopped ? <Icon name={stopped} size={14} /> : index + 1}</span>
             {known("phase", phase)}
             {done ? <span class="hidden-label"> {t("step.done")}</span> : null}
           </li>

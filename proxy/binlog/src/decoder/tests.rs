@@ -76,7 +76,7 @@ fn unknown_events_are_errors_unless_they_may_be_ignored() {
         assert!(text.contains(word), "{text}");
     }
     let error = decoder.decode(event(26, 0, b"\x01\0\x04lost", true)).expect_err("an incident");
-    assert_eq!(error, DecodeError::Incident { number: 1, message: "lost".into() });
+    assert!(matches!(error, DecodeError::Incident { number: 1, message, .. } if message == "lost"));
 }
 
 #[test]

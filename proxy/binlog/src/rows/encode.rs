@@ -1,6 +1,6 @@
 //! Splits, narrows and encodes rows events, without converting their values.
 
-use super::{ChangeKind, RowImages, Rows, STATEMENT_END};
+use super::{ChangeKind, NO_FOREIGN_KEY_CHECKS, RowImages, Rows, STATEMENT_END};
 use crate::{
     control::Family,
     encode::{bitmap, lenenc},
@@ -11,8 +11,6 @@ use crate::{
 };
 use bytes::Bytes;
 
-/// `NO_FOREIGN_KEY_CHECKS_F`.
-const NO_FOREIGN_KEY_CHECKS: u16 = 2;
 /// `RELAXED_UNIQUE_CHECKS_F`.
 const RELAXED_UNIQUE_CHECKS: u16 = 4;
 

@@ -72,6 +72,11 @@ pub fn written(
     expression::to_sql(column, value).map_err(|_| unfit(definition, column))
 }
 
+/// Like [`written`], for a value as it was logged; `None` if it does not match the column's type.
+pub fn logged(column: &ColumnDefinition, value: &Value) -> Option<String> {
+    expression::to_sql(column, &expression::normalize(value, &column.kind).ok()?).ok()
+}
+
 fn unfit(definition: &TableDefinition, column: &ColumnDefinition) -> UndoError {
     UndoError::Value { table: definition.full_name(), column: column.name.clone() }
 }

@@ -108,8 +108,13 @@ impl Cluster {
         }
     }
 
-    /// Moves a row to the next shard. A cutover waits for the source's in-doubt branches.
+    /// Moves a row to the next shard. A cutover waits for the transactions that have yet to commit
+    /// the row locally, writes its mark, and then waits for the source's in-doubt branches.
     fn cut_over(&mut self, row: u8) {
+        let is_open = |it: &Running| it.rows[0] == row || it.rows[it.prepared + 1..].contains(&row);
+        while let Some(at) = self.running.iter().position(is_open) {
+            self.advance(at, false);
+        }
         let source = self.owner(row);
         let after = vec![self.mark(source, None)];
         while let Some(at) =

@@ -85,7 +85,8 @@ impl Executor {
             let instead = "store one part of the query in a temporary table first";
             return Err(SqlError::not_supported(what, instead).into());
         }
-        if self.transaction.snapshot().is_some() && !self.transaction.is_branch(shard) {
+        let has_snapshot = self.transaction.snapshot().is_some() && !shard.is_import_source();
+        if has_snapshot && !self.transaction.is_branch(shard) {
             return Box::pin(self.join_snapshot(shard)).await;
         }
         self.connection_outside_transaction(shard).await

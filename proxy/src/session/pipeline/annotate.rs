@@ -1,7 +1,7 @@
 //! Annotates a plan with what its execution needs, while the template and values are available.
 
 use super::{
-    large_statement,
+    import, large_statement,
     planned::{AnnotatedPlan, PlanObstacle},
     self_check,
 };
@@ -30,6 +30,10 @@ impl Session {
         input: &BindInput<'_>,
         mut plan: Plan,
     ) -> Result<AnnotatedPlan, PlanObstacle> {
+        if input.catalog.has_imports() && import::admit(self, (template, input), &mut plan)? {
+            let (note, reading, lookup, check) = (None, None, None, None);
+            return Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed: false });
+        }
         let reading = self.read_set(template, input, &plan);
         let note = self.note(template, input, &plan);
         if template.traits().writes {

@@ -76,7 +76,7 @@ impl Session {
         }
     }
 
-    fn enter_shard(&mut self, shard: ShardId, epoch: Epoch) {
+    pub(super) fn enter_shard(&mut self, shard: ShardId, epoch: Epoch) {
         if self.entered.iter().all(|(entered, _)| *entered != shard) {
             self.entered.push((shard, epoch));
             self.exec.registration.set_branches(&self.entered);

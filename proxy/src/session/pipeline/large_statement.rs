@@ -65,7 +65,8 @@ impl Session {
         statement: &Statement<'_>,
         known: Option<&mut Option<CachedTemplate>>,
     ) -> PlannedStatement {
-        let (catalog, mut unprepared) = (self.exec.catalog_of(statement.sql), None);
+        let (catalog, mut unprepared) =
+            (super::import::planning_catalog(self, statement.sql), None);
         let known = known.unwrap_or(&mut unprepared);
         if !known.as_ref().is_some_and(|known| known.holds(&self.view(), catalog.planned)) {
             let mut scratch = Scratch::new();

@@ -6,7 +6,10 @@ use crate::{
     error::SqlError,
     execute::{consistency::ReadSet, transaction::write_set::WriteSetEntry},
 };
-use shardline_model::{catalog::Catalog, id::TableId};
+use shardline_model::{
+    catalog::Catalog,
+    id::{Epoch, TableId},
+};
 use shardline_router::{
     plan::{IndexLookup, Plan, Rewrite},
     template::Template,
@@ -55,7 +58,10 @@ impl PlanObstacle {
             PlanObstacle::Refused(_) | PlanObstacle::Rewrite(..) | PlanObstacle::SnapshotTooOld => {
                 false
             }
-            PlanObstacle::NeedsIds { .. } | PlanObstacle::Held(_) | PlanObstacle::Locked(_) => true,
+            PlanObstacle::NeedsIds { .. }
+            | PlanObstacle::Held(_)
+            | PlanObstacle::Locked(_)
+            | PlanObstacle::Switching(..) => true,
         }
     }
 }
@@ -72,6 +78,8 @@ pub(crate) enum PlanObstacle {
     Held(SmallVec<[ObservedHold; 1]>),
     /// Other sessions have locked tables that the statement uses.
     Locked(SmallVec<[ObservedLock; 1]>),
+    /// This import switches sides, under this version of its route.
+    Switching(u32, Epoch),
     /// The statement would miss rows that moved to a shard after the transaction's snapshot.
     SnapshotTooOld,
 }

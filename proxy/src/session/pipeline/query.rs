@@ -1,12 +1,12 @@
 //! Plans each statement on one catalog snapshot and dispatches it to its executor.
 
 use super::{
-    index_lookup, large_statement,
+    import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, runnable},
     replicas, self_check,
 };
 use crate::{
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
     execute::{
         Position,
         client::Restart,
@@ -24,11 +24,9 @@ use shardline_model::{
     id::{ShardId, TableId},
 };
 use shardline_router::{
-    lexer::Lexer,
     plan::{
         InsertId, Plan, Refusal, Rewrite, SessionStatement, Single, StatementTraits, Target, Write,
     },
-    refusal::NO_SUCH_TABLE,
     router::Scratch,
     sequence_values::SequenceCalls,
     template::{BindError, BindInput, Template},
@@ -36,9 +34,6 @@ use shardline_router::{
 };
 use smallvec::SmallVec;
 use std::{future::poll_fn, sync::Arc, time::Instant};
-
-/// ER_UNSUPPORTED_PS: the server can run the statement but not prepare it.
-const UNPREPARABLE: u16 = 1295;
 
 impl Session {
     pub(crate) async fn text(&mut self, sql: &[u8], position: Position) -> Result<(), Failure> {
@@ -143,10 +138,14 @@ impl Session {
         statement: &Statement<'_>,
         known: Option<&mut Option<CachedTemplate>>,
     ) -> PlannedStatement {
-        let catalog = self.exec.catalog_of(statement.sql);
+        let catalog = import::planning_catalog(self, statement.sql);
         (self.exec.values.warnings, self.exec.values.errors) = self.exec.diagnostics.counts();
         self.exec.values.runs_events = catalog.runs_events();
-        let plan = self.plan(statement, known, &catalog);
+        let mut plan = self.plan(statement, known, &catalog);
+        if !matches!(plan, Ok(AnnotatedPlan { plan: Plan::Single(_), .. })) && catalog.has_imports()
+        {
+            import::enter(self, &catalog, &mut plan);
+        }
         let about_last = matches!(
             &plan,
             Ok(AnnotatedPlan { plan: Plan::Session(SessionStatement::ShowWarnings { .. }), .. })
@@ -178,7 +177,10 @@ impl Session {
             }
             Err(PlanObstacle::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
             Err(
-                PlanObstacle::NeedsIds { .. } | PlanObstacle::Held(_) | PlanObstacle::Locked(_),
+                PlanObstacle::NeedsIds { .. }
+                | PlanObstacle::Held(_)
+                | PlanObstacle::Locked(_)
+                | PlanObstacle::Switching(..),
             ) => {
                 let text = "the statement requested AUTO_INCREMENT values twice";
                 return Err(SqlError::internal(text).into());
@@ -314,6 +316,11 @@ impl Session {
                     Box::pin(self.wait_for_unlock(&locks)).await?;
                     planned = self.planned(statement, None);
                 }
+                Err(PlanObstacle::Switching(id, since)) => {
+                    drop(catalog);
+                    Box::pin(import::wait(self, id, since)).await?;
+                    planned = self.planned(statement, None);
+                }
                 plan => {
                     if let Ok(AnnotatedPlan { plan, .. }) = &plan {
                         self.enter_shards(plan, catalog.epoch);
@@ -321,36 +328,6 @@ impl Session {
                     return Ok(PlannedStatement { catalog, plan });
                 }
             }
-        }
-    }
-
-    /// Chooses the error for an unsupported statement. If a server rejects it too (a typo, an
-    /// unknown column), the server's error is returned.
-    pub(crate) async fn refusal(
-        &mut self,
-        error: SqlError,
-        sql: &[u8],
-        catalog: &Catalog,
-    ) -> Failure {
-        let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"];
-        let asks = [number::NOT_SUPPORTED, NO_SUCH_TABLE].contains(&error.number)
-            && Lexer::tokenize(sql, self.exec.mode)
-                .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)));
-        if !asks {
-            return error.into();
-        }
-        // The server's error would reveal tables that the account may not use.
-        if !self.views_inlined
-            && let Err(denied) = self.check_text(sql, catalog)
-        {
-            return denied.into();
-        }
-        match self.prepare_on_shard(sql, catalog).await {
-            Err(Failure::Sql(told)) if told.is_from_server() && told.number != UNPREPARABLE => {
-                told.into()
-            }
-            Err(Failure::Client(lost)) => lost.into(),
-            Ok(_) | Err(_) => error.into(),
         }
     }
 

@@ -204,7 +204,10 @@ impl Session {
             }
             Err(PlanObstacle::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
             Err(
-                PlanObstacle::NeedsIds { .. } | PlanObstacle::Held(_) | PlanObstacle::Locked(_),
+                PlanObstacle::NeedsIds { .. }
+                | PlanObstacle::Held(_)
+                | PlanObstacle::Locked(_)
+                | PlanObstacle::Switching(..),
             ) => {
                 return Err(SqlError::internal("a LOAD DATA chunk could not be planned").into());
             }

@@ -13,7 +13,7 @@ use crate::{
         read_back::{ONE, ServerPart, first_value, state_error},
         settings::{SELF_CHECK, Settings, boolean},
     },
-    session::Session,
+    session::{Session, pipeline::import},
 };
 use shardline_backend::{config::ReadFrom, state::SqlLiteral};
 use shardline_router::{lexer::SqlMode, plan::Assignment};
@@ -85,6 +85,9 @@ impl Session {
                     self.exec.diagnostics.push(Level::Note, NOT_SUPPORTED, text);
                 }
                 Ok(())
+            }
+            Assignment::Session { name, .. } if name == import::IMPORTER => {
+                Ok(import::become_importer(self)?)
             }
             Assignment::Session { name, value } => {
                 // The level cannot change during a transaction.

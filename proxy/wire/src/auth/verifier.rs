@@ -83,12 +83,12 @@ impl Sha2Verifier {
 pub enum Verifiers {
     /// The account has no password.
     Empty,
-    /// The account has a password.
+    /// The account has a password. An imported account has only the hash of its plugin.
     Password {
         /// `SHA1(SHA1(password))`.
-        native: [u8; 20],
+        native: Option<[u8; 20]>,
         /// The salted hash for `caching_sha2_password`.
-        sha2: Sha2Verifier,
+        sha2: Option<Sha2Verifier>,
     },
     /// The account authenticates only with `client_ed25519`.
     Ed25519 {
@@ -113,8 +113,8 @@ impl Verifiers {
         if password.is_empty() {
             return Ok(Self::Empty);
         }
-        let native = scramble::native_verifier(password);
-        Ok(Self::Password { native, sha2: Sha2Verifier::of_password(password)? })
+        let native = Some(scramble::native_verifier(password));
+        Ok(Self::Password { native, sha2: Some(Sha2Verifier::of_password(password)?) })
     }
 
     /// Parses the stored forms. Both are empty for an empty password.
@@ -123,9 +123,10 @@ impl Verifiers {
             return Ok(Self::Empty);
         }
         let length = native.len();
-        let native =
-            <[u8; 20]>::try_from(native).map_err(|_| VerifierError::NativeLength { length })?;
-        Ok(Self::Password { native, sha2: Sha2Verifier::parse(sha2)? })
+        let native = (length > 0).then(|| <[u8; 20]>::try_from(native)).transpose();
+        let native = native.map_err(|_| VerifierError::NativeLength { length })?;
+        let sha2 = (!sha2.is_empty()).then(|| Sha2Verifier::parse(sha2)).transpose()?;
+        Ok(Self::Password { native, sha2 })
     }
 
     /// Creates verifiers for a random, discarded password, to check unknown users against.

@@ -325,7 +325,18 @@ impl ServerHandshake {
                 false => self.reject(bad_handshake()),
             };
         }
+        let only = match &self.verifiers {
+            Verifiers::Password { native: None, .. } => Some(Plugin::CachingSha2),
+            Verifiers::Password { sha2: None, .. } => Some(Plugin::Native),
+            _ => None,
+        };
         let plugin = match self.plugin {
+            _ if let Some(only) = only.filter(|_| switches) => {
+                if self.plugin == Some(only) && !self.auth.is_empty() {
+                    return self.verify_auth_response();
+                }
+                only
+            }
             // A client whose plugin differs from the server's default sends an empty auth response.
             Some(plugin) if switches && self.auth.is_empty() && plugin != self.default_plugin => {
                 match self.confidential || self.lacks_native() {
@@ -360,7 +371,7 @@ impl ServerHandshake {
         let Verifiers::Password { native, .. } = &verifiers else { return self.deny() };
         match self.plugin {
             Some(Plugin::Native) => {
-                let right = check_native(&self.auth, &self.scramble, native);
+                let right = native.is_some_and(|it| check_native(&self.auth, &self.scramble, &it));
                 if right && self.known { self.accept(None) } else { self.deny() }
             }
             Some(Plugin::CachingSha2) => {
@@ -385,7 +396,9 @@ impl ServerHandshake {
             (true, [password @ .., 0]) => Secret::Clear(password.to_vec()),
             (true, _) => return self.reject(bad_handshake()),
         };
-        let Verifiers::Password { sha2, .. } = &self.verifiers else { return self.deny() };
+        let Verifiers::Password { sha2: Some(sha2), .. } = &self.verifiers else {
+            return self.deny();
+        };
         let check = FullCheck { secret, scramble: self.scramble, verifier: sha2.clone() };
         self.state = State::Checking;
         ServerStep::Check(Box::new(check))

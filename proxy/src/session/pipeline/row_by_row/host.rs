@@ -71,7 +71,9 @@ impl<'s> SessionHost<'s> {
         session.row_by_row.is_step = false;
         (session.views_inlined, session.exec.settings.allow_explicit_ids) =
             (is_checked, allows_ids);
-        mark(&mut session.exec, SqlLiteral::null())?;
+        if session.importer.is_none() {
+            mark(&mut session.exec, SqlLiteral::null())?;
+        }
         restore_checks(&mut session.exec, checks?);
         done
     }

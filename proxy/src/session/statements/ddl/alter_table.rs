@@ -93,7 +93,7 @@ pub(super) async fn prepare(
     let key_columns: Vec<usize> = key_columns.filter_map(|it| new.column_index(&it.name)).collect();
     let shard_key: Vec<&str> =
         key_columns.iter().map(|at| &*definition.columns[*at].name).collect();
-    values::check_key(&shard_key, &after)?;
+    shardline_ddl::sharding::check_key(&shard_key, &after)?;
     let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
     let keys = unique::global_keys(&after, id, &shard_key);
     let added: Vec<Key> = keys.iter().filter(|key| key.name != "PRIMARY").cloned().collect();

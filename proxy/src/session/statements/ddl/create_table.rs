@@ -6,7 +6,6 @@ use super::{
     change::{SchemaChangeSpec, object},
     dry_run, foreign_keys, global_index,
     prepare::{asked_number, first_shard, of_table},
-    values,
 };
 use crate::{
     cluster::{collations, schema::full_name},
@@ -46,7 +45,7 @@ pub(super) async fn prepare(
     }
     let mut global_keys = Vec::new();
     if let TableSharding::Sharded { columns, colocate, .. } = &sharding {
-        values::check_key(columns, &text)?;
+        shardline_ddl::sharding::check_key(columns, &text)?;
         let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
         let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
         global_keys = unique::global_keys(&text, id, &shard_key);

@@ -6,28 +6,12 @@ use crate::{
     execute::Executor,
     session::statements::maintain,
 };
-use shardline_model::{
-    catalog::{Table, TableKind},
-    sql::quote_identifier,
-};
+use shardline_model::catalog::{Table, TableKind};
 use shardline_router::plan::TableName;
 
 /// Expressions whose value differs between servers, as servers print them in column defaults.
 const UNSTEADY: &[&str] =
     &["uuid(", "uuid_short(", "uuid_v", "sys_guid(", "rand(", "random_bytes(", "sysdate(", "@@"];
-
-/// Refuses a shard key that has ON UPDATE in `text`, the table's SHOW CREATE TABLE.
-pub(super) fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
-    let changes = |name: &&str| {
-        let mut lines =
-            text.lines().filter(|line| line.trim_start().starts_with(&quote_identifier(name)));
-        lines.any(|line| line.to_lowercase().contains(" on update current_timestamp"))
-    };
-    key.iter().map(AsRef::as_ref).find(changes).map_or(Ok(()), |name| Err(SqlError::not_supported(
-  format!("shard key column '{name}' has ON UPDATE, which would leave updated rows on the wrong shard"),
-  "remove ON UPDATE",
- )))
-}
 
 /// Rejects a new column that each shard would fill independently for the existing rows.
 pub(super) async fn check_new_columns(

@@ -83,6 +83,7 @@ impl Session {
             // The variables of a block get the database's current collation.
             && database.collation == self.text_collation
             && !exec.temporary.is_any()
+            && !catalog.has_imports()
             && !exec.named_locks.is_any()
             && !exec.reads_strictly()
             && exec.settings.read_from == ReadFrom::Primary

@@ -2,9 +2,9 @@
 //! backslash bytes. Client input is converted to UTF-8 on arrival and sent to the servers as UTF-8;
 //! results use the client's character set. No I/O.
 
+use crate::{LexError, Lexer, SqlMode, TokenKind, literal::unquote};
 use data_encoding::HEXUPPER;
 use encoding_rs::{Encoding, GB18030, GBK, SHIFT_JIS};
-use shardline_router::lexer::{LexError, Lexer, SqlMode, TokenKind, literal::unquote};
 use std::borrow::Cow;
 
 /// An ASCII-unsafe multibyte character set.

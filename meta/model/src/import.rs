@@ -1,0 +1,113 @@
+//! What proxies must know about an import: which side serves its databases, and how to reach the
+//! source. The import's progress is in other records, which no proxy reads.
+
+use crate::{
+    catalog::Catalog,
+    change::Change,
+    id::{Epoch, ShardId},
+    version::ClusterVersion,
+};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The kind of the records that hold an [`ImportRoute`], named by its id.
+pub const ROUTES: &str = "import-route";
+/// The cluster version from which every proxy honors routes.
+pub const IMPORT_VERSION: ClusterVersion = ClusterVersion(9);
+/// The shard ids that stand for sources: above those of shards, and below those of read replicas.
+const SOURCE_IDS: Range<u32> = 1 << 30..1 << 31;
+
+/// How to log in to the server that an import reads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceLogin {
+    /// Host name or IP address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+    /// User name.
+    pub user: String,
+    /// The password, encrypted with a key derived from the backend account's password.
+    pub sealed_password: String,
+    /// The CA certificates that verify the server, in PEM; `None` disables TLS.
+    pub tls_ca: Option<String>,
+    /// Whether the server is MariaDB rather than MySQL.
+    pub is_mariadb: bool,
+}
+
+/// One side of an import.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Side {
+    /// The server that the databases are imported from.
+    Source,
+    /// This cluster.
+    Cluster,
+}
+
+/// Where statements on an import's databases run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportRoute {
+    /// The import's id.
+    pub id: u32,
+    /// The imported databases.
+    pub databases: Vec<String>,
+    /// The source's primary.
+    pub source: SourceLogin,
+    /// The side that takes writes. The other one follows it.
+    pub serving: Side,
+    /// Whether statements pass through while the source serves. If not, the copy is read-only.
+    pub passes_through: bool,
+    /// Whether new statements wait for a cutover or a rollback.
+    pub is_held: bool,
+    /// The percentage of passing statements that are rehearsed on the shards.
+    pub rehearse_percent: u8,
+}
+
+impl ImportRoute {
+    /// The shard id under which statements run on the source.
+    pub fn source_id(&self) -> ShardId {
+        ShardId(SOURCE_IDS.start + self.id)
+    }
+
+    /// Whether the import includes `database`.
+    pub fn has(&self, database: &str) -> bool {
+        self.databases.iter().any(|name| name == database)
+    }
+
+    /// Whether statements run on the source now.
+    pub fn is_passing(&self) -> bool {
+        self.serving == Side::Source && self.passes_through
+    }
+
+    /// The change that stores this route if its record still has version `from`.
+    pub fn put(&self, from: Option<Epoch>) -> Change {
+        // The type has no map or float, so it always encodes.
+        let text = serde_json::to_string(self).unwrap_or_default();
+        Change::PutRecord { kind: ROUTES.into(), name: self.id.to_string(), from, text }
+    }
+}
+
+impl ShardId {
+    /// Whether this id stands for the source of an import.
+    pub fn is_import_source(self) -> bool {
+        SOURCE_IDS.contains(&self.0)
+    }
+}
+
+impl Catalog {
+    /// Whether any import is unfinished.
+    pub fn has_imports(&self) -> bool {
+        self.records.contains_key(ROUTES)
+    }
+
+    /// Returns the routes of the unfinished imports, each with its record's version.
+    pub fn import_routes(&self) -> impl Iterator<Item = (ImportRoute, Epoch)> {
+        let records = self.records.get(ROUTES).into_iter().flat_map(|records| records.values());
+        records.filter_map(|it| Some((serde_json::from_str(&it.text).ok()?, it.version)))
+    }
+
+    /// Returns the route of one import, with its record's version.
+    pub fn import_route(&self, id: u32) -> Option<(ImportRoute, Epoch)> {
+        self.import_routes().find(|(route, _)| route.id == id)
+    }
+}

@@ -1,0 +1,243 @@
+//! Decides whether a client's planned statement runs on the source, runs on the shards, waits for a
+//! cutover or is refused. No I/O.
+
+use crate::{Imports, SessionFacts, catalogs::Import, source_of};
+use shardline_error::SqlError;
+use shardline_model::{
+    id::{Epoch, ShardId},
+    import::{ImportRoute, Side},
+};
+use shardline_router::{
+    lexer::Lexer,
+    named_tables::NamedTables,
+    plan::{DdlKind, InsertId, Plan, SessionStatement, ShardSql, Single, StatementTraits, Target},
+    privileges::{PrivilegeRequirement, required_privileges},
+    template::{BindInput, Template},
+};
+
+/// Why a statement cannot run now.
+#[derive(Debug)]
+pub enum Denial {
+    /// It must wait until this version of an import's route is replaced.
+    Held(u32, Epoch),
+    /// It is refused.
+    Refused(SqlError),
+}
+
+/// A planned statement and its session.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    /// The statement's template.
+    pub template: &'a Template,
+    /// Its text, and the catalog that it was planned with.
+    pub input: &'a BindInput<'a>,
+    /// Its session.
+    pub session: SessionFacts<'a>,
+    /// The epoch at which its transaction first reached a server.
+    pub began: Option<Epoch>,
+    /// Whether its account has `SUPER`.
+    pub is_super: bool,
+}
+
+/// The statements that the proxy implements, but that are about the source's schema.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SchemaStatement {
+    Show,
+    Change,
+    /// On the source, its body would run with the privileges of the import's account.
+    ChangeProgram,
+}
+
+fn refused(reason: String, hint: &str) -> Denial {
+    Denial::Refused(SqlError::not_supported(reason, hint))
+}
+
+fn needs_both_sides(route: &ImportRoute, what: &str) -> Denial {
+    let (id, databases) = (route.id, route.databases.join(", "));
+    let reason = format!(
+        "import {id} passes {databases} through to the old server, and this {what} also uses \
+         another database or a temporary table"
+    );
+    refused(reason, "use them separately until `shardline import cutover`")
+}
+
+impl Import {
+    fn check_hold(&self, began: Option<Epoch>) -> Result<(), Denial> {
+        // The cutover waits for older transactions.
+        match self.route.is_held && began.is_none_or(|began| began >= self.since) {
+            true => Err(Denial::Held(self.route.id, self.since)),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Imports {
+    /// Holds a statement whose tables are not known yet while any import switches sides.
+    ///
+    /// # Errors
+    /// The statement must wait.
+    pub fn admit_unplanned(&self, began: Option<Epoch>) -> Result<(), Denial> {
+        self.all.iter().try_for_each(|import| import.check_hold(began))
+    }
+
+    /// Directs `plan` to a source if it must run there, and then returns that import's route.
+    ///
+    /// # Errors
+    /// The statement must wait, or is refused.
+    pub fn admit(
+        &self,
+        request: Request<'_>,
+        plan: &mut Plan,
+    ) -> Result<Option<&ImportRoute>, Denial> {
+        let import = match plan {
+            // Named locks stay in the cluster, so that they outlast the cutover.
+            Plan::Single(single) if single.traits.locks_names => None,
+            Plan::Ddl(_) | Plan::Session(_) => self.pass_schema_statement(request, plan)?,
+            Plan::Rewrite(..) | Plan::Refuse(_) => None,
+            _ => match source_of(request.input.catalog) {
+                Some(source) => self.pass_rows(source, plan)?,
+                None => return self.admit_on_shards(request).map(|()| None),
+            },
+        };
+        let Some(import) = import else { return Ok(None) };
+        import.check_hold(request.began)?;
+        let (source, session) = (import.route.source_id(), request.session);
+        let is_other = |shard: &ShardId| *shard != source;
+        let mut sources = session.branches.iter().filter(|shard| shard.is_import_source());
+        match session.writers.iter().any(is_other) || sources.any(is_other) {
+            true => Err(needs_both_sides(&import.route, "transaction")),
+            false => Ok(Some(&import.route)),
+        }
+    }
+
+    fn of_source(&self, source: ShardId) -> Option<&Import> {
+        self.all.iter().find(|import| import.route.source_id() == source)
+    }
+
+    fn pass_rows(&self, source: ShardId, plan: &mut Plan) -> Result<Option<&Import>, Denial> {
+        match plan {
+            Plan::Single(single) => single.target = Target::Shard(source),
+            Plan::Write(_) | Plan::Scatter(_) => {}
+            _ => {
+                let reason = "this statement cannot pass through to the old server of an import";
+                return Err(refused(reason.into(), "run it after `shardline import cutover`"));
+            }
+        }
+        Ok(self.of_source(source))
+    }
+
+    /// Checks a statement that was planned for the shards.
+    fn admit_on_shards(&self, request: Request<'_>) -> Result<(), Denial> {
+        let Request { template, input, session, began, .. } = request;
+        if let Some(import) = session.branches.iter().find_map(|shard| self.of_source(*shard)) {
+            return Err(needs_both_sides(&import.route, "transaction"));
+        }
+        let named = NamedTables::of(input.sql, &session.view).unwrap_or_default().tables;
+        let (temporary, named): (Vec<_>, Vec<_>) =
+            named.iter().partition(|table| (session.is_temporary)(table));
+        // These include the tables of functions and triggers, but also temporary ones.
+        let touched = template.touched_databases().iter().filter(|_| temporary.is_empty());
+        let databases = named.iter().map(|it| it.database.as_str()).chain(touched.map(|it| &**it));
+        for import in databases.filter_map(|database| self.of_database(database)) {
+            import.check_hold(began)?;
+            if import.route.is_passing() {
+                return Err(needs_both_sides(&import.route, "statement"));
+            }
+            if import.route.serving == Side::Source && template.traits().writes {
+                return Err(Denial::Refused(SqlError::follows_source(import.route.id)));
+            }
+        }
+        Ok(())
+    }
+
+    fn pass_schema_statement(
+        &self,
+        request: Request<'_>,
+        plan: &mut Plan,
+    ) -> Result<Option<&Import>, Denial> {
+        let Request { input, session, .. } = request;
+        let Some(kind) = schema_statement(plan, request) else { return Ok(None) };
+        let needs = required_privileges(input.sql, &session.view, input.catalog);
+        let needs = needs.map_err(|refusal| Denial::Refused(SqlError::refused(&refusal)))?;
+        let databases: Vec<&str> = needs.iter().filter_map(|it| database_of(it, session)).collect();
+        let Some(import) = databases.iter().find_map(|it| self.of_database(it)) else {
+            return Ok(None);
+        };
+        let route = &import.route;
+        import.check_hold(request.began)?;
+        match (route.serving, route.passes_through, kind) {
+            (Side::Cluster, ..) | (_, false, SchemaStatement::Show) => return Ok(None),
+            (_, false, _) => return Err(Denial::Refused(SqlError::follows_source(route.id))),
+            _ if !databases.iter().all(|database| route.has(database)) => {
+                return Err(needs_both_sides(route, "statement"));
+            }
+            (.., SchemaStatement::ChangeProgram) if !request.is_super => {
+                let reason = format!(
+                    "while import {} passes statements through, changing a stored program needs \
+                     the SUPER privilege",
+                    route.id
+                );
+                return Err(refused(reason, "run the statement on the old server"));
+            }
+            _ => {}
+        }
+        let is_show = kind == SchemaStatement::Show;
+        *plan = Plan::Single(Single {
+            target: Target::Shard(route.source_id()),
+            sql: ShardSql::Unchanged,
+            traits: StatementTraits {
+                writes: !is_show,
+                returns_rows: is_show,
+                ..Default::default()
+            },
+            insert_id: InsertId::None,
+        });
+        Ok(Some(import))
+    }
+}
+
+/// Classifies a statement that the proxy implements; `None` if it is always the cluster's business.
+fn schema_statement(plan: &Plan, request: Request<'_>) -> Option<SchemaStatement> {
+    let tokens = || Lexer::tokenize(request.input.sql, request.session.view.sql_mode).ok();
+    let has_word = |word: &str| {
+        tokens().is_some_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, word)))
+    };
+    match plan {
+        Plan::Ddl(ddl) => match ddl.kind {
+            DdlKind::Reshard { .. } => None,
+            DdlKind::CreateGlobalIndex { .. } if has_word("GLOBAL") => None,
+            _ => Some(SchemaStatement::Change),
+        },
+        Plan::Session(statement) => match statement {
+            SessionStatement::Event if tokens()?.is_keyword(0, "SHOW") => None,
+            SessionStatement::Routine(_)
+            | SessionStatement::Trigger(_)
+            | SessionStatement::Event => Some(SchemaStatement::ChangeProgram),
+            SessionStatement::ShowDefinitions(_)
+            | SessionStatement::ShowCreateTable { .. }
+            | SessionStatement::ShowTableStatus { .. }
+            | SessionStatement::ChecksumTables { .. } => Some(SchemaStatement::Show),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+fn database_of<'n>(need: &'n PrivilegeRequirement, session: SessionFacts<'_>) -> Option<&'n str> {
+    match need {
+        PrivilegeRequirement::Table { name, .. }
+        | PrivilegeRequirement::AnyOnTable { name }
+        | PrivilegeRequirement::Listing { name } => {
+            Some(name.database.as_str()).filter(|_| !(session.is_temporary)(name))
+        }
+        PrivilegeRequirement::BaseTable { name, .. } | PrivilegeRequirement::Function { name } => {
+            Some(&name.database)
+        }
+        PrivilegeRequirement::Database { name, .. }
+        | PrivilegeRequirement::Any { database: name } => Some(name),
+        PrivilegeRequirement::Everywhere(_)
+        | PrivilegeRequirement::Definer { .. }
+        | PrivilegeRequirement::Nested { .. }
+        | PrivilegeRequirement::BackendRole => None,
+    }
+}

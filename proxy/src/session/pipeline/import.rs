@@ -1,0 +1,167 @@
+//! Connects a session to [`shardline_passthrough`], for statements on a database that is being
+//! imported.
+
+use super::planned::{AnnotatedPlan, PlanObstacle};
+use crate::{
+    cluster::{peers::PEER_USER, registry::WAITING_FOR_CUTOVER},
+    error::{SqlError, failure::Failure},
+    execute::{Position, statement::Statement},
+    session::Session,
+};
+use shardline_backend::state::SqlLiteral;
+use shardline_model::{
+    catalog::Catalog,
+    id::{Epoch, ShardId},
+    import::ImportRoute,
+    privileges::Privileges,
+};
+use shardline_passthrough::{
+    SessionFacts,
+    admit::{Denial, Request},
+    hold,
+    sampler::{self, Sample},
+};
+use shardline_router::{
+    plan::Plan,
+    reserved::ROW_BY_ROW,
+    template::{BindInput, Template},
+};
+use std::{sync::Arc, time::Instant};
+
+/// The variable with which an import's own sessions ask for the cluster's copy.
+pub(crate) const IMPORTER: &str = "shardline_importer";
+
+fn with_facts<T>(session: &Session, run: impl FnOnce(SessionFacts<'_>) -> T) -> T {
+    let transaction = &session.exec.transaction;
+    run(SessionFacts {
+        view: session.view(),
+        branches: &transaction.branches(),
+        writers: transaction.writers(),
+        is_temporary: &|name| session.exec.temporary.has(name),
+    })
+}
+
+fn began(session: &Session) -> Option<Epoch> {
+    session.entered.iter().map(|(_, epoch)| *epoch).min()
+}
+
+fn obstacle(denial: Denial) -> PlanObstacle {
+    match denial {
+        Denial::Held(id, since) => PlanObstacle::Switching(id, since),
+        Denial::Refused(error) => PlanObstacle::Refused(error),
+    }
+}
+
+/// Makes this an import's own session, whose writes fire no triggers.
+pub(crate) fn become_importer(session: &mut Session) -> Result<(), SqlError> {
+    if session.user != PEER_USER {
+        return Err(SqlError::unknown_variable(IMPORTER));
+    }
+    let lease = session.exec.shared.lease.load();
+    session.importer = Some(lease.as_ref().ok_or_else(SqlError::no_lease)?.incarnation());
+    let marked = session.exec.state.set_user_variable(ROW_BY_ROW, SqlLiteral::integer(1));
+    marked.map_err(|error| SqlError::internal(error.to_string()))
+}
+
+/// Returns the catalog to plan `sql` with.
+#[inline]
+pub(crate) fn planning_catalog(session: &Session, sql: &[u8]) -> Arc<Catalog> {
+    let catalog = session.exec.catalog_of(sql);
+    if catalog.has_imports() { during_import(session, sql, catalog) } else { catalog }
+}
+
+#[cold]
+fn during_import(session: &Session, sql: &[u8], catalog: Arc<Catalog>) -> Arc<Catalog> {
+    let shared = &session.exec.shared;
+    let imports = shared.pass_through.imports(&catalog, &shared.pools);
+    if session.importer.is_some() {
+        return imports.applier_catalog(catalog);
+    }
+    if session.user == PEER_USER {
+        // A backup reads the cluster's copy.
+        return catalog;
+    }
+    let base = catalog.under.as_ref().unwrap_or(&catalog);
+    with_facts(session, |facts| imports.passing_catalog(base, sql, facts)).unwrap_or(catalog)
+}
+
+/// Applies the imports' routes to a plan. Returns whether it now runs on a source.
+#[cold]
+pub(super) fn admit(
+    session: &Session,
+    (template, input): (&Template, &BindInput<'_>),
+    plan: &mut Plan,
+) -> Result<bool, PlanObstacle> {
+    let shared = &session.exec.shared;
+    if let Some(own) = session.importer {
+        // Another proxy may have taken the import over, and even cut it over.
+        let is_current = shared.lease.load().as_ref().is_some_and(|it| it.incarnation() == own);
+        return is_current.then_some(false).ok_or(PlanObstacle::Refused(SqlError::no_lease()));
+    }
+    if session.user == PEER_USER && !template.traits().writes {
+        return Ok(false);
+    }
+    let imports = shared.pass_through.imports(input.catalog, &shared.pools);
+    let (began, is_super) = (began(session), session.may(Privileges::SUPER));
+    let route = with_facts(session, |session| {
+        imports.admit(Request { template, input, session, began, is_super }, plan)
+    });
+    let route = route.map_err(obstacle)?;
+    if let Some(route) = route.filter(|_| template.accesses_rows()) {
+        sample(session, route, template, input);
+    }
+    Ok(route.is_some())
+}
+
+fn sample(session: &Session, route: &ImportRoute, template: &Template, input: &BindInput<'_>) {
+    let (sampler, state) = (&session.exec.shared.pass_through.sampler, &session.exec.state);
+    if !sampler.count(route, template.digest().key) || input.sql.len() > sampler::BYTES_MAX {
+        return;
+    }
+    let statement =
+        Statement { literals: input.params, ..Statement::text(input.sql, Position::Only) };
+    let text = session.with_literals(&statement).ok().filter(|it| it.len() <= sampler::BYTES_MAX);
+    let Some(sql) = text.and_then(|text| String::from_utf8(text.into_owned()).ok()) else { return };
+    let traits = template.traits();
+    sampler.push(Sample {
+        import: route.id,
+        digest: template.digest().text.clone(),
+        database: state.database().map(str::to_owned),
+        sql_mode: state.variable("sql_mode").map(|mode| mode.as_str().to_owned()),
+        sql,
+        is_write: traits.writes || traits.locks,
+    });
+}
+
+/// Makes a cutover wait for a statement that gives up its catalog before it has run.
+#[cold]
+pub(super) fn enter(
+    session: &mut Session,
+    catalog: &Catalog,
+    plan: &mut Result<AnnotatedPlan, PlanObstacle>,
+) {
+    let is_lasting = matches!(
+        plan,
+        Ok(AnnotatedPlan { plan: Plan::Ddl(_), .. }) | Err(PlanObstacle::Rewrite(..))
+    );
+    if !is_lasting || session.importer.is_some() {
+        return;
+    }
+    let shared = &session.exec.shared;
+    match shared.pass_through.imports(catalog, &shared.pools).admit_unplanned(began(session)) {
+        // No shard has this id, so data moves ignore the entry. It ends with the command.
+        Ok(()) => session.enter_shard(ShardId(0), catalog.epoch),
+        Err(denial) => *plan = Err(obstacle(denial)),
+    }
+}
+
+/// Waits for a cutover or a rollback. The caller must hold no catalog snapshot.
+pub(super) async fn wait(session: &mut Session, id: u32, since: Epoch) -> Result<(), Failure> {
+    let (shared, began) = (session.exec.shared.clone(), Instant::now());
+    let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
+    session.exec.registration.set_state(WAITING_FOR_CUTOVER);
+    let waited = session.exec.await_interruptibly(hold::wait(&shared.meta, id, since)).await;
+    session.exec.registration.set_state("");
+    shared.metrics.held(began.elapsed());
+    Ok(waited?.and_then(|()| shared.check_lease(Instant::now()))?)
+}

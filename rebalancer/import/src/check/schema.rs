@@ -1,0 +1,384 @@
+//! Checks the source's tables and objects by creating them in a private copy of the catalog.
+
+use super::{
+    Checked, CheckedTable, Options, Report,
+    Severity::{Obstacle, Warning},
+};
+use crate::{
+    dialect::Dialect,
+    error::Result,
+    job::{Name, ObjectKind, Settings},
+    objects::{KINDS, Object},
+    server::Server,
+    shape::{Shape, ShapeError},
+    tables::Listed,
+};
+use shardline_advisor::{Placement, Schema, TableName, Workload};
+use shardline_ddl::{
+    definition,
+    information_schema::{self, Definition},
+    sharding, unique,
+};
+use shardline_model::{
+    catalog::{Catalog, TableKind, TableRule},
+    change::Change,
+    sql::quote_identifier,
+    table_definition::TableSharding,
+};
+use shardline_router::{
+    clause,
+    lexer::SqlMode,
+    router::{Router, RouterConfig, Scratch},
+    rule, utf8_literal,
+    view::SessionView,
+};
+use std::sync::Arc;
+
+/// A shard needs this much more space than its rows and indexes take, for its binlog.
+const SPACE_FACTOR: u64 = 2;
+
+/// A table of the source.
+struct SourceTable {
+    listed: Listed,
+    create: String,
+    definition: Definition,
+}
+
+pub(super) async fn check(
+    source: &mut Server,
+    (mut catalog, dialect): (Catalog, &Dialect),
+    settings: &Settings,
+    options: Options,
+    checked: &mut Checked,
+) -> Result<()> {
+    let (report, mut tables) = (&mut checked.report, Vec::new());
+    for database in &settings.databases {
+        check_database(source, database, &mut catalog, report).await?;
+    }
+    for listed in source.tables(&settings.databases).await? {
+        let found =
+            source.create_table(&listed.name).await?.zip(source.definition(&listed.name).await?);
+        tables.extend(found.map(|(create, definition)| SourceTable { listed, create, definition }));
+    }
+    if options.advises {
+        checked.rules = advised(&tables, &catalog);
+        catalog.rules.extend(checked.rules.clone());
+    }
+    tables.sort_by_key(|table| super::is_colocated(&catalog, &table.listed.name));
+    let (mut shared, mut whole) = (0, 0);
+    for mut table in tables {
+        check_table(&mut table, dialect, &settings.databases, report);
+        let Listed { name, rows, bytes, .. } = table.listed.clone();
+        if let Err(reason) = create(&table, &mut catalog) {
+            report.add(
+                Obstacle,
+                "rule",
+                format!("{name} cannot have its rule: {reason}."),
+                "Change the table's rule in cluster.yaml.",
+            );
+        }
+        let created = catalog.table(&name.0, &name.1);
+        let is_sharded = created.is_some_and(|table| matches!(table.kind, TableKind::Sharded(_)));
+        *if is_sharded { &mut shared } else { &mut whole } += bytes;
+        let sharding = created
+            .and_then(|table| clause::of_table::clause_text(table, &catalog))
+            .unwrap_or("SINGLE".into());
+        report.tables.push(CheckedTable { name: name.to_string(), rows, bytes, sharding });
+    }
+    report.tables.sort_by(|one, other| one.name.cmp(&other.name));
+    let shards = catalog.open_shards().len().max(1) as u64;
+    if shards > 1 && shared == 0 && whole > 0 {
+        let fix = "Add rules to cluster.yaml, or pass --advise to use those that `shardline advise` proposes.";
+        report.add(
+            Warning,
+            "rule",
+            "No rule shards any table, so each database would be on one shard.",
+            fix,
+        );
+    }
+    let needed = (shared / shards + whole) * SPACE_FACTOR;
+    if let Some(free) = options.free_bytes.filter(|free| *free < needed) {
+        let message = format!(
+            "A shard needs about {} MiB, and one has only {} MiB free.",
+            needed >> 20,
+            free >> 20
+        );
+        report.add(Obstacle, "disk", message, "Add disk space or shards.");
+    }
+    check_objects(source, Arc::new(catalog), dialect, settings, report).await
+}
+
+async fn check_database(
+    source: &mut Server,
+    database: &str,
+    catalog: &mut Catalog,
+    report: &mut Report,
+) -> Result<()> {
+    let collation = source.value(&information_schema::collation_sql(database)).await?;
+    let known = catalog.databases.get(database);
+    if collation.is_empty() {
+        report.add(
+            Obstacle,
+            "database",
+            format!("The source has no database {database}."),
+            "Check the name's spelling and case.",
+        );
+    } else if let Some((route, _)) = catalog.import_routes().find(|(route, _)| route.has(database))
+    {
+        report.add(
+            Obstacle,
+            "database",
+            format!("Import {} has {database} already.", route.id),
+            "Finish or cancel that import.",
+        );
+    } else if known.is_some_and(|known| !known.tables.is_empty()) {
+        report.add(
+            Obstacle,
+            "database",
+            format!("The cluster has tables in {database} already."),
+            "Drop them.",
+        );
+    }
+    let create = Change::CreateDatabase { name: database.to_owned(), home: None, collation };
+    if let Some(Err(error)) = known.is_none().then(|| catalog.apply(&create)) {
+        report.add(
+            Obstacle,
+            "database",
+            format!("The cluster cannot have {database}: {error}."),
+            "Import another database.",
+        );
+    }
+    let packages = format!(
+        "SELECT routine_name FROM information_schema.routines WHERE routine_schema = {} \
+         AND routine_type = 'PACKAGE'",
+        utf8_literal(database)
+    );
+    for [name] in source.texts(&packages).await? {
+        report.add(
+            Warning,
+            "object",
+            format!("Package {database}.{name} would be left out."),
+            "Turn it into plain routines.",
+        );
+    }
+    Ok(())
+}
+
+/// Checks what does not depend on the table's rule, and gives its columns the cluster's collations.
+fn check_table(
+    table: &mut SourceTable,
+    dialect: &Dialect,
+    databases: &[String],
+    report: &mut Report,
+) {
+    let name = &table.listed.name;
+    match Shape::new(name.clone(), &table.definition, None) {
+        Err(error @ ShapeError::NoKey) => {
+            let fix = format!(
+                "ALTER TABLE {} ADD id BIGINT AUTO_INCREMENT PRIMARY KEY INVISIBLE",
+                name.quoted()
+            );
+            report.add(Obstacle, "key", format!("{name} cannot be imported: {error}."), fix);
+        }
+        Err(error) => report.add(
+            Obstacle,
+            "table",
+            format!("{name} cannot be imported: {error}."),
+            "Change the column's type.",
+        ),
+        Ok(_) => {}
+    }
+    if table.listed.table_type == "SYSTEM VERSIONED" {
+        let fix = format!("ALTER TABLE {} DROP SYSTEM VERSIONING", name.quoted());
+        report.add(
+            Obstacle,
+            "table",
+            format!("{name} is system-versioned, and its history cannot be copied."),
+            fix,
+        );
+    }
+    if table.listed.engine != "InnoDB" {
+        let message = format!(
+            "{name} uses {}, so it cannot be part of distributed transactions or data moves.",
+            table.listed.engine
+        );
+        report.add(
+            Warning,
+            "table",
+            message,
+            format!("ALTER TABLE {} ENGINE=InnoDB", name.quoted()),
+        );
+    }
+    for key in definition::constraints(&table.create, &name.0).foreign_keys {
+        if !databases.contains(&key.parent_database) {
+            let message =
+                format!("{name} has a foreign key to the database {}.", key.parent_database);
+            report.add(Warning, "table", message, "Import both databases together.");
+        }
+    }
+    for collation in table.definition.columns.iter_mut().filter_map(|it| it.collation.as_mut()) {
+        match dialect.collation(collation).map(str::to_owned) {
+            Some(own) if own == *collation => {}
+            Some(own) => {
+                let message = format!(
+                    "The shards lack {collation}, so columns get {own}, which orders some characters differently."
+                );
+                report.add(
+                    Warning,
+                    "character_set",
+                    message,
+                    "Use shards of the source's server family to keep it.",
+                );
+                *collation = own;
+            }
+            None => report.add(
+                Obstacle,
+                "character_set",
+                format!("{name} uses {collation}, which the shards lack."),
+                "Convert the table to another collation.",
+            ),
+        }
+    }
+}
+
+/// Adds a table to the catalog under its rule. The error says why that is impossible.
+fn create(table: &SourceTable, catalog: &mut Catalog) -> Result<(), String> {
+    let (Name(database, name), mut definition) = (&table.listed.name, table.definition.clone());
+    if !catalog.databases.contains_key(database) || catalog.table(database, name).is_some() {
+        return Ok(());
+    }
+    let mut placed = TableSharding::Single { shard: None };
+    if let Some(found) = catalog.rule_for(database, name) {
+        let clause =
+            sharding::in_database(rule::parse(&found.clause).map_err(|it| it.reason)?, database);
+        placed = sharding::sharding_from_clause(&clause, &definition.columns, catalog)
+            .map_err(|it| it.message_text().to_string())?;
+    }
+    let mut global_keys = Vec::new();
+    if let TableSharding::Sharded { columns, .. } = &placed {
+        sharding::check_key(columns, &table.create).map_err(|it| it.message_text().to_string())?;
+        let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
+        global_keys = unique::global_keys(
+            &table.create,
+            id,
+            &Vec::from_iter(columns.iter().map(String::as_str)),
+        );
+        definition.unique_keys.retain(|key| {
+            key.name == "PRIMARY" || global_keys.iter().all(|it| it.name != key.name)
+        });
+    }
+    let change = Change::CreateTable { table: definition.named(database, name), sharding: placed };
+    catalog.apply(&change).map_err(|error| error.to_string())?;
+    let Some(new) = catalog.table(database, name) else { return Ok(()) };
+    global_keys
+        .iter()
+        .try_for_each(|key| unique::describe(new, key, &new.key_column_names()).map(drop))
+}
+
+/// The rules that the advisor proposes for the tables that have none.
+fn advised(tables: &[SourceTable], catalog: &Catalog) -> Vec<TableRule> {
+    let mut schema = Schema::default();
+    for SourceTable { listed, create, .. } in tables {
+        let Name(database, table) = listed.name.clone();
+        schema.use_database(&database);
+        if schema.apply(create.as_bytes()).is_ok() {
+            schema.set_size(&TableName { database, table }, listed.rows, listed.bytes);
+        }
+    }
+    let advice = shardline_advisor::advise(&schema, &Workload::default(), Default::default());
+    let tables = advice.into_iter().flat_map(|advice| advice.tables);
+    let new = tables.filter(|it| {
+        it.placement != Placement::Single && catalog.rule_for(&it.database, &it.table).is_none()
+    });
+    new.map(|table| {
+        let colocate =
+            table.colocate.map(|other| format!(" COLOCATE ({})", quote_identifier(&other)));
+        let clause = match &table.shard_key {
+            Some(key) => {
+                format!("SHARD BY HASH ({}){}", quote_identifier(key), colocate.unwrap_or_default())
+            }
+            None => "BROADCAST".to_owned(),
+        };
+        TableRule { database: table.database, table: table.table, clause }
+    })
+    .collect()
+}
+
+async fn check_objects(
+    source: &mut Server,
+    catalog: Arc<Catalog>,
+    dialect: &Dialect,
+    settings: &Settings,
+    report: &mut Report,
+) -> Result<()> {
+    let router = Router::new(RouterConfig::default());
+    for (database, kind) in settings.databases.iter().flat_map(|it| KINDS.map(|kind| (it, kind))) {
+        for (name, _) in source.objects(database, kind).await? {
+            report.objects += 1;
+            let (severity, word) =
+                (if kind == ObjectKind::Trigger { Obstacle } else { Warning }, kind.word());
+            let object = match source.object(kind, &name).await {
+                Err(error) if error.is_rejection() => {
+                    report.add(
+                        severity,
+                        "object",
+                        format!("The {word} {name} cannot be read: {error}."),
+                        "Repair or drop it.",
+                    );
+                    continue;
+                }
+                object => object?,
+            };
+            if object.create.is_empty() {
+                let fix = "GRANT SELECT ON mysql.proc (MariaDB) or SHOW_ROUTINE ON *.* (MySQL) to the account.";
+                report.add(
+                    Obstacle,
+                    "privileges",
+                    format!("The account cannot read the {word} {name}."),
+                    fix,
+                );
+            } else if let Err(reason) = plan(&object, &router, &catalog, dialect) {
+                report.add(
+                    severity,
+                    "object",
+                    format!("The {word} {name} would be left out: {reason}."),
+                    "Change or drop it.",
+                );
+            }
+            if let Some(user) = object
+                .runs_as()
+                .filter(|it| !catalog.users.contains_key(it) && !settings.with_accounts)
+            {
+                let message = format!(
+                    "The cluster lacks the account {user}, so its objects would have no definer."
+                );
+                report.add(
+                    Warning,
+                    "object",
+                    message,
+                    "Create the account first, or pass --accounts.",
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Plans an object's `CREATE`, and returns why the cluster refuses it.
+fn plan(
+    object: &Object,
+    router: &Router,
+    catalog: &Arc<Catalog>,
+    dialect: &Dialect,
+) -> Result<(), String> {
+    if object.kind == ObjectKind::Sequence && dialect.family == shardline_binlog::Family::Mysql {
+        return Err("MySQL has no sequences".to_owned());
+    }
+    let sql_mode = SqlMode::parse(&object.sql_mode)
+        .map_err(|mode| format!("sql_mode {} is not supported", mode.0))?;
+    let view = SessionView { database: Some(&object.name.0), sql_mode, ..SessionView::default() };
+    router
+        .prepare(object.create.as_bytes(), &view, catalog, &mut Scratch::new())
+        .map(drop)
+        .map_err(|it| it.reason)
+}

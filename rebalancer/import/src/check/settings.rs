@@ -1,0 +1,224 @@
+//! Checks the source's version, its binlog, and the privileges of the import's account.
+
+use super::{
+    Checked, Report,
+    Severity::{Obstacle, Warning},
+};
+use crate::{
+    accounts::GrantLine,
+    error::Result,
+    follow::Reader,
+    job::Settings,
+    server::{Server, Sides},
+};
+use shardline_model::{import::Side, sql::quote_identifier};
+use shardline_mysql::version::unsupported_server;
+use std::{collections::BTreeMap, time::Duration};
+
+/// The values that the binlog needs. A server that lacks a variable behaves as required.
+const REQUIRED: [(&str, &str); 4] = [
+    ("log_bin", "ON"),
+    ("binlog_format", "ROW"),
+    ("binlog_row_image", "FULL"),
+    ("binlog_row_value_options", ""),
+];
+/// The defaults that change what an application's statements do.
+const BEHAVIOR: [&str; 6] = [
+    "sql_mode",
+    "time_zone",
+    "tx_isolation",
+    "transaction_isolation",
+    "lower_case_table_names",
+    "auto_increment_increment",
+];
+/// A binlog that is kept for less than this may be purged during a copy or an outage, in seconds.
+const RETENTION_MIN_S: u64 = 86_400;
+/// Without these, a server hides tables or objects from the account.
+const TO_READ: [&str; 5] = ["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "EXECUTE"];
+const TO_WRITE: [&str; 7] = ["INSERT", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER", "INDEX"];
+
+type Variables = BTreeMap<String, String>;
+
+async fn variables(server: &mut Server) -> Result<Variables> {
+    Ok(server
+        .texts("SHOW GLOBAL VARIABLES")
+        .await?
+        .into_iter()
+        .map(|[name, value]| (name, value))
+        .collect())
+}
+
+/// Returns whether the schema can be checked too.
+pub(super) async fn check(
+    sides: &Sides,
+    (source, cluster): (&mut Server, &mut Server),
+    settings: &Settings,
+    checked: &mut Checked,
+) -> Result<bool> {
+    let (own, report) = (variables(source).await?, &mut checked.report);
+    let get = |name: &str| own.get(name).map(String::as_str);
+    get("version").unwrap_or_default().clone_into(&mut report.version);
+    if let Some(reason) = unsupported_server(&report.version, get("binlog_storage_engine")) {
+        let fix =
+            "Upgrade the source, or import from a replica of it that has a supported version.";
+        report.add(Obstacle, "version", format!("The source is not supported: {reason}."), fix);
+        return Ok(false);
+    }
+    check_variables(&own, &variables(cluster).await?, settings, report);
+    if get("log_bin") == Some("ON") {
+        check_stream(sides, source, settings, report).await?;
+    }
+    let mut primary = sides.writer(Side::Source).open_plain().await?;
+    checked.is_read_only = primary.value("SELECT @@global.read_only + 0").await? == "1";
+    if checked.is_read_only && !settings.follows_only {
+        let message = "The source is read-only, so writes cannot pass through to it.";
+        report.add(
+            Warning,
+            "settings",
+            message,
+            "If it is a replica, name its primary with --primary.",
+        );
+    }
+    let is_local = ["localhost", "127.0.0.1", "::1"].contains(&&*settings.source.host);
+    if settings.source.tls_ca.is_none() && !is_local {
+        let message = "The password and the rows would cross the network without TLS.";
+        report.add(
+            Warning,
+            "connection",
+            message,
+            "Pass the source's CA certificate with --tls-ca.",
+        );
+    }
+    check_privileges(source, settings, report).await
+}
+
+fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, report: &mut Report) {
+    let mut required = REQUIRED.to_vec();
+    if settings.primary.is_some() || own.get("read_only").is_some_and(|value| value != "OFF") {
+        required.push(("log_slave_updates", "ON"));
+    }
+    if settings.primary.is_some() {
+        required.push(("gtid_mode", "ON"));
+    }
+    for (name, wanted) in required {
+        if let Some(value) = own.get(name).filter(|value| *value != wanted) {
+            let fix = format!("Set {name}='{wanted}' on the source, and reconnect its clients.");
+            report.add(Obstacle, "binlog", format!("The source has {name}='{value}'."), fix);
+        }
+    }
+    let kept_s = own.get("binlog_expire_logs_seconds").and_then(|value| value.parse().ok());
+    if let Some(kept_s @ 1..RETENTION_MIN_S) = kept_s {
+        let message = format!(
+            "The source keeps its binlog for {kept_s} s, and the import needs all of it from the start of the copy."
+        );
+        report.add(
+            Warning,
+            "retention",
+            message,
+            format!("Set binlog_expire_logs_seconds to {RETENTION_MIN_S} or more."),
+        );
+    }
+    for name in BEHAVIOR {
+        if let Some((old, new)) =
+            own.get(name).zip(cluster.get(name)).filter(|(old, new)| old != new)
+        {
+            let message = format!("The source has {name}='{old}', and the shards have '{new}'.");
+            report.add(
+                Warning,
+                "settings",
+                message,
+                "Give the shards the same value, or set it in the application's sessions.",
+            );
+        }
+    }
+}
+
+/// Reads the binlog's position and its first event.
+async fn check_stream(
+    sides: &Sides,
+    source: &mut Server,
+    settings: &Settings,
+    report: &mut Report,
+) -> Result<()> {
+    let fix = "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* to the account. If the source is a Shardline cluster, run `shardline cdc enable` there.";
+    let (position, [only, ignored]) = match source.binlog_status().await {
+        Err(error) if error.is_rejection() => {
+            report.add(
+                Obstacle,
+                "privileges",
+                format!("The binlog's position cannot be read: {error}."),
+                fix,
+            );
+            return Ok(());
+        }
+        status => status?,
+    };
+    let is_listed = |list: &str, database: &String| list.split(',').any(|name| name == database);
+    for database in &settings.databases {
+        if is_listed(&ignored, database) || !(only.is_empty() || is_listed(&only, database)) {
+            let message = format!("The source does not log the changes of {database}.");
+            report.add(Obstacle, "binlog", message, "Remove binlog_do_db and binlog_ignore_db.");
+        }
+    }
+    let read = async {
+        Reader::open(&sides.source, &position, &[]).await?.first(Duration::from_secs(5)).await
+    };
+    if let Err(error) = read.await {
+        report.add(Obstacle, "privileges", format!("The binlog cannot be read: {error}."), fix);
+    }
+    Ok(())
+}
+
+async fn check_privileges(
+    source: &mut Server,
+    settings: &Settings,
+    report: &mut Report,
+) -> Result<bool> {
+    let lines = source.texts("SHOW GRANTS").await?;
+    let lines: Vec<GrantLine> = lines.iter().filter_map(|[line]| GrantLine::parse(line)).collect();
+    let mut may_read = true;
+    for database in &settings.databases {
+        let whole = lines
+            .iter()
+            .filter(|it| it.reaches(database) && it.scope.as_ref().is_some_and(|it| it.1 == "%"));
+        let held: Vec<&str> = whole.flat_map(|line| &line.privileges).map(String::as_str).collect();
+        let missing = |wanted: &[&str]| {
+            let missing =
+                wanted.iter().filter(|it| !held.contains(it) && !held.contains(&"ALL PRIVILEGES"));
+            missing.copied().collect::<Vec<_>>().join(", ")
+        };
+        let grant = |names: &str| {
+            format!("GRANT {names} ON {}.* to the account.", quote_identifier(database))
+        };
+        if let names = missing(&TO_READ)
+            && !names.is_empty()
+        {
+            may_read = false;
+            report.add(
+                Obstacle,
+                "privileges",
+                format!("Without {names}, the account cannot see all of {database}."),
+                grant(&names),
+            );
+        }
+        if let names = missing(&TO_WRITE)
+            && !names.is_empty()
+            && !settings.follows_only
+        {
+            let message = format!(
+                "Without {names}, writes to {database} cannot pass through, and a rollback is impossible."
+            );
+            report.add(Warning, "privileges", message, grant(&names));
+        }
+    }
+    let accounts = b"SELECT 1 FROM mysql.user LIMIT 0; SELECT 1 FROM mysql.db LIMIT 0";
+    if settings.with_accounts && !source.run_unless(accounts, &[1044, 1142]).await? {
+        report.add(
+            Obstacle,
+            "privileges",
+            "The account cannot read the other accounts.",
+            "GRANT SELECT ON mysql.* to the account.",
+        );
+    }
+    Ok(may_read)
+}

@@ -1,0 +1,121 @@
+//! Edits a definition from one server so that another accepts it: collations, SQL modes, the
+//! definer and an event's status. No I/O.
+
+use shardline_binlog::Family;
+use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use std::{collections::BTreeSet, ops::Range};
+
+/// Collations, each followed by those that replace it where it is unknown, closest first.
+const COLLATIONS: [&str; 9] = [
+    "utf8mb4_0900_ai_ci utf8mb4_uca1400_nopad_ai_ci utf8mb4_unicode_520_nopad_ci",
+    "utf8mb4_0900_as_ci utf8mb4_uca1400_nopad_as_ci",
+    "utf8mb4_0900_as_cs utf8mb4_uca1400_nopad_as_cs",
+    "utf8mb4_0900_bin utf8mb4_nopad_bin",
+    "utf8mb4_nopad_bin utf8mb4_0900_bin",
+    "utf8mb4_uca1400_ai_ci utf8mb4_unicode_520_ci",
+    "utf8mb4_uca1400_nopad_ai_ci utf8mb4_0900_ai_ci",
+    "utf8mb4_uca1400_nopad_as_ci utf8mb4_0900_as_ci",
+    "utf8mb4_uca1400_nopad_as_cs utf8mb4_0900_as_cs",
+];
+const MARIADB_MODES: &str = "NO_AUTO_CREATE_USER EMPTY_STRING_IS_NULL SIMULTANEOUS_ASSIGNMENT \
+                             TIME_ROUND_FRACTIONAL IGNORE_BAD_TABLE_OPTIONS";
+const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
+
+/// What a server accepts.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialect {
+    pub(crate) family: Family,
+    pub(crate) collations: BTreeSet<String>,
+}
+
+/// Tokenizes a statement that a server has accepted, including all its executable comments.
+pub(crate) fn tokens<'s>(sql: &'s [u8], sql_mode: &str) -> Option<Tokens<'s>> {
+    let mode = SqlMode::parse(sql_mode).unwrap_or_default();
+    Lexer::tokenize(sql, SqlMode { utf8: true, utf8_names: true, ..mode }).ok()
+}
+
+/// The names of those bits of a logged `sql_mode` that change what a schema change means.
+pub(crate) fn lexical_modes(bits: u64) -> String {
+    let modes = [
+        (0, "REAL_AS_FLOAT"),
+        (1, "PIPES_AS_CONCAT"),
+        (2, "ANSI_QUOTES"),
+        (19, "NO_AUTO_VALUE_ON_ZERO"),
+        (20, "NO_BACKSLASH_ESCAPES"),
+    ];
+    let set = modes.into_iter().filter(|(bit, _)| bits >> bit & 1 == 1);
+    set.map(|(_, name)| name).collect::<Vec<_>>().join(",")
+}
+
+impl Dialect {
+    /// The server's own or closest collation; `None` if it has neither.
+    pub(crate) fn collation<'n>(&self, name: &'n str) -> Option<&'n str> {
+        let lines = COLLATIONS.iter().map(|line| line.split(' '));
+        let others = lines.filter(|line| line.clone().next() == Some(name)).flatten();
+        [name].into_iter().chain(others).find(|name| self.collations.contains(*name))
+    }
+
+    /// Replaces the collations that the server lacks.
+    pub(crate) fn adapt(&self, sql: &str, sql_mode: &str) -> String {
+        let mut adapted = sql.to_owned();
+        let Some(tokens) = tokens(sql.as_bytes(), sql_mode) else { return adapted };
+        for token in tokens.tokens.iter().rev().filter(|token| token.kind == TokenKind::Word) {
+            let word = &sql[token.span.range()];
+            if let Some(other) = word.starts_with("utf8").then(|| self.collation(word)).flatten() {
+                adapted.replace_range(token.span.range(), other);
+            }
+        }
+        adapted
+    }
+
+    /// Removes the modes that only the other family has.
+    pub(crate) fn sql_mode(&self, modes: &str) -> String {
+        let foreign = if self.family == Family::Mysql { MARIADB_MODES } else { MYSQL_MODES };
+        let known = modes.split(',').filter(|mode| foreign.split(' ').all(|it| it != *mode));
+        known.collect::<Vec<_>>().join(",")
+    }
+}
+
+/// Finds the `DEFINER = user@host` clause, and returns it with the user's name.
+pub(crate) fn definer(sql: &str, sql_mode: &str) -> Option<(Range<usize>, String)> {
+    let tokens = tokens(sql.as_bytes(), sql_mode)?;
+    let is_start = |at: &usize| {
+        tokens.is_keyword(*at, "DEFINER") && tokens.kind(at + 1) == Some(TokenKind::Equal)
+    };
+    // Only `CREATE OR REPLACE ALGORITHM = name` can precede it.
+    let start = (1..7).find(is_start)?;
+    let has_host = tokens.kind(start + 3) == Some(TokenKind::UserVariable);
+    let end = tokens.tokens.get(start + 2 + usize::from(has_host))?.span.end as usize;
+    Some((tokens.tokens[start].span.start as usize..end, tokens.identifier(start + 2)?.into()))
+}
+
+/// Makes a `CREATE EVENT` create a disabled event.
+pub(crate) fn disabled(sql: &str, sql_mode: &str) -> String {
+    let mut edited = sql.to_owned();
+    if let Some(tokens) = tokens(sql.as_bytes(), sql_mode) {
+        let mut head = (0..tokens.len()).take_while(|at| !tokens.is_keyword(*at, "DO"));
+        if let Some(at) = head.find(|at| tokens.is_keyword(*at, "ENABLE")) {
+            edited.replace_range(tokens.tokens[at].span.range(), "DISABLE");
+        }
+    }
+    edited
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keywords_and_collations_are_edited() {
+        let collations = ["utf8mb4_uca1400_nopad_ai_ci".to_owned()].into();
+        let dialect = Dialect { family: Family::Mariadb, collations };
+        assert_eq!(
+            dialect.adapt("x COLLATE=utf8mb4_0900_ai_ci COMMENT 'utf8mb4_0900_ai_ci'", ""),
+            "x COLLATE=utf8mb4_uca1400_nopad_ai_ci COMMENT 'utf8mb4_0900_ai_ci'"
+        );
+        let event = "CREATE DEFINER=`a``b`@`10.%` EVENT `enable` ON SCHEDULE x ENABLE DO enable";
+        let (clause, user) = definer(event, "").unwrap();
+        assert_eq!((&event[clause], &*user), ("DEFINER=`a``b`@`10.%`", "a`b"));
+        assert!(disabled(event, "").ends_with("`enable` ON SCHEDULE x DISABLE DO enable"));
+    }
+}

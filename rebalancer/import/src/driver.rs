@@ -1,0 +1,307 @@
+//! Drives one import through its phases, and handles the operator's requests. Any error closes all
+//! sessions, and the work continues from the last checkpoint.
+
+use crate::{
+    Importer, POLL_INTERVAL,
+    error::{ImportError, Result},
+    job::{self, JOBS, Job, OldServer, Request, State},
+    link::Link,
+    rehearsal,
+    switch::{adopt_route, drop_triggers, settle},
+    tracker::Tracker,
+};
+use shardline_base::BackoffConfig;
+use shardline_meta_client::job::{JobSet, Resumable, RunningJob, Takeover, Unfinished};
+use shardline_model::{
+    catalog::Catalog,
+    change::Change,
+    id::Incarnation,
+    import::{ImportRoute, ROUTES, Side},
+    sql::quote_identifier,
+};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+const RETRIES: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 5_000 };
+/// An import that has worked for this long starts its retries anew.
+const HEALTHY_AFTER: Duration = Duration::from_secs(10);
+/// The interval at which idle sessions are used, so that no server closes them.
+const KEEP_ALIVE: Duration = Duration::from_secs(20);
+/// How long the end of an import tries to leave the old server in order.
+const TIDYING_MAX: Duration = Duration::from_secs(30);
+
+impl Resumable for Importer {
+    type Id = u32;
+    const TAKEOVER: Takeover = Takeover::AfterFencing;
+
+    fn incarnation(&self) -> Option<Incarnation> {
+        self.host.lease().map(|(_, incarnation)| incarnation)
+    }
+
+    fn running(&self) -> &JobSet<u32> {
+        &self.running
+    }
+
+    fn unfinished(&self, catalog: &Catalog, me: Incarnation) -> Vec<Unfinished<u32>> {
+        let jobs = Job::all(catalog).into_iter().filter(|(job, _)| !job.state.has_ended());
+        jobs.map(|(job, version)| {
+            let (id, owner, mine) = (job.id, job.owner, Job { owner: Some(me), ..job });
+            let claim =
+                (owner != Some(me)).then(|| job::put(JOBS, id.to_string(), Some(version), &mine));
+            Unfinished { id, owner, claim }
+        })
+        .collect()
+    }
+
+    fn admits(&self, _: &Unfinished<u32>, _: Incarnation) -> bool {
+        true
+    }
+
+    async fn resume(self: Arc<Self>, running: RunningJob<u32>, me: Incarnation) {
+        let Ok(catalog) = self.fresh_catalog().await else { return };
+        let job = job::read::<Job>(&catalog, JOBS, &running.id.to_string());
+        let Some((job, version)) = job.filter(|(job, _)| job.owner == Some(me)) else { return };
+        let mut tracker = Tracker::new(self.clone(), job, version);
+        let deposed = async {
+            while self.incarnation() == Some(me) {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = deposed => {}
+            () = Box::pin(drive(&mut tracker)) => {}
+        }
+    }
+}
+
+/// Runs the import until it ends or its record changes under it.
+async fn drive(tracker: &mut Tracker) {
+    let mut retries = RETRIES.build();
+    while !tracker.job.state.has_ended() {
+        let began = Instant::now();
+        let done = match tracker.pending().filter(|(_, request)| request.ends()) {
+            Some((serial, request)) => Box::pin(end(request, serial, tracker)).await,
+            None => {
+                let (importer, job) = (tracker.importer.clone(), tracker.job.clone());
+                let interrupted = async {
+                    while !job.pending(&importer.meta.catalog()).is_some_and(|it| it.1.ends()) {
+                        tokio::time::sleep(POLL_INTERVAL).await;
+                    }
+                };
+                tokio::select! {
+                    done = Box::pin(advance(tracker)) => done,
+                    () = interrupted => Ok(()),
+                }
+            }
+        };
+        let Err(error) = done else { continue };
+        tracing::warn!(import = tracker.job.id, %error, "an import failed a step; retrying");
+        if matches!(error, ImportError::Superseded) || report(&error, tracker).await.is_err() {
+            return;
+        }
+        if began.elapsed() > HEALTHY_AFTER {
+            retries = RETRIES.build();
+        }
+        let (resume_at, pending) = (Instant::now() + retries.next_delay(), tracker.pending());
+        while Instant::now() < resume_at && tracker.pending() == pending {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Records an error, as the answer to the pending request if there is one.
+async fn report(error: &ImportError, tracker: &mut Tracker) -> Result<()> {
+    adopt_route(tracker).await?;
+    match tracker.pending() {
+        Some((serial, request)) => {
+            tracker.answer(serial, Some(error).filter(|_| !is_done(request, tracker))).await
+        }
+        None => {
+            tracker.job.problem = Some(error.to_string());
+            tracker.save().await
+        }
+    }
+}
+
+/// Whether a request has taken effect, perhaps under a previous owner.
+fn is_done(request: Request, tracker: &Tracker) -> bool {
+    match request {
+        Request::Cutover { .. } => tracker.job.origin == Side::Cluster,
+        Request::Rollback { .. } => tracker.job.origin == Side::Source,
+        Request::Verify { .. } | Request::Finish | Request::Cancel => false,
+    }
+}
+
+/// Works in one direction, until a switch or an error.
+async fn advance(tracker: &mut Tracker) -> Result<()> {
+    adopt_route(tracker).await?;
+    if tracker.route().await?.is_none() && tracker.job.state == State::Preparing {
+        let Job { id, settings, .. } = &tracker.job;
+        let route = ImportRoute {
+            id: *id,
+            databases: settings.databases.clone(),
+            source: settings.primary(),
+            serving: Side::Source,
+            passes_through: !settings.follows_only,
+            is_held: false,
+            rehearse_percent: settings.rehearse_percent,
+        };
+        tracker.importer.meta.propose(route.put(None)).await?;
+    }
+    settle(&tracker.importer.sides(&tracker.job.settings)?, tracker).await?;
+    if let Some((serial, _)) = tracker.pending().filter(|(_, it)| is_done(*it, tracker)) {
+        tracker.answer(serial, None).await?;
+    }
+    if tracker.job.state == State::CutOver && tracker.job.settings.runs_to_end {
+        return end(Request::Finish, tracker.job.answered.0, tracker).await;
+    }
+    let mut link = Link::open(tracker).await?;
+    if tracker.job.state == State::Preparing {
+        link.prepare(tracker).await?;
+    }
+    if tracker.job.state == State::Copying {
+        link.copy_all(tracker).await?;
+        // The other sessions may have been idle for too long.
+        return Ok(());
+    }
+    if link.target.side == Side::Source {
+        drop_triggers(&mut link.target, &tracker.job.settings.databases).await?;
+    }
+    follow(link, tracker).await
+}
+
+async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
+    let mut alive_at = Instant::now();
+    link.follow(tracker, POLL_INTERVAL).await?;
+    loop {
+        let checkpoint = &tracker.job.checkpoint;
+        if checkpoint.has_stale_list || checkpoint.is_suspect || tracker.job.problem.is_some() {
+            link.catch_up(tracker).await?;
+            link.sync_objects(tracker).await?;
+            tracker.job.problem = None;
+        }
+        let is_first = matches!(tracker.job.state, State::CatchingUp | State::Verifying);
+        if tracker.job.checkpoint.is_suspect || is_first {
+            tracker.job.state = if is_first { State::Verifying } else { tracker.job.state };
+            tracker.save().await?;
+            link.verify(true, tracker).await?;
+            tracker.job.state = if is_first { State::Ready } else { tracker.job.state };
+            tracker.save().await?;
+            continue;
+        }
+        match tracker.pending() {
+            Some((serial, Request::Verify { repair })) => {
+                link.verify(repair, tracker).await?;
+                tracker.answer(serial, None).await?;
+            }
+            Some((_, request @ Request::Cutover { old_server, force })) if !request.ends() => {
+                return link.switch(old_server, force, tracker).await;
+            }
+            Some((_, Request::Rollback { force })) => {
+                return link.switch(OldServer::Unchanged, force, tracker).await;
+            }
+            None if tracker.job.settings.runs_to_end => {
+                return link.switch(OldServer::Auto, false, tracker).await;
+            }
+            Some(_) | None => {}
+        }
+        if alive_at.elapsed() >= KEEP_ALIVE {
+            link.log.end().await?;
+            link.origin.run("DO 0").await?;
+            link.target.run("DO 0").await?;
+            alive_at = Instant::now();
+        }
+        link.follow(tracker, POLL_INTERVAL).await?;
+    }
+}
+
+/// Finishes or cancels the import. Each step can be repeated.
+async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()> {
+    let importer = tracker.importer.clone();
+    adopt_route(tracker).await?;
+    let route = tracker.route().await?;
+    let is_lost = matches!(request, Request::Cutover { .. });
+    if route.is_some()
+        && !request.applies_to(tracker.job.state)
+        && !(is_lost && is_done(request, tracker))
+    {
+        let name = request.name();
+        return Err(ImportError::Blocked(format!(
+            "the import's state does not allow {name} any more"
+        )));
+    }
+    let sides = importer.sides(&tracker.job.settings);
+    if let Some((route, version)) = route {
+        // A switch that was interrupted must not take effect later.
+        let version = importer.meta.propose(ImportRoute::put(&route, Some(version))).await?.epoch;
+        if request == Request::Cancel {
+            let mut cluster = importer.cluster_address()?.open().await?;
+            for database in &route.databases {
+                cluster
+                    .run(format!("DROP DATABASE IF EXISTS {}", quote_identifier(database)))
+                    .await?;
+            }
+        }
+        let tidied = async {
+            match request {
+                Request::Cancel => settle(&sides?, tracker).await,
+                Request::Finish if !tracker.job.settings.runs_to_end => {
+                    restore_triggers(tracker).await
+                }
+                _ => Ok(()),
+            }
+        };
+        let timed_out = || Err(ImportError::Blocked("it did not respond in time".into()));
+        if let Err(error) =
+            tokio::time::timeout(TIDYING_MAX, tidied).await.unwrap_or_else(|_| timed_out())
+        {
+            tracker.job.note(format!(
+                "The old server may lack its triggers or have events disabled: {error}"
+            ));
+        }
+        let (kind, name) = (ROUTES.to_owned(), route.id.to_string());
+        importer.meta.propose(Change::DropRecord { kind, name, from: version }).await?;
+    }
+    if is_lost {
+        tracker.job.note("The source was lost. Its events are disabled in the cluster.".to_owned());
+    }
+    forget(tracker).await?;
+    let job = &mut tracker.job;
+    job.state = if request == Request::Cancel { State::Cancelled } else { State::Finished };
+    job.settings.source.sealed_password.clear();
+    job.settings.source.tls_ca = None;
+    (job.problem, job.lag_s, job.switch.definers) = (None, 0, Vec::new());
+    tracker.answer(serial, None).await
+}
+
+/// Gives the old server the cluster's last changes, and then its triggers again.
+async fn restore_triggers(tracker: &mut Tracker) -> Result<()> {
+    let mut link = Link::open(tracker).await?;
+    drop_triggers(&mut link.target, &tracker.job.settings.databases).await?;
+    link.catch_up(tracker).await?;
+    link.sync_objects(tracker).await?;
+    let triggers = link.triggers_for_source(tracker).await?;
+    link.create_triggers(&triggers, tracker).await
+}
+
+/// Removes the rehearsal's records, and the cluster binlog if only this import needed it.
+async fn forget(tracker: &mut Tracker) -> Result<()> {
+    let (importer, id) = (tracker.importer.clone(), tracker.job.id);
+    let catalog = importer.fresh_catalog().await?;
+    for (name, from) in rehearsal::records(&catalog, id) {
+        let kind = rehearsal::KIND.to_owned();
+        // A proxy that has just written its record drops it itself.
+        let _ = importer.meta.propose(Change::DropRecord { kind, name, from }).await;
+    }
+    if tracker.job.switch.enabled_binlog && !catalog.has_imports() {
+        importer
+            .host
+            .set_binlog(false)
+            .await
+            .map_err(|why| ImportError::Blocked(why).during("disable the cluster binlog"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,360 @@
+//! Applies the origin's binlog to the target.
+//!
+//! Every row change is written as "delete the old key, replace the new row". That is correct for a
+//! row in any later state too, so the copy needs no snapshot and a checkpoint may lag. A schema
+//! change that cannot be replayed exactly makes its tables be copied again.
+
+mod batch;
+mod reader;
+mod statement;
+
+use crate::{
+    dialect,
+    error::{ImportError, Result},
+    job::{Name, ObjectKind, Position},
+    link::Link,
+    server::Server,
+    shape::Shape,
+    tables,
+    tracker::Tracker,
+};
+use batch::{Batch, Step};
+use reader::{Change, Logged};
+use shardline_base::unix_s;
+use shardline_binlog::control::Query;
+use shardline_model::id::Epoch;
+use statement::Effect;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(crate) use reader::Reader;
+
+/// The size at which a batch is committed, at the end of an origin's transaction.
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_ROWS: usize = 2_000;
+/// The number of keys in one `DELETE`.
+const KEYS_MAX: usize = 200;
+/// How often rows that do not match a table's definition make it be copied again.
+const MISMATCHES_MAX: u32 = 3;
+/// A cascade meets rows that were copied later: a duplicate key, a child row, a missing parent.
+const FROM_LATER_COPY: [u16; 4] = [1062, 1451, 1452, 1761];
+/// A schema change that is repeated finds its object, column or key present or absent.
+const ALREADY_DONE: [u16; 7] = [1050, 1060, 1061, 1068, 1091, 1146, 1826];
+/// How long a schema change may take on the target.
+const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
+
+/// What the follower knows besides its checkpoint.
+#[derive(Default)]
+pub(crate) struct Follower {
+    reader: Option<Reader>,
+    /// The shapes of the target's tables; `None` for a sequence.
+    shapes: BTreeMap<Name, Option<Arc<Shape>>>,
+    /// The plan epoch of the catalog that they are from.
+    planned: Epoch,
+    mismatches: BTreeMap<Name, u32>,
+    /// The tables and sequences that have changed since this was last cleared.
+    pub(crate) changed: BTreeSet<Name>,
+}
+
+impl Link {
+    /// Applies one batch, after waiting up to `wait` for its start. Returns false if there was none.
+    pub(crate) async fn follow(&mut self, tracker: &mut Tracker, wait: Duration) -> Result<bool> {
+        let (mut batch, mut wait) = (Batch::default(), wait);
+        let mut reached = None;
+        while let Some(logged) = self.next_logged(tracker, std::mem::take(&mut wait)).await? {
+            let Logged { start, changes, statement, end, unix_s: logged_s } = logged;
+            let unfit = self.add(&mut batch, &changes, &start, tracker).await?;
+            if unfit.is_some() || statement.is_some() {
+                self.commit(std::mem::take(&mut batch), Some(start.clone()), tracker).await?;
+            }
+            if let Some(table) = unfit {
+                return self.copy_unfit(table, tracker).await.map(|()| true);
+            }
+            if let Some(statement) = statement {
+                let effect = match &statement {
+                    Some(query) => statement::effect(query, &tracker.job.settings.databases),
+                    None => Effect::Unknown,
+                };
+                self.apply_effect(effect, statement.as_ref(), (&start, end), tracker).await?;
+                return Ok(true);
+            }
+            tracker.job.lag_s = logged_s.map_or(0, |logged_s| unix_s().saturating_sub(logged_s));
+            // A transaction that is too large for one batch is repeated from its start.
+            reached = Some(end.unwrap_or(start));
+            if batch.bytes >= BATCH_BYTES || batch.rows >= BATCH_ROWS {
+                break;
+            }
+        }
+        let has_read = reached.is_some();
+        self.commit(batch, reached, tracker).await?;
+        tracker.save_if_due().await.map(|()| has_read)
+    }
+
+    /// Applies everything that the origin has acknowledged so far.
+    pub(crate) async fn catch_up(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let end = self.log.end().await?;
+        while tracker.job.checkpoint.position.precedes(&end) {
+            self.follow(tracker, Duration::from_secs(1)).await?;
+        }
+        Ok(())
+    }
+
+    /// Catches up repeatedly until that takes less than `lag`. Returns false at `deadline`.
+    pub(crate) async fn close_in(
+        &mut self,
+        tracker: &mut Tracker,
+        lag: Duration,
+        deadline: Instant,
+    ) -> Result<bool> {
+        while Instant::now() < deadline {
+            let began = Instant::now();
+            self.catch_up(tracker).await?;
+            self.sync_objects(tracker).await?;
+            if began.elapsed() < lag {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn next_logged(&mut self, tracker: &Tracker, wait: Duration) -> Result<Option<Logged>> {
+        let reader = match &mut self.follower.reader {
+            Some(reader) => reader,
+            None => {
+                let (job, origin) = (&tracker.job, self.sides.reader(self.origin.side));
+                let reader =
+                    Reader::open(origin, &job.checkpoint.position, &job.settings.databases);
+                self.follower.reader.insert(reader.await?)
+            }
+        };
+        reader.next(wait).await
+    }
+
+    /// Returns a table's shape on the target. The outer `None` means that it has none.
+    async fn shape_of(
+        &mut self,
+        name: &Name,
+        tracker: &Tracker,
+    ) -> Result<Option<Option<Arc<Shape>>>> {
+        // A reshard changes the shard key.
+        let planned = tracker.importer.meta.catalog().planned;
+        if std::mem::replace(&mut self.follower.planned, planned) != planned {
+            self.follower.shapes.clear();
+        }
+        if let Some(shape) = self.follower.shapes.get(name) {
+            return Ok(Some(shape.clone()));
+        }
+        let Some(listed) = self.target.listed(&name.0, Some(&name.1)).await?.pop() else {
+            return Ok(None);
+        };
+        let mut shape = None;
+        if listed.is_table() {
+            let catalog = self.target_catalog(tracker).await?;
+            match self.target.shape(name, catalog.as_ref()).await {
+                Err(ImportError::Blocked(_)) => return Ok(None),
+                read => shape = Some(Arc::new(read?)),
+            }
+        }
+        self.follower.shapes.insert(name.clone(), shape.clone());
+        Ok(Some(shape))
+    }
+
+    /// Adds the changes of the transaction at `at`. If some do not match their table on the target,
+    /// it adds none and returns that table.
+    async fn add(
+        &mut self,
+        batch: &mut Batch,
+        changes: &[Change],
+        at: &Position,
+        tracker: &Tracker,
+    ) -> Result<Option<Name>> {
+        let (checkpoint, mut rows) = (&tracker.job.checkpoint, Vec::with_capacity(changes.len()));
+        for run in changes.chunk_by(|one, other| Arc::ptr_eq(&one.table, &other.table)) {
+            let name = Name(run[0].table.database.to_string(), run[0].table.table.to_string());
+            if checkpoint.is_copied(&name, at) {
+                continue;
+            }
+            let written = match self.shape_of(&name, tracker).await? {
+                Some(Some(shape)) => run.iter().map(|change| change.written(&shape)).collect(),
+                Some(None) => Some(Vec::new()),
+                None => None,
+            };
+            match written {
+                Some(written) => rows.extend::<Vec<_>>(written),
+                // The copy has a later definition, whose statement follows in the binlog.
+                None if checkpoint.overlaps_copy(&name, at) => {}
+                None => return Ok(Some(name)),
+            }
+            self.follower.changed.insert(name);
+        }
+        rows.into_iter().for_each(|row| batch.add(row));
+        Ok(None)
+    }
+
+    async fn commit(
+        &mut self,
+        batch: Batch,
+        reached: Option<Position>,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        if batch.rows > 0 {
+            self.target.run("BEGIN").await?;
+            for step in batch.steps() {
+                write(&mut self.target, step).await?;
+            }
+            self.target.run("COMMIT").await?;
+        }
+        reached.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
+        Ok(())
+    }
+
+    async fn copy_unfit(&mut self, table: Name, tracker: &mut Tracker) -> Result<()> {
+        let count = self.follower.mismatches.entry(table.clone()).or_default();
+        *count += 1;
+        if *count > MISMATCHES_MAX {
+            return Err(ImportError::Blocked(format!(
+                "the binlog's rows of {table} do not match its definition; all sessions need \
+                 binlog_row_image=FULL"
+            )));
+        }
+        self.copy_anew(&[table], tracker).await
+    }
+
+    /// Copies tables again, and reads on from the checkpoint.
+    pub(crate) async fn copy_anew(&mut self, tables: &[Name], tracker: &mut Tracker) -> Result<()> {
+        self.follower.reader = None;
+        self.follower.shapes.clear();
+        self.follower.changed.extend(tables.iter().cloned());
+        self.recopy(tables, tracker).await
+    }
+
+    async fn apply_effect(
+        &mut self,
+        effect: Effect,
+        query: Option<&Query>,
+        (at, end): (&Position, Option<Position>),
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let checkpoint = &mut tracker.job.checkpoint;
+        match effect {
+            Effect::Nothing => {}
+            Effect::Objects(kind, names) => {
+                checkpoint.stale.extend(names.into_iter().map(|name| (kind, name)));
+                checkpoint.has_stale_list = true;
+                if kind == ObjectKind::Sequence {
+                    // The next table or row may need it.
+                    self.sync_kinds(&[kind], tracker).await?;
+                }
+            }
+            Effect::Replay(names) | Effect::Copy(names)
+                if names.iter().all(|it| checkpoint.is_copied(it, at)) => {}
+            Effect::Replay(names) if !names.iter().any(|it| checkpoint.overlaps_copy(it, at)) => {
+                checkpoint.has_stale_list = true;
+                if !self.replay(query, &names, tracker).await? {
+                    return self.copy_anew(&names, tracker).await;
+                }
+            }
+            Effect::Replay(names) | Effect::Copy(names) => {
+                return self.copy_anew(&names, tracker).await;
+            }
+            Effect::Database(name) => {
+                tables::define_database((&mut self.origin, &mut self.target), &self.dialect, &name)
+                    .await?;
+                (tracker.job.checkpoint.has_stale_list, tracker.job.checkpoint.is_suspect) =
+                    (true, true);
+            }
+            Effect::Unknown => (checkpoint.has_stale_list, checkpoint.is_suspect) = (true, true),
+        }
+        end.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
+        match tracker.job.checkpoint.schema_before.take() {
+            Some(_) => tracker.save().await,
+            None => tracker.save_if_due().await,
+        }
+    }
+
+    /// Runs a schema change on the target, once. Returns false if the target rejects it.
+    async fn replay(
+        &mut self,
+        query: Option<&Query>,
+        tables: &[Name],
+        tracker: &mut Tracker,
+    ) -> Result<bool> {
+        let Some((query, sql)) = query.and_then(|it| Some((it, str::from_utf8(&it.sql).ok()?)))
+        else {
+            return Ok(false);
+        };
+        self.follower.shapes.clear();
+        let mut definitions = String::new();
+        for table in tables {
+            let create = self.target.create_table(table).await?.unwrap_or_default();
+            definitions.extend([shardline_ddl::definition::without_counter(&create), ";".into()]);
+        }
+        let now = xxh3_64(definitions.as_bytes());
+        let is_repeated = match tracker.job.checkpoint.schema_before.replace(now) {
+            Some(before) if before != now => return Ok(true),
+            before => before.is_some(),
+        };
+        tracker.save().await?;
+        let is_ours = tracker.job.settings.databases.iter().any(|it| **it == *query.database);
+        self.target.use_database(if is_ours { &query.database } else { &tables[0].0 }).await?;
+        let sql_mode = dialect::lexical_modes(query.sql_mode);
+        let sql = self.dialect.adapt(sql, &sql_mode);
+        let usual = std::mem::replace(&mut self.target.connection.timeout, SCHEMA_CHANGE_MAX);
+        let done = self.target.run_in_mode(sql.as_bytes(), &sql_mode).await;
+        self.target.connection.timeout = usual;
+        match done {
+            Err(error)
+                if is_repeated && error.code().is_some_and(|it| ALREADY_DONE.contains(&it)) =>
+            {
+                Ok(true)
+            }
+            Err(error) if error.is_rejection() => {
+                tracing::warn!(import = tracker.job.id, %error, "copying the tables of a schema change again");
+                tracker.job.checkpoint.schema_before = None;
+                Ok(false)
+            }
+            done => done.map(|()| true),
+        }
+    }
+}
+
+/// Runs one step of a batch.
+async fn write(target: &mut Server, step: Step) -> Result<()> {
+    match step {
+        Step::Delete(shape, keys) => {
+            for keys in keys.chunks(KEYS_MAX) {
+                target.run(shape.delete(&shape.any_of(&shape.identity, keys))).await?;
+            }
+            Ok(())
+        }
+        Step::Replace(shape, rows) => target.replace(&shape, &rows).await,
+        Step::Insert(shape, rows) => target.insert(&shape, &rows).await,
+        Step::CascadingUpdate(sql) => cascade(target, &sql).await.map(drop),
+        Step::CascadingDelete(shape, keys) => {
+            let delete = |keys: &[_]| shape.delete(&shape.any_of(&shape.identity, keys));
+            for keys in keys.chunks(KEYS_MAX) {
+                if cascade(target, &delete(keys)).await? {
+                    continue;
+                }
+                // The origin's order may matter, or a child row is from a later copy.
+                for key in keys.chunks(1) {
+                    if !cascade(target, &delete(key)).await? {
+                        target.run(delete(key)).await?;
+                    }
+                }
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Runs a statement with its cascades. Returns false if a constraint rejects it.
+async fn cascade(target: &mut Server, sql: &[u8]) -> Result<bool> {
+    target.run("SET foreign_key_checks = 1").await?;
+    let done = target.run_unless(sql, &FROM_LATER_COPY).await?;
+    target.run("SET foreign_key_checks = 0").await.map(|()| done)
+}

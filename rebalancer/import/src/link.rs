@@ -1,0 +1,239 @@
+//! The open sessions of one direction of an import, and the steps that fill its target.
+
+use crate::{
+    accounts,
+    copy::{self, TableCopy},
+    dialect::Dialect,
+    error::{ImportError, Result},
+    follow::Follower,
+    job::{Checkpoint, CopyProgress, Name, ObjectKind, Recopied, State},
+    objects::{self, KINDS, Pair},
+    server::{Log, Server, Sides, other},
+    shape::Key,
+    tables::{self, copy_order},
+    tracker::Tracker,
+};
+use data_encoding::HEXLOWER;
+use shardline_model::{catalog::Catalog, import::Side};
+use std::time::Instant;
+
+/// Sessions on the origin and the target. After an error they are dropped, which rolls back.
+pub(crate) struct Link {
+    pub(crate) sides: Sides,
+    pub(crate) origin: Server,
+    /// The origin's binlog.
+    pub(crate) log: Log,
+    pub(crate) target: Server,
+    /// What the target accepts.
+    pub(crate) dialect: Dialect,
+    pub(crate) follower: Follower,
+}
+
+impl Link {
+    pub(crate) async fn open(tracker: &Tracker) -> Result<Self> {
+        let (job, sides) = (&tracker.job, tracker.importer.sides(&tracker.job.settings)?);
+        let (origin, log) = (sides.reader(job.origin).open().await?, sides.log(job.origin).await?);
+        let (now, before) = (log.server_id, job.checkpoint.server_id);
+        if job.state != State::Preparing && now != before {
+            return Err(ImportError::Blocked(format!(
+                "{} has server_id {now} instead of {before}, so its binlog is another one",
+                sides.reader(job.origin).name
+            )));
+        }
+        let mut target = sides.writer(other(job.origin)).open().await?;
+        if target.side == Side::Source {
+            take_over(&mut target, job.id).await?;
+        }
+        let dialect = target.dialect().await?;
+        Ok(Self { sides, origin, log, target, dialect, follower: Follower::default() })
+    }
+
+    /// The cluster's catalog, if the cluster is the target.
+    pub(crate) async fn target_catalog(&self, tracker: &Tracker) -> Result<Option<Catalog>> {
+        match self.target.side {
+            Side::Cluster => tracker.importer.fresh_catalog().await.map(Some),
+            Side::Source => Ok(None),
+        }
+    }
+
+    pub(crate) async fn sync_kinds(
+        &mut self,
+        kinds: &[ObjectKind],
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let catalog = tracker.importer.fresh_catalog().await?;
+        let pair =
+            Pair { origin: &mut self.origin, target: &mut self.target, dialect: &self.dialect };
+        objects::sync(pair, kinds, &mut tracker.job, &catalog).await
+    }
+
+    /// Replaces the objects that have changed on the origin.
+    pub(crate) async fn sync_objects(&mut self, tracker: &mut Tracker) -> Result<()> {
+        if tracker.job.checkpoint.has_stale_list {
+            self.sync_kinds(&KINDS, tracker).await?;
+            tracker.job.checkpoint.has_stale_list = false;
+            tracker.save().await?;
+        }
+        Ok(())
+    }
+
+    /// Imports the accounts that the cluster lacks, if the operator asked for them.
+    pub(crate) async fn import_accounts(&mut self, tracker: &mut Tracker) -> Result<()> {
+        if !tracker.job.settings.with_accounts {
+            return Ok(());
+        }
+        let both = (&mut self.origin, &mut self.target);
+        let done = accounts::import(&tracker.importer, both, &mut tracker.job).await;
+        done.map_err(|error| error.during("import the accounts"))
+    }
+
+    /// Notes the binlog's position, and then creates the schema without its triggers.
+    pub(crate) async fn prepare(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let (position, databases) =
+            (self.log.visible().await?, tracker.job.settings.databases.clone());
+        for database in &databases {
+            tables::define_database((&mut self.origin, &mut self.target), &self.dialect, database)
+                .await?;
+        }
+        self.import_accounts(tracker).await?;
+        self.sync_kinds(&[ObjectKind::Sequence], tracker).await?;
+        let listed = self.origin.tables(&databases).await?;
+        let rows = listed.iter().map(|table| table.rows).sum();
+        // An earlier attempt may have created tables that the origin has dropped since.
+        let earlier = self.target.tables(&databases).await?;
+        let gone = earlier.iter().filter(|old| listed.iter().all(|table| table.name != old.name));
+        let mut names: Vec<&Name> = gone.chain(&listed).map(|table| &table.name).collect();
+        let catalog = tracker.importer.catalog();
+        names.sort_by_key(|name| crate::check::is_colocated(&catalog, name));
+        for name in names {
+            tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name).await?;
+        }
+        use ObjectKind::{Function, Procedure, View};
+        self.sync_kinds(&[Function, Procedure, View], tracker).await?;
+        let (job, server_id) = (&mut tracker.job, self.log.server_id);
+        job.checkpoint =
+            Checkpoint { server_id, position, has_stale_list: true, ..Checkpoint::default() };
+        job.copy = CopyProgress { tables: listed.len() as u64, rows, ..CopyProgress::default() };
+        job.state = State::Copying;
+        tracker.save().await
+    }
+
+    /// Copies the rows of all tables, from where the last checkpoint left off.
+    pub(crate) async fn copy_all(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let databases = tracker.job.settings.databases.clone();
+        let names: Vec<Name> =
+            self.target.tables(&databases).await?.into_iter().map(|it| it.name).collect();
+        let order = copy_order(&tracker.importer.fresh_catalog().await?, &databases, &names);
+        let mut writers = copy::writers(&self.sides.cluster).await?;
+        let first = order.iter().position(|name| tracker.job.copy.table.as_ref() == Some(name));
+        for (done, name) in order.iter().enumerate().skip(first.unwrap_or(0)) {
+            let progress = &mut tracker.job.copy;
+            if progress.table.replace(name.clone()).as_ref() != Some(name) {
+                progress.after.clear();
+            }
+            progress.tables_done = done as u64;
+            let after = progress.after.iter().filter_map(|it| HEXLOWER.decode(it.as_bytes()).ok());
+            self.copy_table(name, after.collect(), &mut writers, tracker).await?;
+        }
+        let (end, job) = (self.log.end().await?, &mut tracker.job);
+        let (tables, rows) = (order.len() as u64, job.copy.rows_done);
+        job.copy = CopyProgress {
+            tables,
+            tables_done: tables,
+            rows,
+            rows_done: rows,
+            ..CopyProgress::default()
+        };
+        (job.checkpoint.copied_at, job.checkpoint.is_suspect, job.state) =
+            (end, true, State::CatchingUp);
+        tracker.save().await
+    }
+
+    async fn copy_table(
+        &mut self,
+        name: &Name,
+        after: Key,
+        writers: &mut [Server],
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let catalog = self.target_catalog(tracker).await?;
+        let shape = self.target.shape(name, catalog.as_ref()).await?;
+        let mut copy = TableCopy::new(shape, catalog.as_ref(), after);
+        loop {
+            let began = Instant::now();
+            let written = match copy.step(&mut self.origin, writers).await {
+                Ok(Some(written)) => written,
+                Ok(None) => return Ok(()),
+                // The follower will meet the schema change, and copy the table again.
+                Err(error) if error.is_rejection() && self.has_changed(name).await? => {
+                    return Ok(());
+                }
+                Err(error) => return Err(error.during(format!("copy {name}"))),
+            };
+            if tracker.job.state == State::Copying && written.rows > 0 {
+                let progress = &mut tracker.job.copy;
+                progress.after = written.last.iter().map(|it| HEXLOWER.encode(it)).collect();
+                progress.rows_done += written.rows;
+                tracker.job.problem = None;
+                tracker.save_if_due().await?;
+            }
+            tracker.throttle(written.bytes, began).await;
+        }
+    }
+
+    /// Whether a table has other columns on the origin than on the target.
+    async fn has_changed(&mut self, name: &Name) -> Result<bool> {
+        let mut columns = Vec::new();
+        for server in [&mut self.origin, &mut self.target] {
+            let all = server.definition(name).await?.into_iter().flat_map(|it| it.columns);
+            let kind = |text: &str| text.split(['(', ' ']).next().map(str::to_owned);
+            columns
+                .push(Vec::from_iter(all.map(|it| (kind(&it.column_type), it.name, it.nullable))));
+        }
+        Ok(columns[0] != columns[1])
+    }
+
+    /// Creates and fills these tables again, or drops those that the origin lacks. The tables that
+    /// their changes cascade to are included, as the follower will skip those changes.
+    pub(crate) async fn recopy(&mut self, tables: &[Name], tracker: &mut Tracker) -> Result<()> {
+        let catalog = self.target_catalog(tracker).await?.unwrap_or_default();
+        let order = copy_order(&catalog, &tracker.job.settings.databases, tables);
+        tracing::info!(import = tracker.job.id, tables = ?order, "copying tables again");
+        let (since, mut writers) = (self.log.visible().await?, None);
+        tracker.job.checkpoint.has_stale_list = true;
+        tracker.save().await?;
+        for name in &order {
+            if tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name)
+                .await?
+            {
+                let writers = match &mut writers {
+                    Some(writers) => writers,
+                    None => {
+                        writers.insert(copy::writers(self.sides.writer(self.target.side)).await?)
+                    }
+                };
+                self.copy_table(name, Key::new(), writers, tracker).await?;
+            }
+        }
+        let (until, recopied) = (self.log.end().await?, &mut tracker.job.checkpoint.recopied);
+        recopied.retain(|Recopied(name, ..)| !order.contains(name));
+        recopied.extend(order.into_iter().map(|name| Recopied(name, since.clone(), until.clone())));
+        tracker.save().await
+    }
+}
+
+/// Ends the session with which a previous owner of the import may still write to the old server.
+async fn take_over(source: &mut Server, id: u32) -> Result<()> {
+    let lock = format!("CONCAT('shardline import {id} ', MD5(CURRENT_USER()))");
+    let holder = source.value(&format!("SELECT IS_USED_LOCK({lock})")).await?;
+    if let Ok(holder) = holder.parse::<u64>() {
+        // ER_NO_SUCH_THREAD: it has just ended.
+        source.run_unless(format!("KILL {holder}").as_bytes(), &[1094]).await?;
+    }
+    match &*source.value(&format!("SELECT GET_LOCK({lock}, 10)")).await? {
+        "1" => Ok(()),
+        _ => Err(ImportError::Blocked(
+            "another session of the import still writes to the old server".into(),
+        )),
+    }
+}

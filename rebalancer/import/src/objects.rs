@@ -1,0 +1,254 @@
+//! Gives the target the origin's sequences, routines, views, triggers and events.
+//!
+//! Their statements are not replayed: an object that has changed is created from its current
+//! definition, which is safe to repeat. Events are disabled on the target. The old server gets no
+//! triggers while it follows, as it would fire them for changes that include their effects.
+
+use crate::{
+    dialect::{self, Dialect},
+    error::Result,
+    job::{Job, Name, ObjectKind},
+    server::Server,
+};
+use shardline_model::{catalog::Catalog, import::Side, sql::quote_string};
+use shardline_router::{definer::Clauses, lexer::SqlMode, utf8_literal};
+use std::collections::BTreeSet;
+
+/// ER_SPECIFIC_ACCESS_DENIED_ERROR: the account may not name another definer.
+const DEFINER_DENIED: u16 = 1227;
+
+/// All kinds, in the order in which they are created.
+pub(crate) const KINDS: [ObjectKind; 6] = {
+    use ObjectKind::{Event, Function, Procedure, Sequence, Trigger, View};
+    [Sequence, Function, Procedure, View, Trigger, Event]
+};
+
+impl ObjectKind {
+    pub(crate) fn word(self) -> &'static str {
+        ["sequence", "function", "procedure", "view", "trigger", "event"][self as usize]
+    }
+}
+
+/// An object's definition.
+#[derive(Clone, Debug)]
+pub(crate) struct Object {
+    pub(crate) kind: ObjectKind,
+    pub(crate) name: Name,
+    /// Empty if the account may not see it.
+    pub(crate) create: String,
+    pub(crate) sql_mode: String,
+    /// An event's time zone.
+    time_zone: Option<String>,
+}
+
+impl Object {
+    /// Its `DEFINER` clause, and the user that this names.
+    pub(crate) fn definer(&self) -> Option<(&str, String)> {
+        let (clause, user) = dialect::definer(&self.create, &self.sql_mode)?;
+        Some((&self.create[clause], user))
+    }
+
+    /// The user whose privileges it runs with, unless that is its invoker.
+    pub(crate) fn runs_as(&self) -> Option<String> {
+        let clauses = Clauses::of(self.create.as_bytes(), SqlMode::default());
+        let definer = clauses.or_default("");
+        self.definer().map(|(_, user)| user).filter(|_| definer.runs_as().is_some())
+    }
+
+    /// Replaces its `DEFINER` clause.
+    pub(crate) fn set_definer(&mut self, clause: &str) {
+        match dialect::definer(&self.create, &self.sql_mode) {
+            Some((own, _)) => self.create.replace_range(own, clause),
+            None if self.create.starts_with("CREATE ") => {
+                self.create.insert_str("CREATE ".len(), &format!("{clause} "));
+            }
+            None => {}
+        }
+    }
+}
+
+impl Server {
+    /// Lists a database's objects of one kind. A trigger comes with its table, in firing order, and
+    /// an event with its status.
+    pub(crate) async fn objects(
+        &mut self,
+        database: &str,
+        kind: ObjectKind,
+    ) -> Result<Vec<(Name, String)>> {
+        let (schema, word) = (utf8_literal(database), kind.word().to_uppercase());
+        let sql = match kind {
+            ObjectKind::Sequence | ObjectKind::View => format!(
+                "SELECT table_name FROM information_schema.tables \
+                 WHERE table_schema = {schema} AND table_type = '{word}'"
+            ),
+            ObjectKind::Function | ObjectKind::Procedure => format!(
+                "SELECT routine_name FROM information_schema.routines \
+                 WHERE routine_schema = {schema} AND routine_type = '{word}'"
+            ),
+            ObjectKind::Trigger => format!(
+                "SELECT trigger_name, event_object_table FROM information_schema.triggers \
+                 WHERE trigger_schema = {schema} ORDER BY action_order"
+            ),
+            ObjectKind::Event => format!(
+                "SELECT event_name, status FROM information_schema.events WHERE event_schema = {schema}"
+            ),
+        };
+        let rows = self.texts(&sql).await?.into_iter();
+        Ok(rows.map(|[name, detail]| (Name(database.to_owned(), name), detail)).collect())
+    }
+
+    /// Reads an object's definition.
+    pub(crate) async fn object(&mut self, kind: ObjectKind, name: &Name) -> Result<Object> {
+        // A view's definition omits the current database.
+        self.use_database(&name.0).await?;
+        let shown = self.texts(&format!("SHOW CREATE {} {}", kind.word(), name.quoted())).await?;
+        let [_, second, third, fourth] = shown.into_iter().next().unwrap_or_default();
+        let (create, sql_mode, time_zone) = match kind {
+            ObjectKind::Sequence | ObjectKind::View => (second, String::new(), None),
+            ObjectKind::Event => (fourth, second, Some(third)),
+            _ => (third, second, None),
+        };
+        Ok(Object { kind, name: name.clone(), create, sql_mode, time_zone })
+    }
+
+    pub(crate) async fn drop_object(&mut self, kind: ObjectKind, name: &Name) -> Result<()> {
+        self.run(format!("DROP {} IF EXISTS {}", kind.word(), name.quoted())).await
+    }
+
+    /// Creates an object. Returns false if its definer had to be replaced by the session's account.
+    pub(crate) async fn create_object(
+        &mut self,
+        object: &Object,
+        dialect: &Dialect,
+    ) -> Result<bool> {
+        self.use_database(&object.name.0).await?;
+        let (mut object, sql_mode) = (object.clone(), dialect.sql_mode(&object.sql_mode));
+        object.create = dialect.adapt(&object.create, &sql_mode);
+        if let Some(zone) = &object.time_zone {
+            object.create = dialect::disabled(&object.create, &sql_mode);
+            self.run(format!("SET time_zone = {}", quote_string(zone))).await?;
+        }
+        let mut created =
+            self.run_in_mode(object.create.as_bytes(), &sql_mode).await.map(|()| true);
+        if created.as_ref().is_err_and(|error| error.code() == Some(DEFINER_DENIED)) {
+            object.set_definer("");
+            created = self.run_in_mode(object.create.as_bytes(), &sql_mode).await.map(|()| false);
+        }
+        if object.time_zone.is_some() {
+            self.run("SET time_zone = '+00:00'").await?;
+        }
+        created
+    }
+
+    /// Enables or disables an event, and keeps its definer if the account may.
+    pub(crate) async fn set_event(&mut self, name: &Name, status: &str) -> Result<()> {
+        let event = self.object(ObjectKind::Event, name).await?;
+        let alter = |definer: &str| format!("ALTER {definer} EVENT {} {status}", name.quoted());
+        let own = alter(event.definer().map_or("", |(clause, _)| clause));
+        match self.run_unless(own.as_bytes(), &[DEFINER_DENIED]).await? {
+            true => Ok(()),
+            false => self.run(alter("")).await,
+        }
+    }
+}
+
+/// Chooses the definer that an object of the origin gets on the side `target`.
+pub(crate) fn choose_definer(object: &mut Object, target: Side, job: &mut Job, catalog: &Catalog) {
+    if target == Side::Source {
+        let is_recorded = matches!(object.kind, ObjectKind::Trigger | ObjectKind::Event);
+        let recorded = job.switch.definers.iter().find(|(name, _)| *name == object.name);
+        if let Some((_, clause)) = recorded.filter(|_| is_recorded) {
+            object.set_definer(clause);
+        }
+    } else if let Some(user) = object.runs_as().filter(|user| !catalog.users.contains_key(user)) {
+        job.note(format!(
+            "The objects of {user} have no definer, as the cluster lacks that account."
+        ));
+        object.set_definer("");
+    }
+}
+
+/// Both sides, for [`sync`].
+pub(crate) struct Pair<'p> {
+    pub(crate) origin: &'p mut Server,
+    pub(crate) target: &'p mut Server,
+    pub(crate) dialect: &'p Dialect,
+}
+
+/// Makes the target's objects of these kinds equal to the origin's. Those that it rejects are
+/// recorded as left out.
+pub(crate) async fn sync(
+    pair: Pair<'_>,
+    kinds: &[ObjectKind],
+    job: &mut Job,
+    catalog: &Catalog,
+) -> Result<()> {
+    let Pair { origin, target, dialect } = pair;
+    let mut missing = Vec::new();
+    let has_triggers = target.side == Side::Cluster;
+    for &kind in kinds.iter().filter(|kind| has_triggers || **kind != ObjectKind::Trigger) {
+        for database in job.settings.databases.clone() {
+            let wanted = origin.objects(&database, kind).await?;
+            let present = target.objects(&database, kind).await?;
+            let outdated = outdated(kind, [&wanted, &present], &job.checkpoint.stale);
+            for (name, _) in present.iter().filter(|(name, _)| outdated.contains(name)) {
+                target.drop_object(kind, name).await?;
+            }
+            for (name, _) in wanted.iter().filter(|(name, _)| outdated.contains(name)) {
+                missing.push((kind, name.clone(), String::new()));
+            }
+        }
+    }
+    // A view may need one that comes later.
+    for _ in 0..missing.len() {
+        let (before, mut rejected) = (missing.len(), Vec::new());
+        for (kind, name, _) in missing {
+            let created = async {
+                let mut object = origin.object(kind, &name).await?;
+                choose_definer(&mut object, target.side, job, catalog);
+                target.create_object(&object, dialect).await
+            };
+            match created.await {
+                Ok(true) => {}
+                Ok(false) => job.note(definer_note(kind, &name)),
+                Err(error) if error.is_rejection() => {
+                    rejected.push((kind, name, error.to_string()))
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        missing = rejected;
+        if missing.len() == before || missing.is_empty() {
+            break;
+        }
+    }
+    job.left_out.retain(|it| kinds.iter().all(|kind| kind.word() != it.kind));
+    for (kind, name, reason) in missing {
+        job.leave_out(kind.word(), name.to_string(), reason);
+    }
+    job.checkpoint.stale.retain(|(kind, _)| !kinds.contains(kind));
+    Ok(())
+}
+
+pub(crate) fn definer_note(kind: ObjectKind, name: &Name) -> String {
+    let word = kind.word();
+    format!("On the old server, the import's account is now the definer of {word} {name}.")
+}
+
+/// The objects that only one side has, or that have changed. Triggers fire in the order of their
+/// creation, so all those of a table are replaced together.
+fn outdated(
+    kind: ObjectKind,
+    [wanted, present]: [&[(Name, String)]; 2],
+    stale: &BTreeSet<(ObjectKind, Name)>,
+) -> BTreeSet<Name> {
+    let has = |list: &[(Name, String)], name: &Name| list.iter().any(|it| it.0 == *name);
+    let changed = wanted.iter().chain(present).filter(|(name, _)| {
+        !has(wanted, name) || !has(present, name) || stale.contains(&(kind, name.clone()))
+    });
+    let changed: Vec<_> = changed.collect();
+    let is_outdated = |(name, table): &&(Name, String)| {
+        changed.iter().any(|it| it.0 == *name || (kind == ObjectKind::Trigger && it.1 == *table))
+    };
+    wanted.iter().chain(present).filter(is_outdated).map(|(name, _)| name.clone()).collect()
+}

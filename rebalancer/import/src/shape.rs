@@ -1,0 +1,224 @@
+//! A table as the target has it, and the statements that read and write its rows. No I/O.
+
+use crate::{
+    job::Name,
+    literal::{self, RowText},
+};
+use shardline_binlog::{
+    Row,
+    undo::{ColumnDefinition, Generated, SqlType},
+};
+use shardline_ddl::information_schema::Definition;
+use shardline_model::{
+    catalog::{Catalog, Column},
+    details::ReferentialAction,
+    sql::quote_identifier,
+};
+
+/// The literals of some columns of a row.
+pub(crate) type Key = Vec<Vec<u8>>;
+
+/// A table's columns and keys. Positions refer to `columns`.
+#[derive(Clone, Debug)]
+pub(crate) struct Shape {
+    pub(crate) name: Name,
+    /// The columns that are not generated.
+    pub(crate) columns: Vec<ColumnDefinition>,
+    /// Their positions in a binlog image.
+    logged_at: Vec<usize>,
+    /// The primary key, or a unique key without NULLs.
+    pub(crate) key: Vec<usize>,
+    /// The key and the shard key. `REPLACE` finds an older row only if both are the same.
+    pub(crate) identity: Vec<usize>,
+    /// Whether an update is a delete and an insert: a generated shard key can move the row without a
+    /// change of its identity, and a global index makes `REPLACE` slow.
+    pub(crate) reinserts: bool,
+    /// Whether deleting a row changes rows of other tables.
+    pub(crate) deletes_cascade: bool,
+    /// The columns whose changes do.
+    pub(crate) cascading: Vec<usize>,
+}
+
+/// Why a table cannot be imported.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ShapeError {
+    #[error("it has no primary key, and no unique key of NOT NULL columns")]
+    NoKey,
+    #[error("column {0} has the unsupported type {1}")]
+    Type(String, String),
+}
+
+fn definition(column: &Column) -> Result<ColumnDefinition, ShapeError> {
+    let mut parts = column.column_type.split(|it: char| !it.is_ascii_alphanumeric());
+    let data_type = parts.next().unwrap_or_default();
+    let size = parts.next().and_then(|digits| digits.parse().ok()).unwrap_or(0);
+    let charset =
+        column.collation.as_deref().and_then(|it| it.split('_').next()).unwrap_or_default();
+    let kind = SqlType::from_text(data_type, &column.column_type, charset, size, size.min(6));
+    let unsupported = || ShapeError::Type(column.name.clone(), column.column_type.clone());
+    let (name, kind) = (column.name.clone(), kind.ok_or_else(unsupported)?);
+    Ok(ColumnDefinition { name, kind, generated: Generated::No, on_update: false })
+}
+
+impl Shape {
+    /// Derives the shape from a definition. `catalog` is the cluster's, if that is the target.
+    pub(crate) fn new(
+        name: Name,
+        table: &Definition,
+        catalog: Option<&Catalog>,
+    ) -> Result<Self, ShapeError> {
+        let stored = table.columns.iter().enumerate().filter(|(_, column)| !column.generated);
+        let (logged_at, stored): (Vec<_>, Vec<_>) = stored.unzip();
+        let place = |name: &str| stored.iter().position(|it| it.name.eq_ignore_ascii_case(name));
+        let key = table.unique_keys.iter().find_map(|key| {
+            let places = key.columns.iter().map(|it| place(it).filter(|at| !stored[*at].nullable));
+            places.collect::<Option<Vec<_>>>().filter(|places| !places.is_empty())
+        });
+        let key = key.ok_or(ShapeError::NoKey)?;
+        let (mut identity, mut cascading) = (key.clone(), Vec::new());
+        let (mut reinserts, mut deletes_cascade) = (false, false);
+        if let Some((catalog, own)) = catalog.and_then(|it| Some((it, it.table(&name.0, &name.1)?)))
+        {
+            reinserts = catalog.global_indexes_of(own.id).next().is_some();
+            for place in own.key_column_names().into_iter().map(place) {
+                reinserts |= place.is_none();
+                identity.extend(place.filter(|place| !key.contains(place)));
+            }
+            for (_, foreign) in catalog.children_of(own) {
+                deletes_cascade |= foreign.on_delete != ReferentialAction::Restrict;
+                if foreign.on_update != ReferentialAction::Restrict {
+                    cascading.extend(foreign.parent_columns.iter().filter_map(|it| place(it)));
+                }
+            }
+        }
+        cascading.sort_unstable();
+        cascading.dedup();
+        let columns = stored.into_iter().map(definition).collect::<Result<_, _>>()?;
+        Ok(Self { name, columns, logged_at, key, identity, reinserts, deletes_cascade, cascading })
+    }
+
+    pub(crate) fn column_names(&self) -> Vec<String> {
+        self.columns.iter().map(|column| column.name.clone()).collect()
+    }
+
+    fn quoted(&self, place: usize) -> String {
+        quote_identifier(&self.columns[place].name)
+    }
+
+    fn list(&self, places: impl IntoIterator<Item = usize>) -> String {
+        places.into_iter().map(|place| self.quoted(place)).collect::<Vec<_>>().join(",")
+    }
+
+    /// Writes a binlog image as literals; `None` if it lacks columns or has other types.
+    pub(crate) fn logged(&self, image: &Row) -> Option<RowText> {
+        let mut row = RowText::default();
+        for (column, place) in self.columns.iter().zip(&self.logged_at) {
+            let value = image.get(*place)?.as_ref()?;
+            row.push(|out| literal::push_logged(out, column, value))?;
+        }
+        Some(row)
+    }
+
+    /// The query for the rows that meet `condition`; with a limit, for the first in key order.
+    pub(crate) fn select(&self, condition: &[u8], limit: Option<usize>) -> Vec<u8> {
+        let columns: Vec<String> = self.columns.iter().map(literal::selection).collect();
+        let head = format!("SELECT {} FROM {} WHERE ", columns.join(","), self.name.quoted());
+        let key = self.list(self.key.iter().copied());
+        let tail = limit.map(|rows| format!(" ORDER BY {key} LIMIT {rows}")).unwrap_or_default();
+        [head.as_bytes(), condition, tail.as_bytes()].concat()
+    }
+
+    /// An `INSERT` or a `REPLACE`, up to its rows.
+    pub(crate) fn write_head(&self, verb: &str) -> Vec<u8> {
+        let columns = self.list(0..self.columns.len());
+        format!("{verb} INTO {} ({columns}) VALUES ", self.name.quoted()).into_bytes()
+    }
+
+    pub(crate) fn delete(&self, condition: &[u8]) -> Vec<u8> {
+        [b"DELETE FROM ", self.name.quoted().as_bytes(), b" WHERE ", condition].concat()
+    }
+
+    /// The `UPDATE` that gives the row with identity `old` the cascading columns of `row`.
+    pub(crate) fn update(&self, old: &Key, row: &RowText) -> Vec<u8> {
+        let assign = |at: &usize| [self.quoted(*at).as_bytes(), b"=", row.value(*at)].concat();
+        let assignments = self.cascading.iter().map(assign).collect::<Vec<_>>().join(&b',');
+        let (head, old) =
+            (format!("UPDATE {} SET ", self.name.quoted()), self.equal(&self.identity, old));
+        [head.as_bytes(), &assignments, b" WHERE ", &old].concat()
+    }
+
+    /// The condition that the columns at `places` have these values.
+    pub(crate) fn equal(&self, places: &[usize], values: &[Vec<u8>]) -> Vec<u8> {
+        let each = places.iter().zip(values).map(|(place, value)| {
+            let operator: &[u8] = if value == b"NULL" { b" IS " } else { b" = " };
+            [self.quoted(*place).as_bytes(), operator, value].concat()
+        });
+        each.collect::<Vec<_>>().join(&b" AND "[..])
+    }
+
+    /// The condition that they have the values of any of `keys`.
+    pub(crate) fn any_of(&self, places: &[usize], keys: &[Key]) -> Vec<u8> {
+        if let [place] = places {
+            let values: Vec<&[u8]> = keys.iter().map(|key| &key[0][..]).collect();
+            return [self.quoted(*place).as_bytes(), b" IN (", &values.join(&b','), b")"].concat();
+        }
+        let each = keys.iter().map(|key| [b"(", &self.equal(places, key)[..], b")"].concat());
+        each.collect::<Vec<_>>().join(&b" OR "[..])
+    }
+
+    /// The condition for the keys above `after` up to `last`; an empty key is no bound. Servers use
+    /// no index for a comparison of rows, so it is spelled out.
+    pub(crate) fn between(&self, after: &Key, last: &Key) -> Vec<u8> {
+        let bound = |key: &Key, [strict, at_end]: [&str; 2]| {
+            let each = (0..key.len()).map(|at| {
+                let operator = if at + 1 == key.len() { at_end } else { strict };
+                let and = if at == 0 { "" } else { " AND " };
+                let own = format!("{and}{} {operator} ", self.quoted(self.key[at]));
+                [&self.equal(&self.key[..at], key)[..], own.as_bytes(), &key[at]].concat()
+            });
+            let any = each.collect::<Vec<_>>().join(&b" OR "[..]);
+            (!key.is_empty()).then(|| [b"(", &any[..], b")"].concat())
+        };
+        let bounds = [bound(after, [">", ">"]), bound(last, ["<", "<="])].into_iter().flatten();
+        bounds.reduce(|one, other| [one, other].join(&b" AND "[..])).unwrap_or(b"TRUE".into())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use shardline_model::catalog::UniqueKey;
+
+    /// `d.t` with integer columns `a`, `b` and `c`.
+    pub(crate) fn shape(key: &[&str]) -> Result<Shape, ShapeError> {
+        let column = |name: &str| Column {
+            name: name.into(),
+            column_type: "int(11)".into(),
+            collation: None,
+            nullable: name == "c",
+            default: None,
+            generated: false,
+            invisible: false,
+        };
+        let key =
+            UniqueKey { name: "k".into(), columns: key.iter().map(|it| (*it).into()).collect() };
+        let columns = ["a", "b", "c"].map(column).into();
+        let table = Definition { columns, unique_keys: vec![key], auto_increment: None };
+        Shape::new(Name("d".into(), "t".into()), &table, None)
+    }
+
+    #[test]
+    fn a_range_of_a_composite_key_is_spelled_out() {
+        let (shape, key) = (shape(&["a", "b"]).unwrap(), vec![b"1".to_vec(), b"2".to_vec()]);
+        assert_eq!(
+            String::from_utf8(shape.between(&key, &key)).unwrap(),
+            "(`a` > 1 OR `a` = 1 AND `b` > 2) AND (`a` < 1 OR `a` = 1 AND `b` <= 2)"
+        );
+        assert_eq!(shape.between(&Vec::new(), &Vec::new()), b"TRUE");
+    }
+
+    #[test]
+    fn a_key_that_allows_null_identifies_no_row() {
+        assert_eq!(shape(&["a", "c"]).unwrap_err(), ShapeError::NoKey);
+    }
+}

@@ -1,0 +1,336 @@
+//! The cutover and the rollback, which are one procedure in opposite directions: catch up, hold new
+//! statements, wait for the older ones, apply the rest, and change the route.
+//!
+//! The change of the route is the one atomic step. Whatever is done to a server before it is recorded
+//! first, and [`settle`] then gives each side the state that its role needs, also after a crash.
+
+mod counters;
+
+use crate::{
+    error::{ImportError, Result},
+    job::{Checkpoint, ObjectKind, OldServer, State},
+    link::Link,
+    objects::{self, Object},
+    rehearsal,
+    server::{Log, Server, Sides, other},
+    tracker::Tracker,
+};
+use shardline_base::unix_s;
+use shardline_model::{
+    id::Epoch,
+    import::{ImportRoute, Side},
+};
+use shardline_router::utf8_literal;
+use std::time::{Duration, Instant};
+
+/// The target must be this close behind before statements are held.
+const LAG_MAX: Duration = Duration::from_millis(300);
+/// How long a hold waits for older transactions before it is released and tried again.
+const DRAIN_MAX: Duration = Duration::from_millis(400);
+/// For how long it is tried, and the pause between two attempts.
+const SWITCH_MAX: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// An application uses the proxies if a statement has passed through within this many seconds.
+const PASSED_WITHIN_S: u64 = 60;
+/// ER_EVENT_DOES_NOT_EXIST.
+const NO_SUCH_EVENT: u16 = 1539;
+
+/// Releases the import's hold, and makes the job follow the route. It needs no server.
+pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
+    let Some((route, version)) = tracker.route().await? else { return Ok(()) };
+    if route.is_held {
+        tracker
+            .importer
+            .meta
+            .propose(ImportRoute { is_held: false, ..route.clone() }.put(Some(version)))
+            .await?;
+    }
+    let job = &mut tracker.job;
+    if let Some((server_id, position)) =
+        job.switch.next.take().filter(|_| route.serving != job.origin)
+    {
+        job.checkpoint = Checkpoint { server_id, position, ..Checkpoint::default() };
+        job.state = if route.serving == Side::Cluster { State::CutOver } else { State::Ready };
+        (job.origin, job.lag_s, job.verification) = (route.serving, 0, None);
+    }
+    tracker.save().await
+}
+
+/// Enables the serving side's events, and ends `read_only` if that side is the source.
+pub(crate) async fn settle(sides: &Sides, tracker: &mut Tracker) -> Result<()> {
+    let (switch, serving) = (&mut tracker.job.switch, tracker.job.origin);
+    let ends_read_only = switch.made_read_only && serving == Side::Source;
+    if ends_read_only || !switch.paused_events.is_empty() {
+        let mut server = sides.writer(serving).open().await?;
+        if ends_read_only {
+            server.run("SET GLOBAL read_only = 0").await?;
+            switch.made_read_only = false;
+        }
+        for event in &switch.paused_events {
+            match server.set_event(event, "ENABLE").await {
+                Err(error) if error.code() == Some(NO_SUCH_EVENT) => {}
+                enabled => enabled?,
+            }
+        }
+        switch.paused_events.clear();
+    }
+    tracker.save().await
+}
+
+/// Drops the old server's triggers, so that it can follow the cluster.
+pub(crate) async fn drop_triggers(source: &mut Server, databases: &[String]) -> Result<()> {
+    for database in databases {
+        for (name, _) in source.objects(database, ObjectKind::Trigger).await? {
+            source.drop_object(ObjectKind::Trigger, &name).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Link {
+    /// Reads the cluster's triggers, as the old server is to have them.
+    pub(crate) async fn triggers_for_source(
+        &mut self,
+        tracker: &mut Tracker,
+    ) -> Result<Vec<Object>> {
+        let (mut triggers, catalog) = (Vec::new(), Default::default());
+        for database in tracker.job.settings.databases.clone() {
+            for (name, _) in self.origin.objects(&database, ObjectKind::Trigger).await? {
+                let mut trigger = self.origin.object(ObjectKind::Trigger, &name).await?;
+                objects::choose_definer(&mut trigger, Side::Source, &mut tracker.job, &catalog);
+                triggers.push(trigger);
+            }
+        }
+        Ok(triggers)
+    }
+
+    pub(crate) async fn create_triggers(
+        &mut self,
+        triggers: &[Object],
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        for trigger in triggers {
+            let created = self.target.create_object(trigger, &self.dialect).await;
+            if !created.map_err(|error| error.during(format!("create trigger {}", trigger.name)))? {
+                tracker.job.note(objects::definer_note(trigger.kind, &trigger.name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the target the serving side. The link is useless afterwards, whatever the outcome.
+    pub(crate) async fn switch(
+        mut self,
+        old_server: OldServer,
+        force: bool,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let (deadline, is_cutover) =
+            (Instant::now() + SWITCH_MAX, self.origin.side == Side::Source);
+        self.close_in(tracker, LAG_MAX, deadline).await?;
+        check_ready(tracker, force)?;
+        let mut primary = self.sides.writer(self.origin.side).open().await?;
+        let locks_out = is_cutover && needs_read_only(&mut primary, old_server, tracker).await?;
+        if is_cutover {
+            self.import_accounts(tracker).await?;
+            self.record_definers(tracker).await?;
+            enable_binlog(tracker).await?;
+        }
+        pause_events(&mut primary, tracker).await?;
+        let mut next_log = self.sides.log(self.target.side).await?;
+        let mut counters = counters::Counters::default();
+        counters.carry(&mut self, None, tracker).await?;
+        loop {
+            if !self.close_in(tracker, LAG_MAX, deadline).await? {
+                return Err(ImportError::Blocked(format!(
+                    "within {} s, there was no moment at which the copy was current and all \
+                     transactions ended in time; check SHOW PROCESSLIST, and retry",
+                    SWITCH_MAX.as_secs()
+                )));
+            }
+            let triggers =
+                if is_cutover { Vec::new() } else { self.triggers_for_source(tracker).await? };
+            self.catch_up(tracker).await?;
+            let (held_at, held) = (Instant::now(), hold(tracker).await?);
+            let finish = Finish {
+                primary: &mut primary,
+                next_log: &mut next_log,
+                locks_out,
+                triggers: &triggers,
+            };
+            if self.finish_held(held, finish, &mut counters, tracker).await? {
+                tracker.job.switch.pause_ms = Some(held_at.elapsed().as_millis() as u64);
+                return adopt_route(tracker).await;
+            }
+            adopt_route(tracker).await?;
+            if !is_cutover {
+                drop_triggers(&mut self.target, &tracker.job.settings.databases).await?;
+            } else if tracker.job.switch.made_read_only {
+                primary.run("SET GLOBAL read_only = 0").await?;
+                tracker.job.switch.made_read_only = false;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// The part that clients wait for. Returns false if the attempt must be repeated.
+    async fn finish_held(
+        &mut self,
+        (route, since): (ImportRoute, Epoch),
+        Finish { primary, next_log, locks_out, triggers }: Finish<'_>,
+        counters: &mut counters::Counters,
+        tracker: &mut Tracker,
+    ) -> Result<bool> {
+        let (meta, deadline) = (tracker.importer.meta.clone(), Instant::now() + DRAIN_MAX);
+        while !meta.cluster_status().await.is_ok_and(|status| status.is_acknowledged(since)) {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            self.follow(tracker, POLL_INTERVAL).await?;
+        }
+        if locks_out {
+            tracker.job.switch.made_read_only = true;
+            tracker.save().await?;
+            make_read_only(primary, tracker).await?;
+        }
+        self.catch_up(tracker).await?;
+        if tracker.job.checkpoint.has_stale_list || tracker.job.checkpoint.is_suspect {
+            return check_ready(tracker, true).map(|()| false);
+        }
+        let changed = self.follower.changed.clone();
+        counters.carry(self, Some(&changed), tracker).await?;
+        self.create_triggers(triggers, tracker).await?;
+        // Without a rollback, nothing follows the cluster.
+        let is_last = self.target.side == Side::Cluster && tracker.job.settings.runs_to_end;
+        let position = if is_last { Default::default() } else { next_log.end().await? };
+        tracker.job.switch.next = Some((next_log.server_id, position));
+        tracker.save().await?;
+        let switched = ImportRoute { serving: other(route.serving), is_held: false, ..route };
+        match meta.propose(switched.put(Some(since))).await.map_err(ImportError::from) {
+            // A statement has waited too long, and released the hold.
+            Err(ImportError::Superseded) => Ok(false),
+            done => done.map(|_| true),
+        }
+    }
+
+    async fn record_definers(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let mut definers = Vec::new();
+        for database in &tracker.job.settings.databases {
+            for kind in [ObjectKind::Trigger, ObjectKind::Event] {
+                for (name, _) in self.origin.objects(database, kind).await? {
+                    let object = self.origin.object(kind, &name).await?;
+                    definers.extend(object.definer().map(|(clause, _)| (name, clause.to_owned())));
+                }
+            }
+        }
+        tracker.job.switch.definers = definers;
+        tracker.save().await
+    }
+}
+
+/// What the held part of a switch works with.
+struct Finish<'f> {
+    /// The origin's primary.
+    primary: &'f mut Server,
+    /// The target's binlog.
+    next_log: &'f mut Log,
+    /// Whether the origin becomes read-only.
+    locks_out: bool,
+    /// The triggers that the target gets.
+    triggers: &'f [Object],
+}
+
+/// Refuses a switch that would lose something, unless the operator may and does accept that.
+fn check_ready(tracker: &Tracker, force: bool) -> Result<()> {
+    let job = &tracker.job;
+    let mut objects = job.left_out.iter().filter(|it| !["account", "grant"].contains(&&*it.kind));
+    let reason = if job.checkpoint.is_suspect {
+        "the copy must be verified again first; retry when that has ended".to_owned()
+    } else if let Some(trigger) = objects.clone().find(|it| it.kind == "trigger") {
+        format!("trigger {} is left out; change or drop it on the old server", trigger.name)
+    } else if force {
+        return Ok(());
+    } else if let Some(object) = objects.next() {
+        format!("{} {} is left out; change or drop it, or pass --force", object.kind, object.name)
+    } else if let Some(rows) = job.verification.as_ref().map(|it| it.differing).filter(|it| *it > 0)
+    {
+        format!("{rows} rows differ; run `shardline import verify --repair`, or pass --force")
+    } else if job.origin == Side::Source && job.settings.was_read_only {
+        "the source is read-only, so it may be a replica whose primary still takes writes; stop \
+         those writes, wait for the replica, and pass --force"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(ImportError::Blocked(reason))
+}
+
+/// Whether clients may still write to the old server directly.
+async fn needs_read_only(
+    source: &mut Server,
+    choice: OldServer,
+    tracker: &Tracker,
+) -> Result<bool> {
+    if choice == OldServer::Unchanged || source.value("SELECT @@global.read_only + 0").await? == "1"
+    {
+        return Ok(false);
+    }
+    let passed = rehearsal::report(&tracker.importer.catalog(), tracker.job.id).passed_unix_s;
+    let databases = tracker.job.settings.databases.iter().map(utf8_literal);
+    let others = format!(
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE db IN ({}) AND user <> {}",
+        databases.collect::<Vec<_>>().join(", "),
+        utf8_literal(&tracker.job.settings.source.user)
+    );
+    Ok(choice == OldServer::ReadOnly
+        || passed.is_none_or(|passed| passed + PASSED_WITHIN_S < unix_s())
+        || source.value(&others).await? != "0")
+}
+
+async fn make_read_only(source: &mut Server, tracker: &mut Tracker) -> Result<()> {
+    match source.run("SET lock_wait_timeout = 1; SET GLOBAL read_only = 1").await {
+        Err(error) if error.is_rejection() => {
+            tracker.job.switch.made_read_only = false;
+            Err(ImportError::Blocked(format!(
+                "clients may still write to the old server, and it cannot be made read-only \
+                 ({error}); point them at Shardline, set read_only yourself, or pass \
+                 --old-server unchanged"
+            )))
+        }
+        done => done,
+    }
+}
+
+async fn enable_binlog(tracker: &mut Tracker) -> Result<()> {
+    if tracker.job.settings.runs_to_end {
+        return Ok(());
+    }
+    tracker.job.switch.enabled_binlog |= !tracker.importer.meta.catalog().has_binlog();
+    tracker.save().await?;
+    let enabled = tracker.importer.host.set_binlog(true).await;
+    enabled
+        .map_err(|why| ImportError::Blocked(why).during("enable the cluster binlog for a rollback"))
+}
+
+/// Disables the origin's events, which no hold can stop.
+async fn pause_events(origin: &mut Server, tracker: &mut Tracker) -> Result<()> {
+    for database in tracker.job.settings.databases.clone() {
+        let events = origin.objects(&database, ObjectKind::Event).await?;
+        let enabled = events.into_iter().filter(|(_, status)| status == "ENABLED");
+        tracker.job.switch.paused_events.extend(enabled.map(|(name, _)| name));
+    }
+    tracker.save().await?;
+    for event in &tracker.job.switch.paused_events {
+        origin.set_event(event, "DISABLE").await?;
+    }
+    Ok(())
+}
+
+/// Holds new statements, and returns the held route with its version.
+async fn hold(tracker: &Tracker) -> Result<(ImportRoute, Epoch)> {
+    let (route, version) = tracker.route().await?.ok_or(ImportError::Superseded)?;
+    let held = ImportRoute { is_held: true, ..route };
+    let since = tracker.importer.meta.propose(held.put(Some(version))).await?.epoch;
+    Ok((held, since))
+}

@@ -1,0 +1,181 @@
+//! Reads table definitions from a server, and creates the origin's tables on the target.
+
+use crate::{
+    dialect::Dialect,
+    error::{ImportError, Result},
+    job::Name,
+    server::Server,
+    shape::Shape,
+};
+use shardline_binlog::Family;
+use shardline_ddl::information_schema::{self, Definition};
+use shardline_model::{catalog::Catalog, details::ReferentialAction, sql::quote_identifier};
+use shardline_router::utf8_literal;
+use std::collections::BTreeSet;
+
+/// The database or the table does not exist, or the name is a view's.
+pub(crate) const MISSING: [u16; 3] = [1049, 1146, 1347];
+
+/// An entry of `information_schema.TABLES`.
+#[derive(Clone, Debug)]
+pub(crate) struct Listed {
+    pub(crate) name: Name,
+    pub(crate) table_type: String,
+    pub(crate) engine: String,
+    /// The estimated number of rows.
+    pub(crate) rows: u64,
+    /// The size of its rows and indexes.
+    pub(crate) bytes: u64,
+    /// The next AUTO_INCREMENT value.
+    pub(crate) next_id: Option<u64>,
+}
+
+impl Listed {
+    pub(crate) fn is_table(&self) -> bool {
+        matches!(&*self.table_type, "BASE TABLE" | "SYSTEM VERSIONED")
+    }
+}
+
+impl Server {
+    /// Lists the tables, views and sequences of a database, or the one named `only`.
+    pub(crate) async fn listed(
+        &mut self,
+        database: &str,
+        only: Option<&str>,
+    ) -> Result<Vec<Listed>> {
+        let and = only.map(|name| format!(" AND table_name = {}", utf8_literal(name)));
+        let sql = format!(
+            "SELECT table_name, table_type, engine, table_rows, data_length + index_length, \
+             auto_increment FROM information_schema.tables WHERE table_schema = {}{}",
+            utf8_literal(database),
+            and.unwrap_or_default()
+        );
+        let rows = self.texts(&sql).await?.into_iter();
+        let listed = rows.map(|[name, table_type, engine, rows, bytes, next_id]| Listed {
+            name: Name(database.to_owned(), name),
+            table_type,
+            engine,
+            rows: rows.parse().unwrap_or(0),
+            bytes: bytes.parse().unwrap_or(0),
+            next_id: next_id.parse().ok(),
+        });
+        Ok(listed.filter(|it| only.is_none_or(|name| it.name.1 == name)).collect())
+    }
+
+    /// Lists the base tables of these databases, by name.
+    pub(crate) async fn tables(&mut self, databases: &[String]) -> Result<Vec<Listed>> {
+        let mut all = Vec::new();
+        for database in databases {
+            all.extend(self.listed(database, None).await?.into_iter().filter(Listed::is_table));
+        }
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(all)
+    }
+
+    /// Returns the `CREATE TABLE` of a base table; `None` if there is none of this name.
+    pub(crate) async fn create_table(&mut self, name: &Name) -> Result<Option<String>> {
+        match self.texts(&format!("SHOW CREATE TABLE {}", name.quoted())).await {
+            Ok(mut rows) => {
+                let is_table =
+                    |sql: &String| sql.starts_with("CREATE TABLE") && !sql.ends_with("SEQUENCE=1");
+                Ok(rows.pop().map(|[_, sql]| sql).filter(is_table))
+            }
+            Err(error) if error.code().is_some_and(|code| MISSING.contains(&code)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) async fn definition(&mut self, name: &Name) -> Result<Option<Definition>> {
+        let columns = self.rows(&information_schema::columns_sql(&name.0, &name.1)).await?;
+        let keys = self.rows(&information_schema::unique_keys_sql(&name.0, &name.1)).await?;
+        Ok(information_schema::definition(columns, keys))
+    }
+
+    /// Reads the shape of a table that must exist.
+    pub(crate) async fn shape(&mut self, name: &Name, catalog: Option<&Catalog>) -> Result<Shape> {
+        let blocked = |why: String| ImportError::Blocked(format!("cannot import {name}: {why}"));
+        let definition =
+            self.definition(name).await?.ok_or_else(|| blocked("it was dropped".into()))?;
+        Shape::new(name.clone(), &definition, catalog).map_err(|why| blocked(why.to_string()))
+    }
+
+    pub(crate) async fn dialect(&mut self) -> Result<Dialect> {
+        let mut names =
+            self.texts("SELECT collation_name FROM information_schema.collations").await?;
+        if self.family() == Family::Mariadb
+            && names.iter().any(|[name]| name.starts_with("uca1400"))
+        {
+            let sql = "SELECT full_collation_name \
+                       FROM information_schema.collation_character_set_applicability";
+            names = self.texts(sql).await?;
+        }
+        let collations = names.into_iter().map(|[name]| name).collect();
+        Ok(Dialect { family: self.family(), collations })
+    }
+}
+
+/// Gives the target a database with the origin's defaults, if the origin has it.
+pub(crate) async fn define_database(
+    (origin, target): (&mut Server, &mut Server),
+    dialect: &Dialect,
+    database: &str,
+) -> Result<()> {
+    let collation = origin.value(&information_schema::collation_sql(database)).await?;
+    let own = target.value(&information_schema::collation_sql(database)).await?;
+    let wanted = dialect.collation(&collation).unwrap_or(&collation);
+    if collation.is_empty() || own == wanted {
+        return Ok(());
+    }
+    let verb = if own.is_empty() { "CREATE" } else { "ALTER" };
+    let [name, wanted] = [database, wanted].map(quote_identifier);
+    target.run(format!("{verb} DATABASE {name} COLLATE {wanted}")).await
+}
+
+/// Replaces a table of the target by an empty one with the origin's definition. Returns false if
+/// the origin has no such table.
+pub(crate) async fn define_table(
+    (origin, target): (&mut Server, &mut Server),
+    dialect: &Dialect,
+    name: &Name,
+) -> Result<bool> {
+    let create = origin.create_table(name).await?;
+    if create.is_some() {
+        // Keep the old copy for as long as the new one is impossible.
+        origin.shape(name, None).await?;
+    }
+    if target.create_table(name).await?.is_some() {
+        target.run(format!("DROP TABLE {}", name.quoted())).await?;
+    }
+    let Some(create) = create else { return Ok(false) };
+    target.use_database(&name.0).await?;
+    let created = target.run(dialect.adapt(&create, "")).await;
+    created.map(|()| true).map_err(|error| error.during(format!("create table {name}")))
+}
+
+/// The tables whose rows a change of `parent` can change without a binlog event.
+fn cascading_children(catalog: &Catalog, parent: &Name) -> Vec<Name> {
+    let children = catalog.table(&parent.0, &parent.1).map(|table| catalog.children_of(table));
+    let children = children
+        .into_iter()
+        .flatten()
+        .filter(|(_, key)| [key.on_delete, key.on_update] != [ReferentialAction::Restrict; 2]);
+    children.map(|(child, _)| Name(child.database.clone(), child.name.clone())).collect()
+}
+
+/// Returns `tables` and the tables that their changes cascade to, parents first. A cascade then
+/// either happened before its child rows were copied, or finds its parent row when it is replayed.
+pub(crate) fn copy_order(catalog: &Catalog, databases: &[String], tables: &[Name]) -> Vec<Name> {
+    let (mut seen, mut order) = (BTreeSet::new(), Vec::new());
+    let mut stack: Vec<(Name, bool)> = tables.iter().map(|name| (name.clone(), false)).collect();
+    while let Some((name, has_children_listed)) = stack.pop() {
+        if has_children_listed {
+            order.push(name);
+        } else if databases.contains(&name.0) && seen.insert(name.clone()) {
+            let children = cascading_children(catalog, &name);
+            stack.push((name, true));
+            stack.extend(children.into_iter().map(|child| (child, false)));
+        }
+    }
+    order.reverse();
+    order
+}

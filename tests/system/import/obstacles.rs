@@ -1,0 +1,106 @@
+//! What the check reports, and imports whose application never uses the proxy.
+
+use super::{cluster, fill};
+use anyhow::{Result, ensure};
+use shardline_tests::{
+    import::{Source, compare},
+    sql,
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_names_each_obstacle_and_changes_nothing() -> Result<()> {
+    let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+    let (arguments, mut root) = (source.arguments("shop"), cluster.connect().await?);
+    let has_all = |shown: &str, expected: &[&str]| {
+        let missing: Vec<_> = expected.iter().filter(|text| !shown.contains(**text)).collect();
+        ensure!(missing.is_empty(), "{missing:?} is not in:\n{shown}");
+        Ok(())
+    };
+    has_all(&import.ends_with(5, &format!("check {arguments}")).await?, &["has no database shop"])?;
+    has_all(
+        &import.ends_with(5, &format!("check {arguments} --database other")).await?,
+        &["GRANT SELECT, SHOW VIEW, TRIGGER, EVENT, EXECUTE ON `other`.*"],
+    )?;
+    has_all(
+        &import.ends_with(4, &format!("check {}", arguments.replace("migrator", "nobody"))).await?,
+        &["nobody"],
+    )?;
+    has_all(
+        &import.ends_with(3, &format!("check {arguments} --database mysql")).await?,
+        &["system database"],
+    )?;
+    source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.keyless (a INT UNIQUE)",
+            "CREATE TABLE shop.big_without_id (a INT PRIMARY KEY)",
+            "CREATE TABLE shop.old (a INT PRIMARY KEY) ENGINE = MyISAM",
+            "SET GLOBAL binlog_row_image = MINIMAL, GLOBAL binlog_expire_logs_seconds = 600",
+            "REVOKE REPLICATION SLAVE ON *.* FROM migrator",
+        ])
+        .await?;
+    let expected = [
+        "obstacle: shop.keyless cannot be imported: it has no primary key",
+        "obstacle: shop.big_without_id cannot have its rule",
+        "obstacle: The source has binlog_row_image='MINIMAL'",
+        "obstacle: The binlog cannot be read",
+        "warning: shop.old uses MyISAM",
+        "warning: The source keeps its binlog for 600 s",
+    ];
+    has_all(&import.ends_with(5, &format!("check {arguments}")).await?, &expected)?;
+    import.ends_with(5, &format!("start {arguments} --yes -o json")).await?;
+    ensure!(sql::error_of(&mut root, "USE shop").await? == 1049);
+    has_all(&import.ends_with(0, "status").await?, &["No imports"])?;
+    import.ends_with(1, "cutover 1 --yes").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_server_becomes_read_only_for_clients_that_still_use_it() -> Result<()> {
+    let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+    fill(&source).await?;
+    let (start, mut root) =
+        (format!("start {} --yes", source.arguments("shop")), cluster.connect().await?);
+    let view = import.json(&start).await?;
+    ensure!(view["notes"].to_string().contains("The objects of owner have no definer"), "{view}");
+    import.ends_with(5, &start).await?;
+    ensure!(import.ends_with(1, "cutover 1 --yes").await?.contains("cannot be made read-only"));
+    let mut old = source.server.connect().await?;
+    let status = "SELECT status FROM information_schema.events WHERE event_schema = 'shop'";
+    import.ends_with(0, "cancel 1 --yes").await?;
+    ensure!(sql::value(&mut old, status).await? == "ENABLED");
+    ensure!(sql::error_of(&mut root, "USE shop").await? == 1049);
+
+    let privileges = if source.is_mysql {
+        "SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN"
+    } else {
+        "READ_ONLY ADMIN"
+    };
+    source.run(&[format!("GRANT {privileges} ON *.* TO migrator")]).await?;
+    let options = source.server.options().user(Some("app")).pass(Some("app secret"));
+    let (mut app, insert) =
+        (sql::connect(options).await?, "INSERT INTO shop.ticket (v) VALUES (1)");
+    import.ends_with(0, &start).await?;
+    ensure!(import.json("cutover 2 --yes").await?["made_read_only"] == true);
+    ensure!(sql::error_of(&mut app, insert).await? == 1290);
+    sql::run(&mut root, &[insert]).await?;
+    ensure!(import.json("rollback 2 --yes").await?["made_read_only"] == false);
+    sql::run(&mut app, &[insert]).await?;
+    ensure!(sql::value(&mut app, "SELECT COUNT(*) FROM shop.ticket").await? == "2");
+    import.ends_with(0, "cancel 2 --yes").await?;
+
+    // Every insert that the old server has acknowledged must arrive.
+    let writer = tokio::spawn(async move {
+        for _ in 0..50_000 {
+            if let Err(error) = sql::run(&mut app, &[insert]).await {
+                return format!("{error:#}");
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+        String::new()
+    });
+    ensure!(
+        import.json(&format!("{start} --advise --until finished")).await?["state"] == "finished"
+    );
+    ensure!(writer.await?.contains("1290"));
+    compare(&mut old, &mut root, "shop").await.map(drop)
+}

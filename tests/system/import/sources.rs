@@ -1,0 +1,161 @@
+//! Other kinds of source: MySQL, a replica behind TLS, and another cluster.
+
+use super::{cluster, every_type_rows, fill};
+use crate::operations::ends_with;
+use anyhow::{Result, ensure};
+use shardline_local::certificates::CertificateAuthority;
+use shardline_tests::{
+    UpCluster,
+    folder::Folder,
+    import::{
+        ImportCommand, Source,
+        checker::{self, Checker},
+        compare,
+    },
+    replica::run_tool,
+    server, sql, wait,
+};
+use std::{fs, process::Stdio, time::Duration};
+
+/// Cuts over, rolls back, cuts over and finishes under checking clients.
+async fn switch_back_and_forth(
+    cluster: &UpCluster,
+    import: &ImportCommand,
+    source: &Source,
+) -> Result<()> {
+    let options = cluster.options().user(Some("app")).pass(Some("app secret"));
+    let (mut checker, mut root) = (Checker::start(vec![options], "shop"), cluster.connect().await?);
+    for (round, step) in
+        ["cutover 1 --old-server unchanged", "rollback 1", "cutover 1 --old-server unchanged"]
+            .iter()
+            .enumerate()
+    {
+        checker.wait_for(15).await?;
+        sql::run(&mut root, &["SET sql_mode = ''", &every_type_rows(&round.to_string())]).await?;
+        import.ends_with(0, "verify 1").await?;
+        import.ends_with(0, &format!("{step} --yes")).await?;
+    }
+    let outcome = checker.end().await?;
+    ensure!(outcome.failures.is_empty(), "{outcome:?}");
+    import.ends_with(0, "finish 1 --yes").await?;
+    compare(&mut source.server.connect().await?, &mut root, "shop").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_is_imported_into_mariadb_shards() -> Result<()> {
+    let source = Source::start_of(
+        server::mysql_programs()?,
+        "shop",
+        500,
+        vec!["--collation-server=utf8mb4_0900_ai_ci".into()],
+    );
+    let (source, (cluster, import)) = tokio::try_join!(source, cluster(2))?;
+    fill(&source).await?;
+    let shown = import
+        .ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop")))
+        .await?;
+    ensure!(
+        shown.contains("0 differ, 0 repaired")
+            && shown.lines().all(|it| !it.starts_with("left out") || it.contains("administrator")),
+        "{shown}"
+    );
+    // This client asks for MariaDB's column definitions, which MySQL does not send.
+    let login = (cluster.sql_port(), "root", "");
+    let output =
+        run_tool("mariadb", login, &["-N", "-e", "SELECT COUNT(*) FROM shop.big"], Stdio::null())
+            .await?;
+    ensure!(output == b"900\n");
+    switch_back_and_forth(&cluster, &import, &source).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_is_read_over_tls_while_its_primary_serves() -> Result<()> {
+    let folder = Folder::new()?;
+    let failed = |failure: shardline_admin::exit::Failure| anyhow::anyhow!(failure.message);
+    let (authority, other) = (
+        CertificateAuthority::generate().map_err(failed)?,
+        CertificateAuthority::generate().map_err(failed)?,
+    );
+    let own = authority.sign(&["127.0.0.1".to_owned()]).map_err(failed)?;
+    let files = [
+        ("ca", &authority.certificate),
+        ("other", &other.certificate),
+        ("cert", &own.certificate),
+        ("key", &own.key),
+    ];
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    files.iter().try_for_each(|(name, pem)| fs::write(path(name), pem))?;
+    let tls = vec![format!("--ssl-cert={}", path("cert")), format!("--ssl-key={}", path("key"))];
+    let follows = [&tls[..], &["--log-slave-updates".into(), "--read-only".into()]].concat();
+    let start =
+        async |id, options| Source::start_of(server::programs()?, "shop", id, options).await;
+    let (primary, replica, (cluster, import)) =
+        tokio::try_join!(start(500, tls), start(501, follows), cluster(2))?;
+    let account = server::account();
+    let change = format!(
+        "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = '{}', MASTER_PASSWORD = '{}', MASTER_SSL = 0",
+        primary.server.port(),
+        account.user,
+        account.password
+    );
+    replica.run(&[&*change, "START SLAVE"]).await?;
+    fill(&primary).await?;
+    primary
+        .run(&["ALTER USER migrator REQUIRE SSL", "CREATE TABLE shop.last (a INT PRIMARY KEY)"])
+        .await?;
+    wait::until("the replica has the schema", Duration::from_secs(60), || {
+        replica.run(&["SELECT * FROM shop.last"])
+    })
+    .await?;
+    let start = format!(
+        "start {} --primary {} --accounts --yes",
+        replica.arguments("shop"),
+        primary.address()
+    );
+    import.ends_with(4, &start).await?;
+    import.ends_with(4, &format!("{start} --tls-ca {}", path("other"))).await?;
+    import.ends_with(0, &format!("{start} --tls-ca {}", path("ca"))).await?;
+    switch_back_and_forth(&cluster, &import, &primary).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_cluster_follows_and_takes_over() -> Result<()> {
+    let ((mut first, _), (second, import)) = tokio::try_join!(cluster(2), cluster(1))?;
+    let (mut near, mut far) = (first.connect().await?, second.connect().await?);
+    let statements = [
+        "CREATE USER follower IDENTIFIED BY 'far'",
+        "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO follower",
+        "GRANT SELECT, SHOW VIEW, TRIGGER, EVENT, EXECUTE ON shop.* TO follower",
+        "CREATE DATABASE shop",
+        "USE shop",
+    ];
+    sql::run(&mut near, &statements).await?;
+    checker::create_tables(&mut near).await?;
+    let file = first.dir().with_file_name("password");
+    fs::write(&file, "far")?;
+    let start = format!(
+        "start --from 127.0.0.1:{} --user follower --password-file {} --database shop --follow-only --yes",
+        first.sql_port(),
+        file.display()
+    );
+    ensure!(import.ends_with(5, &start).await?.contains("cdc enable"));
+    ends_with(&first, 0, &["cdc", "enable"]).await?;
+    let mut checker = Checker::start(vec![first.options()], "shop");
+    import.ends_with(0, &start).await?;
+    sql::run(&mut near, &["ALTER TABLE checked_note ADD KEY (entry, id)"]).await?;
+    for _ in 0..5 {
+        checker.wait_for(5).await?;
+        ensure!(
+            sql::value(&mut far, "SELECT SUM(balance) FROM shop.checked_account").await? == "0"
+        );
+    }
+    let write = "UPDATE shop.checked_account SET balance = 1";
+    ensure!(sql::error_of(&mut far, write).await? == 1290);
+    ensure!(sql::error_of(&mut far, "DROP TABLE shop.checked_note").await? == 1290);
+    checker.end().await?;
+    import.ends_with(0, "verify 1").await?;
+    compare(&mut near, &mut far, "shop").await?;
+    first.stop().await?;
+    ensure!(import.json("cutover 1 --old-server lost --yes").await?["state"] == "finished");
+    sql::run(&mut far, &[write]).await
+}
