@@ -9,6 +9,7 @@ use shardline_binlog::{
 use std::time::Duration;
 
 const BINLOG_DUMP_GTID: u8 = 0x1e;
+const SEMISYNC_MAGIC: u8 = 0xef;
 const NON_BLOCKING: u16 = 1;
 /// The value of `@mariadb_slave_capability` from which a reader understands GTID events.
 const KNOWS_GTIDS: u64 = 4;
@@ -35,6 +36,9 @@ pub struct Request {
     pub heartbeat: Option<Duration>,
     /// Whether it understands MariaDB's own event types.
     pub knows_mariadb: bool,
+    /// Whether it expects the header of semisynchronous replication. A MySQL replica does if its
+    /// source has the plugin, even disabled.
+    pub is_semisynchronous: bool,
 }
 
 impl Request {
@@ -75,7 +79,15 @@ impl Request {
             heartbeat: heartbeat.map(Duration::from_nanos),
             knows_mariadb: variable("mariadb_slave_capability").and_then(number)
                 >= Some(KNOWS_GTIDS),
+            is_semisynchronous: ["rpl_semi_sync_replica", "rpl_semi_sync_slave"]
+                .iter()
+                .any(|name| variable(name).and_then(number) > Some(0)),
         })
+    }
+
+    /// Returns the bytes that precede each event in its packet. No acknowledgement is requested.
+    pub fn event_prefix(&self) -> &'static [u8] {
+        if self.is_semisynchronous { &[0, SEMISYNC_MAGIC, 0] } else { &[0] }
     }
 }
 

@@ -140,12 +140,13 @@ pub(crate) async fn serve_replica(
             .map(|(_, it)| it.plain_text().into_owned())
     };
     let request = Request::decode(packet, variable).map_err(fatal)?;
+    let prefix = request.event_prefix();
     let mut dump = exec.shared.binlog.dump(request).map_err(fatal)?;
     exec.registration.begin("Binlog Dump", b"", now);
     while let Some(events) = exec.await_interruptibly(dump.next()).await?.map_err(fatal)? {
         for event in events {
             exec.client.connection.queue_with(|out| {
-                out.extend_from_slice(&[0]);
+                out.extend_from_slice(prefix);
                 out.extend_from_slice(&event);
             });
         }
