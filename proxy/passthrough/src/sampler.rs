@@ -5,6 +5,7 @@ use shardline_model::import::ImportRoute;
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 /// Maximum number of samples that wait; later ones are dropped.
@@ -13,6 +14,9 @@ const QUEUED_MAX: usize = 256;
 pub const BYTES_MAX: usize = 64 << 10;
 /// Maximum number of digests that are counted. The counts then start again.
 const DIGESTS_MAX: usize = 10_000;
+/// The counts also start again after this long, so a rare statement gets another chance if its
+/// sample was dropped.
+const COUNTS_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// A statement to rehearse.
 #[derive(Clone, Debug)]
@@ -44,13 +48,13 @@ pub struct Sampled {
 #[derive(Debug, Default)]
 pub struct Sampler(Mutex<(Sampled, Executions)>);
 
-/// The number of executions, by import and digest.
-type Executions = HashMap<(u32, u64), u64>;
+/// The number of executions, by import and digest, and when the counting began.
+type Executions = (HashMap<(u32, u64), u64>, Option<Instant>);
 
 impl Sampler {
     /// Counts a statement, and returns whether to sample it. The first of each digest is sampled.
     pub fn count(&self, route: &ImportRoute, digest: u64) -> bool {
-        let (sampled, digests) = &mut *self.0.lock();
+        let (sampled, (digests, _)) = &mut *self.0.lock();
         *sampled.counts.entry(route.id).or_default() += 1;
         if sampled.samples.len() >= QUEUED_MAX {
             return false;
@@ -71,6 +75,10 @@ impl Sampler {
 
     /// Takes the counts and the samples.
     pub fn take(&self) -> Sampled {
-        std::mem::take(&mut self.0.lock().0)
+        let (sampled, executions) = &mut *self.0.lock();
+        if executions.1.get_or_insert_with(Instant::now).elapsed() > COUNTS_AGE_MAX {
+            *executions = Executions::default();
+        }
+        std::mem::take(sampled)
     }
 }

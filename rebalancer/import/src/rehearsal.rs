@@ -194,7 +194,9 @@ impl Rehearsal {
         route: &ImportRoute,
         sample: &Sample,
     ) -> Result<RehearsedDigest> {
-        let shards = importer.host.shards_reached(sample.database.as_deref(), &sample.sql);
+        // With any other default database, the statement has qualified its names.
+        let database = sample.database.as_deref().filter(|it| route.has(it));
+        let shards = importer.host.shards_reached(database, &sample.sql);
         let mut result = RehearsedDigest {
             digest: job::shortened(sample.digest.to_string()),
             is_write: sample.is_write,
@@ -216,7 +218,6 @@ impl Rehearsal {
             }
         };
         for server in sessions.iter_mut() {
-            let database = sample.database.as_ref().filter(|it| route.has(it));
             server.use_database(database.unwrap_or(&route.databases[0])).await?;
             server
                 .run(format!("SET sql_mode = {}", sample.sql_mode.as_deref().unwrap_or("DEFAULT")))

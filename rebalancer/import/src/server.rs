@@ -134,7 +134,13 @@ impl Address {
 
     /// Opens a session with the server's defaults.
     pub(crate) async fn open_plain(&self) -> Result<Server> {
-        let connection = Connection::open(&self.endpoint).await.map_err(|it| self.failed(it))?;
+        let failed = |error| match self.side {
+            Side::Source => {
+                self.failed(error).during(format!("log in as {}", self.endpoint.options.user))
+            }
+            Side::Cluster => self.failed(error),
+        };
+        let connection = Connection::open(&self.endpoint).await.map_err(failed)?;
         let mut server = Server { connection, name: self.name.clone(), side: self.side };
         server.run("SET NAMES utf8mb4").await?;
         if self.side == Side::Cluster {
