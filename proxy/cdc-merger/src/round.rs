@@ -137,7 +137,8 @@ impl Merger {
             let begun = Instant::now();
             self.round().await?;
             let is_purging = self.purge().await?;
-            tokio::time::sleep_until(begun + ROUND).await;
+            // The thread is the merger's own. Its runtime would wake up for each event that arrives.
+            std::thread::sleep(ROUND.saturating_sub(begun.elapsed()));
             if !is_purging && self.order.oldest_pending().is_none() {
                 tokio::time::timeout(IDLE_ROUND, self.activity()).await.unwrap_or(Ok(()))?;
             }
