@@ -89,7 +89,8 @@ impl Replica {
         let source = format!(
             "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'replica', \
              MASTER_PASSWORD = 'follow', MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 1, MASTER_SSL = {}",
-            u8::from(server::is_mysql())
+            // MySQL 8.4 gives up after 10 attempts by default.
+            if server::is_mysql() { "1, MASTER_RETRY_COUNT = 600" } else { "0" }
         );
         sql::run(&mut connection, &[worded(&source)]).await?;
         if !by_gtid {

@@ -109,7 +109,7 @@ async fn a_replica_gets_every_write_and_schema_change_once() -> Result<()> {
     for query in [
         "SELECT DISTINCT table_name, index_name FROM information_schema.statistics \
          WHERE table_schema = 'd' AND non_unique = 0 ORDER BY 1, 2",
-        "SELECT routine_name FROM information_schema.routines WHERE routine_schema = 'd'",
+        "SELECT routine_name, definer FROM information_schema.routines WHERE routine_schema = 'd'",
         "SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = 'd'",
         "SELECT column_default FROM information_schema.columns WHERE table_name = 'quoted' AND column_name = 'c'",
         "SELECT schema_name FROM information_schema.schemata WHERE schema_name IN ('other', '_shardline')",
@@ -118,6 +118,8 @@ async fn a_replica_gets_every_write_and_schema_change_once() -> Result<()> {
             (sql::rows(&mut client, query).await?, sql::rows(&mut own, query).await?);
         ensure!(expected == found, "{query}: {expected:?}, on the replica {found:?}");
     }
+    let definer = "SELECT definer FROM information_schema.views WHERE table_name = 'mails'";
+    ensure!(sql::value(&mut own, definer).await? == "root@%");
 
     // A change with a shadow table appears at its cutover, and its revert as the inverse.
     sql::run(&mut client, &["ALTER TABLE alike ADD late INT DEFAULT 1, LOCK=NONE ASYNC"]).await?;

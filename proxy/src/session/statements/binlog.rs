@@ -15,6 +15,7 @@ use crate::{
     session::Session,
 };
 use shardline_cdc::{CdcError, dump::request::Request, identity, status::CATCH_UP_MAX, variables};
+use shardline_ddl::logged::with_definer;
 use shardline_model::{binlog::Logged, catalog::Shard, privileges::Privileges};
 use shardline_wire::{OkPacket, command::code, response};
 use std::{sync::Arc, time::Instant};
@@ -110,7 +111,8 @@ pub(crate) async fn show_variables(
 
 /// Writes a statement that has changed a routine, trigger or event.
 pub(super) async fn log(session: &Session, sql: &[u8]) -> Result<(), Failure> {
-    let logged = Logged::Statement { sql: sql.to_vec(), user: session.current_user().to_owned() };
+    let user = session.current_user().to_owned();
+    let logged = Logged::Statement { sql: with_definer(sql, session.exec.mode, &user), user };
     let (binlog, settings) = (&session.exec.shared.binlog, of_state(&session.exec.state));
     binlog.log(identity::new_id(), &logged, &settings, Vec::new()).await.map_err(|error| {
         let reason =
