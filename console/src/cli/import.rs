@@ -218,7 +218,7 @@ async fn watch(
     output: Output,
 ) -> Result<ImportView, Failure> {
     let (id, began) = (view.id, Instant::now());
-    let (mut shown, mut healthy_at) = (None::<(State, Instant)>, began);
+    let (mut shown, mut healthy_at) = (None::<(State, Instant, String)>, began);
     let again = format!("the import continues; see `shardline import watch {id}`");
     while !wait.no_wait && !needs_operator(&view) {
         if wait.timeout_s.is_some_and(|seconds| began.elapsed().as_secs() >= seconds) {
@@ -228,11 +228,13 @@ async fn watch(
             )
             .hint(again));
         }
-        let is_due = shown
-            .is_none_or(|(state, at)| state != view.state || at.elapsed() >= PROGRESS_INTERVAL);
+        let line = show::progress(&view);
+        let is_due = shown.as_ref().is_none_or(|(state, at, last)| {
+            *state != view.state || (at.elapsed() >= PROGRESS_INTERVAL && *last != line)
+        });
         if is_due && output != Output::Json {
-            eprintln!("{}", show::progress(&view));
-            shown = Some((view.state, Instant::now()));
+            eprintln!("{line}");
+            shown = Some((view.state, Instant::now(), line));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         let trouble = match client.get(&format!("{PATH}/{id}")).await {

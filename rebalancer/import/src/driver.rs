@@ -161,6 +161,7 @@ async fn advance(tracker: &mut Tracker) -> Result<()> {
     let mut link = Link::open(tracker).await?;
     if tracker.job.state == State::Preparing {
         link.prepare(tracker).await?;
+        tracker.job.problem = None;
     }
     if tracker.job.state == State::Copying {
         link.copy_all(tracker).await?;

@@ -7,7 +7,7 @@
 use crate::{
     dialect::{self, Dialect},
     error::Result,
-    job::{Job, Name, ObjectKind},
+    job::{Job, LeftOut, Name, ObjectKind},
     server::Server,
 };
 use shardline_model::{catalog::Catalog, import::Side, sql::quote_string};
@@ -175,8 +175,23 @@ pub(crate) struct Pair<'p> {
     pub(crate) dialect: &'p Dialect,
 }
 
-/// Makes the target's objects of these kinds equal to the origin's. Those that it rejects are
-/// recorded as left out.
+/// Returns the objects that a forced cutover has left on the old server, if that is the `target`.
+pub(crate) async fn left_behind(target: &mut Server, job: &Job) -> Result<Vec<LeftOut>> {
+    let mut found = Vec::new();
+    for kind in KINDS.into_iter().filter(|_| job.origin == Side::Cluster) {
+        let listed = Vec::from_iter(job.left_out.iter().filter(|it| it.kind == kind.word()));
+        for database in job.settings.databases.iter().filter(|_| !listed.is_empty()) {
+            for (name, _) in target.objects(database, kind).await? {
+                let entry = listed.iter().find(|it| it.name == name.to_string());
+                found.extend(entry.map(|it| LeftOut::clone(it)));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Makes the target's objects of these kinds equal to the origin's, but keeps those that were
+/// [`left_behind`]. Those that it rejects are recorded as left out.
 pub(crate) async fn sync(
     pair: Pair<'_>,
     kinds: &[ObjectKind],
@@ -184,12 +199,17 @@ pub(crate) async fn sync(
     catalog: &Catalog,
 ) -> Result<()> {
     let Pair { origin, target, dialect } = pair;
-    let mut missing = Vec::new();
+    let (mut missing, mut kept) = (Vec::new(), left_behind(target, job).await?);
     let has_triggers = target.side == Side::Cluster;
     for &kind in kinds.iter().filter(|kind| has_triggers || **kind != ObjectKind::Trigger) {
         for database in job.settings.databases.clone() {
             let wanted = origin.objects(&database, kind).await?;
-            let present = target.objects(&database, kind).await?;
+            let is = |entry: &LeftOut, name: &Name| {
+                entry.kind == kind.word() && entry.name == name.to_string()
+            };
+            kept.retain(|entry| !wanted.iter().any(|(name, _)| is(entry, name)));
+            let mut present = target.objects(&database, kind).await?;
+            present.retain(|(name, _)| !kept.iter().any(|entry| is(entry, name)));
             let outdated = outdated(kind, [&wanted, &present], &job.checkpoint.stale);
             for (name, _) in present.iter().filter(|(name, _)| outdated.contains(name)) {
                 target.drop_object(kind, name).await?;
@@ -222,7 +242,7 @@ pub(crate) async fn sync(
             break;
         }
     }
-    job.left_out.retain(|it| kinds.iter().all(|kind| kind.word() != it.kind));
+    job.left_out.retain(|it| kept.contains(it) || kinds.iter().all(|kind| kind.word() != it.kind));
     for (kind, name, reason) in missing {
         job.leave_out(kind.word(), name.to_string(), reason);
     }

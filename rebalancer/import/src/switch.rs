@@ -8,7 +8,7 @@ mod counters;
 
 use crate::{
     error::{ImportError, Result},
-    job::{Checkpoint, ObjectKind, OldServer, State},
+    job::{Checkpoint, LeftOut, ObjectKind, OldServer, State},
     link::Link,
     objects::{self, Object},
     rehearsal,
@@ -129,7 +129,7 @@ impl Link {
         let (deadline, is_cutover) =
             (Instant::now() + SWITCH_MAX, self.origin.side == Side::Source);
         self.close_in(tracker, LAG_MAX, deadline).await?;
-        check_ready(tracker, force)?;
+        check_ready(tracker, force, &objects::left_behind(&mut self.target, &tracker.job).await?)?;
         let mut primary = self.sides.writer(self.origin.side).open().await?;
         let locks_out = is_cutover && needs_read_only(&mut primary, old_server, tracker).await?;
         if is_cutover {
@@ -196,7 +196,7 @@ impl Link {
         }
         self.catch_up(tracker).await?;
         if tracker.job.checkpoint.has_stale_list || tracker.job.checkpoint.is_suspect {
-            return check_ready(tracker, true).map(|()| false);
+            return check_ready(tracker, true, &[]).map(|()| false);
         }
         let changed = self.follower.changed.clone();
         counters.carry(self, Some(&changed), tracker).await?;
@@ -242,9 +242,11 @@ struct Finish<'f> {
 }
 
 /// Refuses a switch that would lose something, unless the operator may and does accept that.
-fn check_ready(tracker: &Tracker, force: bool) -> Result<()> {
+/// The target has the objects in `kept`, although they are listed as left out.
+fn check_ready(tracker: &Tracker, force: bool, kept: &[LeftOut]) -> Result<()> {
     let job = &tracker.job;
-    let mut objects = job.left_out.iter().filter(|it| !["account", "grant"].contains(&&*it.kind));
+    let is_lost = |it: &&LeftOut| !["account", "grant"].contains(&&*it.kind) && !kept.contains(it);
+    let mut objects = job.left_out.iter().filter(is_lost);
     let reason = if job.checkpoint.is_suspect {
         "the copy must be verified again first; retry when that has ended".to_owned()
     } else if let Some(trigger) = objects.clone().find(|it| it.kind == "trigger") {

@@ -35,6 +35,10 @@ async fn the_check_names_each_obstacle_and_changes_nothing() -> Result<()> {
             "CREATE TABLE shop.keyless (a INT UNIQUE)",
             "CREATE TABLE shop.big_without_id (a INT PRIMARY KEY)",
             "CREATE TABLE shop.old (a INT PRIMARY KEY) ENGINE = MyISAM",
+            "CREATE TABLE shop.gone (a INT PRIMARY KEY)",
+            "CREATE VIEW shop.broken AS SELECT a FROM shop.gone",
+            "DROP TABLE shop.gone",
+            "CREATE TABLE shop.stamped (a INT PRIMARY KEY, who VARCHAR(99) DEFAULT (USER()))",
             "SET GLOBAL binlog_row_image = MINIMAL, GLOBAL binlog_expire_logs_seconds = 600",
             "REVOKE REPLICATION SLAVE ON *.* FROM migrator",
         ])
@@ -44,6 +48,8 @@ async fn the_check_names_each_obstacle_and_changes_nothing() -> Result<()> {
         "obstacle: shop.big_without_id cannot have its rule",
         "obstacle: The source has binlog_row_image='MINIMAL'",
         "obstacle: The binlog cannot be read",
+        "obstacle: shop.stamped cannot be imported: a column default",
+        "warning: The view shop.broken cannot be read",
         "warning: shop.old uses MyISAM",
         "warning: The source keeps its binlog for 600 s",
     ];
@@ -103,4 +109,27 @@ async fn the_old_server_becomes_read_only_for_clients_that_still_use_it() -> Res
     );
     ensure!(writer.await?.contains("1290"));
     compare(&mut old, &mut root, "shop").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_server_keeps_what_a_forced_cutover_leaves_out() -> Result<()> {
+    let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+    let schema = [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.gone (a INT PRIMARY KEY)",
+        "CREATE VIEW shop.broken AS SELECT a FROM shop.gone",
+        "RENAME TABLE shop.gone TO shop.t",
+    ];
+    source.run(&schema).await?;
+    import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+    let cutover = "cutover 1 --old-server unchanged --yes";
+    ensure!(import.ends_with(1, cutover).await?.contains("view shop.broken is left out"));
+    import.ends_with(0, &format!("{cutover} --force")).await?;
+    sql::run(&mut cluster.connect().await?, &["CREATE VIEW shop.added AS SELECT 1 AS a"]).await?;
+    ensure!(import.json("rollback 1 --yes").await?["left_out"][0]["name"] == "shop.broken");
+    let views =
+        "SELECT table_name FROM information_schema.views WHERE table_schema = 'shop' ORDER BY 1";
+    let views = sql::rows(&mut source.server.connect().await?, views).await?;
+    ensure!(views == [["added"], ["broken"]], "{views:?}");
+    Ok(())
 }

@@ -66,9 +66,15 @@ pub(super) async fn check(
     }
     tables.sort_by_key(|table| super::is_colocated(&catalog, &table.listed.name));
     let (mut shared, mut whole) = (0, 0);
+    let (router, before) = (Router::new(RouterConfig::default()), Arc::new(catalog.clone()));
     for mut table in tables {
         check_table(&mut table, dialect, &settings.databases, report);
         let Listed { name, rows, bytes, .. } = table.listed.clone();
+        if let Err(reason) = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before)
+        {
+            let message = format!("{name} cannot be imported: {reason}.");
+            report.add(Obstacle, "table", message, "Change the table's definition.");
+        }
         if let Err(reason) = create(&table, &mut catalog) {
             report.add(
                 Obstacle,
@@ -105,7 +111,7 @@ pub(super) async fn check(
         );
         report.add(Obstacle, "disk", message, "Add disk space or shards.");
     }
-    check_objects(source, Arc::new(catalog), dialect, settings, report).await
+    check_objects(source, (&router, Arc::new(catalog)), dialect, settings, report).await
 }
 
 async fn check_database(
@@ -306,18 +312,17 @@ fn advised(tables: &[SourceTable], catalog: &Catalog) -> Vec<TableRule> {
 
 async fn check_objects(
     source: &mut Server,
-    catalog: Arc<Catalog>,
+    (router, catalog): (&Router, Arc<Catalog>),
     dialect: &Dialect,
     settings: &Settings,
     report: &mut Report,
 ) -> Result<()> {
-    let router = Router::new(RouterConfig::default());
     for (database, kind) in settings.databases.iter().flat_map(|it| KINDS.map(|kind| (it, kind))) {
         for (name, _) in source.objects(database, kind).await? {
             report.objects += 1;
             let (severity, word) =
                 (if kind == ObjectKind::Trigger { Obstacle } else { Warning }, kind.word());
-            let object = match source.object(kind, &name).await {
+            let object = match read(source, kind, &name).await {
                 Err(error) if error.is_rejection() => {
                     report.add(
                         severity,
@@ -337,7 +342,7 @@ async fn check_objects(
                     format!("The account cannot read the {word} {name}."),
                     fix,
                 );
-            } else if let Err(reason) = plan(&object, &router, &catalog, dialect) {
+            } else if let Err(reason) = plan(&object, router, &catalog, dialect) {
                 report.add(
                     severity,
                     "object",
@@ -364,6 +369,14 @@ async fn check_objects(
     Ok(())
 }
 
+/// Reads an object. A server shows the definition of a view whose tables are gone, but no columns.
+async fn read(source: &mut Server, kind: ObjectKind, name: &Name) -> Result<Object> {
+    if kind == ObjectKind::View {
+        source.run(format!("SHOW COLUMNS FROM {}", name.quoted())).await?;
+    }
+    source.object(kind, name).await
+}
+
 /// Plans an object's `CREATE`, and returns why the cluster refuses it.
 fn plan(
     object: &Object,
@@ -376,9 +389,16 @@ fn plan(
     }
     let sql_mode = SqlMode::parse(&object.sql_mode)
         .map_err(|mode| format!("sql_mode {} is not supported", mode.0))?;
-    let view = SessionView { database: Some(&object.name.0), sql_mode, ..SessionView::default() };
-    router
-        .prepare(object.create.as_bytes(), &view, catalog, &mut Scratch::new())
-        .map(drop)
-        .map_err(|it| it.reason)
+    prepare(&object.create, (&object.name.0, sql_mode), router, catalog)
+}
+
+fn prepare(
+    sql: &str,
+    (database, sql_mode): (&str, SqlMode),
+    router: &Router,
+    catalog: &Arc<Catalog>,
+) -> Result<(), String> {
+    let view = SessionView { database: Some(database), sql_mode, ..SessionView::default() };
+    let prepared = router.prepare(sql.as_bytes(), &view, catalog, &mut Scratch::new());
+    prepared.map(drop).map_err(|it| it.reason)
 }
