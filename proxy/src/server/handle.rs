@@ -144,8 +144,8 @@ impl ProxyHandle {
 
     /// Counts the shards that a statement would reach first; `None` if it cannot be planned.
     pub fn shards_reached(&self, database: Option<&str>, sql: &str) -> Option<usize> {
-        let parts = self.plan_statement(database, sql.as_bytes()).ok()?.parts;
-        Some(BTreeSet::from_iter(parts.iter().map(|part| part.shard)).len())
+        let plan = self.plan_statement(database, sql.as_bytes()).ok()?;
+        Some(BTreeSet::from_iter(plan.parts.iter().map(|it| it.shard).chain(plan.written)).len())
     }
 
     /// Takes the samples of the statements that have passed through to the sources of imports.

@@ -3,14 +3,19 @@
 
 use crate::{
     Importer,
-    error::Result,
+    error::{ImportError, Result},
     job,
     server::{Address, Server},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_base::unix_s;
-use shardline_model::{catalog::Catalog, change::Change, id::Epoch, import::ImportRoute};
+use shardline_model::{
+    catalog::Catalog,
+    change::Change,
+    id::Epoch,
+    import::{ImportRoute, Side},
+};
 use shardline_mysql::connection::NextRow;
 use shardline_passthrough::sampler::Sample;
 use std::{
@@ -30,7 +35,8 @@ const ROUND_MAX: Duration = Duration::from_secs(5);
 /// A read is abandoned after this long.
 const READ_MAX: Duration = Duration::from_secs(30);
 /// The pauses after which a read with different results is tried again, as the copy may be behind.
-const RETRY_PAUSES_MS: [u64; 3] = [50, 250, 1_000];
+/// The last attempt first waits until the copy has all earlier changes.
+const RETRY_PAUSES_MS: [u64; 3] = [50, 250, 0];
 /// Maximum number of digests in one proxy's report.
 const DIGESTS_MAX: usize = 250;
 
@@ -145,9 +151,9 @@ pub(crate) async fn run(importer: &Importer) {
             }
             own.save(importer, route.id).await;
             let samples = sampled.samples.iter().filter(|sample| sample.import == route.id);
-            for sample in samples
-                .take_while(|_| began.elapsed() < ROUND_MAX && is_comparable(importer, route.id))
-            {
+            for sample in samples.take_while(|_| {
+                began.elapsed() < ROUND_MAX && comparable(importer, route.id).is_some()
+            }) {
                 match tokio::time::timeout(READ_MAX, own.rehearse(importer, route, sample)).await {
                     Ok(Ok(digest)) => own.unsaved.add(digest, DIGESTS_MAX),
                     Ok(Err(_)) | Err(_) => own.sessions = None,
@@ -157,10 +163,20 @@ pub(crate) async fn run(importer: &Importer) {
     }
 }
 
-/// Whether the copy is complete, and the source still serves.
-fn is_comparable(importer: &Importer, id: u32) -> bool {
-    let job = job::read::<job::Job>(&importer.meta.catalog(), job::JOBS, &id.to_string());
-    job.is_some_and(|(job, _)| job.state == job::State::Ready && job.problem.is_none())
+/// Returns an import if its copy is complete, and the source still serves.
+fn comparable(importer: &Importer, id: u32) -> Option<job::Job> {
+    let (job, _) = job::read::<job::Job>(&importer.meta.catalog(), job::JOBS, &id.to_string())?;
+    (job.state == job::State::Ready && job.problem.is_none()).then_some(job)
+}
+
+/// Waits until the copy has everything that the source has now. The caller limits the time.
+async fn wait_for_copy(importer: &Importer, id: u32) -> Result<()> {
+    let job = || comparable(importer, id).ok_or(ImportError::Superseded);
+    let end = importer.sides(&job()?.settings)?.log(Side::Source).await?.end().await?;
+    while job()?.checkpoint.position.precedes(&end) {
+        tokio::time::sleep(INTERVAL).await;
+    }
+    Ok(())
 }
 
 async fn open(address: Address) -> Result<Server> {
@@ -226,6 +242,9 @@ impl Rehearsal {
         let ([source, cluster], mut answers) = (sessions, Vec::new());
         for pause_ms in [0].into_iter().chain(RETRY_PAUSES_MS) {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            if answers.len() == RETRY_PAUSES_MS.len() {
+                wait_for_copy(importer, route.id).await?;
+            }
             let (wanted, got);
             (result.source_us, wanted) = read(source, sample).await?;
             (result.cluster_us, got) = read(cluster, sample).await?;

@@ -346,6 +346,8 @@ pub(crate) struct PlanExplanation {
     pub(crate) parts: Vec<ShardStatement>,
     /// The tables whose rows would be fetched to the compute node.
     pub(super) fetches: Vec<Fetch>,
+    /// The shards to which the compute node's results may be written.
+    pub(crate) written: Vec<shardline_model::id::ShardId>,
 }
 
 impl PlanExplanation {
@@ -353,6 +355,7 @@ impl PlanExplanation {
         self.lines.extend(inner.lines.into_iter().map(|line| format!("  {line}")));
         self.parts.extend(inner.parts);
         self.fetches.extend(inner.fetches);
+        self.written.extend(inner.written);
     }
 }
 
@@ -417,8 +420,10 @@ pub(crate) fn explain_statement(
             lines.extend(asked.map(|(shard, sql)| format!("    {shard}: {sql}")));
         }
         let parts = parts(&plan, sql, catalog);
+        let outcomes = if let Plan::StagedWrite(write) = &plan { &write.outcomes[..] } else { &[] };
+        let written = outcomes.iter().flat_map(|it| it.shards.iter().copied()).collect();
         let fetches = if let Plan::Compute(compute) = plan { compute.fetches } else { Vec::new() };
-        return Ok(PlanExplanation { lines, parts, fetches });
+        return Ok(PlanExplanation { lines, parts, fetches, written });
     }
     // Plan with 0 in place of each subquery, as its value will be a literal too.
     let (mut all, mut text, mut copied) = (PlanExplanation::default(), Vec::new(), 0);
