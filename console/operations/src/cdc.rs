@@ -14,6 +14,7 @@ use shardline_model::{
     binlog::{BINLOG_VERSION, BinlogSettings, KIND},
     catalog::Catalog,
     id::ShardId,
+    import::Side,
 };
 use std::{
     ops::RangeInclusive,
@@ -298,12 +299,19 @@ impl ControlPlane {
     /// Disables the cluster binlog, and deletes it.
     ///
     /// # Errors
-    /// The metadata service is unavailable.
+    /// An import needs it for a rollback, or the metadata service is unavailable.
     pub async fn disable_binlog(&self) -> Result<BinlogView, OperationError> {
         let catalog = self.catalog();
         let Some((settings, version)) = catalog.binlog() else {
             return Ok(self.binlog_view().await);
         };
+        let mut routes = catalog.import_routes().map(|(route, _)| route);
+        if let Some(route) = routes.find(|route| route.serving == Side::Cluster) {
+            let message =
+                format!("the old server of import {} follows the cluster binlog", route.id);
+            let error = OperationError::precondition("importing", message);
+            return Err(error.hint("finish or roll back that import first"));
+        }
         self.forget(KIND, KIND, version).await?;
         let mut view = self.binlog_view().await;
         for shard in catalog.shards.keys() {

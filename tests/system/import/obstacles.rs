@@ -89,6 +89,8 @@ async fn the_old_server_becomes_read_only_for_clients_that_still_use_it() -> Res
     ensure!(import.json("cutover 2 --yes").await?["made_read_only"] == true);
     ensure!(sql::error_of(&mut app, insert).await? == 1290);
     sql::run(&mut root, &[insert]).await?;
+    let disabled = sql::run(&mut root, &["CALL shardline.cdc_disable()"]).await;
+    ensure!(disabled.is_err_and(|error| format!("{error:#}").contains("import 2 follows")));
     ensure!(import.json("rollback 2 --yes").await?["made_read_only"] == false);
     sql::run(&mut app, &[insert]).await?;
     ensure!(sql::value(&mut app, "SELECT COUNT(*) FROM shop.ticket").await? == "2");
