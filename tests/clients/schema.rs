@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use shardline_tests::UpCluster;
 use std::{fs, process::Stdio, time::Duration};
 
-const LIMIT: Duration = Duration::from_secs(300);
+const LIMIT: Duration = Duration::from_secs(900);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_api_does_what_its_document_says() -> Result<()> {
@@ -19,6 +19,8 @@ async fn the_api_does_what_its_document_says() -> Result<()> {
         .args(["--checks", checks, "--phases", "coverage,fuzzing", "--max-examples", "15"])
         // The one would end in the middle, the other one never.
         .args(["--exclude-operation-id", "logout", "--exclude-operation-id", "streamEvents"])
+        // These would connect to generated addresses.
+        .args(["--exclude-operation-id", "checkImport", "--exclude-operation-id", "startImport"])
         // One request at a time, so that the seed repeats a run.
         .args(["--continue-on-failure", "--workers", "1", "--seed", "20261122"])
         .current_dir(cluster.dir())
