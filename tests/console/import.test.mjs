@@ -50,7 +50,8 @@ test("a database is imported, rehearsed and cut over", async (context) => {
   await press("Check");
   await press("Start import");
 
-  await page.getByRole("button", { name: "Cut over" }).waitFor(STEP_MAX);
+  // Statements are rehearsed only once the import is ready, which enables the button.
+  await page.locator("button:not([aria-disabled])", { hasText: "Cut over" }).waitFor(STEP_MAX);
   assert.equal(await run(cluster, "UPDATE shop.orders SET total = 3; SELECT SUM(total) FROM shop.orders"), "297");
   await page.getByRole("row", { name: /Equal SELECT SUM/i }).waitFor(STEP_MAX);
   await page.getByRole("row", { name: /Single-shard write UPDATE/i }).waitFor(STEP_MAX);

@@ -20,9 +20,14 @@ pub struct Replica {
     pub server: Server,
 }
 
-/// Returns MariaDB's tool, or MySQL's if the tests run against MySQL.
+/// Returns the tool of the server under test. An older `mariadb-binlog` rejects a newer server.
 pub fn tool(mariadb: &str, mysql: &str) -> Result<PathBuf> {
-    if server::is_mysql() { server::mysql_tool(mysql) } else { Ok(mariadb.into()) }
+    if server::is_mysql() {
+        return server::mysql_tool(mysql);
+    }
+    let beside = server::chosen()
+        .and_then(|server| Some(server.parent()?.with_file_name("bin").join(mariadb)));
+    Ok(beside.filter(|path| path.is_file()).unwrap_or_else(|| mariadb.into()))
 }
 
 /// Runs a client program against a port of this machine, and returns its output.

@@ -27,6 +27,8 @@ pub(crate) struct Bank {
     catalog: Arc<Catalog>,
     /// The accounts of a trio, by shard.
     trios: Vec<[u64; SHARDS]>,
+    /// Whether accounts move, so that a trio may come to share a shard.
+    pub(crate) is_rebalanced: bool,
 }
 
 impl Bank {
@@ -34,7 +36,8 @@ impl Bank {
     pub(crate) async fn open(cluster: &Cluster) -> Result<Self> {
         let mut client: Conn = cluster.connect(0).await?;
         sql::run(&mut client, &TABLES).await?;
-        let mut bank = Bank { catalog: cluster.catalog().await?, trios: Vec::new() };
+        let mut bank =
+            Bank { catalog: cluster.catalog().await?, trios: Vec::new(), is_rebalanced: false };
         let mut by_shard: [Vec<u64>; SHARDS] = Default::default();
         for id in 1.. {
             let shard = bank.shard("account", id)?;

@@ -85,7 +85,9 @@ async fn run(extra: Extra) -> Result<()> {
     println!("{seconds} s, SHARDLINE_BANK_SEED={seed}");
     let config = ClusterConfig { meta: 1, links: Links::Relays, ..ClusterConfig::default() };
     let cluster = Cluster::start(config).await?;
-    let bank = Arc::new(Bank::open(&cluster).await?);
+    let mut bank = Bank::open(&cluster).await?;
+    bank.is_rebalanced = extra == Extra::Replica;
+    let bank = Arc::new(bank);
     if has_constraints {
         constraints::create(&cluster).await?;
     }

@@ -141,7 +141,7 @@ impl Teller {
         };
         let (fate, usable) = self.run(connection, &steps, binary, hang_up).await?;
         let mut usable = usable;
-        let wide = from != to || from != on;
+        let wide = (from != to || from != on) && !self.bank.is_rebalanced;
         if matches!(fate, Fate::Acknowledged) && wide && self.random.below(ASKED) == 0 {
             usable = self.check_status(connection).await?;
         }
