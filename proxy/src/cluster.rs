@@ -10,6 +10,7 @@ pub mod holds;
 pub(crate) mod memos;
 pub mod panics;
 pub mod peers;
+pub(crate) mod policies;
 pub(crate) mod programs;
 pub(crate) mod schema;
 pub(crate) mod schema_change;
@@ -17,7 +18,6 @@ pub(crate) mod self_checks;
 pub(crate) mod sessions;
 pub(crate) mod stream;
 pub(crate) mod table_locks;
-pub mod users;
 
 pub use shardline_registry as registry;
 pub(crate) use shardline_registry::worker;

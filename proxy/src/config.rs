@@ -42,8 +42,8 @@ pub struct ProxyConfig {
     pub forwarders: Vec<Network>,
     /// Whether to read binlogs to verify that distributed transactions are atomic.
     pub auditor: bool,
-    /// Latency at or above which a statement is listed as slow.
-    pub slow_from: Duration,
+    /// The directory for the files of the SQL audit.
+    pub sql_audit_dir: Option<PathBuf>,
     /// The collector that traced statements are exported to. `None` disables tracing.
     pub traces_to: Option<String>,
     /// Handler for cluster operations issued in SQL. `None` rejects them.
@@ -197,7 +197,7 @@ impl ProxyConfig {
             local_infile: false,
             forwarders: Vec::new(),
             auditor: true,
-            slow_from: shardline_stats::DEFAULT_SLOW_THRESHOLD,
+            sql_audit_dir: None,
             traces_to: None,
             operations: None,
         }

@@ -61,6 +61,17 @@ pub(crate) enum Position {
     Last,
 }
 
+/// What rules, hints and the SQL audit have left to do at the end of the running statement.
+#[derive(Default)]
+pub(crate) struct PolicyState {
+    /// Whether any of them has looked at the statement.
+    pub(crate) is_engaged: bool,
+    /// The audited statements, each with whether it ran on behalf of another.
+    pub(crate) audited: Vec<(Arc<shardline_audit::AuditedStatement>, bool)>,
+    /// The `shardline_read_from` that a hint has replaced.
+    pub(crate) read_from: Option<shardline_backend::config::ReadFrom>,
+}
+
 /// Runs plans for one session. It owns the session's variables, backend connections and output,
 /// and cannot plan a statement.
 pub(crate) struct Executor {
@@ -98,6 +109,9 @@ pub(crate) struct Executor {
     pub(crate) named_locks: named_lock::NamedLocks,
     pub(crate) client: Client,
     pub(crate) diagnostics: Diagnostics,
+    /// The session's statement rules and limits.
+    pub(crate) governed: shardline_governor::Governed,
+    pub(crate) policy: PolicyState,
     /// The running statement, for statistics.
     pub(crate) observed: StatementObservation,
     /// The checksum of the running statement's result, during a self-check.
@@ -112,14 +126,12 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    /// The state of a session that has just logged in as `user` from `host`.
+    /// The state of a session that is logging in.
     pub(crate) fn new(
         shared: Arc<Shared>,
         client: Client,
         registration: Registration,
         worker_slot: WorkerSlot,
-        user: &str,
-        host: &str,
     ) -> Self {
         Self {
             state: SessionState::new(Names::utf8mb4(), None),
@@ -127,8 +139,6 @@ impl Executor {
             settings: Settings::new(&shared.config),
             values: SessionValues {
                 connection_id: registration.id.into(),
-                user: format!("{}@{host}", user),
-                current_user: format!("{}@%", user),
                 read_consistency: shared.config.read_consistency.name(),
                 read_from: shared.config.read_from.name(),
                 socket: shared.socket.clone(),
@@ -149,6 +159,8 @@ impl Executor {
             named_locks: named_lock::NamedLocks::default(),
             diagnostics: Diagnostics::default(),
             observed: StatementObservation::default(),
+            governed: Default::default(),
+            policy: PolicyState::default(),
             result_checksum: None,
             profile: None,
             no_wait: lock_order::NoWait::Forbidden,

@@ -2,6 +2,7 @@
 
 pub mod advice;
 mod clients;
+mod diagnosis;
 mod event_scheduler;
 pub mod handle;
 mod history;
@@ -143,15 +144,20 @@ impl ProxyConfig {
         let distributed = Arc::new(Distributed::new(meta.clone(), pools.clone()));
         distributed.begin(lease.incarnation()).map_err(ProxyError::Incarnation)?;
         let socket = self.socket.as_deref().map(|path| path.display().to_string());
-        let statistics = Statistics::new(self.workers, self.slow_from, self.traces_to.is_some());
+        let statistics = Statistics::new(self.workers, self.traces_to.is_some());
         let peer = peer_password(&self.backend);
         let peer = peer.map(|password| Verifiers::of_password(password.as_bytes())).transpose();
         let peer = peer.map_err(|error| ProxyError::Login(error.into()))?;
+        let registry = Arc::new(Registry::new(limits.client_connections_max));
+        let is_mariadb = self.server_version.contains("MariaDB");
         let shared = Arc::new(Shared {
             limited_definers: Default::default(),
             socket: socket.unwrap_or_default().into(),
             port: address.port(),
-            registry: Arc::new(Registry::new(limits.client_connections_max)),
+            governor: shardline_governor::Governor::new(registry.clone(), is_mariadb),
+            audit: Arc::new(shardline_audit::SqlAudit::new(self.sql_audit_dir.clone())),
+            logins: Default::default(),
+            registry,
             sequences: Sequences::new(meta.clone(), limits.sequence_block),
             pass_through: Default::default(),
             binlog: shardline_cdc::ClusterBinlog::new(meta.clone(), self.account()),
@@ -337,7 +343,7 @@ impl Proxy {
 /// Starts the proxy's background tasks. Each is restarted if it panics.
 fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
     type Start = fn(Arc<Shared>, Shutdown) -> BoxFuture<'static, ()>;
-    let all: [(&str, Start); 19] = [
+    let all: [(&str, Start); 20] = [
         ("pools", |shared, stop| Box::pin(shared.pools.clone().run(stop))),
         ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
         ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),
@@ -373,6 +379,7 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         ("auditor", |shared, stop| Box::pin(audit::follow::run(shared.distributed.clone(), stop))),
         ("statistics", |shared, stop| Box::pin(record_points(shared, stop))),
         ("history", |shared, stop| Box::pin(history::run(shared, stop))),
+        ("policies", |shared, stop| Box::pin(crate::cluster::policies::run(shared, stop))),
         ("holds", |shared, stop| Box::pin(holds::run(shared, stop))),
         ("schema changes", |shared, stop| Box::pin(takeover::run(shared, stop))),
         ("collations", |shared, stop| Box::pin(crate::cluster::collations::run(shared, stop))),

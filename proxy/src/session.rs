@@ -28,9 +28,10 @@ use crate::{
 };
 use idle::IdleTimer;
 use prepared::Statements;
+use shardline_accounts::login::{LoginAttempt, SessionSlot};
 use shardline_model::id::Incarnation;
 use shardline_router::{lexer::multibyte::AsciiUnsafeCharset, plan::TableName, router::Scratch};
-use shardline_stats::StatementEnd;
+use shardline_stats::{SlowDetails, StatementEnd};
 use shardline_wire::{
     auth::Scramble,
     capability::Capabilities,
@@ -58,6 +59,9 @@ pub(crate) struct Session {
     /// Runs the plans of the session's statements.
     pub(crate) exec: Executor,
     pub(crate) user: String,
+    /// The key of the account that the user name and host matched.
+    account: String,
+    login_slot: SessionSlot,
     pub(crate) host: String,
     /// The active roles.
     roles: Vec<String>,
@@ -113,7 +117,7 @@ pub(crate) struct AuthenticatedClient {
     pub(crate) registration: Registration,
     pub(crate) worker_slot: WorkerSlot,
     pub(crate) login: Login,
-    pub(crate) host: String,
+    pub(crate) attempt: LoginAttempt,
     pub(crate) scramble: Scramble,
 }
 
@@ -126,13 +130,15 @@ impl Session {
         shared: Arc<Shared>,
         admitted: AuthenticatedClient,
     ) -> Result<Self, Box<(Client, SqlError)>> {
-        let AuthenticatedClient { client, registration, worker_slot, login, host, scramble } =
+        let AuthenticatedClient { client, registration, worker_slot, login, attempt, scramble } =
             admitted;
         let statements = Statements::new(&shared.config.limits);
         let mut session = Session {
             multi_statements: client.capabilities.contains(Capabilities::MULTI_STATEMENTS),
-            user: login.user.clone(),
-            host: host.clone(),
+            user: String::new(),
+            account: String::new(),
+            login_slot: SessionSlot::default(),
+            host: attempt.host.clone(),
             roles: Vec::new(),
             definer: None,
             known_rights: None,
@@ -156,10 +162,9 @@ impl Session {
             scratch: Scratch::new(),
             idle: IdleTimer::default(),
             ended: None,
-            exec: Executor::new(shared, client, registration, worker_slot, &login.user, &host),
+            exec: Executor::new(shared, client, registration, worker_slot),
         };
-        session.exec.registration.set_user(&session.user);
-        if let Err(error) = session.check_login() {
+        if let Err(error) = session.log_in(&attempt) {
             return Err(Box::new((session.exec.client, error)));
         }
         if let Err(error) = session.take_handshake(login.charset) {
@@ -197,8 +202,8 @@ impl Session {
                     Err(error) => Err(error.into()),
                 },
             };
-            if outcome.is_err() && self.exec.registration.kill.is_deadlock() {
-                outcome = Box::pin(self.exec.handle_deadlock(outcome)).await;
+            if outcome.is_err() && self.exec.registration.kill.replaces_error() {
+                outcome = Box::pin(self.exec.replace_kill_error(outcome)).await;
             }
             self.sync_entered_shards();
             self.exec
@@ -232,6 +237,16 @@ impl Session {
         None
     }
 
+    #[inline]
+    fn error_number(&self, outcome: &Result<(), Failure>) -> Option<u16> {
+        match outcome {
+            Ok(()) | Err(Failure::Client(ClientLost::Quit)) => None,
+            Err(Failure::Sql(error)) => Some(error.number),
+            Err(Failure::Forwarded) => self.exec.diagnostics.last_error(),
+            Err(Failure::Client(_)) => Some(crate::error::number::QUERY_INTERRUPTED),
+        }
+    }
+
     /// Records statistics for a completed command.
     fn count(
         &mut self,
@@ -240,16 +255,21 @@ impl Session {
         started: Instant,
         ended: Instant,
     ) {
-        let error = match outcome {
-            Ok(()) => None,
-            Err(Failure::Sql(error)) => Some(error.number),
-            Err(Failure::Forwarded) => self.exec.diagnostics.last_error(),
+        let (error, took) = (self.error_number(outcome), ended - started);
+        if self.exec.policy.is_engaged || error.is_some() {
+            pipeline::policy::end_statement(self, command, error, took);
+        }
+        if let Err(Failure::Client(_)) = outcome {
             // The client received no response.
-            Err(Failure::Client(_)) => return,
-        };
-        let slow = self.exec.shared.statistics.was_slow(&self.exec.observed, ended - started);
+            return;
+        }
+        let threshold = self.exec.settings.long_query_time;
+        let is_slow = took >= threshold.unwrap_or_else(|| self.exec.governed.slow_threshold());
         let end = StatementEnd {
-            sample: if slow { pipeline::sample::of(self, command) } else { None },
+            slow: is_slow.then(|| SlowDetails {
+                sample: pipeline::sample::of(self, command),
+                lock_wait: self.exec.registration.lock_wait(),
+            }),
             started,
             ended,
             error,

@@ -9,7 +9,7 @@ pub mod render;
 mod tests;
 
 pub(crate) use find::find;
-pub use render::{render, render_as_comment};
+pub use render::{render, render_as_comment, render_readable};
 
 use crate::{
     cursor::Cursor,

@@ -80,6 +80,16 @@ impl<'t, 'a> Cursor<'t, 'a> {
         self.identifier()
     }
 
+    /// Takes the `@host` of an account name.
+    pub fn host(&mut self) -> Option<String> {
+        if self.kind() != Some(TokenKind::UserVariable) {
+            return None;
+        }
+        let host = String::from_utf8_lossy(self.tokens.text(self.index)).into_owned();
+        self.index += 1;
+        Some(host.trim_start_matches('@').trim_matches(['\'', '"', '`']).to_owned())
+    }
+
     /// Consumes one string token; None if there is none or it is not UTF-8.
     pub fn string(&mut self) -> Option<String> {
         if self.kind() != Some(TokenKind::String) {

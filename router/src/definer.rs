@@ -4,7 +4,11 @@ use crate::{
     cursor::Cursor,
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
 };
-use shardline_model::definer::{Definer, SqlSecurity, is_backend_account};
+use shardline_model::{
+    account::AccountName,
+    catalog::Catalog,
+    definer::{Definer, SqlSecurity, is_backend_account},
+};
 
 /// Keywords that name the object type.
 const KINDS: [&str; 5] = ["VIEW", "PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
@@ -16,6 +20,8 @@ const BODY: [&str; 4] = ["BEGIN", "RETURN", "CREATE", "ALTER"];
 pub struct Clauses {
     /// The account, without its host. None also for CURRENT_USER and for a backend account.
     pub account: Option<String>,
+    /// The account's host.
+    pub host: Option<String>,
     /// SQL SECURITY.
     pub security: Option<SqlSecurity>,
 }
@@ -39,6 +45,7 @@ impl Clauses {
         let name = (1..kind).find(is_definer).map(|at| at + 2);
         let name = name.filter(|at| !is_any(at, &["CURRENT_USER", "CURRENT_ROLE"]));
         let account = name.and_then(|index| Cursor { tokens, index }.name_or_string());
+        let host = name.and_then(|index| Cursor { tokens, index: index + 1 }.host());
         let end = match is_view {
             true => kind,
             false => (kind..tokens.len()).find(|at| is_any(at, &BODY)).unwrap_or(tokens.len()),
@@ -51,10 +58,20 @@ impl Clauses {
         match account {
             // Earlier releases showed every view as INVOKER, although it behaved as DEFINER.
             Some(name) if is_backend_account(&name) => {
-                Self { account: None, security: security.filter(|_| !is_view) }
+                Self { account: None, host: None, security: security.filter(|_| !is_view) }
             }
-            account => Self { account, security },
+            account => Self { account, host, security },
         }
+    }
+
+    /// Makes `account` the key of the account with this host, if the catalog has one. Otherwise the
+    /// host is ignored, so that a dump's `root@localhost` becomes the cluster's `root`.
+    #[must_use]
+    pub fn in_catalog(self, catalog: &Catalog) -> Self {
+        let name = self.account.as_deref().zip(self.host.as_deref());
+        let key = name.map(|(user, host)| AccountName { user, host }.key());
+        let account = key.filter(|key| catalog.users.contains_key(key)).or(self.account);
+        Self { account, host: None, security: self.security }
     }
 
     /// Fills in the defaults for a statement run by `current_user`.
@@ -101,8 +118,9 @@ mod tests {
                 None,
             ),
         ] {
-            let expected = Clauses { account: account.map(str::to_owned), security };
-            assert_eq!(Clauses::of(sql.as_bytes(), SqlMode::default()), expected, "{sql}");
+            let expected = Clauses { account: account.map(str::to_owned), host: None, security };
+            let clauses = Clauses::of(sql.as_bytes(), SqlMode::default());
+            assert_eq!(clauses.in_catalog(&Catalog::default()), expected, "{sql}");
         }
     }
 }

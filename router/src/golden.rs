@@ -143,6 +143,9 @@ fn schema_changes() {
 
 fn shown(need: &PrivilegeRequirement) -> String {
     match need {
+        PrivilegeRequirement::Columns { name, privileges, .. } => {
+            format!("{} on {}.{}", privileges.names().join(", "), name.database, name.table)
+        }
         PrivilegeRequirement::Everywhere(privileges) => {
             format!("{} on everything", privileges.names().join(", "))
         }

@@ -260,7 +260,7 @@ impl LoadIdColumn {
                 return refuse(
                     format!(
                         "line {} has no value for AUTO_INCREMENT column '{column}'",
-                        line.number
+                        line.number_in_file
                     ),
                     "list only columns that every line has",
                 );
@@ -276,7 +276,7 @@ impl LoadIdColumn {
                         return refuse(
                             format!(
                                 "the value of AUTO_INCREMENT column '{column}' in line {} is not a plain number",
-                                line.number
+                                line.number_in_file
                             ),
                             "use an unsigned integer, or \\N to generate an id",
                         );
@@ -289,7 +289,7 @@ impl LoadIdColumn {
                 format!(
                     "line {} has an explicit value for '{column}'; only generated ids are \
                      guaranteed unique across shards",
-                    line.number
+                    line.number_in_file
                 ),
                 "omit the column, or SET shardline_allow_explicit_ids = 1 if the values are unique",
             ),
@@ -307,8 +307,9 @@ impl LoadRouting {
         let key = columns().map(|(column, key_type)| column.part(key_type, line, id, charset));
         if let Some(key) = key.collect::<Option<Key>>() {
             let owner = self.group.placement.owner(&key, &self.types).map(LineOwner::Shard);
-            return owner
-                .ok_or_else(|| no_owner(&self.table.name, &format!("line {}", line.number)));
+            return owner.ok_or_else(|| {
+                no_owner(&self.table.name, &format!("line {}", line.number_in_file))
+            });
         }
         let values = columns().map(|(column, key_type)| column.sql(key_type, line, id, charset));
         Ok(LineOwner::AskServer(values.collect::<Result<Vec<_>, _>>()?.join(",")))
@@ -376,7 +377,7 @@ impl KeyColumn {
         Err(Refusal::not_supported(
             format!(
                 "cannot determine the shard of line {}: shard key column '{}' {problem}",
-                line.number, self.name
+                line.number_in_file, self.name
             ),
             "correct the line, or specify the file's encoding with CHARACTER SET",
         ))

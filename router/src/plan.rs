@@ -560,3 +560,23 @@ pub enum SessionStatement {
     /// `EXPLAIN ANALYZE SHARDING statement`, which runs the statement in that byte range.
     AnalyzeSharding { statement: Range<usize> },
 }
+
+impl Plan {
+    /// Whether it reads or changes existing rows on more than one shard.
+    pub fn is_scatter(&self) -> bool {
+        match self {
+            Plan::Scatter(scatter) => scatter.parts.len() > 1,
+            Plan::Compute(compute) => compute.shards().into_iter().nth(1).is_some(),
+            Plan::StagedWrite(write) => write.compute.shards().into_iter().nth(1).is_some(),
+            Plan::Write(write) => {
+                let is_insert = !write.rows.is_empty() || write.load.is_some() || !write.locks_rows;
+                !is_insert && write.affected == AffectedRows::Sum && write.parts.len() > 1
+            }
+            Plan::Single(_)
+            | Plan::Ddl(_)
+            | Plan::Session(_)
+            | Plan::Rewrite(..)
+            | Plan::Refuse(_) => false,
+        }
+    }
+}

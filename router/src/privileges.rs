@@ -1,6 +1,7 @@
 //! Computes the privileges that a statement requires, for accounts that do not have all of them. It
 //! errs on the side of too many: an unparsed statement requires them on every table it may name.
 
+mod columns;
 mod indirect;
 mod schema;
 mod stored;
@@ -43,6 +44,15 @@ pub enum PrivilegeRequirement {
         name: TableName,
         /// The privileges, all of which are required.
         privileges: Privileges,
+    },
+    /// Privileges on a table that has column grants, which may satisfy them too.
+    Columns {
+        /// The table name.
+        name: TableName,
+        /// The privileges, each required on the table or on at least one column.
+        privileges: Privileges,
+        /// The columns that the statement may use, each with the privilege for that use.
+        columns: Vec<(String, Privileges)>,
     },
     /// Privileges on a table or view, even if a temporary table has the same name.
     BaseTable {
@@ -97,6 +107,7 @@ impl PrivilegeRequirement {
             Self::Everywhere(privileges) => !privileges.is_empty(),
             Self::Table { name, .. }
             | Self::BaseTable { name, .. }
+            | Self::Columns { name, .. }
             | Self::AnyOnTable { name }
             | Self::Listing { name }
             | Self::Function { name } => is_system_schema(&name.database),
@@ -106,9 +117,30 @@ impl PrivilegeRequirement {
         }
     }
 
+    /// The table or view that it concerns, also through a view or function.
+    pub fn table(&self) -> Option<&TableName> {
+        match self {
+            Self::Table { name, .. }
+            | Self::Columns { name, .. }
+            | Self::BaseTable { name, .. }
+            | Self::AnyOnTable { name }
+            | Self::Listing { name } => Some(name),
+            Self::Nested { need, .. } => need.table(),
+            Self::Everywhere(_)
+            | Self::Database { .. }
+            | Self::Definer { .. }
+            | Self::BackendRole
+            | Self::Function { .. }
+            | Self::Any { .. } => None,
+        }
+    }
+
     /// Whether it is a privilege to change the rows of `table`.
     pub(crate) fn writes(&self, table: &Table) -> bool {
-        let Self::Table { name, privileges } = self else { return false };
+        let (Self::Table { name, privileges } | Self::Columns { name, privileges, .. }) = self
+        else {
+            return false;
+        };
         (&name.database, &name.table) == (&table.database, &table.name)
             && !privileges.difference(Privileges::SELECT).is_empty()
     }
@@ -142,7 +174,8 @@ pub fn required_privileges(
     view: &SessionView<'_>,
     catalog: &Catalog,
 ) -> Result<Vec<PrivilegeRequirement>, Refusal> {
-    Ok(stored::with_nested(own_needs(sql, view, catalog)?, view.sql_mode, catalog))
+    let needs = stored::with_nested(own_needs(sql, view, catalog)?, view.sql_mode, catalog);
+    Ok(columns::refine(needs, sql, view, catalog))
 }
 
 /// Returns the requirements on the objects that a statement names directly.

@@ -7,6 +7,7 @@ use crate::{
     cache::{CacheContext, PLAN_BYTES_MAX, PLANS_MAX, PlanCache},
     ddl,
     digest::Digest,
+    hint::RoutingHint,
     lexer::{Lexer, LiteralSpan, Span, TokenKind, Tokens},
     plan::{Plan, Refusal, ShardSql, Single},
     planner, reserved,
@@ -97,7 +98,12 @@ impl Router {
             Ok((fixed(Plan::Rewrite(rewrite, refusal), AccessSet::default(), digest), false))
         })?;
         let named = StatementDigest::new(&digest.text, view.database);
-        let template = Arc::new(template.named(named));
+        let hint = digest.hint.clone().map(|at| RoutingHint::parse(&digest.text[at], catalog));
+        let hint = hint.transpose()?;
+        if hint.is_some_and(|hint| hint.shard.is_some()) && template.rewrite().is_some() {
+            return Err(crate::hint::not_confinable());
+        }
+        let template = Arc::new(template.named(named, hint));
         if keep {
             self.cache.insert(digest, &context, Vec::new(), template.clone());
         }

@@ -6,28 +6,22 @@ use crate::side_effects::SideEffects;
 use crate::{
     access_set::{self, AccessSet, AccessSetForm},
     conjunct::ValueRef,
+    hint::RoutingHint,
     lexer::SqlMode,
     parse::Pieces,
     plan::{
-        AffectedRows, IndexLookup, InsertId, Plan, Refusal, Rewrite, ShardStatement,
-        StatementTraits, Target, Write,
+        AffectedRows, IndexLookup, InsertId, Plan, Refusal, Rewrite, StatementTraits, Target, Write,
     },
     planner::{
         self, Context, holds::Holds, insert::InsertForm, load::LoadForm, modify::ModifyForm,
-        ownership_filter::OwnershipFilter, select::ReadForm, session_call::SessionCall,
+        ownership_filter::parts, select::ReadForm, session_call::SessionCall,
         staged_write::StagedWriteForm,
     },
     privileges::{self, PrivilegeRequirement},
     route::{Destination, Values},
-    splice::Edit,
     view::SessionView,
 };
-use shardline_model::{
-    catalog::Catalog,
-    id::{ShardId, TableId},
-    key::Literal,
-    privileges::Privileges,
-};
+use shardline_model::{catalog::Catalog, id::TableId, key::Literal, privileges::Privileges};
 use std::{
     ops::Range,
     sync::{Arc, OnceLock},
@@ -49,6 +43,10 @@ pub use crate::lexer::LiteralSpan;
 
 /// Receives a query's LAST_INSERT_ID(expr) value, unless the call is evaluated per row.
 pub const INSERT_ID_VARIABLE: &str = "@_shardline_insert_id";
+
+/// The system variables whose global values the cluster stores.
+pub const TIME_VARIABLES: [&str; 3] =
+    ["long_query_time", "max_statement_time", "max_execution_time"];
 
 /// Session values for functions and variables that a pooled shard connection cannot provide.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -87,6 +85,9 @@ pub struct SessionValues {
     pub socket: Arc<str>,
     /// `@@port`: the proxy's port.
     pub port: u16,
+    /// The cluster's values of [`TIME_VARIABLES`] for the session and globally, as SQL. With `None`,
+    /// the server's value is right.
+    pub time_variables: Option<Box<[[Option<String>; 2]; 3]>>,
 }
 
 /// One execution of a template.
@@ -180,6 +181,7 @@ pub struct Template {
     reads_clock: OnceLock<bool>,
     effects: OnceLock<Option<Box<WriteEffects>>>,
     side_effects: Option<Box<SideEffects>>,
+    hint: Option<RoutingHint>,
 }
 
 impl Template {
@@ -213,6 +215,7 @@ impl Template {
             reads_clock,
             effects,
             side_effects: None,
+            hint: None,
         }
     }
 
@@ -245,6 +248,7 @@ impl Template {
             reads_clock: OnceLock::new(),
             effects: OnceLock::new(),
             side_effects: None,
+            hint: None,
         }
     }
 
@@ -260,9 +264,21 @@ impl Template {
         self.side_effects.as_deref()
     }
 
-    /// Attaches the digest used in statistics.
-    pub(crate) fn named(self, digest: StatementDigest) -> Self {
-        Self { digest, ..self }
+    /// Attaches the digest used in statistics, and the routing hint.
+    pub(crate) fn named(self, digest: StatementDigest, hint: Option<RoutingHint>) -> Self {
+        Self { digest, hint, ..self }
+    }
+
+    /// Returns the statement's routing hint.
+    #[inline]
+    pub fn hint(&self) -> Option<RoutingHint> {
+        self.hint
+    }
+
+    /// Returns the plan of a DDL or session statement, which does not depend on any value.
+    pub fn constant_plan(&self) -> Option<&Plan> {
+        let PlanForm::Constant(plan, _) = &self.form else { return None };
+        Some(plan)
     }
 
     /// Returns the digest that identifies the statement in statistics.
@@ -563,24 +579,6 @@ impl Template {
             ..Write::step(parts(shards, &form.unowned_filter, text))
         }))
     }
-}
-
-/// Builds each shard's statement. Shards that need no ownership filter share one text.
-fn parts(
-    shards: impl IntoIterator<Item = ShardId>,
-    unowned_filter: &OwnershipFilter,
-    text: impl Fn(Vec<Edit>) -> Vec<u8>,
-) -> Vec<ShardStatement> {
-    let mut plain: Option<Vec<u8>> = None;
-    let mut part = |shard: ShardId| {
-        let edits = unowned_filter.edits(shard);
-        let sql = match edits.is_empty() {
-            true => plain.get_or_insert_with(|| text(edits)).clone(),
-            false => text(edits),
-        };
-        ShardStatement { shard, sql }
-    };
-    shards.into_iter().map(&mut part).collect()
 }
 
 /// Renders a parameter value as an SQL literal.

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 44] = [
+const ALLOWED: [(&str, &str); 48] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -32,20 +32,24 @@ const ALLOWED: [(&str, &str); 44] = [
     ("backend", "base model wire router txn"),
     ("stats", "BASE router backend"),
     ("txn-driver", "BASE wire binlog mysql router txn backend"),
-    ("error", "wire router txn-driver"),
+    ("error", "model wire router txn-driver"),
+    ("policy", "model"),
+    ("accounts", "model policy wire router mysql error"),
+    ("governor", "base model policy router error registry"),
+    ("audit", "model policy router"),
     ("registry", "base model wire router backend txn txn-driver error"),
     ("passthrough", "BASE router backend error"),
     (
         "proxy",
-        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough",
+        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough policy accounts governor audit",
     ),
     ("rebalancer", "BASE wire binlog mysql cdc"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
-    ("config", "BASE wire router mysql admin"),
+    ("config", "BASE policy wire router mysql admin monitor"),
     ("advisor", "lexer config"),
     ("import", "BASE wire binlog mysql router ddl passthrough advisor"),
-    ("backup", "BASE binlog mysql router txn admin local"),
+    ("backup", "BASE policy binlog mysql router txn admin local"),
     ("failover", "BASE wire binlog mysql admin local backup"),
     ("monitor", "BASE wire admin local"),
     ("operations", "BASE SERVICES cdc cdc-merger passthrough import"),
@@ -56,8 +60,7 @@ const ALLOWED: [(&str, &str); 44] = [
 ];
 /// Groups of crates, which `ALLOWED` names in capitals.
 const BASE: &str = "base model meta-client";
-const SERVICES: &str =
-    "wire binlog router mysql stats proxy rebalancer admin local config backup failover monitor";
+const SERVICES: &str = "policy accounts governor audit wire binlog router mysql stats proxy rebalancer admin local config backup failover monitor";
 
 /// Third-party crates that only the listed crates may use.
 const ROOMS: [(&str, &[&str]); 8] = [
@@ -68,6 +71,8 @@ const ROOMS: [(&str, &[&str]); 8] = [
     ("object_store", &["backup"]),
     ("age", &["backup"]),
     ("lettre", &["monitor"]),
+    ("ldap3", &["api"]),
+    ("jsonwebtoken", &["api"]),
     ("clap", &["console", "benchmarks"]),
 ];
 

@@ -499,7 +499,9 @@ impl Catalog {
     }
 
     fn put_user(&mut self, user: &User) -> Result<(), ChangeError> {
-        check_name("user", &user.name)?;
+        let name = crate::account::AccountName::of(&user.name);
+        check_name("user", name.user)?;
+        check_limit("bytes in a host", name.host.len(), crate::account::HOST_BYTES_MAX)?;
         let granted = user.rights.grants().len() + user.rights.roles.len();
         check_limit("grants and roles for one user", granted, GRANTS_MAX)?;
         self.users.insert(user.name.clone(), Arc::new(user.clone()));

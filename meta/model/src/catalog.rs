@@ -265,7 +265,7 @@ pub struct TableRule {
 /// A MySQL client account. Stores password verifiers, never passwords.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct User {
-    /// The account name.
+    /// The account's key; see [`crate::account::AccountName`].
     pub name: String,
     /// `SHA1(SHA1(password))` for `mysql_native_password`; empty for an empty password.
     pub native_verifier: Vec<u8>,
@@ -278,4 +278,7 @@ pub struct User {
     pub rights: AccountPrivileges,
     /// Login restrictions.
     pub admission: LoginPolicy,
+    /// When the password was set, and whether it has been expired.
+    #[serde(default, with = "Since::<10>")]
+    pub password_age: crate::account::PasswordAge,
 }

@@ -1,6 +1,6 @@
 //! The DEFINER and SQL SECURITY attributes of views and stored routines.
 
-use crate::sql::quote_identifier;
+use crate::account::AccountName;
 use serde::{Deserialize, Serialize};
 
 /// Whose privileges apply to the statements inside a view or routine.
@@ -29,7 +29,7 @@ impl Definer {
 
     /// Returns the `DEFINER=` clause.
     pub fn clause(&self) -> String {
-        format!("DEFINER={}@`%`", quote_identifier(&self.account))
+        format!("DEFINER={}", AccountName::of(&self.account).in_sql())
     }
 
     /// Puts these attributes into a shard's SHOW CREATE VIEW or SHOW CREATE FUNCTION. On the shards,

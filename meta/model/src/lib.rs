@@ -7,6 +7,7 @@
 //! [`predicate::sql`] expresses the same mapping in SQL.
 
 pub mod access;
+pub mod account;
 mod apply;
 pub mod audit;
 pub mod barrier;

@@ -1,7 +1,7 @@
-//! Privileges of MySQL client accounts, with MySQL's names, at the global, database and table
-//! levels. A privilege at one level also applies to the levels below it.
+//! Privileges of MySQL client accounts, with MySQL's names, at the global, database, table and
+//! column levels. A privilege at one level also applies to the levels below it.
 
-use crate::{pattern, roles::Membership, sql::quote_identifier};
+use crate::{pattern, roles::Membership, sql::quote_identifier, version::Since};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -114,6 +114,9 @@ impl Privileges {
             Scope::Everywhere => GrantLevel::Everywhere,
             Scope::Database(_) => GrantLevel::Database,
             Scope::Table { .. } => GrantLevel::Table,
+            Scope::Column { .. } => {
+                return Self::SELECT | Self::INSERT | Self::UPDATE | Self::REFERENCES;
+            }
         };
         let granted = NAMES.iter().enumerate().filter(|(_, (_, needs))| *needs <= least);
         let all = granted.fold(Self::NONE, |all, (place, _)| all.union(Self(1 << place)));
@@ -141,6 +144,15 @@ pub enum Scope {
         /// The table name.
         table: String,
     },
+    /// One column of a table.
+    Column {
+        /// The database name.
+        database: String,
+        /// The table name.
+        table: String,
+        /// The column name, in lower case.
+        column: String,
+    },
 }
 
 impl Display for Scope {
@@ -148,7 +160,7 @@ impl Display for Scope {
         match self {
             Self::Everywhere => f.write_str("*.*"),
             Self::Database(name) => write!(f, "{}.*", quote_identifier(name)),
-            Self::Table { database, table } => {
+            Self::Table { database, table } | Self::Column { database, table, .. } => {
                 write!(f, "{}.{}", quote_identifier(database), quote_identifier(table))
             }
         }
@@ -167,6 +179,11 @@ pub struct Grant {
 impl Display for Grant {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let plain = self.privileges.difference(Privileges::GRANT_OPTION);
+        if let Scope::Column { column, .. } = &self.scope {
+            let of_column = |name: &str| format!("{name} ({})", quote_identifier(column));
+            let names: Vec<String> = plain.names().into_iter().map(of_column).collect();
+            return write!(f, "{} ON {}", names.join(", "), self.scope);
+        }
         let names = match plain.names() {
             names if names.is_empty() => "USAGE".to_owned(),
             _ if plain == Privileges::all_on(&self.scope) => "ALL PRIVILEGES".to_owned(),
@@ -187,6 +204,9 @@ pub struct AccountPrivileges {
     tables: BTreeMap<String, BTreeMap<String, Privileges>>,
     /// The roles granted to the account.
     pub roles: BTreeMap<String, Membership>,
+    /// Column privileges by database, table and lowercase column name.
+    #[serde(default, with = "Since::<10>")]
+    columns: BTreeMap<String, BTreeMap<String, BTreeMap<String, Privileges>>>,
 }
 
 /// No privileges.
@@ -201,6 +221,7 @@ impl AccountPrivileges {
             databases: BTreeMap::new(),
             tables: BTreeMap::new(),
             roles: BTreeMap::new(),
+            columns: BTreeMap::new(),
         }
     }
 
@@ -221,6 +242,27 @@ impl AccountPrivileges {
         self.everywhere.union(self.of_database(database)).union(own)
     }
 
+    fn columns_of(&self, database: &str, table: &str) -> Option<&BTreeMap<String, Privileges>> {
+        self.columns.get(database)?.get(table)
+    }
+
+    /// Whether any privilege is granted on individual columns of a table.
+    pub fn has_column_grants(&self, database: &str, table: &str) -> bool {
+        self.columns_of(database, table).is_some()
+    }
+
+    /// Returns the effective privileges on one column.
+    pub fn on_column(&self, database: &str, table: &str, column: &str) -> Privileges {
+        let own = self.columns_of(database, table).and_then(|all| all.get(&column.to_lowercase()));
+        self.on(database, Some(table)).union(own.copied().unwrap_or_default())
+    }
+
+    /// Returns the privileges on a table, and those on any of its columns.
+    pub fn within_table(&self, database: &str, table: &str) -> Privileges {
+        let columns = self.columns_of(database, table).into_iter().flat_map(BTreeMap::values);
+        columns.fold(self.on(database, Some(table)), |all, held| all.union(*held))
+    }
+
     /// Returns the global privileges.
     pub fn everywhere(&self) -> Privileges {
         self.everywhere
@@ -235,6 +277,7 @@ impl AccountPrivileges {
                 self.everywhere.union(own.unwrap_or_else(|| self.of_database(name)))
             }
             Scope::Table { database, table } => self.on(database, Some(table)),
+            Scope::Column { database, table, column } => self.on_column(database, table, column),
         }
     }
 
@@ -244,6 +287,7 @@ impl AccountPrivileges {
         !self.everywhere.difference(Privileges::ALL.difference(in_databases)).is_empty()
             || !self.of_database(database).is_empty()
             || self.tables.contains_key(database)
+            || self.columns.contains_key(database)
     }
 
     /// Returns the database-level privileges. The most specific pattern wins, as in MySQL.
@@ -271,6 +315,10 @@ impl AccountPrivileges {
             Scope::Table { database, table } => {
                 self.tables.entry(database.clone()).or_default().entry(table.clone()).or_default()
             }
+            Scope::Column { database, table, column } => {
+                let tables = self.columns.entry(database.clone()).or_default();
+                tables.entry(table.clone()).or_default().entry(column.clone()).or_default()
+            }
         };
         *held = held.union(grant.privileges);
     }
@@ -287,13 +335,29 @@ impl AccountPrivileges {
                 *held = held.difference(grant.privileges);
             }
             Scope::Table { database, table } => {
-                let tables = self.tables.get_mut(database);
-                let Some(held) = tables.and_then(|tables| tables.get_mut(table)) else {
+                // As on a server, it is also revoked from the table's columns.
+                let own = self.tables.get_mut(database).and_then(|tables| tables.get_mut(table));
+                let columns = self.columns.get_mut(database).and_then(|all| all.get_mut(table));
+                if own.is_none() && columns.is_none() {
                     return false;
-                };
+                }
+                for held in
+                    own.into_iter().chain(columns.into_iter().flat_map(BTreeMap::values_mut))
+                {
+                    *held = held.difference(grant.privileges);
+                }
+            }
+            Scope::Column { database, table, column } => {
+                let columns = self.columns.get_mut(database).and_then(|all| all.get_mut(table));
+                let Some(held) = columns.and_then(|all| all.get_mut(column)) else { return false };
                 *held = held.difference(grant.privileges);
             }
         }
+        for tables in self.columns.values_mut() {
+            tables.values_mut().for_each(|columns| columns.retain(|_, held| !held.is_empty()));
+            tables.retain(|_, columns| !columns.is_empty());
+        }
+        self.columns.retain(|_, tables| !tables.is_empty());
         self.databases.retain(|_, held| !held.is_empty());
         for tables in self.tables.values_mut() {
             tables.retain(|_, held| !held.is_empty());
@@ -314,6 +378,17 @@ impl AccountPrivileges {
                 let (database, table) = (database.clone(), table.clone());
                 Grant { privileges: *privileges, scope: Scope::Table { database, table } }
             }));
+        }
+        for (database, tables) in &self.columns {
+            for (table, columns) in tables {
+                grants.extend(columns.iter().map(|(column, privileges)| {
+                    let [database, table, column] = [database, table, column].map(String::clone);
+                    Grant {
+                        privileges: *privileges,
+                        scope: Scope::Column { database, table, column },
+                    }
+                }));
+            }
         }
         grants
     }

@@ -1,9 +1,11 @@
 //! Roles and login restrictions. A role is an account that cannot log in and lends its privileges.
 
 use crate::{
+    account::AccountLimits,
     catalog::{Catalog, User},
     privileges::{self, AccountPrivileges, Privileges},
     sql::quote_string,
+    version::Since,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display, Formatter};
@@ -27,6 +29,12 @@ pub struct LoginPolicy {
     pub is_locked: bool,
     /// The TLS requirement for connections.
     pub requires: Requirement,
+    /// The account's resource limits.
+    #[serde(default, with = "Since::<10>")]
+    pub limits: AccountLimits,
+    /// Days after which the password expires; 0 for never. `None` follows the password policy.
+    #[serde(default, with = "Since::<10>")]
+    pub password_lifetime_days: Option<u16>,
 }
 
 /// The TLS requirement of a REQUIRE clause.
@@ -69,7 +77,22 @@ impl Display for LoginPolicy {
             (false, true) => "ACCOUNT LOCK",
             (false, false) => "ACCOUNT UNLOCK",
         })?;
-        write!(f, " REQUIRE {}", self.requires.text())
+        write!(f, " REQUIRE {}", self.requires.text())?;
+        let AccountLimits { connections_max, statement_ms_max, rows_max } = self.limits;
+        for (name, limit) in [
+            ("MAX_USER_CONNECTIONS", f64::from(connections_max)),
+            ("MAX_STATEMENT_TIME", statement_ms_max as f64 / 1e3),
+            ("MAX_ROWS", rows_max as f64),
+        ] {
+            if limit > 0.0 {
+                write!(f, " {name} {limit}")?;
+            }
+        }
+        match self.password_lifetime_days {
+            None => Ok(()),
+            Some(0) => f.write_str(" PASSWORD EXPIRE NEVER"),
+            Some(days) => write!(f, " PASSWORD EXPIRE INTERVAL {days} DAY"),
+        }
     }
 }
 
@@ -107,6 +130,21 @@ impl<'a> EffectivePrivileges<'a> {
     /// Returns the effective privileges on a database, or on one of its tables.
     pub fn on(&self, database: &str, table: Option<&str>) -> Privileges {
         self.union(|rights| rights.on(database, table))
+    }
+
+    /// Returns the effective privileges on one column.
+    pub fn on_column(&self, database: &str, table: &str, column: &str) -> Privileges {
+        self.union(|rights| rights.on_column(database, table, column))
+    }
+
+    /// Returns the privileges on a table, and those on any of its columns.
+    pub fn within_table(&self, database: &str, table: &str) -> Privileges {
+        self.union(|rights| rights.within_table(database, table))
+    }
+
+    /// Returns the grants of the account and of its active roles.
+    pub fn grants(&self) -> Vec<privileges::Grant> {
+        self.each().flat_map(AccountPrivileges::grants).collect()
     }
 
     /// Whether the database is visible to the session.

@@ -110,8 +110,9 @@ impl Session {
             (4, self.collations.iter().flat_map(|id| id.to_le_bytes()).collect()),
             (5, short(&self.time_zone)),
         ];
-        if (1..256).contains(&user.len()) {
-            variables.push((11, [short(user), short("%")].concat()));
+        let account = shardline_model::account::AccountName::of(user);
+        if (1..256).contains(&account.user.len()) {
+            variables.push((11, [short(account.user), short(account.host)].concat()));
         }
         if family == Family::Mysql {
             variables.push((16, vec![u8::from(self.explicit_defaults)]));

@@ -2,7 +2,7 @@
 
 use crate::{clauses::without_async, index_change::PREFIX, row_id};
 use shardline_lexer::{Lexer, SqlMode, TokenKind};
-use shardline_model::{binlog::Logged, details::ROW_ID, sql::quote_identifier};
+use shardline_model::{binlog::Logged, details::ROW_ID};
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 
 /// Returns the statement as a plain server accepts it; `None` if it changes an internal table.
@@ -56,7 +56,7 @@ pub fn with_definer(sql: &[u8], mode: SqlMode, user: &str) -> Vec<u8> {
     } else {
         return sql.to_vec();
     };
-    let clause = format!("DEFINER={}@`%` ", quote_identifier(user));
+    let clause = format!("DEFINER={} ", shardline_model::account::AccountName::of(user).in_sql());
     [&sql[..replaced.start], clause.as_bytes(), &sql[replaced.end..]].concat()
 }
 

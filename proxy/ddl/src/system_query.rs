@@ -1,4 +1,4 @@
-//! Finds the `information_schema` tables to replace in a query, and its column spellings. No I/O.
+//! Finds the system tables to replace in a query, and its column spellings. No I/O.
 
 use shardline_model::sql::quote_identifier;
 use shardline_router::{
@@ -8,7 +8,10 @@ use shardline_router::{
 use std::{borrow::Cow, ops::Range};
 
 const SCHEMA: &str = "information_schema";
-/// The tables that are replaced.
+/// The one table outside `information_schema` that is replaced.
+pub const USERS: &str = "user";
+const USERS_SCHEMA: &str = "mysql";
+/// The `information_schema` tables that are replaced.
 const CORRECTED: [&str; 14] = [
     "APPLICABLE_ROLES",
     "COLUMNS",
@@ -25,6 +28,9 @@ const CORRECTED: [&str; 14] = [
     "TABLES",
     "TRIGGERS",
 ];
+/// The tables that are replaced only to hide rows from an account.
+pub const FILTERED: [&str; 5] =
+    ["CHECK_CONSTRAINTS", "PARAMETERS", "REFERENTIAL_CONSTRAINTS", "ROUTINES", "VIEWS"];
 /// Keywords that precede a table name.
 const BEFORE_TABLES: [&str; 3] = ["FROM", "JOIN", "STRAIGHT_JOIN"];
 /// Keywords that can follow a table name and are not an alias.
@@ -60,14 +66,20 @@ const COLUMN_TOKENS: usize = 5;
 /// Maximum length of a column alias, in characters.
 const NAME_MAX: usize = 256;
 
-/// Whether the SQL mentions `information_schema`, or that is the default database.
+/// Whether the SQL mentions a schema with tables to replace, or that is the default database.
 pub fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
-    is_schema(database)
-        || sql.windows(SCHEMA.len()).any(|text| text.eq_ignore_ascii_case(SCHEMA.as_bytes()))
+    let has =
+        |name: &str| sql.windows(name.len()).any(|text| text.eq_ignore_ascii_case(name.as_bytes()));
+    is_schema(database) || has(SCHEMA) || has(USERS_SCHEMA)
+}
+
+/// Returns the qualified name of a table that is replaced.
+pub fn qualified(table: &str) -> String {
+    format!("{}.{table}", if table == USERS { USERS_SCHEMA } else { SCHEMA })
 }
 
 fn is_schema(database: Option<&str>) -> bool {
-    database.is_some_and(|name| name.eq_ignore_ascii_case(SCHEMA))
+    database.is_some_and(|name| name.eq_ignore_ascii_case(SCHEMA) || name == USERS_SCHEMA)
 }
 
 /// A query that reads `information_schema` tables that must be replaced.
@@ -81,14 +93,17 @@ pub struct Query<'a> {
 
 impl<'a> Query<'a> {
     /// Parses a query; `None` if it reads no such table, or names one in an unknown position.
-    pub fn read(sql: &'a [u8], view: &SessionView<'_>) -> Option<Self> {
+    pub fn read(sql: &'a [u8], view: &SessionView<'_>, hides_rows: bool) -> Option<Self> {
         let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
         let place = |index: usize| match named(&tokens, index) {
             Some(table) => Some((index..index + 3, table)),
-            None if is_schema(view.database) => Some((index..index + 1, bare(&tokens, index)?)),
+            None if is_schema(view.database) => {
+                Some((index..index + 1, bare(&tokens, index, view.database?)?))
+            }
             None => None,
         };
-        let places: Vec<_> = (0..tokens.len()).filter_map(place).collect();
+        let mut places: Vec<_> = (0..tokens.len()).filter_map(place).collect();
+        places.retain(|(_, table)| hides_rows || !FILTERED.contains(table));
         let understood = |(name, _): &(Range<usize>, _)| {
             qualifies(&tokens, name.start) || is_read(&tokens, name.start)
         };
@@ -231,15 +246,12 @@ fn named(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
         return None;
     }
     let qualified = index > 0 && tokens.kind(index - 1) == Some(TokenKind::Dot);
-    if qualified || !tokens.identifier(index)?.eq_ignore_ascii_case(SCHEMA) {
-        return None;
-    }
-    corrected(&tokens.identifier(index + 2)?)
+    corrected(&tokens.identifier(index)?, &tokens.identifier(index + 2)?).filter(|_| !qualified)
 }
 
 /// Matches an unqualified table name at token `index`, where only a table can appear.
-fn bare(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
-    let table = corrected(&tokens.identifier(index)?)?;
+fn bare(tokens: &Tokens<'_>, index: usize, schema: &str) -> Option<&'static str> {
+    let table = corrected(schema, &tokens.identifier(index)?)?;
     let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let clause = (0..index).rfind(|at| {
         is_any(*at, &["SELECT", "WHERE", "BY", "HAVING", "ON"]) || is_any(*at, &BEFORE_TABLES)
@@ -248,8 +260,11 @@ fn bare(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
     (is_table && tokens.kind(index + 1) != Some(TokenKind::Dot)).then_some(table)
 }
 
-fn corrected(name: &str) -> Option<&'static str> {
-    CORRECTED.into_iter().find(|table| table.eq_ignore_ascii_case(name))
+fn corrected(schema: &str, name: &str) -> Option<&'static str> {
+    if !schema.eq_ignore_ascii_case(SCHEMA) {
+        return ((schema, name) == (USERS_SCHEMA, USERS)).then_some(USERS);
+    }
+    CORRECTED.into_iter().chain(FILTERED).find(|table| table.eq_ignore_ascii_case(name))
 }
 
 /// Whether the table name at `index` qualifies a column.
@@ -302,7 +317,7 @@ mod tests {
                 ),
             ),
         ] {
-            let query = Query::read(sql.as_bytes(), &SessionView::default());
+            let query = Query::read(sql.as_bytes(), &SessionView::default(), false);
             let text = query.map(|query| query.with(&[("TABLES", "(T)".to_owned())]));
             let text = text.map(|text| String::from_utf8(text).expect("UTF-8"));
             assert_eq!(text.as_deref(), expected, "{sql}");
@@ -312,7 +327,8 @@ mod tests {
     #[test]
     fn columns_are_called_as_they_are_written() {
         let read = |sql: &'static str| {
-            Query::read(sql.as_bytes(), &SessionView::default()).expect("a query of such a table")
+            Query::read(sql.as_bytes(), &SessionView::default(), false)
+                .expect("a query of such a table")
         };
         let named = read("SELECT Table_name, COUNT(*) FROM information_schema.tables");
         assert_eq!(named.spelling("TABLE_NAME").as_deref(), Some("Table_name"));

@@ -1,6 +1,7 @@
 //! Account and privilege errors, worded as the servers word them.
 
 use super::{RetryClass, SqlError};
+use shardline_model::account::AccountName;
 
 impl SqlError {
     fn of_accounts(number: u16, state: &[u8; 5], metric: &'static str, text: String) -> Self {
@@ -14,7 +15,7 @@ impl SqlError {
         database: &str,
         table: &str,
     ) -> Self {
-        let (user, host) = account;
+        let (user, host) = (AccountName::of(account.0).user, account.1);
         let text = format!(
             "{command} command denied to user '{user}'@'{host}' for table `{database}`.`{table}`"
         );
@@ -23,7 +24,7 @@ impl SqlError {
 
     /// The EXECUTE privilege on a routine is missing.
     pub fn denied_on_routine(account: (&str, &str), database: &str, routine: &str) -> Self {
-        let (user, host) = account;
+        let (user, host) = (AccountName::of(account.0).user, account.1);
         let text = format!(
             "execute command denied to user '{user}'@'{host}' for routine '{database}.{routine}'"
         );
@@ -32,7 +33,8 @@ impl SqlError {
 
     /// The definer of a view or routine is not an account of the cluster.
     pub fn no_such_definer(user: &str) -> Self {
-        let text = format!("The user specified as a definer ('{user}'@'%') does not exist");
+        let account = AccountName::of(user).in_message();
+        let text = format!("The user specified as a definer ({account}) does not exist");
         Self::of_accounts(1449, b"HY000", "access_denied", text)
     }
 
@@ -47,7 +49,8 @@ impl SqlError {
 
     /// A database privilege is missing.
     pub fn denied_on_database(user: &str, database: &str) -> Self {
-        let text = format!("Access denied for user '{user}'@'%' to database '{database}'");
+        let account = AccountName::of(user).in_message();
+        let text = format!("Access denied for user {account} to database '{database}'");
         Self::of_accounts(1044, b"42000", "access_denied", text)
     }
 
@@ -68,7 +71,8 @@ impl SqlError {
 
     /// CREATE, ALTER, DROP or RENAME USER failed because accounts already exist or are missing.
     pub fn account_operation_failed(operation: &str, users: &[String]) -> Self {
-        let users: Vec<String> = users.iter().map(|user| format!("'{user}'@'%'")).collect();
+        let users: Vec<String> =
+            users.iter().map(|user| AccountName::of(user).in_message()).collect();
         let text = format!("Operation {operation} failed for {}", users.join(","));
         Self::of_accounts(1396, b"HY000", "account_operation_failed", text)
     }
@@ -124,5 +128,60 @@ impl SqlError {
     pub fn connection_not_as_required(user: &str, host: &str) -> Self {
         let text = format!("Access denied for user '{user}'@'{host}' (using password: YES)");
         Self::of_accounts(1045, b"28000", "connection_not_as_required", text)
+    }
+}
+
+/// Errors about column privileges, passwords and resource limits.
+impl SqlError {
+    /// A column privilege is missing; `command` is its name.
+    pub fn denied_on_column(
+        command: &str,
+        account: (&str, &str),
+        column: &str,
+        table: &str,
+    ) -> Self {
+        let (user, host) = (AccountName::of(account.0).user, account.1);
+        let text = format!(
+            "{command} command denied to user '{user}'@'{host}' for column '{column}' in table \
+             '{table}'"
+        );
+        Self::of_accounts(1143, b"42000", "access_denied", text)
+    }
+
+    /// GRANT names a column that the table does not have.
+    pub fn no_column_to_grant(column: &str, table: &str) -> Self {
+        let text = format!("Unknown column '{column}' in '{table}'");
+        Self::of_accounts(1054, b"42S22", "no_such_column", text)
+    }
+
+    /// A new password fails the password policy.
+    pub fn weak_password(reason: &str) -> Self {
+        let text =
+            format!("Your password does not satisfy the current policy requirements: {reason}");
+        Self::of_accounts(1819, b"HY000", "weak_password", text)
+    }
+
+    /// The session's password has expired, and the statement does not change it.
+    pub fn password_expired() -> Self {
+        let text =
+            "Your password has expired. You must SET PASSWORD before executing this statement";
+        Self::of_accounts(1820, b"HY000", "password_expired", text.into())
+    }
+
+    /// Too many consecutive logins to the account have failed.
+    pub fn account_blocked(left_s: u64) -> Self {
+        let text = format!(
+            "User is blocked because of too many credential errors. Wait {left_s} s, or unblock it \
+             with ALTER USER .. ACCOUNT UNLOCK"
+        );
+        Self::of_accounts(4150, b"HY000", "account_blocked", text)
+    }
+
+    /// An account has exceeded one of its limits.
+    pub fn account_limit(user: &str, resource: &str, limit: u64) -> Self {
+        let text = format!(
+            "User '{user}' has exceeded the '{resource}' resource (current value: {limit})"
+        );
+        Self::of_accounts(1226, b"42000", "account_limit", text)
     }
 }

@@ -6,6 +6,7 @@
 mod accounts;
 mod cluster;
 mod guard;
+mod policy;
 mod reads;
 
 use shardline_router::plan::Refusal;
@@ -20,6 +21,8 @@ pub mod number {
     pub const NOT_ATOMIC: u16 = 1105;
     /// The warning that a statement copied a large table.
     pub const TABLE_COPIED: u16 = 9110;
+    /// The warning of a statement rule.
+    pub const RULE_WARNING: u16 = 9123;
     /// Deadlock; the server rolled the whole transaction back.
     pub const LOCK_DEADLOCK: u16 = 1213;
     /// Lock wait timeout; the server rolled the statement back.
@@ -578,8 +581,8 @@ fn sqlstate_of(number: u16) -> &'static [u8; 5] {
         167 => b"22003",
         1046 => b"3D000",
         1048 | 1062 => b"23000",
-        1049 | 1064 | 1065 | 1066 | 1072 | 1110 | 1115 | 1231 | 1235 | 1305 | 1044 | 1075
-        | 1068 => b"42000",
+        1049 | 1144 | 1064 | 1065 | 1066 | 1072 | 1110 | 1115 | 1231 | 1235 | 1305 | 1044
+        | 1075 | 1068 => b"42000",
         1050 => b"42S01",
         1051 | 1146 | 1109 | 4090 => b"42S02",
         1054 => b"42S22",

@@ -227,6 +227,7 @@ fn database_of<'n>(need: &'n PrivilegeRequirement, session: SessionFacts<'_>) ->
     match need {
         PrivilegeRequirement::Table { name, .. }
         | PrivilegeRequirement::AnyOnTable { name }
+        | PrivilegeRequirement::Columns { name, .. }
         | PrivilegeRequirement::Listing { name } => {
             Some(name.database.as_str()).filter(|_| !(session.is_temporary)(name))
         }

@@ -91,7 +91,7 @@ pub async fn run<H: Host>(
     context: Context<'_>,
 ) -> Result<Answer, H::Failure> {
     let statement = parse::statement(sql, context).map_err(|it| SqlError::refused(&it))?;
-    let named = definer::Clauses::of(sql, context.mode).account;
+    let named = definer::Clauses::of(sql, context.mode).in_catalog(&host.catalog()).account;
     host.check(statement.database(), named.as_deref())?;
     let mut run = Run { host, context, definer: named.unwrap_or_else(|| context.user.to_owned()) };
     for _ in 0..ATTEMPTS {

@@ -1,8 +1,13 @@
 //! The switch by which other tasks interrupt a session.
 
 use atomic_waker::AtomicWaker;
+use parking_lot::Mutex;
+use shardline_error::SqlError;
 use std::{
-    sync::atomic::{AtomicBool, AtomicU8, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU8, Ordering},
+    },
     task::{Context, Poll},
 };
 
@@ -22,6 +27,8 @@ pub struct KillSwitch {
     state: AtomicU8,
     /// Whether the query was killed because its transaction is a deadlock victim.
     deadlock: AtomicBool,
+    /// The error that the client gets for the killed query, if a rule or limit has stopped it.
+    reason: Mutex<Option<Arc<SqlError>>>,
     /// Whether the running statement should be stopped and run again, if the client cannot tell.
     restart: AtomicBool,
     draining: AtomicBool,
@@ -47,6 +54,22 @@ impl KillSwitch {
     pub fn throw_deadlock(&self) {
         self.deadlock.store(true, Ordering::SeqCst);
         self.throw(Kill::Query);
+    }
+
+    /// Kills the running statement, which fails with `reason`.
+    pub fn throw_with(&self, reason: Arc<SqlError>) {
+        *self.reason.lock() = Some(reason);
+        self.throw(Kill::Query);
+    }
+
+    /// Returns the error of a statement that a rule or limit has stopped.
+    pub fn reason(&self) -> Option<Arc<SqlError>> {
+        self.reason.lock().clone()
+    }
+
+    /// Whether the client gets another error than that of KILL QUERY.
+    pub fn replaces_error(&self) -> bool {
+        self.is_deadlock() || self.reason.lock().is_some()
     }
 
     /// Whether the transaction is a deadlock victim and must roll back.
@@ -109,6 +132,7 @@ impl KillSwitch {
     pub fn rearm(&self) {
         if self.state.load(Ordering::Relaxed) == KILL_QUERY {
             self.deadlock.store(false, Ordering::SeqCst);
+            *self.reason.lock() = None;
             let (old, new) = (KILL_QUERY, KILL_NONE);
             let _ = self.state.compare_exchange(old, new, Ordering::SeqCst, Ordering::SeqCst);
         }

@@ -2,10 +2,12 @@
 //! and the kill switch that lets one session kill another.
 
 mod balance;
+mod deadline;
 mod kill;
 mod multi_shard;
 pub mod worker;
 
+pub use deadline::RunningCommand;
 pub use kill::{Kill, KillSwitch};
 
 use multi_shard::MultiShardTxns;
@@ -29,7 +31,7 @@ use std::{
 pub const COUNTER_BITS: u32 = 22;
 
 /// Maximum bytes of a statement kept for SHOW PROCESSLIST.
-const STATEMENT_BYTES_MAX: usize = 4_096;
+pub const STATEMENT_BYTES_MAX: usize = 4_096;
 
 /// The command shown for an idle session.
 const SLEEP: &str = "Sleep";
@@ -49,6 +51,7 @@ pub struct Registry {
     spreads: MultiShardTxns,
     started: Instant,
     sessions_max: usize,
+    deadlines: deadline::Alarm,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +77,10 @@ pub struct SessionEntry {
     pins: AtomicU8,
     /// The shard and the thread id of the connection that got its latest statement; 0 for none.
     backend: AtomicU64,
+    /// The digest of its latest statement.
+    digest: AtomicU64,
+    /// Whether that statement writes or locks rows.
+    takes_locks: AtomicBool,
 }
 
 /// Temporary tables pin a backend connection.
@@ -90,6 +97,10 @@ struct Activity {
     since: Instant,
     statement: Vec<u8>,
     state: Cow<'static, str>,
+    /// When the running statement is stopped, and with which error.
+    deadline: Option<(Instant, Arc<SqlError>)>,
+    /// How long samples have found the latest command waiting for row locks.
+    lock_wait: Duration,
 }
 
 /// What SHOW PROCESSLIST shows of one session.
@@ -126,7 +137,13 @@ impl Registry {
     /// An empty registry for at most `sessions_max` sessions.
     pub fn new(sessions_max: usize) -> Self {
         let (sessions, spreads) = (Mutex::default(), MultiShardTxns::default());
-        Registry { sessions, spreads, started: Instant::now(), sessions_max }
+        Registry {
+            sessions,
+            spreads,
+            started: Instant::now(),
+            sessions_max,
+            deadlines: Default::default(),
+        }
     }
 
     /// How long this proxy has been up.
@@ -163,6 +180,8 @@ impl Registry {
             since: Instant::now(),
             statement: Vec::new(),
             state: "".into(),
+            deadline: None,
+            lock_wait: Duration::ZERO,
         };
         let entry = Arc::new(SessionEntry {
             id,
@@ -172,6 +191,8 @@ impl Registry {
             writing: AtomicBool::new(false),
             pins: AtomicU8::new(0),
             backend: AtomicU64::new(0),
+            digest: AtomicU64::new(0),
+            takes_locks: AtomicBool::new(false),
         });
         sessions.by_id.insert(id, entry.clone());
         Ok(Registration { registry: self.clone(), entry })
@@ -353,6 +374,7 @@ impl SessionEntry {
     pub fn begin(&self, command: &'static str, statement: &[u8], now: Instant) {
         let mut activity = self.activity.lock();
         activity.command = command;
+        activity.lock_wait = Duration::ZERO;
         activity.since = now;
         activity.statement.clear();
         let cut = statement.len().min(STATEMENT_BYTES_MAX);
@@ -375,6 +397,7 @@ impl SessionEntry {
     pub fn idle(&self, now: Instant) {
         let mut activity = self.activity.lock();
         activity.command = SLEEP;
+        activity.deadline = None;
         activity.since = now;
         activity.statement.clear();
     }

@@ -2,7 +2,7 @@
 
 use super::{
     auto_increment::Sequences, holds::Holds, programs::ProcedureCache, registry::Registry,
-    schema_change::SchemaChanges, self_checks::SelfChecks, users::CatalogUsers,
+    schema_change::SchemaChanges, self_checks::SelfChecks,
 };
 use crate::{config::ProxyConfig, error::SqlError, telemetry::metrics::Metrics};
 use arc_swap::ArcSwapOption;
@@ -45,6 +45,12 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     /// Per-statement statistics.
     pub(crate) statistics: Statistics,
+    /// The compiled statement rules and policies.
+    pub(crate) governor: shardline_governor::Governor,
+    /// The SQL audit.
+    pub(crate) audit: Arc<shardline_audit::SqlAudit>,
+    /// Failed logins and open sessions by account.
+    pub(crate) logins: shardline_accounts::login::LoginCounts,
     /// The cache of compiled stored procedures.
     pub(crate) programs: ProcedureCache,
     /// Cached answers of the servers.
@@ -68,11 +74,6 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Returns the accounts that may currently log in.
-    pub(crate) fn users(&self) -> CatalogUsers {
-        CatalogUsers { catalog: self.meta.catalog(), peer: self.peer.clone() }
-    }
-
     /// All shards with their names.
     pub(crate) fn named_shards(&self) -> Vec<(ShardId, String)> {
         let catalog = self.meta.catalog();

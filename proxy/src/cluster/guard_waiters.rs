@@ -89,7 +89,7 @@ async fn restart_waiters(shared: &Shared, since: Epoch) {
     }
 }
 
-async fn waiting_on(shared: &Shared, shard: ShardId) -> Vec<BackendThread> {
+pub(super) async fn waiting_on(shared: &Shared, shard: ShardId) -> Vec<BackendThread> {
     let asked = shared.distributed.control.waiting_threads(shard);
     let threads = tokio::time::timeout(ANSWER_LIMIT, asked).await.ok().and_then(Result::ok);
     threads.into_iter().flatten().map(|thread| BackendThread { shard, thread }).collect()

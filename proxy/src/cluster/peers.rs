@@ -22,8 +22,8 @@ use std::{
     time::Duration,
 };
 
-/// The user name with which proxies log in to each other.
-pub(crate) const PEER_USER: &str = "_shardline_peer";
+pub(crate) use shardline_accounts::login::PEER_USER;
+
 /// Limits on the size of a peer's response.
 const LIMITS: TextLimits = TextLimits { rows_max: 100_000, bytes_max: 64 << 20 };
 /// The HMAC message from which the peer password is derived.

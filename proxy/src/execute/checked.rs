@@ -118,6 +118,7 @@ impl Executor {
                 }
                 CheckedCommit::Locked => {}
             }
+            let phase = self.observed.enter(shardline_stats::Phase::Locks);
             let free = match forwarded.end.kind {
                 // Its rows were already sent, so it cannot be retried.
                 EndKind::RowsEnd => self.is_free(run.shard, check).await,
@@ -128,6 +129,7 @@ impl Executor {
                     met.holders == HolderState::Free
                 }
             };
+            self.observed.enter(phase);
             if free {
                 forwarded.warnings = warnings;
                 return self.commit_checked(connection, &run, forwarded).await;

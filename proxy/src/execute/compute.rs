@@ -30,6 +30,7 @@ use crate::{
 use shardline_backend::{ConnClass, ConnRequest};
 use shardline_model::id::ShardId;
 use shardline_router::plan::Compute;
+use shardline_stats::Phase;
 use tokio::sync::SemaphorePermit;
 
 impl Executor {
@@ -62,6 +63,7 @@ impl Executor {
                 Err(Failure::Client(_)) => scratch.give_up(),
                 _ => scratch.release(),
             }
+            self.observed.enter(Phase::Shards);
             return answered;
         }
     }
@@ -112,14 +114,17 @@ impl Executor {
         self.finish_compute_response(scratch, &run, forwarded).await
     }
 
-    /// Waits for a permit that limits the number of concurrent compute plans.
+    /// Waits for a permit that limits the number of concurrent compute plans, and begins their phase.
     pub(super) async fn acquire_compute_permit<'s>(
         &mut self,
         shared: &'s Shared,
     ) -> Result<SemaphorePermit<'s>, Failure> {
         let patience = shared.config.limits.checkout_timeout;
         let turn = tokio::time::timeout(patience, shared.computing.acquire());
-        match self.await_interruptibly(turn).await? {
+        self.observed.enter(Phase::Connection);
+        let turn = self.await_interruptibly(turn).await?;
+        self.observed.enter(Phase::Compute);
+        match turn {
             Ok(Ok(turn)) => Ok(turn),
             Ok(Err(_)) | Err(_) => Err(SqlError::shard_busy(
                 "(any)",

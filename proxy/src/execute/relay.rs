@@ -7,13 +7,14 @@ use crate::{
     error::failure::ClientLost,
 };
 use bytes::{Bytes, BytesMut};
+use shardline_governor::Governed;
 use shardline_router::plan::DERIVED_TABLE;
 use shardline_wire::{
     capability::Capabilities,
     column::ColumnDefinition,
     connection::{Connection, ConnectionError},
     packet,
-    relay::{EndPacket, RequestKind, ResponseSummary, ResponseTracker},
+    relay::{EndKind, EndPacket, RequestKind, ResponseSummary, ResponseTracker},
     response::{ERR, ErrPacket},
 };
 use std::task::{Context, Poll};
@@ -163,8 +164,8 @@ impl ActiveRelay {
                 read = backend.read_some() => self.take_read(read, backend)?,
                 event = interruption(client, kill, interrupt.is_some()) => match event {
                     Interruption::Query => {
-                        if kill.is_deadlock() && self.tracker.hold_end() {
-                            // The client gets a deadlock error instead of the kill error.
+                        if kill.replaces_error() && self.tracker.hold_end() {
+                            // The client gets another error than that of KILL QUERY.
                             self.end_packet = EndPacket::Hold;
                         }
                         if let Some(interrupt) = interrupt.take() {
@@ -260,7 +261,7 @@ impl Relay {
         backend: &mut Connection,
         client: &mut Client,
         kill: &KillSwitch,
-        shown: &ColumnOverrides,
+        (shown, governed): (&ColumnOverrides, &Governed),
         interrupt: impl FnOnce(),
     ) -> Result<(ResponseSummary, Bytes), RelayFailure> {
         let mut tracker = ResponseTracker::new(self.request, self.capabilities, EndPacket::Hold);
@@ -295,6 +296,25 @@ impl Relay {
                 Ok(progress) => progress,
                 Err(error) => return Err(backend_failure(&error, sent)),
             };
+            if let Err(error) = governed.check_rows(tracker.end().rows) {
+                if !progress.complete {
+                    // Stop the statement, and discard the rows that are on their way.
+                    interrupt.take().into_iter().for_each(|interrupt| interrupt());
+                    continue;
+                }
+                let packet = ErrPacket {
+                    code: error.number,
+                    sql_state: error.state,
+                    message: error.message.into(),
+                };
+                scratch.clear();
+                packet.encode(self.capabilities, &mut scratch);
+                let error = Some((packet.code, packet.sql_state));
+                return Ok((
+                    ResponseSummary { kind: EndKind::Err, error, ..*tracker.end() },
+                    scratch.freeze(),
+                ));
+            }
             if progress.complete {
                 return Ok((*tracker.end(), payload));
             }

@@ -25,6 +25,7 @@ use shardline_backend::PooledConnection;
 use shardline_merge::{MergeError, MergeLimits, Merger, NeededSource, RowFormat, Step};
 use shardline_model::id::ShardId;
 use shardline_router::plan::Scatter;
+use shardline_stats::Phase;
 use shardline_wire::{
     ConnectionError, ErrPacket, OkPacket,
     column::{self, ColumnDefinition},
@@ -102,7 +103,9 @@ impl Executor {
         let outgoing = |sql| prepared.unwrap_or_else(|| Outgoing::literal(sql, protocol, true));
         let mut sources = self.send_parts(parts, outgoing, plan.traits.locks).await?;
         sources.opens_no_snapshot = plan.traits.opens_no_snapshot;
+        let phase = self.observed.enter(Phase::Merge);
         let merged = self.merge(plan, protocol, position, &mut sources).await;
+        self.observed.enter(phase);
         let closed = self.close_sources(sources, merged.is_ok()).await;
         merged?;
         closed
@@ -160,16 +163,21 @@ impl Executor {
                     Protocol::Binary => result_checksum.add_binary(&row),
                 }
             }
-            self.client.connection.queue_packet(&row);
             rows_sent += 1;
+            self.governed.check_rows(rows_sent)?;
+            self.client.connection.queue_packet(&row);
             if self.client.connection.unsent() >= FLUSH_BYTES {
                 self.client.flush(&self.registration.kill).await?;
             }
         }
         self.values.found_rows = merger.rows_passed() + rows_sent;
+        self.observed.rows = rows_sent;
         self.values.row_count = -1;
-        let warnings =
-            sources.all.iter().map(|source| source.warnings).fold(0, u16::saturating_add);
+        let warnings = sources
+            .all
+            .iter()
+            .map(|source| source.warnings)
+            .fold(self.governed.warnings().len() as u16, u16::saturating_add);
         let ok = OkPacket { warnings, ..OkPacket::with_status(self.status(position)) };
         let capabilities = self.client.capabilities;
         self.client.connection.queue_with(|out| response::encode_rows_end(&ok, capabilities, out));
@@ -304,6 +312,7 @@ impl Executor {
         sources: &mut Sources,
         parts: Range<usize>,
     ) -> Result<(), Failure> {
+        let phase = self.observed.enter(Phase::Shards);
         loop {
             let all = &mut sources.all;
             let received = poll_fn(|cx| {
@@ -322,7 +331,10 @@ impl Executor {
                 biased;
                 (index, read) = received => {
                     let error = match read {
-                        Ok(1..) => return Ok(()),
+                        Ok(1..) => {
+                            self.observed.enter(phase);
+                            return Ok(());
+                        }
                         Ok(0) => ConnectionError::Closed,
                         Err(error) => error,
                     };
@@ -350,6 +362,7 @@ impl Executor {
         let capabilities = sources.all[index].connection.capabilities();
         if !response::ends_rows(&payload, capabilities) {
             self.count_rows(1);
+            self.observed.rows_fetched += 1;
             return Ok(Some(payload));
         }
         let decoded = response::decode_rows_end(&payload, capabilities);

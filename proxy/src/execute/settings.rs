@@ -44,6 +44,8 @@ pub(crate) struct Settings {
     pub(crate) read_lag: Duration,
     /// `wait_timeout`, which the proxy enforces itself.
     pub(crate) wait_timeout: Option<Duration>,
+    /// `long_query_time`, if the session has set it.
+    pub(crate) long_query_time: Option<Duration>,
     /// `shardline_self_check_ratio`; `None` uses the proxy's global value.
     pub(crate) self_check: Option<SampleRatio>,
 }

@@ -173,13 +173,18 @@ impl Executor {
         self.forward_answer(connection, run).await
     }
 
+    /// Whether the response can be forwarded without looking at each packet.
+    fn relays_unread(&self, run: &SingleRun<'_>) -> bool {
+        run.position == Position::Only && !self.governed.inspects_response()
+    }
+
     /// Forwards the response to a statement that was sent.
     pub(crate) async fn forward_answer(
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
     ) -> Attempt {
-        if run.position == Position::Only && matches!(run.shown, ColumnOverrides::Own) {
+        if self.relays_unread(run) && matches!(run.shown, ColumnOverrides::Own) {
             let mut relaying = run.relay(connection).begin();
             return self.follow(connection, run, &mut relaying).await;
         }
@@ -231,7 +236,7 @@ impl Executor {
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
     ) -> Result<ForwardedResponse, Failure> {
-        let forwarded = if run.position == Position::Only {
+        let forwarded = if self.relays_unread(run) {
             let mut relaying = run.relay(connection).begin();
             self.forward(connection, run, &mut relaying).await
         } else {
@@ -316,8 +321,9 @@ impl Executor {
         let mut killing = None;
         let interrupt = || killing = Some(spawn_kill(pools, shard, thread));
         let (client, kill) = (&mut self.client, &self.registration.kill);
-        let relayed =
-            relay.run_numbered(connection.wire(), client, kill, run.shown, interrupt).await;
+        let relayed = relay
+            .run_numbered(connection.wire(), client, kill, (run.shown, &self.governed), interrupt)
+            .await;
         self.await_kill(connection, killing, run.traits.locks_names).await;
         let (end, payload) = relayed?;
         self.count_rows(end.rows.max(end.affected_rows));
@@ -370,7 +376,7 @@ impl Executor {
     }
 
     /// Sends any held packet and records the result in the session. Returns true if the statement
-    /// was killed as a deadlock victim; the client then gets its error after the rollback.
+    /// was killed by a deadlock or a limit; the client then gets that error later.
     pub(crate) async fn tell(
         &mut self,
         connection: &mut PooledConnection,
@@ -383,7 +389,10 @@ impl Executor {
             self.diagnostics.error(&server_error(error));
         }
         let interrupted = end.error.is_some_and(|(code, _)| code == number::QUERY_INTERRUPTED);
-        let deadlocked = failed && interrupted && self.registration.kill.is_deadlock();
+        let deadlocked = failed
+            && interrupted
+            && forwarded.held.is_some()
+            && self.registration.kill.replaces_error();
         if let (Some(payload), false) = (forwarded.held, deadlocked) {
             self.send_end(connection, run, &end, &payload).await?;
         }
@@ -426,6 +435,7 @@ impl Executor {
             {
                 ok.last_insert_id = first;
             }
+            ok.warnings = ok.warnings.saturating_add(self.governed.warnings().len() as u16);
             if run.position == Position::MoreFollow {
                 ok.status |= Status::MORE_RESULTS;
             }
@@ -443,8 +453,15 @@ impl Executor {
         Ok(())
     }
 
+    /// Records the rows that a statement changed, for ROW_COUNT(), statistics and the audit.
+    pub(crate) fn note_affected(&mut self, rows: u64) {
+        (self.values.row_count, self.observed.rows) =
+            (i64::try_from(rows).unwrap_or(i64::MAX), rows);
+    }
+
     /// Records the values of FOUND_ROWS(), ROW_COUNT() and LAST_INSERT_ID() after a statement.
     pub(crate) fn note_result(&mut self, insert_id: InsertId, offset: u32, end: &ResponseSummary) {
+        self.observed.rows = end.rows.max(end.affected_rows);
         match end.kind {
             EndKind::Err => self.values.row_count = -1,
             EndKind::RowsEnd => {

@@ -461,7 +461,7 @@ impl Executor {
             InsertId::Explicit { shown, .. } if affected_rows > 0 => shown,
             InsertId::Generated(_) | InsertId::Explicit { .. } => 0,
         };
-        self.values.row_count = affected_rows as i64;
+        self.note_affected(affected_rows);
         if matches!(
             insert_id,
             InsertId::Generated(_) | InsertId::Offered { is_set: true, .. } | InsertId::FromServer

@@ -169,7 +169,7 @@ async fn log_in(
             return None;
         }
     };
-    let users = shared.users();
+    let users = shared.users(None);
     // MySQL does not send MariaDB's extended column definitions, and results are relayed as they are.
     let is_mysql = |(route, _): (ImportRoute, _)| route.passes_through && !route.source.is_mariadb;
     let plain = shared.meta.catalog().import_routes().any(is_mysql).then(|| {
@@ -177,9 +177,9 @@ async fn log_in(
         Box::new(server::ServerConfig { capabilities, ..shared.wire.clone() })
     });
     let login = server::accept(stream, id, plain.as_deref().unwrap_or(&shared.wire), &users);
-    let accepted = shutdown.or(login).await?.inspect_err(|error| log_refused(id, error)).ok()?;
-    // `users` would keep its catalog in use.
-    drop(users);
+    let accepted = shutdown.or(login).await?;
+    let attempt = shared.authenticated(id, users, accepted.as_ref().err());
+    let accepted = accepted.inspect_err(|error| log_refused(id, error)).ok()?;
     if let Some(client) = accepted.forwarded {
         registration.set_host(client.to_string());
     }
@@ -190,7 +190,7 @@ async fn log_in(
         registration,
         worker_slot,
         login: accepted.login,
-        host: accepted.host,
+        attempt,
         scramble: accepted.scramble,
     };
     shared.metrics.connections.increment(1);

@@ -16,7 +16,9 @@ use crate::{
 };
 use shardline_meta_client::CallError;
 use shardline_model::id::{Incarnation, JobId, ProxyId};
-use shardline_router::{digest::Digest, lexer::SqlMode, plan::TableName, view::SessionView};
+use shardline_router::{
+    digest::Digest, lexer::SqlMode, plan::TableName, template::StatementDigest, view::SessionView,
+};
 use shardline_stats::{DigestStat, Statistics};
 use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
@@ -51,6 +53,8 @@ pub struct SessionSnapshot {
     pub state: Cow<'static, str>,
     /// The running statement, with literals replaced by placeholders; `None` when idle.
     pub statement: Option<String>,
+    /// The digest of the running statement; `None` when idle or if its text is truncated.
+    pub digest: Option<u64>,
     /// Why the session keeps backend connections between statements; `None` if it does not.
     pub pinned_by: Option<String>,
 }
@@ -220,6 +224,10 @@ impl ProxyHandle {
 fn seen_sessions(sessions: Vec<registry::SessionView>) -> Vec<SessionSnapshot> {
     let mut digest = Digest::new();
     let seen = |session: registry::SessionView| SessionSnapshot {
+        statement: masked(&session.statement, &mut digest),
+        digest: (1..registry::STATEMENT_BYTES_MAX)
+            .contains(&session.statement.len())
+            .then(|| StatementDigest::new(&digest.text, session.database.as_deref()).key),
         id: session.id,
         user: session.user,
         host: session.host,
@@ -227,7 +235,6 @@ fn seen_sessions(sessions: Vec<registry::SessionView>) -> Vec<SessionSnapshot> {
         command: session.command,
         elapsed: session.elapsed,
         state: session.state,
-        statement: masked(&session.statement, &mut digest),
         pinned_by: session.pinned_by,
     };
     sessions.into_iter().filter(|session| !is_question(session)).map(seen).collect()
@@ -239,13 +246,13 @@ fn masked(statement: &[u8], digest: &mut Digest) -> Option<String> {
         return None;
     }
     match digest.scan(statement, SqlMode::default()) {
-        Ok(()) => Some(String::from_utf8_lossy(&digest.text).into_owned()),
+        Ok(()) => Some(StatementDigest::display_text(&digest.text)),
         // It may have been truncated inside a literal.
         Err(_) => Some("(statement too long to display)".to_owned()),
     }
 }
 
-fn seen(table: crate::execute::answer::Table) -> StringTable {
+pub(super) fn seen(table: crate::execute::answer::Table) -> StringTable {
     let columns = table.columns.iter();
     let text = |value: Vec<u8>| String::from_utf8_lossy(&value).into_owned();
     let row = |row: Vec<Option<Vec<u8>>>| row.into_iter().map(|value| value.map(text)).collect();

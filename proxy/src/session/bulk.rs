@@ -72,7 +72,7 @@ impl Session {
                 self.write_row(&form, types, &values, &mut text)?;
                 self.add_one(&text, &mut sum).await?;
             }
-            self.exec.values.row_count = i64::try_from(sum.affected_rows).unwrap_or(i64::MAX);
+            self.exec.note_affected(sum.affected_rows);
             sum.status = self.exec.status(Position::Only);
             sum.warnings = self.exec.diagnostics.count();
             self.exec.client.queue_ok(&sum);

@@ -1,6 +1,6 @@
 //! Decodes and dispatches one client command.
 
-use super::{Session, prepared::Statements, statements::binlog};
+use super::{Session, pipeline, prepared::Statements, statements::binlog};
 use crate::{
     cluster::{peers::PEER_USER, registry::Kill},
     error::{
@@ -193,6 +193,7 @@ impl Session {
         self.exec.settings = crate::execute::settings::Settings::new(&self.exec.shared.config);
         self.exec.values.read_consistency = self.exec.settings.read_consistency.name();
         self.exec.values.read_from = self.exec.settings.read_from.name();
+        pipeline::policy::show_time_variables(&mut self.exec);
         self.exec.diagnostics.clear();
         self.take_default_roles();
         self.exec.values.last_insert_id = 0;
@@ -204,10 +205,11 @@ impl Session {
     /// COM_CHANGE_USER: another login on the same connection.
     async fn change_user(&mut self, rest: &[u8]) -> Result<(), Failure> {
         self.reset().await?;
-        let users = self.exec.shared.users();
+
         // Lend the connection to the login code, leaving a closed placeholder meanwhile.
         let lent = self.lend_connection()?;
-        let shared = self.exec.shared.clone();
+        let (shared, host) = (self.exec.shared.clone(), self.host.clone());
+        let users = shared.users(Some(&host));
         let accepted = server::change_user(
             lent,
             rest,
@@ -217,6 +219,8 @@ impl Session {
             &users,
         )
         .await;
+        let attempt =
+            shared.authenticated(self.exec.registration.id, users, accepted.as_ref().err());
         let accepted = match accepted {
             Ok(accepted) => accepted,
             Err(AcceptError::Refused(error)) => {
@@ -230,15 +234,11 @@ impl Session {
         };
         self.exec.client.connection = accepted.connection;
         let login = accepted.login;
-        self.user = login.user.clone();
-        if let Err(error) = self.check_login() {
+        if let Err(error) = self.log_in(&attempt) {
             self.exec.client.queue_error(&error);
             self.exec.client.flush(&self.exec.registration.kill).await?;
             return Err(ClientLost::Told.into());
         }
-        self.exec.values.user = format!("{}@{}", self.user, self.host);
-        self.exec.values.current_user = format!("{}@%", self.user);
-        self.exec.registration.set_user(&self.user);
         self.exec.state = SessionState::new(Names::utf8mb4(), None);
         self.take_names(Names::of_login(login.charset, self.exec.mode))?;
         self.exec.registration.set_database(None);
@@ -321,7 +321,12 @@ impl Session {
         let last = pieces.len() - 1;
         for (index, piece) in pieces.iter().enumerate() {
             let position = if index == last { Position::Last } else { Position::MoreFollow };
+            let began = Instant::now();
             self.text(&sql[piece.clone()], position).await?;
+            if index < last && self.exec.policy.is_engaged {
+                pipeline::policy::end_statement(self, &[], None, began.elapsed());
+                self.exec.registration.clear_deadline();
+            }
         }
         Ok(())
     }

@@ -1,63 +1,55 @@
-//! Login checks beyond the password: account lock, TLS and client certificate requirements.
+//! Completes a login: the checks beyond the password, the session's identity, and the audit entry.
 
 use super::Session;
 use crate::{
+    cluster::peers::PEER_USER,
     error::{SqlError, failure::ClientLost},
     execute::Position,
 };
-use shardline_model::roles::Requirement;
+use shardline_accounts::login::{LoginAttempt, is_password_expired};
+use shardline_base::unix_s;
+use shardline_governor::Governed;
+use shardline_model::account::AccountName;
 use shardline_wire::OkPacket;
-use x509_parser::{
-    certificate::X509Certificate,
-    objects::{oid_registry, oid2abbrev},
-    prelude::FromDer,
-    x509::X509Name,
-};
 
 impl Session {
-    /// Checks an authenticated client, and activates the account's default roles.
-    pub(super) fn check_login(&mut self) -> Result<(), SqlError> {
-        self.take_default_roles();
-        let catalog = self.exec.catalog();
+    /// Makes the session that of an authenticated client, and activates its default roles.
+    pub(super) fn log_in(&mut self, attempt: &LoginAttempt) -> Result<(), SqlError> {
+        let (shared, catalog) = (self.exec.shared.clone(), self.exec.catalog());
+        self.login_slot = Default::default();
         // Peer proxies have no account.
-        let Some(account) = catalog.users.get(&self.user) else { return Ok(()) };
-        if account.admission.is_locked {
-            return Err(SqlError::account_locked());
+        match &attempt.account {
+            Some(account) => self.become_account(&account.name),
+            None if attempt.user == PEER_USER => self.become_account(PEER_USER),
+            None => return Err(SqlError::denied_to_grant(&attempt.user, &self.host)),
         }
-        let stream = self.exec.client.connection.stream();
-        let fits = match &account.admission.requires {
-            Requirement::Nothing => true,
-            Requirement::Tls => stream.is_tls(),
-            Requirement::Certificate { subject, issuer } => {
-                let names = stream.peer_certificate().and_then(names);
-                names.is_some_and(|(its_subject, its_issuer)| {
-                    subject.as_ref().is_none_or(|wanted| *wanted == its_subject)
-                        && issuer.as_ref().is_none_or(|wanted| *wanted == its_issuer)
-                })
-            }
+        self.exec.values.user = format!("{}@{}", self.user, self.host);
+        self.take_default_roles();
+        let Some(account) = &attempt.account else { return Ok(()) };
+        let audit = shared.governor.policies(&catalog).audit.clone();
+        let admitted = match audit.logins && shared.audit.refuses() {
+            true => Err(SqlError::audit_unavailable()),
+            false => shared.logins.admit(account, self.exec.client.connection.stream(), &self.host),
         };
-        match fits {
-            true => Ok(()),
-            false => Err(SqlError::connection_not_as_required(&self.user, &self.host)),
-        }
+        shared.audit_login(
+            self.exec.registration.id,
+            attempt,
+            admitted.as_ref().err().map(|it| it.number),
+        );
+        self.login_slot = admitted?;
+        self.exec.governed.has_expired_password = is_password_expired(account, &catalog, unix_s());
+        Ok(())
     }
-}
 
-/// Returns a certificate's subject and issuer in the servers' format: `/C=SE/CN=client`.
-fn names(der: &[u8]) -> Option<(String, String)> {
-    let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    Some((one_line(certificate.subject()), one_line(certificate.issuer())))
-}
+    /// Makes the session belong to the account with this key.
+    pub(super) fn become_account(&mut self, key: &str) {
+        let name = AccountName::of(key);
+        (self.account, self.user) = (key.to_owned(), name.user.to_owned());
+        self.exec.values.current_user = name.to_string();
+        self.exec.registration.set_user(&self.user);
+        self.exec.governed = Governed::new(key, self.user == PEER_USER);
+    }
 
-fn one_line(name: &X509Name<'_>) -> String {
-    let parts = name.iter_attributes().map(|part| {
-        let kind = oid2abbrev(part.attr_type(), oid_registry()).unwrap_or("?");
-        format!("/{kind}={}", part.as_str().unwrap_or_default())
-    });
-    parts.collect()
-}
-
-impl Session {
     /// Sends the OK packet that completes the login.
     pub(crate) async fn welcome(&mut self) -> Result<(), ClientLost> {
         let ok = OkPacket::with_status(self.exec.status(Position::Only));

@@ -8,6 +8,7 @@ pub(super) mod import;
 mod index_lookup;
 mod large_statement;
 pub(super) mod planned;
+pub(super) mod policy;
 pub(super) mod privileges;
 mod query;
 mod read_consistency;

@@ -40,6 +40,12 @@ pub struct DigestStat {
     /// Calls that copied a large table whole.
     #[serde(default)]
     pub table_copies: u64,
+    /// Rows returned or changed by all calls.
+    #[serde(default)]
+    pub rows: u64,
+    /// Rows that the shards sent to merges and compute nodes for all calls.
+    #[serde(default)]
+    pub rows_fetched: u64,
     /// Time of the first call, in Unix seconds.
     pub first_unix_s: u64,
     /// Time of the last call, in Unix seconds.
@@ -80,6 +86,8 @@ impl DigestStat {
         self.shards += other.shards;
         self.several_shards += other.several_shards;
         self.table_copies += other.table_copies;
+        self.rows += other.rows;
+        self.rows_fetched += other.rows_fetched;
         self.times.add(&other.times);
     }
 }
@@ -169,7 +177,7 @@ impl DigestTable {
         Slot { place: place as u32, key }
     }
 
-    /// Counts a call.
+    /// Counts a call, and returns the statistics that it counted toward.
     pub(super) fn count(
         &mut self,
         slot: Slot,
@@ -177,22 +185,18 @@ impl DigestTable {
         failed: bool,
         shards: u64,
         second: u64,
-    ) {
+    ) -> &mut DigestStat {
         self.uses += 1;
         let place = slot.place as usize;
-        match self.digests.get_mut(place).filter(|stat| stat.id == slot.key) {
+        let stat = match self.digests.get_mut(place).filter(|stat| stat.id == slot.key) {
             Some(stat) => {
-                stat.count(took, failed, shards, second);
                 self.used[place] = self.uses;
+                stat
             }
-            None => self.other.count(took, failed, shards, second),
-        }
-    }
-
-    /// Counts a call that copied a large table whole.
-    pub(super) fn count_table_copy(&mut self, slot: Slot) {
-        let stat = self.digests.get_mut(slot.place as usize).filter(|stat| stat.id == slot.key);
-        stat.unwrap_or(&mut self.other).table_copies += 1;
+            None => &mut self.other,
+        };
+        stat.count(took, failed, shards, second);
+        stat
     }
 
     /// Returns the id, text and database of a slot's digest; `None` if it was evicted.

@@ -2,19 +2,23 @@
 //! resolution. Each session thread has its own table, contended only by readers, which merge the
 //! tables. All memory is bounded, and counting a known digest does not allocate.
 
+mod digest_series;
 mod digests;
 mod histogram;
 mod keys;
 mod series;
 mod slow;
+mod timings;
 mod traces;
 
+pub use digest_series::{DIGEST_STEP_S, DigestPoint};
 pub use digests::{DigestStat, DigestTotals};
 pub use histogram::Histogram;
 pub use keys::{SAMPLED_MINUTES, SampledMinute};
 pub use series::{PersistedMarks, spans, step_of};
-pub use series::{Point, SERIES_SPAN};
+pub use series::{Point, SERIES_SPAN, ShardLoad};
 pub use slow::{ShardTime, SlowStatement};
+pub use timings::{Phase, Timings};
 pub use traces::{TraceParent, TracedStatement};
 
 use digests::{DigestTable, Slot};
@@ -25,7 +29,7 @@ use shardline_backend::WorkerId;
 use shardline_meta_client::rpc::ProxyLoad;
 use shardline_model::{id::ShardId, sample::SampledStatement};
 use shardline_router::{
-    plan::{Plan, Single, Target},
+    plan::{Plan, SessionStatement, Single, Target},
     template::{BindInput, StatementDigest, Template},
 };
 use slow::SlowLog;
@@ -36,8 +40,6 @@ use std::{
 };
 use traces::Traces;
 
-/// The default slow statement threshold.
-pub const DEFAULT_SLOW_THRESHOLD: Duration = Duration::from_millis(200);
 /// Interval between points of the time series.
 pub const POINT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -52,7 +54,7 @@ pub struct Statistics {
     /// Traced statements awaiting export; `None` if no collector is configured.
     traces: Option<Traces>,
     series: Mutex<Series>,
-    slow_from: Duration,
+    digest_series: Mutex<digest_series::DigestSeries>,
     began: Instant,
     began_unix: Duration,
 }
@@ -76,6 +78,17 @@ pub struct StatementObservation {
     sampling: Sampling,
     trace: Option<TraceParent>,
     has_copied_table: bool,
+    /// Whether a statement of the command may have had a password in its text.
+    has_secrets: bool,
+    /// Rows returned or changed.
+    pub rows: u64,
+    /// Rows that the shards sent to merges and compute nodes.
+    pub rows_fetched: u64,
+    phase: Phase,
+    /// When the phase began; `None` while the statement has had no other.
+    phase_since: Option<Instant>,
+    /// The time of the earlier phases. Valid only if `phase_since` is set.
+    timings: Timings,
 }
 
 impl StatementObservation {
@@ -85,8 +98,28 @@ impl StatementObservation {
         self.shards.clear();
         self.times.clear();
         self.trace = None;
-        self.has_copied_table = false;
+        (self.has_copied_table, self.has_secrets) = (false, false);
         self.since = Some(since);
+        (self.rows, self.rows_fetched, self.phase, self.phase_since) = (0, 0, Phase::Shards, None);
+    }
+
+    /// Starts a phase, and returns the previous one, to which the caller returns afterwards.
+    pub fn enter(&mut self, phase: Phase) -> Phase {
+        if phase != self.phase {
+            let now = Instant::now();
+            if self.phase_since.is_none() {
+                self.timings = Timings::default();
+            }
+            let since = self.phase_since.replace(now).or(self.since).unwrap_or(now);
+            self.timings.add(self.phase, now.saturating_duration_since(since));
+        }
+        std::mem::replace(&mut self.phase, phase)
+    }
+
+    /// The time until a shard's last response; `None` if it was not measured.
+    fn time_on(&self, shard: ShardId, took: Duration) -> Option<Duration> {
+        let time = self.times.iter().find(|(on, _)| *on == shard).map(|(_, took)| *took);
+        time.or((self.shards.len() == 1).then_some(took))
     }
 
     /// Restores the digest of `before`, after other statements ran on its behalf.
@@ -103,11 +136,15 @@ impl StatementObservation {
             Plan::Compute(compute) => self.on_shards(compute.shards()),
             Plan::StagedWrite(rehearsal) => self.on_shards(rehearsal.shards()),
             Plan::Single(Single { target: Target::Any, .. })
-            | Plan::Ddl(_)
-            | Plan::Session(_)
-            | Plan::Rewrite(..)
-            | Plan::Refuse(_) => {}
+            | Plan::Session(SessionStatement::Call { .. })
+            | Plan::Rewrite(..) => {}
+            Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => self.has_secrets = true,
         }
+    }
+
+    /// Whether the command consisted of queries and writes, whose text has no passwords.
+    pub fn has_only_rows(&self) -> bool {
+        !self.has_secrets && self.slot.is_some()
     }
 
     /// Records the statement's shards and keys, if its transaction is sampled.
@@ -137,9 +174,9 @@ impl StatementObservation {
 
     /// Records the time at which a shard finished responding.
     pub fn answered(&mut self, shard: ShardId) {
-        if let Some(since) = self.since.filter(|_| self.times.len() < self.shards.len()) {
-            self.times.push((shard, since.elapsed()));
-        }
+        let Some(since) = self.since else { return };
+        self.times.retain(|(on, _)| *on != shard);
+        self.times.push((shard, since.elapsed()));
     }
 }
 
@@ -159,13 +196,22 @@ pub struct StatementEnd<'a> {
     pub session: u32,
     /// Whether the session is outside a transaction after the statement.
     pub outside: bool,
-    /// The SQL text including literals, if the statement was slow.
+    /// Set if the statement was slow.
+    pub slow: Option<SlowDetails>,
+}
+
+/// What is collected only for slow statements.
+#[derive(Clone, Debug, Default)]
+pub struct SlowDetails {
+    /// The SQL text including literals.
     pub sample: Option<Arc<str>>,
+    /// How long samples have found the statement waiting for row locks.
+    pub lock_wait: Duration,
 }
 
 impl Statistics {
     /// Creates empty statistics for `workers` threads.
-    pub fn new(workers: usize, slow_from: Duration, keeps_traces: bool) -> Self {
+    pub fn new(workers: usize, keeps_traces: bool) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             workers: (0..workers.max(1))
@@ -177,15 +223,10 @@ impl Statistics {
             slow: SlowLog::default(),
             traces: keeps_traces.then(Traces::default),
             series: Mutex::default(),
-            slow_from,
+            digest_series: Mutex::default(),
             began: Instant::now(),
             began_unix: now,
         }
-    }
-
-    /// Whether a statement ran on shards and reached the slow threshold.
-    pub fn was_slow(&self, observed: &StatementObservation, took: Duration) -> bool {
-        took >= self.slow_from && !observed.shards.is_empty()
     }
 
     /// Returns when collection started, in Unix seconds.
@@ -257,22 +298,22 @@ impl Statistics {
         let Some(slot) = observed.slot else { return };
         let shards = observed.shards.len() as u64;
         let second = self.unix(end.ended).as_secs();
-        counted.digests.count(slot, took, failed, shards, second);
-        if observed.has_copied_table {
-            counted.digests.count_table_copy(slot);
+        let stat = counted.digests.count(slot, took, failed, shards, second);
+        stat.table_copies += u64::from(observed.has_copied_table);
+        stat.rows += observed.rows;
+        stat.rows_fetched += observed.rows_fetched;
+        for shard in &observed.shards {
+            counted.counters.count_shard(*shard, observed.time_on(*shard, took).unwrap_or(took));
         }
         let parent = observed.trace.take();
-        if took < self.slow_from && parent.is_none() {
+        if end.slow.is_none() && parent.is_none() {
             return;
         }
         let digest = counted.digests.named(slot);
         drop(counted);
         let Some((id, text, database)) = digest else { return };
-        let single = (observed.shards.len() == 1).then_some(took);
-        let shard_time = |shard: &ShardId| {
-            let time = observed.times.iter().find(|(on, _)| on == shard).map(|(_, took)| *took);
-            ShardTime { shard: *shard, took: time.or(single) }
-        };
+        let shard_time =
+            |shard: &ShardId| ShardTime { shard: *shard, took: observed.time_on(*shard, took) };
         let shards: Vec<ShardTime> = observed.shards.iter().map(shard_time).collect();
         if let (Some(traces), Some(parent)) = (&self.traces, parent) {
             traces.push(TracedStatement {
@@ -286,16 +327,17 @@ impl Statistics {
                 shards: shards.clone(),
             });
         }
-        if took < self.slow_from {
-            return;
-        }
+        let Some(slow) = &end.slow else { return };
+        let timings = observed.phase_since.map_or_else(Timings::default, |_| observed.timings);
         self.slow.push(SlowStatement {
             number: 0,
             unix_ms: self.unix(end.ended).as_millis() as u64,
             took,
             digest: id,
             text,
-            sample: end.sample.clone(),
+            sample: slow.sample.clone(),
+            timings: timings.finish(observed.phase, took, slow.lock_wait),
+            rows: observed.rows,
             database,
             user: end.user.to_owned(),
             host: end.host.to_owned(),
@@ -312,6 +354,18 @@ impl Statistics {
             worker.lock().digests.add_to(&mut totals);
         }
         totals
+    }
+
+    /// Ends the current interval of the per-digest series. Call it every [`DIGEST_STEP_S`].
+    pub fn make_digest_points(&self) {
+        let end = self.unix(Instant::now()).as_secs().next_multiple_of(DIGEST_STEP_S);
+        let digests = self.digests().digests;
+        self.digest_series.lock().push(end, &digests);
+    }
+
+    /// Returns a digest's intervals of the last hour, oldest first.
+    pub fn digest_points(&self, digest: u64) -> Vec<DigestPoint> {
+        self.digest_series.lock().of(digest)
     }
 
     /// Returns the sampled transactions of the last hours, with the keys that they accessed. Each
@@ -384,7 +438,7 @@ mod tests {
 
     #[test]
     fn threads_are_added_up_and_slow_ones_are_kept() {
-        let statistics = Statistics::new(2, Duration::from_millis(10), false);
+        let statistics = Statistics::new(2, false);
         let begin = Instant::now();
         for (worker, millis) in [(0, 1), (0, 2), (1, 30)] {
             let worker = WorkerId(worker);
@@ -395,9 +449,10 @@ mod tests {
             let error = (millis == 2).then_some(1_064);
             let ended = begin + Duration::from_millis(millis);
             let (user, host, session, outside) = ("u", "h", 9, true);
-            let sample = Some("SELECT 1".into());
+            let lock_wait = Duration::from_millis(20);
+            let slow = (millis >= 10).then_some(SlowDetails { sample: None, lock_wait });
             let end =
-                StatementEnd { started: begin, ended, error, user, host, session, outside, sample };
+                StatementEnd { started: begin, ended, error, user, host, session, outside, slow };
             statistics.ended(worker, &mut observed, &end);
         }
         let totals = statistics.digests();
@@ -407,6 +462,7 @@ mod tests {
         assert!((29_000..40_000).contains(&one.times.quantile_us(0.99).unwrap()));
         let slow = statistics.slow_since(0);
         assert_eq!(slow.len(), 1);
+        assert_eq!(slow[0].timings, Timings([0, 20_000, 10_000, 0, 0, 0]));
         assert_eq!(
             slow[0].shards,
             [ShardTime { shard: ShardId(7), took: Some(Duration::from_millis(30)) }]

@@ -3,6 +3,7 @@
 
 use crate::histogram::Histogram;
 use serde::{Deserialize, Serialize};
+use shardline_model::id::ShardId;
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -30,6 +31,23 @@ pub struct Point {
     pub sessions: u64,
     /// Peak number of concurrently running statements.
     pub running: u64,
+    /// The statements that each shard took part in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<ShardLoad>,
+}
+
+/// A shard, its number of statements, and their total latency in microseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardLoad(pub ShardId, pub u64, pub u64);
+
+impl ShardLoad {
+    #[inline]
+    fn add_to(self, all: &mut Vec<Self>) {
+        match all.binary_search_by_key(&self.0, |one| one.0) {
+            Ok(at) => all[at] = Self(self.0, all[at].1 + self.1, all[at].2 + self.2),
+            Err(at) => all.insert(at, self),
+        }
+    }
 }
 
 impl Point {
@@ -55,6 +73,7 @@ impl Point {
                     sum.times.add(&point.times);
                     sum.sessions += point.sessions;
                     sum.running += point.running;
+                    point.shards.iter().for_each(|load| load.add_to(&mut sum.shards));
                 }
             }
         }
@@ -68,9 +87,15 @@ pub(super) struct Counters {
     statements: u64,
     errors: u64,
     times: Histogram,
+    shards: Vec<ShardLoad>,
 }
 
 impl Counters {
+    #[inline]
+    pub(super) fn count_shard(&mut self, shard: ShardId, took: Duration) {
+        ShardLoad(shard, 1, took.as_micros() as u64).add_to(&mut self.shards);
+    }
+
     pub(super) fn count(&mut self, took: Duration, failed: bool) {
         self.statements += 1;
         self.errors += u64::from(failed);
@@ -83,12 +108,16 @@ impl Counters {
             return;
         }
         self.add(other);
-        *other = Counters::default();
+        // Keep the list's memory, so that counting does not allocate.
+        let mut shards = std::mem::take(&mut other.shards);
+        shards.clear();
+        *other = Counters { shards, ..Counters::default() };
     }
 
     fn add(&mut self, other: &Counters) {
         self.statements += other.statements;
         self.errors += other.errors;
+        other.shards.iter().for_each(|load| load.add_to(&mut self.shards));
         self.times.add(&other.times);
     }
 }
@@ -132,6 +161,7 @@ impl Level {
             times: self.open.times.clone(),
             sessions: self.sessions,
             running: self.running,
+            shards: self.open.shards.clone(),
         })
     }
 

@@ -13,7 +13,7 @@ const KEPT_MAX: usize = 1_000;
 pub struct ShardTime {
     /// The shard.
     pub shard: ShardId,
-    /// Time from the statement's start to the end of this shard's response; `None` if unmeasured.
+    /// Time from the statement's start to the end of this shard's last response; `None` if unmeasured.
     pub took: Option<Duration>,
 }
 
@@ -44,6 +44,12 @@ pub struct SlowStatement {
     pub error: Option<u16>,
     /// The shards it ran on.
     pub shards: Vec<ShardTime>,
+    /// Its latency by phase.
+    #[serde(default)]
+    pub timings: crate::Timings,
+    /// Rows returned or changed.
+    #[serde(default)]
+    pub rows: u64,
 }
 
 /// A ring buffer of slow statements.

@@ -80,6 +80,12 @@ impl Control {
         Ok(self.lock_waits(shard).await?.iter().map(|wait| wait.waiter.thread).collect())
     }
 
+    /// Returns a shard's row lock waits, as the waiting and the blocking connection.
+    pub async fn blocked_threads(&self, shard: ShardId) -> Result<Vec<(u32, u32)>, ControlError> {
+        let waits = self.lock_waits(shard).await?;
+        Ok(waits.iter().map(|wait| (wait.waiter.thread, wait.blocker.thread)).collect())
+    }
+
     async fn look_at_waits(&self, shard: ShardId) -> Result<Arc<[LockWait]>, ControlError> {
         let mut connection = self.connection(shard).await?;
         let mariadb = connection.server_version().contains("MariaDB");

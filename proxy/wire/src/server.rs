@@ -25,8 +25,12 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 
 /// Looks up accounts for authentication.
 pub trait Authenticator: Sync {
-    /// Returns the user's verifiers, or `None` if there is no such user. Must not block.
-    fn look_up(&self, user: &str) -> Option<Verifiers>;
+    /// Returns the verifiers of `user` connecting from `host`, or `None` if there is no such
+    /// account. Must not block.
+    ///
+    /// # Errors
+    /// The login is rejected whatever the password.
+    fn look_up(&self, user: &str, host: &str) -> Result<Option<Verifiers>, ErrPacket>;
 }
 
 /// Handshake and authentication settings, shared by all connections of a listener.
@@ -276,7 +280,10 @@ async fn drive(
             ServerStep::StartTls => handshake.receive(&read(connection).await?),
             ServerStep::LookUp => {
                 let user = &handshake.login().user;
-                let verifiers = authenticator.look_up(user);
+                let verifiers = match authenticator.look_up(user, handshake.host()) {
+                    Ok(verifiers) => verifiers,
+                    Err(error) => return Err(refuse(connection, error).await),
+                };
                 let cached = match &verifiers {
                     Some(Verifiers::Password { sha2: Some(sha2), .. }) => {
                         config.cache.get(user, sha2)

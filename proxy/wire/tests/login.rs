@@ -27,12 +27,12 @@ static CONFIG: LazyLock<ServerConfig> =
     LazyLock::new(|| ServerConfig::new("10.11.19-MariaDB-shardline").unwrap());
 
 impl Authenticator for Accounts {
-    fn look_up(&self, user: &str) -> Option<Verifiers> {
-        match user {
+    fn look_up(&self, user: &str, _: &str) -> Result<Option<Verifiers>, shardline_wire::ErrPacket> {
+        Ok(match user {
             "alice" => Some(ALICE.clone()),
             "open" => Some(Verifiers::Empty),
             _ => None,
-        }
+        })
     }
 }
 

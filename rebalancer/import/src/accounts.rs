@@ -82,9 +82,7 @@ fn account(name: &str, plugin: &str, hash: &[u8], create: &str) -> Result<User, 
     match (plugin, hash) {
         (_, []) if user.admission.is_locked => {}
         ("mysql_native_password" | "caching_sha2_password", []) => {
-            return Err(
-                "it has no password, and cluster accounts are not tied to a host".to_owned()
-            );
+            return Err("it has no password, and an imported account gets the host %".to_owned());
         }
         ("mysql_native_password", [b'*', digits @ ..]) if digits.len() == 40 => {
             user.native_verifier = HEXUPPER_PERMISSIVE.decode(digits).map_err(|_| unknown())?;
@@ -134,8 +132,7 @@ pub(crate) async fn import(
             job.leave_out(
                 "account",
                 shown,
-                "cluster accounts are not tied to a host, and another of this name is imported"
-                    .into(),
+                "an imported account gets the host %, and another of this name is imported".into(),
             );
             continue;
         }

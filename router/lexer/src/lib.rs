@@ -3,11 +3,13 @@
 //! It builds no tree and has no grammar.
 
 pub mod charset;
+pub mod digest;
 pub mod lines;
 pub mod literal;
 pub mod mode;
 pub mod multibyte;
 mod scanner;
+pub mod statement_digest;
 #[cfg(test)]
 mod tests;
 pub mod token;

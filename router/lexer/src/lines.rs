@@ -43,6 +43,8 @@ pub struct LineSplitter {
     whole: bool,
     /// Number of lines still to skip.
     skipped: u64,
+    /// Number of lines to skip in all.
+    ignored: u64,
     /// Number of lines returned so far.
     number: u64,
     fields: Vec<Field>,
@@ -51,8 +53,10 @@ pub struct LineSplitter {
 /// One line, including its prefix and terminator.
 #[derive(Clone, Copy, Debug)]
 pub struct Line<'a> {
-    /// One-based line number, not counting skipped lines.
+    /// One-based row number, as in a server's messages: skipped lines do not count.
     pub number: u64,
+    /// One-based line number in the file.
+    pub number_in_file: u64,
     format: &'a Format,
     bytes: &'a [u8],
     fields: &'a [Field],
@@ -94,6 +98,7 @@ impl LineSplitter {
             taken: 0,
             whole: false,
             skipped,
+            ignored: skipped,
             number: 0,
             fields: Vec::new(),
         }
@@ -151,6 +156,7 @@ impl LineSplitter {
         self.number += 1;
         Some(Line {
             number: self.number,
+            number_in_file: self.number.saturating_add(self.ignored),
             format: &self.format,
             bytes: &self.bytes[line],
             fields: &self.fields,

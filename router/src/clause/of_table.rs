@@ -83,3 +83,8 @@ pub fn clause_text(table: &Table, catalog: &Catalog) -> Option<String> {
     let clause = clause_of(table, catalog)?;
     Some(super::render(&clause, &table.database))
 }
+
+/// Returns a table's clause for people, with quoted strings.
+pub fn readable_clause(table: &Table, catalog: &Catalog) -> Option<String> {
+    Some(super::render_readable(&clause_of(table, catalog)?, &table.database))
+}

@@ -13,6 +13,19 @@ pub fn render_as_comment(clause: &ShardingClause, database: &str) -> String {
 
 /// Renders a clause without the enclosing comment.
 pub fn render(clause: &ShardingClause, database: &str) -> String {
+    render_with(clause, database, literal)
+}
+
+/// Renders a clause for people, with quoted strings.
+pub fn render_readable(clause: &ShardingClause, database: &str) -> String {
+    render_with(clause, database, str::to_owned)
+}
+
+fn render_with(clause: &ShardingClause, database: &str, literal: fn(&str) -> String) -> String {
+    let literals = |key: &[String]| Vec::from_iter(key.iter().map(|text| literal(text))).join(", ");
+    let list_key = |key: &[String]| {
+        if key.len() == 1 { literals(key) } else { format!("({})", literals(key)) }
+    };
     let mut text = String::new();
     match clause {
         ShardingClause::Broadcast => text.push_str("BROADCAST"),
@@ -86,15 +99,6 @@ fn colocated(text: &mut String, table: Option<&TableName>, database: &str) {
     }
     text.push_str(&quote_identifier(&table.table));
     text.push(')');
-}
-
-fn list_key(key: &[String]) -> String {
-    if key.len() == 1 { literals(key) } else { format!("({})", literals(key)) }
-}
-
-fn literals(key: &[String]) -> String {
-    let parts: Vec<String> = key.iter().map(|text| literal(text)).collect();
-    parts.join(", ")
 }
 
 /// Renders a canonical literal without quotes: dates bare, other text in hexadecimal.

@@ -17,9 +17,9 @@ pub enum AccountStatement {
     /// `RENAME USER`; pairs of old and new.
     Rename { pairs: Vec<(String, String)> },
     /// `GRANT .. TO`; a missing account is created if a password is given.
-    Grant { grant: Grant, to: Vec<Login> },
+    Grant { grants: Vec<Grant>, to: Vec<Login> },
     /// `REVOKE .. FROM`.
-    Revoke { grant: Grant, from: Vec<String> },
+    Revoke { grants: Vec<Grant>, from: Vec<String> },
     /// `REVOKE ALL PRIVILEGES, GRANT OPTION FROM`.
     RevokeAll { from: Vec<String> },
     /// `CREATE [OR REPLACE] ROLE [IF NOT EXISTS] .. [WITH ADMIN account]`; default: current user.
@@ -59,6 +59,16 @@ pub struct AccountOptions {
     pub requires: Option<Requirement>,
     /// `ACCOUNT LOCK` and `ACCOUNT UNLOCK`.
     pub locked: Option<bool>,
+    /// `WITH MAX_USER_CONNECTIONS`.
+    pub connections_max: Option<u32>,
+    /// `WITH MAX_STATEMENT_TIME`, in milliseconds.
+    pub statement_ms_max: Option<u64>,
+    /// `WITH MAX_ROWS`.
+    pub rows_max: Option<u64>,
+    /// `PASSWORD EXPIRE` alone.
+    pub expires_password: bool,
+    /// `PASSWORD EXPIRE INTERVAL` in days, `NEVER` as 0, and `DEFAULT` as `Some(None)`.
+    pub password_lifetime_days: Option<Option<u16>>,
 }
 
 /// An account's authentication method.

@@ -226,3 +226,21 @@ fn add(all: &mut Vec<Units>, units: &Units) {
     }
     all.push(Units::Slots(joined));
 }
+
+/// Builds each shard's statement. Shards that need no ownership filter share one text.
+pub(crate) fn parts(
+    shards: impl IntoIterator<Item = ShardId>,
+    unowned_filter: &OwnershipFilter,
+    text: impl Fn(Vec<Edit>) -> Vec<u8>,
+) -> Vec<crate::plan::ShardStatement> {
+    let mut plain: Option<Vec<u8>> = None;
+    let mut part = |shard: ShardId| {
+        let edits = unowned_filter.edits(shard);
+        let sql = match edits.is_empty() {
+            true => plain.get_or_insert_with(|| text(edits)).clone(),
+            false => text(edits),
+        };
+        crate::plan::ShardStatement { shard, sql }
+    };
+    shards.into_iter().map(&mut part).collect()
+}

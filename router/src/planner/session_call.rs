@@ -6,7 +6,7 @@ use crate::{
     parse::Pieces,
     planner::{functions, named_lock, sequence},
     table_refs,
-    template::{INSERT_ID_VARIABLE, SessionValues},
+    template::{INSERT_ID_VARIABLE, SessionValues, TIME_VARIABLES},
 };
 use shardline_model::catalog::Catalog;
 use std::ops::Range;
@@ -39,6 +39,11 @@ enum SessionFunction {
     Socket,
     EventScheduler,
     Port,
+    /// One of [`TIME_VARIABLES`], by its index.
+    TimeVariable {
+        index: usize,
+        is_global: bool,
+    },
 }
 
 impl SessionCall {
@@ -85,6 +90,12 @@ impl SessionCall {
             SessionFunction::ReadFrom => quoted(session.read_from),
             SessionFunction::EventScheduler => {
                 quoted(if session.runs_events { "ON" } else { "OFF" })
+            }
+            SessionFunction::TimeVariable { index, is_global } => {
+                let all = session.time_variables.as_ref();
+                let own = all.and_then(|all| all[*index][usize::from(*is_global)].clone());
+                let scope = if *is_global { "global." } else { "" };
+                own.unwrap_or_else(|| format!("@@{scope}{}", TIME_VARIABLES[*index])).into_bytes()
             }
             SessionFunction::Socket => quoted(&session.socket),
             SessionFunction::Port => format!("({}|0)", session.port).into_bytes(),
@@ -200,7 +211,12 @@ fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {
             // Local clients read these to find a faster route to the server.
             b"socket" | b"global.socket" => call(1, SessionFunction::Socket),
             b"port" | b"global.port" => call(1, SessionFunction::Port),
-            _ => None,
+            name => {
+                let global = name.strip_prefix(b"global.");
+                let is_it = |known: &&str| known.as_bytes() == global.unwrap_or(name);
+                let index = TIME_VARIABLES.iter().position(is_it)?;
+                call(1, SessionFunction::TimeVariable { index, is_global: global.is_some() })
+            }
         };
     }
     if !pieces.is(index, TokenKind::Word) {

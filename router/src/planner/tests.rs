@@ -45,6 +45,7 @@ impl Default for Case {
 pub(crate) fn session() -> SessionValues {
     SessionValues {
         connection_id: 77,
+        time_variables: None,
         id_series: None,
         runs_events: true,
         last_insert_id: 41,

@@ -137,7 +137,7 @@ impl PrivilegeCollector<'_> {
     }
 
     fn of_definer(&mut self, tokens: &Tokens<'_>) {
-        if let Some(account) = Clauses::of_tokens(tokens).account {
+        if let Some(account) = Clauses::of_tokens(tokens).in_catalog(self.catalog).account {
             self.add(PrivilegeRequirement::Definer { account });
         }
     }

@@ -10,9 +10,12 @@ use crate::{
     plan::{AccountOptions, AccountStatement, IfExists, Login, LoginMethod, Password, Refusal},
 };
 use shardline_model::{
+    account::AccountName,
     privileges::{AccountPrivileges, Grant, Privileges, Scope},
     roles::Requirement,
 };
+
+use std::{num::NonZeroU16, str::FromStr};
 
 /// Maximum number of accounts in one statement.
 const ACCOUNTS_MAX: usize = 1_000;
@@ -22,9 +25,9 @@ const NOT_ON_TABLES: u16 = 1144;
 const NOT_ON_DATABASES: u16 = 1221;
 /// Authentication plugins for which password hashes are stored.
 const PLUGINS: &[&str] = &["mysql_native_password", "caching_sha2_password"];
-/// Account options that only restate the defaults and are ignored.
-const USUAL: &[&str] = &["PASSWORD EXPIRE DEFAULT", "PASSWORD EXPIRE NEVER", "DEFAULT ROLE NONE"];
-
+/// Resource limits that are accepted only with the value 0, which means no limit.
+const HOURLY_LIMITS: &[&str] =
+    &["MAX_QUERIES_PER_HOUR", "MAX_UPDATES_PER_HOUR", "MAX_CONNECTIONS_PER_HOUR"];
 const BEGINNINGS: &[&str] = &[
     "GRANT",
     "REVOKE",
@@ -94,12 +97,10 @@ pub(crate) fn parse_grant_lines(lines: &[impl AsRef<str>]) -> Result<AccountPriv
             rights.roles.insert(role, membership);
             continue;
         }
-        let mut grant = grant(&mut cursor, None)?;
-        if cursor.accept("WITH GRANT OPTION") {
-            grant.privileges = grant.privileges.union(Privileges::GRANT_OPTION);
-        }
+        let mut grants = grants(&mut cursor, None)?;
+        with_grant_option(&mut cursor, &mut grants);
         end(&cursor)?;
-        rights.grant(&grant);
+        grants.iter().for_each(|grant| rights.grant(grant));
     }
     Ok(rights)
 }
@@ -121,7 +122,7 @@ fn list<T>(
     Ok(all)
 }
 
-/// Parses `name[@'%']`; None means the current user.
+/// Parses `name[@host]` into the account's key; None means the current user.
 fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
     if cursor.accept_any(&["CURRENT_USER", "USER", "SESSION_USER"]) {
         if cursor.accept_kind(TokenKind::LeftParen) && !cursor.accept_kind(TokenKind::RightParen) {
@@ -136,18 +137,8 @@ fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
             "specify a user name",
         ));
     }
-    if cursor.kind() == Some(TokenKind::UserVariable) {
-        let host = String::from_utf8_lossy(cursor.tokens.text(cursor.index)).into_owned();
-        let host = host.trim_start_matches('@').trim_matches(['\'', '"', '`']);
-        if host != "%" {
-            return Err(Refusal::not_supported(
-                format!("host-specific accounts such as '{name}'@'{host}' are not supported"),
-                format!("use '{name}'@'%' and restrict access to the proxies with a firewall"),
-            ));
-        }
-        cursor.index += 1;
-    }
-    Ok(Some(name))
+    let host = cursor.host().unwrap_or_default();
+    Ok(Some(AccountName { user: &name, host: &host }.key()))
 }
 
 fn named(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
@@ -264,14 +255,50 @@ fn options(cursor: &mut Cursor<'_, '_>) -> Result<AccountOptions, Refusal> {
             options.locked = Some(true);
         } else if cursor.accept("ACCOUNT UNLOCK") {
             options.locked = Some(false);
-        } else if !cursor.accept_any(USUAL) {
-            return Err(Refusal::not_supported(
-                format!("unsupported account option starting at {}", cursor.describe_next()),
-                "remove it; only REQUIRE, ACCOUNT LOCK and ACCOUNT UNLOCK are supported",
-            ));
+        } else if cursor.accept("MAX_USER_CONNECTIONS") {
+            options.connections_max = Some(number(cursor)?);
+        } else if cursor.accept("MAX_ROWS") {
+            options.rows_max = Some(number(cursor)?);
+        } else if cursor.accept("MAX_STATEMENT_TIME") {
+            options.statement_ms_max = Some((number::<f64>(cursor)? * 1e3).ceil() as u64);
+        } else if cursor.accept("PASSWORD EXPIRE DEFAULT") {
+            options.password_lifetime_days = Some(None);
+        } else if cursor.accept("PASSWORD EXPIRE NEVER") {
+            options.password_lifetime_days = Some(Some(0));
+        } else if cursor.accept("PASSWORD EXPIRE INTERVAL") {
+            options.password_lifetime_days = Some(Some(number::<NonZeroU16>(cursor)?.get()));
+            if !cursor.accept("DAY") {
+                return Err(cursor.unexpected("DAY"));
+            }
+        } else if cursor.accept("PASSWORD EXPIRE") {
+            options.expires_password = true;
+        } else if !cursor.accept_any(&["WITH", "DEFAULT ROLE NONE"]) {
+            let option = cursor.describe_next();
+            if !(cursor.accept_any(HOURLY_LIMITS) && cursor.integer() == Some(0)) {
+                return Err(Refusal::not_supported(
+                    format!("the account option {option} is not supported"),
+                    "use a statement rule to limit rates, and the password policy for lockouts",
+                ));
+            }
         }
     }
     Ok(options)
+}
+
+fn number<T: FromStr>(cursor: &mut Cursor<'_, '_>) -> Result<T, Refusal> {
+    let is_number = matches!(cursor.kind(), Some(TokenKind::Integer | TokenKind::Decimal));
+    let text = is_number.then(|| String::from_utf8_lossy(cursor.tokens.text(cursor.index)));
+    let number = text.and_then(|text| text.parse().ok());
+    let number = number.ok_or_else(|| cursor.unexpected("a number in the option's range"))?;
+    cursor.index += 1;
+    Ok(number)
+}
+
+/// Parses an optional WITH GRANT OPTION, which belongs to the first grant: never that of a column.
+fn with_grant_option(cursor: &mut Cursor<'_, '_>, grants: &mut [Grant]) {
+    if let (true, Some(first)) = (cursor.accept("WITH GRANT OPTION"), grants.first_mut()) {
+        first.privileges |= Privileges::GRANT_OPTION;
+    }
 }
 
 /// Parses what follows REQUIRE.
@@ -306,16 +333,14 @@ fn granted(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
 ) -> Result<AccountStatement, Refusal> {
-    let mut grant = grant(cursor, database)?;
+    let mut grants = grants(cursor, database)?;
     if !cursor.accept("TO") {
         return Err(cursor.unexpected("TO"));
     }
     let to = list(cursor, login)?;
     cursor.accept("REQUIRE NONE");
-    if cursor.accept("WITH GRANT OPTION") {
-        grant.privileges = grant.privileges.union(Privileges::GRANT_OPTION);
-    }
-    Ok(AccountStatement::Grant { grant, to })
+    with_grant_option(cursor, &mut grants);
+    Ok(AccountStatement::Grant { grants, to })
 }
 
 /// Parses what follows REVOKE.
@@ -340,22 +365,34 @@ fn revoked(
         }
         return Ok(AccountStatement::RevokeAll { from: list(cursor, named)? });
     }
-    let grant = grant(cursor, database)?;
+    let grants = grants(cursor, database)?;
     if !cursor.accept("FROM") {
         return Err(cursor.unexpected("FROM"));
     }
-    Ok(AccountStatement::Revoke { grant, from: list(cursor, named)? })
+    Ok(AccountStatement::Revoke { grants, from: list(cursor, named)? })
 }
 
-/// Parses `privilege, .. ON [TABLE] level`.
-fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, Refusal> {
+/// Parses `privilege [(column, ..)], .. ON [TABLE] level`: the level's grant, then the columns'.
+fn grants(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Vec<Grant>, Refusal> {
+    let mut columns = Vec::new();
     let all = cursor.accept("ALL");
     let mut privileges = Privileges::NONE;
     if all {
         cursor.accept("PRIVILEGES");
     } else {
         loop {
-            privileges = privileges.union(privilege(cursor)?);
+            let privilege = privilege(cursor)?;
+            if cursor.accept_kind(TokenKind::LeftParen) {
+                let name = |at: &mut Cursor<'_, '_>| {
+                    at.identifier().ok_or_else(|| at.unexpected("a column name"))
+                };
+                columns.extend(list(cursor, name)?.into_iter().map(|column| (privilege, column)));
+                if !cursor.accept_kind(TokenKind::RightParen) {
+                    return Err(cursor.unexpected(")"));
+                }
+            } else {
+                privileges |= privilege;
+            }
             if !cursor.accept_kind(TokenKind::Comma) {
                 break;
             }
@@ -378,14 +415,34 @@ fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, R
     }
     let wrong = privileges.difference(possible);
     if wrong.is_empty() {
-        return Ok(Grant { privileges, scope });
+        let on_columns = columns.into_iter().map(|(held, column)| on_column(held, &scope, &column));
+        return std::iter::once(Ok(Grant { privileges, scope: scope.clone() }))
+            .chain(on_columns)
+            .collect();
     }
     let (code, hint) = match scope {
-        Scope::Table { .. } => (NOT_ON_TABLES, "grant it on the database, or ON *.*"),
+        Scope::Table { .. } | Scope::Column { .. } => {
+            (NOT_ON_TABLES, "grant it on the database, or ON *.*")
+        }
         Scope::Database(_) | Scope::Everywhere => (NOT_ON_DATABASES, "grant it ON *.*"),
     };
     let reason = format!("{} cannot be granted on {scope}", wrong.names().join(", "));
     Err(Refusal::new(code, reason, hint))
+}
+
+fn on_column(privileges: Privileges, scope: &Scope, column: &str) -> Result<Grant, Refusal> {
+    let Scope::Table { database, table } = scope.clone() else {
+        let reason = format!("column privileges cannot be granted on {scope}");
+        return Err(Refusal::new(NOT_ON_TABLES, reason, "name a table"));
+    };
+    let scope = Scope::Column { database, table, column: column.to_lowercase() };
+    match Privileges::all_on(&scope).contains(privileges) {
+        true => Ok(Grant { privileges, scope }),
+        false => Err(Refusal::syntax(
+            format!("{} cannot be granted on columns", privileges.names().join(", ")),
+            "column privileges are SELECT, INSERT, UPDATE and REFERENCES",
+        )),
+    }
 }
 
 /// Parses one privilege name, which may have several words.
@@ -395,12 +452,6 @@ fn privilege(cursor: &mut Cursor<'_, '_>) -> Result<Privileges, Refusal> {
     while cursor.kind() == Some(TokenKind::Word) && !cursor.is("ON") {
         words.push(String::from_utf8_lossy(cursor.tokens.text(cursor.index)).to_uppercase());
         cursor.index += 1;
-    }
-    if cursor.kind() == Some(TokenKind::LeftParen) {
-        return Err(Refusal::not_supported(
-            "column privileges are not supported",
-            "create a view of these columns and grant privileges on the view",
-        ));
     }
     let name = match words.join(" ") {
         name if name == "USAGE" => return Ok(Privileges::NONE),

@@ -258,11 +258,8 @@ fn grants(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
             cursor.accept_kind(TokenKind::RightParen);
         } else {
             let name = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a user name"))?;
-            if cursor.kind() == Some(TokenKind::UserVariable) {
-                // Skip the host, which cluster accounts ignore.
-                cursor.index += 1;
-            }
-            user = Some(name);
+            let host = cursor.host().unwrap_or_default();
+            user = Some(shardline_model::account::AccountName { user: &name, host: &host }.key());
         }
     }
     end(cursor)?;

@@ -33,7 +33,9 @@ pub fn column(event: &Event, name: &str, catalog: &Catalog) -> Option<String> {
         "EVENT_CATALOG" => "def",
         "EVENT_SCHEMA" => &event.database,
         "EVENT_NAME" => &event.name,
-        "DEFINER" => return Some(format!("{}@%", event.definer)),
+        "DEFINER" => {
+            return Some(shardline_model::account::AccountName::of(&event.definer).to_string());
+        }
         "TIME_ZONE" => &event.time_zone,
         "EVENT_BODY" => "SQL",
         "EVENT_DEFINITION" => &event.body,

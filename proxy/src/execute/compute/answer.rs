@@ -105,7 +105,11 @@ impl Executor {
         payload: &Bytes,
     ) -> Result<(), Failure> {
         if end.kind == EndKind::Err {
-            self.client.connection.queue_packet(payload);
+            let is_killed = end.error.is_some_and(|(code, _)| code == number::QUERY_INTERRUPTED);
+            match self.registration.kill.reason().filter(|_| is_killed) {
+                Some(reason) => self.client.queue_error(&reason),
+                None => self.client.connection.queue_packet(payload),
+            }
             return Ok(());
         }
         let rows = end.kind == EndKind::RowsEnd;
@@ -118,6 +122,7 @@ impl Executor {
         })?;
         ok.status = self.status(run.position);
         ok.warnings = ok.warnings.saturating_add(self.diagnostics.has(number::TABLE_COPIED).into());
+        ok.warnings = ok.warnings.saturating_add(self.governed.warnings().len() as u16);
         let capabilities = self.client.capabilities;
         self.client.connection.queue_with(|out| match rows {
             true => response::encode_rows_end(&ok, capabilities, out),

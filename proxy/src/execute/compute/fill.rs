@@ -94,14 +94,11 @@ impl Executor {
         let mut sources =
             self.send_parts(parts, Outgoing::Query, filling.fetch.lock.is_some()).await?;
         sources.opens_no_snapshot = fetch.opens_no_snapshot;
-        let fetched = self.stream_fetched_rows(filling, scratch, &mut sources).await;
+        let is_whole = parts.iter().any(|part| !part.sql[fetch.head..].starts_with(b" WHERE "));
+        let fetched = self.stream_fetched_rows((filling, is_whole), scratch, &mut sources).await;
         let (table, rows) = (&fetch.table.table, scratch.rows - before);
         tracing::trace!(table, rows, "fetched rows");
-        let is_whole = |part: &ShardStatement| !part.sql[fetch.head..].starts_with(b" WHERE ");
-        if rows >= LARGE_TABLE_ROWS
-            && parts.iter().any(is_whole)
-            && !self.diagnostics.has(TABLE_COPIED)
-        {
+        if rows >= LARGE_TABLE_ROWS && is_whole && !self.diagnostics.has(TABLE_COPIED) {
             self.observed.copied_table();
             let text = format!(
                 "The statement copied {rows} rows of table '{table}' to one server, because no \
@@ -118,7 +115,7 @@ impl Executor {
 
     async fn stream_fetched_rows(
         &mut self,
-        mut filling: LoadTarget<'_>,
+        (mut filling, is_whole): (LoadTarget<'_>, bool),
         scratch: &mut ComputeConnection,
         sources: &mut Sources,
     ) -> Result<(), Failure> {
@@ -131,18 +128,23 @@ impl Executor {
             }
         }
         scratch.begin(filling.fetch, filling.expected, filling.may_repeat);
+        let mut rows = 0;
         while sources.any_left() {
-            let mut came = false;
+            let (mut came, before) = (false, rows);
             for index in 0..sources.len() {
                 for _ in 0..ROWS_AHEAD {
                     let Some(payload) = self.try_packet(sources, index).await? else { break };
                     came = true;
                     let Some(row) = self.row_or_end(sources, index, payload).await? else { break };
                     filling.look_at(&row);
+                    rows += 1;
                     if scratch.push(filling.fetch, &row)? {
                         self.ship(scratch).await?;
                     }
                 }
+            }
+            if is_whole {
+                self.governed.check_table_copy(before, rows)?;
             }
             if !came && sources.any_left() {
                 self.wait_until(scratch.deadline, sources).await?;

@@ -123,6 +123,7 @@ impl Executor {
         }
         let (steps, queries): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
         self.step(|_| "write the changed rows to the shards".into());
+        self.observed.enter(shardline_stats::Phase::Shards);
         scratch.send_queries(&queries).await?;
         let mut added_or_deleted = 0;
         let mut moved = BTreeMap::new();

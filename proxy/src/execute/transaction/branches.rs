@@ -119,7 +119,8 @@ impl Executor {
     ) -> Result<PooledConnection, Failure> {
         let shared = self.shared.clone();
         let pools = &shared.pools;
-        let waiting = Instant::now();
+        let (waiting, phase) =
+            (Instant::now(), self.observed.enter(shardline_stats::Phase::Connection));
         let rank = match self.transaction.branches().as_slice() {
             [] => QueuePriority::Usual,
             _ if self.branches.pass.strong_count() > 0 => QueuePriority::Pass,
@@ -138,6 +139,7 @@ impl Executor {
             }
         };
         shared.metrics.checkout_seconds.record(waiting.elapsed().as_secs_f64());
+        self.observed.enter(phase);
         if let Some(pass) = taken.as_ref().ok().and_then(PooledConnection::pass) {
             self.branches.pass = pass;
         }

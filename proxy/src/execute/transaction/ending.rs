@@ -23,7 +23,12 @@ impl Executor {
         self.ends(finish.verb);
         self.step(|_| if finish.verb == Verb::Commit { "commit" } else { "roll back" }.into());
         let finished = match finish.verb {
-            Verb::Commit => Box::pin(self.commit(finish, written)).await,
+            Verb::Commit => {
+                let phase = self.observed.enter(shardline_stats::Phase::Commit);
+                let committed = Box::pin(self.commit(finish, written)).await;
+                self.observed.enter(phase);
+                committed
+            }
             Verb::Rollback => self.finish_plainly(&finish).await,
         };
         if temporary && finished.is_err() {

@@ -106,6 +106,24 @@ impl Executor {
         }
     }
 
+    /// Gives a killed statement the error of the deadlock, rule or limit that stopped it.
+    pub(crate) async fn replace_kill_error(
+        &mut self,
+        outcome: Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        match (outcome, self.registration.kill.reason()) {
+            (outcome, _) if self.registration.kill.is_deadlock() => {
+                self.handle_deadlock(outcome).await
+            }
+            (Err(Failure::Sql(error)), Some(reason))
+                if error.number == number::QUERY_INTERRUPTED =>
+            {
+                Err(SqlError::clone(&reason).into())
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
     /// Handles a statement killed as a deadlock victim: rolls back its transaction and returns the
     /// deadlock error. Any other outcome is returned unchanged.
     pub(crate) async fn handle_deadlock(

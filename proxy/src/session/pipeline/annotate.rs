@@ -6,23 +6,51 @@ use super::{
     self_check,
 };
 use crate::{
-    error::failure::Failure,
+    error::{SqlError, failure::Failure},
     execute::{
         single::SingleRun,
         transaction::{commit::is_guarded, statement_timestamp, write_set::WriteSetEntry},
     },
     session::Session,
 };
-use shardline_model::catalog::Catalog;
+use shardline_model::{catalog::Catalog, privileges::Privileges};
 use shardline_router::{
+    hint,
     plan::{Plan, Single, Target},
     router::Scratch,
-    template::{BindInput, Template},
+    template::{BindError, BindInput, Template},
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
 
 impl Session {
+    /// Builds the annotated plan of a statement whose hint names a shard.
+    #[cold]
+    pub(super) fn confine_plan(
+        &self,
+        template: &Template,
+        input: &BindInput<'_>,
+        bound: Result<Plan, BindError>,
+    ) -> Result<AnnotatedPlan, PlanObstacle> {
+        let refused = |refusal| PlanObstacle::Refused(SqlError::refused(&refusal));
+        let (mut plan, shard) = match (bound, template.hint().and_then(|hint| hint.shard)) {
+            (Ok(plan), Some(shard)) => (plan, shard),
+            (Err(BindError::Refused(it)), _) if it.rewrite().is_none() => return Err(refused(it)),
+            _ => return Err(refused(hint::not_confinable())),
+        };
+        // A server's own tables are not filtered by the account's privileges.
+        if hint::confine(&mut plan, shard).map_err(refused)? && !self.may(Privileges::PROCESS) {
+            return Err(PlanObstacle::Refused(SqlError::denied_globally(&["PROCESS"])));
+        }
+        if self.may_meet_moves(template) {
+            self.check_moves(template, input, &plan)?;
+        }
+        match self.annotate_plan(template, input, plan) {
+            Err(PlanObstacle::Rewrite(..)) => Err(refused(hint::not_confinable())),
+            noted => noted.map(|noted| AnnotatedPlan { check: None, ..noted }),
+        }
+    }
+
     /// Builds the annotated plan.
     pub(super) fn annotate_plan(
         &self,
@@ -122,7 +150,8 @@ impl Session {
         let mut scratch = Scratch::new();
         let is_small = sql.len() < large_statement::BYTES_MIN;
         let template = is_small.then(|| self.template_of_any(sql, catalog, &mut scratch))?.ok()?;
-        if template.rewrite().is_some() || self.may_meet_moves(&template) {
+        let is_governed = super::policy::needs_attention(&self.exec, &template, sql, catalog);
+        if template.rewrite().is_some() || self.may_meet_moves(&template) || is_governed {
             return None;
         }
         let effects =

@@ -59,6 +59,7 @@ impl Session {
             && statement.parameters.long.is_none()
             && !traits.assigns_variables
             && !traits.locks_names
+            && !self.exec.governed.inspects_response()
             && self.has_server_insert_id(single);
         let access = Access::of(traits);
         if !plain || !self.exec.transaction.is_entered(shard) {

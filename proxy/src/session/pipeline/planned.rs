@@ -91,3 +91,13 @@ pub(super) fn runnable(template: Arc<Template>) -> Result<Arc<Template>, PlanObs
         None => Ok(template),
     }
 }
+
+/// Returns what a refusal means for planning.
+pub(super) fn refused(refusal: shardline_router::plan::Refusal) -> PlanObstacle {
+    match refusal.rewrite() {
+        Some(rewrite @ (Rewrite::RowByRow | Rewrite::CallFunctions)) => {
+            PlanObstacle::Rewrite(rewrite, SqlError::refused(&refusal))
+        }
+        _ => PlanObstacle::Refused(SqlError::refused(&refusal)),
+    }
+}

@@ -2,11 +2,13 @@
 //! privileges are enforced here, before a statement reaches them.
 
 use crate::{cluster::peers::PEER_USER, error::SqlError, session::Session};
+use shardline_accounts::check::{check, check_execute, definer_rights};
 use shardline_model::{
+    account::AccountName,
     catalog::Catalog,
     definer::Definer,
     id::Epoch,
-    privileges::{self as held, Privileges, Scope},
+    privileges::{self as held, Privileges},
     roles::EffectivePrivileges,
 };
 use shardline_router::{
@@ -47,21 +49,22 @@ impl Session {
             true => EffectivePrivileges::own(&held::EVERYTHING),
             false => match &self.definer {
                 Some(definer) => definer_rights(catalog, definer),
-                None => catalog.effective_privileges(&self.user, &self.roles),
+                None => catalog.effective_privileges(&self.account, &self.roles),
             },
         }
     }
 
     /// The account whose privileges apply: a running procedure's definer, or the session's own.
     pub(crate) fn current_user(&self) -> &str {
-        self.definer.as_deref().unwrap_or(&self.user)
+        self.definer.as_deref().unwrap_or(&self.account)
     }
 
     /// The definer of a new view or routine. A restore runs as no account, so an object that its
     /// backup has without a definer stays without one.
     pub(crate) fn definer_of(&self, clauses: Clauses) -> Option<Definer> {
         let has_account = clauses.account.is_some() || self.current_user() != PEER_USER;
-        has_account.then(|| clauses.or_default(self.current_user()))
+        has_account
+            .then(|| clauses.in_catalog(&self.exec.catalog()).or_default(self.current_user()))
     }
 
     /// Runs the following statements as a procedure's definer, or as the session's account again.
@@ -69,7 +72,7 @@ impl Session {
     pub(crate) fn set_definer(&mut self, definer: Option<String>) -> Option<String> {
         let previous = std::mem::replace(&mut self.definer, definer);
         self.known_rights = None;
-        self.exec.values.current_user = format!("{}@%", self.current_user());
+        self.exec.values.current_user = AccountName::of(self.current_user()).to_string();
         previous
     }
 
@@ -180,81 +183,7 @@ impl Session {
 
     /// A session needs no privilege on its own temporary tables.
     fn is_of_temporary(&self, need: &PrivilegeRequirement) -> bool {
-        matches!(need, PrivilegeRequirement::Table { name, .. } | PrivilegeRequirement::AnyOnTable { name } | PrivilegeRequirement::Listing { name } if self.exec.temporary.has(name))
-    }
-}
-
-/// Roles do not apply to a definer.
-fn definer_rights<'c>(catalog: &'c Catalog, definer: &str) -> EffectivePrivileges<'c> {
-    catalog.effective_privileges(definer, &[])
-}
-
-/// Checks one need against the privileges of `account`, which is a user and a host.
-fn check(
-    need: &PrivilegeRequirement,
-    rights: &EffectivePrivileges<'_>,
-    account: (&str, &str),
-) -> Result<(), SqlError> {
-    let (user, _) = account;
-    let require =
-        |holds: bool, error: &dyn Fn() -> SqlError| if holds { Ok(()) } else { Err(error()) };
-    match need {
-        PrivilegeRequirement::Everywhere(wanted) => match wanted.difference(rights.everywhere()) {
-            Privileges::NONE => Ok(()),
-            missing => Err(SqlError::denied_globally(&missing.names())),
-        },
-        PrivilegeRequirement::Database { name, privileges } => {
-            require(rights.on(name, None).contains(*privileges), &|| {
-                SqlError::denied_on_database(user, name)
-            })
-        }
-        PrivilegeRequirement::Table { name, privileges }
-        | PrivilegeRequirement::BaseTable { name, privileges } => {
-            let missing = privileges.difference(rights.on(&name.database, Some(&name.table)));
-            match missing.names().first() {
-                None => Ok(()),
-                Some(_) if missing.contains(Privileges::LOCK_TABLES) => {
-                    Err(SqlError::denied_on_database(user, &name.database))
-                }
-                Some(command) => {
-                    Err(SqlError::denied_on_table(command, account, &name.database, &name.table))
-                }
-            }
-        }
-        PrivilegeRequirement::AnyOnTable { name } => {
-            let TableName { database, table } = name;
-            let on_tables =
-                Privileges::all_on(&Scope::Table { database: String::new(), table: String::new() });
-            let holds = on_tables.difference(rights.on(database, Some(table))) != on_tables;
-            require(holds, &|| SqlError::denied_on_table("SHOW", account, database, table))
-        }
-        PrivilegeRequirement::Listing { name: TableName { database, table } } => {
-            let held = rights.on(database, Some(table));
-            let holds = held.contains(Privileges::SELECT) || held != rights.on(database, None);
-            require(holds, &|| SqlError::denied_on_table("SELECT", account, database, table))
-        }
-        PrivilegeRequirement::Definer { account } => {
-            let holds = account == user || rights.everywhere().contains(Privileges::SUPER);
-            require(holds, &|| SqlError::denied_globally(&["SUPER"]))
-        }
-        PrivilegeRequirement::Function { name } => check_execute(name, rights, account),
-        PrivilegeRequirement::Any { database } => {
-            require(rights.reaches(database), &|| SqlError::denied_on_database(user, database))
-        }
-        PrivilegeRequirement::BackendRole => Ok(()),
-        PrivilegeRequirement::Nested { .. } => {
-            Err(SqlError::internal("a nested privilege check is nested again"))
-        }
-    }
-}
-
-fn check_execute(
-    name: &TableName,
-    rights: &EffectivePrivileges<'_>,
-    account: (&str, &str),
-) -> Result<(), SqlError> {
-    match rights.on(&name.database, None).contains(Privileges::EXECUTE) {
-        true => Ok(()),
-        false => Err(SqlError::denied_on_routine(account, &name.database, &name.table)),
+        matches!(need, PrivilegeRequirement::Table { name, .. }
+            | PrivilegeRequirement::Columns { name, .. } | PrivilegeRequirement::AnyOnTable { name } | PrivilegeRequirement::Listing { name } if self.exec.temporary.has(name))
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{
     import, index_lookup, large_statement,
-    planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, runnable},
-    replicas, self_check,
+    planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, refused, runnable},
+    policy, replicas, self_check,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -24,14 +24,13 @@ use shardline_model::{
     id::{ShardId, TableId},
 };
 use shardline_router::{
-    plan::{
-        InsertId, Plan, Refusal, Rewrite, SessionStatement, Single, StatementTraits, Target, Write,
-    },
+    plan::{InsertId, Plan, SessionStatement, Single, StatementTraits, Target, Write},
     router::Scratch,
     sequence_values::SequenceCalls,
     template::{BindError, BindInput, Template},
     view::SessionView,
 };
+use shardline_stats::Phase;
 use smallvec::SmallVec;
 use std::{future::poll_fn, sync::Arc, time::Instant};
 
@@ -59,7 +58,9 @@ impl Session {
         };
         if self.is_held(&planned) {
             drop(planned);
+            let phase = self.exec.observed.enter(Phase::Locks);
             Box::pin(self.exec.until_admitted()).await?;
+            self.exec.observed.enter(phase);
             planned = self.planned(&statement, known);
         }
         if self.exec.settings.read_from != ReadFrom::Primary {
@@ -156,6 +157,12 @@ impl Session {
         if let Ok(AnnotatedPlan { plan, .. }) = &plan {
             self.exec.shared.metrics.planned(plan);
             self.exec.observed.planned(plan);
+        }
+        if self.exec.policy.is_engaged
+            && let Ok(noted) = &plan
+            && let Err(error) = policy::check_plan(&mut self.exec, &noted.plan)
+        {
+            plan = Err(PlanObstacle::Refused(error));
         }
         PlannedStatement { catalog, plan }
     }
@@ -308,17 +315,23 @@ impl Session {
                 Err(PlanObstacle::Held(holds)) => {
                     // The proxy's acknowledgements must not wait for this statement.
                     drop(catalog);
+                    let phase = self.exec.observed.enter(Phase::Locks);
                     self.wait_for_cutover(&holds, began).await?;
+                    self.exec.observed.enter(phase);
                     planned = self.planned(statement, None);
                 }
                 Err(PlanObstacle::Locked(locks)) => {
                     drop(catalog);
+                    let phase = self.exec.observed.enter(Phase::Locks);
                     Box::pin(self.wait_for_unlock(&locks)).await?;
+                    self.exec.observed.enter(phase);
                     planned = self.planned(statement, None);
                 }
                 Err(PlanObstacle::Switching(id, since)) => {
                     drop(catalog);
+                    let phase = self.exec.observed.enter(Phase::Locks);
                     Box::pin(import::wait(self, id, since)).await?;
+                    self.exec.observed.enter(phase);
                     planned = self.planned(statement, None);
                 }
                 plan => {
@@ -390,6 +403,20 @@ impl Session {
                 (&*template, self.scratch.literals())
             }
         };
+        let (key, traits) = (template.digest().key, template.traits());
+        let shown = if policy::is_ruled(template) { key } else { 0 };
+        self.exec.registration.set_digest(shown, traits.writes || traits.locks);
+        let worker = self.exec.worker_slot.worker();
+        let of_rows = template.accesses_rows();
+        self.exec.shared.statistics.is(worker, &mut self.exec.observed, template.digest(), of_rows);
+        if !self.exec.governed.is_clear(catalog.epoch, key) {
+            let admitted =
+                policy::admit(&mut self.exec, &self.user, (template, statement.sql), catalog);
+            admitted.map_err(PlanObstacle::Refused)?;
+        }
+        if template.hint().is_some_and(|hint| hint.replica) {
+            policy::read_from_replica(&mut self.exec);
+        }
         if may_everything {
             self.exec.state.set_privileged(true);
         } else if !self.views_inlined {
@@ -403,9 +430,6 @@ impl Session {
         if let Some(called) = template.side_effects() {
             self.exec.function_variables = called.variables.join(",");
         }
-        let worker = self.exec.worker_slot.worker();
-        let of_rows = template.accesses_rows();
-        self.exec.shared.statistics.is(worker, &mut self.exec.observed, template.digest(), of_rows);
         self.exec.shared.statistics.read_trace_comment(&mut self.exec.observed, statement.sql);
         let limit = self.exec.state.variable("sql_select_limit");
         self.exec.values.select_limit = limit.and_then(|limit| limit.as_str().parse().ok());
@@ -419,6 +443,9 @@ impl Session {
         };
         loop {
             match template.bind(&input) {
+                bound if template.hint().is_some_and(|hint| hint.shard.is_some()) => {
+                    return self.confine_plan(template, &input, bound);
+                }
                 Ok(plan) => {
                     if self.may_meet_moves(template) {
                         self.check_moves(template, &input, &plan)?;
@@ -562,14 +589,5 @@ impl Session {
             shown: &ColumnOverrides::Own,
         };
         self.run_single_tracked(run, note.as_ref()).await
-    }
-}
-
-fn refused(refusal: Refusal) -> PlanObstacle {
-    match refusal.rewrite() {
-        Some(rewrite @ (Rewrite::RowByRow | Rewrite::CallFunctions)) => {
-            PlanObstacle::Rewrite(rewrite, SqlError::refused(&refusal))
-        }
-        _ => PlanObstacle::Refused(SqlError::refused(&refusal)),
     }
 }

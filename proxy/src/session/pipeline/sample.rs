@@ -10,7 +10,9 @@ const BYTES_MAX: usize = 4_096;
 
 /// Returns the SQL of a completed command; `None` if it is too long or not UTF-8.
 pub(crate) fn of(session: &Session, command: &[u8]) -> Option<Arc<str>> {
-    if command.len() > BYTES_MAX || session.wide.is_some() {
+    // Other statements may contain passwords.
+    if command.len() > BYTES_MAX || session.wide.is_some() || !session.exec.observed.has_only_rows()
+    {
         return None;
     }
     let text = match Command::decode(command).ok()? {

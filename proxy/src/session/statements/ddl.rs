@@ -65,7 +65,7 @@ impl Session {
     ) -> Result<(), Failure> {
         self.exec.commit_implicitly().await?;
         if let Some(changed) = self.change_temporary(&ddl.kind, &ddl.sql).await? {
-            self.exec.values.row_count = changed.affected_rows as i64;
+            self.exec.note_affected(changed.affected_rows);
             let (status, warnings) = (self.exec.status(position), self.exec.diagnostics.count());
             self.exec.client.queue_ok(&OkPacket { status, warnings, ..changed });
             return Ok(());
@@ -171,7 +171,7 @@ impl Session {
         if let DdlKind::CreateTable { table, .. } = &ddl.kind {
             Box::pin(self.colocate_awaiting(table, deadline)).await?;
         }
-        self.exec.values.row_count = affected_rows as i64;
+        self.exec.note_affected(affected_rows);
         let (warnings, session) =
             (self.exec.diagnostics.count(), std::mem::take(&mut self.exec.tracked));
         let mut ok = OkPacket::with_status(self.exec.status(position));

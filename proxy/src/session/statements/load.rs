@@ -309,7 +309,7 @@ impl Session {
     }
 
     fn answer_load(&mut self, loading: LoadState<'_>) {
-        self.exec.values.row_count = loading.affected as i64;
+        self.exec.note_affected(loading.affected);
         if let Some(id) = loading.first_id.filter(|_| loading.affected > 0) {
             self.exec.values.last_insert_id = id;
         }

@@ -210,9 +210,13 @@ impl Session {
                 return self.exec.answer_table(&table, protocol, position);
             }
             SessionStatement::TransactionResolve { xid, choice, shard } => {
-                let table =
-                    transactions::resolve_transaction(&self.exec, &xid, choice, shard.as_deref())
-                        .await?;
+                let table = transactions::resolve_transaction(
+                    &self.exec.shared,
+                    &xid,
+                    choice,
+                    shard.as_deref(),
+                )
+                .await?;
                 return self.exec.answer_table(&table, protocol, position);
             }
             SessionStatement::ShowBinlog { files } => {

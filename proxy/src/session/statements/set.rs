@@ -13,10 +13,13 @@ use crate::{
         read_back::{ONE, ServerPart, first_value, state_error},
         settings::{SELF_CHECK, Settings, boolean},
     },
-    session::{Session, pipeline::import},
+    session::{
+        Session,
+        pipeline::{import, policy},
+    },
 };
 use shardline_backend::{config::ReadFrom, state::SqlLiteral};
-use shardline_router::{lexer::SqlMode, plan::Assignment};
+use shardline_router::{lexer::SqlMode, plan::Assignment, template::TIME_VARIABLES};
 use std::time::Duration;
 
 impl Session {
@@ -33,6 +36,9 @@ impl Session {
                 }
                 Assignment::Global { name, value } if name == "event_scheduler" => {
                     Box::pin(super::event::set_scheduler(self, value)).await?;
+                }
+                Assignment::Global { name, value } if TIME_VARIABLES.contains(&name.as_str()) => {
+                    Box::pin(policy::set_global(&self.exec, name, value)).await?;
                 }
                 Assignment::Global { name, .. } => {
                     return Err(SqlError::global_variable(name).into());
@@ -111,6 +117,7 @@ impl Session {
     /// Replaces the session's `shardline_*` settings.
     pub(super) fn keep_settings(&mut self, settings: Settings) {
         self.exec.settings = settings;
+        policy::show_time_variables(&mut self.exec);
         if self.exec.settings.read_from != ReadFrom::Primary {
             // Earlier writes were not tracked, so assume that there were some.
             self.exec.seen.ask_primary();
@@ -166,6 +173,7 @@ impl Session {
             let (state, mode) = self.exec.put_back(connection, set).await?;
             self.exec.state = state;
             self.take_over(&server.variables);
+            policy::show_time_variables(&mut self.exec);
             if let Some(mode) = mode {
                 self.exec.mode = SqlMode { server_version: self.exec.mode.server_version, ..mode };
             }
@@ -193,6 +201,11 @@ impl Session {
                 ("last_insert_id" | "identity", Some(id)) => {
                     self.exec.values.last_insert_id = id.parse().unwrap_or_default();
                     self.exec.state.set_variable_default(name);
+                }
+                ("long_query_time", seconds) => {
+                    let seconds = seconds.and_then(|text| text.parse().ok());
+                    self.exec.settings.long_query_time =
+                        seconds.and_then(|it| Duration::try_from_secs_f64(it).ok());
                 }
                 ("insert_id" | "sql_auto_is_null", Some("0")) => {}
                 ("insert_id" | "sql_auto_is_null", _) => {

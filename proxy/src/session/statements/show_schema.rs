@@ -11,8 +11,9 @@ use crate::{
     session::Session,
 };
 use bytes::Bytes;
+use shardline_accounts::visibility::{sees_column, sees_table};
 use shardline_model::definer::Definer;
-use shardline_model::{catalog, details::ROW_ID, sql::quote_identifier};
+use shardline_model::{account::AccountName, catalog, details::ROW_ID};
 use shardline_router::lexer::Lexer;
 use shardline_router::plan::{ShowTarget, TableName};
 use shardline_wire::column::ColumnDefinition;
@@ -52,7 +53,29 @@ impl Session {
                 row.get(column).and_then(Option::as_deref) != Some(ROW_ID.as_bytes())
             });
         }
+        self.hide_unprivileged(shown, sql, &mut table);
         self.exec.answer_table(&table, protocol, position)
+    }
+
+    /// Removes the tables and columns on which the account has no privilege.
+    fn hide_unprivileged(&self, shown: &ShowTarget, sql: &[u8], table: &mut Table) {
+        let catalog = self.exec.catalog();
+        let rights = self.privileges(&catalog);
+        let name =
+            |row: &Row| String::from_utf8_lossy(row[0].as_deref().unwrap_or_default()).into_owned();
+        match (shown, Lexer::tokenize(sql, self.exec.mode)) {
+            (ShowTarget::Tables, Ok(tokens)) if !rights.is_all() => {
+                let from = (2..5)
+                    .find(|at| tokens.is_keyword(*at, "FROM") || tokens.is_keyword(*at, "IN"));
+                let named = from.and_then(|at| tokens.identifier(at + 1));
+                let database = named.as_deref().or(self.exec.state.database()).unwrap_or_default();
+                table.rows.retain(|row| sees_table(&rights, database, &name(row)));
+            }
+            (ShowTarget::Columns(of), _) if !self.exec.temporary.has(of) => {
+                table.rows.retain(|row| sees_column(&rights, &of.database, &of.table, &name(row)));
+            }
+            _ => {}
+        }
     }
 
     /// Whether the table has a primary key that Shardline added. Only backups see it.
@@ -80,14 +103,14 @@ impl Session {
                 .find(|it| row.first().and_then(Option::as_deref) == Some(it.name.as_bytes()));
             let Some(account) = found.and_then(|it| it.definer.as_ref()) else { continue };
             if let Some(at) = definer {
-                row[at] = Some(format!("{account}@%").into_bytes());
+                row[at] = Some(AccountName::of(account).to_string().into_bytes());
             }
             if let Some(text) = create.and_then(|at| row[at].as_mut())
                 && let Some(at) = memchr::memmem::find(text, b" TRIGGER ")
             {
                 text.splice(
                     ..at,
-                    format!("CREATE DEFINER={}@`%`", quote_identifier(account)).into_bytes(),
+                    format!("CREATE DEFINER={}", AccountName::of(account).in_sql()).into_bytes(),
                 );
             }
         }

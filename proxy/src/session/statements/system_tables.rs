@@ -59,10 +59,12 @@ impl Session {
             .await_interruptibly(cluster.substitute(sql, mode))
             .await?
             .map_err(binlog::failed)?;
-        let Some(query) = Query::read(own.as_deref().unwrap_or(sql), &self.view()) else {
+        let catalog = self.exec.catalog();
+        let hides_rows = !self.privileges(&catalog).is_all();
+        let Some(query) = Query::read(own.as_deref().unwrap_or(sql), &self.view(), hides_rows)
+        else {
             return Ok(own.map(edited));
         };
-        let catalog = self.exec.catalog();
         let (status, mariadb) = (&self.own_status(), self.exec.mode.is_mariadb());
         let has_figures = query.reads_any(&FIGURES) && catalog.shards.len() > 1;
         let mut texts = Vec::new();
@@ -72,17 +74,19 @@ impl Session {
                 PROCESSLIST => (Vec::new(), self.sessions_shown().await?),
                 _ => Default::default(),
             };
+            let asked = format!("SELECT * FROM {} LIMIT 0", system_query::qualified(table));
+            let columns = self.query_any_shard(asked.as_bytes()).await?.columns;
+            let columns = columns.iter().map(|one| String::from_utf8_lossy(&one.name).into_owned());
+            let rights = self.privileges(&catalog);
             let temp_table = SubstituteTable {
                 query: &query,
                 catalog: &catalog,
+                rights,
                 figures,
                 sessions,
                 status,
                 mariadb,
             };
-            let asked = format!("SELECT * FROM information_schema.{table} LIMIT 0");
-            let columns = self.query_any_shard(asked.as_bytes()).await?.columns;
-            let columns = columns.iter().map(|one| String::from_utf8_lossy(&one.name).into_owned());
             texts.push((table, temp_table.text(table, &columns.collect::<Vec<_>>())));
         }
         Ok(Some(edited(query.with(&texts))))

@@ -125,8 +125,8 @@ pub(super) async fn transaction_status_table(
 
 /// CALL shardline.txn_resolve: resolves a transaction's stuck branches, or only the one on `shard`.
 /// Returns how many changes were undone and how many kept.
-pub(super) async fn resolve_transaction(
-    exec: &Executor,
+pub(crate) async fn resolve_transaction(
+    shared: &Shared,
     xid: &str,
     choice: ResolveChoice,
     shard: Option<&str>,
@@ -134,14 +134,14 @@ pub(super) async fn resolve_transaction(
     let xid: Xid = xid.parse().map_err(wrong_xid)?;
     let shard = match shard {
         None => None,
-        Some(name) => Some(shard_of_name(exec, name)?),
+        Some(name) => Some(shard_of_name(shared, name)?),
     };
     let choice = match choice {
         ResolveChoice::Keep => Choice::Keep,
         ResolveChoice::Restore => Choice::Restore,
         ResolveChoice::Merge => Choice::Merge,
     };
-    let branch_resolver = &exec.shared.distributed.recovery.branch_resolver;
+    let branch_resolver = &shared.distributed.recovery.branch_resolver;
     let wanted = |on: ShardId| shard.is_none_or(|shard| shard == on);
     let stuck = branch_resolver.stuck.all().into_iter();
     let stuck: Vec<ShardId> = stuck
@@ -156,13 +156,17 @@ pub(super) async fn resolve_transaction(
     for shard in stuck {
         let done = branch_resolver.unstick(xid, shard, choice).await;
         let done = done.map_err(|error| SqlError::not_resolved(&error.to_string()))?;
-        table.push([exec.shard_name(shard), done.undone.to_string(), done.kept.to_string()]);
+        table.push([
+            shared.meta.catalog().shard_name(shard),
+            done.undone.to_string(),
+            done.kept.to_string(),
+        ]);
     }
     Ok(table)
 }
 
-fn shard_of_name(exec: &Executor, name: &str) -> Result<ShardId, SqlError> {
-    let catalog = exec.shared.meta.catalog();
+fn shard_of_name(shared: &Shared, name: &str) -> Result<ShardId, SqlError> {
+    let catalog = shared.meta.catalog();
     let found = catalog.shards.iter().find(|(_, shard)| shard.name == name);
     found.map(|(id, _)| *id).ok_or_else(|| {
         SqlError::not_resolved(&format!("unknown shard {name:?}; SHOW SHARDS lists the shards"))

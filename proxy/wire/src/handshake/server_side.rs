@@ -169,6 +169,11 @@ impl ServerHandshake {
         host.clone_into(&mut self.host);
     }
 
+    /// Returns the client's address.
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
     /// Starts a handshake on a new connection.
     pub fn new(terms: HandshakeSettings) -> Self {
         Self {

@@ -87,7 +87,7 @@ pub(super) async fn check(
         let is_sharded = created.is_some_and(|table| matches!(table.kind, TableKind::Sharded(_)));
         *if is_sharded { &mut shared } else { &mut whole } += bytes;
         let sharding = created
-            .and_then(|table| clause::of_table::clause_text(table, &catalog))
+            .and_then(|table| clause::of_table::readable_clause(table, &catalog))
             .unwrap_or("SINGLE".into());
         report.tables.push(CheckedTable { name: name.to_string(), rows, bytes, sharding });
     }

@@ -197,7 +197,7 @@ impl PendingResponse {
                 format!("Rows matched: {first}  Changed: {second}  Warnings: {warnings}")
             }
         });
-        exec.values.row_count = outcome.affected as i64;
+        exec.note_affected(outcome.affected);
         let ok = OkPacket {
             affected_rows: outcome.affected,
             last_insert_id: outcome.insert_id,

@@ -60,8 +60,7 @@ impl Session {
         if !self.exec.catalog().users.contains_key(&event.definer) {
             return Err(SqlError::no_such_definer(&event.definer).into());
         }
-        self.user.clone_from(&event.definer);
-        self.exec.registration.set_user(&self.user);
+        self.become_account(&event.definer);
         self.exec.values.user = format!("{}@localhost", self.user);
         self.set_definer(Some(event.definer.clone()));
         let zone = RowValue::Text(event.time_zone.clone()).sql();

@@ -1,11 +1,17 @@
 //! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
 
 use crate::{cluster::registry::SessionView, session::statements::ddl::global_index::PREFIX};
-use shardline_ddl::system_query::Query;
+use shardline_accounts::{
+    user_table::{self, Cell},
+    visibility,
+};
+use shardline_ddl::system_query::{FILTERED, Query, USERS, qualified};
 use shardline_model::details::ROW_ID;
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
+    privileges::Privileges,
+    roles::EffectivePrivileges,
     sql::quote_identifier,
 };
 use shardline_programs::event;
@@ -30,6 +36,8 @@ pub(super) const FIGURES: [&str; 7] = [
 pub(super) struct SubstituteTable<'a> {
     pub(super) query: &'a Query<'a>,
     pub(super) catalog: &'a Catalog,
+    /// The privileges of the session, which sees only the objects that they apply to.
+    pub(super) rights: EffectivePrivileges<'a>,
     /// For each table or partition its schema and [name](name_of), then [`FIGURES`].
     pub(super) figures: &'a [Vec<Option<Vec<u8>>>],
     /// The cluster's sessions, if the query reads PROCESSLIST.
@@ -49,9 +57,20 @@ impl SubstituteTable<'_> {
             format!("{} AS {name}", self.value(table, column))
         });
         let mut text = format!(
-            "(SELECT {} FROM information_schema.{table} AS t",
-            items.collect::<Vec<_>>().join(", ")
+            "(SELECT {} FROM {} AS t",
+            items.collect::<Vec<_>>().join(", "),
+            qualified(table)
         );
+        if table == USERS {
+            let rows = self.catalog.users.values().map(|account| {
+                let values = columns.iter().map(|column| match user_table::cell(account, column) {
+                    Cell::Text(text) => hex(&text),
+                    Cell::Number(number) => number.to_string(),
+                });
+                format!(" UNION ALL SELECT {}", Vec::from_iter(values).join(", "))
+            });
+            return format!("{text} WHERE FALSE{})", String::from_iter(rows));
+        }
         if !self.figures.is_empty() {
             let figures = self.figures.iter().enumerate();
             let figures: Vec<_> = figures.filter_map(|(at, row)| of_table(row, at == 0)).collect();
@@ -62,6 +81,7 @@ impl SubstituteTable<'_> {
         text.push_str(&match table {
             "SCHEMATA" => format!(" WHERE t.SCHEMA_NAME <> '{OWN_SCHEMA}'"),
             "TRIGGERS" => format!(" WHERE t.TRIGGER_SCHEMA <> '{OWN_SCHEMA}'"),
+            _ if FILTERED.contains(&table) => " WHERE TRUE".to_owned(),
             "GLOBAL_STATUS" | "SESSION_STATUS" => String::new(),
             // Without a role, MariaDB has one row with NULL.
             "ENABLED_ROLES" if self.mariadb => String::new(),
@@ -75,14 +95,21 @@ impl SubstituteTable<'_> {
                     + &self.without_row_ids(table)
             }
         });
-        for (table_of, index) in self.unique() {
+        if let Some(visible) = visibility::condition(table, &self.rights, self.catalog) {
+            text.push_str(&format!(" AND {visible}"));
+        }
+        let is_visible = |of: &Table| visibility::sees_table(&self.rights, &of.database, &of.name);
+        for (table_of, index) in self.unique().filter(|(of, _)| is_visible(of)) {
             for place in 0..more_rows(table, index) {
                 let value = |column: &String| of_key(column, table_of, index, place);
                 let values: Vec<_> = columns.iter().map(value).collect();
                 text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
             }
         }
-        for (event, _) in if table == "EVENTS" { self.catalog.events() } else { Vec::new() } {
+        let mut events = if table == "EVENTS" { self.catalog.events() } else { Vec::new() };
+        events
+            .retain(|(event, _)| self.rights.on(&event.database, None).contains(Privileges::EVENT));
+        for (event, _) in events {
             let value = |name: &String| {
                 event::show::column(&event, name, self.catalog)
                     .map_or("NULL".to_owned(), |it| hex(&it))

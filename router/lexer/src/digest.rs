@@ -8,11 +8,13 @@
 //! dots. Whitespace before `(` and around `.` is preserved, because the server parses `count (x)`
 //! and `t .1` differently from `count(x)` and `t.1`.
 
-use crate::lexer::{LexError, LiteralKind, LiteralSpan, Scanner, Span, SqlMode, Token, TokenKind};
+use crate::{LexError, LiteralKind, LiteralSpan, Scanner, Span, SqlMode, Token, TokenKind};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Maximum number of literals in one statement.
 pub const LITERALS_MAX: usize = 1 << 20;
+/// What a comment that is a routing hint starts with.
+const HINT_MARK: &[u8] = b"shardline:";
 
 /// The result of a scan; its buffers are reused for the next statement.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +27,8 @@ pub struct Digest {
     pub literals: Vec<LiteralSpan>,
     /// Number of `?` parameters.
     pub parameters: usize,
+    /// Where the options of a routing hint are in `text`, which ends with them.
+    pub hint: Option<std::ops::Range<usize>>,
 }
 
 impl Digest {
@@ -45,15 +49,28 @@ impl Digest {
         let mut scanner = Scanner::new(sql, mode)?;
         let mut previous: Option<Token> = None;
         let mut index = 0;
+        let mut hint = None;
         loop {
-            let gap = scanner.skip_trivia(&mut |_| {})?;
+            let gap = scanner.skip_trivia(&mut |comment| {
+                hint = hint_options(comment.span.of(sql)).or(hint);
+            })?;
             let Some(token) = scanner.token()? else { break };
             self.push(sql, previous, token, gap, index)?;
             previous = Some(token);
             index += 1;
         }
+        self.hint = hint.map(|options| self.push_hint(options));
         self.fingerprint = xxh3_128(&self.text);
         Ok(())
+    }
+
+    #[cold]
+    fn push_hint(&mut self, options: &[u8]) -> std::ops::Range<usize> {
+        self.text.extend_from_slice(b" /* shardline: ");
+        let start = self.text.len();
+        self.text.extend_from_slice(options);
+        self.text.extend_from_slice(b" */");
+        start..start + options.len()
     }
 
     #[inline]
@@ -148,4 +165,12 @@ fn separated(before: TokenKind, kind: TokenKind, gap: bool) -> bool {
         (Dot, _) | (_, Dot) | (Word, LeftParen) => gap,
         _ => true,
     }
+}
+
+/// Returns the options of a comment that is a hint. A version number may precede the mark, because
+/// command-line clients remove other comments.
+fn hint_options(comment: &[u8]) -> Option<&[u8]> {
+    let body = comment.strip_prefix(b"/*")?.strip_suffix(b"*/")?;
+    let start = body.iter().position(|byte| !b"M!+ \t\r\n0123456789".contains(byte))?;
+    Some(body[start..].strip_prefix(HINT_MARK)?.trim_ascii())
 }
