@@ -19,7 +19,7 @@ gzip -9 -n "$tree"/usr/share/man/man1/*
 install -d "$tree/usr/share/bash-completion/completions" "$tree/usr/share/zsh/vendor-completions" "$tree/usr/share/doc/shardline"
 "$program" completion bash >"$tree/usr/share/bash-completion/completions/shardline"
 "$program" completion zsh >"$tree/usr/share/zsh/vendor-completions/_shardline"
-cp -r README.md CHANGELOG.md docs "$tree/usr/share/doc/shardline/"
+cp -r README.md CHANGELOG.md docs console/packaging/{grafana-dashboard.json,prometheus-rules.yaml} "$tree/usr/share/doc/shardline/"
 cp LICENSE "$tree/usr/share/doc/shardline/copyright"
 
 # The archive: the program beside its documentation, to be unpacked and run anywhere.

@@ -9,11 +9,14 @@ pub mod backup_arguments;
 pub mod cdc_arguments;
 pub mod configuration_arguments;
 pub mod deploy_arguments;
+pub mod diagnosis_arguments;
 pub mod import_arguments;
 pub mod inspect_arguments;
 pub mod live_arguments;
 pub mod operator_arguments;
+pub mod policy_arguments;
 pub mod recycle_bin_arguments;
+pub mod sql_access_arguments;
 pub mod zone_arguments;
 
 mod access;
@@ -31,6 +34,7 @@ mod completion;
 pub(crate) mod configuration;
 mod confirm;
 mod deploy;
+mod diagnosis;
 mod down;
 mod finalize;
 pub mod help;
@@ -40,6 +44,7 @@ mod inspect;
 mod job;
 mod live;
 mod meta;
+mod policy;
 mod proxy;
 pub(crate) mod rebalance;
 mod recycle_bin;
@@ -47,6 +52,7 @@ mod replica;
 mod shard;
 mod show;
 mod sql;
+mod sql_access;
 mod status;
 mod up;
 mod zone;
@@ -127,6 +133,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Txn(verb) => runtime("txn", 1)?.block_on(live::transaction(&verb)),
         Verb::Explain(arguments) => runtime("explain", 1)?.block_on(live::explain(&arguments)),
         Verb::SqlStats(verb) => runtime("sql-stats", 1)?.block_on(live::statistics(&verb)),
+        Verb::Rule(verb) => runtime("rule", 1)?.block_on(policy::rule(&verb)),
+        Verb::Policy(verb) => runtime("policy", 1)?.block_on(policy::policy(&verb)),
+        Verb::Diagnose(arguments) => {
+            runtime("diagnose", 1)?.block_on(diagnosis::bundle(&arguments))
+        }
+        Verb::Account(verb) => runtime("account", 1)?.block_on(sql_access::account(&verb)),
+        Verb::SqlAudit(verb) => runtime("sql-audit", 1)?.block_on(sql_access::audit(&verb)),
         Verb::Alarm(verb) => runtime("alarm", 1)?.block_on(alarm::run(&verb)),
         Verb::Inspect(verb) => runtime("inspect", 1)?.block_on(inspect::run(&verb)),
         Verb::Advise(arguments) => advise::run(&arguments),
@@ -169,6 +182,7 @@ fn exec_child(arguments: &[OsString]) -> ExitCode {
 fn telemetry(log: &LogArguments) -> Result<Telemetry, Failure> {
     TelemetryConfig { format: log.log_format, filter: log.log.clone() }
         .build()
+        .inspect(|_| crate::metric_help::describe_all())
         .map_err(|error| Failure::new(ExitReason::Usage, shardline_base::chain(&error)))
 }
 

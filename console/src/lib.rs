@@ -6,6 +6,7 @@
 mod terminal;
 
 pub mod cli;
+mod metric_help;
 
 pub mod demo;
 pub mod deploy;

@@ -21,6 +21,8 @@ async fn the_api_does_what_its_document_says() -> Result<()> {
         .args(["--exclude-operation-id", "logout", "--exclude-operation-id", "streamEvents"])
         // These would connect to generated addresses.
         .args(["--exclude-operation-id", "checkImport", "--exclude-operation-id", "startImport"])
+        .args(["--exclude-operation-id", "setSqlAuditPolicy"])
+        .args(["--exclude-operation-id", "setConsoleLoginPolicy"])
         // One request at a time, so that the seed repeats a run.
         .args(["--continue-on-failure", "--workers", "1", "--seed", "20261122"])
         .current_dir(cluster.dir())

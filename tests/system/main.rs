@@ -22,6 +22,7 @@ mod forwarded;
 mod fuzz;
 mod global_index;
 mod import;
+mod incidents;
 mod inspections;
 mod logins;
 mod manual;

@@ -143,6 +143,15 @@ impl Call {
         })
     }
 
+    /// Returns a query parameter as a number; `None` if it is absent.
+    ///
+    /// # Errors
+    /// The value is not a number.
+    pub fn optional_number(&self, name: &str) -> Result<Option<u64>, OperationError> {
+        let wrong = |_| OperationError::usage(format!("{name} must be a number"));
+        self.query(name).map(|text| text.parse().map_err(wrong)).transpose()
+    }
+
     /// Parses the JSON body. An empty body yields the default value.
     ///
     /// # Errors

@@ -6,6 +6,8 @@ use crate::{
     endpoint::{AccessRule, Endpoint},
     idempotency::{KeyOutcome, KeyState},
     identity::{AuthMethod, Identity, LOCAL_USER},
+    logins::Authority,
+    providers, translation,
 };
 use axum::{
     body::to_bytes,
@@ -35,7 +37,16 @@ const CSRF: &str = "x-csrf-token";
 impl Api {
     /// Handles one request.
     pub(super) async fn answer(self: Arc<Self>, from: SocketAddr, request: Request) -> Response {
-        let outcome = self.clone().pass(from, request).await;
+        let is_chinese = translation::is_wanted(request.headers());
+        let mut outcome = self.clone().pass(from, request).await;
+        match &mut outcome {
+            Ok(Reply::Json(_, value)) if is_chinese => translation::document(value),
+            Err(error) if is_chinese => {
+                error.message = translation::message(&error.message);
+                error.hint = error.hint.as_deref().map(translation::message);
+            }
+            Ok(_) | Err(_) => {}
+        }
         let mut response = match outcome {
             Ok(reply) => reply.into_response(),
             Err(error) => ErrorResponse(error).into_response(),
@@ -184,9 +195,16 @@ impl Api {
 
     fn of_session(&self, key: &str) -> Option<Identity> {
         let session = self.logins.lock().find(key, Instant::now())?.clone();
-        let mut identity = match session.since {
-            None => Identity::new(&session.user, Role::Admin, session.via),
-            Some(since) => {
+        let mut identity = match session.authority {
+            Authority::Link => Identity::new(&session.user, Role::Admin, session.via),
+            Authority::Provider(role, policy) => {
+                let is_taken = providers::is_taken(&self.operations.access.access(), &session.user);
+                if is_taken || *policy != self.operations.policy() {
+                    return None;
+                }
+                Identity::new(&session.user, role, session.via)
+            }
+            Authority::User(since) => {
                 let access = self.operations.access.access();
                 let user = access.users.get(&session.user)?;
                 if user.disabled || user.since != since {

@@ -9,15 +9,18 @@ mod backups;
 mod cdc;
 mod cluster;
 pub mod configuration;
+mod diagnosis;
 mod events;
 mod imports;
 mod inspections;
 mod jobs;
 pub mod live;
+mod policies;
 mod recycle_bin;
 mod replicas;
 pub mod session;
 mod shards;
+mod sql_access;
 mod zones;
 
 use crate::endpoint::Endpoint;
@@ -32,7 +35,10 @@ pub fn all() -> Vec<Endpoint> {
         zones::table(),
         jobs::table(),
         backups::table(),
+        diagnosis::table(),
         live::table(),
+        policies::table(),
+        sql_access::table(),
         recycle_bin::table(),
         cdc::table(),
         imports::table(),

@@ -22,6 +22,10 @@ pub enum AuthMethod {
     Token,
     /// The local token in the cluster directory.
     Local,
+    /// A session started with a password that an LDAP directory checked.
+    Ldap,
+    /// A session started through an OpenID Connect provider.
+    Oidc,
 }
 
 impl AuthMethod {
@@ -32,13 +36,15 @@ impl AuthMethod {
             AuthMethod::Link => "link",
             AuthMethod::Token => "token",
             AuthMethod::Local => "local",
+            AuthMethod::Ldap => "ldap",
+            AuthMethod::Oidc => "oidc",
         }
     }
 
     /// Whether the credential is a cookie, which browsers send automatically.
     pub(super) fn is_session(self) -> bool {
         match self {
-            AuthMethod::Password | AuthMethod::Link => true,
+            AuthMethod::Password | AuthMethod::Link | AuthMethod::Ldap | AuthMethod::Oidc => true,
             AuthMethod::Token | AuthMethod::Local => false,
         }
     }

@@ -17,7 +17,9 @@ pub mod handlers;
 mod headers;
 pub mod listener;
 pub mod openapi;
+mod providers;
 pub mod server;
+mod translation;
 pub mod web;
 
 use attempts::LoginThrottle;

@@ -6,7 +6,8 @@ use shardline_admin::{
     error::OperationError,
     secret::{self, SecretHash},
 };
-use shardline_model::id::Epoch;
+use shardline_model::{access::Role, id::Epoch};
+use shardline_policy::ConsoleLoginPolicy;
 use std::{
     collections::HashMap,
     time::{Duration, Instant},
@@ -21,6 +22,17 @@ const SESSIONS_MAX: usize = 4_096;
 /// Maximum number of outstanding links; the oldest is evicted.
 const LINKS_MAX: usize = 16;
 
+/// What a session's role comes from, and what ends it early.
+#[derive(Clone, Debug)]
+pub enum Authority {
+    /// A login link, which makes an administrator.
+    Link,
+    /// This version of a console user's record; a newer one ends the session.
+    User(Epoch),
+    /// An identity provider under this policy; another policy ends the session.
+    Provider(Role, Box<ConsoleLoginPolicy>),
+}
+
 /// A browser session.
 #[derive(Clone, Debug)]
 pub struct LoginSession {
@@ -30,8 +42,8 @@ pub struct LoginSession {
     pub via: AuthMethod,
     /// CSRF token that POST requests must send.
     pub csrf: String,
-    /// Version of the user record; a newer one ends the session. `None` for the local user.
-    pub since: Option<Epoch>,
+    /// What its role comes from.
+    pub authority: Authority,
     /// Expiry time.
     pub ends: Instant,
     /// Expiry time, in Unix seconds.
@@ -54,7 +66,7 @@ impl Logins {
         &mut self,
         user: &str,
         via: AuthMethod,
-        since: Option<Epoch>,
+        authority: Authority,
         now: Instant,
         now_unix_s: u64,
     ) -> Result<(String, LoginSession), OperationError> {
@@ -69,7 +81,7 @@ impl Logins {
             user: user.to_owned(),
             via,
             csrf: secret::generate()?,
-            since,
+            authority,
             ends: now + SESSION_LIFE,
             ends_unix_s: now_unix_s + SESSION_LIFE.as_secs(),
         };
@@ -91,7 +103,7 @@ impl Logins {
     /// Keeps this session valid after it changed its own user; the user's other sessions end.
     pub fn renew(&mut self, key: &str, since: Epoch) {
         if let Some(session) = self.sessions.get_mut(&secret::hash(key)) {
-            session.since = Some(since);
+            session.authority = Authority::User(since);
         }
     }
 
@@ -136,7 +148,10 @@ mod tests {
     fn sessions_end_and_make_room() {
         let (mut logins, now) = (Logins::default(), Instant::now());
         let begin = |logins: &mut Logins, at| {
-            logins.begin("li", AuthMethod::Password, Some(Epoch(3)), at, 0).expect("session").0
+            logins
+                .begin("li", AuthMethod::Password, Authority::User(Epoch(3)), at, 0)
+                .expect("session")
+                .0
         };
         let first = begin(&mut logins, now);
         assert_eq!(logins.find(&first, now).map(|session| session.user.as_str()), Some("li"));

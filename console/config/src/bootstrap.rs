@@ -10,6 +10,7 @@ use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::chain;
 use shardline_meta_client::MetaClient;
 use shardline_model::{
+    account::PasswordAge,
     catalog::{ServerAddress, Shard, ShardStatus, User},
     change::Change,
     id::ShardId,
@@ -81,6 +82,9 @@ pub fn changes(
             changes.push(Change::PutUser(user));
         }
     }
+    let records =
+        seed.records.differences(catalog).map_err(|why| Failure::new(ExitReason::Usage, why))?;
+    changes.extend(records.into_iter().filter_map(|(_, change)| change));
     changes.extend(seed.shared.as_ref().and_then(|shared| shared.change(catalog)));
     if let Some(policy) = seed.failover
         && catalog.supervision.policy != policy
@@ -106,7 +110,11 @@ fn current_addresses(shard: &Shard, wanted: &SeedShard) -> (ServerAddress, Vec<S
 
 /// Returns the desired account, starting from the existing account `known`, if any.
 pub fn user(known: Option<&User>, wanted: &SeedUser) -> Result<User, Failure> {
-    let user = match (known, &wanted.password) {
+    let new =
+        || User { name: wanted.name.clone(), rights: AccountPrivileges::all(), ..User::default() };
+    let hashed =
+        wanted.password_hash.as_ref().map(|hash| hash.set_in(known.cloned().unwrap_or_else(new)));
+    let user = match (hashed.as_ref().or(known), &wanted.password) {
         (Some(user), None) => user.clone(),
         (Some(user), Some(password)) if has_password(user, password) => user.clone(),
         (None, None) if wanted.admission.as_ref().is_some_and(|one| one.is_role) => {
@@ -118,12 +126,12 @@ pub fn user(known: Option<&User>, wanted: &SeedUser) -> Result<User, Failure> {
                 .hint("write password: ${NAME}, or password: \"\" for none"));
         }
         (known, Some(password)) => {
-            let new = || User {
-                name: wanted.name.clone(),
-                rights: AccountPrivileges::all(),
-                ..User::default()
-            };
-            with_password(known.cloned().unwrap_or_else(new), password)
+            let mut user = known.cloned().unwrap_or_else(new);
+            if user.password_age != PasswordAge::default() {
+                user.password_age =
+                    PasswordAge { changed_unix_s: shardline_base::unix_s(), is_expired: false };
+            }
+            with_password(user, password)
                 .map_err(|error| Failure::new(ExitReason::Failed, chain(&error)))?
         }
     };
@@ -156,16 +164,19 @@ mod tests {
                     password: Some(String::new()),
                     rights: None,
                     admission: None,
+                    password_hash: None,
                 },
                 SeedUser {
                     name: "app".into(),
                     password: Some("secret".into()),
                     rights: None,
                     admission: None,
+                    password_hash: None,
                 },
             ],
             shared: None,
             failover: None,
+            records: Default::default(),
         }
     }
 
@@ -193,6 +204,7 @@ mod tests {
             password: None,
             rights: None,
             admission: None,
+            password_hash: None,
         };
         let kept = Seed { users: vec![named("app")], ..seed(1) };
         assert_eq!(changes(&catalog, &kept).expect("changes"), []);

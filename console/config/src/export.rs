@@ -1,13 +1,21 @@
 //! Exports the catalog as a `cluster.yaml`. Planning the export against the same catalog yields no
-//! steps. Passwords are omitted; an account declared without one keeps its current password.
+//! steps. Passwords are omitted by default; an account declared without one keeps its own.
 
-use crate::{SharedSettings, file::API_VERSION, rotation::Rotations, step::StepKind};
+use crate::{
+    SharedSettings,
+    file::API_VERSION,
+    notation::{address, lines},
+    password_hash::PasswordHash,
+    planner::implied_rules,
+    records,
+    rotation::Rotations,
+    step::StepKind,
+};
 use shardline_model::{
-    catalog::{Catalog, ServerAddress, TableRule, User},
+    catalog::{Catalog, TableRule, User},
     key::Literal,
-    privileges::{self, AccountPrivileges, Grant, Privileges},
-    roles::{LoginPolicy, Membership, Requirement},
-    sql::quote_identifier,
+    privileges,
+    roles::{LoginPolicy, Requirement},
 };
 use shardline_router::{
     clause::literal_value,
@@ -23,12 +31,29 @@ use std::{
 const HEAD: &str =
     "# Exported from the catalog. Passwords are omitted: existing accounts keep theirs.";
 
+/// Comment on the first line of an export with secrets.
+const HEAD_WITH_SECRETS: &str =
+    "# Exported from the catalog, with password hashes and receiver URLs. Keep it secret.";
+
+/// How much an export contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Extent {
+    /// What was declared as configuration. The history stores this.
+    Declared,
+    /// Also the sharding that was declared in DDL, and the replicas on this machine.
+    Complete,
+    /// Also password hashes and the URLs of receivers.
+    WithSecrets,
+}
+
 /// Renders the catalog as YAML. If `local`, the shards are exported as a count, not by address.
 ///
 /// # Errors
 /// A sharding rule cannot be expressed in `cluster.yaml`.
-pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
-    let mut text = format!("{HEAD}\napiVersion: {API_VERSION}\n");
+pub fn text(catalog: &Catalog, local: bool, extent: Extent) -> Result<String, String> {
+    let secrets = extent == Extent::WithSecrets;
+    let head = if secrets { HEAD_WITH_SECRETS } else { HEAD };
+    let mut text = format!("{head}\napiVersion: {API_VERSION}\n");
     let mut line = |line: String| {
         text.push_str(&line);
         text.push('\n');
@@ -40,11 +65,32 @@ pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
         true => line(format!("shards: {}", catalog.data_shard_count())),
         false => shards(catalog, &mut line),
     }
-    databases(catalog, &mut line)?;
+    let mut implied = Vec::new();
+    if extent >= Extent::Complete {
+        let with_replicas =
+            catalog.shards.values().filter(|shard| local && !shard.replicas.is_empty());
+        let counts = Vec::from_iter(
+            with_replicas.map(|it| format!("{}: {}", scalar(&it.name), it.replicas.len())),
+        );
+        if !counts.is_empty() {
+            line(format!("local:\n  replicas_of: {{{}}}", counts.join(", ")));
+        }
+        implied = implied_rules(catalog);
+        implied.retain(|rule| {
+            let checked = entry(&rule.clause).map_err(|why| {
+                format!("# Not exported: the sharding of {:?}: {why:?}", rule.table)
+            });
+            checked.map_err(&mut line).is_ok()
+        });
+        if !implied.is_empty() || !catalog.rules.is_empty() {
+            line("exported: true".to_owned());
+        }
+    }
+    databases(catalog, &implied, &mut line)?;
     if !catalog.users.is_empty() {
         line("users:".to_owned());
         for (name, user) in &catalog.users {
-            line(format!("  {}: {{{}}}", scalar(name), account(user)));
+            line(format!("  {}: {{{}}}", scalar(name), account(user, secrets)));
         }
     }
     let shared = SharedSettings::of(catalog).texts();
@@ -58,13 +104,26 @@ pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
         its.for_each(|((_, name), text)| line(format!("  {name}: {}", value(text))));
     }
     line(format!("policies:\n  failover: {}", scalar(catalog.supervision.policy.name())));
-    Ok(text)
+    Ok(text + &records::export(catalog, secrets))
 }
 
-/// Renders an account's fields, except its password.
-fn account(user: &User) -> String {
+/// Renders an account's fields. Its password's hash is a secret.
+fn account(user: &User, secrets: bool) -> String {
     let mut fields = Vec::new();
-    let LoginPolicy { is_role, is_locked, requires } = &user.admission;
+    let LoginPolicy { is_role, is_locked, requires, limits, password_lifetime_days } =
+        &user.admission;
+    fields.extend(
+        (secrets && !is_role)
+            .then(|| format!("password_hash: {}", quoted(&PasswordHash::of(user).text()))),
+    );
+    for (name, limit) in [
+        ("connections_max", limits.connections_max.into()),
+        ("statement_ms_max", limits.statement_ms_max),
+        ("rows_max", limits.rows_max),
+    ] {
+        fields.extend((limit > 0).then(|| format!("{name}: {limit}")));
+    }
+    fields.extend(password_lifetime_days.map(|days| format!("password_lifetime_days: {days}")));
     fields.extend(is_role.then(|| "role: true".to_owned()));
     fields.extend(is_locked.then(|| "locked: true".to_owned()));
     if *requires != Requirement::Nothing {
@@ -75,20 +134,6 @@ fn account(user: &User) -> String {
         fields.push(format!("rights: [{}]", lines.join(", ")));
     }
     fields.join(", ")
-}
-
-/// Renders privileges in GRANT syntax, one string per grant or role.
-pub fn lines(rights: &AccountPrivileges) -> Vec<String> {
-    let line = |grant: &Grant| match grant.privileges.contains(Privileges::GRANT_OPTION) {
-        true => format!("{grant} WITH GRANT OPTION"),
-        false => grant.to_string(),
-    };
-    let role = |(name, membership): (&String, &Membership)| {
-        let begin = if membership.is_default { "DEFAULT ROLE " } else { "" };
-        let end = if membership.may_grant { " WITH ADMIN OPTION" } else { "" };
-        format!("{begin}{}{end}", quote_identifier(name))
-    };
-    rights.grants().iter().map(line).chain(rights.roles.iter().map(role)).collect()
 }
 
 fn shards(catalog: &Catalog, line: &mut impl FnMut(String)) {
@@ -113,17 +158,13 @@ fn shards(catalog: &Catalog, line: &mut impl FnMut(String)) {
     }
 }
 
-/// Formats an address as `host:port`, with IPv6 addresses in brackets.
-pub fn address(server: &ServerAddress) -> String {
-    match server.host.contains(':') {
-        true => format!("[{}]:{}", server.host, server.port),
-        false => format!("{}:{}", server.host, server.port),
-    }
-}
-
-fn databases(catalog: &Catalog, line: &mut impl FnMut(String)) -> Result<(), String> {
+fn databases(
+    catalog: &Catalog,
+    implied: &[TableRule],
+    line: &mut impl FnMut(String),
+) -> Result<(), String> {
     let mut rules: BTreeMap<&str, BTreeMap<&str, &TableRule>> = BTreeMap::new();
-    for rule in &catalog.rules {
+    for rule in catalog.rules.iter().chain(implied) {
         rules.entry(&rule.database).or_default().entry(&rule.table).or_insert(rule);
     }
     let names: BTreeSet<&str> =

@@ -4,6 +4,8 @@ use crate::{
     ValidationError, clause,
     environment::References,
     hosts::{self, HostSpec},
+    password_hash::PasswordHash,
+    records::{AlarmsSpec, Records},
     rotation::RotationSpec,
     settings::{Limits, PoliciesSpec, SettingsSpec},
 };
@@ -11,9 +13,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de};
 use serde_saphyr::Spanned;
 use shardline_model::{
+    account::AccountLimits,
     privileges::AccountPrivileges,
     roles::{LoginPolicy, Requirement},
 };
+use shardline_policy::StatementRule;
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// The supported `apiVersion` of `cluster.yaml`.
@@ -55,9 +59,17 @@ pub struct ClusterFile {
     /// Settings that apply to every proxy.
     #[serde(default)]
     pub settings: SettingsSpec,
-    /// Policies for automatic actions, such as failover.
+    /// Policies for failover, slow statements, time limits, passwords and the SQL audit.
     #[serde(default)]
     pub policies: PoliciesSpec,
+    /// Rules that warn of, limit or block statements, by name.
+    #[serde(rename = "statement_rules")]
+    pub statement_rules: Option<BTreeMap<String, StatementRule>>,
+    /// Alarm thresholds and receivers.
+    pub alarms: Option<AlarmsSpec>,
+    /// Set by `export`: a sharding rule that only describes an existing table is not added.
+    #[serde(default)]
+    pub exported: bool,
 }
 
 /// The cluster's shards: a number of local shards, or the addresses of their servers.
@@ -127,6 +139,9 @@ pub struct LocalSpec {
     pub connections_max: Option<u32>,
     /// Number of replicas per shard in a new cluster.
     pub replicas: Option<u32>,
+    /// Number of replicas by shard name. `apply` adds those that are missing.
+    #[serde(default)]
+    pub replicas_of: BTreeMap<String, u8>,
     /// Number of compute nodes in a new cluster.
     pub compute: Option<u32>,
     /// Additional server options, such as `--tmp-table-size=64M`.
@@ -244,6 +259,8 @@ pub struct UserSpec {
     pub password: Option<String>,
     /// Path of a file that contains the password.
     pub password_file: Option<PathBuf>,
+    /// The password's verifiers, as `shardline export --secrets` writes them.
+    pub password_hash: Option<PasswordHash>,
     /// Privileges in GRANT syntax, such as `SELECT, INSERT ON shop.*`, or role names. If omitted,
     /// an existing account keeps its privileges and a new account gets all privileges.
     pub rights: Option<RightsSpec>,
@@ -253,6 +270,14 @@ pub struct UserSpec {
     pub locked: Option<bool>,
     /// TLS requirement in REQUIRE syntax: `SSL`, `X509` or `SUBJECT '/CN=name'`.
     pub require: Option<RequirementSpec>,
+    /// Maximum number of sessions on one proxy; 0 for no limit.
+    pub connections_max: Option<u32>,
+    /// Maximum duration of a statement, in milliseconds; 0 for no limit.
+    pub statement_ms_max: Option<u64>,
+    /// Maximum number of rows that a query returns; 0 for no limit.
+    pub rows_max: Option<u64>,
+    /// Days after which the password expires; 0 for never.
+    pub password_lifetime_days: Option<u16>,
 }
 
 impl UserSpec {
@@ -262,6 +287,12 @@ impl UserSpec {
         LoginPolicy {
             is_role: self.role.unwrap_or(known.is_role),
             is_locked: self.locked.unwrap_or(known.is_locked),
+            limits: AccountLimits {
+                connections_max: self.connections_max.unwrap_or(known.limits.connections_max),
+                statement_ms_max: self.statement_ms_max.unwrap_or(known.limits.statement_ms_max),
+                rows_max: self.rows_max.unwrap_or(known.limits.rows_max),
+            },
+            password_lifetime_days: self.password_lifetime_days.or(known.password_lifetime_days),
             requires: self
                 .require
                 .as_ref()
@@ -329,6 +360,10 @@ impl ClusterFile {
                 (None, None) => None,
             };
         }
+        for receiver in self.alarms.iter_mut().flat_map(|alarms| alarms.receivers.values_mut()) {
+            let url = references.expand(&receiver.url);
+            receiver.url = url.map_err(|message| ValidationError { place: (1, 1), message })?;
+        }
         if let Some(shards) = &mut self.shards {
             let place = ValidationError::at(shards, String::new()).place;
             let fault = |message| ValidationError { place, message };
@@ -351,6 +386,7 @@ impl ClusterFile {
 
     /// Validates the constraints that deserialization does not enforce.
     pub(super) fn check(&self) -> Result<(), ValidationError> {
+        Records::of_file(self).map_err(|message| ValidationError { place: (1, 1), message })?;
         if let Some(shards) = &self.shards
             && let ShardsSpec::Servers(servers) = &shards.value
         {

@@ -7,17 +7,48 @@
 mod rotations;
 mod servers;
 mod tables;
+pub(crate) use tables::implied_rules;
 
 pub use rotations::{rotated_tables, rotations};
 
 #[cfg(test)]
 mod properties;
+/// Checks that the tables name only shards that exist, or that `steps` add.
+fn check_shards(catalog: &Catalog, wish: &DesiredState<'_>, steps: &[Step]) -> Result<(), String> {
+    let is_added =
+        |name: &str| steps.iter().any(|step| step.kind == StepKind::Shard && step.name == name);
+    for (database, spec) in &wish.file.databases {
+        for (name, table) in &spec.value.tables {
+            let table = &table.value;
+            let units =
+                table.ranges.iter().map(|it| &it.on).chain(table.lists.iter().map(|it| &it.on));
+            let mut named = units.chain(&table.default).chain(&table.single);
+            let is_stored = |shard: &str| {
+                catalog.rules.iter().any(|rule| {
+                    key(rule) == (database.as_str(), name.as_str()) && rule.clause.contains(shard)
+                })
+            };
+            if let Some(shard) = named
+                .find(|it| catalog.shard_named(it).is_none() && !is_added(it) && !is_stored(it))
+            {
+                return Err(format!(
+                    "table {} names the unknown shard {shard}",
+                    full_name(database, name)
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests;
 
 use crate::{
     ClusterFile, Limits, SettingsSpec, SharedSettings,
-    export::lines,
+    notation::lines,
+    password_hash::PasswordHash,
+    records::Records,
     seed,
     step::{ApplyMode, Step, StepKind},
 };
@@ -70,12 +101,15 @@ pub fn plan(catalog: &Catalog, wish: &DesiredState<'_>) -> Result<Vec<Step>, Str
         steps.push(Step::new(StepKind::Failover, "policy", before, after));
     }
     plan_settings(catalog, wish, &mut steps);
+    steps.extend(records(catalog, wish)?.differences(catalog)?.into_iter().map(|(step, _)| step));
     plan_users(catalog, wish, &mut steps);
     servers::plan(catalog, wish, &mut steps)?;
+    check_shards(catalog, wish, &steps)?;
     plan_databases(catalog, wish, &mut steps);
     plan_rules(catalog, &rules, &mut steps);
     rotations::plan(catalog, wish, &rules, &mut steps)?;
-    tables::plan(catalog, &rules, &mut steps)?;
+    let described = if wish.file.exported { seed::rules(wish.file)? } else { Vec::new() };
+    tables::plan(catalog, &[described, rules].concat(), &mut steps)?;
     steps.sort_by_key(|step| step.kind);
     Ok(steps)
 }
@@ -91,6 +125,20 @@ pub fn shared(catalog: &Catalog, wish: &DesiredState<'_>) -> SharedSettings {
         then.settings = wanted.settings;
     }
     then
+}
+
+/// Returns the desired policies, statement rules, alarm thresholds and receivers.
+///
+/// # Errors
+/// The file contains an invalid one.
+pub fn records(catalog: &Catalog, wish: &DesiredState<'_>) -> Result<Records, String> {
+    // Exports of earlier releases have none of these sections, and say nothing about them.
+    let has_section = |kind: &str| match kind {
+        shardline_policy::POLICIES => wish.whole && wish.file.statement_rules.is_some(),
+        shardline_policy::RULES => wish.file.statement_rules.is_some(),
+        _ => wish.file.alarms.is_some(),
+    };
+    Ok(Records::of_file(wish.file)?.pruning(catalog, |kind| wish.prune && has_section(kind)))
 }
 
 fn plan_settings(catalog: &Catalog, wish: &DesiredState<'_>, steps: &mut Vec<Step>) {
@@ -123,17 +171,23 @@ fn plan_users(catalog: &Catalog, wish: &DesiredState<'_>, steps: &mut Vec<Step>)
             let command = "add a password to the file: password: ${NAME}, or \"\" for none";
             steps.push(match &spec.value.password {
                 Some(_) => step,
-                None if spec.value.role == Some(true) => step,
+                None if spec.value.role == Some(true) || spec.value.password_hash.is_some() => step,
                 None => step.by(ApplyMode::Hand, command, "reversible at any time"),
             });
             continue;
         };
-        let other = spec.value.password.as_ref().filter(|one| !has_password(user, one));
+        let other = match (&spec.value.password, &spec.value.password_hash) {
+            (Some(text), _) => (!has_password(user, text)).then(|| password(text)),
+            (None, hash) => hash
+                .as_ref()
+                .filter(|it| **it != PasswordHash::of(user))
+                .map(|_| "another password"),
+        };
         let (mut before, mut after) = (Vec::new(), Vec::new());
         if let Some(other) = other {
             let has = if user.native_verifier.is_empty() { "no password" } else { "a password" };
             before.push(has.to_owned());
-            after.push(password(other).to_owned());
+            after.push(other.to_owned());
         }
         if let Some(wanted) = wanted.filter(|wanted| **wanted != user.rights) {
             before.push(format_privileges(&user.rights));
@@ -203,6 +257,13 @@ fn plan_databases(catalog: &Catalog, wish: &DesiredState<'_>, steps: &mut Vec<St
 pub fn rules(catalog: &Catalog, wish: &DesiredState<'_>) -> Result<Vec<TableRule>, String> {
     let now = by_name(&catalog.rules);
     let mut rules = seed::rules(wish.file)?;
+    if wish.file.exported {
+        let implied = implied_rules(catalog);
+        let implied = by_name(&implied);
+        rules.retain(|rule| {
+            implied.get(&key(rule)).is_none_or(|it| !is_equivalent(&it.clause, &rule.clause))
+        });
+    }
     for rule in &mut rules {
         let same = now.get(&key(rule)).filter(|old| is_equivalent(&old.clause, &rule.clause));
         if let Some(old) = same {

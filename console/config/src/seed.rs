@@ -1,7 +1,8 @@
 //! Converts a cluster file to a seed: the initial contents of a new cluster's catalog.
 
 use crate::{
-    ClusterFile, ShardsSpec, SharedSettings, UserSpec, clause, file::ShardSpec, rotation::Rotations,
+    ClusterFile, ShardsSpec, SharedSettings, UserSpec, clause, file::ShardSpec,
+    password_hash::PasswordHash, records::Records, rotation::Rotations,
 };
 use serde_saphyr::Spanned;
 use shardline_model::{
@@ -28,6 +29,8 @@ pub struct Seed {
     pub shared: Option<SharedSettings>,
     /// The failover policy. `None` keeps the existing one.
     pub failover: Option<FailoverPolicy>,
+    /// Policies, statement rules, alarm thresholds and receivers.
+    pub records: Records,
 }
 
 /// A shard of a new cluster.
@@ -52,6 +55,8 @@ pub struct SeedUser {
     pub name: String,
     /// The password; the catalog stores only its verifiers. `None` keeps the current password.
     pub password: Option<String>,
+    /// The verifiers that replace the current ones if there is no `password`.
+    pub password_hash: Option<PasswordHash>,
     /// Privileges. `None` keeps the current ones, or grants all to a new account.
     pub rights: Option<AccountPrivileges>,
     /// Login restrictions (role, lock, TLS requirement). `None` keeps the current ones.
@@ -88,6 +93,7 @@ pub fn from_file(file: &ClusterFile) -> Result<Seed, String> {
         users: users(file),
         shared: Some(shared(file)),
         failover: file.policies.failover.map(Into::into),
+        records: Records::of_file(file)?,
     })
 }
 
@@ -124,7 +130,8 @@ pub fn users(file: &ClusterFile) -> Vec<SeedUser> {
     let one = |(name, user): (&String, &Spanned<UserSpec>)| {
         let says = user.value.role.is_some()
             || user.value.locked.is_some()
-            || user.value.require.is_some();
+            || user.value.require.is_some()
+            || user.value.admission(&LoginPolicy::default(), true) != LoginPolicy::default();
         let admission = says.then(|| user.value.admission(&LoginPolicy::default(), true));
         SeedUser { admission, ..of_user(name, &user.value) }
     };
@@ -136,6 +143,7 @@ pub fn of_user(name: &str, spec: &UserSpec) -> SeedUser {
     SeedUser {
         name: name.to_owned(),
         password: spec.password.clone(),
+        password_hash: spec.password_hash.clone(),
         rights: spec.rights.clone().map(|rights| rights.0),
         admission: None,
     }

@@ -9,6 +9,9 @@ use shardline_admin::records::DEFAULTS;
 use shardline_model::{
     catalog::Catalog, change::Change, record::Record, supervision::FailoverPolicy,
 };
+use shardline_policy::{
+    ConsoleLoginPolicy, PasswordPolicy, SlowSqlPolicy, SqlAuditPolicy, StatementTimePolicy,
+};
 use shardline_wire::proxy_protocol::Network;
 use std::collections::BTreeMap;
 
@@ -198,12 +201,22 @@ pub enum ReadSource {
     Nearest,
 }
 
-/// Policies for automatic actions. An omitted policy is left unchanged.
+/// Policies, which apply without a restart. An omitted policy is left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PoliciesSpec {
     /// What to do when a shard's primary fails.
     pub failover: Option<FailoverSpec>,
+    /// Which statements are listed as slow, and how many are kept.
+    pub slow_sql: Option<SlowSqlPolicy>,
+    /// Time limits for the sessions that set none of their own.
+    pub statement_time: Option<StatementTimePolicy>,
+    /// Requirements for the passwords of SQL accounts.
+    pub passwords: Option<PasswordPolicy>,
+    /// The SQL audit.
+    pub sql_audit: Option<SqlAuditPolicy>,
+    /// Login to the console by LDAP and OpenID Connect.
+    pub console_login: Option<ConsoleLoginPolicy>,
 }
 
 /// What to do when a shard's primary fails.

@@ -208,6 +208,10 @@ impl Operations {
         let nodes = status.as_ref().map_or(0, |status| status.nodes.len() as u64);
         let behind = status.as_ref().map_or(0, |status| late_nodes(status).len() as u64);
         let now = inside.and_then(|inside| inside.statistics().last_point());
+        // Errors from before the supervisor's last action, such as a failover, are over.
+        let acted_unix_s = catalog.supervision.journal.back().map_or(0, |note| note.at_unix_s);
+        let current = now.as_ref().filter(|it| it.unix_s.saturating_sub(it.seconds) > acted_unix_s);
+        let current = current.map(PointView::from);
         let now = now.map(|point| PointView::from(&point));
         let alarms = self.monitoring.alarms(false, Language::English);
         ClusterView {
@@ -216,7 +220,7 @@ impl Operations {
             cluster_version: ClusterVersionView::of(&catalog),
             epoch: catalog.epoch.0,
             plans_epoch: catalog.planned.0,
-            health: health(&catalog, &shards, status.as_ref(), &alarms, now),
+            health: health(&catalog, &shards, status.as_ref(), &alarms, current),
             shards: up_count(&shards),
             proxies: UpCount { up: proxies, all: proxies },
             meta_nodes: UpCount { up: nodes - behind, all: nodes },
@@ -278,6 +282,12 @@ impl Operations {
                 [_, value] => view.connections = Some(number(value)),
                 _ => {}
             }
+        }
+        if view.role == "replica" {
+            // An account without the privilege for this leaves the lag unknown.
+            let state =
+                crate::monitoring::facts::replication(&mut server, view.version.as_deref()).await;
+            view.lag_ms = state.ok().flatten().and_then(|it| it.lag_s).map(|s| s * 1_000);
         }
         Ok(())
     }
@@ -364,7 +374,10 @@ fn health(
         if !shard.up {
             let why = shard.problem.as_deref().unwrap_or("no response");
             let level = if shard.is_compute_node() { HealthLevel::Warn } else { HealthLevel::Bad };
-            add(level, "shard_down", format!("shard {}: {why}", shard.name), link);
+            let is_named = why.starts_with(&format!("shard {} ", shard.name));
+            let text =
+                if is_named { why.to_owned() } else { format!("shard {}: {why}", shard.name) };
+            add(level, "shard_down", text, link);
         } else if shard.state != "serving" && !shard.is_compute_node() {
             let code = format!("shard_{}", shard.state);
             add(HealthLevel::Warn, &code, format!("shard {} is {}", shard.name, shard.state), link);

@@ -7,7 +7,10 @@ pub mod view;
 
 pub mod cluster;
 
+pub mod accounts;
+pub mod bundle;
 pub mod cdc;
+pub mod policies;
 pub mod recycle_bin;
 mod rotation;
 pub mod zones;
@@ -118,6 +121,7 @@ impl Operations {
             recovery: recovery.clone(),
             supervisor: supervisor.clone(),
             certificates: Default::default(),
+            is_demo: Default::default(),
         });
         let configuring = Arc::new(Configuring {
             control: control.clone(),
@@ -147,6 +151,11 @@ impl Operations {
         }
         // Set only once, at process startup.
         let _ = self.topology.local.set(local);
+    }
+
+    /// Sets whether the cluster is a demo, which inspections do not expect to be redundant.
+    pub fn set_demo(&self, is_demo: bool) {
+        self.monitoring.is_demo.store(is_demo, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Registers the job driver of this process.

@@ -6,6 +6,7 @@ pub(crate) mod facts;
 pub mod inspection_schedule;
 pub mod inspections;
 pub(crate) mod schema_facts;
+pub mod server_history;
 
 use crate::{
     control::{ControlPlane, Late},
@@ -24,4 +25,6 @@ pub struct Monitoring {
     pub(crate) supervisor: Late<Arc<Supervisor>>,
     /// This process's certificate files.
     pub(crate) certificates: parking_lot::Mutex<Vec<PathBuf>>,
+    /// Whether `up --demo` started this process.
+    pub(crate) is_demo: std::sync::atomic::AtomicBool,
 }

@@ -348,6 +348,13 @@ impl Operations {
         let looks =
             ["rebalance_plan", "rebalance_simulate", "key_samples", "seen", "supervisor_journal"];
         if looks.iter().any(|only| name.eq_ignore_ascii_case(only)) {
+            // Only proxies may read the SQL audit through SQL.
+            if let ([what, request], true) =
+                (arguments, caller.user == shardline_accounts::login::PEER_USER)
+                && let Some(answer) = self.statistics.answer_audit_peer(what, request).await
+            {
+                return Ok(table_of(&[("value", false)], vec![vec![Some(answer?)]]));
+            }
             return self.procedure(name, arguments).await;
         }
         if self.access.approval_policy().required {
@@ -397,6 +404,7 @@ impl Operations {
                 Ok(plan_table(&plan))
             }
             ("key_samples", []) => Ok(table_of(&KEY_SAMPLES, self.statistics.sample_texts())),
+
             ("seen", [what, since]) => {
                 let rows = self.statistics.seen_texts(what, number(since)?).ok_or_else(|| {
                     OperationError::usage("the first argument must be digests, slow or points")

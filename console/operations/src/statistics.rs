@@ -2,10 +2,16 @@
 
 pub mod advice;
 pub(crate) mod cluster_statistics;
+pub mod diagnosis;
 pub mod heat;
+pub(crate) mod history_table;
 pub mod live;
+pub mod lock_waits;
 mod samples;
+pub mod slow;
+pub mod sql_audit;
 pub mod streams;
+pub mod structure;
 pub mod tables;
 
 use crate::control::{ControlPlane, Late};

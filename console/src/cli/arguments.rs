@@ -11,6 +11,7 @@ use super::{
         ApplyArguments, ConfigVerb, DiffArguments, PlanArguments as ConfigPlanArguments,
     },
     deploy_arguments::{CallArguments, HostVerb},
+    diagnosis_arguments::DiagnoseArguments,
     import_arguments::ImportVerb,
     inspect_arguments::InspectVerb,
     live_arguments::{
@@ -18,6 +19,8 @@ use super::{
         TransactionVerb,
     },
     operator_arguments::{ApiArguments, JobVerbArguments, RebalanceVerb, ShardVerb},
+    policy_arguments::{PolicyVerb, RuleVerb},
+    sql_access_arguments::{AccountVerb, SqlAuditVerb},
     zone_arguments::ZoneVerb,
 };
 use crate::up::nodes::AdminConfig;
@@ -95,6 +98,14 @@ pub enum Verb {
     /// Show statement statistics and slow statements
     #[command(subcommand)]
     SqlStats(StatisticsVerb),
+    /// Warn of, limit, time out or block statements
+    #[command(subcommand)]
+    Rule(RuleVerb),
+    /// Show or change the policies for slow statements, time limits, passwords and the SQL audit
+    #[command(subcommand)]
+    Policy(PolicyVerb),
+    /// Write a support bundle without secrets or row data
+    Diagnose(DiagnoseArguments),
     /// Manage active alarms, alarm rules and receivers
     #[command(subcommand)]
     Alarm(AlarmVerb),
@@ -110,7 +121,7 @@ pub enum Verb {
     /// Compare the cluster with a cluster.yaml or the last applied one; exit 2 if they differ
     Diff(DiffArguments),
     /// Print the cluster's configuration as a cluster.yaml
-    Export(ApiArguments),
+    Export(super::configuration_arguments::ExportArguments),
     /// Show the configuration history and roll back to an earlier version
     #[command(subcommand)]
     Config(ConfigVerb),
@@ -129,6 +140,12 @@ pub enum Verb {
     /// List and verify the audit log
     #[command(subcommand)]
     Audit(AuditVerb),
+    /// Manage the SQL accounts that applications log in with
+    #[command(subcommand)]
+    Account(AccountVerb),
+    /// Search and verify the SQL audit
+    #[command(subcommand)]
+    SqlAudit(SqlAuditVerb),
     /// Print a one-time login link for the web console
     Console(ApiArguments),
     /// Show your API identity and permissions
@@ -442,6 +459,9 @@ pub struct ProxyArguments {
     /// Override the cluster's limits and settings with those in this cluster.yaml
     #[arg(long, env = "SHARDLINE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Directory for this proxy's SQL audit files [default: sql-audit, beside the backup directory]
+    #[arg(long, env = "SHARDLINE_SQL_AUDIT_DIR", value_name = "DIR")]
+    pub sql_audit_dir: Option<PathBuf>,
     /// Server version reported to clients [default: the MariaDB version that this build emulates]
     #[arg(long, env = "SHARDLINE_SERVER_VERSION", value_name = "VERSION")]
     pub server_version: Option<String>,

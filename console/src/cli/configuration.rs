@@ -9,7 +9,6 @@ use super::{
     },
     confirm,
     job::print_json,
-    operator_arguments::ApiArguments,
     shard::{client, client_of},
     show::{self, table},
 };
@@ -222,8 +221,11 @@ pub(super) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
 }
 
 /// Runs `shardline export`.
-pub(super) async fn export(api: &ApiArguments) -> Result<(), Failure> {
-    let now: ConfigView = client(api)?.get("/api/v1/config").await?;
+pub(super) async fn export(
+    arguments: &super::configuration_arguments::ExportArguments,
+) -> Result<(), Failure> {
+    let (api, query) = (&arguments.api, if arguments.secrets { "?secrets=true" } else { "" });
+    let now: ConfigView = client(api)?.get(&format!("/api/v1/config{query}")).await?;
     print_output(&now, api.output, || now.text.trim_end().to_owned())
 }
 

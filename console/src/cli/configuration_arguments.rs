@@ -132,3 +132,14 @@ pub struct RollbackArguments {
     #[command(flatten)]
     pub api: ApiArguments,
 }
+
+/// Arguments of `shardline export`.
+#[derive(Args, Clone, Debug)]
+pub struct ExportArguments {
+    /// Include password hashes and receiver URLs, which a new cluster needs
+    #[arg(long, env = "SHARDLINE_SECRETS", value_parser = clap::builder::BoolishValueParser::new())]
+    pub secrets: bool,
+    /// Connection and output options.
+    #[command(flatten)]
+    pub api: ApiArguments,
+}

@@ -67,7 +67,14 @@ pub(super) async fn deploy(arguments: &DeployArguments) -> Result<(), Failure> {
     }
     let mut first = seed_of(&file)?;
     layout::with_sockets(&mut first.shards, &layout_of(&file, &arguments.hosts.file)?);
-    let first = Seed { rules: None, users: Vec::new(), shared: None, failover: None, ..first };
+    let first = Seed {
+        records: Default::default(),
+        rules: None,
+        users: Vec::new(),
+        shared: None,
+        failover: None,
+        ..first
+    };
     let told = rollout.deploy(&sow::changes(&Default::default(), &first)?).await?;
     let api =
         rollout.api().ok_or_else(|| Failure::new(ExitReason::Usage, "no host has a proxy"))?;

@@ -8,9 +8,9 @@ pub const GROUPS: [(&str, &str); 7] = [
     ("Run a cluster", "up down status sql console cluster meta proxy"),
     ("Shards and data", "shard zone rebalance job database table import cdc"),
     ("Backup and recovery", "backup restore"),
-    ("Monitoring", "session txn explain sql-stats alarm inspect"),
-    ("Configuration", "advise plan apply diff export config"),
-    ("Access control", "user role token approval audit whoami"),
+    ("Monitoring", "session txn explain sql-stats rule alarm inspect diagnose"),
+    ("Configuration", "advise plan apply diff export config policy"),
+    ("Access control", "account sql-audit user role token approval audit whoami"),
     ("Other", "api completion manual version"),
 ];
 /// One line for each command, without the leading `shardline`.

@@ -3,7 +3,7 @@
 
 use super::{
     access::{percent_encode, print_output},
-    deploy,
+    deploy, diagnosis,
     live_arguments::{
         ClusterVerb, DatabaseVerb, ExplainArguments, HeatArguments, SessionVerb, StatisticsVerb,
         TableArguments, TableVerb, TransactionVerb,
@@ -24,7 +24,7 @@ use shardline_operations::{
         heat::HeatView,
         live::{
             DigestListing, DigestView, PlanView, SeriesView, ServerPlanView, SessionRow,
-            ShardTimeView, SlowView, TransactionRow,
+            TransactionRow,
         },
         tables::{DatabaseView, TableView},
     },
@@ -34,19 +34,19 @@ use shardline_operations::{
 /// Maximum number of characters of SQL text shown in a table cell.
 const TEXT_CHARS: usize = 80;
 
-fn maybe(value: Option<impl ToString>) -> String {
+pub(super) fn maybe(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-fn cut(text: Option<&str>) -> String {
+pub(super) fn cut(text: Option<&str>) -> String {
     text.unwrap_or("-").chars().take(TEXT_CHARS).collect()
 }
 
-fn us(us: Option<u64>) -> String {
+pub(super) fn us(us: Option<u64>) -> String {
     us.map_or_else(|| "-".to_owned(), |us| format!("{:.2} ms", us as f64 / 1e3))
 }
 
-fn rows(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub(super) fn rows(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = table(header);
     for row in rows {
         table.add_row(row);
@@ -137,6 +137,7 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
             series.missing.iter().for_each(|reason| eprintln!("! {reason}"));
             print_output(&series, arguments.api.output, || rates(&series))
         }
+        ClusterVerb::Load(arguments) => diagnosis::load(arguments).await,
         ClusterVerb::Watch(api) => client(api)?.stream("/api/v1/events").await,
         ClusterVerb::Check(arguments) => deploy::check(arguments).await,
         ClusterVerb::Deploy(arguments) => deploy::deploy(arguments).await,
@@ -248,6 +249,9 @@ pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
             let one: TableView = client(&arguments.api)?.get(&path(arguments)?).await?;
             print_output(&one, arguments.api.output, || placement(&one))
         }
+        TableVerb::Describe(arguments) => {
+            diagnosis::describe(&path(arguments)?, &arguments.api).await
+        }
         TableVerb::Keys(arguments) => {
             let path = format!("{}/keys", path(arguments)?);
             let found: KeyAdvice = client(&arguments.api)?.get(&path).await?;
@@ -264,11 +268,25 @@ pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
 
 /// Returns the API path of a table given as `DATABASE.TABLE`.
 fn path(arguments: &TableArguments) -> Result<String, Failure> {
+    let mut is_quoted = false;
+    let is_separator = |c: char| {
+        is_quoted ^= c == '`';
+        c == '.' && !is_quoted
+    };
+    let unquote = |name: &str| {
+        name.strip_prefix('`')
+            .and_then(|it| it.strip_suffix('`'))
+            .map_or(name.to_owned(), |it| it.replace("``", "`"))
+    };
     let (database, name) = arguments
         .table
-        .split_once('.')
+        .split_once(is_separator)
         .ok_or_else(|| Failure::new(ExitReason::Usage, "specify the table as DATABASE.TABLE"))?;
-    Ok(format!("/api/v1/databases/{}/tables/{}", percent_encode(database), percent_encode(name)))
+    Ok(format!(
+        "/api/v1/databases/{}/tables/{}",
+        percent_encode(&unquote(database)),
+        percent_encode(&unquote(name))
+    ))
 }
 
 fn keys(advice: &KeyAdvice) -> String {
@@ -385,7 +403,11 @@ pub(super) async fn session(verb: &SessionVerb) -> Result<(), Failure> {
 
 /// Runs `shardline txn`.
 pub(super) async fn transaction(verb: &TransactionVerb) -> Result<(), Failure> {
-    let TransactionVerb::List(api) = verb;
+    let api = match verb {
+        TransactionVerb::List(api) => api,
+        TransactionVerb::Waits(api) => return diagnosis::lock_waits(api).await,
+        TransactionVerb::Resolve(arguments) => return diagnosis::resolve(arguments).await,
+    };
     let all: Listing<TransactionRow> = client(api)?.get("/api/v1/transactions").await?;
     print_output(&all, api.output, || {
         let names = ["xid", "state", "anchor", "shards", "age", "waits_for"];
@@ -411,7 +433,7 @@ pub(super) async fn explain(arguments: &ExplainArguments) -> Result<(), Failure>
     })
 }
 
-fn server_plan(one: &ServerPlanView) -> String {
+pub(super) fn server_plan(one: &ServerPlanView) -> String {
     let head = format!("{}: {}", one.shard, one.statement);
     if let Some(problem) = &one.problem {
         return format!("{head}\n! {problem}");
@@ -437,12 +459,8 @@ pub(super) async fn statistics(verb: &StatisticsVerb) -> Result<(), Failure> {
             all.missing.iter().for_each(|reason| eprintln!("! {reason}"));
             print_output(&all, arguments.api.output, || digests(&all.items))
         }
-        StatisticsVerb::Slow(arguments) => {
-            let path = format!("/api/v1/sql/slow?limit={}", arguments.limit);
-            let all: Listing<SlowView> = client(&arguments.api)?.get(&path).await?;
-            all.missing.iter().for_each(|reason| eprintln!("! {reason}"));
-            print_output(&all, arguments.api.output, || slow(&all.items))
-        }
+        StatisticsVerb::Slow(arguments) => diagnosis::slow(arguments).await,
+        StatisticsVerb::Diagnose(arguments) => diagnosis::digest(arguments).await,
         StatisticsVerb::Show(arguments) => {
             let path = format!("/api/v1/sql/digests/{}", percent_encode(&arguments.id));
             let one: DigestView = client(&arguments.api)?.get(&path).await?;
@@ -457,7 +475,7 @@ pub(super) async fn statistics(verb: &StatisticsVerb) -> Result<(), Failure> {
     }
 }
 
-fn digests(all: &[DigestView]) -> String {
+pub(super) fn digests(all: &[DigestView]) -> String {
     let row = |one: &DigestView| {
         vec![
             one.id.clone(),
@@ -484,22 +502,5 @@ fn digests(all: &[DigestView]) -> String {
         "DATABASE",
         "STATEMENT",
     ];
-    rows(&header, all.iter().map(row))
-}
-
-fn slow(all: &[SlowView]) -> String {
-    let row = |one: &SlowView| {
-        let shards: Vec<String> = one.shards.iter().map(ShardTimeView::text).collect();
-        vec![
-            format_utc(one.unix_s),
-            format!("{} ms", one.ms),
-            shards.join(", "),
-            one.user.clone(),
-            maybe(one.database.as_ref()),
-            maybe(one.error),
-            cut(one.sample.as_deref().or(one.text.as_deref())),
-        ]
-    };
-    let header = ["TIME", "DURATION", "SHARDS", "USER", "DATABASE", "ERROR", "STATEMENT"];
     rows(&header, all.iter().map(row))
 }

@@ -5,6 +5,7 @@ use super::{
     deploy_arguments::{
         DeployArguments, FinalizeArguments, HostsArguments, NodesArguments, ReplaceArguments,
     },
+    diagnosis_arguments::{LoadArguments, ResolveArguments, SlowArguments},
     operator_arguments::ApiArguments,
 };
 use clap::{Args, Subcommand, builder::BoolishValueParser};
@@ -24,6 +25,8 @@ pub enum ClusterVerb {
     Capacity(ApiArguments),
     /// Show statement rate, error rate and latency over time
     Rates(RatesArguments),
+    /// Show the load of each shard and server over time
+    Load(LoadArguments),
     /// Stream cluster events, one per line
     Watch(ApiArguments),
     /// Check that the hosts in a cluster.yaml are ready for deployment; copies only the binary
@@ -65,6 +68,8 @@ pub enum TableVerb {
     List(TablesArguments),
     /// Show a table's placement, with row count and size per shard
     Show(TableArguments),
+    /// List a table's columns and indexes
+    Describe(TableArguments),
     /// Show a heat map of a sharded table: load by key range over time
     Heat(HeatArguments),
     /// Recommend shard keys based on observed statements and the table's values
@@ -104,7 +109,7 @@ pub struct TablesArguments {
 /// Arguments of `shardline table show`.
 #[derive(Args, Clone, Debug)]
 pub struct TableArguments {
-    /// Table name, as DATABASE.TABLE
+    /// Table name, as DATABASE.TABLE; put a name with a dot in backticks
     #[arg(env = "SHARDLINE_TABLE")]
     pub table: String,
     /// Connection and output options.
@@ -140,6 +145,10 @@ pub struct KillArguments {
 pub enum TransactionVerb {
     /// List unfinished distributed transactions
     List(ApiArguments),
+    /// List who blocks whom, on all shards
+    Waits(ApiArguments),
+    /// Resolve the stuck branches of a transaction
+    Resolve(ResolveArguments),
 }
 
 /// Arguments of `shardline explain`.
@@ -168,6 +177,8 @@ pub enum StatisticsVerb {
     Slow(SlowArguments),
     /// Show the statistics of one digest
     Show(DigestArguments),
+    /// Show a digest's plan, and what would make it cheaper
+    Diagnose(DigestArguments),
 }
 
 /// Arguments of `shardline sql-stats top`.
@@ -182,17 +193,6 @@ pub struct TopArguments {
     /// Show only statements in this database
     #[arg(long, env = "SHARDLINE_DATABASE", value_name = "NAME")]
     pub database: Option<String>,
-    /// Connection and output options.
-    #[command(flatten)]
-    pub api: ApiArguments,
-}
-
-/// Arguments of `shardline sql-stats slow`.
-#[derive(Args, Clone, Debug)]
-pub struct SlowArguments {
-    /// Maximum number of statements to show
-    #[arg(long, env = "SHARDLINE_LIMIT", value_name = "N", default_value = "20")]
-    pub limit: u64,
     /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,

@@ -82,6 +82,8 @@ fn proxy_config(arguments: &ProxyArguments) -> Result<ProxyConfig, Failure> {
         config.tls = ClientTls::Files { certificate: certificate.clone(), key: key.clone() };
     }
     config.backend_roots = arguments.backend_tls_ca.as_deref().map(nodes::roots).transpose()?;
+    let beside_backups = || Some(arguments.backups.as_ref()?.with_file_name("sql-audit"));
+    config.sql_audit_dir = arguments.sql_audit_dir.clone().or_else(beside_backups);
     if let Some(workers) = arguments.workers {
         config.workers = workers.into();
     }

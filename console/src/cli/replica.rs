@@ -84,11 +84,11 @@ pub(super) async fn journal(arguments: &ApiArguments) -> Result<(), Failure> {
     match arguments.output {
         Output::Json => print_json(&all),
         Output::Table => {
-            let mut lines = table(&["NUMBER", "UNIX TIME", "SHARD", "KIND", "MESSAGE"]);
+            let mut lines = table(&["NUMBER", "TIME (UTC)", "SHARD", "KIND", "MESSAGE"]);
             for note in &all.items {
                 lines.add_row([
                     note.number.to_string(),
-                    note.unix_s.to_string(),
+                    shardline_admin::time::format_utc(note.unix_s),
                     note.shard.clone(),
                     note.kind.clone(),
                     note.text.clone(),

@@ -19,10 +19,9 @@ pub(super) fn table(header: &[&str]) -> Table {
     table
 }
 
-/// Formats a byte count with a decimal unit: `38.4 GB`.
+/// Formats a byte count with a binary unit, as the console does: `35.8 GiB`.
 pub(super) fn bytes(number: u64) -> String {
-    let units =
-        [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
+    let units = [(1_u64 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     let unit = units.iter().find(|(size, _)| number >= *size);
     match unit {
         Some((size, name)) => format!("{:.1} {name}", number as f64 / *size as f64),
@@ -208,7 +207,7 @@ mod tests {
     #[test]
     fn sizes_for_people() {
         assert_eq!(bytes(999), "999 B");
-        assert_eq!(bytes(38_400_000_000), "38.4 GB");
+        assert_eq!(bytes(38_400_000_000), "35.8 GiB");
         assert_eq!((count(9_999), count(81_200_000)), ("9999".into(), "81.2M".into()));
         assert_eq!((seconds(42), seconds(600)), ("42 s".into(), "10 min".into()));
     }

@@ -108,7 +108,10 @@ async fn gather(
     let catalog = client.catalog();
     let mut shards = Vec::new();
     for shard in catalog.shards.values() {
-        let (state, detail) = probe(&shard.primary).await;
+        let (state, mut detail) = probe(&shard.primary).await;
+        if catalog.is_compute_node(shard.id) {
+            detail.push_str(" · compute node: runs cross-shard queries, holds no sharded data");
+        }
         let ServerAddress { host, port, .. } = &shard.primary;
         shards.push(ShardLine {
             name: shard.name.clone(),

@@ -160,6 +160,7 @@ impl Cluster {
             tracing::warn!(%error, "the upgrade is not finalized; run `shardline cluster finalize`");
         }
         operations.set_local(local);
+        operations.set_demo(self.demo);
         if self.past.is_some() {
             // Transactions in doubt at the recovery point are partly visible until resolved.
             wait_for_snapshot(&operations.recovery.own_login()?, SETTLED_MAX).await?;
@@ -253,6 +254,7 @@ impl Cluster {
         let mut config = ProxyConfig::new(loopback(state.sql_port), backend);
         config.tls = ClientTls::Files { certificate: paths.certificate, key: paths.key };
         config.server_version = self.programs.greeting();
+        config.sql_audit_dir = Some(self.folder.path("sql-audit"));
         config.extended_metadata = self.programs.is_mariadb();
         nodes::apply_catalog(&mut config, &meta.catalog());
         let parts = running.proxy.insert(TaskGroup::new("proxy"));

@@ -273,6 +273,8 @@ pub async fn start_proxy(
     parts.keep_running("rotation", move |stop| rotation.clone().run_rotations(stop));
     parts.keep_running("binlog", move |stop| binlog.clone().run_binlog_merger(stop));
     parts.keep_running("imports", move |stop| imports.imports.run(stop));
+    let statistics = operations.statistics.clone();
+    parts.keep_running("slow history", move |stop| statistics.clone().keep_slow_history(stop));
     parts.keep_running("jobs", move |stop| driver.clone().run(stop));
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));

@@ -193,7 +193,11 @@ fn choose_ports(
     state.console_port = choose(PortRequest::new(wishes.console_port, state.console_port))?;
     let known = state.progress.seeded;
     for port in &mut state.meta_ports {
-        *port = choose(PortRequest { port: *port, pinned: known })?;
+        *port = choose(PortRequest { port: *port, pinned: known }).map_err(|error| {
+            Failure::from(error).hint(
+                "an existing cluster's metadata port cannot change: stop that process, or the cluster that this directory was copied from",
+            )
+        })?;
     }
     for shard in &mut state.shards {
         shard.port = choose(PortRequest { port: shard.port, pinned: false })?;
@@ -251,6 +255,7 @@ pub fn seed(
             password,
             rights: None,
             admission: None,
+            password_hash: None,
         });
     }
     Ok(Seed {
@@ -261,6 +266,10 @@ pub fn seed(
         users,
         shared: file.map(seed::shared),
         failover: file.and_then(|file| file.policies.failover).map(Into::into),
+        // The file has been validated.
+        records: file
+            .and_then(|file| shardline_config::records::Records::of_file(file).ok())
+            .unwrap_or_default(),
     })
 }
 

@@ -20,7 +20,7 @@ async fn nobody_gets_in_and_every_answer_has_the_headers() -> Result<()> {
         let request = format!("{} {}", endpoint.method, filled(endpoint.path));
         let answer = stranger.call(port, &request, "{}").await?;
         if endpoint.rule == AccessRule::Anyone {
-            ensure!([200, 400].contains(&answer.status), "{request}: {}", answer.status);
+            ensure!([200, 400, 409].contains(&answer.status), "{request}: {}", answer.status);
         } else {
             answer.with_code(401, "unauthenticated")?;
             wrong.call(port, &request, "{}").await?.with_code(401, "unauthenticated")?;

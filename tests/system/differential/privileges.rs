@@ -1,4 +1,4 @@
-//! Random accounts, grants and statements: whatever one server denies, Shardline denies.
+//! Random accounts by host, grants down to columns, and statements: whatever one server denies, Shardline denies.
 
 use crate::differential::pair::Bench;
 use anyhow::{Context, Result, ensure};
@@ -7,6 +7,11 @@ use shardline_tests::{random::Random, sql, up::client_options};
 use std::collections::{BTreeMap, BTreeSet};
 
 const USERS: [&str; 3] = ["u0", "u1", "u2"];
+/// The hosts of each user's two accounts. The tests connect from 127.0.0.1, which the first matches.
+const HOSTS: [[&str; 2]; 3] =
+    [["%", "10.%"], ["127.0.0.%", "10.0.0.1"], ["127.0.0.0/255.255.255.0", "127.0.1.%"]];
+const ON_COLUMNS: [&str; 6] =
+    ["SELECT (id)", "SELECT (v)", "INSERT (id)", "INSERT (v)", "UPDATE (id)", "UPDATE (v)"];
 const DATABASES: [&str; 2] = ["a", "b"];
 const TABLES: [(&str, &str); 3] =
     [("h", "SHARD BY HASH (id)"), ("c", "BROADCAST"), ("s", "SINGLE")];
@@ -56,8 +61,11 @@ const EXPRESSIONS: [&str; 12] = [
     "COALESCE($E, $E)",
     "/*!50000 $D.f() + */ 1",
 ];
-const QUERIES: [&str; 8] = [
+const QUERIES: [&str; 11] = [
     "SELECT id, v FROM $T",
+    "SELECT id, 1 AS v FROM $B",
+    "SELECT id, 1 AS v FROM $B ORDER BY v + 0",
+    "SELECT 1 AS id, COUNT(*) AS v FROM $B NATURAL JOIN $B y",
     "SELECT id, v FROM $T WHERE id = 1",
     "SELECT id, v FROM $T WHERE v <= $E",
     "SELECT x.id, y.v FROM $T x JOIN $T y USING (id)",
@@ -141,7 +149,13 @@ fn fill(random: &mut Random, template: &str, depth: usize) -> String {
             "Q" if depth > 2 => QUERIES[0],
             "E" => random.of(&EXPRESSIONS),
             "Q" => random.of(&QUERIES),
-            "U" => random.of(&["", "", "DEFINER = u0", "DEFINER = u1", "DEFINER = u2"]),
+            "U" => random.of(&[
+                "",
+                "",
+                "DEFINER = u0",
+                "DEFINER = u1@'127.0.0.%'",
+                "DEFINER = u1@'10.0.0.1'",
+            ]),
             _ => random.of(&["", "SQL SECURITY DEFINER", "SQL SECURITY INVOKER"]),
         };
         text += &(fill(random, chosen, depth + 1) + rest);
@@ -199,12 +213,17 @@ async fn outcome(client: &mut Conn, statement: &str) -> Result<u16> {
     }
 }
 
+fn accounts() -> Vec<String> {
+    let of_user = |(user, hosts): (&str, [&str; 2])| hosts.map(|host| format!("{user}@'{host}'"));
+    USERS.into_iter().zip(HOSTS).flat_map(of_user).collect()
+}
+
 async fn set_up(bench: &Bench) -> Result<Client> {
     let mut pair = bench.pair().await?;
     // Shardline grants nothing to a routine's creator.
     sql::run(&mut pair.plain, &["SET GLOBAL automatic_sp_privileges = OFF"]).await?;
-    for user in USERS.iter().chain(&["dba"]) {
-        pair.both(&[&format!("CREATE USER {user}@'%' IDENTIFIED BY 'p'")]).await?;
+    for account in accounts().iter().map(String::as_str).chain(["dba@'%'"]) {
+        pair.both(&[&format!("CREATE USER {account} IDENTIFIED BY 'p'")]).await?;
     }
     pair.both(&["GRANT ALL PRIVILEGES ON *.* TO dba@'%' WITH GRANT OPTION"]).await?;
     let mut dba = Client::connect(bench, "dba").await?;
@@ -232,21 +251,32 @@ async fn set_up(bench: &Bench) -> Result<Client> {
 async fn change_grants(
     dba: &mut Client,
     random: &mut Random,
-    granted: &mut BTreeSet<(String, &'static str)>,
+    granted: &mut BTreeSet<(String, String)>,
 ) -> Result<()> {
-    for _ in 0..if granted.is_empty() { 120 } else { 15 } {
-        let (privilege, scope) = match random.below(20) {
+    for _ in 0..if granted.is_empty() { 200 } else { 25 } {
+        let (privilege, scope) = match random.below(26) {
             0 => (random.of(&GLOBAL), "*.*"),
             1..=5 => (random.of(&ON_DATABASES), "$D.*"),
             6..=12 => (random.of(&ON_TABLES), "$D.*"),
-            _ => (random.of(&ON_TABLES), "$T"),
+            13..=19 => (random.of(&ON_TABLES), "$T"),
+            _ => (random.of(&ON_COLUMNS), "$B"),
         };
-        let grant = (format!("{privilege} ON {}", fill(random, scope, 0)), random.of(&USERS));
+        let account = 2 * random.below(USERS.len()) + usize::from(random.percent(25));
+        let grant =
+            (format!("{privilege} ON {}", fill(random, scope, 0)), accounts().swap_remove(account));
         let (what, user) = &grant;
         if granted.remove(&grant) {
-            dba.both(&format!("REVOKE {what} FROM {user}@'%'")).await?;
+            dba.both(&format!("REVOKE {what} FROM {user}")).await?;
+            // Revoking a privilege on a table also revokes it on the columns.
+            if let Some(table) =
+                what.strip_prefix(&format!("{privilege} ON ")).filter(|_| !privilege.contains('('))
+            {
+                let is_column =
+                    |it: &str| it.starts_with(&format!("{privilege} (")) && it.ends_with(table);
+                granted.retain(|(other, of)| of != user || !is_column(other));
+            }
         } else {
-            dba.both(&format!("GRANT {what} TO {user}@'%'")).await?;
+            dba.both(&format!("GRANT {what} TO {user}")).await?;
             granted.insert(grant);
         }
     }

@@ -6,8 +6,9 @@ use crate::{
 };
 use schemars::Schema;
 use serde_json::Value;
-use shardline_admin::error::OperationError;
+use shardline_admin::error::{OperationError, Problem};
 use shardline_config::ClusterFile;
+use shardline_config::export::Extent;
 use shardline_model::access::Scope;
 use shardline_operations::{
     configuring::{
@@ -24,9 +25,16 @@ const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
-        Endpoint::get::<ConfigView, _>("getConfig", "/config", READ, show).cli("export").does(
-            "Export the configuration as cluster.yaml, with any drift since the last version",
-        ),
+        Endpoint::get::<ConfigView, _>("getConfig", "/config", READ, show)
+            .query(&[crate::endpoint::QueryParameter {
+                name: "secrets",
+                kind: "string",
+                text: "true includes password hashes and receiver URLs (scope access)",
+            }])
+            .cli("export")
+            .does(
+                "Export the configuration as cluster.yaml, with any drift since the last version",
+            ),
         // A plan reveals whether a password matches an account's, so it needs the change scope.
         Endpoint::post::<ConfigRequest, ConfigPlan, _>("planConfig", "/config:plan", CHANGE, plan)
             .cli("plan")
@@ -64,7 +72,16 @@ pub fn schema_of_file() -> Schema {
 }
 
 async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().configuring.config()?)
+    let extent = match call.query("secrets") {
+        None | Some("false") => Extent::Complete,
+        Some("true") if call.may(Scope::Access) => Extent::WithSecrets,
+        Some("true") => {
+            let message = "exporting secrets requires the access scope";
+            return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
+        }
+        Some(_) => return Err(OperationError::usage("secrets must be true or false")),
+    };
+    Reply::of(&call.operations().configuring.config(extent)?)
 }
 
 async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -74,7 +91,11 @@ async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn apply(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: ApplyRequest = call.body()?;
-    let made = call.operations().configuring.apply_config(&request, &call.identity.user).await?;
+    let made = call
+        .operations()
+        .configuring
+        .apply_config(&request, &call.identity.user, &call.identity.scopes)
+        .await?;
     if let Some(version) = made.version {
         call.audit_target(&format!("version {version}"));
     }

@@ -42,6 +42,11 @@ pub(super) fn table() -> Vec<Endpoint> {
             AccessRule::Any(&[Scope::Read]),
             events,
         )
+        .query(&[crate::endpoint::QueryParameter {
+            name: "lang",
+            kind: "string",
+            text: "en or zh",
+        }])
         .cli("cluster watch")
         .does("Stream live events: metrics, jobs, slow, cluster")
         .streams(),
@@ -54,6 +59,8 @@ struct EventStream {
     sight: StatementVisibility,
     began: Instant,
     waiting: VecDeque<Event>,
+    /// Whether messages are translated. A browser cannot set a header on an event stream.
+    is_chinese: bool,
     point_unix_s: u64,
     /// Number of the last slow statement sent, per proxy.
     slow: BTreeMap<u32, u64>,
@@ -76,6 +83,7 @@ async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
         sight: call.statement_visibility(),
         began: Instant::now(),
         waiting: VecDeque::new(),
+        is_chinese: call.query("lang") == Some("zh"),
         point_unix_s: 0,
         slow: BTreeMap::new(),
         slow_since_ms: unix_s() * 1_000,
@@ -150,6 +158,10 @@ impl EventStream {
 
     fn add(&mut self, name: &str, value: &impl Serialize) {
         // A serialization failure is a bug; the event is dropped.
+        let mut value = serde_json::to_value(value).unwrap_or_default();
+        if self.is_chinese {
+            crate::translation::document(&mut value);
+        }
         if let Ok(event) = Event::default().event(name).json_data(value) {
             self.waiting.push_back(event);
         }

@@ -10,8 +10,7 @@ use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_operations::{
     statistics::live::{
-        DigestListing, DigestOrder, DigestView, PlanView, SeriesView, SessionRow, SlowView,
-        TransactionRow,
+        DigestListing, DigestOrder, DigestView, PlanView, SeriesView, SessionRow, TransactionRow,
     },
     view::Listing,
 };
@@ -60,8 +59,6 @@ pub(super) fn table() -> Vec<Endpoint> {
         QueryParameter { name: "limit", kind: "integer", text: "Maximum rows (default 50)" },
         QueryParameter { name: "database", kind: "string", text: "Filter by database" },
     ];
-    const SLOW: &[QueryParameter] =
-        &[QueryParameter { name: "limit", kind: "integer", text: "Maximum rows (default 100)" }];
     vec![
         Endpoint::get::<Listing<SessionRow>, _>("listSessions", "/sessions", READ, sessions)
             .cli("session list")
@@ -102,10 +99,6 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::get::<DigestView, _>("getDigest", "/sql/digests/{id}", READ, digest)
             .cli("sql-stats show")
             .does("Show the statistics of one digest"),
-        Endpoint::get::<Listing<SlowView>, _>("listSlow", "/sql/slow", READ, slow)
-            .query(SLOW)
-            .cli("sql-stats slow")
-            .does("List slow statements, newest first"),
     ]
 }
 
@@ -149,9 +142,4 @@ async fn digest(call: Arc<Call>) -> Result<Reply, OperationError> {
     Reply::of(
         &call.operations().statistics.digest(call.part("id")?, call.may(Scope::Statements)).await?,
     )
-}
-
-async fn slow(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let limit = call.query_number("limit", 100, 1_000)? as usize;
-    Reply::of(&call.operations().statistics.slow(limit, call.statement_visibility()).await?)
 }

@@ -6,7 +6,8 @@ use crate::{
     endpoint::{AccessRule, Endpoint},
     gate,
     identity::{AuthMethod, Identity, LOCAL_USER, SessionInfo},
-    logins::{LINK_LIFE, SESSION_LIFE},
+    logins::{Authority, LINK_LIFE, SESSION_LIFE},
+    providers::{self, ExternalUser, ldap, oidc},
 };
 use axum::{
     Json,
@@ -17,13 +18,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_base::unix_s;
-use shardline_model::{
-    access::{AuditNote, AuditPhase, ConsoleUser, Role, Scope},
-    id::Epoch,
-};
+use shardline_model::access::{AuditNote, AuditPhase, ConsoleUser, Role, Scope};
+use shardline_policy::{ConsoleLoginPolicy, console_login::OidcLogin};
 use std::{sync::Arc, time::Instant};
 
-/// Login credentials: either a user name and password, or a login link.
+/// Login credentials: a user name and password, a login link, or a code and its verifier.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LoginRequest {
@@ -33,6 +32,19 @@ pub struct LoginRequest {
     pub password: Option<String>,
     /// Login link token: the value after `/?login=`.
     pub link: Option<String>,
+    /// The authorization code that the OpenID Connect provider returned.
+    pub code: Option<String>,
+    /// The verifier from `/login:oidc`.
+    pub verifier: Option<String>,
+}
+
+/// The identity providers that are configured.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+struct LoginMethods {
+    /// Whether `/login` also accepts the users of an LDAP directory.
+    ldap: bool,
+    /// Whether `/login:oidc` is available.
+    oidc: bool,
 }
 
 /// A request to change the caller's own password.
@@ -64,6 +76,20 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("console")
         .does("Log in; the response sets the session cookie")
+        .unaudited()
+        .early(),
+        Endpoint::get::<LoginMethods, _>("getLoginMethods", "/login", AccessRule::Anyone, methods)
+            .cli("console")
+            .does("Show which identity providers are configured")
+            .early(),
+        Endpoint::post::<Empty, oidc::OidcStart, _>(
+            "startOidcLogin",
+            "/login:oidc",
+            AccessRule::Anyone,
+            start_oidc,
+        )
+        .cli("console")
+        .does("Start a login at the OpenID Connect provider")
         .unaudited()
         .early(),
         Endpoint::get::<Option<SessionInfo>, _>(
@@ -100,64 +126,118 @@ pub(super) fn table() -> Vec<Endpoint> {
     ]
 }
 
+async fn methods(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let policy: ConsoleLoginPolicy = call.operations().policy();
+    Reply::of(&LoginMethods { ldap: policy.ldap.is_some(), oidc: policy.oidc.is_some() })
+}
+
+fn oidc_provider(policy: &ConsoleLoginPolicy) -> Result<&OidcLogin, OperationError> {
+    policy.oidc.as_ref().ok_or_else(|| {
+        OperationError::precondition("no_provider", "OpenID Connect is not configured")
+            .hint("set oidc in the policy console_login")
+    })
+}
+
+async fn start_oidc(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let (Empty {}, policy) = (call.body()?, call.operations().policy());
+    Reply::of(&oidc::start(oidc_provider(&policy)?).await?)
+}
+
 async fn login(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let request: LoginRequest = call.body()?;
-    let now = Instant::now();
-    let address = gate::source(call.source);
-    let (user, via) = match (&request.user, &request.link) {
-        (Some(user), None) => (user.as_str(), AuthMethod::Password),
-        (None, Some(_)) => (LOCAL_USER, AuthMethod::Link),
-        (Some(_), Some(_)) | (None, None) => {
-            return Err(OperationError::usage("specify either user and password, or link"));
+    let (request, policy): (LoginRequest, ConsoleLoginPolicy) =
+        (call.body()?, call.operations().policy());
+    let (now, address) = (Instant::now(), gate::source(call.source));
+    let is_foreign = |name: &str| !call.operations().access.access().users.contains_key(name);
+    let (user, via) = match (&request.user, &request.link, &request.code) {
+        (Some(user), None, None) if policy.ldap.is_some() && is_foreign(user) => {
+            (user.to_lowercase(), AuthMethod::Ldap)
+        }
+        (Some(user), None, None) => (user.clone(), AuthMethod::Password),
+        (None, Some(_), None) => (LOCAL_USER.to_owned(), AuthMethod::Link),
+        // The name is not known yet, and one client's failures must not delay the others.
+        (None, None, Some(_)) => (format!("unknown at {address}"), AuthMethod::Oidc),
+        _ => {
+            return Err(OperationError::usage(
+                "specify user and password, link, or code and verifier",
+            ));
         }
     };
-    if let Some(wait) = call.api.attempts.lock().wait(user, &address, now) {
+    if let Some(wait) = call.api.attempts.lock().wait(&user, &address, now) {
         let wait_s = wait.as_secs() + 1;
         let message = format!("too many failed login attempts: retry in {wait_s} s");
         let error = OperationError::new(Problem::TooMany, "too_many_attempts", message);
         return Err(OperationError { retry_after_s: Some(wait_s), ..error });
     }
-    let known = match (via, request.link) {
-        (AuthMethod::Link, Some(link)) => {
-            let used = call.api.logins.lock().use_link(&link, now);
-            used.then(|| (Identity::new(LOCAL_USER, Role::Admin, AuthMethod::Link), None))
+    match Box::pin(authenticate(&call, request, via, policy)).await {
+        Ok((identity, authority)) => {
+            call.api.attempts.lock().right(&user);
+            note(&call, &identity.user, via, AuditPhase::Done).await?;
+            begin(&call, identity, authority)
         }
-        (AuthMethod::Link | AuthMethod::Password | AuthMethod::Token | AuthMethod::Local, _) => {
-            let found = call.operations().access.access().users.get(user).cloned();
-            let found = found.filter(|user| !user.disabled);
-            let hash = found.as_ref().map(|user| user.password_hash.clone());
-            let right = call.api.passwords.verify(request.password.unwrap_or_default(), hash);
-            let right = right.await?;
-            let identity = |user: &ConsoleUser| {
-                (Identity::new(&user.name, user.role, AuthMethod::Password), Some(user.since))
-            };
-            found.filter(|_| right).map(|user| identity(&user))
+        Err(error) => {
+            // An overloaded proxy has checked no credentials.
+            if error.code != "busy" {
+                call.api.attempts.lock().record_failure(&user, &address, now);
+                note(&call, &user, via, AuditPhase::Refused).await?;
+            }
+            Err(error)
         }
+    }
+}
+
+/// Checks the credentials of a request by the method `via`.
+async fn authenticate(
+    call: &Call,
+    request: LoginRequest,
+    via: AuthMethod,
+    policy: ConsoleLoginPolicy,
+) -> Result<(Identity, Authority), OperationError> {
+    let refused = |what| {
+        gate::unauthenticated(what)
+            .hint("run `shardline console` for a new link, or `shardline user list` for users")
     };
-    let Some((identity, since)) = known else {
-        call.api.attempts.lock().record_failure(user, &address, now);
-        note(&call, user, via, AuditPhase::Refused).await?;
-        let what = if via == AuthMethod::Link {
-            "the login link is invalid, expired or already used"
-        } else {
-            "incorrect user name or password"
-        };
-        return Err(gate::unauthenticated(what)
-            .hint("run `shardline console` for a new link, or `shardline user list` for users"));
+    let incorrect = || refused("incorrect user name or password");
+    let (name, password) = (request.user.unwrap_or_default(), request.password.unwrap_or_default());
+    let access = call.operations().access.access();
+    let directory = policy.ldap.as_ref().filter(|_| via == AuthMethod::Ldap);
+    let ExternalUser { name, role } = if let Some(link) = request.link {
+        let is_valid = call.api.logins.lock().use_link(&link, Instant::now());
+        let local = (Identity::new(LOCAL_USER, Role::Admin, via), Authority::Link);
+        return is_valid
+            .then_some(local)
+            .ok_or_else(|| refused("the login link is invalid, expired or already used"));
+    } else if let Some(code) = request.code {
+        oidc::authenticate(oidc_provider(&policy)?, &code, &request.verifier.unwrap_or_default())
+            .await?
+    } else if let Some(directory) = directory {
+        ldap::authenticate(directory, &name, &password).await?.ok_or_else(incorrect)?
+    } else {
+        let found = access.users.get(&name).filter(|user| !user.disabled);
+        let hash = found.map(|user| user.password_hash.clone());
+        let is_right = call.api.passwords.verify(password, hash).await?;
+        let user = found.filter(|_| is_right).ok_or_else(incorrect)?;
+        return Ok((Identity::new(&user.name, user.role, via), Authority::User(user.since)));
     };
-    call.api.attempts.lock().right(user);
-    note(&call, user, via, AuditPhase::Done).await?;
-    begin(&call, identity, since)
+    let forbidden = |message| OperationError::new(Problem::Forbidden, "forbidden", message);
+    if providers::is_taken(&access, &name) {
+        return Err(forbidden(format!("the name {name} belongs to a console user"))
+            .hint("log in with that user's password, or ask an administrator to remove the user"));
+    }
+    let role = role.ok_or_else(|| {
+        forbidden(format!("{name} is in no group that has a console role"))
+            .hint("ask an administrator to add your group to the policy console_login")
+    })?;
+    Ok((Identity::new(&name, role, via), Authority::Provider(role, Box::new(policy))))
 }
 
 fn begin(
     call: &Call,
     mut identity: Identity,
-    since: Option<Epoch>,
+    authority: Authority,
 ) -> Result<Reply, OperationError> {
     let mut logins = call.api.logins.lock();
     let (key, session) =
-        logins.begin(&identity.user, identity.via, since, Instant::now(), unix_s())?;
+        logins.begin(&identity.user, identity.via, authority, Instant::now(), unix_s())?;
     drop(logins);
     identity.csrf = session.csrf;
     identity.expires_unix_s = Some(session.ends_unix_s);

@@ -21,13 +21,21 @@ use shardline_model::{
 use std::io;
 
 /// The kinds of catalog records that hold settings rather than history.
-const SETTINGS: [&str; 5] =
-    [RULE_SETTINGS, RECEIVERS, SCHEDULES, INSPECTION_SCHEDULE, APPROVAL_POLICY];
+const SETTINGS: [&str; 7] = [
+    RULE_SETTINGS,
+    RECEIVERS,
+    SCHEDULES,
+    INSPECTION_SCHEDULE,
+    APPROVAL_POLICY,
+    shardline_policy::POLICIES,
+    shardline_policy::RULES,
+];
 const HEAD: &str = "INSERT INTO configuration (item) VALUES";
 
 /// One configuration item.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variants are named after what they hold")]
+#[expect(clippy::large_enum_variant, reason = "a backup has few items")]
 pub enum Item {
     Account(User),
     ConsoleUser(ConsoleUser),

@@ -3,8 +3,9 @@
 use super::checksum::RowChecksum;
 use serde::{Deserialize, Serialize};
 
-/// The current backup format version. Version 2 added encryption.
-pub const FORMAT: u32 = 2;
+/// The current backup format version. Version 2 added encryption, and version 3 the accounts and
+/// policies of cluster version 10.
+pub const FORMAT: u32 = 3;
 
 /// The description of one backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

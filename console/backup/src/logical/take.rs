@@ -158,8 +158,11 @@ fn build_manifest(
         clause: rule.clause.clone(),
     };
     Ok(Manifest {
-        // Use version 1 when unencrypted, so that older releases can read the backup.
-        format: if wanted.recipients.is_empty() { 1 } else { FORMAT },
+        // The oldest version that can hold it, so that older releases can read the backup.
+        format: match catalog.version >= shardline_policy::POLICY_VERSION {
+            true => FORMAT,
+            false => 1 + u32::from(!wanted.recipients.is_empty()),
+        },
         id: wanted.id.clone(),
         cluster: catalog.cluster.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -167,6 +167,11 @@ fn catalog() -> impl Strategy<Value = Catalog> {
                     rights.roles.insert("a role".to_owned(), membership);
                 }
                 let admission = LoginPolicy {
+                    limits: shardline_model::account::AccountLimits {
+                        connections_max: u32::from(name.len() % 3 == 0) * 20,
+                        ..Default::default()
+                    },
+                    password_lifetime_days: (name.len() % 4 == 0).then_some(90),
                     is_role: false,
                     is_locked: name.len() % 5 == 0,
                     requires: match subject {
@@ -218,7 +223,7 @@ proptest! {
 
     #[test]
     fn an_export_wants_nothing(catalog in catalog(), local: bool) {
-        let text = export::text(&catalog, local).expect("a text");
+        let text = export::text(&catalog, local, export::Extent::Declared).expect("a text");
         let file = wanted(&text);
         for whole in [false, true] {
             let steps = plan(&catalog, &DesiredState { file: &file, prune: whole, whole, local });
@@ -228,7 +233,7 @@ proptest! {
 
     #[test]
     fn what_is_wanted_is_there_afterwards(mut now in catalog(), then in catalog()) {
-        let file = wanted(&export::text(&then, true).expect("a text"));
+        let file = wanted(&export::text(&then, true, export::Extent::Declared).expect("a text"));
         let wish = DesiredState { file: &file, prune: true, whole: true, local: true };
         settle(&mut now, &wish);
         let left = plan(&now, &wish).expect("a plan");

@@ -4,8 +4,8 @@
 use super::DesiredState;
 use crate::{
     ShardsSpec,
-    export::address,
     file::ShardSpec,
+    notation::address,
     seed::server_address,
     step::{ApplyMode, Step, StepKind},
 };
@@ -28,6 +28,25 @@ pub(super) fn plan(
         Some(ShardsSpec::Local(count)) => plan_local_shards(catalog, *count, wish.local, steps),
         Some(ShardsSpec::Servers(wanted)) => plan_named_shards(catalog, wanted, wish, steps)?,
     };
+    for (name, wanted) in wish.file.local.replicas_of.iter().filter(|_| wish.local) {
+        let has = catalog.shard_named(name).map(|shard| shard.replicas.len());
+        let is_added = steps.iter().any(|step| step.kind == StepKind::Shard && step.name == *name);
+        let has = has
+            .or(is_added.then_some(0))
+            .ok_or(format!("local.replicas_of names the unknown shard {name}"))?;
+        for number in has + 1..=usize::from(*wanted) {
+            let step = Step::new(
+                StepKind::Replica,
+                format!("{name} #{number}"),
+                None,
+                Some("a server on this machine".to_owned()),
+            );
+            steps.push(Step {
+                reversible: "reversible with shardline shard remove-replica".to_owned(),
+                ..step
+            });
+        }
+    }
     if added > 0 && !catalog.groups.is_empty() {
         let (before, after) = (catalog.data_shard_count(), catalog.data_shard_count() + added);
         let shards = |count: usize| Some(format!("on {count} shards"));

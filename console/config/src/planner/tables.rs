@@ -49,6 +49,39 @@ pub(super) fn plan(
     Ok(())
 }
 
+/// Returns a rule for each table whose sharding was declared in DDL: it has no rule of its own, and
+/// would be created differently without one.
+pub(crate) fn implied_rules(catalog: &Catalog) -> Vec<TableRule> {
+    let implied = |table: &Table| {
+        let fits = |rule: &&TableRule| {
+            matches(&rule.database, &table.database) && matches(&rule.table, &table.name)
+        };
+        let home = catalog.databases.get(&table.database)?.home;
+        let is_covered = match catalog.rules.iter().find(fits) {
+            Some(rule) => {
+                (&rule.database, &rule.table) == (&table.database, &table.name)
+                    || follows_rule(catalog, table, rule)
+            }
+            None => table.kind == TableKind::Single { shard: home },
+        };
+        if is_covered
+            || !is_at_rest(catalog, table)
+            || table.database.contains('*')
+            || table.name.contains('*')
+        {
+            return None;
+        }
+        let clause = match &table.kind {
+            TableKind::Single { shard } => {
+                format!("SINGLE ON {}", quote_identifier(&catalog.shard_name(*shard)))
+            }
+            TableKind::Sharded(_) | TableKind::Broadcast => clause_text(table, catalog)?,
+        };
+        Some(TableRule { database: table.database.clone(), table: table.name.clone(), clause })
+    };
+    catalog.tables().filter_map(|table| implied(table)).collect()
+}
+
 /// Returns whether a table is sharded as its rule says, and is not being resharded.
 pub(super) fn follows_rule(catalog: &Catalog, table: &Table, rule: &TableRule) -> bool {
     is_at_rest(catalog, table)
@@ -63,7 +96,8 @@ fn is_at_rest(catalog: &Catalog, table: &Table) -> bool {
 }
 
 fn step(catalog: &Catalog, table: &Table, rule: &TableRule) -> Step {
-    let now = clause_text(table, catalog).unwrap_or_else(|| "SINGLE".to_owned());
+    let now = shardline_router::clause::of_table::readable_clause(table, catalog)
+        .unwrap_or_else(|| "SINGLE".to_owned());
     let command = format!(
         "ALTER TABLE {}.{} {} ASYNC",
         quote_identifier(&table.database),

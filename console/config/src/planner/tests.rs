@@ -167,7 +167,7 @@ fn the_export_is_what_a_person_would_write() {
         s1: {primary: \"db:1\", replicas: [\"db:11\"]}\n  s2: {primary: \"db:2\"}\n\
         databases:\n  bank:\n    tables:\n      account: {shard_by: hash(customer_id)}\n      \
         branch: {broadcast: true}\nusers:\n  root: {}\npolicies:\n  failover: auto\n";
-    let text = export::text(&catalog(), false).expect("a text");
+    let text = export::text(&catalog(), false, export::Extent::Declared).expect("a text");
     let (_, text) = text.split_once('\n').expect("a first line");
     assert_eq!(text, expected);
 }

@@ -1,15 +1,17 @@
 //! The built-in alarm rules. To add a rule, add an entry to [`RULES`].
 
+mod signals;
+
 use super::rule::Rule;
 use crate::{
     inspection::{
-        Facts,
         Level::{High, Low, Medium},
         LocalizedText,
         facts::ServerFacts,
     },
     signal::Signal,
 };
+use signals::{percent, server_signals, statements, transactions};
 
 /// Minimum number of statements per minute for the error-rate rule to apply.
 const STATEMENTS_MIN: u64 = 50;
@@ -199,7 +201,7 @@ pub const RULES: &[Rule] = &[
             "Find the cause: shardline cdc status",
             "查看原因：shardline cdc status",
         ),
-        page: "shards",
+        page: "topology",
         limit: 5,
         unit: "min",
         for_s: 0,
@@ -366,6 +368,90 @@ pub const RULES: &[Rule] = &[
         look: |facts, limit| statements(facts.statements.minute_p99_ms, limit, "p99", "ms"),
     },
     Rule {
+        id: "statement_runaway",
+        level: Medium,
+        title: LocalizedText("Long-running statement", "存在长时间运行的语句"),
+        advice: LocalizedText(
+            "Review its plan, then limit it: shardline sql-stats diagnose DIGEST",
+            "查看执行计划并限流：shardline sql-stats diagnose DIGEST",
+        ),
+        page: "sql",
+        limit: 120,
+        unit: "s",
+        for_s: 0,
+        look: |facts, limit| {
+            let mut long = std::collections::BTreeMap::<&str, (u64, u64)>::new();
+            for (digest, age_s) in
+                facts.statements.running.iter().filter(|(_, age_s)| *age_s >= limit)
+            {
+                let (count, oldest) = long.entry(digest).or_default();
+                (*count, *oldest) = (*count + 1, (*oldest).max(*age_s));
+            }
+            let signal = |(digest, (count, age_s))| {
+                Signal::new(
+                    format!("digest {digest}"),
+                    format!("running = {count}, age = {age_s} s"),
+                )
+            };
+            long.into_iter().map(signal).collect()
+        },
+    },
+    Rule {
+        id: "lock_wait",
+        level: Medium,
+        title: LocalizedText("Long row lock wait", "存在长时间的行锁等待"),
+        advice: LocalizedText(
+            "Find the blocking session and kill it: shardline txn waits",
+            "找到阻塞源会话并结束它：shardline txn waits",
+        ),
+        page: "transactions",
+        limit: 30,
+        unit: "s",
+        for_s: 0,
+        look: |facts, limit| {
+            server_signals(facts, "wait", "s", |one| {
+                one.oldest_lock_wait_s.filter(|age| *age >= limit.max(1))
+            })
+        },
+    },
+    Rule {
+        id: "table_dropped",
+        level: Low,
+        title: LocalizedText("Table dropped or truncated", "有表被删除或清空"),
+        advice: LocalizedText(
+            "If that was a mistake, restore it: shardline table undrop DATABASE.TABLE",
+            "若为误操作，可从回收站恢复：shardline table undrop DATABASE.TABLE",
+        ),
+        page: "databases",
+        limit: 60,
+        unit: "min",
+        for_s: 0,
+        look: |facts, limit| {
+            let recent = facts
+                .dropped_tables
+                .iter()
+                .filter(|(_, at)| facts.now_unix_s.saturating_sub(*at) / 60 < limit);
+            let names = Vec::from_iter(recent.map(|(name, _)| name.as_str())).join(", ");
+            Vec::from_iter((!names.is_empty()).then(|| Signal::new("recycle bin", names)))
+        },
+    },
+    Rule {
+        id: "sql_audit_failing",
+        level: High,
+        title: LocalizedText("SQL audit cannot be written", "SQL 审计日志无法写入"),
+        advice: LocalizedText(
+            "Free disk space or repair the syslog receiver: shardline sql-audit status",
+            "清理磁盘空间或修复 syslog 接收端：shardline sql-audit status",
+        ),
+        page: "audit",
+        limit: 0,
+        unit: "",
+        for_s: 0,
+        look: |facts, _| {
+            facts.audit_problems.iter().map(|(proxy, why)| Signal::new(proxy, why)).collect()
+        },
+    },
+    Rule {
         id: "lease_late",
         level: High,
         title: LocalizedText("Proxy lease renewal is late", "代理未及时续约"),
@@ -503,33 +589,3 @@ pub const RULES: &[Rule] = &[
         },
     },
 ];
-
-/// One signal for each reachable server for which `too_much` returns a value.
-fn server_signals(
-    facts: &Facts,
-    name: &str,
-    unit: &str,
-    too_much: impl Fn(&ServerFacts) -> Option<u64>,
-) -> Vec<Signal> {
-    let signal = |one: &ServerFacts| {
-        too_much(one).map(|value| Signal::new(one.name(), format!("{name} = {value} {unit}")))
-    };
-    facts.reachable_servers().filter_map(signal).collect()
-}
-
-fn percent(part: u64, whole: u64) -> Option<u64> {
-    (whole > 0).then(|| (u128::from(part) * 100 / u128::from(whole)) as u64)
-}
-
-fn statements(value: u64, limit: u64, name: &str, unit: &str) -> Vec<Signal> {
-    let signal = || Signal::new("statements", format!("{name} = {value} {unit}"));
-    (value >= limit.max(1)).then(signal).into_iter().collect()
-}
-
-fn transactions(facts: &Facts, state: &str, limit: u64) -> Vec<Signal> {
-    let old = facts.transactions.iter().filter(|one| one.state == state && one.age_s >= limit);
-    let signal = |one: &crate::inspection::facts::TransactionFacts| {
-        Signal::new(&one.xid, format!("age = {} s, {}", one.age_s, one.waits_for))
-    };
-    old.map(signal).collect()
-}

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 pub struct Facts {
     /// Collection time, in Unix seconds.
     pub now_unix_s: u64,
+    /// Whether this is a demo cluster: sample data on one machine, reachable on loopback only.
+    pub is_demo: bool,
     /// All shards.
     pub shards: Vec<ShardFacts>,
     /// All database servers, grouped by shard with the primary first.
@@ -50,6 +52,10 @@ pub struct Facts {
     pub audit_broken_at: Option<u64>,
     /// The failover policy.
     pub failover: String,
+    /// Why the SQL audit cannot be written, by proxy.
+    pub audit_problems: Vec<(String, String)>,
+    /// The tables in the recycle bin, each with the Unix second at which it got there.
+    pub dropped_tables: Vec<(String, u64)>,
     /// Restarts and changes of primary since the previous check for alarms.
     pub events: crate::signal::Events,
 }
@@ -94,6 +100,8 @@ pub struct ServerFacts {
     pub replication: Option<ReplicationFacts>,
     /// Age of the oldest open transaction, in seconds.
     pub oldest_transaction_s: Option<u64>,
+    /// Age of the oldest row lock wait, in seconds.
+    pub oldest_lock_wait_s: Option<u64>,
     /// The server's accounts.
     pub accounts: Vec<AccountFacts>,
     /// The server's tables, excluding system tables.
@@ -284,8 +292,10 @@ pub struct StatementFacts {
     pub minute_errors: u64,
     /// Number of slow statements in the last minute.
     pub minute_slow: u64,
-    /// The highest per-second p99 latency in the last minute, in milliseconds.
+    /// The p99 latency that 3 seconds of the last minute have reached, in milliseconds.
     pub minute_p99_ms: u64,
+    /// The running queries and writes, as digest id and seconds so far.
+    pub running: Vec<(String, u64)>,
 }
 
 /// Statistics of one digest: statements that differ only in their literals.

@@ -10,6 +10,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The checks for what a demo lacks by design; there, their findings are only informational.
+const EXPECTED_IN_DEMO: [&str; 4] =
+    ["no_replica", "nodes_too_few", "backup_old", "client_account_open"];
 /// Maximum number of findings listed per check.
 const OF_A_CHECK_MAX: usize = 50;
 /// Maximum length of a finding's subject or evidence, in bytes.
@@ -95,7 +98,8 @@ pub fn inspect(facts: &Facts, only: &[String]) -> Result<Report, String> {
     };
     for check in checks::all().filter(wanted) {
         report.checks += 1;
-        report.add(check, (check.look)(facts));
+        let is_expected = facts.is_demo && EXPECTED_IN_DEMO.contains(&check.id);
+        report.add(check, if is_expected { Level::Low } else { check.level }, (check.look)(facts));
     }
     report.findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     report.fit();
@@ -103,13 +107,13 @@ pub fn inspect(facts: &Facts, only: &[String]) -> Result<Report, String> {
 }
 
 impl Report {
-    fn add(&mut self, check: &Check, all: Vec<RawFinding>) {
+    fn add(&mut self, check: &Check, level: Level, all: Vec<RawFinding>) {
         if all.len() > OF_A_CHECK_MAX {
             self.left_out.insert(check.id.to_owned(), (all.len() - OF_A_CHECK_MAX) as u64);
         }
         let finding = |found: RawFinding| Finding {
             check: check.id.to_owned(),
-            level: check.level,
+            level,
             title: String::new(),
             subject: cut(found.subject),
             evidence: cut(found.evidence),

@@ -19,6 +19,7 @@ use shardline_config::{
     step::{Step, StepAction, StepKind},
 };
 use shardline_model::{
+    access::Scope,
     catalog::{Catalog, Table},
     change::Change,
     privileges::AccountPrivileges,
@@ -75,6 +76,7 @@ impl Configuring {
         &self,
         request: &ApplyRequest,
         user: &str,
+        scopes: &[Scope],
     ) -> Result<ApplyView, OperationError> {
         let _alone = self.applying.try_lock().map_err(|_| {
             OperationError::precondition("busy", "another apply is running in this process")
@@ -87,6 +89,17 @@ impl Configuring {
         }
         let (mine, left): (Vec<Step>, Vec<Step>) =
             steps.into_iter().partition(|step| step.is_applied(request.move_data));
+        let is_guarded = |step: &&Step| {
+            ["policies.sql_audit", "policies.passwords", "policies.console_login"]
+                .contains(&step.name.as_str())
+        };
+        if let Some(step) =
+            mine.iter().find(is_guarded).filter(|_| !scopes.contains(&Scope::Access))
+        {
+            let message = format!("changing {} requires the access scope", step.name);
+            return Err(OperationError::new(Problem::Forbidden, "forbidden", message)
+                .hint("ask an administrator"));
+        }
         let mut view = ApplyView { left, ..ApplyView::default() };
         if mine.is_empty() {
             return Ok(view);
@@ -148,6 +161,13 @@ impl Configuring {
                 policy.map(Change::SetFailoverPolicy)
             }
             StepKind::Limit | StepKind::Setting => {
+                let records =
+                    planner::records(&catalog, &wish).and_then(|it| it.differences(&catalog));
+                for change in
+                    records.map_err(OperationError::usage)?.into_iter().filter_map(|(_, it)| it)
+                {
+                    self.control.propose(change).await?;
+                }
                 planner::shared(&catalog, &wish).change(&catalog)
             }
             StepKind::Rule => {
@@ -195,7 +215,9 @@ impl Configuring {
             }
             StepKind::Replica => {
                 let (shard, server) = step.name.split_once(' ').unwrap_or((&step.name, ""));
-                let request = AddReplicaRequest { local: false, server: Some(server.to_owned()) };
+                let local = server.starts_with('#');
+                let request =
+                    AddReplicaRequest { local, server: (!local).then(|| server.to_owned()) };
                 self.topology.add_replica(shard, &request).await.map(|_| Vec::new())
             }
             StepKind::Table => {

@@ -7,7 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_config::{
-    self as config, ClusterFile, References, export,
+    self as config, ClusterFile, References,
+    export::{self, Extent},
     planner::{self, DesiredState},
     step::{Step, StepKind},
 };
@@ -81,11 +82,11 @@ impl Configuring {
     ///
     /// # Errors
     /// The catalog has a rule that `cluster.yaml` cannot express.
-    pub fn config(&self) -> Result<ConfigView, OperationError> {
+    pub fn config(&self, extent: Extent) -> Result<ConfigView, OperationError> {
         let catalog = self.control.catalog();
         Ok(ConfigView {
             format: "cluster.yaml".to_owned(),
-            text: self.export_yaml(&catalog)?,
+            text: self.export(&catalog, extent)?,
             epoch: catalog.epoch.0,
             version: super::versions::all(&catalog).last().map(|last| last.version),
             drift: self.drift(&catalog)?,
@@ -93,7 +94,11 @@ impl Configuring {
     }
 
     pub(crate) fn export_yaml(&self, catalog: &Catalog) -> Result<String, OperationError> {
-        export::text(catalog, self.local.get().is_some())
+        self.export(catalog, Extent::Declared)
+    }
+
+    fn export(&self, catalog: &Catalog, extent: Extent) -> Result<String, OperationError> {
+        export::text(catalog, self.local.get().is_some(), extent)
             .map_err(|why| OperationError::failed("export", why))
     }
 

@@ -95,6 +95,15 @@ mod tests {
             (shardline_model::import::ImportRoute, shardline_import::rehearsal::Report),
             (shardline_import::job::Job, shardline_import::job::Control),
         ),
+        (
+            (shardline_policy::StatementRule, shardline_policy::SqlAuditPolicy),
+            (
+                shardline_policy::SlowSqlPolicy,
+                shardline_policy::StatementTimePolicy,
+                shardline_policy::PasswordPolicy,
+                shardline_policy::ConsoleLoginPolicy,
+            ),
+        ),
     );
 
     #[test]

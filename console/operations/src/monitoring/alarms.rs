@@ -114,6 +114,7 @@ impl Monitoring {
         let looking = async {
             let (begun, mut board) = (Instant::now(), AlarmEvaluator::default());
             let mut history = EventDetector::new(&self.control.catalog(), 0);
+            let mut sampled_unix_s = 0;
             loop {
                 tokio::time::sleep(LOOK_PAUSE).await;
                 if !self.supervisor.get().is_some_and(|supervisor| supervisor.leads()) {
@@ -134,6 +135,7 @@ impl Monitoring {
                     Ok(()) => history = next,
                     Err(error) => tracing::warn!(%error, "cannot store alarms"),
                 }
+                self.record_server_samples(&facts, &mut sampled_unix_s).await;
             }
         };
         let both = futures_util::future::join(looking, self.notify_receivers(queue));

@@ -4,6 +4,7 @@
 use super::Monitoring;
 use crate::{recovery::backups::COMPLETE, statistics::live::DigestOrder};
 use futures_util::future::join_all;
+use shardline_accounts::login::PEER_USER;
 use shardline_admin::{
     error::OperationError,
     server::{Server, number, place},
@@ -50,9 +51,11 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version'
      'max_connections', 'innodb_buffer_pool_size', 'userstat', 'require_secure_transport')";
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Threads_connected', \
      'Max_used_connections', 'Innodb_buffer_pool_read_requests', 'Innodb_buffer_pool_reads', \
-     'Ssl_server_not_after')";
-/// Reads the age of the oldest transaction. `trx_started` is in the system time zone.
-const OLDEST: &str = "SELECT COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_started, NOW())), 0) \
+     'Questions', 'Threads_running', 'Innodb_buffer_pool_pages_total', 'Innodb_buffer_pool_pages_free', \
+     'Innodb_row_lock_waits', 'Innodb_row_lock_current_waits', 'Ssl_server_not_after')";
+/// Reads the age of the oldest transaction and lock wait. Their times are in the system time zone.
+const OLDEST: &str = "SELECT COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_started, NOW())), 0), \
+     COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_wait_started, NOW())), 0) \
      FROM information_schema.innodb_trx";
 
 /// How many facts to collect.
@@ -89,6 +92,7 @@ impl Monitoring {
         }
         let (servers, status) = tokio::join!(join_all(asked), self.control.meta.cluster_status());
         let mut facts = Facts { now_unix_s: unix_s(), servers, ..Facts::default() };
+        facts.is_demo = self.is_demo.load(std::sync::atomic::Ordering::Relaxed);
         self.forecast_disks(&mut facts);
         of_catalog(&mut facts, &catalog);
         if let Ok(status) = status {
@@ -102,6 +106,7 @@ impl Monitoring {
         facts.overdue_backups = overdue.collect();
         facts.difference = shardline_meta_client::mismatch::SelfCheckMismatch::last(&catalog);
         facts.panic = shardline_meta_client::panic::ReportedPanic::last(&catalog);
+        facts.audit_problems = self.statistics.audit_problems().await;
         facts.found_anew = self.inspection_news();
         facts.binlog_behind_s = self.control.binlog_behind_s().await;
         facts.archive_behind_s = self.recovery.archive_behind_s().await;
@@ -158,7 +163,8 @@ impl Monitoring {
         let oldest = server.texts(OLDEST).await?;
         facts.oldest_transaction_s =
             oldest.first().and_then(|row| row.first()).map(|age| number(age));
-        facts.replication = replication(&mut server, facts).await?;
+        facts.oldest_lock_wait_s = oldest.first().and_then(|row| row.get(1)).map(|age| number(age));
+        facts.replication = replication(&mut server, facts.variable("version")).await?;
         facts.disk = disk(&mut server, address, facts).await;
         if depth == FactDepth::Whole {
             super::schema_facts::ask(&mut server, facts).await?;
@@ -198,17 +204,24 @@ impl Monitoring {
             several_shards: one.several_shards,
         };
         let since = unix_s().saturating_sub(MINUTE.as_secs());
-        let (points, slow) = tokio::join!(
+        let (points, slow, sessions) = tokio::join!(
             self.statistics.all_points(MINUTE, OTHERS_MAX),
-            self.statistics.all_slow(since)
+            self.statistics.all_slow(since),
+            self.statistics.session_rows(false)
         );
+        let sessions = sessions.map(|all| all.items).unwrap_or_default().into_iter();
+        let running = sessions.filter(|it| it.state.is_empty() && it.user != PEER_USER);
         let points = points.unwrap_or_default().value;
+        // One slow statement on an idle cluster is not high latency.
+        let mut p99_us: Vec<u64> = points.iter().filter_map(Point::p99_us).collect();
+        p99_us.sort_unstable();
         StatementFacts {
+            running: running.filter_map(|it| Some((it.digest?, it.elapsed_ms / 1_000))).collect(),
             digests: digests.into_iter().map(digest).collect(),
             minute: points.iter().map(|point| point.statements).sum(),
             minute_errors: points.iter().map(|point| point.errors).sum(),
             minute_slow: slow.unwrap_or_default().value.len() as u64,
-            minute_p99_ms: points.iter().filter_map(Point::p99_us).max().unwrap_or(0) / 1_000,
+            minute_p99_ms: p99_us.iter().rev().nth(2).map_or(0, |us| us / 1_000),
         }
     }
 
@@ -259,11 +272,12 @@ async fn clock(server: &mut Server) -> Result<Option<i64>, OperationError> {
     Ok(told.map(|told| if told < before { told - before } else { (told - after).max(0) }))
 }
 
-async fn replication(
+/// Reads the replication state of a server of this version; `None` if it is no replica.
+pub(crate) async fn replication(
     server: &mut Server,
-    facts: &ServerFacts,
+    version: Option<&str>,
 ) -> Result<Option<ReplicationFacts>, OperationError> {
-    let mariadb = facts.variable("version").is_some_and(|version| version.contains("MariaDB"));
+    let mariadb = version.is_some_and(|version| version.contains("MariaDB"));
     let sql = if mariadb { "SHOW SLAVE STATUS" } else { "SHOW REPLICA STATUS" };
     let Some(row) = server.named(sql).await?.into_iter().next() else { return Ok(None) };
     let text = |old: &str, new: &str| {
@@ -329,6 +343,10 @@ fn of_catalog(facts: &mut Facts, catalog: &Catalog) {
     facts.jobs = running.map(job).collect();
     let open = catalog.users.values().filter(|user| user.native_verifier.is_empty());
     facts.open_accounts = open.map(|user| user.name.clone()).collect();
+    let dropped = catalog.recycle_bin.tables.iter().filter(|it| !it.is_purging);
+    facts.dropped_tables = dropped
+        .map(|it| (format!("{}.{}", it.table.database, it.table.name), it.since_unix_s))
+        .collect();
     facts.failover = catalog.supervision.policy.name().to_owned();
 }
 

@@ -215,6 +215,13 @@ impl Recovery {
         let gone = |by: &String| living.is_some_and(|living| !living.contains(by));
         backup.age_s = backup.moment_unix_s.map(|moment| unix_s().saturating_sub(moment));
         backup.progress = self.progress(&backup.id);
+        // A cluster directory takes its backups along when it is moved or copied.
+        if let Some(own) = self.own_backups().filter(|own| own.join(&backup.id).is_dir())
+            && Path::new(&backup.place).file_name() == own.file_name()
+            && Path::new(&backup.place).is_absolute()
+        {
+            backup.place = own.display().to_string();
+        }
         if backup.state == RUNNING && backup.progress.is_none() && gone(&backup.by) {
             INTERRUPTED.clone_into(&mut backup.state);
         }

@@ -90,8 +90,23 @@ impl Statistics {
                 let span = Duration::from_secs(unix_s().saturating_sub(since));
                 statistics.series(span).1.iter().filter_map(row).collect()
             }
+            "digest" => statistics.digest_points(since).iter().filter_map(row).collect(),
+            "rules" => self.inside.get()?.rule_hits().iter().filter_map(row).collect(),
+            "threads" => self.inside.get()?.backend_threads().iter().filter_map(row).collect(),
             _ => return None,
         })
+    }
+
+    /// Returns `here` and what the other proxies return for `what`.
+    pub(crate) async fn of_all<T: DeserializeOwned>(
+        &self,
+        here: Vec<T>,
+        what: &str,
+        number: u64,
+    ) -> Result<ClusterWide<Vec<T>>, OperationError> {
+        let mut all = self.of_others(what, number, PEER_TIMEOUT).await?;
+        all.value.extend(here);
+        Ok(all)
     }
 
     async fn of_others<T: DeserializeOwned>(

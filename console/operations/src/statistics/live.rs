@@ -45,6 +45,9 @@ pub struct SessionRow {
     pub state: String,
     /// Running statement, with placeholders for values; null without the `statements` scope.
     pub statement: Option<String>,
+    /// Digest id of the running statement; null if there is none, or if it is very long.
+    #[serde(default)]
+    pub digest: Option<String>,
     /// Why the session holds shard connections between statements; null if it holds none.
     pub pinned_by: Option<String>,
 }
@@ -141,6 +144,12 @@ pub struct DigestView {
     /// Number of executions that copied a whole table of at least 100,000 rows.
     #[serde(default)]
     pub table_copies: u64,
+    /// Rows returned or changed by all executions.
+    #[serde(default)]
+    pub rows: u64,
+    /// Rows that the shards sent to merges and compute nodes for all executions.
+    #[serde(default)]
+    pub rows_fetched: u64,
     /// Time of the first execution, in Unix seconds.
     pub first_unix_s: u64,
     /// Time of the last execution, in Unix seconds.
@@ -214,6 +223,43 @@ pub struct SlowView {
     pub error: Option<u16>,
     /// Timing for each shard that the statement ran on.
     pub shards: Vec<ShardTimeView>,
+    /// The latency by phase. The phases add up to `ms`.
+    #[serde(default)]
+    pub timings: TimingsView,
+    /// Rows returned or changed.
+    #[serde(default)]
+    pub rows: u64,
+}
+
+/// A statement's latency by phase, in milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TimingsView {
+    /// Waiting for a backend connection or a compute node.
+    pub connection_ms: f64,
+    /// Waiting for locks or a cutover. Waits for row locks are sampled once per second.
+    pub locks_ms: f64,
+    /// Planning, and waiting for the shards.
+    pub shards_ms: f64,
+    /// Loading a compute node and running the statement there.
+    pub compute_ms: f64,
+    /// Merging and sending rows.
+    pub merge_ms: f64,
+    /// Committing.
+    pub commit_ms: f64,
+}
+
+impl TimingsView {
+    /// Returns the phases in the order of [`shardline_stats::Phase::NAMES`].
+    pub fn all(&self) -> [f64; 6] {
+        [
+            self.connection_ms,
+            self.locks_ms,
+            self.shards_ms,
+            self.compute_ms,
+            self.merge_ms,
+            self.commit_ms,
+        ]
+    }
 }
 
 /// The sort order of digests.
@@ -362,7 +408,7 @@ impl Statistics {
         found.map(|stat| digest(stat, texts)).ok_or_else(|| OperationError::not_found("digest", id))
     }
 
-    /// Lists the slow statements of all proxies, newest first.
+    /// Lists the slow statements that the proxies have in memory, newest first.
     ///
     /// # Errors
     /// This process has no proxy, or the metadata service is unreachable.
@@ -394,15 +440,16 @@ fn session_row(session: SessionSnapshot, texts: bool) -> SessionRow {
         elapsed_ms: session.elapsed.as_millis() as u64,
         state: session.state.into_owned(),
         statement: session.statement.filter(|_| texts),
+        digest: session.digest.map(name),
         pinned_by: session.pinned_by,
     }
 }
 
-fn name(id: u64) -> String {
+pub(super) fn name(id: u64) -> String {
     format!("{id:016x}")
 }
 
-fn digest(stat: &DigestStat, texts: bool) -> DigestView {
+pub(super) fn digest(stat: &DigestStat, texts: bool) -> DigestView {
     let total_us = stat.total.as_micros() as u64;
     DigestView {
         id: name(stat.id),
@@ -418,12 +465,18 @@ fn digest(stat: &DigestStat, texts: bool) -> DigestView {
         shards_touched: stat.shards as f64 / stat.calls.max(1) as f64,
         several_shards: stat.several_shards,
         table_copies: stat.table_copies,
+        rows: stat.rows,
+        rows_fetched: stat.rows_fetched,
         first_unix_s: stat.first_unix_s,
         last_unix_s: stat.last_unix_s,
     }
 }
 
-fn slow_view(catalog: &Catalog, slow: &SlowStatement, sight: StatementVisibility) -> SlowView {
+pub(super) fn slow_view(
+    catalog: &Catalog,
+    slow: &SlowStatement,
+    sight: StatementVisibility,
+) -> SlowView {
     let ms = |time: Duration| (time.as_secs_f64() * 10_000.0).round() / 10.0;
     let shards = slow.shards.iter().map(|one| {
         let shard = catalog.shards.get(&one.shard);
@@ -432,7 +485,18 @@ fn slow_view(catalog: &Catalog, slow: &SlowStatement, sight: StatementVisibility
             ms: one.took.map(ms),
         }
     });
+    let [connection_ms, locks_ms, shards_ms, compute_ms, merge_ms, commit_ms] =
+        slow.timings.0.map(|us| ms(Duration::from_micros(us)));
     SlowView {
+        timings: TimingsView {
+            connection_ms,
+            locks_ms,
+            shards_ms,
+            compute_ms,
+            merge_ms,
+            commit_ms,
+        },
+        rows: slow.rows,
         number: slow.number,
         proxy: slow.session >> COUNTER_BITS,
         unix_s: slow.unix_ms / 1_000,

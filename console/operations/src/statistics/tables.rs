@@ -212,7 +212,7 @@ fn view(
         database: table.database.clone(),
         name: table.name.clone(),
         shard_key: table.key_column_names().into_iter().map(str::to_owned).collect(),
-        clause: shardline_router::clause::of_table::clause_text(table, catalog),
+        clause: shardline_router::clause::of_table::readable_clause(table, catalog),
         group: group.map(|group| group.id.0),
         ..TableView::default()
     };

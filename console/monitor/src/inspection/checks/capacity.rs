@@ -10,6 +10,9 @@ use crate::inspection::{
 /// Free disk space thresholds, in percent: critical, then warning.
 const FREE_MIN: u64 = 10;
 const FREE_USUAL: u64 = 25;
+/// A disk above the critical threshold has room for any data move with this many bytes free, and
+/// this many times the data on it.
+const AMPLE: (u64, u64) = (10 << 30, 10);
 /// Maximum peak connection usage, in percent of `max_connections`.
 const TAKEN_MAX: u64 = 80;
 /// Minimum number of page read requests for the buffer pool check to apply.
@@ -145,6 +148,12 @@ pub(super) const CHECKS: &[Check] = &[
 ];
 
 /// Reports the disks whose free space is in `from_percent..to_percent`.
+/// Identifies a server's disk by its host and size.
+fn disk_of(server: &ServerFacts) -> Option<(&str, u64)> {
+    Some((server.place.rsplit_once(':')?.0, server.disk?.size))
+}
+
+/// Reports each disk whose free space is in a range, under the first server that uses it.
 fn disks(facts: &Facts, from_percent: u64, to_percent: u64) -> Vec<RawFinding> {
     let found = |server: &ServerFacts| {
         let disk = server.disk.filter(|disk| disk.size > 0)?;
@@ -152,11 +161,16 @@ fn disks(facts: &Facts, from_percent: u64, to_percent: u64) -> Vec<RawFinding> {
         if !(from_percent..to_percent).contains(&percent) {
             return None;
         }
-        let evidence = format!(
-            "free = {percent} % ({} of {} GB)",
-            disk.free / 1_000_000_000,
-            disk.size / 1_000_000_000
-        );
+        let sharing = || facts.reachable_servers().filter(|it| disk_of(it) == disk_of(server));
+        let data: u64 = sharing().flat_map(|it| &it.tables).map(|table| table.bytes).sum();
+        let is_ample = percent >= FREE_MIN
+            && server.tables_whole
+            && disk.free >= AMPLE.0.max(data.saturating_mul(AMPLE.1));
+        if is_ample || sharing().next()?.place != server.place {
+            return None;
+        }
+        let evidence =
+            format!("free = {percent} % ({} of {} GiB)", disk.free >> 30, disk.size >> 30);
         let fix = Fix::shell(
             "shardline shard add NAME --primary HOST:PORT && shardline rebalance start --all",
         );
