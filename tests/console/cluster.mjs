@@ -50,6 +50,7 @@ export async function start({ demo = true } = {}) {
     for (const stream of [child.stdout, child.stderr]) stream.on("data", (chunk) => { told += chunk; });
     const [code] = await once(child, "exit");
     if (code !== 0) throw new Error(`${words.join(" ")}: ${told}`);
+    return told;
   };
   /** Kills a server and prevents its restart until the returned function is called. */
   const lose = async (name) => {

@@ -39,7 +39,7 @@ const sources = readdirSync(new URL("src", here), { recursive: true, withFileTyp
   .filter((entry) => entry.isFile() && /\.tsx?$/.test(entry.name))
   .map((entry) => read(`${entry.parentPath ?? entry.path}/${entry.name}`))
   .join("\n");
-const families = /^(advice_finding|advice_impact|advice_reason|advise\.count|import_row|verb|range|approval_state|approvals\.(approve|refuse)|theme|sql\.tab|sql\.order|phase|move|wish|kind|role|proxy_state|user_role|scope|via|audit_phase|table_kind|environment|state|reason|level|fix|receivers\.form|inspection\.note|config_kind|config_state|backup_state|note|policy|healing\.effect)\./;
+const families = /^(account_(limit|state)|mark|resolution|rule_(action|effect|limit|state)|statement_advice|timing|advice_finding|advice_impact|advice_reason|advise\.count|import_row|verb|range|approval_state|approvals\.(approve|refuse)|theme|sql\.tab|sql\.order|phase|move|wish|kind|role|proxy_state|user_role|scope|via|audit_phase|table_kind|environment|state|reason|level|fix|receivers\.form|inspection\.note|config_kind|config_state|backup_state|note|policy|healing\.effect)\./;
 for (const key of en) {
   if (!families.test(key) && !sources.includes(`"${key.replace(/\.one$/, "")}"`)) faults.push(`nobody says ${key}`);
 }

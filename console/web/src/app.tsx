@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { abandon_reads, may, post, session } from "./api/client";
 import { has, provided } from "./api/provided";
 import type { Alarm, Listing } from "./api/types";
+import { Accounts } from "./pages/accounts";
 import { AdvisePage } from "./pages/advise";
 import { Alarms } from "./pages/alarms";
 import { Approvals } from "./pages/approvals";
@@ -11,6 +12,7 @@ import { Audit } from "./pages/audit";
 import { Backups } from "./pages/backups";
 import { ConfigPage } from "./pages/config";
 import { Databases, TablePage } from "./pages/databases";
+import { DigestPage } from "./pages/digest";
 import { ImportPage } from "./pages/import";
 import { ImportWizard } from "./pages/import_wizard";
 import { Imports } from "./pages/imports";
@@ -18,11 +20,13 @@ import { InspectionPage } from "./pages/inspection";
 import { JobPage } from "./pages/job";
 import { Jobs } from "./pages/jobs";
 import { Login } from "./pages/login";
+import { Monitoring } from "./pages/monitoring";
 import { Overview } from "./pages/overview";
 import { Rebalance } from "./pages/rebalance";
 import { Sessions } from "./pages/sessions";
 import { ShardPage } from "./pages/shard";
 import { Sql, sql_tabs } from "./pages/sql";
+import { SqlAudit } from "./pages/sql_audit";
 import { Topology } from "./pages/topology";
 import { Transactions } from "./pages/transactions";
 import { Upgrade } from "./pages/upgrade";
@@ -52,7 +56,8 @@ const GROUPS: { title?: Key; entries: Entry[] }[] = [
     { page: "imports", label: "nav.imports", icon: "arrow", there: () => has("/imports"), draw: ([id]) => (id === "new" ? <ImportWizard /> : id ? <ImportPage key={id} id={id} /> : <Imports />) },
   ] },
   { title: "nav.group.work", entries: [
-    { page: "sql", label: "nav.sql", icon: "sql", there: () => sql_tabs().length > 0, draw: () => <Sql /> },
+    { page: "monitoring", label: "nav.monitoring", icon: "chart", there: () => has("/metrics/servers"), draw: () => <Monitoring /> },
+    { page: "sql", label: "nav.sql", icon: "sql", there: () => sql_tabs().length > 0, draw: ([tab, id]) => (tab === "digest" && id ? <DigestPage key={id} id={id} /> : <Sql />) },
     { page: "sessions", label: "nav.sessions", icon: "sessions", there: () => has("/sessions"), draw: () => <Sessions /> },
     { page: "transactions", label: "nav.transactions", icon: "transactions", there: () => has("/transactions"), draw: () => <Transactions /> },
   ] },
@@ -63,6 +68,10 @@ const GROUPS: { title?: Key; entries: Entry[] }[] = [
     { page: "config", label: "nav.config", icon: "config", there: () => has("/config"), draw: () => <ConfigPage /> },
     { page: "advise", label: "nav.advise", icon: "key", there: () => has("/schema:advise"), draw: () => <AdvisePage /> },
     { page: "upgrade", label: "nav.upgrade", icon: "up", there: () => has("/proxies"), draw: () => <Upgrade /> },
+  ] },
+  { title: "nav.group.security", entries: [
+    { page: "accounts", label: "accounts", icon: "key", there: () => has("/accounts"), draw: () => <Accounts /> },
+    { page: "sql-audit", label: "nav.sql_audit", icon: "search", there: () => has("/sql-audit") && may("audit"), draw: () => <SqlAudit /> },
     { page: "approvals", label: "nav.approvals", icon: "check", there: () => has("/approvals"), draw: () => <Approvals /> },
     { page: "audit", label: "nav.audit", icon: "audit", there: () => has("/audit") && may("audit"), draw: () => <Audit /> },
     { page: "users", label: "nav.users", icon: "users", there: () => has("/users"), draw: () => <Users /> },
@@ -87,11 +96,12 @@ export function App(): JSX.Element | null {
 
 function Frame(): JSX.Element {
   const where = useStore(route);
+  const language = useLanguage();
   const [open, set_open] = useState(false);
   useEffect(() => {
     follow();
     return stop_following;
-  }, []);
+  }, [language]);
   useEffect(() => {
     set_open(false);
     window.scrollTo(0, 0);
@@ -126,7 +136,7 @@ function Navigation({ where, open }: { where: Route; open: boolean }): JSX.Eleme
               <a key={entry.page} class="item" href={link(entry.page)} aria-current={where.page === entry.page || entry.also?.includes(where.page) ? "page" : undefined}>
                 <Icon name={entry.icon} />{t(entry.label)}
                 {entry.page === "jobs" && running > 0 ? <span class="count" aria-label={t("nav.running", { n: running })}>{running}</span> : null}
-                {entry.page === "alarms" && alarms > 0 ? <span class="count" aria-label={t("nav.open_alarms", { n: alarms })}>{alarms}</span> : null}
+                {entry.page === "alarms" && alarms > 0 ? <span class="count alarm" aria-label={t("nav.open_alarms", { n: alarms })}>{alarms}</span> : null}
               </a>
             ))}
           </div>

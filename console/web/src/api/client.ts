@@ -1,5 +1,6 @@
 // HTTP client for the API of the server that served this page.
 import type { Session } from "./types";
+import { language } from "../state/preferences";
 import { Store } from "../state/store";
 
 /** The login session: undefined while it loads, null when logged out. */
@@ -39,7 +40,7 @@ export function abandon_reads(): void {
 }
 
 async function exchange(method: string, path: string, body: unknown, key: string | undefined, limit_ms: number): Promise<Response> {
-  const headers: Record<string, string> = { Accept: "application/json" };
+  const headers: Record<string, string> = { "Accept": "application/json", "Accept-Language": language.get() };
   const request: RequestInit = { method, headers, credentials: "same-origin", cache: "no-store", signal: AbortSignal.timeout(limit_ms) };
   if (method === "GET") request.signal = AbortSignal.any([AbortSignal.timeout(limit_ms), reads.signal]);
   if (method !== "GET") {

@@ -2,6 +2,7 @@
 // hidden from the navigation.
 import { Store } from "../state/store";
 import { get, post, session } from "./client";
+import { return_from_provider } from "./single_sign_on";
 import type { Session } from "./types";
 
 /** Paths assumed to exist when /openapi.json is unavailable. */
@@ -30,6 +31,7 @@ export async function begin(): Promise<void> {
     return;
   }
   await log_in_by_link();
+  await return_from_provider();
   if (session.get()) return;
   try {
     session.set(await get<Session | null>("/session"));

@@ -29,7 +29,7 @@ export interface Count { up: number; all: number }
 export interface Reason { code: string; text: string; link: string }
 export interface Cluster {
   name: string; version: string; epoch: number; health: { level: "ok" | "warn" | "bad"; sentence: string; reasons: Reason[] };
-  shards: Count; proxies: Count; meta_nodes: Count; leader: number | null;
+  cluster_version: { active: number; supported: number }; shards: Count; proxies: Count; meta_nodes: Count; leader: number | null;
   jobs_running: number; databases: number; tables: number; uptime_s: number; now: Point | null; environment?: string | null;
 }
 export interface Server {
@@ -70,11 +70,12 @@ export interface Point {
 export interface Series { step_s: number; points: Point[]; missing: string[] }
 export interface SqlSession {
   id: number; proxy: number; user: string; host: string; database: string | null; command: string; elapsed_ms: number;
-  state: string; statement: string | null; pinned_by: string | null;
+  state: string; statement: string | null; digest: string | null; pinned_by: string | null;
 }
 export interface Digest {
   id: string; database: string | null; text: string | null; calls: number; errors: number; total_us: number; mean_us: number;
   p50_us: number | null; p99_us: number | null; max_us: number; shards_touched: number; several_shards: number; table_copies: number;
+  rows: number; rows_fetched: number;
 }
 export interface Digests extends Listing<Digest> { since_unix_s: number; other: Digest | null }
 export interface ServerPlan { shard: string; statement: string; columns: string[]; rows: (string | null)[][]; problem: string | null }
@@ -82,7 +83,8 @@ export interface Plan { plan: string[]; servers: ServerPlan[] }
 export interface Slow {
   number: number; proxy: number; unix_s: number; ms: number; digest: string; text: string | null; sample: string | null; database: string | null;
   user: string; host: string; session: number;
-  error: number | null; shards: { shard: string; ms: number | null }[];
+  error: number | null; shards: { shard: string; ms: number | null }[]; rows: number;
+  timings: Record<"connection_ms" | "locks_ms" | "shards_ms" | "compute_ms" | "merge_ms" | "commit_ms", number>;
 }
 export interface Config { format: string; text: string; epoch: number; version?: number | null; drift?: ConfigStep[] }
 export interface ConfigStep {

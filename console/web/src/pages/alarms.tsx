@@ -2,15 +2,16 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";
-import type { Alarm, AlarmRule, Listing, Silence } from "../api/types";
+import type { Alarm, Listing, Silence } from "../api/types";
 import { language } from "../state/preferences";
 import { useResource } from "../state/resource";
 import { link } from "../state/route";
-import { moment, number, t } from "../text";
+import { moment, t } from "../text";
 import { Badge, Button, Card, Empty, Loading, Problem, Segments } from "../ui/basics";
 import { ChangeDrawer, type Change } from "../ui/drawer";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
+import { AlarmRules } from "./alarm_rules";
 import { LevelBadge } from "./inspection";
 import { Receivers } from "./receivers";
 
@@ -23,21 +24,19 @@ export function Alarms(): JSX.Element {
   const lang = language.get();
   const found = useResource<Listing<Alarm>>(`/alarms?state=${show}&lang=${lang}`, EVERY_MS);
   const silences = useResource<Listing<Silence>>("/silences", EVERY_MS);
-  const rules = useResource<Listing<AlarmRule>>(`/alarm-rules?lang=${lang}`, 0);
   const [change, set_change] = useState<Change>();
   const tools = <Segments label={t("alarms.show")} value={show} options={[{ value: "open", label: t("alarms.open") }, { value: "all", label: t("alarms.all") }]} choose={set_show} />;
   const done = (): void => {
     set_change(undefined);
     found.refresh();
     silences.refresh();
-    rules.refresh();
   };
   return (
     <Page title={t("nav.alarms")} lead={t("alarms.lead")} actions={tools} commands={{ cli: "shardline alarm list", sql: "SELECT * FROM shardline.alarms", http: { method: "GET", path: "/alarms" } }}>
       {found.error && !found.data ? <Problem error={found.error} /> : null}
       {found.data ? <Card><Open alarms={found.data.items} ask={set_change} /></Card> : found.error ? null : <Loading />}
       {silences.data && silences.data.items.length > 0 ? <Silences silences={silences.data.items} ask={set_change} /> : null}
-      {rules.data ? <Rules rules={rules.data.items} ask={set_change} /> : null}
+      <AlarmRules />
       <Receivers ask={set_change} changing={change !== undefined} />
       {change ? <ChangeDrawer change={change} close={done} /> : null}
     </Page>
@@ -46,11 +45,17 @@ export function Alarms(): JSX.Element {
 
 interface Asking { ask: (change: Change) => void }
 
+/** Returns the page that explains an alarm: that of its digest, if it has one. */
+function page_of(alarm: Alarm): string {
+  const digest = /^digest (\w+)$/.exec(alarm.subject)?.[1];
+  return digest ? link("sql", "digest", digest) : link(alarm.page || "overview");
+}
+
 function Open({ alarms, ask }: Asking & { alarms: readonly Alarm[] }): JSX.Element {
   const blocked = may("operate") ? undefined : t("may.operate");
   const columns: Column<Alarm>[] = [
     { key: "level", label: t("inspection.level"), cell: (one) => (one.resolved_unix_s === null ? <LevelBadge level={one.level} /> : <Badge tone="ok">{t("alarms.over")}</Badge>), by: (one) => one.level },
-    { key: "what", label: t("inspection.what"), cell: (one) => <div><a href={link(one.page || "overview")}><b>{one.title}</b></a><div class="muted small">{one.advice}</div></div>, by: (one) => one.title ?? one.rule },
+    { key: "what", label: t("inspection.what"), cell: (one) => <div><a href={page_of(one)}><b>{one.title}</b></a><div class="muted small">{one.advice}</div></div>, by: (one) => one.title ?? one.rule },
     { key: "where", label: t("inspection.where"), cell: (one) => <div>{one.subject}<div class="mono small muted">{one.evidence}</div></div>, by: (one) => one.subject },
     { key: "since", label: t("alarms.since"), cell: (one) => <span class="number nowrap">{moment(one.raised_unix_s)}</span>, by: (one) => one.raised_unix_s },
     { key: "owner", label: t("alarms.owner"), cell: (one) => (one.silenced ? <Badge tone="quiet">{t("alarms.silenced")}</Badge> : one.owner ?? <span class="muted">–</span>), by: (one) => one.owner ?? "" },
@@ -96,26 +101,4 @@ function Silences({ silences, ask }: Asking & { silences: readonly Silence[] }):
     { key: "do", label: "", shrink: true, cell: (one) => <Button slim label={t("alarms.unsilence")} blocked={may("operate") ? undefined : t("may.operate")} onClick={() => ask(end(one))} /> },
   ];
   return <Card title={t("alarms.silences")}><Grid caption={t("alarms.silences")} columns={columns} rows={silences} id={(one) => one.id} /></Card>;
-}
-
-function Rules({ rules, ask }: Asking & { rules: readonly AlarmRule[] }): JSX.Element {
-  const turn = (rule: AlarmRule): Change => {
-    const body = { enabled: !rule.enabled };
-    const path = `/alarm-rules/${rule.id}:set`;
-    return {
-      title: t(rule.enabled ? "alarms.rule.off.title" : "alarms.rule.on.title", { title: rule.title }), button: t(rule.enabled ? "alarms.rule.off" : "alarms.rule.on"),
-      effects: [t(rule.enabled ? "alarms.rule.off.effect" : "alarms.rule.on.effect")],
-      commands: { cli: `shardline alarm rule set ${rule.id} --enabled ${String(!rule.enabled)}`, http: { method: "POST", path, body } },
-      run: () => post(path, body),
-    };
-  };
-  const columns: Column<AlarmRule>[] = [
-    { key: "level", label: t("inspection.level"), cell: (one) => <LevelBadge level={one.level} />, by: (one) => one.level },
-    { key: "what", label: t("inspection.what"), cell: (one) => <div><b>{one.title}</b><div class="mono small muted">{one.id}</div></div>, by: (one) => one.title },
-    { key: "limit", label: t("alarms.rule.limit"), end: true, cell: (one) => (one.limit === 0 ? <span class="muted">–</span> : `${number(one.limit)} ${one.unit}`), by: (one) => one.limit },
-    { key: "for", label: t("alarms.rule.for"), end: true, cell: (one) => `${number(one.for_s)} s`, by: (one) => one.for_s },
-    { key: "state", label: t("table.state"), cell: (one) => (one.enabled ? <Badge tone="ok">{t("alarms.rule.is_on")}</Badge> : <Badge tone="quiet" icon="stop">{t("alarms.rule.is_off")}</Badge>), by: (one) => Number(one.enabled) },
-    { key: "do", label: "", shrink: true, cell: (one) => <Button slim label={t(one.enabled ? "alarms.rule.off" : "alarms.rule.on")} blocked={may("change") ? undefined : t("may.change")} onClick={() => ask(turn(one))} /> },
-  ];
-  return <Card title={t("alarms.rules")} note={<>{t("alarms.rules.note")} <code>shardline alarm rule set</code></>}><Grid caption={t("alarms.rules")} columns={columns} rows={rules} id={(one) => one.id} /></Card>;
 }

@@ -7,14 +7,19 @@ import { useResource } from "../state/resource";
 import { known, moment, number, t } from "../text";
 import { Badge, Button, Card, Empty, Loading, Notice, Problem, type Tone } from "../ui/basics";
 import { Drawer } from "../ui/drawer";
+import { useFilters } from "../ui/filters";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
 
 const EVERY_MS = 5_000;
+const ENTRIES_MAX = 1_000;
 const PHASES: Record<string, Tone> = { asked: "info", done: "ok", refused: "bad" };
 
 export function Audit(): JSX.Element {
-  const found = useResource<Listing<AuditEntry>>("/audit?limit=200", EVERY_MS);
+  const found = useResource<Listing<AuditEntry>>(`/audit?limit=${ENTRIES_MAX}`, EVERY_MS);
+  const { values, bar } = useFilters({ user: t("user"), operation: t("audit.operation"), target: t("audit.target") });
+  const matches = (one: AuditEntry): boolean => one.unix_s >= Number(values["since"] ?? "")
+    && (["user", "operation", "target"] as const).every((name) => one[name].toLowerCase().includes((values[name] ?? "").trim().toLowerCase()));
   const check = useResource<AuditCheck>(has("/audit:verify") ? "/audit:verify" : null, 0);
   const [open, set_open] = useState<AuditEntry>();
   const columns: Column<AuditEntry>[] = [
@@ -34,8 +39,8 @@ export function Audit(): JSX.Element {
         : <Notice tone="bad" role="alert"><b>{t("audit.broken", { seq: check.data.broken_at ?? 0 })}</b></Notice>) : null}
       {found.error && !found.data ? <Problem error={found.error} /> : null}
       {!found.data ? found.error ? null : <Loading /> : (
-        <Card><Grid caption={t("nav.audit")} columns={columns} rows={found.data.items} id={(one) => one.seq} sorted={{ key: "seq", down: true }}
-          empty={<Empty icon="audit" title={t("audit.none")}>{t("audit.none.hint")}</Empty>} /></Card>
+        <Card title={t("sql_audit.entries")} note={t("audit.latest", { n: number(ENTRIES_MAX) })}>{bar}<Grid caption={t("nav.audit")} columns={columns} rows={found.data.items.filter(matches)} id={(one) => one.seq} sorted={{ key: "seq", down: true }}
+          empty={found.data.items.length > 0 ? <Empty icon="search" title={t("filter.none")} /> : <Empty icon="audit" title={t("audit.none")}>{t("audit.none.hint")}</Empty>} /></Card>
       )}
       {open ? <Entry entry={open} close={() => set_open(undefined)} /> : null}
     </Page>

@@ -4,11 +4,14 @@ import { useState } from "preact/hooks";
 import { may, post } from "../api/client";
 import type { Backup, BackupArchive, BackupSchedule, Listing } from "../api/types";
 import { useResource } from "../state/resource";
+import { useWork } from "../state/work";
 import { bytes, known, millis, moment, number, seconds, t } from "../text";
 import { Badge, Button, Card, Empty, Loading, Meter, Notice, Problem, type Tone } from "../ui/basics";
 import { ChangeDrawer, type Change } from "../ui/drawer";
+import { FormDrawer, type Form } from "../ui/form";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
+import { recovery_form, restore_form, Restores } from "./restores";
 
 const EVERY_MS = 2_000;
 const TONES: Record<string, Tone> = { complete: "ok", passed: "ok", running: "info", failed: "bad", interrupted: "bad" };
@@ -78,13 +81,8 @@ function end_archive(): Change {
   };
 }
 
-/** Formats a Unix time as the CLI expects it: `YYYY-MM-DD HH:MM:SS` in UTC. */
-function utc(unix_s: number): string {
-  return new Date(unix_s * 1_000).toISOString().slice(0, 19).replace("T", " ");
-}
-
-/** Shows the point-in-time recovery window and the command that creates a backup from it. */
-function Archive({ ask, blocked }: { ask: (change: Change) => void; blocked: string | undefined }): JSX.Element | null {
+/** Shows the point-in-time recovery window. */
+function Archive({ ask, fill, blocked }: { ask: (change: Change) => void; fill: (form: Form) => void; blocked: string | undefined }): JSX.Element | null {
   const archive = useResource<BackupArchive>("/backup-archive", EVERY_MS).data;
   if (!archive) return null;
   if (!archive.settings) {
@@ -100,7 +98,7 @@ function Archive({ ask, blocked }: { ask: (change: Change) => void; blocked: str
         {last === null ? null : t("archive.moments", { first: moment(first), last: moment(last), size: bytes(archive.bytes) })}
       </p>
       {trouble ? <Notice tone="bad">{trouble}</Notice> : null}
-      {last === null ? null : <p class="muted">{t("archive.back")} <code>shardline backup create --at "{utc(last)}"</code></p>}
+      {last === null ? null : <p class="after"><Button label={t("restore.point")} blocked={blocked} onClick={() => fill(recovery_form(last))} /></p>}
     </Card>
   );
 }
@@ -130,6 +128,9 @@ function Schedules({ ask, blocked }: { ask: (change: Change) => void; blocked: s
 export function Backups(): JSX.Element {
   const found = useResource<Listing<Backup>>("/backups", EVERY_MS);
   const [change, set_change] = useState<Change>();
+  const [form, set_form] = useState<Form>();
+  const planning = useWork();
+  const restore = (backup: Backup): void => void planning.run(async () => set_form(await restore_form(backup)));
   const all = found.data?.items;
   const blocked = may("change") ? undefined : t("may.change");
   const take = <Button kind="primary" icon="plus" label={t("backups.create")} blocked={blocked} onClick={() => set_change(create())} />;
@@ -141,11 +142,12 @@ export function Backups(): JSX.Element {
     { key: "rows", label: t("table.rows"), end: true, cell: (one) => number(one.rows), by: (one) => one.rows },
     { key: "size", label: t("table.size"), end: true, cell: (one) => bytes(one.bytes), by: (one) => one.bytes },
     { key: "checked", label: t("backups.checked"), cell: (one) => <Checked backup={one} /> },
-    { key: "do", label: "", shrink: true, cell: (one) => <Verbs backup={one} ask={set_change} /> },
+    { key: "do", label: "", shrink: true, cell: (one) => <Verbs backup={one} ask={set_change} restore={restore} /> },
   ];
   return (
     <Page title={t("nav.backups")} lead={t("backups.lead")} actions={take}
       commands={{ cli: "shardline backup list", http: { method: "GET", path: "/backups" } }}>
+      {planning.error ? <Problem error={planning.error} /> : null}
       {found.error && !all ? <Problem error={found.error} /> : null}
       {!all ? found.error ? null : <Loading /> : (
         <Card>
@@ -153,9 +155,10 @@ export function Backups(): JSX.Element {
             empty={<Empty icon="backups" title={t("backups.none")} action={take}>{t("backups.none.hint")}</Empty>} />
         </Card>
       )}
+      <Restores />
       <Schedules ask={set_change} blocked={blocked} />
-      <Archive ask={set_change} blocked={blocked} />
-      {all && all.length > 0 ? <Notice tone="info">{t("backups.restore.hint")} <code>shardline restore plan {all[0]!.id}</code></Notice> : null}
+      <Archive ask={set_change} fill={set_form} blocked={blocked} />
+      {form ? <FormDrawer form={form} close={() => { set_form(undefined); found.refresh(); }} /> : null}
       {change ? <ChangeDrawer change={change} close={() => { set_change(undefined); found.refresh(); }} /> : null}
     </Page>
   );
@@ -186,13 +189,14 @@ function Checked({ backup }: { backup: Backup }): JSX.Element {
   );
 }
 
-function Verbs({ backup, ask }: { backup: Backup; ask: (change: Change) => void }): JSX.Element {
+function Verbs({ backup, ask, restore }: { backup: Backup; ask: (change: Change) => void; restore: (backup: Backup) => void }): JSX.Element {
   const busy = backup.progress || backup.state === "running" ? t("backups.busy") : undefined;
   const incomplete = backup.state === "complete" ? undefined : t("backups.incomplete");
   const checking = may("operate") ? (busy ?? incomplete) : t("may.operate");
   const removing = may("change") ? busy : t("may.change");
   return (
     <span class="row">
+      <Button slim label={t("restore")} blocked={removing ?? incomplete} onClick={() => restore(backup)} />
       <Button slim label={t("backups.verify")} blocked={checking} onClick={() => ask(verify(backup.id, false))} />
       <Button slim label={t("backups.prove")} blocked={checking ?? (backup.encrypted ? t("backups.sealed") : undefined)} onClick={() => ask(verify(backup.id, true))} />
       <Button slim kind="danger" label={t("remove.button")} blocked={removing} onClick={() => ask(remove(backup.id))} />

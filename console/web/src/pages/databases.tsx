@@ -10,11 +10,14 @@ import { Page } from "../ui/page";
 import { HeatCard } from "./heat";
 import { KeyCard } from "./keys";
 import { RecycleBin } from "./recycle_bin";
+import { StructureCards } from "./structure";
 
 const EVERY_MS = 10_000;
 /** Skew thresholds (largest shard / average) for the warning and error badges. */
 const SKEW_NOTED = 1.25;
 const SKEW_HIGH = 2;
+/** In a table with fewer rows, skew does not matter. */
+const SKEW_ROWS_MIN = 10_000;
 const COLOURS = 6;
 
 const path_of = (database: string): string => `/databases/${encodeURIComponent(database)}`;
@@ -24,16 +27,16 @@ export function Databases(): JSX.Element {
   return (
     <Page title={t("nav.databases")} lead={t("databases.lead")} commands={{ cli: "shardline database list", sql: "SHOW DATABASES", http: { method: "GET", path: "/databases" } }}>
       {found.error && !found.data ? <Problem error={found.error} /> : null}
+      <RecycleBin />
       {!found.data ? found.error ? null : <Loading /> : found.data.items.length === 0 ? (
         <Card><Empty icon="databases" title={t("databases.none")}>{t("databases.none.hint")} <code>CREATE DATABASE shop;</code></Empty></Card>
       ) : found.data.items.map((one) => <Tables key={one.name} database={one} />)}
-      <RecycleBin />
     </Page>
   );
 }
 
-function Skew({ skew }: { skew: number | null }): JSX.Element {
-  if (skew === null) return <span class="muted">–</span>;
+function Skew({ table: { skew, rows } }: { table: Table }): JSX.Element {
+  if (skew === null || (rows ?? 0) < SKEW_ROWS_MIN) return <span class="muted">–</span>;
   const tone: Tone = skew >= SKEW_HIGH ? "bad" : skew >= SKEW_NOTED ? "warn" : "ok";
   return <Badge tone={tone}>{number(skew, 2)}</Badge>;
 }
@@ -67,7 +70,7 @@ function Tables({ database }: { database: Database }): JSX.Element {
     { key: "name", label: t("table"), cell: (one) => <a href={link("databases", one.database, one.name)}><b>{one.name}</b></a>, by: (one) => one.name },
     { key: "how", label: t("table.placement"), cell: how, by: (one) => `${one.kind} ${one.method ?? ""}` },
     { key: "spread", label: t("table.spread"), cell: (one) => <Spread parts={one.shards} kind={one.kind} /> },
-    { key: "skew", label: t("table.skew"), cell: (one) => <Skew skew={one.skew} />, by: (one) => one.skew ?? -1 },
+    { key: "skew", label: t("table.skew"), cell: (one) => <Skew table={one} />, by: (one) => one.skew ?? -1 },
     { key: "rows", label: t("table.rows"), end: true, cell: (one) => number(one.rows), by: (one) => one.rows ?? -1 },
     { key: "bytes", label: t("table.size"), end: true, cell: (one) => bytes(one.bytes), by: (one) => one.bytes ?? -1 },
   ];
@@ -102,6 +105,7 @@ export function TablePage({ database, name }: { database: string; name: string }
       commands={{ cli: `shardline table show ${database}.${name}`, sql: `SHOW CREATE TABLE ${database}.${name}`, http: { method: "GET", path } }}>
       {found.error && !table ? <Problem error={found.error} /> : null}
       {!table ? found.error ? null : <Loading /> : <TableBody table={table} />}
+      {table ? <StructureCards path={path} /> : null}
       {table?.kind === "sharded" ? <HeatCard path={path} /> : null}
       {table?.kind === "single" ? <KeyCard path={path} /> : null}
     </Page>
@@ -118,7 +122,7 @@ function TableBody({ table }: { table: Table }): JSX.Element {
   ];
   return (
     <>
-      {table.skew !== null && table.skew >= SKEW_NOTED ? (
+      {table.skew !== null && table.skew >= SKEW_NOTED && (table.rows ?? 0) >= SKEW_ROWS_MIN ? (
         <Notice tone="warn"><b>{t("table.uneven", { times: number(table.skew, 2) })}</b><div>{t("table.uneven.hint")} <a href={link("rebalance")}>{t("jobs.plan")}</a></div></Notice>
       ) : null}
       <section class="card">

@@ -12,7 +12,8 @@ const PROXY_HEIGHT = 58;
 const SHARD_TOP = 168;
 const HEAD_HEIGHT = 66;
 const SERVER_HEIGHT = 30;
-const COLUMNS_MAX = 6;
+/** With more columns, the boxes would be narrower than their text. */
+const COLUMNS_MAX = 4;
 
 interface PictureProps { shards: readonly Shard[]; proxies: readonly Proxy[] | undefined; servers: readonly Server[] | undefined; moves: readonly { from: string; to: string }[] }
 interface Place { x: number; y: number; width: number }
@@ -83,8 +84,8 @@ function Box({ shard, place, height, servers }: { shard: Shard; place: Place; he
     <g>
       <rect class={`box ${state}`} x={place.x} y={place.y} width={place.width} height={height} rx="10" />
       <circle class={`dot-${state}`} cx={place.x + 18} cy={place.y + 22} r="4" />
-      <text x={place.x + 30} y={place.y + 26}>{shard.name}{state === "ok" ? "" : ` · ${!shard.up ? t("state.down") : known("state", shard.state)}`}</text>
-      <text class="sub" x={place.x + 30} y={place.y + 46}>{t("topology.rows", { rows: number(shard.rows), size: bytes(shard.bytes) })}</text>
+      <text x={place.x + 30} y={place.y + 26}>{shard.name}{state === "ok" && shard.state !== "computing" ? "" : ` · ${!shard.up ? t("state.down") : known("state", shard.state)}`}</text>
+      <text class="sub" x={place.x + 30} y={place.y + 46}>{shard.state === "computing" ? t("topology.compute") : t("topology.rows", { rows: number(shard.rows), size: bytes(shard.bytes) })}</text>
       {servers.map((server, index) => {
         const y = place.y + HEAD_HEIGHT + index * SERVER_HEIGHT;
         return (

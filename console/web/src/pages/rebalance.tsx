@@ -11,38 +11,52 @@ import { Button, Card, Choices, Empty, Field, Figure, Input, Notice, Problem } f
 import { CommandList, type Commands } from "../ui/drawer";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
+import { quoted } from "../ui/shell";
 
-type Goal = "all" | "drain";
-type By = "slots" | "rows" | "bytes";
+type Goal = "all" | "drain" | "split" | "isolate";
+type By = "slots" | "rows" | "bytes" | "load";
 type Until = "moved" | "ready" | "finished";
-interface Wanted { goal: Goal; drain: string; by: By; tables: string }
+/** `key` and `to` are the key to split at or to isolate, and the shard that gets it. */
+interface Wanted { goal: Goal; drain: string; by: By; tables: string; key: string; to: string }
+
+function tables_of(wanted: Wanted): string[] {
+  return wanted.tables.split(/[\s,]+/).filter((one) => one !== "");
+}
+
+/** Returns the goal as options of the CLI; a flag has an empty value. */
+function options(wanted: Wanted): [string, string][] {
+  const { goal, by, key, to } = wanted;
+  const all: [string, string][] = goal === "all" ? [["all", ""]] : goal === "drain" ? [["drain", wanted.drain]] : [[goal, key]];
+  if (goal === "all" && by !== "slots") all.push(["by", by]);
+  if (has_key(wanted) && to !== "") all.push(["to", to]);
+  return [...all, ...tables_of(wanted).map((table): [string, string] => ["table", table])];
+}
+
+function has_key({ goal }: Wanted): boolean {
+  return goal === "split" || goal === "isolate";
+}
 
 function request(wanted: Wanted, mbps: string): Record<string, unknown> {
-  const tables = wanted.tables.split(/[\s,]+/).filter((one) => one !== "");
+  const tables = tables_of(wanted);
   return {
-    ...(wanted.goal === "all" ? { all: true, by: wanted.by } : { drain: wanted.drain }),
+    ...(wanted.goal === "all" ? { all: true, by: wanted.by } : wanted.goal === "drain" ? { drain: wanted.drain } : { [wanted.goal]: wanted.key, to: wanted.to === "" ? [] : [wanted.to] }),
     ...(tables.length > 0 ? { tables } : {}),
     ...(mbps === "" ? {} : { max_mbps: Number(mbps) }),
   };
 }
 
 function words(wanted: Wanted): string[] {
-  const tables = wanted.tables.split(/[\s,]+/).filter((one) => one !== "");
-  return [
-    ...(wanted.goal === "all" ? ["--all", ...(wanted.by === "slots" ? [] : ["--by", wanted.by])] : ["--drain", wanted.drain]),
-    ...tables.flatMap((table) => ["--table", table]),
-  ];
+  return options(wanted).flatMap(([name, value]) => (value === "" ? [`--${name}`] : [`--${name}`, quoted(value)]));
 }
 
 function sql_words(wanted: Wanted, until: Until): string {
-  const tables = wanted.tables.split(/[\s,]+/).filter((one) => one !== "");
-  const parts = [wanted.goal === "all" ? "all" : `drain=${wanted.drain}`, ...(wanted.goal === "all" && wanted.by !== "slots" ? [`by=${wanted.by}`] : []), ...tables.map((table) => `table=${table}`), ...(until === "moved" ? [] : [`until=${until}`])];
-  return parts.map((part) => `'${part}'`).join(", ");
+  const parts = [...options(wanted).map(([name, value]) => (value === "" ? name : `${name}=${value}`)), ...(until === "moved" ? [] : [`until=${until}`])];
+  return parts.map((part) => `'${part.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`).join(", ");
 }
 
 export function Rebalance(): JSX.Element {
   const shards = useShards();
-  const [wanted, set_wanted] = useState<Wanted>({ goal: "all", drain: "", by: "slots", tables: "" });
+  const [wanted, set_wanted] = useState<Wanted>({ goal: "all", drain: "", by: "slots", tables: "", key: "", to: "" });
   const [made, set_made] = useState<{ value: Plan; text: string }>();
   const [mbps, set_mbps] = useState("");
   const [window_text, set_window] = useState("");
@@ -62,7 +76,8 @@ export function Rebalance(): JSX.Element {
   const same: Commands = plan
     ? { cli: `shardline rebalance start ${flags}`, sql: mbps === "" && window_text === "" ? `CALL shardline.rebalance_start(${sql_words(wanted, until)})` : undefined, http: { method: "POST", path: "/rebalances", body: { goal: request(wanted, mbps), until, throttle } } }
     : { cli: `shardline rebalance plan ${words(wanted).join(" ")}`, sql: `CALL shardline.rebalance_plan(${sql_words(wanted, "moved")})`, http: { method: "POST", path: "/rebalances:plan", body: request(wanted, mbps) } };
-  const blocked = !may("change") ? t("may.change") : wanted.goal === "drain" && wanted.drain === "" ? t("plan.which_shard") : undefined;
+  const blocked = !may("change") ? t("may.change") : wanted.goal === "drain" && wanted.drain === "" ? t("plan.which_shard")
+    : has_key(wanted) && (wanted.key === "" || tables_of(wanted).length !== 1) ? t("plan.which_key") : undefined;
   return (
     <Page title={t("plan.title")} lead={t("plan.lead")} above={<a href={link("jobs")}>{t("nav.jobs")}</a>}>
       <div class="main-side">
@@ -106,6 +121,8 @@ function Goals({ wanted, change, shards }: { wanted: Wanted; change: (part: Part
       <Choices legend={t("plan.goal")} name="goal" value={wanted.goal} choose={(goal) => change({ goal })} options={[
         { value: "all", label: t("plan.goal.all"), note: t("plan.goal.all.note") },
         { value: "drain", label: t("plan.goal.drain"), note: t("plan.goal.drain.note") },
+        { value: "split", label: t("plan.goal.split"), note: t("plan.goal.split.note") },
+        { value: "isolate", label: t("plan.goal.isolate"), note: t("plan.goal.isolate.note") },
       ]} />
       {wanted.goal === "all" ? (
         <Field id="plan-by" label={t("plan.by")} note={t("plan.by.note")}>
@@ -113,8 +130,19 @@ function Goals({ wanted, change, shards }: { wanted: Wanted; change: (part: Part
             <option value="slots">{t("plan.by.slots")}</option>
             <option value="rows">{t("plan.by.rows")}</option>
             <option value="bytes">{t("plan.by.bytes")}</option>
+            <option value="load">{t("plan.by.load")}</option>
           </select>
         </Field>
+      ) : has_key(wanted) ? (
+        <>
+          <Field id="plan-key" label={t("plan.key")}><Input id="plan-key" value={wanted.key} onInput={(key) => change({ key })} /></Field>
+          <Field id="plan-to" label={t("plan.to")}>
+            <select id="plan-to" class="input" value={wanted.to} onChange={(event) => change({ to: event.currentTarget.value })}>
+              <option value="">{t("plan.choose")}</option>
+              {shards.filter((shard) => shard.state === "serving").map((shard) => <option key={shard.id} value={shard.name}>{shard.name}</option>)}
+            </select>
+          </Field>
+        </>
       ) : (
         <Field id="plan-drain" label={t("plan.drain")}>
           <select id="plan-drain" class="input" value={wanted.drain} onChange={(event) => change({ drain: event.currentTarget.value })}>

@@ -24,7 +24,7 @@ export function RecycleBin(): JSX.Element | null {
     { key: "dropped", label: t("bin.dropped"), cell: (one) => moment(one.dropped_unix_s), by: (one) => one.dropped_unix_s },
     { key: "expires", label: t("bin.expires"), cell: (one) => moment(one.expires_unix_s) },
     { key: "bytes", label: t("table.size"), end: true, cell: (one) => bytes(one.bytes), by: (one) => one.bytes },
-    { key: "verbs", label: "", end: true, cell: (one) => <Verbs entry={one} ask={set_change} /> },
+    { key: "verbs", label: "", shrink: true, cell: (one) => <Verbs entry={one} ask={set_change} /> },
   ];
   return (
     <Card title={t("bin.title")} note={t("bin.note", { hours: bin.data.keep_hours })}>

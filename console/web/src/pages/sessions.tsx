@@ -9,6 +9,7 @@ import { Badge, Button, Card, Empty, Loading, Notice, Problem, Segments } from "
 import { ChangeDrawer, type Change } from "../ui/drawer";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
+import { Statement } from "./statement";
 
 const EVERY_MS = 2_000;
 type Show = "all" | "busy";
@@ -27,7 +28,7 @@ export function Sessions(): JSX.Element {
     { key: "command", label: t("table.state"), cell: (one) => (one.command === "Sleep" ? <Badge tone="quiet">{t("session.idle")}</Badge> : <span title={`${one.command} ${one.state}`}><Badge tone="info" icon="play">{t("session.running")}</Badge></span>), by: (one) => one.command },
     { key: "time", label: t("session.for"), end: true, cell: (one) => millis(one.elapsed_ms), by: (one) => one.elapsed_ms },
     { key: "pinned", label: t("session.pinned"), cell: (one) => <span class={one.pinned_by ? "" : "muted"}>{one.pinned_by ?? "–"}</span>, by: (one) => one.pinned_by ?? "" },
-    { key: "statement", label: t("sql.statement"), cell: (one) => (one.statement === null ? <span class="muted">–</span> : <code class="statement" title={one.statement}>{one.statement}</code>) },
+    { key: "statement", label: t("sql.statement"), cell: (one) => (one.statement === null ? <span class="muted">–</span> : <Statement text={one.statement} digest={one.digest} />) },
     { key: "proxy", label: t("proxy"), end: true, cell: (one) => number(one.proxy), by: (one) => one.proxy },
     { key: "kill", label: "", shrink: true, cell: (one) => (
       <span class="row">
@@ -52,7 +53,7 @@ export function Sessions(): JSX.Element {
   );
 }
 
-function kill(session: SqlSession, query_only: boolean): Change {
+export function kill(session: SqlSession, query_only: boolean): Change {
   const id = session.id;
   return {
     title: query_only ? t("kill.query.title", { id }) : t("kill.session.title", { id }),

@@ -9,8 +9,11 @@ import { go, link } from "../state/route";
 import { bytes, number, t } from "../text";
 import { Button, Card, Figure, Loading, Notice, Problem } from "../ui/basics";
 import { ChangeDrawer, type Change } from "../ui/drawer";
+import { FormDrawer, type Form } from "../ui/form";
 import { Page } from "../ui/page";
 import { Healing } from "./healing";
+import { LoadCharts } from "./monitoring";
+import { add_replica, remove_replica } from "./replicas";
 import { ShardState } from "./shard_state";
 import { ServerTable } from "./topology";
 
@@ -23,6 +26,15 @@ export function ShardPage({ name }: { name: string }): JSX.Element {
   const [change, set_change] = useState<Change>();
   const found = shard.data;
   const own = servers.data?.items.filter((one) => one.shard === name);
+  const [form, set_form] = useState<Form>();
+  const replicas = own?.filter((one) => one.role !== "primary") ?? [];
+  const blocked = may("change") ? undefined : t("may.change");
+  const replica_actions = (
+    <>
+      <Button slim icon="plus" label={t("replicas.add")} blocked={blocked} onClick={() => set_form(add_replica(name))} />
+      {replicas.length > 0 ? <Button slim kind="danger" label={t("replicas.remove")} blocked={blocked} onClick={() => set_form(remove_replica(name, replicas))} /> : null}
+    </>
+  );
   return (
     <Page title={name} above={<a href={link("topology")}>{t("nav.topology")}</a>} beside={found ? <ShardState shard={found} /> : null}
       actions={found ? <Verbs shard={found} path={path} ask={set_change} /> : null}
@@ -47,10 +59,12 @@ export function ShardPage({ name }: { name: string }): JSX.Element {
               <dt>{t("shard.single_tables")}</dt><dd>{found.single_tables.join(", ") || "–"}</dd>
             </dl>
           </Card>
-          {own ? <ServerTable servers={own} ask={has("/supervisor/journal") && own.length > 1 ? set_change : undefined} /> : null}
+          {own ? <ServerTable servers={own} tools={replica_actions} ask={has("/supervisor/journal") && own.length > 1 ? set_change : undefined} /> : null}
           {has("/supervisor/journal") && own && own.length > 1 ? <Healing shard={name} /> : null}
+          <LoadCharts shard={name} />
         </>
       )}
+      {form ? <FormDrawer form={form} close={() => { set_form(undefined); servers.refresh(); }} /> : null}
       {change ? <ChangeDrawer change={change} close={() => { set_change(undefined); shard.refresh(); servers.refresh(); }} /> : null}
     </Page>
   );

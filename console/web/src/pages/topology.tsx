@@ -81,7 +81,7 @@ function ShardTable({ shards }: { shards: readonly Shard[] }): JSX.Element {
   return <Card title={t("nav.shards")} note={t("overview.shards.note")}><Grid caption={t("nav.shards")} columns={columns} rows={shards} id={(one) => one.id} sorted={{ key: "name", down: false }} /></Card>;
 }
 
-export function ServerTable({ servers, ask }: { servers: readonly Server[]; ask?: ((change: Change) => void) | undefined }): JSX.Element {
+export function ServerTable({ servers, ask, tools }: { servers: readonly Server[]; tools?: JSX.Element; ask?: ((change: Change) => void) | undefined }): JSX.Element {
   const columns: Column<Server>[] = [
     { key: "shard", label: t("shard"), cell: (one) => <a href={link("topology", one.shard)}>{one.shard}</a>, by: (one) => one.shard },
     { key: "role", label: t("table.role"), cell: (one) => known("role", one.role), by: (one) => one.role },
@@ -91,9 +91,9 @@ export function ServerTable({ servers, ask }: { servers: readonly Server[]; ask?
     { key: "lag", label: t("table.lag"), end: true, cell: (one) => (one.role === "primary" ? <span class="muted">–</span> : millis(one.lag_ms)), by: (one) => one.lag_ms ?? -1 },
     { key: "connections", label: t("table.connections"), end: true, cell: (one) => (one.connections === null ? "–" : `${number(one.connections)} / ${number(one.connections_max)}`), by: (one) => one.connections ?? -1 },
     { key: "uptime", label: t("table.up_since"), end: true, cell: (one) => seconds(one.uptime_s), by: (one) => one.uptime_s ?? -1 },
-    ...(ask ? [{ key: "verbs", label: "", end: true, cell: (one: Server) => <SwitchOver server={one} ask={ask} /> }] : []),
+    ...(ask ? [{ key: "verbs", label: "", shrink: true, cell: (one: Server) => <SwitchOver server={one} ask={ask} /> }] : []),
   ];
-  return <Card title={t("topology.servers")}><Grid caption={t("topology.servers")} columns={columns} rows={servers} id={(one) => `${one.shard} ${one.address}`} sorted={{ key: "shard", down: false }} /></Card>;
+  return <Card title={t("topology.servers")} tools={tools}><Grid caption={t("topology.servers")} columns={columns} rows={servers} id={(one) => `${one.shard} ${one.address}`} sorted={{ key: "shard", down: false }} /></Card>;
 }
 
 function ProxyTable({ proxies }: { proxies: readonly Proxy[] }): JSX.Element {

@@ -1,12 +1,14 @@
 // The Upgrade page: versions per host, and the upgrade and rollback commands.
 import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { may, post } from "../api/client";
 import { has } from "../api/provided";
 import type { Listing, Proxy, Server } from "../api/types";
 import { useCluster } from "../state/cluster";
 import { useResource } from "../state/resource";
 import { t } from "../text";
-import { Badge, Card, Loading, Notice, Problem } from "../ui/basics";
-import { CommandList } from "../ui/drawer";
+import { Badge, Button, Card, Loading, Notice, Problem } from "../ui/basics";
+import { ChangeDrawer, CommandList, type Change } from "../ui/drawer";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
 
@@ -27,7 +29,16 @@ function hosts(proxies: readonly Proxy[], servers: readonly Server[]): Host[] {
   }));
 }
 
+function finalize(cluster: string, version: number): Change {
+  return {
+    title: t("upgrade.finalize"), button: t("upgrade.finalize"), danger: true, confirm: cluster,
+    effects: [t("upgrade.finalize.effect", { version })],
+    commands: { cli: "shardline cluster finalize", http: { method: "POST", path: "/cluster:finalize" } }, run: () => post("/cluster:finalize"),
+  };
+}
+
 export function Upgrade(): JSX.Element {
+  const [change, set_change] = useState<Change>();
   const cluster = useCluster();
   const proxies = useResource<Listing<Proxy>>("/proxies", EVERY_MS);
   const servers = useResource<Listing<Server>>(has("/servers") ? "/servers" : null, EVERY_MS);
@@ -38,8 +49,11 @@ export function Upgrade(): JSX.Element {
     { key: "proxies", label: "Shardline", cell: (one) => (one.proxies.length > 0 ? one.proxies.map((version) => <Badge key={version} tone={running.length > 1 ? "warn" : "ok"}>{version}</Badge>) : <span class="muted">–</span>) },
     { key: "servers", label: t("topology.servers"), cell: (one) => one.servers.join(", ") || "–" },
   ];
+  const actions = cluster && cluster.cluster_version.active < cluster.cluster_version.supported ? (
+    <Button kind="primary" label={t("upgrade.finalize")} blocked={may("change") ? undefined : t("may.change")} onClick={() => set_change(finalize(cluster.name, cluster.cluster_version.supported))} />
+  ) : null;
   return (
-    <Page title={t("nav.upgrade")} lead={t("upgrade.lead")} commands={{ cli: "shardline cluster proxies", http: { method: "GET", path: "/proxies" } }}>
+    <Page title={t("nav.upgrade")} lead={t("upgrade.lead")} actions={actions} commands={{ cli: "shardline cluster proxies", http: { method: "GET", path: "/proxies" } }}>
       {proxies.error && !proxies.data ? <Problem error={proxies.error} /> : null}
       {!proxies.data ? proxies.error ? null : <Loading /> : (
         <>
@@ -55,6 +69,7 @@ export function Upgrade(): JSX.Element {
           </Card>
         </>
       )}
+      {change ? <ChangeDrawer change={change} close={() => set_change(undefined)} /> : null}
     </Page>
   );
 }

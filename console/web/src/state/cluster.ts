@@ -46,7 +46,7 @@ export function health(cluster: Cluster | undefined, shards: readonly Shard[] | 
   return { level, sentence, reasons };
 }
 
-/** Formats a health reason. Its text is English, so other languages get a translated prefix. */
+/** Formats a health reason. In Chinese it gets its kind as a prefix, as part of it may be English. */
 function reason_text(reason: Reason): Why {
   const kind = known("reason", reason.code);
   const text = language.get() === "en" || kind === reason.code ? reason.text : `${kind}：${reason.text}`;

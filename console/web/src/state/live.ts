@@ -4,6 +4,7 @@ import { get, text } from "../api/client";
 import { has } from "../api/provided";
 import type { Cluster, Job, Point, Series, Slow } from "../api/types";
 import { Exposition, difference } from "./exposition";
+import { language } from "./preferences";
 import { Store } from "./store";
 
 const POINTS_MAX = 600;
@@ -47,7 +48,7 @@ function follow_events(): () => void {
     (series) => points.set(series.points.slice(-POINTS_MAX)),
     () => {},
   );
-  const source = new EventSource("/api/v1/events");
+  const source = new EventSource(`/api/v1/events?lang=${language.get()}`);
   const on = <T>(name: string, use: (value: T) => void): void =>
     source.addEventListener(name, (event) => use(JSON.parse((event as MessageEvent<string>).data) as T));
   on<Point>("metrics", add_point);

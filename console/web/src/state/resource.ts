@@ -1,6 +1,8 @@
 // A hook that fetches an API resource and polls it while the page is visible.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, get } from "../api/client";
+import { language } from "./preferences";
+import { useStore } from "./store";
 
 export interface Resource<T> {
   data: T | undefined;
@@ -30,6 +32,7 @@ export function forget_all(): void {
 /** Fetches `path` (unless null) and polls every `every_ms` (0: never) while the tab is visible. */
 export function useResource<T>(path: string | null, every_ms = 0): Resource<T> {
   const [, draw] = useState(0);
+  const messages_in = useStore(language);
   const error = useRef<ApiError | undefined>(undefined);
   const again = useRef<() => void>(() => {});
   useEffect(() => {
@@ -67,7 +70,7 @@ export function useResource<T>(path: string | null, every_ms = 0): Resource<T> {
       window.clearTimeout(timer);
       document.removeEventListener("visibilitychange", seen);
     };
-  }, [path, every_ms]);
+  }, [path, every_ms, messages_in]);
   const found = path === null ? undefined : kept.get(path);
   return { data: found?.data as T | undefined, error: error.current, at: found?.at ?? 0, refresh: () => again.current() };
 }

@@ -155,7 +155,7 @@ interface InputProps {
 export function Input({ id, value, onInput, type = "text", placeholder, autocomplete = "off", noted = false, required = false, inputmode, filter = false }: InputProps): JSX.Element {
   return (
     <input id={id} class={filter ? "input filter" : "input"} type={type} value={value} placeholder={placeholder} autocomplete={autocomplete} required={required}
-      inputMode={inputmode} spellcheck={false} aria-describedby={noted ? `${id}-note` : undefined}
+      inputMode={inputmode} step={type === "datetime-local" ? 1 : undefined} spellcheck={false} aria-describedby={noted ? `${id}-note` : undefined}
       onInput={(event) => onInput(event.currentTarget.value)} />
   );
 }

@@ -94,7 +94,10 @@ export interface Change {
   after?: () => void;
 }
 
-export function ChangeDrawer({ change, close }: { change: Change; close: () => void }): JSX.Element {
+/** `children` are fields above the effects; `blocked` is why they do not allow the change yet. */
+interface ChangeProps { change: Change; close: () => void; children?: ComponentChildren; blocked?: string | undefined }
+
+export function ChangeDrawer({ change, close, children, blocked }: ChangeProps): JSX.Element {
   const [busy, set_busy] = useState(false);
   const [error, set_error] = useState<ApiError>();
   const [typed, set_typed] = useState("");
@@ -116,11 +119,12 @@ export function ChangeDrawer({ change, close }: { change: Change; close: () => v
     <>
       <Button label={t("action.back")} onClick={close} />
       <Button kind={change.danger ? "danger primary" : "primary"} label={change.button} busy={busy}
-        blocked={ready ? undefined : t("change.type_first", { word: change.confirm ?? "" })} onClick={() => void run()} />
+        blocked={blocked ?? (ready ? undefined : t("change.type_first", { word: change.confirm ?? "" }))} onClick={() => void run()} />
     </>
   );
   return (
     <Drawer title={change.title} close={close} foot={foot}>
+      {children}
       <div>
         <h3>{t("change.effects")}</h3>
         <ul class="bullets">{change.effects.map((effect) => <li key={effect}>{effect}</li>)}</ul>

@@ -21,12 +21,31 @@ interface LinesProps {
   least?: number;
   /** Message shown while there are fewer than 2 points. */
   waiting: string;
+  /** Times that get a dashed vertical line. */
+  marks?: readonly number[];
+  /** Whether to connect points across missing values, for lines that are sampled at different times. */
+  joined?: boolean;
 }
 
 const TABLE_ROWS_MAX = 60;
 
 function colour(name: string): string {
   return getComputedStyle(document.documentElement).getPropertyValue(name).trim();
+}
+
+function draw_marks({ ctx, bbox, valToPos }: uPlot, marks: readonly number[]): void {
+  ctx.save();
+  ctx.strokeStyle = colour("--muted");
+  ctx.globalAlpha = 0.5;
+  ctx.lineWidth = devicePixelRatio;
+  ctx.setLineDash([4 * devicePixelRatio, 3 * devicePixelRatio]);
+  ctx.beginPath();
+  for (const x of marks.map((mark) => valToPos(mark, "x", true)).filter((one) => one >= bbox.left && one <= bbox.left + bbox.width)) {
+    ctx.moveTo(x, bbox.top);
+    ctx.lineTo(x, bbox.top + bbox.height);
+  }
+  ctx.stroke();
+  ctx.restore();
 }
 
 function options(props: LinesProps, width: number, point_at: (index: number | null) => void): uPlot.Options {
@@ -44,10 +63,10 @@ function options(props: LinesProps, width: number, point_at: (index: number | nu
       {},
       ...lines.map((line): uPlot.Series => {
         const stroke = colour(`--c-${line.colour}`);
-        return { label: line.label, stroke, width: 1.75, points: { show: false }, spanGaps: false, ...(fill ? { fill: `${stroke}1f` } : {}) };
+        return { label: line.label, stroke, width: 1.75, points: { show: false }, spanGaps: props.joined ?? false, ...(fill ? { fill: `${stroke}1f` } : {}) };
       }),
     ],
-    hooks: { setCursor: [(plot) => point_at(plot.cursor.idx ?? null)] },
+    hooks: { setCursor: [(plot) => point_at(plot.cursor.idx ?? null)], draw: [(plot) => draw_marks(plot, props.marks ?? [])] },
   };
 }
 
@@ -60,7 +79,7 @@ export function Lines(props: LinesProps): JSX.Element {
   const theme = useStore(shown_theme);
   const language = useLanguage();
   const drawn = times.length > 1 && !as_table;
-  const shape = lines.map((line) => `${line.label}${line.colour}`).join();
+  const shape = lines.map((line) => `${line.label}${line.colour}`).join() + (props.marks ?? []).join();
   const data = (): uPlot.AlignedData => [[...times], ...lines.map((line) => [...line.values])] as uPlot.AlignedData;
 
   useEffect(() => {
@@ -81,12 +100,13 @@ export function Lines(props: LinesProps): JSX.Element {
   useEffect(() => plot.current?.setData(data()), [times, lines]);
 
   const index = at ?? times.length - 1;
+  const shown = (line: Line): number | null => (props.joined ? line.values.slice(0, index + 1).filter((one) => one !== null).at(-1) : line.values[index]) ?? null;
   const tools = <Button kind="plain" slim icon={as_table ? "chart" : "table"} icon_only pressed={as_table} label={t("chart.as_table", { title })} onClick={() => set_as_table(!as_table)} />;
   return (
     <Card title={title} note={note} tools={tools}>
       <div class="legend" aria-hidden="true">
         {lines.map((line) => (
-          <span key={line.label}><span class={`c-${line.colour}`}><i /></span>{line.label} <b>{format(line.values[index] ?? null)}</b></span>
+          <span key={line.label}><span class={`c-${line.colour}`}><i /></span>{line.label} <b>{format(shown(line))}</b></span>
         ))}
         {at !== null && times[at] !== undefined ? <span>{clock(times[at])}</span> : null}
       </div>
