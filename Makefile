@@ -57,6 +57,7 @@ test-clients: deps-clients clients
 	$(LINTED) tests/run.py clients
 
 test-console: deps-console console/web/node_modules/ready tests/console/node_modules/ready
+	.ci/dependencies integrations
 	$(LINTED) $(CARGO) test --locked --workspace --no-run --test system
 	cd tests/console && npm test --silent
 
@@ -93,6 +94,7 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (abou
 	$(BENCH) interference --results target/bench
 	$(BENCH) binlog --results target/bench
 	$(BENCH) import --results target/bench
+	$(BENCH) policies --results target/bench
 	$(BENCH) tpcc --results target/bench
 	$(BENCH) statements --results target/bench
 	$(BENCH) tpch --results target/bench
@@ -111,6 +113,7 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) interference --smoke
 	$(BENCH) binlog --smoke
 	$(BENCH) import --smoke
+	$(BENCH) policies --smoke
 	$(BENCH) tpcc --smoke
 	$(BENCH) statements --smoke
 	$(BENCH) tpch --smoke

@@ -8,6 +8,7 @@ pub mod import;
 pub mod macro_run;
 pub mod moves;
 pub mod peers;
+pub mod policies;
 mod random;
 pub mod scaling;
 pub mod scatter;

@@ -42,6 +42,8 @@ enum Verb {
     Interference(transactions::interference::Args),
     /// Measure what the cluster binlog costs writing clients, and its lag
     Binlog(transactions::binlog::Args),
+    /// Measure what statement rules and the SQL audit cost a point select
+    Policies(shardline_benchmarks::policies::Args),
     /// Measure an import against `mariadb-dump | mariadb`
     Import(shardline_benchmarks::import::Args),
     /// Run TPC-C on three shards, one server, HAProxy, Spider and three servers without a proxy
@@ -72,6 +74,9 @@ fn main() -> ExitCode {
             transactions::interference::run(args).map(|()| ExitCode::SUCCESS)
         }
         Verb::Import(args) => shardline_benchmarks::import::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Policies(args) => {
+            shardline_benchmarks::policies::run(args).map(|()| ExitCode::SUCCESS)
+        }
         Verb::Binlog(args) => transactions::binlog::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpcc(args) => tpcc::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),

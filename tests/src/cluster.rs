@@ -108,6 +108,21 @@ impl Node {
         Ok(())
     }
 
+    /// Adds arguments, which apply from the next restart.
+    pub fn add_arguments(&mut self, arguments: impl IntoIterator<Item = OsString>) {
+        self.arguments.extend(arguments);
+    }
+
+    /// Stops the process, and starts it again under a program such as valgrind.
+    pub async fn restart_under(&mut self, program: &Path, options: &[&str]) -> Result<()> {
+        self.process.terminate(READY).await?;
+        let options = options.iter().map(OsString::from).chain([process::shardline()?.into()]);
+        let arguments = Vec::from_iter(options.chain(self.arguments.clone()));
+        self.process =
+            Process::start(&self.name, program, arguments, Vec::new(), &self.log).await?;
+        Ok(())
+    }
+
     /// Returns the port that the process listens on.
     pub fn port(&self) -> u16 {
         self.port.number()
