@@ -176,11 +176,12 @@ test("a nightly inspection is scheduled", async () => {
 test("an alarm rule is disabled and enabled again", async () => {
   await visit(tab.page, "alarms");
   const rule = tab.page.getByRole("row", { name: /job_failed/ });
-  for (const [now, then] of [["Disable", "Enable"], ["Enable", "Disable"]]) {
-    await rule.getByRole("button", { name: now }).click();
-    assert.ok((await drawer().innerText()).includes("shardline alarm rule set job_failed --enabled"));
-    await drawer().getByRole("button", { name: now }).click();
-    await rule.getByRole("button", { name: then }).waitFor();
+  for (const [enabled, state] of [[false, "Disabled"], [true, "Enabled"]]) {
+    await rule.getByRole("button", { name: "Edit" }).click();
+    await drawer().getByLabel("Enabled").setChecked(enabled);
+    await drawer().getByText(`shardline alarm rule set job_failed --enabled ${enabled}`).waitFor();
+    await drawer().getByRole("button", { name: "Save" }).click();
+    await rule.getByText(state).waitFor();
   }
   no_faults();
 });

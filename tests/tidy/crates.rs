@@ -63,7 +63,7 @@ const BASE: &str = "base model meta-client";
 const SERVICES: &str = "policy accounts governor audit wire binlog router mysql stats proxy rebalancer admin local config backup failover monitor";
 
 /// Third-party crates that only the listed crates may use.
-const ROOMS: [(&str, &[&str]); 8] = [
+const ROOMS: [(&str, &[&str]); 10] = [
     ("openraft", &["meta"]),
     ("redb", &["meta"]),
     ("sqlparser", &["syntax", "router"]),

@@ -1,10 +1,11 @@
 //! Slow statements, a digest's diagnosis, lock waits, load history and the support bundle.
 
-use super::{SOON, items, log_in, run, shop};
+use super::{SCHEMA, SOON, items, log_in, run, shop};
 use crate::operations::json;
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
-use shardline_tests::{sql, wait};
+use shardline_tests::{Cluster, ClusterConfig, sql, up::run_shardline, wait};
+use std::ffi::OsString;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_statements_add_up_and_survive_a_restart() -> Result<()> {
@@ -142,5 +143,53 @@ async fn a_lock_chain_across_shards_has_one_head() -> Result<()> {
     };
     tokio::try_join!(sql::run(&mut middle, &rest), sql::run(&mut last, &second), intervention)?;
     ensure!(sql::value(&mut last, "SELECT SUM(total) FROM orders").await? == "5003");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stuck_transaction_is_listed_and_resolved() -> Result<()> {
+    let mut cluster =
+        Cluster::start(ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() })
+            .await?;
+    let api = cluster.serve_api(0).await?;
+    sql::run(&mut cluster.connect(0).await?, &SCHEMA).await?;
+    cluster.proxies[0].process.terminate(SOON).await?;
+    cluster.proxies[0]
+        .restart_in(vec![("SHARDLINE_FAULTS".into(), "commit.before_decide=crash".into())])
+        .await?;
+    cluster.wait_proxy(0).await?;
+    ensure!(
+        cluster
+            .connect(0)
+            .await?
+            .query_drop("UPDATE shop.orders SET total = 2 WHERE id < 20")
+            .await
+            .is_err()
+    );
+    for shard in &cluster.shards {
+        shard
+            .connect()
+            .await?
+            .query_drop("UPDATE shop.orders SET total = 3 WHERE total = 2")
+            .await?;
+    }
+    cluster.proxies[0].restart().await?;
+    let command = async |line: &str| {
+        let output = run_shardline(line.split(' ').map(OsString::from).chain(api.clone())).await?;
+        ensure!(output.status.success(), "{line}: {output:?}");
+        Ok(serde_json::from_slice::<serde_json::Value>(&output.stdout)?)
+    };
+    let xid = wait::until("it is stuck", SOON, || async {
+        let all = command("txn list -o json").await?;
+        let stuck =
+            all["items"].as_array().and_then(|all| all.iter().find(|it| it["state"] == "stuck"));
+        Ok(stuck.and_then(|it| it["xid"].as_str()).with_context(|| all.to_string())?.to_owned())
+    })
+    .await?;
+    command(&format!("txn resolve {xid} restore --yes -o json")).await?;
+    ensure!(
+        sql::value(&mut cluster.connect(0).await?, "SELECT SUM(total) FROM shop.orders").await?
+            == "5000"
+    );
     Ok(())
 }

@@ -4,6 +4,7 @@ mod accounts;
 mod audit;
 mod diagnosis;
 mod export;
+mod messages;
 mod rules;
 
 use crate::operations::{ends_with, json};

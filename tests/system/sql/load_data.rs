@@ -183,6 +183,9 @@ async fn a_file_is_loaded_whole_or_not_at_all() -> Result<()> {
         ensure!(here.parse::<u64>()? > rows / 5, "{here} rows on one of three shards");
     }
 
+    offer(&mut client, "a heading\n1\t1\n3\t3\n");
+    let refused = client.query_drop("LOAD DATA LOCAL INFILE 'f' INTO TABLE l IGNORE 1 LINES").await;
+    ensure!(refused.as_ref().is_err_and(|it| it.to_string().contains("line 3")), "{refused:?}");
     offer(&mut client, "1\t1\n3\t3\n4\t4\n");
     ensure!(sql::error_of(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE l").await? == 1526);
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM l").await? == "0");
