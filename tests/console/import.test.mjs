@@ -54,7 +54,7 @@ test("a database is imported, rehearsed and cut over", async (context) => {
   await page.locator("button:not([aria-disabled])", { hasText: "Cut over" }).waitFor(STEP_MAX);
   assert.equal(await run(cluster, "UPDATE shop.orders SET total = 3; SELECT SUM(total) FROM shop.orders"), "297");
   await page.getByRole("row", { name: /Equal SELECT SUM/i }).waitFor(STEP_MAX);
-  await page.getByRole("row", { name: /Single-shard write UPDATE/i }).waitFor(STEP_MAX);
+  await page.getByRole("row", { name: /Cross-shard write UPDATE/i }).waitFor(STEP_MAX);
   await look("ready");
   await press("Cut over");
   await press("Cut over", page.getByRole("dialog"));
