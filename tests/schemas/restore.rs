@@ -8,7 +8,7 @@ use crate::{
     original::{Original, parse_rules},
 };
 use anyhow::{Context, Result, anyhow, ensure};
-use shardline_config::{clause, export::scalar};
+use shardline_config::{clause, notation::scalar};
 use shardline_model::{catalog::TableKind, sql::quote_identifier};
 use shardline_tests::{UpCluster, rows, sql, up::run_shardline};
 use std::{collections::BTreeMap, fs};

@@ -2,7 +2,7 @@
 //! in comments.
 
 use crate::advice::{Placement, TableAdvice};
-use shardline_config::{export::scalar, file::API_VERSION};
+use shardline_config::{file::API_VERSION, notation::scalar};
 
 /// The first line of every proposal.
 pub const YAML_HEAD: &str =

@@ -4,7 +4,7 @@
 use crate::{
     SharedSettings,
     file::API_VERSION,
-    notation::{address, lines},
+    notation::{address, lines, quoted, scalar},
     password_hash::PasswordHash,
     planner::implied_rules,
     records,
@@ -291,30 +291,4 @@ fn values(key: &[String]) -> Result<String, String> {
         [one] => one.clone(),
         several => format!("[{}]", several.join(", ")),
     })
-}
-
-/// Renders a YAML string, unquoted only if every YAML parser would read it as a string.
-pub fn scalar(text: &str) -> String {
-    const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
-    let inside = |byte: u8| byte.is_ascii_alphanumeric() || b"_-()".contains(&byte);
-    let plain = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
-        && text.bytes().all(inside)
-        && !WORDS.iter().any(|word| text.eq_ignore_ascii_case(word));
-    if plain { text.to_owned() } else { quoted(text) }
-}
-
-fn quoted(text: &str) -> String {
-    let mut quoted = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            // Escape characters that a parser may reject or treat as a line break.
-            c if c.is_control() || ['\u{2028}', '\u{2029}', '\u{feff}'].contains(&c) => {
-                quoted.push_str(&format!("\\u{:04x}", u32::from(c)));
-            }
-            c => quoted.push(c),
-        }
-    }
-    quoted.push('"');
-    quoted
 }

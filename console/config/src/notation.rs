@@ -1,4 +1,4 @@
-//! How `cluster.yaml` writes privileges and addresses, for both plans and exports.
+//! How `cluster.yaml` writes strings, privileges and addresses, for both plans and exports.
 
 use shardline_model::{
     catalog::ServerAddress,
@@ -27,4 +27,30 @@ pub fn address(server: &ServerAddress) -> String {
         true => format!("[{}]:{}", server.host, server.port),
         false => format!("{}:{}", server.host, server.port),
     }
+}
+
+/// Renders a YAML string, unquoted only if every YAML parser would read it as a string.
+pub fn scalar(text: &str) -> String {
+    const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
+    let inside = |byte: u8| byte.is_ascii_alphanumeric() || b"_-()".contains(&byte);
+    let plain = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
+        && text.bytes().all(inside)
+        && !WORDS.iter().any(|word| text.eq_ignore_ascii_case(word));
+    if plain { text.to_owned() } else { quoted(text) }
+}
+
+pub(crate) fn quoted(text: &str) -> String {
+    let mut quoted = String::from("\"");
+    for c in text.chars() {
+        match c {
+            '"' | '\\' => quoted.extend(['\\', c]),
+            // Escape characters that a parser may reject or treat as a line break.
+            c if c.is_control() || ['\u{2028}', '\u{2029}', '\u{feff}'].contains(&c) => {
+                quoted.push_str(&format!("\\u{:04x}", u32::from(c)));
+            }
+            c => quoted.push(c),
+        }
+    }
+    quoted.push('"');
+    quoted
 }

@@ -12,7 +12,7 @@ pub(crate) use tables::implied_rules;
 pub use rotations::{rotated_tables, rotations};
 
 #[cfg(test)]
-mod properties;
+mod property_tests;
 /// Checks that the tables name only shards that exist, or that `steps` add.
 fn check_shards(catalog: &Catalog, wish: &DesiredState<'_>, steps: &[Step]) -> Result<(), String> {
     let is_added =

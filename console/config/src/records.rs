@@ -3,7 +3,7 @@
 
 use crate::{
     ClusterFile,
-    export::scalar,
+    notation::scalar,
     step::{ApplyMode, Step, StepKind},
 };
 use schemars::JsonSchema;

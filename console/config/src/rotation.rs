@@ -1,7 +1,7 @@
 //! Rotation rules, which add and expire the ranges of a table that is sharded by time. The catalog
 //! stores all of them in one record.
 
-use crate::{ClusterFile, TableSpec, export::scalar};
+use crate::{ClusterFile, TableSpec, notation::scalar};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_model::{

@@ -101,7 +101,7 @@ pub enum Verb {
     /// Warn of, limit, time out or block statements
     #[command(subcommand)]
     Rule(RuleVerb),
-    /// Show or change the policies for slow statements, time limits, passwords and the SQL audit
+    /// Show or change the policies: slow SQL, time limits, passwords, audit and login
     #[command(subcommand)]
     Policy(PolicyVerb),
     /// Write a support bundle without secrets or row data
