@@ -83,6 +83,13 @@ fn used_columns(
         let named = table.columns.iter().filter(|it| may_name(&word, &it.name));
         used.extend(named.map(|it| (it.name.clone(), privilege)));
     }
+    // MariaDB checks the inserted columns for every privilege that the statement needs.
+    let adds = |at| pieces.are_words(at, &["KEY", "UPDATE"]) || pieces.is_word(at, "RETURNING");
+    if (0..pieces.len()).any(adds) {
+        for (name, _) in used.clone().into_iter().filter(|(_, it)| *it == Privileges::INSERT) {
+            used.extend([(name.clone(), Privileges::UPDATE), (name, Privileges::SELECT)]);
+        }
+    }
     used.dedup();
     Some(used)
 }

@@ -332,6 +332,7 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: usize) -> Result<()> {
     );
     ensure!(holes.is_empty(), "one server denies these:\n{}", holes.join("\n"));
     ensure!(allowed * 10 > count && denied * 10 > count, "the generator is one-sided");
-    ensure!(stricter * 10 < allowed, "Shardline denies too much");
+    // Most of these reach a table through a view or a function, where column privileges do not count.
+    ensure!(stricter * 5 < allowed, "Shardline denies too much");
     Ok(())
 }

@@ -77,6 +77,16 @@ async fn the_most_specific_host_wins_and_sees_only_its_columns() -> Result<()> {
     .await?;
     fails(&mut near, "SELECT id FROM orders WHERE customer = 1", 1143, "customer").await?;
     fails(&mut near, "UPDATE orders SET customer = 1", 1143, "customer").await?;
+    sql::run(&mut root, &["GRANT INSERT (id, customer) ON shop.orders TO app@'127.0.0.%'"]).await?;
+    fails(
+        &mut near,
+        "INSERT INTO orders (id) VALUES (1) ON DUPLICATE KEY UPDATE total = 3",
+        1143,
+        "id",
+    )
+    .await?;
+    sql::run(&mut root, &["REVOKE INSERT (id, customer) ON shop.orders FROM app@'127.0.0.%'"])
+        .await?;
 
     for (query, expected) in [
         ("SHOW TABLES", "orders"),
