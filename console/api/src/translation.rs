@@ -138,7 +138,10 @@ mod tests {
             add_sources(&root.join(directory), &mut sources);
         }
         for (parts, chinese) in TEMPLATES.iter() {
-            assert!(parts.iter().all(|part| sources.contains(part)), "{parts:?} is no message");
+            assert!(
+                parts.iter().all(|part| sources.contains(part.trim())),
+                "{parts:?} is no message"
+            );
             assert!((1..parts.len()).all(|at| chinese.contains(&format!("{{{at}}}"))), "{chinese}");
         }
     }

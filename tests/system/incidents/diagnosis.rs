@@ -35,7 +35,8 @@ async fn slow_statements_add_up_and_survive_a_restart() -> Result<()> {
     let [slow] = &found[..] else { anyhow::bail!("{found:?}") };
     let timings = slow["timings"].as_object().context("timings")?;
     let sum: f64 = timings.values().filter_map(serde_json::Value::as_f64).sum();
-    ensure!((sum - slow["ms"].as_f64().context("ms")?).abs() < 0.1, "{slow}");
+    // Each of the seven figures is rounded to 0.1 ms.
+    ensure!((sum - slow["ms"].as_f64().context("ms")?).abs() < 0.4, "{slow}");
     ensure!(timings["compute_ms"].as_f64() >= Some(500.0), "{slow}");
 
     let bundle = cluster.dir().join("bundle.json");
