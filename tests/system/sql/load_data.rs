@@ -183,7 +183,7 @@ async fn a_file_is_loaded_whole_or_not_at_all() -> Result<()> {
         ensure!(here.parse::<u64>()? > rows / 5, "{here} rows on one of three shards");
     }
 
-    offer(&mut client, "a heading\n1\t1\n3\t3\n");
+    offer(&mut client, "a heading\n1\t1\n4\t4\n");
     let refused = client.query_drop("LOAD DATA LOCAL INFILE 'f' INTO TABLE l IGNORE 1 LINES").await;
     ensure!(refused.as_ref().is_err_and(|it| it.to_string().contains("line 3")), "{refused:?}");
     offer(&mut client, "1\t1\n3\t3\n4\t4\n");
