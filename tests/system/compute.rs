@@ -76,10 +76,13 @@ async fn nobody_meets_the_tables_of_another_statement() -> Result<()> {
     }
     for (mut server, events) in binlogs {
         for event in sql::rows(&mut server, &events).await? {
-            // The records of the transaction that filled the table are purged in the background.
+            // In the background, transaction records are purged and monitoring history is stored.
             let is_expected = match (event[2].as_str(), event[5].as_str()) {
                 ("Table_map", table) => table.contains("(_shardline."),
-                ("Query", statement) => ["BEGIN", "COMMIT"].contains(&statement),
+                ("Query", statement) => {
+                    ["BEGIN", "COMMIT"].contains(&statement)
+                        || statement.contains("CREATE TABLE IF NOT EXISTS _shardline.")
+                }
                 _ => true,
             };
             ensure!(is_expected, "a read was written to the binary log: {event:?}");
