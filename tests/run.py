@@ -26,7 +26,7 @@ SUITES = ("system", "soak", "clients", "schemas")
 MEMORY = Path("/dev/shm")
 MEMORY_FREE_MIN = 4 << 30
 SUMMARY = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed")
-FINISHED = re.compile(r"^test (\S+) .*\.\.\. (?:ok|FAILED)")
+FINISHED = re.compile(r"^test (\S+) .*\.\.\. (ok|FAILED)")
 
 
 @dataclass(frozen=True)
@@ -165,15 +165,18 @@ def run_binary(binary: Binary, step: Step, outcome: Outcome) -> None:
             shutil.rmtree(data_dir, ignore_errors=True)
     # The last summary is the binary's own; a test in its own namespaces prints one too.
     summaries = [match for match in map(SUMMARY.match, lines) if match]
+    is_killed = process.returncode < 0
+    results = {match[1]: match[2] for match in map(FINISHED.match, lines) if match}
     passed = int(summaries[-1][1]) if summaries else 0
+    if is_killed:
+        passed = sum(results.get(name) == "ok" for name in names)
     outcome.passed += passed
     if process.returncode != 0 or passed != len(names):
         outcome.failed += max(1, len(names) - passed)
         start = lines.index("failures:\n") if "failures:\n" in lines else 0
         outcome.failures += [f"{binary.path} exited with {process.returncode}\n"]
         outcome.failures += lines[start:][-100:]
-        finished = {match[1] for match in map(FINISHED.match, lines) if match}
-        unfinished = [name for name in names if name not in finished]
+        unfinished = [name for name in names if name not in results]
         outcome.failures += [f"did not finish: {name}\n" for name in unfinished[:threads]]
 
 

@@ -3,9 +3,8 @@
 //! queried at its anchor, and the read waits while the holder is in doubt.
 
 use super::{
-    scatter::drain,
     single::{ForwardedResponse, SingleRun},
-    transaction::{Access, Chain, Verb, branches::QueuedPreamble},
+    transaction::{Access, Chain, Verb},
 };
 use crate::{
     error::{
@@ -34,34 +33,22 @@ const REPEATABLE_READ: &[u8] = b"SET TRANSACTION ISOLATION LEVEL REPEATABLE READ
 const BEGIN: &[u8] = b"START TRANSACTION";
 /// Errors meaning that Shardline's tables are missing: no distributed transaction wrote here.
 const NO_TABLE: [u16; 2] = [1146, 1049];
-/// Maximum bytes of an abandoned response that are drained to keep the connection.
-const DRAIN_BYTES_MAX: usize = 256 * 1024;
 
 impl Executor {
-    /// Runs a single-shard read outside a transaction. BEGIN, the lock lookup and the statement are
-    /// sent in one write. The lookup's response arrives first, so no invalid row is forwarded.
+    /// Runs a single-shard read outside a transaction, in the snapshot of its lock lookup. It is sent
+    /// only once that snapshot is known to be valid: it may be slow or have side effects.
     pub(crate) async fn run_checked_read(
         &mut self,
         run: SingleRun<'_>,
         check: &LockCheck,
     ) -> Result<(), Failure> {
         let run = SingleRun { held: true, ..run };
-        let (mut patience, mut lost_before, mut glances) = (DeadlineBackoff::start(), false, true);
+        let (mut patience, mut lost_before) = (DeadlineBackoff::start(), false);
         loop {
             let mut connection = self.connection(run.shard).await?;
-            let glance =
-                if glances { sql::probe_locks(check, connection.lock_reads()) } else { None };
-            glances = glance.is_some();
-            let look = glance.unwrap_or_else(|| lock_lookup_packet(check));
-            let met = match self.send_checked_read(&mut connection, &run, &look).await {
-                Ok(rows) if glances && rows.is_empty() => Some(Vec::new()),
-                Ok(_) if glances => {
-                    // Locks exist; finding their holders needs the full lookup.
-                    glances = false;
-                    abandon_read(&mut connection).await;
-                    continue;
-                }
-                Ok(rows) => holders(&rows),
+            let lookup = self.send_lock_lookup(&mut connection, &[REPEATABLE_READ, BEGIN], check);
+            let met = match lookup.await {
+                Ok(met) => met,
                 // Like any read, it is retried once if its response had not started.
                 Err(BackendFailure::Lost(_)) if !lost_before => {
                     connection.poison();
@@ -81,10 +68,14 @@ impl Executor {
                 }
             };
             if verdict == ReadVerdict::Valid {
+                if let Err(failure) = self.send_checked_read(&mut connection, &run).await {
+                    connection.poison();
+                    return Err(self.lost(run.shard, Access::READ, failure).await);
+                }
                 let forwarded = self.forward_held(&mut connection, &run).await?;
                 return self.end_checked_read(connection, &run, forwarded).await;
             }
-            abandon_read(&mut connection).await;
+            roll_back(&mut connection).await;
             drop(connection);
             if verdict == ReadVerdict::Wait || !self.await_interruptibly(patience.pause()).await? {
                 return Err(SqlError::read_in_doubt(&self.shard_name(run.shard)).into());
@@ -92,34 +83,16 @@ impl Executor {
         }
     }
 
-    /// Sends the pipeline and returns the lookup's rows. The statement's response comes next.
+    /// Sends the statement without a preamble, which the lookup has had.
     async fn send_checked_read(
-        &mut self,
+        &self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
-        look: &Packet,
-    ) -> Result<Rows, BackendFailure> {
+    ) -> Result<(), BackendFailure> {
         let number = self.prepared_id_on(connection, run.outgoing).await?;
-        let text = run.outgoing.text();
-        let mut entry = self.queue_entry(connection, Access::READ, text).await?;
-        self.queue_before(connection, &mut entry, REPEATABLE_READ);
-        self.queue_before(connection, &mut entry, BEGIN);
-        connection.queue_statements(look);
+        connection.expect(run.outgoing.text()).await?;
         run.outgoing.queue(connection, number)?;
-        connection.flush().await?;
-        let rows = self.read_lock_lookup(connection, entry, look).await?;
-        connection.response_resumes();
-        Ok(rows)
-    }
-
-    async fn read_lock_lookup(
-        &mut self,
-        connection: &mut PooledConnection,
-        entry: QueuedPreamble,
-        look: &Packet,
-    ) -> Result<Rows, BackendFailure> {
-        self.read_entry(connection, entry).await?;
-        shown_rows(connection.read_packet_response(look, TextLimits::default()).await?)
+        Ok(connection.flush().await?)
     }
 
     /// Responds to the client first, then ends the transaction, which changed nothing.
@@ -164,7 +137,7 @@ impl Executor {
         patience: &mut DeadlineBackoff,
     ) -> Result<bool, Failure> {
         let mut connection = self.connection(shard).await?;
-        let met = match self.send_lock_lookup(&mut connection, check).await {
+        let met = match self.send_lock_lookup(&mut connection, &[], check).await {
             Ok(met) => met,
             Err(failure) => {
                 connection.poison();
@@ -216,19 +189,24 @@ impl Executor {
         }
     }
 
+    /// Runs the statements `before` and the lock lookup, and returns the lock holders.
     async fn send_lock_lookup(
         &mut self,
         connection: &mut PooledConnection,
+        before: &[&[u8]],
         check: &LockCheck,
     ) -> Result<Option<Vec<VisibleTxn>>, BackendFailure> {
-        let entry = self.queue_entry(connection, Access::READ, b"").await?;
+        let mut entry = self.queue_entry(connection, Access::READ, b"").await?;
+        before.iter().for_each(|sql| self.queue_before(connection, &mut entry, sql));
         let glance = sql::probe_locks(check, connection.lock_reads());
         let glances = glance.is_some();
         let whole = lock_lookup_packet(check);
         let first = glance.as_ref().unwrap_or(&whole);
         connection.queue_statements(first);
         connection.flush().await?;
-        let mut rows = self.read_lock_lookup(connection, entry, first).await?;
+        self.read_entry(connection, entry).await?;
+        let response = connection.read_packet_response(first, TextLimits::default()).await?;
+        let mut rows = shown_rows(response)?;
         if glances && !rows.is_empty() {
             // Run the full lookup in the same snapshot.
             rows = shown_rows(connection.run_packet(&whole, TextLimits::default()).await?)?;
@@ -250,14 +228,6 @@ type Rows = Vec<Vec<Option<Bytes>>>;
 /// Returns the lock holders, or `None` if the list may be incomplete.
 fn holders(rows: &Rows) -> Option<Vec<VisibleTxn>> {
     if rows.len() >= HOLDERS_MAX { None } else { rows.iter().map(|row| holder_of(row)).collect() }
-}
-
-/// Discards the pending response and rolls back its transaction.
-async fn abandon_read(connection: &mut PooledConnection) {
-    let drained = drain(connection, false, DRAIN_BYTES_MAX).await.is_ok();
-    if !drained || connection.query_ok(sql::ROLLBACK.as_bytes()).await.is_err() {
-        connection.poison();
-    }
 }
 
 /// Rolls back. On failure the connection is closed, which also rolls back.

@@ -89,6 +89,22 @@ async fn statements_beside_an_in_doubt_transfer_carry_no_lock_check() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_meets_a_lock_runs_once() -> Result<()> {
+    let mut bank = Bank::start(&programs()?).await?;
+    bank.set_faults(1, "commit.before_decide=pause:1000").await?;
+    let (mut client, key) = (bank.cluster.connect(0).await?, bank.keys[1][0]);
+    let transferring = bank.transfer(bank.keys[0][0], key).await?;
+    bank.is_prepared().await?;
+    let read = [format!("SELECT @seen := v FROM d.t WHERE id = {key}")];
+    client.query_drop("SET TRANSACTION READ ONLY").await?;
+    let received = bank.received(&mut client, &read).await?;
+    ensure!(received.iter().filter(|it| **it == read[0]).count() == 1, "{received:?}");
+    ensure!(transferring.await?.is_none(), "the transfer failed");
+    ensure!(sql::value(&mut client, "SELECT @seen").await?.parse() == Ok(BEGIN_WITH + 1));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_keeps_the_snapshot_of_its_first_read() -> Result<()> {
     let bank = Bank::announced().await?;
     let (from, to) = (bank.keys[0][0], bank.keys[1][0]);
