@@ -268,6 +268,7 @@ async fn rows_of_others_are_never_seen() -> Result<()> {
     let explained = format!("{explained:?}");
     ensure!(explained.contains("unowned rows are filtered out on s1"), "{explained}");
 
+    proxy.query_drop("SET lock_wait_timeout = 1").await?;
     for (name, statement) in [
         ("h", "ALTER TABLE h ADD COLUMN x INT"),
         ("c", "TRUNCATE TABLE c"),
