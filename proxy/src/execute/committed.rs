@@ -105,7 +105,7 @@ impl Executor {
         let end = forwarded.end;
         let failed = end.kind == EndKind::Err;
         connection.answered(&end);
-        self.tell(&mut connection, run, forwarded).await?;
+        let outcome = self.tell(&mut connection, run, forwarded).await?;
         if connection.query_ok(sql::COMMIT.as_bytes()).await.is_err() {
             connection.poison();
         }
@@ -113,7 +113,7 @@ impl Executor {
             self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
         }
         self.leave(connection, Access::READ, false).await?;
-        if failed { Err(Failure::Forwarded) } else { Ok(()) }
+        outcome
     }
 
     /// Checks, in the open transaction, that no shard's snapshot shows an in-doubt row covered by

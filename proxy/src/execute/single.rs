@@ -355,7 +355,8 @@ impl Executor {
     ) -> Result<(), Failure> {
         let failed = forwarded.end.kind == EndKind::Err;
         let end = forwarded.end;
-        let deadlocked = self.tell(&mut connection, run, forwarded).await?;
+        let outcome = self.tell(&mut connection, run, forwarded).await?;
+        let is_answered = !matches!(outcome, Err(Failure::Sql(_)));
         self.count_passed(&mut connection, run.traits, &end).await;
         if run.traits.assigns_variables && failed {
             connection
@@ -365,35 +366,31 @@ impl Executor {
         }
         match self.leave(connection, run.access(), failed).await {
             // The client already has its response and cannot be sent a second one.
-            Err(Failure::Sql(_)) if !deadlocked => return Err(ClientLost::StateLost.into()),
+            Err(Failure::Sql(_)) if is_answered => return Err(ClientLost::StateLost.into()),
             left => left?,
         }
-        match failed {
-            true if deadlocked => Err(SqlError::interrupted().into()),
-            true => Err(Failure::Forwarded),
-            false => Ok(()),
-        }
+        outcome
     }
 
-    /// Sends any held packet and records the result in the session. Returns true if the statement
-    /// was killed by a deadlock or a limit; the client then gets that error later.
+    /// Sends any held packet and records the result in the session. Returns the statement's
+    /// outcome, which the caller must return: the error of a deadlock or a limit is not sent yet.
     pub(crate) async fn tell(
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
         forwarded: ForwardedResponse,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Result<(), Failure>, Failure> {
         let end = forwarded.end;
         let failed = end.kind == EndKind::Err;
         if let Some(error) = &forwarded.error {
             self.diagnostics.error(&server_error(error));
         }
         let interrupted = end.error.is_some_and(|(code, _)| code == number::QUERY_INTERRUPTED);
-        let deadlocked = failed
+        let is_replaced = failed
             && interrupted
             && forwarded.held.is_some()
             && self.registration.kill.replaces_error();
-        if let (Some(payload), false) = (forwarded.held, deadlocked) {
+        if let (Some(payload), false) = (forwarded.held, is_replaced) {
             self.send_end(connection, run, &end, &payload).await?;
         }
         self.note_result(run.insert_id, run.traits.offset, &end);
@@ -402,7 +399,11 @@ impl Executor {
         } else if end.warnings > 0 && !failed {
             Box::pin(self.fetch_warnings(connection, end.warnings)).await;
         }
-        Ok(deadlocked)
+        Ok(match failed {
+            true if is_replaced => Err(SqlError::interrupted().into()),
+            true => Err(Failure::Forwarded),
+            false => Ok(()),
+        })
     }
 
     async fn send_end(

@@ -1,7 +1,7 @@
 //! Statement rules, time limits and routing hints.
 
 use super::{SCHEMA, SOON, fails, items, log_in, run, shop};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use mysql_async::prelude::Queryable;
 use shardline_tests::{Cluster, ClusterConfig, sql, up::run_shardline, wait};
 use std::ffi::OsString;
@@ -94,6 +94,49 @@ async fn a_runaway_digest_is_limited_and_then_stopped() -> Result<()> {
     // The session goes on, and the place under the concurrency limit is free again.
     fails(&mut first, FOREVER, TIMED_OUT, "brief").await?;
     ensure!(sql::value(&mut first, POINT).await? == "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_limit_stops_every_kind_of_statement() -> Result<()> {
+    let (cluster, mut root, _app) = shop().await?;
+    let setup = [
+        "CREATE PROCEDURE report() BEGIN DECLARE n INT; \
+         SELECT SLOW INTO n FROM orders WHERE id = 1; SELECT n; END",
+        "GRANT ALL ON shop.* TO app",
+    ];
+    let slow = |text: &str| text.replace("SLOW", "SLEEP(600 + total)");
+    sql::run(&mut root, &setup.map(slow)).await?;
+    run(&cluster, "rule set brief --account app --action timeout --limit 200").await?;
+    let statements = [
+        "SELECT SLOW FROM orders WHERE id = 1",
+        "SELECT @n := SLOW FROM orders WHERE id = 1",
+        "SELECT SLOW INTO @n FROM orders WHERE id = 1",
+        "SET @n = (SELECT SLOW FROM orders WHERE id = 1)",
+        "SELECT SLOW FROM orders WHERE id = 1 FOR UPDATE",
+        "SELECT GET_LOCK('l', 0), SLEEP(600)",
+        "SELECT SUM(SLOW) FROM orders",
+        "SELECT id FROM orders WHERE SLOW ORDER BY id LIMIT 1",
+        "SELECT SLOW FROM (SELECT a.total FROM orders a JOIN orders b ON a.id = b.id + 1) t",
+        "UPDATE orders SET total = SLOW WHERE id = 1",
+        "UPDATE orders SET total = SLOW",
+        "UPDATE orders SET id = id + 9000 + SLOW WHERE id = 1",
+        "DELETE FROM orders WHERE SLOW = 0",
+        "INSERT INTO orders SELECT id + 9000, customer, SLOW FROM orders",
+        "CALL report()",
+    ];
+    for (begin, statement) in ["COMMIT", "BEGIN"].iter().flat_map(|it| statements.map(|s| (it, s)))
+    {
+        let mut app = log_in(&cluster, "app", "p").await?;
+        app.query_drop(*begin).await?;
+        let statement = slow(statement);
+        let stopped = fails(&mut app, &statement, TIMED_OUT, "brief");
+        match tokio::time::timeout(SOON, stopped).await {
+            Ok(Ok(())) => app.query_drop("ROLLBACK").await?,
+            outcome => bail!("{begin}; {statement}: {outcome:?}"),
+        }
+    }
+    ensure!(sql::value(&mut root, "SELECT SUM(total) FROM orders").await? == "5000");
     Ok(())
 }
 

@@ -135,15 +135,13 @@ impl Executor {
                 return Err(lost.into());
             }
         };
-        let failed = forwarded.error.is_some();
-        let told = self.tell(&mut connection, &run, forwarded).await;
-        if run.traits.assigns_variables && !failed && told.is_ok() {
-            self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
-        }
-        told?;
-        if failed {
+        let outcome = self.tell(&mut connection, &run, forwarded).await?;
+        if outcome.is_err() {
             self.named_locks.connection = Some(connection);
-            return Err(Failure::Forwarded);
+            return outcome;
+        }
+        if run.traits.assigns_variables {
+            self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
         }
         if !may_release || self.holds_any(&mut connection).await {
             self.named_locks.connection = Some(connection);
