@@ -55,6 +55,7 @@ mod sql;
 mod sql_access;
 mod status;
 mod up;
+mod upgrade;
 mod zone;
 
 pub use arguments::Cli;
@@ -126,6 +127,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Restore(verb) => runtime("restore", 1)?.block_on(backup::restore(&verb)),
         Verb::Cluster(verb) => runtime("cluster", 1)?.block_on(live::cluster(&verb)),
         Verb::Import(verb) => runtime("import", 1)?.block_on(import::run(&verb)),
+        Verb::Upgrade(verb) => runtime("upgrade", 1)?.block_on(upgrade::run(&verb)),
         Verb::Cdc(verb) => runtime("cdc", 1)?.block_on(cdc::run(&verb)),
         Verb::Database(verb) => runtime("database", 1)?.block_on(live::database(&verb)),
         Verb::Table(verb) => runtime("table", 1)?.block_on(live::tables(&verb)),

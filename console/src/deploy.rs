@@ -15,4 +15,5 @@ pub mod files;
 pub mod host;
 pub mod members;
 pub mod units;
+pub mod upgrade_agent;
 mod versions;

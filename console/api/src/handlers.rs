@@ -21,6 +21,7 @@ mod replicas;
 pub mod session;
 mod shards;
 mod sql_access;
+mod upgrade;
 mod zones;
 
 use crate::endpoint::Endpoint;
@@ -30,6 +31,7 @@ pub fn all() -> Vec<Endpoint> {
     [
         session::table(),
         cluster::table(),
+        upgrade::table(),
         shards::table(),
         replicas::table(),
         zones::table(),

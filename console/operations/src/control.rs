@@ -2,6 +2,7 @@
 
 pub(crate) mod records;
 pub(crate) mod schema_copy;
+pub mod staged_upgrade;
 pub mod upgrade;
 
 use shardline_admin::{error::OperationError, server::Server};

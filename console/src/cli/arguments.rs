@@ -10,7 +10,7 @@ use super::{
     configuration_arguments::{
         ApplyArguments, ConfigVerb, DiffArguments, PlanArguments as ConfigPlanArguments,
     },
-    deploy_arguments::{CallArguments, HostVerb},
+    deploy_arguments::{CallArguments, HostVerb, UpgradeVerb},
     diagnosis_arguments::DiagnoseArguments,
     import_arguments::ImportVerb,
     inspect_arguments::InspectVerb,
@@ -78,6 +78,9 @@ pub enum Verb {
     /// Move databases from a running server into the cluster, without downtime
     #[command(subcommand)]
     Import(ImportVerb),
+    /// Stage an upgrade, and start it later without SSH access
+    #[command(subcommand)]
+    Upgrade(UpgradeVerb),
     /// Serve one binlog to replicas and change data capture (CDC) tools
     #[command(subcommand)]
     Cdc(CdcVerb),

@@ -15,6 +15,7 @@ use crate::deploy::{
     members,
     remote::{Build, SshHost},
     rollout::{HostStartRequest, Rollout},
+    upgrade_agent,
 };
 use serde::de::DeserializeOwned;
 use shardline_admin::exit::{ExitReason, Failure};
@@ -195,7 +196,7 @@ fn check_and_confirm(
 }
 
 /// Reads `cluster.yaml` and copies the binary to its hosts.
-async fn begin(arguments: &HostsArguments) -> Result<(ClusterFile, Rollout), Failure> {
+pub(super) async fn begin(arguments: &HostsArguments) -> Result<(ClusterFile, Rollout), Failure> {
     let path = &arguments.file;
     let file = config::load(path, |name| env::var(name).ok())?;
     let layout = layout_of(&file, path)?;
@@ -250,6 +251,14 @@ pub(super) fn host(verb: &HostVerb) -> Result<(), Failure> {
             print_json(&runtime.block_on(host::cluster_version(&host::require_installed_plan()?))?)
         }
         HostVerb::SupportedVersion => print_json(&ClusterVersion::CURRENT),
+        HostVerb::SetStaged => {
+            let runtime = super::runtime("host", 1)?;
+            print_json(&runtime.block_on(upgrade_agent::set_staged(read_request()?))?)
+        }
+        HostVerb::Stage => print_json(&upgrade_agent::enable(&read_request::<String>()?)?),
+        HostVerb::Upgrade { build, previous } => {
+            super::runtime("host", 1)?.block_on(upgrade_agent::run(build, previous))
+        }
         HostVerb::Server { name } => Err(host::exec_server(name)),
     }
 }

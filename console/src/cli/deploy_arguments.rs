@@ -49,9 +49,22 @@ pub struct ReplaceArguments {
     pub consent: ConsentArguments,
 }
 
-/// Arguments of `shardline cluster finalize`.
+/// Subcommands of `shardline upgrade`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum UpgradeVerb {
+    /// Copy a build to the hosts over SSH, where it waits until the upgrade is started
+    Stage(HostsArguments),
+    /// Start the staged upgrade; the hosts restart one at a time, and revert if one fails
+    Start(UpgradeArguments),
+    /// Show the staged upgrade and its progress
+    Status(ApiArguments),
+    /// Cancel the staged upgrade; hosts that are upgraded keep the new build
+    Cancel(UpgradeArguments),
+}
+
+/// Arguments of `shardline cluster finalize`, and of `shardline upgrade start` and `cancel`.
 #[derive(Args, Clone, Debug)]
-pub struct FinalizeArguments {
+pub struct UpgradeArguments {
     /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
@@ -103,6 +116,19 @@ pub enum HostVerb {
     ClusterVersion,
     /// Print the newest cluster version that this build supports
     SupportedVersion,
+    /// Record a staged upgrade in the catalog, or remove it
+    SetStaged,
+    /// Install the service that waits for the start of a staged upgrade
+    Stage,
+    /// Perform this host's part of a staged upgrade
+    Upgrade {
+        /// The new build
+        #[arg(env = "SHARDLINE_BUILD")]
+        build: String,
+        /// The build to revert to
+        #[arg(env = "SHARDLINE_PREVIOUS_BUILD")]
+        previous: String,
+    },
     /// Run a database server in place of this process
     Server {
         /// Server name

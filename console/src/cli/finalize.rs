@@ -1,7 +1,7 @@
 //! The `shardline cluster finalize` command.
 
 use super::{
-    arguments::Output, confirm, deploy_arguments::FinalizeArguments, job, shard::client_of,
+    arguments::Output, confirm, deploy_arguments::UpgradeArguments, job, shard::client_of,
 };
 use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::handlers::Empty;
@@ -9,7 +9,7 @@ use shardline_model::version::ClusterVersion;
 use shardline_operations::{cluster::ClusterView, control::upgrade::ClusterVersionView};
 
 /// Raises the cluster version, after the operator has confirmed that rollback ends here.
-pub(super) async fn run(arguments: &FinalizeArguments) -> Result<(), Failure> {
+pub(super) async fn run(arguments: &UpgradeArguments) -> Result<(), Failure> {
     let api = client_of(&arguments.api.place)?;
     let cluster: ClusterView = api.get("/api/v1/cluster").await?;
     let mut version = cluster.cluster_version;

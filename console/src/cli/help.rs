@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory};
 
 /// The top-level commands, by topic.
 pub const GROUPS: [(&str, &str); 7] = [
-    ("Run a cluster", "up down status sql console cluster meta proxy"),
+    ("Run a cluster", "up down status sql console cluster upgrade meta proxy"),
     ("Shards and data", "shard zone rebalance job database table import cdc"),
     ("Backup and recovery", "backup restore"),
     ("Monitoring", "session txn explain sql-stats rule alarm inspect diagnose"),

@@ -3,7 +3,7 @@
 use super::recycle_bin_arguments::{PurgeArguments, RetentionArguments, UndropArguments};
 use super::{
     deploy_arguments::{
-        DeployArguments, FinalizeArguments, HostsArguments, NodesArguments, ReplaceArguments,
+        DeployArguments, HostsArguments, NodesArguments, ReplaceArguments, UpgradeArguments,
     },
     diagnosis_arguments::{LoadArguments, ResolveArguments, SlowArguments},
     operator_arguments::ApiArguments,
@@ -38,7 +38,7 @@ pub enum ClusterVerb {
     /// Roll all hosts back to the previous build
     Rollback(ReplaceArguments),
     /// Finish an upgrade: raise the cluster version, which enables new features and ends rollback
-    Finalize(FinalizeArguments),
+    Finalize(UpgradeArguments),
     /// Change the metadata nodes online, for example to replace a lost one or grow from 1 to 3
     SetNodes(NodesArguments),
 }

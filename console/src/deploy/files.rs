@@ -45,7 +45,7 @@ pub const TOKEN: &str = "/etc/shardline/console.token";
 
 const TLS: &str = "/etc/shardline/tls";
 const SERVERS: &str = "/var/lib/shardline/servers";
-const UNITS: &str = "/etc/systemd/system";
+pub(super) const UNITS: &str = "/etc/systemd/system";
 const WRAPPER: &str = "/usr/local/bin/shardline";
 const USER: &str = "shardline";
 /// Number of recent builds to keep, in addition to the current and previous ones.
@@ -342,6 +342,6 @@ fn find_owner() -> Option<SystemAccount> {
     Some(SystemAccount { user: numbers.next()?.ok()?, group: numbers.next()?.ok()? })
 }
 
-fn failed(action: &str, path: &str, error: std::io::Error) -> Failure {
+pub(super) fn failed(action: &str, path: &str, error: std::io::Error) -> Failure {
     Failure::new(ExitReason::Failed, format!("cannot {action} {path}: {error}"))
 }

@@ -114,7 +114,7 @@ fn last_log_line(unit: &str) -> String {
     last.trim_start_matches("error: ").to_owned()
 }
 
-fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
+pub(super) fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
     let output = Command::new("systemctl").args(arguments).output();
     let output = output.map_err(|error| {
         Failure::new(ExitReason::Unavailable, format!("cannot run systemctl: {error}"))
@@ -160,7 +160,7 @@ pub(super) fn behind(status: &ClusterStatus) -> Option<String> {
     Some(format!("node {} ({}) has not caught up", late.id, late.address))
 }
 
-async fn connect(plan: &HostPlan) -> Result<std::sync::Arc<MetaClient>, Failure> {
+pub(super) async fn connect(plan: &HostPlan) -> Result<std::sync::Arc<MetaClient>, Failure> {
     let mut config = ClientConfig::new(plan.members.values().cloned());
     config.tls = Some(TlsFiles {
         authority: files::AUTHORITY.into(),

@@ -1,9 +1,16 @@
 //! Runs commands on a host through `ssh`, using the operator's SSH configuration, keys and agent.
 
-use super::{files, layout::HostLayout};
+use super::{
+    files,
+    host::WriteResult,
+    layout::HostLayout,
+    plan::{HostPlan, HostProcess, HostWriteRequest, Secrets},
+    rollout::HostStartRequest,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use shardline_admin::exit::{ExitReason, Failure};
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     process::Stdio,
     sync::Arc,
@@ -15,12 +22,13 @@ const CONNECT_MAX_S: u32 = 10;
 /// Prefix of the error line that `shardline` prints on failure.
 const ERROR: &str = "error: ";
 
-/// A host that is reached over SSH.
+/// A host that is reached over SSH, or this machine.
 #[derive(Clone, Debug)]
 pub struct SshHost {
     /// The host's name in `cluster.yaml`.
     pub name: String,
-    destination: String,
+    /// `None` for this machine.
+    destination: Option<String>,
     configuration: Option<PathBuf>,
 }
 
@@ -57,7 +65,7 @@ impl Build {
 }
 
 /// Returns whether a word is safe in a shell command without quoting.
-fn is_plain(word: &str) -> bool {
+pub(super) fn is_plain(word: &str) -> bool {
     let plain = |one: char| one.is_ascii_alphanumeric() || ".-+_".contains(one);
     !word.is_empty() && word.len() < 64 && word.chars().all(plain)
 }
@@ -67,9 +75,14 @@ impl SshHost {
     pub fn new(host: &HostLayout, configuration: Option<&Path>) -> Self {
         Self {
             name: host.plan.host.clone(),
-            destination: host.destination.clone(),
+            destination: Some(host.destination.clone()),
             configuration: configuration.map(Path::to_owned),
         }
+    }
+
+    /// Creates a handle for the host that this process runs on.
+    pub fn local(name: &str) -> Self {
+        Self { name: name.to_owned(), destination: None, configuration: None }
     }
 
     /// Copies a binary to the host unless it is already there, without activating it.
@@ -137,15 +150,54 @@ impl SshHost {
         })
     }
 
-    /// Runs a shell command on the host and returns its standard output.
-    async fn run(&self, command: &str, input: &[u8]) -> Result<String, Failure> {
-        let failed = |reason, why: &str| Failure::new(reason, format!("{}: {why}", self.name));
+    /// Writes the host's files with the plan's own build, which knows their format.
+    pub(super) async fn write(
+        &self,
+        plan: &HostPlan,
+        secrets: &Secrets,
+    ) -> Result<WriteResult, Failure> {
+        let order = HostWriteRequest { plan: plan.clone(), secrets: secrets.clone() };
+        self.ask(&plan.program, "host write", &order).await
+    }
+
+    /// Restarts a stale metadata node and proxy, and returns once the next host may do the same.
+    /// Uses the target build, because the other one may not even start.
+    pub(super) async fn renew(
+        &self,
+        version: &str,
+        stale: &BTreeSet<HostProcess>,
+    ) -> Result<(), Failure> {
+        for part in
+            [HostProcess::Meta, HostProcess::Proxy].into_iter().filter(|part| stale.contains(part))
+        {
+            let order = HostStartRequest { parts: BTreeSet::from([part.clone()]), again: true };
+            self.ask::<()>(version, "host start", &order).await?;
+            if part == HostProcess::Meta {
+                self.ask::<()>(version, "host settle", &()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn shell(&self, command: &str) -> Command {
+        let Some(destination) = &self.destination else {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", command]);
+            return shell;
+        };
         let mut ssh = Command::new("ssh");
         if let Some(path) = &self.configuration {
             ssh.arg("-F").arg(path);
         }
         ssh.args(["-o", "BatchMode=yes", "-o"]).arg(format!("ConnectTimeout={CONNECT_MAX_S}"));
-        ssh.args(["-o", "ServerAliveInterval=5", &self.destination, command]);
+        ssh.args(["-o", "ServerAliveInterval=5", destination, command]);
+        ssh
+    }
+
+    /// Runs a shell command on the host and returns its standard output.
+    async fn run(&self, command: &str, input: &[u8]) -> Result<String, Failure> {
+        let failed = |reason, why: &str| Failure::new(reason, format!("{}: {why}", self.name));
+        let mut ssh = self.shell(command);
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = ssh.spawn().map_err(|error| {
             failed(ExitReason::Unavailable, &format!("cannot run ssh: {error}"))
@@ -169,8 +221,8 @@ impl SshHost {
     /// Builds a failure from a command's exit code and standard error.
     fn failure(&self, code: Option<i32>, said: &str) -> Failure {
         // `ssh` exits with 255 for its own errors.
-        if code == Some(255) {
-            let message = format!("{}: ssh {}: {}", self.name, self.destination, said.trim());
+        if let (Some(255), Some(destination)) = (code, &self.destination) {
+            let message = format!("{}: ssh {destination}: {}", self.name, said.trim());
             return Failure::new(ExitReason::Unavailable, message)
                 .hint("SSH must log in without a prompt: use ssh-copy-id or an SSH agent");
         }
@@ -203,7 +255,7 @@ mod tests {
     #[test]
     fn failures_keep_what_was_said_and_its_hint() {
         let remote =
-            SshHost { name: "a".into(), destination: "root@a".into(), configuration: None };
+            SshHost { name: "a".into(), destination: Some("root@a".into()), configuration: None };
         let said =
             "WARN x\nerror: the proxy does not start: no error: no lease\n  hint: journalctl\n";
         let failure = remote.failure(Some(1), said);

@@ -4,14 +4,15 @@ use super::{
     facts::{self, HostFacts},
     host::WriteResult,
     layout::{self, HostLayout},
-    plan::{HostPlan, HostProcess, HostWriteRequest, Secrets},
+    plan::{HostPlan, HostProcess, Secrets},
     remote::{Build, SshHost},
     versions,
 };
 use futures_util::future::{join_all, try_join_all};
 use shardline_admin::exit::{ExitReason, Failure};
 use shardline_local::{Account, certificates::CertificateAuthority};
-use shardline_model::change::Change;
+use shardline_model::{change::Change, version::ClusterVersion};
+use shardline_operations::control::staged_upgrade::{STAGING_VERSION, StagedUpgrade};
 use std::{collections::BTreeSet, path::Path};
 
 /// The hosts of a cluster, each with the binary already copied to it.
@@ -137,7 +138,7 @@ impl Rollout {
             ));
         }
         let secrets = self.secrets().await?;
-        let written = self.hosts.iter().map(|host| host.write(&host.plan, &secrets));
+        let written = self.hosts.iter().map(|host| host.remote.write(&host.plan, &secrets));
         let written = try_join_all(written).await?;
         println!("✓ files written on {} hosts", self.hosts.len());
         let all = || self.hosts.iter().zip(&written);
@@ -156,7 +157,7 @@ impl Rollout {
 
         let mut told = Vec::new();
         for (host, written) in all() {
-            host.renew(&host.plan.program, &written.stale).await?;
+            host.remote.renew(&host.plan.program, &written.stale).await?;
             host.end(&written.surplus).await?;
             told.extend(host.manual_steps(written));
         }
@@ -193,11 +194,49 @@ impl Rollout {
         self.replace(plans).await
     }
 
+    /// Makes every host wait for the start of an upgrade to the copied binary. Returns its build id.
+    ///
+    /// # Errors
+    /// A host was never deployed, the cluster is too old, or another upgrade is in progress.
+    pub async fn stage(&self) -> Result<&str, Failure> {
+        let first = self.metadata_host()?;
+        let build = &first.plan.program;
+        let hosts =
+            self.hosts.iter().map(|host| Some((host.plan.host.clone(), host.runs()?.to_owned())));
+        let hosts: Vec<_> = hosts.collect::<Option<_>>().ok_or_else(never_deployed)?;
+        if hosts.iter().all(|(_, runs)| runs == build) {
+            return Err(Failure::new(
+                ExitReason::Precondition,
+                format!("all hosts run {build} already"),
+            )
+            .hint("run this command with the new binary, or pass --program FILE"));
+        }
+        let cluster = first.cluster_version().await?;
+        if cluster < STAGING_VERSION {
+            let message = format!(
+                "staging an upgrade requires cluster version {STAGING_VERSION}, but the cluster has version {cluster}"
+            );
+            return Err(Failure::new(ExitReason::Precondition, message)
+                .hint("use shardline cluster upgrade"));
+        }
+        versions::check_supported(&first.remote, build, cluster).await?;
+        first.set_staged(Some(&StagedUpgrade::new(build.clone(), hosts))).await?;
+        let enabled = self.hosts.iter().map(|host| host.ask::<()>("host stage", build));
+        if let Err(failure) = try_join_all(enabled).await {
+            first.set_staged(None).await?;
+            return Err(failure);
+        }
+        Ok(build)
+    }
+
     async fn replace(&self, plans: Vec<(&Host, HostPlan)>) -> Result<(), Failure> {
         let first = self.metadata_host()?;
-        let cluster = versions::of_cluster(&first.remote, first.runs().unwrap_or_default()).await?;
+        let cluster = first.cluster_version().await?;
         for (host, plan) in &plans {
             versions::check_supported(&host.remote, &plan.program, cluster).await?;
+        }
+        if cluster >= STAGING_VERSION {
+            first.set_staged(None).await?;
         }
         let secrets = self.secrets().await?;
         first.ask::<()>("host settle", &()).await?;
@@ -276,18 +315,20 @@ impl Host {
         self.facts.installed.as_ref().map(|installed| installed.program.as_str())
     }
 
+    async fn cluster_version(&self) -> Result<ClusterVersion, Failure> {
+        versions::of_cluster(&self.remote, self.runs().unwrap_or_default()).await
+    }
+
+    async fn set_staged(&self, upgrade: Option<&StagedUpgrade>) -> Result<(), Failure> {
+        self.remote.ask(self.runs().unwrap_or_default(), "host set-staged", &upgrade).await
+    }
+
     async fn ask<T: serde::de::DeserializeOwned>(
         &self,
         words: &str,
         input: &impl serde::Serialize,
     ) -> Result<T, Failure> {
         self.remote.ask(&self.plan.program, words, input).await
-    }
-
-    /// Writes the host's files with the plan's own build, which knows their format.
-    async fn write(&self, plan: &HostPlan, secrets: &Secrets) -> Result<WriteResult, Failure> {
-        let order = HostWriteRequest { plan: plan.clone(), secrets: secrets.clone() };
-        self.remote.ask(&plan.program, "host write", &order).await
     }
 
     async fn start(
@@ -301,21 +342,6 @@ impl Host {
             true => Ok(()),
             false => self.ask("host start", &HostStartRequest { parts, again: false }).await,
         }
-    }
-
-    /// Restarts a stale metadata node and proxy, and returns once the next host may do the same.
-    /// Uses the target build, because the other one may not even start.
-    async fn renew(&self, version: &str, stale: &BTreeSet<HostProcess>) -> Result<(), Failure> {
-        for part in
-            [HostProcess::Meta, HostProcess::Proxy].into_iter().filter(|part| stale.contains(part))
-        {
-            let order = HostStartRequest { parts: BTreeSet::from([part.clone()]), again: true };
-            self.remote.ask::<()>(version, "host start", &order).await?;
-            if part == HostProcess::Meta {
-                self.remote.ask::<()>(version, "host settle", &()).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Stops a metadata node or proxy that is no longer in the plan.
@@ -350,9 +376,9 @@ impl Host {
 
     /// Installs a plan on the host and waits until it serves again.
     async fn switch_to(&self, plan: &HostPlan, secrets: &Secrets) -> Result<(), Failure> {
-        let written = self.write(plan, secrets).await?;
+        let written = self.remote.write(plan, secrets).await?;
         let parts = written.stale.union(&written.stopped).cloned().collect();
-        self.renew(&plan.program, &parts).await
+        self.remote.renew(&plan.program, &parts).await
     }
 }
 

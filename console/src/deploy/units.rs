@@ -63,6 +63,30 @@ PrivateTmp=yes
 WantedBy=multi-user.target
 ";
 
+/// Unit template for the service that performs a staged upgrade; `BUILD` and `PREVIOUS` are
+/// placeholders. It runs as root, because it writes units and restarts them.
+const UPGRADE_AGENT: &str = "\
+[Unit]
+Description=Shardline: staged upgrade to BUILD
+After=network-online.target
+Wants=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=exec
+ExecStart=/opt/shardline/versions/BUILD/shardline host upgrade BUILD PREVIOUS
+Restart=on-failure
+RestartSec=5
+
+[Install]
+WantedBy=multi-user.target
+";
+
+/// Returns the unit of the service that upgrades a host from `previous` to `build`.
+pub fn upgrade_agent(build: &str, previous: &str) -> String {
+    UPGRADE_AGENT.replace("BUILD", build).replace("PREVIOUS", previous)
+}
+
 /// Returns a unit's file name and text. Unlike MariaDB, not every MySQL build notifies systemd when
 /// it is ready.
 pub fn unit(part: &HostProcess, mariadb: bool) -> (&'static str, String) {

@@ -4,6 +4,7 @@
 mod clients;
 mod hosts;
 mod links;
+mod staged;
 mod upgrade;
 
 use anyhow::{Result, ensure};
@@ -94,6 +95,7 @@ async fn the_whole_way(hosts: &Hosts) -> Result<()> {
 
     replaced_under_load(hosts, &addresses).await?;
     saved_from_a_bad_version(hosts, &addresses).await?;
+    staged::run(hosts, &addresses).await?;
     replaced_after_its_loss(hosts, &addresses).await?;
 
     // The power comes back: what was there starts by itself. The only server of s2 is among it.

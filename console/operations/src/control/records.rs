@@ -97,6 +97,7 @@ mod tests {
         ),
         (
             (shardline_policy::StatementRule, shardline_policy::SqlAuditPolicy),
+            crate::control::staged_upgrade::StagedUpgrade,
             (
                 shardline_policy::SlowSqlPolicy,
                 shardline_policy::StatementTimePolicy,

@@ -1,4 +1,4 @@
-// The Upgrade page: versions per host, and the upgrade and rollback commands.
+// The Upgrade page: versions per host, the staged upgrade, and the upgrade and rollback commands.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";
@@ -11,6 +11,7 @@ import { Badge, Button, Card, Loading, Notice, Problem } from "../ui/basics";
 import { ChangeDrawer, CommandList, type Change } from "../ui/drawer";
 import { Grid, type Column } from "../ui/grid";
 import { Page } from "../ui/page";
+import { StagedUpgrade } from "./staged_upgrade";
 
 const EVERY_MS = 5_000;
 
@@ -59,9 +60,11 @@ export function Upgrade(): JSX.Element {
         <>
           {running.length > 1 ? <Notice tone="warn"><b>{t("upgrade.mixed", { versions: running.join(", ") })}</b><div>{t("upgrade.mixed.hint")}</div></Notice>
             : <Notice tone="ok"><b>{t("upgrade.same", { version: running[0] ?? "–" })}</b></Notice>}
+          <StagedUpgrade />
           <Card title={t("upgrade.hosts")}><Grid caption={t("upgrade.hosts")} columns={columns} rows={hosts(live, servers.data?.items ?? [])} id={(one) => one.name} sorted={{ key: "name", down: false }} /></Card>
           <Card title={t("upgrade.how")} padded>
             <div class="stack">
+              <p>{t("upgrade.stage")}</p><CommandList commands={{ cli: "./shardline upgrade stage" }} />
               <p>{t("upgrade.new")}</p><CommandList commands={{ cli: "./shardline cluster upgrade" }} />
               <p>{t("upgrade.back")}</p><CommandList commands={{ cli: "shardline cluster rollback" }} />
               <p class="muted">{t("upgrade.keys")}</p>
