@@ -63,8 +63,18 @@ pub(crate) struct Follower {
 impl Link {
     /// Applies one batch, after waiting up to `wait` for its start. Returns false if there was none.
     pub(crate) async fn follow(&mut self, tracker: &mut Tracker, wait: Duration) -> Result<bool> {
+        self.apply_batch(tracker, wait, None).await
+    }
+
+    /// Like [`Self::follow`], and ends the batch when it reaches `until`.
+    async fn apply_batch(
+        &mut self,
+        tracker: &mut Tracker,
+        wait: Duration,
+        until: Option<&Position>,
+    ) -> Result<bool> {
         let (mut batch, mut wait) = (Batch::default(), wait);
-        let mut reached = None;
+        let mut reached = None::<Position>;
         while let Some(logged) = self.next_logged(tracker, std::mem::take(&mut wait)).await? {
             let Logged { start, changes, statement, end, unix_s: logged_s } = logged;
             let unfit = self.add(&mut batch, &changes, &start, tracker).await?;
@@ -84,8 +94,9 @@ impl Link {
             }
             tracker.job.lag_s = logged_s.map_or(0, |logged_s| unix_s().saturating_sub(logged_s));
             // A transaction that is too large for one batch is repeated from its start.
-            reached = Some(end.unwrap_or(start));
-            if batch.bytes >= BATCH_BYTES || batch.rows >= BATCH_ROWS {
+            let position = reached.insert(end.unwrap_or(start));
+            let is_there = until.is_some_and(|until| !position.precedes(until));
+            if is_there || batch.bytes >= BATCH_BYTES || batch.rows >= BATCH_ROWS {
                 break;
             }
         }
@@ -97,8 +108,17 @@ impl Link {
     /// Applies everything that the origin has acknowledged so far.
     pub(crate) async fn catch_up(&mut self, tracker: &mut Tracker) -> Result<()> {
         let end = self.log.end().await?;
-        while tracker.job.checkpoint.position.precedes(&end) {
-            self.follow(tracker, Duration::from_secs(1)).await?;
+        self.apply_until(tracker, &end).await
+    }
+
+    /// Applies every transaction before `end`, and no later one.
+    pub(crate) async fn apply_until(
+        &mut self,
+        tracker: &mut Tracker,
+        end: &Position,
+    ) -> Result<()> {
+        while tracker.job.checkpoint.position.precedes(end) {
+            self.apply_batch(tracker, Duration::from_secs(1), Some(end)).await?;
         }
         Ok(())
     }

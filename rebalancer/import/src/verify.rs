@@ -1,8 +1,8 @@
 //! Compares both sides while the origin takes writes.
 //!
 //! Each chunk's rows are compared by checksum. A row that differs is read again after the target has
-//! caught up. If it still differs, it is compared once more under a shared lock on the origin, which
-//! settles it even for a row that changes all the time.
+//! caught up. If it still differs, it is read with the origin's binlog position under a shared lock,
+//! and compared when the target is at that position. That settles it even for a hot row.
 
 use crate::{
     copy::Cursor,
@@ -17,7 +17,7 @@ use crate::{
 use shardline_base::unix_s;
 use std::{
     collections::{BTreeSet, HashMap},
-    time::{Duration, Instant},
+    time::Instant,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -179,7 +179,7 @@ impl Link {
         Ok(keys)
     }
 
-    /// Compares one row while the origin cannot change it, and returns how the target differs.
+    /// Compares one row as of one binlog position, and returns how the target differs.
     async fn compare_locked(
         &mut self,
         shape: &Shape,
@@ -190,18 +190,13 @@ impl Link {
         let (condition, mut locker) =
             (shape.equal(&shape.key, key), self.sides.writer(self.origin.side).open().await?);
         let sql = shape.select(&condition, None);
-        // The lock then lasts only as long as the last transactions take to apply.
-        self.close_in(
-            tracker,
-            Duration::from_millis(500),
-            Instant::now() + Duration::from_secs(10),
-        )
-        .await?;
         locker.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; BEGIN").await?;
         let wanted =
             rows_where(&mut locker, shape, &[&sql[..], b" LOCK IN SHARE MODE"].concat()).await?;
-        self.catch_up(tracker).await?;
+        let position = self.log.end().await?;
+        // Clients must not wait for the target, which may lag by minutes.
         locker.run("ROLLBACK").await?;
+        self.apply_until(tracker, &position).await?;
         let present = rows_where(&mut self.target, shape, &sql).await?;
         if wanted == present {
             return Ok(None);
