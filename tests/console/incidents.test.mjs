@@ -140,6 +140,20 @@ test("one table is restored from a backup", async () => {
   assert.equal(await run("SELECT COUNT(*) FROM branch_before"), await run("SELECT COUNT(*) FROM branch"));
 });
 
+test("a backup as of a point in time is built from the archive", async () => {
+  const json = async (...words) => JSON.parse(await cluster.command(...words, "-o", "json"));
+  await cluster.command("backup", "archive", "set");
+  const known = (await json("backup", "list")).items.length;
+  await visit(page, "backups");
+  await page.getByRole("button", { name: "Recover to a point in time" }).click(STEP_MAX);
+  await look("point-in-time");
+  await confirm("Back up now");
+  await until(async () => {
+    const states = (await json("backup", "list")).items.map((one) => one.state);
+    assert.deepEqual(states, Array(known + 1).fill("complete"));
+  });
+});
+
 test("an account is added, and the audit records it", async () => {
   await visit(page, "sql-audit");
   await press("Audit policy");
