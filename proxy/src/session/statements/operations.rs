@@ -109,7 +109,8 @@ fn derived(answer: OperationTable) -> Vec<u8> {
     let numbers: Vec<bool> = answer.columns.iter().map(|column| column.is_number).collect();
     let numbers = (0..numbers.len()).filter(|place| numbers[*place]);
     let table = numbers.fold(shown(answer), Table::with_integer);
-    table.as_derived(|digits| format!("_utf8mb4 x'{digits}'"))
+    // A column's collation must win over that of the client's literals, which a literal's does not.
+    table.as_derived(|digits| format!("CONVERT(x'{digits}' USING utf8mb4)"))
 }
 
 #[cfg(test)]
@@ -126,7 +127,8 @@ mod tests {
         };
         assert_eq!(
             derived(table.clone()),
-            b"(SELECT 7 AS `id`, _utf8mb4 x'C3A927' AS `text` UNION ALL SELECT NULL, _utf8mb4 x'')"
+            b"(SELECT 7 AS `id`, CONVERT(x'C3A927' USING utf8mb4) AS `text` \
+              UNION ALL SELECT NULL, CONVERT(x'' USING utf8mb4))"
         );
         table.rows.clear();
         assert_eq!(derived(table), b"(SELECT NULL AS `id`, NULL AS `text` LIMIT 0)");
