@@ -3,6 +3,7 @@
 use crate::{
     Supervisor,
     claim::{Claim, Premise},
+    member::{Member, ORDER_MAX},
     provision::{empty, provision},
 };
 use shardline_admin::{error::OperationError, server::place};
@@ -12,6 +13,7 @@ use shardline_model::{
 };
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -19,6 +21,14 @@ use tokio::task::JoinHandle;
 
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
+const DEADLOCK_POLL: Duration = Duration::from_secs(1);
+/// Finds the commit that waits for an acknowledgement, if a read by the backend account, which the
+/// dump uses, has waited for a metadata lock for 5 seconds.
+const BLOCKING_COMMIT: &str = "SELECT id FROM information_schema.processlist \
+     WHERE state LIKE 'Waiting for semi-sync ACK%' AND EXISTS (\
+     SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for %lock' \
+     AND time >= 5 AND user = SUBSTRING_INDEX(USER(), '@', 1) \
+     AND (info LIKE 'SHOW %' OR info LIKE 'SELECT %' OR info LIKE 'USE %'))";
 
 /// The rebuilds of one shard, by replica address.
 #[derive(Default)]
@@ -102,11 +112,34 @@ async fn copy(supervisor: Arc<Supervisor>, shard: Arc<Shard>, mut replica: Claim
         empty(&mut replica).await?;
         provision(&shard.primary, replica).await
     };
-    let (kind, text) = match done.await {
+    let done = tokio::select! {
+        done = done => done,
+        never = break_deadlocks(supervisor.member(&shard.primary)), if shard.replicas.len() == 1 => {
+            match never {}
+        }
+    };
+    let (kind, text) = match done {
         Ok(()) => (NoteKind::Done, format!("replica {key} was rebuilt from a copy of the primary")),
         Err(error) => {
             (NoteKind::Refused, format!("cannot rebuild replica {key}: {}", error.message))
         }
     };
     supervisor.note(&shard, kind, &text).await;
+}
+
+/// While a shard's only replica is rebuilt, no commit is acknowledged. A statement that waits to
+/// commit keeps its metadata locks, so the dump may wait for it, and it for the dump. Killing the
+/// connection ends the wait on MariaDB, and leaves the client with an unknown outcome.
+async fn break_deadlocks(mut primary: Member) -> Infallible {
+    loop {
+        tokio::time::sleep(DEADLOCK_POLL).await;
+        // The copy itself reports a primary that does not respond.
+        let Ok(Some(id)) = primary.value(BLOCKING_COMMIT).await else { continue };
+        tracing::warn!(
+            primary = place(&primary.address),
+            connection = id,
+            "killing a connection whose commit waits for the replica and blocks its rebuild"
+        );
+        drop(primary.ask(&format!("KILL CONNECTION {id}"), ORDER_MAX).await);
+    }
 }

@@ -59,8 +59,23 @@ async fn a_server_that_others_run_gets_a_copy() -> Result<()> {
         "SET GLOBAL rpl_semi_sync_master_enabled = OFF",
         "INSERT INTO f.entry VALUES (1, 3000, 1)",
     ];
+    world.command(&["failover", "suggest"]).await?;
     sql::run(&mut login().await?, &strange).await?;
-    world.journal_says("was rebuilt from a copy of the primary").await?;
+    world.journal_says("requires the auto policy").await?;
+    // This statement waits for the replica's acknowledgement, and holds a lock that the copy needs.
+    let mut altering = world.cluster.connect_shard("s1").await?;
+    sql::run(&mut login().await?, &["STOP SLAVE"]).await?;
+    let altered = tokio::spawn(async move {
+        sql::run(&mut altering, &["ALTER TABLE f.entry COMMENT 'altered'"]).await
+    });
+    let mut primary = world.cluster.connect_shard("s1").await?;
+    world.command(&["failover", "auto"]).await?;
+    if let Err(error) = world.journal_says("was rebuilt from a copy of the primary").await {
+        let on_primary = sql::rows(&mut primary, "SHOW PROCESSLIST").await?;
+        let on_replica = sql::rows(&mut login().await?, "SHOW PROCESSLIST").await?;
+        return Err(error.context(format!("primary: {on_primary:?}, replica: {on_replica:?}")));
+    }
+    ensure!(altered.await?.is_err(), "a statement was acknowledged without a replica");
     sql::run(&mut client, &["INSERT INTO f.entry VALUES (1, 3, 1)"]).await?;
     wait::until("it follows again", PATIENCE, || async { has(&mut login().await?, "1,2,3").await })
         .await
