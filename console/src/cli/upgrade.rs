@@ -4,6 +4,7 @@ use super::{
     access::print_output,
     confirm, deploy,
     deploy_arguments::{HostsArguments, UpgradeArguments, UpgradeVerb},
+    operator_arguments::ApiArguments,
     shard::client,
     show::table,
 };
@@ -18,29 +19,47 @@ pub(super) async fn run(verb: &UpgradeVerb) -> Result<(), Failure> {
     let (view, api): (UpgradeView, _) = match verb {
         UpgradeVerb::Stage(hosts) => return stage(hosts).await,
         UpgradeVerb::Status(api) => (client(api)?.get(PATH).await?, api),
-        UpgradeVerb::Start(UpgradeArguments { consent, api })
-        | UpgradeVerb::Cancel(UpgradeArguments { consent, api })
-            if consent.dry_run =>
-        {
-            (client(api)?.get(PATH).await?, api)
-        }
         UpgradeVerb::Start(UpgradeArguments { consent, api }) => {
             let view: UpgradeView = client(api)?.get(PATH).await?;
+            if consent.dry_run {
+                return preview(&view, api, start_action);
+            }
             let build = view.upgrade.map(|it| it.build).ok_or_else(|| {
                 Failure::new(ExitReason::Precondition, NONE_STAGED)
                     .hint("run shardline upgrade stage with the new binary")
             })?;
-            let what = format!("restart every proxy and metadata node with {build}, one at a time");
-            confirm::ask(&what, "upgrade", *consent)?;
+            confirm::ask(&start_action(&build), "upgrade", *consent)?;
             let request = StartUpgradeRequest { build };
             (client(api)?.post(&format!("{PATH}:start"), &request).await?, api)
         }
         UpgradeVerb::Cancel(UpgradeArguments { consent, api }) => {
+            if consent.dry_run {
+                let view = client(api)?.get(PATH).await?;
+                return preview(&view, api, |build| format!("cancel the upgrade to {build}"));
+            }
             confirm::ask("cancel the staged upgrade", "cancel", *consent)?;
             (client(api)?.post(&format!("{PATH}:cancel"), &Empty {}).await?, api)
         }
     };
     print_output(&view, api.output, || summary(&view))
+}
+
+fn start_action(build: &str) -> String {
+    format!("restart every proxy and metadata node with {build}, one at a time")
+}
+
+/// Prints the upgrade, and the action that a command would take on its build.
+fn preview(
+    view: &UpgradeView,
+    api: &ApiArguments,
+    action: fn(&str) -> String,
+) -> Result<(), Failure> {
+    print_output(view, api.output, || match &view.upgrade {
+        Some(upgrade) if !upgrade.is_over() => {
+            format!("{}\nwould {}", summary(view), action(&upgrade.build))
+        }
+        Some(_) | None => summary(view),
+    })
 }
 
 async fn stage(hosts: &HostsArguments) -> Result<(), Failure> {

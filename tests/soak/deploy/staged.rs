@@ -55,6 +55,10 @@ pub(super) async fn run(hosts: &Hosts, addresses: &[String]) -> Result<()> {
     );
 
     stage(hosts, bad.as_bytes())?;
+    for (verb, action) in [("start", "would restart every proxy"), ("cancel", "would cancel")] {
+        let shown = hosts.said("db2", &format!("shardline upgrade {verb} --dry-run"))?;
+        ensure!(shown.contains(": staged") && shown.contains(action), "{shown}");
+    }
     hosts.said("db2", "shardline upgrade cancel --yes")?;
     ensure!(until_over(hosts).await?.is_null());
     ensure!(hosts.on("db2", "shardline upgrade start --yes")?.status.code() == Some(5));
