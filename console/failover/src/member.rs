@@ -13,7 +13,7 @@ use shardline_admin::{
     server::{login, place},
 };
 use shardline_base::chain;
-use shardline_model::{catalog::ServerAddress, sql::quote_string};
+use shardline_model::catalog::ServerAddress;
 use shardline_mysql::account::Account;
 use std::{collections::HashMap, io, time::Duration};
 
@@ -219,17 +219,10 @@ impl Member {
             let gone = self.value("SELECT @@global.gtid_purged").await?;
             return Ok(gone.is_none_or(|gone| gone.is_empty()));
         }
-        let logs = self.ask("SHOW BINARY LOGS", ORDER_MAX).await?;
-        let first: Option<String> = logs.into_iter().next().and_then(|mut row| row.take(0));
-        let Some(first) = first else { return Ok(false) };
-        let sql = format!("SHOW BINLOG EVENTS IN {} LIMIT 4", quote_string(&first));
-        let events = self.ask(&sql, ORDER_MAX).await?;
-        let mut lists = events.into_iter().filter_map(|mut row| {
-            let kind: String = row.take("Event_type")?;
-            let info: String = row.take("Info")?;
-            (kind == "Gtid_list").then_some(info)
-        });
-        Ok(lists.next().is_some_and(|info| info.trim() == "[]"))
+        // SHOW BINARY LOGS would hang while commits wait for an acknowledgement.
+        let start = "SELECT BINLOG_GTID_POS(\
+             CONCAT(SUBSTRING_INDEX(@@log_bin_basename, '/', -1), '.000001'), 4)";
+        Ok(self.value(start).await?.is_some_and(|before| before.is_empty()))
     }
 }
 
