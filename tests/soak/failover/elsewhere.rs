@@ -54,17 +54,17 @@ async fn a_server_that_others_run_gets_a_copy() -> Result<()> {
     wait::until("it follows", PATIENCE, || async { has(&mut login().await?, "1,2").await }).await?;
 
     let strange = [
-        "STOP SLAVE",
         "SET GLOBAL gtid_strict_mode = OFF",
         "SET GLOBAL rpl_semi_sync_master_enabled = OFF",
         "INSERT INTO f.entry VALUES (1, 3000, 1)",
     ];
     world.command(&["failover", "suggest"]).await?;
     sql::run(&mut login().await?, &strange).await?;
+    // The supervisor may kill this connection as soon as it sees a replication thread stop.
+    drop(sql::run(&mut login().await?, &["STOP SLAVE"]).await);
     world.journal_says("requires the auto policy").await?;
     // This statement waits for the replica's acknowledgement, and holds a lock that the copy needs.
     let mut altering = world.cluster.connect_shard("s1").await?;
-    sql::run(&mut login().await?, &["STOP SLAVE"]).await?;
     let altered = tokio::spawn(async move {
         sql::run(&mut altering, &["ALTER TABLE f.entry COMMENT 'altered'"]).await
     });
