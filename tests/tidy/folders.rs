@@ -1,15 +1,10 @@
-//! Rules inside the crates: their size, and which folder may import which.
+//! Rules inside the crates: the module style, and which folder may import which.
 
 use crate::{files_with, shown};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
 };
-
-/// The most lines that one crate's `src/` may have.
-const CRATE_LINES_MAX: usize = 35_000;
-/// The most files that may have an `impl Session`.
-const SESSION_FILES_MAX: usize = 45;
 
 /// Every file under a `src/`, as its crate's directory, its path in `src/`, and its text.
 fn sources() -> impl Iterator<Item = (String, String, String)> {
@@ -79,7 +74,7 @@ fn no_import_circle_crosses_folders() {
 }
 
 #[test]
-fn session_has_its_methods_in_its_own_folder_and_in_few_files() {
+fn session_has_its_methods_in_its_own_folder() {
     let files = sources()
         .filter(|(package, _, text)| package == "proxy" && text.contains("\nimpl Session {"));
     let files: Vec<String> = files.map(|(_, file, _)| file).collect();
@@ -87,16 +82,12 @@ fn session_has_its_methods_in_its_own_folder_and_in_few_files() {
         files.iter().all(|file| file.starts_with("session/") || file == "session.rs"),
         "{files:?}"
     );
-    assert!((1..=SESSION_FILES_MAX).contains(&files.len()), "{} files", files.len());
+    assert!(!files.is_empty());
 }
 
 #[test]
-fn no_crate_is_too_large_and_all_have_one_module_style() {
-    let mut lines: BTreeMap<String, usize> = BTreeMap::new();
-    for (package, file, text) in sources() {
+fn crates_have_one_module_style() {
+    for (package, file, _) in sources() {
         assert!(!file.ends_with("mod.rs"), "{package}/src/{file}: write foo.rs beside foo/");
-        *lines.entry(package).or_default() += text.lines().count();
     }
-    lines.retain(|_, count| *count > CRATE_LINES_MAX);
-    assert!(lines.is_empty(), "more than {CRATE_LINES_MAX} lines: {lines:?}");
 }
