@@ -14,6 +14,7 @@ mod configuration;
 mod ddl;
 mod definers;
 mod differential;
+mod durability;
 mod events;
 mod fault;
 mod foreign_keys;

@@ -16,7 +16,7 @@ impl ClusterVersion {
     /// The first release, whose data has no version mark.
     pub const FIRST: Self = Self(1);
     /// The newest version that this build supports.
-    pub const CURRENT: Self = Self(10);
+    pub const CURRENT: Self = Self(11);
 }
 
 impl Default for ClusterVersion {

@@ -1,0 +1,1 @@
+//! No acknowledged commit and no last copy is lost: see `docs/internals/durability.md`.
