@@ -1,5 +1,5 @@
 //! Quotes identifiers and string literals. Which escaping rule is right depends on the SQL mode of
-//! the session that reads the text, so each rule has its own function.
+//! the session that reads the text, so each rule has its own function. Also builds `KILL`.
 
 /// Quotes an identifier with backticks.
 pub fn quote_identifier(name: &str) -> String {
@@ -19,6 +19,20 @@ pub fn quote_string(text: &str) -> String {
 /// A string literal of standard SQL, in which a backslash is an ordinary character.
 pub fn quote_standard_string(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
+}
+
+/// The statement that interrupts a connection's running statement.
+///
+/// On MariaDB, a plain `KILL` ends the semisynchronous wait of a whole commit group, whose clients
+/// then get OK for commits that no replica has. `KILL SOFT` leaves that wait alone, as MySQL's
+/// `KILL` does. Only MariaDB reads the comment.
+pub fn kill_query(connection: impl std::fmt::Display) -> String {
+    format!("KILL /*M! SOFT */ QUERY {connection}")
+}
+
+/// The statement that closes a connection. As with [`kill_query`], its commit keeps waiting.
+pub fn kill_connection(connection: impl std::fmt::Display) -> String {
+    format!("KILL /*M! SOFT */ CONNECTION {connection}")
 }
 
 #[cfg(test)]

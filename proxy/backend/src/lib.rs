@@ -4,6 +4,7 @@
 
 mod abort;
 mod batch;
+mod cancel;
 mod class;
 pub mod config;
 pub mod connect;
@@ -26,6 +27,7 @@ pub mod state;
 mod statements;
 
 pub use batch::{SentBatch, StatementBatch};
+pub use cancel::Cancellation;
 pub use class::{ConnClass, ConnRequest, QueuePriority, WorkerId};
 pub use connection::BackendConnection;
 pub use kept_tables::{KeptTable, KeptTables};

@@ -6,6 +6,7 @@ use crate::{
     pool_set::KillKind,
 };
 use shardline_base::chain;
+use shardline_model::sql::{kill_connection, kill_query};
 use std::sync::Weak;
 
 impl ShardPool {
@@ -17,8 +18,8 @@ impl ShardPool {
     pub(crate) async fn kill(&self, thread_id: u32, kind: KillKind) -> Result<(), BackendError> {
         let mut control = self.connect_control().await?;
         let sql = match kind {
-            KillKind::Query => format!("KILL QUERY {thread_id}"),
-            KillKind::Connection => format!("KILL CONNECTION {thread_id}"),
+            KillKind::Query => kill_query(thread_id),
+            KillKind::Connection => kill_connection(thread_id),
         };
         control.query_ok(sql.as_bytes()).await?;
         control.close();

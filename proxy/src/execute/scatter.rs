@@ -9,7 +9,6 @@ use super::{
     lock_order::NoWait,
     outgoing::{Outgoing, Parameters},
     relay::{FLUSH_BYTES, Interruption, interruption},
-    single::spawn_kill,
     statement::Statement,
     transaction::Access,
 };
@@ -21,7 +20,7 @@ use crate::{
     execute::Executor,
 };
 use bytes::Bytes;
-use shardline_backend::PooledConnection;
+use shardline_backend::{Cancellation, PooledConnection};
 use shardline_merge::{MergeError, MergeLimits, Merger, NeededSource, RowFormat, Step};
 use shardline_model::id::ShardId;
 use shardline_router::plan::Scatter;
@@ -58,7 +57,7 @@ pub(super) struct Sources {
     all: Vec<Source>,
     /// KILL QUERY requests in flight. A connection is not reused until its kill completes, or the
     /// kill could hit the next statement.
-    kills: Vec<tokio::task::JoinHandle<()>>,
+    kills: Vec<Cancellation>,
     /// Whether the parts lock every row that they read. A transaction without a snapshot can send
     /// its lock check together with its commit.
     pub(super) opens_no_snapshot: bool,
@@ -436,7 +435,11 @@ impl Executor {
     fn kill_parts(&self, sources: &mut Sources) {
         for source in sources.all.iter().filter(|source| !source.ended) {
             let pools = self.shared.pools.clone();
-            sources.kills.push(spawn_kill(pools, source.shard, source.connection.thread_id()));
+            sources.kills.push(Cancellation::start(
+                pools,
+                source.shard,
+                source.connection.thread_id(),
+            ));
         }
     }
 
@@ -455,8 +458,7 @@ impl Executor {
         }
         let killed = !sources.kills.is_empty();
         for kill in sources.kills {
-            // A kill that panicked killed nothing.
-            let _ = kill.await;
+            kill.finish().await;
         }
         for mut source in sources.all {
             if !transactional && (killed || (!succeeded && !source.ended)) {

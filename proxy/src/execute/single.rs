@@ -16,7 +16,7 @@ use crate::{
     execute::Executor,
 };
 use bytes::Bytes;
-use shardline_backend::{BackendConnection, KillKind, PoolSet, PooledConnection, TextResult};
+use shardline_backend::{BackendConnection, Cancellation, PooledConnection, TextResult};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{InsertId, StatementTraits};
 use shardline_wire::{
@@ -24,7 +24,6 @@ use shardline_wire::{
     relay::{EndKind, EndPacket, RequestKind, ResponseSummary},
     response,
 };
-use std::sync::Arc;
 
 /// A statement to run on one shard.
 #[derive(Clone, Copy, Debug)]
@@ -291,7 +290,7 @@ impl Executor {
         let (pools, shard) = (self.shared.pools.clone(), connection.shard());
         let thread = connection.thread_id();
         let mut killing = None;
-        let interrupt = || killing = Some(spawn_kill(pools, shard, thread));
+        let interrupt = || killing = Some(Cancellation::start(pools, shard, thread));
         let (client, kill) = (&mut self.client, &self.registration.kill);
         let relayed = relaying.run(connection.wire(), client, kill, interrupt).await;
         self.await_kill(connection, killing, run.traits.locks_names).await;
@@ -319,7 +318,7 @@ impl Executor {
         let (pools, shard) = (self.shared.pools.clone(), connection.shard());
         let thread = connection.thread_id();
         let mut killing = None;
-        let interrupt = || killing = Some(spawn_kill(pools, shard, thread));
+        let interrupt = || killing = Some(Cancellation::start(pools, shard, thread));
         let (client, kill) = (&mut self.client, &self.registration.kill);
         let relayed = relay
             .run_numbered(connection.wire(), client, kill, (run.shown, &self.governed), interrupt)
@@ -335,11 +334,11 @@ impl Executor {
     async fn await_kill(
         &self,
         connection: &mut PooledConnection,
-        killing: Option<tokio::task::JoinHandle<()>>,
+        killing: Option<Cancellation>,
         locks_names: bool,
     ) {
         let Some(killing) = killing else { return };
-        let _ = killing.await;
+        killing.finish().await;
         if !self.transaction.is_transactional() && !locks_names {
             connection.poison();
         }
@@ -565,17 +564,4 @@ fn conclude_attempt(
         Err(RelayFailure::Backend { reason, sent }) => Attempt::Lost(reason, sent),
         Err(RelayFailure::Client(lost)) => Attempt::Client(lost),
     }
-}
-
-/// Sends KILL QUERY to a shard on a separate connection.
-pub(crate) fn spawn_kill(
-    pools: Arc<PoolSet>,
-    shard: ShardId,
-    thread: u32,
-) -> tokio::task::JoinHandle<()> {
-    tokio::spawn(async move {
-        if let Err(error) = pools.kill(shard, thread, KillKind::Query).await {
-            tracing::debug!(%error, "cannot kill a statement");
-        }
-    })
 }

@@ -66,8 +66,8 @@ impl Control {
     }
 
     /// Kills a connection if `is_meant` accepts its user, and returns whether it did. Never kills
-    /// one that waits for a semi-sync acknowledgement: its transaction is committed locally, and
-    /// killing it would expose data that a failover can lose.
+    /// one that waits for a semi-sync acknowledgement: the wait would go on, and its client
+    /// would only lose the response.
     pub(super) async fn kill_writer(
         &self,
         shard: ShardId,

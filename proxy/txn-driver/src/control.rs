@@ -172,7 +172,7 @@ impl Control {
     /// Kills a connection on the shard. Succeeds if the connection is already gone.
     pub async fn kill(&self, shard: ShardId, thread: u64) -> Result<(), ControlError> {
         const NO_SUCH_THREAD: u16 = 1094;
-        match self.query(shard, &format!("KILL CONNECTION {thread}")).await {
+        match self.query(shard, &shardline_model::sql::kill_connection(thread)).await {
             Ok(_) => Ok(()),
             Err(error) if error.number() == Some(NO_SUCH_THREAD) => Ok(()),
             Err(error) => Err(error),

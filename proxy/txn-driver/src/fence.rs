@@ -189,7 +189,7 @@ impl Distributed {
         let first = all.entry(shard).or_insert_with(|| logins().collect());
         first.retain(|id| logins().any(|login| login == *id));
         let own = || rows.iter().filter(|one| one.user == user);
-        // Killing a semi-sync waiter would expose data that a failover can lose.
+        // A kill does not end a semi-sync wait; that connection is killed after its commit.
         let to_kill = own().filter(|one| !one.state.contains(WAITING_FOR_REPLICA));
         let left = own().count() + first.len();
         Ok(IncarnationConnections {

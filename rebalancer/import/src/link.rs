@@ -228,7 +228,9 @@ async fn take_over(source: &mut Server, id: u32) -> Result<()> {
     let holder = source.value(&format!("SELECT IS_USED_LOCK({lock})")).await?;
     if let Ok(holder) = holder.parse::<u64>() {
         // ER_NO_SUCH_THREAD: it has just ended.
-        source.run_unless(format!("KILL {holder}").as_bytes(), &[1094]).await?;
+        source
+            .run_unless(shardline_model::sql::kill_connection(holder).as_bytes(), &[1094])
+            .await?;
     }
     match &*source.value(&format!("SELECT GET_LOCK({lock}, 10)")).await? {
         "1" => Ok(()),

@@ -71,7 +71,7 @@ impl ShardLink {
             session.one(WHAT, &format!("SELECT IS_USED_LOCK({lock})")).await?.text(0)
         {
             // The holder may have gone meanwhile.
-            let _ = session.one(WHAT, &format!("KILL {holder}")).await;
+            let _ = session.one(WHAT, &shardline_model::sql::kill_connection(holder)).await;
         }
         let locked = session.one(WHAT, &format!("SELECT GET_LOCK({lock}, 10)")).await?.text(0);
         if locked.as_deref() != Some("1") {

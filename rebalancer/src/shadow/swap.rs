@@ -70,7 +70,10 @@ impl ShardLink {
                     Err(_) => {
                         let mut other = Session::open(SIDE, &self.endpoint, READING).await?;
                         other
-                            .one(WHAT, &format!("KILL QUERY {}", thread.unwrap_or_default()))
+                            .one(
+                                WHAT,
+                                &shardline_model::sql::kill_query(thread.unwrap_or_default()),
+                            )
                             .await?;
                         locked.await
                     }

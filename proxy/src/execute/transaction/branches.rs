@@ -10,12 +10,11 @@ use crate::{
     execute::{
         Executor,
         relay::{Interruption, interruption},
-        single::spawn_kill,
     },
 };
 use shardline_backend::{
-    BackendConnection, BackendError, ConnRequest, OverflowPermit, PooledConnection, QueuePriority,
-    SentBatch, StatementBatch,
+    BackendConnection, BackendError, Cancellation, ConnRequest, OverflowPermit, PooledConnection,
+    QueuePriority, SentBatch, StatementBatch,
 };
 use shardline_model::id::ShardId;
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
@@ -351,6 +350,9 @@ impl Executor {
                 let _ = self.finish(finish).await;
                 SqlError::transaction_lost(&name, &reason).into()
             }
+            None if access.writes && self.registration.kill.state().is_some() => {
+                SqlError::commit_unknown(&name, "the statement was cancelled").into()
+            }
             None => SqlError::shard_lost(&name, &reason, access.writes).into(),
         }
     }
@@ -423,7 +425,9 @@ impl Executor {
                 ) => match event {
                     Interruption::Query => {
                         let pools = &self.shared.pools;
-                        let kill = |place: &BackendThread| spawn_kill(pools.clone(), place.shard, place.thread);
+                        let kill = |at: &BackendThread| {
+                            Cancellation::start(pools.clone(), at.shard, at.thread)
+                        };
                         kills.extend(at.iter().map(kill));
                     }
                     Interruption::Lost(lost) => return Err(lost),
@@ -433,7 +437,7 @@ impl Executor {
         let killed = !kills.is_empty();
         for kill in kills {
             // The KILL must not hit the connection's next statement.
-            let _ = kill.await;
+            kill.finish().await;
         }
         Ok((done, killed))
     }
