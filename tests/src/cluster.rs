@@ -69,9 +69,11 @@ pub struct Cluster {
     pub meta: Vec<Node>,
     /// The shards' servers: `s1` first.
     pub shards: Vec<Server>,
+    /// The servers that each shard started with as replicas; empty without [`crate::groups`].
+    pub replicas: Vec<Vec<Server>>,
     /// The servers' relays, in the same order; empty without [`Links::Relays`].
     pub relays: Vec<Relay>,
-    folder: Folder,
+    pub(crate) folder: Folder,
 }
 
 /// A `shardline meta` or `shardline proxy` process.
@@ -146,6 +148,14 @@ impl Cluster {
 
     /// Starts a cluster over servers that are already running, such as MySQL servers.
     pub async fn start_over(shards: Vec<Server>, config: ClusterConfig) -> Result<Self> {
+        Self::start_over_groups(shards, Vec::new(), config).await
+    }
+
+    pub(crate) async fn start_over_groups(
+        shards: Vec<Server>,
+        replicas: Vec<Vec<Server>>,
+        config: ClusterConfig,
+    ) -> Result<Self> {
         let folder = Folder::new()?;
         let mut relays = Vec::new();
         if config.links == Links::Relays {
@@ -154,12 +164,13 @@ impl Cluster {
             }
         }
         let yaml = folder.path().join("cluster.yaml");
-        fs::write(&yaml, cluster_yaml(&shards, &relays, &config))
+        fs::write(&yaml, cluster_yaml(&shards, &replicas, &relays, &config))
             .context("writing cluster.yaml")?;
         let password = folder.path().join("password");
         fs::write(&password, server::account().password).context("writing the password")?;
 
-        let mut cluster = Self { proxies: Vec::new(), meta: Vec::new(), shards, relays, folder };
+        let mut cluster =
+            Self { proxies: Vec::new(), meta: Vec::new(), shards, replicas, relays, folder };
         cluster.start_meta(config.meta, &yaml).await?;
         for number in 1..=config.proxies {
             cluster.start_proxy(number, &yaml, &password).await?;
@@ -311,7 +322,12 @@ pub struct ShardStatus {
     pub state: String,
 }
 
-fn cluster_yaml(shards: &[Server], relays: &[Relay], config: &ClusterConfig) -> String {
+fn cluster_yaml(
+    shards: &[Server],
+    replicas: &[Vec<Server>],
+    relays: &[Relay],
+    config: &ClusterConfig,
+) -> String {
     let mut yaml = "apiVersion: shardline/v1\ncluster: test\nshards:\n".to_owned();
     for (number, shard) in (1..).zip(shards) {
         let port = relays.get(number - 1).map_or(shard.port(), |relay| relay.address().port());
@@ -319,7 +335,11 @@ fn cluster_yaml(shards: &[Server], relays: &[Relay], config: &ClusterConfig) -> 
             Links::Sockets => format!(", socket: '{}'", shard.socket().display()),
             Links::Tcp | Links::Relays => String::new(),
         };
-        yaml.push_str(&format!("  s{number}: {{primary: '127.0.0.1:{port}'{socket}}}\n"));
+        let replicas = replicas.get(number - 1).map_or_else(String::new, |servers| {
+            let addresses = servers.iter().map(|server| format!("127.0.0.1:{}", server.port()));
+            format!(", replicas: {:?}", Vec::from_iter(addresses))
+        });
+        yaml.push_str(&format!("  s{number}: {{primary: '127.0.0.1:{port}'{socket}{replicas}}}\n"));
     }
     if !config.yaml.contains("users:") {
         yaml.push_str("users: {root: {password: ''}}\n");

@@ -14,6 +14,7 @@ pub mod wait;
 
 pub mod cluster;
 pub mod database;
+pub mod groups;
 pub mod server;
 pub mod up;
 

@@ -1,12 +1,12 @@
 //! One real MariaDB server.
 
 use crate::{folder::Folder, port::Port, process::Process, sql, wait};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_local::{
     Account, ServerBinaries, ServerSettings, Template, account::LOOPBACK, settings::ServerTuning,
 };
-use std::{ffi::OsString, fs, path::PathBuf, sync::OnceLock, time::Duration};
+use std::{ffi::OsString, fs, path::PathBuf, process::Command, sync::OnceLock, time::Duration};
 
 /// Timeout for a server to start, including crash recovery.
 const READY: Duration = Duration::from_secs(180);
@@ -112,6 +112,25 @@ impl Server {
         server_id: u32,
         environment: Vec<(OsString, OsString)>,
     ) -> Result<Self> {
+        let mut server = Self::create(programs, tuning, server_id, environment)?;
+        server.restart().await?;
+        Ok(server)
+    }
+
+    /// Starts a fresh server for a replica group: read-only, and with commits that wait.
+    pub async fn start_in_group(tuning: ServerTuning, server_id: u32) -> Result<Self> {
+        let mut server = Self::create(programs()?, tuning, server_id, Vec::new())?;
+        server.settings.replicated = true;
+        server.restart().await?;
+        Ok(server)
+    }
+
+    fn create(
+        programs: ServerBinaries,
+        tuning: ServerTuning,
+        server_id: u32,
+        environment: Vec<(OsString, OsString)>,
+    ) -> Result<Self> {
         let (folder, port) = (Folder::new()?, Port::take()?);
         let settings = ServerSettings {
             data_dir: folder.path().join("data"),
@@ -123,10 +142,41 @@ impl Server {
             tuning,
         };
         template(&programs)?.copy_to(&settings.data_dir)?;
-        let process = None;
-        let mut server = Self { process, settings, programs, environment, _port: port, folder };
-        server.restart().await?;
-        Ok(server)
+        Ok(Self { process: None, settings, programs, environment, _port: port, folder })
+    }
+
+    /// Copies the data directory while the server is paused, as a disk snapshot would.
+    pub fn take_image(&self) -> Result<()> {
+        let image = self.folder().join("image");
+        fs::remove_dir_all(&image).ok();
+        fs::create_dir(&image)?;
+        self.process()?.freeze()?;
+        let copied = Command::new("cp").arg("-a").args([&self.settings.data_dir, &image]).status();
+        self.process()?.thaw()?;
+        ensure!(copied?.success(), "cannot copy the data directory");
+        Ok(())
+    }
+
+    /// Kills the server, and puts back the data directory of [`Server::take_image`].
+    pub async fn restore_image(&mut self) -> Result<()> {
+        self.kill().await?;
+        fs::remove_dir_all(&self.settings.data_dir)?;
+        Ok(fs::rename(self.folder().join("image/data"), &self.settings.data_dir)?)
+    }
+
+    /// Kills the server, and gives it a freshly installed data directory.
+    pub async fn blank_disk(&mut self) -> Result<()> {
+        self.kill().await?;
+        fs::remove_dir_all(&self.settings.data_dir)?;
+        Ok(template(&self.programs)?.copy_to(&self.settings.data_dir)?)
+    }
+
+    /// Starts the server if it has ended, as a process manager would.
+    pub async fn keep_running(&mut self) -> Result<()> {
+        if self.process.as_mut().is_none_or(|process| process.check_running().is_err()) {
+            self.restart().await?;
+        }
+        Ok(())
     }
 
     /// Restarts the server after [`Server::kill`].

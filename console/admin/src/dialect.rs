@@ -67,7 +67,8 @@ impl Dialect {
 
     /// The query for a server's state: its id, `read_only`, `rpl_semi_sync_master_enabled`,
     /// `.._timeout`, `.._wait_point`, `.._wait_no_slave`, its executed GTIDs,
-    /// `rpl_semi_sync_slave_enabled`, and the number of writes waiting for disk space.
+    /// `rpl_semi_sync_slave_enabled`, the number of writes waiting for disk space, and whether its
+    /// relay log is durable.
     pub fn state(self) -> String {
         let (writer, history, waiting) = match self {
             Self::Mariadb => ("server_id", "gtid_binlog_state", WAIT_FOR_ROOM),
@@ -76,7 +77,9 @@ impl Dialect {
         self.translate(
             "SELECT CAST(@@WRITER AS CHAR), CONCAT(@@read_only), @@rpl_semi_sync_master_enabled, \
                    @@rpl_semi_sync_master_timeout, @@rpl_semi_sync_master_wait_point, \
-                   @@rpl_semi_sync_master_wait_no_slave, @@HISTORY, @@rpl_semi_sync_slave_enabled, (ROOM)",
+                   @@rpl_semi_sync_master_wait_no_slave, @@HISTORY, @@rpl_semi_sync_slave_enabled, (ROOM), \
+                   @@sync_relay_log = 1 AND NOT @@relay_log_recovery AND @@sync_binlog = 1 \
+                   AND @@innodb_flush_log_at_trx_commit = 1",
         )
         .replace("ROOM", waiting)
         .replace("WRITER", writer)

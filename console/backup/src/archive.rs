@@ -25,4 +25,5 @@ mod binlog_window;
 mod consistent_cut;
 mod files;
 
+pub mod invalid_views;
 pub mod restore;

@@ -11,6 +11,7 @@ use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::{Epoch, ShardId},
+    sql::kill_connection,
 };
 use std::{
     ops::{Deref, DerefMut},
@@ -131,7 +132,7 @@ impl Claim {
                 // Confirm after observing the holder, so it cannot be acting on a newer catalog.
                 premise.confirm(meta).await?;
                 // The connection may have closed already.
-                drop(member.ask(&format!("KILL CONNECTION {other}"), ORDER_MAX).await);
+                drop(member.ask(&kill_connection(other), ORDER_MAX).await);
             }
             tokio::time::sleep(PAUSE).await;
         }

@@ -4,10 +4,14 @@
 use crate::{
     claim::Claim,
     gtid::GtidHistory,
-    member::{Member, MemberError, ORDER_MAX, PAUSE},
+    member::{IDENTITY_TABLE, Member, MemberError, ORDER_MAX, PAUSE},
+    probe::ServerStatus,
 };
 use shardline_admin::dialect::Dialect;
-use shardline_model::{catalog::ServerAddress, sql::quote_string};
+use shardline_model::{
+    catalog::ServerAddress,
+    sql::{kill_connection, quote_string},
+};
 use std::time::{Duration, Instant};
 
 /// Timeout for a replica to apply its relay log.
@@ -29,8 +33,42 @@ const PENDING_MAX: Duration = Duration::from_secs(2);
 const CLIENTS: &str = "SELECT id FROM information_schema.processlist WHERE id <> CONNECTION_ID() \
      AND command NOT LIKE 'Binlog Dump%' AND command NOT IN ('Daemon', 'Slave_IO', 'Slave_SQL', \
      'Slave_worker') AND user NOT IN ('system user', 'event_scheduler', 'unauthenticated user')";
+/// Selects the connection that waits for a replica on behalf of its commit group.
+const IS_WAITING: &str = "state LIKE 'Waiting for semi-sync ACK%'";
+/// Selects at least the connections that are in a commit group.
+const MAY_BE_COMMITTING: &str =
+    "command <> 'Sleep' AND IFNULL(state, '') NOT LIKE 'Waiting for %lock'";
 /// A stopping replica connects to its primary once more. This limits the wait if the primary hangs.
 const SHORT_FAREWELL: &str = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1";
+
+impl Member {
+    /// Ends the wait of a MariaDB commit group, after closing the connections of all its members
+    /// so that none gets OK. Their transactions commit. MySQL has no means to do this.
+    pub(super) async fn abandon_commit_group(&mut self) -> Result<(), MemberError> {
+        if self.dialect == Dialect::Mysql {
+            return Ok(());
+        }
+        let waiting = format!("{CLIENTS} AND {IS_WAITING}");
+        let Some(leader) = self.value(&waiting).await? else { return Ok(()) };
+        self.close_connection(&leader).await?;
+        // It can start no other commit now, and a group that waits accepts no more members.
+        if !self.is_busy(&format!("{waiting} AND id = {leader}")).await? {
+            return Ok(());
+        }
+        for member in self.texts(&format!("{CLIENTS} AND {MAY_BE_COMMITTING}")).await?.concat() {
+            self.close_connection(&member).await?;
+        }
+        // An acknowledgement may have ended the wait meanwhile.
+        drop(self.ask(&format!("KILL HARD CONNECTION {leader}"), ORDER_MAX).await);
+        Ok(())
+    }
+
+    /// Closes a connection, unless it is gone.
+    async fn close_connection(&mut self, id: &str) -> Result<(), MemberError> {
+        let Err(error) = self.ask(&kill_connection(id), ORDER_MAX).await else { return Ok(()) };
+        if self.is_busy(&format!("{CLIENTS} AND id = {id}")).await? { Err(error) } else { Ok(()) }
+    }
+}
 
 impl Claim {
     /// Runs one administrative statement.
@@ -49,6 +87,31 @@ impl Claim {
     /// The statement fails or times out.
     pub async fn refuse_writes(&mut self) -> Result<(), MemberError> {
         self.execute(self.dialect.refuse_writes()).await
+    }
+
+    /// Ends all writes to a primary that must not serve.
+    pub(super) async fn fence(&mut self) -> Result<(), MemberError> {
+        self.kill_clients().await?;
+        self.refuse_writes().await?;
+        // Clients that connected meanwhile may be exempt from `read_only`.
+        self.kill_clients().await
+    }
+
+    /// Makes the server writable, with commits that wait for no replica.
+    ///
+    /// # Errors
+    /// A statement fails or times out.
+    pub async fn lead_alone(&mut self) -> Result<(), MemberError> {
+        self.stop_waiting().await?;
+        self.execute("SET GLOBAL read_only = OFF").await
+    }
+
+    /// Gives a MariaDB server a data identity, unless it has one.
+    pub(super) async fn assign_identity(&mut self) -> Result<(), MemberError> {
+        self.execute("SET SESSION sql_log_bin = 0, lock_wait_timeout = 0, autocommit = 1").await?;
+        let columns = "(id INT PRIMARY KEY, uuid CHAR(36) NOT NULL) ENGINE = InnoDB";
+        self.execute(&format!("CREATE TABLE IF NOT EXISTS {IDENTITY_TABLE} {columns}")).await?;
+        self.execute(&format!("INSERT IGNORE INTO {IDENTITY_TABLE} VALUES (1, UUID())")).await
     }
 
     /// Stops replication and removes its configuration.
@@ -88,15 +151,33 @@ impl Claim {
     /// # Errors
     /// The SQL thread has stopped, or the wait times out.
     pub async fn apply_all(&mut self) -> Result<GtidHistory, MemberError> {
+        let status = self.status().await?;
+        if status.replication.is_none() {
+            return Ok(status.history);
+        }
+        self.start_applier(&status).await?;
         self.execute_translated("STOP SLAVE IO_THREAD").await?;
+        self.wait_for_applier(ServerStatus::has_applied_all).await
+    }
+
+    /// Waits until `is_done`, for as long as the SQL thread runs. Returns the GTID history.
+    pub(super) async fn wait_for_applier(
+        &mut self,
+        is_done: impl Fn(&ServerStatus) -> bool,
+    ) -> Result<GtidHistory, MemberError> {
         let deadline = Instant::now() + APPLY_MAX;
         loop {
             let status = self.status().await?;
-            if status.has_applied_all() {
+            if is_done(&status) {
                 return Ok(status.history);
             }
             let stopped = status.replication.as_ref().is_some_and(|one| !one.applying);
             if stopped {
+                // The history was read before the thread's state.
+                let status = self.status().await?;
+                if is_done(&status) {
+                    return Ok(status.history);
+                }
                 let error = status.replication.and_then(|one| one.error).unwrap_or_default();
                 return Err(self.error(format!(
                     "the SQL thread stopped before applying the relay log: {error}"
@@ -133,8 +214,9 @@ impl Claim {
             }
             for id in ids {
                 // The connection may have closed already.
-                let _ = self.execute(&format!("KILL CONNECTION {id}")).await;
+                let _ = self.execute(&kill_connection(id)).await;
             }
+            self.abandon_commit_group().await?;
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -156,9 +238,13 @@ impl Claim {
         self.step_down().await?;
         self.execute_translated("STOP SLAVE").await?;
         // Commits that were waiting for an acknowledgement appear in the history only now.
-        let has = self.status().await?.history;
-        let all = Member::new(source.clone(), self.account.clone()).status().await?.history;
-        if let Some(gtid) = has.missing_in(&all) {
+        let mut has = self.status().await?.history;
+        let primary = Member::new(source.clone(), self.account.clone()).status().await?;
+        if self.dialect == Dialect::Mysql && primary.has_waiting_commit {
+            // The primary checks its own GTIDs when the replica connects.
+            has = has.except_from(primary.writer);
+        }
+        if let Some(gtid) = has.missing_in(&primary.history) {
             return Err(
                 self.error(format!("replica has transaction {gtid}, which its primary lacks"))
             );
@@ -208,13 +294,11 @@ impl Claim {
 
     /// Demotes the server: kills its clients, makes it read-only and disables semi-sync waits.
     pub(super) async fn step_down(&mut self) -> Result<(), MemberError> {
-        self.kill_clients().await?;
         if self.dialect == Dialect::Mysql {
+            self.kill_clients().await?;
             return self.shut_out().await;
         }
-        self.refuse_writes().await?;
-        // Kill clients that connected in the meantime.
-        self.kill_clients().await?;
+        self.fence().await?;
         // No client is left to receive a commit acknowledgement. The SQL thread may also be waiting
         // for a replica that will never connect, which would block stopping it.
         self.stop_waiting().await

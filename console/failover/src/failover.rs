@@ -4,8 +4,9 @@
 
 use crate::{
     Supervisor, SupervisorError,
+    candidates::{Candidate, choose},
     claim::{Claim, Premise},
-    group::choose,
+    record::Promotion,
     watch::ShardWatcher,
 };
 use futures_util::future::join_all;
@@ -22,9 +23,9 @@ use std::{
 };
 
 /// Timeout for proxies to see the handover. One that does not is cut off when its lease expires.
-const FOLLOWED_MAX: Duration = Duration::from_secs(25);
+pub(super) const FOLLOWED_MAX: Duration = Duration::from_secs(25);
 /// After this long, a proxy that renews its lease is assumed to have the catalog.
-const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for fencing the old primary.
 const FENCE_MAX: Duration = Duration::from_millis(250);
 
@@ -33,12 +34,12 @@ impl ShardWatcher {
     pub(super) async fn promote(&mut self, shard: &Arc<Shard>, since: Epoch, begun: Instant) {
         let supervisor = self.supervisor.clone();
         match self.try_promote(shard, since).await {
-            Ok((primary, told)) => {
+            Ok(new) => {
                 let ms = begun.elapsed().as_millis();
-                let (new, old) = (place(&primary), place(&shard.primary));
+                let old = place(&shard.primary);
                 let text =
                     format!("promoted {new} to replace {old}, {ms} ms after the failover decision");
-                self.group.promoted(Instant::now(), &primary, &told);
+                self.group.promoted(Instant::now());
                 supervisor.note(shard, NoteKind::Done, &text).await;
             }
             Err(error) => {
@@ -54,7 +55,7 @@ impl ShardWatcher {
         &mut self,
         shard: &Arc<Shard>,
         since: Epoch,
-    ) -> Result<(ServerAddress, Vec<ServerAddress>), SupervisorError> {
+    ) -> Result<String, SupervisorError> {
         // After this, no proxy sends to the old primary or waits for it.
         let supervisor = self.supervisor.clone();
         supervisor.wait_for_proxies(since, FOLLOWED_MAX, CATALOG_TIMEOUT).await?;
@@ -67,48 +68,69 @@ impl ShardWatcher {
         let premise = Premise::new(shard, Some(since));
         let applied = join_all(counted.iter().map(|replica| async {
             let mut claim = self.claim(replica, &premise).await?;
-            let history = claim.apply_all().await?;
-            Ok::<_, SupervisorError>(((replica.clone(), history), claim))
+            claim.apply_all().await?;
+            let candidate = Candidate { name: place(replica), status: claim.status().await? };
+            Ok::<_, SupervisorError>((candidate, claim))
         }));
         let (applied, ()) = tokio::join!(applied, fence(&supervisor, &shard.primary, &premise));
-        let (histories, mut claims): (Vec<_>, Vec<_>) =
+        let (candidates, claims): (Vec<_>, Vec<_>) =
             applied.into_iter().collect::<Result<_, _>>()?;
-        let chosen = choose(&histories).map_err(SupervisorError::Refused)?;
-        let change = Change::SetPrimary {
-            shard: shard.id,
-            since,
-            from: shard.primary.clone(),
-            to: chosen.clone(),
-        };
-        supervisor.propose(change).await?;
-        let new = claims.iter_mut().find(|claim| claim.address == chosen);
-        new.ok_or_else(|| refused("the chosen replica is no longer available"))?.lead().await?;
-        drop(claims);
-        let premise = Premise::led_by(shard, &chosen, Some(since));
-        let others = shard.replicas.iter().filter(|replica| **replica != chosen);
-        let told = join_all(others.map(|replica| async {
-            // Skip an unreachable replica. It acknowledges nothing to the new primary.
-            let mut member = supervisor.member(replica);
-            member.status().await.ok()?;
-            let mut claim = Claim::new(member, &premise, &supervisor.meta).await.ok()?;
-            if let Err(error) = claim.follow(&chosen, true).await {
-                tracing::warn!(shard = %shard.name, %error, "cannot repoint replica to the new primary yet");
-            }
-            Some(replica.clone())
-        }));
-        let told = told.await.into_iter().flatten().collect();
-        supervisor.propose(Change::EndHandover { shard: shard.id, since }).await?;
-        Ok((chosen, told))
+        let chosen = choose(&Vec::from_iter(&candidates)).map_err(SupervisorError::Refused)?;
+        let promotion = chosen.promotion(self.group.record(), &candidates);
+        supervisor.install_primary(shard, since, &promotion, claims).await?;
+        Ok(promotion.primary)
+    }
+}
+
+impl Supervisor {
+    /// Names the new primary in the catalog, together with the history that its term starts from.
+    pub(super) async fn set_primary(
+        &self,
+        shard: &Shard,
+        since: Epoch,
+        to: &ServerAddress,
+        promotion: &Promotion,
+    ) -> Result<(), SupervisorError> {
+        if *to == shard.primary {
+            return self.update_record(shard, |record| record.begin_term(promotion.clone())).await;
+        }
+        self.update_record(shard, |record| record.promotion = Some(promotion.clone())).await?;
+        let (from, to) = (shard.primary.clone(), to.clone());
+        self.propose(Change::SetPrimary { shard: shard.id, since, from, to }).await.map(drop)
+    }
+
+    /// Promotes one of the claimed servers, repoints its followers and ends the handover. The next
+    /// probe decides about the other servers.
+    pub(super) async fn install_primary(
+        &self,
+        shard: &Shard,
+        since: Epoch,
+        promotion: &Promotion,
+        mut claims: Vec<Claim>,
+    ) -> Result<(), SupervisorError> {
+        let new = claims.iter_mut().find(|claim| place(&claim.address) == promotion.primary);
+        let new = new.ok_or_else(|| refused("the chosen replica is no longer available"))?;
+        let primary = new.address.clone();
+        // It fails if the server has restarted since its history was read.
+        new.execute("DO 0").await?;
+        self.set_primary(shard, since, &primary, promotion).await?;
+        new.lead().await?;
+
+        claims.retain(|claim| promotion.followers.contains(&place(&claim.address)));
+        let followed = join_all(claims.iter_mut().map(|claim| claim.follow(&primary, true))).await;
+        for error in followed.into_iter().filter_map(Result::err) {
+            tracing::warn!(shard = %shard.name, %error, "cannot repoint replica to the new primary yet");
+        }
+        self.propose(Change::EndHandover { shard: shard.id, since }).await.map(drop)
     }
 }
 
 /// Makes the old primary read-only if it is reachable. Safety does not depend on this: no replica
 /// receives from it, so none of its commits can be acknowledged.
-async fn fence(supervisor: &Supervisor, old: &ServerAddress, premise: &Premise) {
+pub(super) async fn fence(supervisor: &Supervisor, old: &ServerAddress, premise: &Premise) {
     let told = async {
         let mut old = supervisor.claim(old, premise).await?;
-        old.kill_clients().await?;
-        Ok::<_, SupervisorError>(old.refuse_writes().await?)
+        Ok::<_, SupervisorError>(old.fence().await?)
     };
     match tokio::time::timeout(FENCE_MAX, told).await {
         Ok(Ok(())) => tracing::info!("the old primary is read-only"),

@@ -3,27 +3,35 @@
 //! [`crate::watch`] probes the servers, steps it, and executes its commands.
 //!
 //! No acknowledged write is lost, because a replica is trusted only while it still has everything
-//! it acknowledged: it was observed with all that the primary had one probe earlier, and has not
-//! been restarted or stopped since (a restart discards received but unapplied events). Every
-//! replica that may have acknowledged a write must be trusted, and the new primary must have all
-//! their transactions.
+//! it acknowledged. Every replica that may have acknowledged a write must be trusted, and the new
+//! primary must have all their transactions. No replica is repointed or rebuilt unless the
+//! primary's running process has been verified against the catalog's record and the replicas.
 
 mod cross_zone;
+pub(crate) mod history;
+mod replica;
 
 use crate::{
     gtid::GtidHistory,
     probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus, ShardProbe},
+    record::{GroupRecord, PrimaryState},
 };
 use cross_zone::CrossZoneAck;
+use history::HistoryTracker;
 use shardline_admin::server::place;
 use shardline_model::{
     catalog::ServerAddress,
     supervision::{FailoverPolicy, Handover, HandoverKind, NoteKind},
 };
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
+
+/// How long a commit may wait for a replica that has it, before the acknowledgement counts as lost.
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How a refusal to promote ends.
+const REMEDY: &str = "or see what may be lost with shardline shard switchover --force --dry-run";
 
 /// Timeouts and limits for failure detection.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +69,14 @@ impl Default for FailoverLimits {
 /// An action for the caller of [`GroupState::step`] to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
+    /// Store the record in the catalog. If that fails, the later commands must not run.
+    Store(Box<GroupRecord>),
+    /// Give a server a data identity.
+    AssignIdentity(ServerAddress),
+    /// End all writes to a primary that has lost history.
+    Fence,
+    /// Make a replica stop receiving, and apply everything that it has.
+    Drain(ServerAddress),
     /// Write a journal entry.
     Note(NoteKind, String),
     /// Make the primary writable and semi-synchronous, and stop any replication into it.
@@ -94,31 +110,6 @@ pub enum Verdict {
     Dead(String),
 }
 
-/// State tracked for one replica.
-#[derive(Clone, Copy, Debug)]
-struct ReplicaState {
-    /// It still has everything it acknowledged.
-    trusted: bool,
-    /// It may have acknowledged a write to this primary.
-    acknowledges: bool,
-    /// It has applied everything that the primary had one probe earlier.
-    keeps_up: bool,
-    /// It is not receiving. When it resumes, it may have discarded its unapplied relay log.
-    deaf: bool,
-    uptime_s: u64,
-}
-
-impl ReplicaState {
-    /// A replica with no history, which may have acknowledged anything.
-    const STRANGER: Self = ReplicaState {
-        trusted: false,
-        acknowledges: true,
-        keeps_up: false,
-        deaf: true,
-        uptime_s: 0,
-    };
-}
-
 /// The state machine of one shard's replica group.
 #[derive(Clone, Debug)]
 pub struct GroupState {
@@ -126,7 +117,11 @@ pub struct GroupState {
     primary: Option<ServerAddress>,
     failing_since: Option<Instant>,
     failures: u32,
-    members: BTreeMap<String, ReplicaState>,
+    history: HistoryTracker,
+    /// The replicas that have applied everything that the primary had one probe earlier.
+    keeping_up: BTreeSet<String>,
+    /// Since when a commit has been waiting while the primary's history stood still.
+    stalled_since: Option<Instant>,
     /// The primary's GTID history at its last successful probe.
     primary_had: Option<GtidHistory>,
     failovers: VecDeque<Instant>,
@@ -144,7 +139,9 @@ impl GroupState {
             primary: None,
             failing_since: None,
             failures: 0,
-            members: BTreeMap::new(),
+            history: HistoryTracker::default(),
+            keeping_up: BTreeSet::new(),
+            stalled_since: None,
             primary_had: None,
             failovers: VecDeque::new(),
             handover_seen: None,
@@ -168,54 +165,54 @@ impl GroupState {
             Some(handover) => self.in_handover(now, look, handover, &mut commands),
             None => {
                 self.handover_seen = None;
-                match look.primary.working() {
+                self.history.record.promotion = None;
+                match self.history.serving(look) {
                     Some(primary) => self.arrange(now, look, primary, &mut commands),
                     None => self.failing(now, look, verdict, policy, &mut commands),
                 }
             }
         }
         for command in &commands {
-            // A replica may acknowledge as soon as the command is issued.
+            // A replica may acknowledge, or discard its relay log, as soon as the command is issued.
             if let Command::Follow(replica, true)
             | Command::Listen(replica)
             | Command::Acknowledge(replica, true) = command
-                && let Some(member) = self.members.get_mut(&place(replica))
             {
-                member.acknowledges = true;
+                let server = self.history.record.server_mut(&place(replica));
+                server.acknowledges_to.insert(look.primary.place());
             }
+            if let Command::Follow(replica, _) | Command::Rebuild(replica, _) = command {
+                self.history.distrust(&place(replica));
+            }
+        }
+        if self.history.must_store(now) {
+            commands.insert(0, Command::Store(Box::new(self.record().clone())));
         }
         commands
     }
 
-    /// Records a promotion. Only the replicas in `told` can have acknowledged to the new primary.
-    pub fn promoted(&mut self, now: Instant, new: &ServerAddress, told: &[ServerAddress]) {
+    /// The record of the servers, as of the last probe.
+    pub fn record(&self) -> &GroupRecord {
+        &self.history.record
+    }
+
+    /// Issues the current journal entries again, after a step whose commands did not run.
+    pub fn repeat_notes(&mut self) {
+        self.said.clear();
+    }
+
+    /// Counts an automatic failover.
+    pub fn promoted(&mut self, now: Instant) {
         self.failovers.push_back(now);
-        self.turn_to(new);
-        for (place, member) in &mut self.members {
-            member.acknowledges =
-                told.iter().any(|address| shardline_admin::server::place(address) == *place);
-        }
     }
 
-    fn turn_to(&mut self, primary: &ServerAddress) {
-        if let Some(old) = self.primary.replace(primary.clone()) {
-            let old = place(&old);
-            self.members.entry(old).or_insert(ReplicaState::STRANGER);
-        }
-        (self.failing_since, self.failures) = (None, 0);
-        self.primary_had = None;
-        self.distant = CrossZoneAck::default();
-        self.members.remove(&place(primary));
-        self.members.values_mut().for_each(|member| {
-            (member.trusted, member.acknowledges) = (false, true);
-        });
-    }
-
-    /// Records a probe without acting. A supervisor trusts only replicas that it has observed.
+    /// Records a probe without acting.
     pub fn remember(&mut self, now: Instant, look: &ShardProbe) {
         if self.primary.as_ref() != Some(&look.primary.address) {
-            // Another process replaced the primary.
-            self.turn_to(&look.primary.address);
+            self.primary = Some(look.primary.address.clone());
+            (self.failing_since, self.failures) = (None, 0);
+            self.primary_had = None;
+            self.distant = CrossZoneAck::default();
         }
         match look.primary.working() {
             Some(_) => (self.failing_since, self.failures) = (None, 0),
@@ -224,36 +221,24 @@ impl GroupState {
                 self.failures += 1;
             }
         }
-        let source = look.primary.place();
-        for replica in &look.replicas {
-            let member = self.members.entry(replica.place()).or_insert(ReplicaState::STRANGER);
-            let Some(status) = replica.status() else {
-                // If it restarts while unreachable, its uptime reveals that later.
-                continue;
-            };
-            let follows = status.follows(&source);
-            let restarted = status.uptime_s < member.uptime_s;
-            member.uptime_s = status.uptime_s;
-            member.acknowledges |= follows && status.acknowledges;
-            let connected = status.replication.as_ref().is_some_and(|one| one.connected);
-            let has_all = |had: &GtidHistory| status.received().contains(had);
-            let caught_up = follows && connected && self.primary_had.as_ref().is_some_and(has_all);
-            // A promotion candidate stops receiving but keeps applying its relay log.
-            let keeps = if follows { !member.deaf } else { status.applies(&source) };
-            member.trusted = !restarted && (caught_up || (member.trusted && keeps));
-            member.deaf = !follows;
-            let has_applied = |had: &GtidHistory| status.history.contains(had);
-            member.keeps_up = follows && self.primary_had.as_ref().is_some_and(has_applied);
-        }
-        let known: Vec<String> = look.replicas.iter().map(ServerProbe::place).collect();
-        self.members.retain(|place, _| known.contains(place));
-        if let Some(status) = look.primary.status() {
-            self.primary_had = Some(status.history.clone());
-        }
+        self.history.observe(now, look);
+
+        let Some(primary) = look.primary.status() else { return };
+        let had = self.primary_had.replace(primary.history.clone());
+        let keeps_up = |replica: &&ServerProbe| {
+            replica.status().zip(had.as_ref()).is_some_and(|(it, had)| it.history.contains(had))
+        };
+        self.keeping_up = look.replicas.iter().filter(keeps_up).map(ServerProbe::place).collect();
+        let is_stalled = primary.has_waiting_commit && had == self.primary_had;
+        self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or(now));
     }
 
-    /// The primary is dead if its disk stays full, or neither we nor any replica can reach it.
+    /// The primary is dead if it has lost history, its disk stays full, or neither we nor any
+    /// replica can reach it.
     pub fn verdict(&self, now: Instant, look: &ShardProbe) -> Verdict {
+        if let PrimaryState::Fenced(reason) = &self.record().state {
+            return Verdict::Dead(reason.clone());
+        }
         let since = self.failing_since.map_or(Duration::ZERO, |since| now - since);
         let is_early = |patience| self.failures < self.rules.failures_min || since < patience;
         let (reason, patience) = match &look.primary.answer {
@@ -311,13 +296,14 @@ impl GroupState {
         if waits {
             return;
         }
-        if look.primary.working().is_some() {
+        if self.history.serving(look).is_some() {
             let kind = handover.kind;
             let text = format!("{} is responding; ending the {kind}", look.primary.place());
             self.note_once("handover", NoteKind::Decided, text, commands);
             commands.extend([Command::Lead, Command::EndHandover]);
             return;
         }
+        self.preserve(look, commands);
         match self.check_promotable(look) {
             Ok(()) => commands.push(Command::Promote),
             Err(refusal) => self.note_once("failover", NoteKind::Refused, refusal, commands),
@@ -334,6 +320,7 @@ impl GroupState {
     ) {
         self.said.remove("failover");
         self.said.remove("verdict");
+        self.said.remove("history");
         let leads = !primary.read_only
             && primary.replication.is_none()
             && primary.semi_sync
@@ -352,53 +339,54 @@ impl GroupState {
             self.note_once("lead", NoteKind::Seen, text, commands);
             commands.push(Command::Lead);
         }
-        let source = look.primary.place();
+        if leads && primary.instance.identity.is_none() {
+            commands.push(Command::AssignIdentity(look.primary.address.clone()));
+        }
         for replica in &look.replicas {
             let topic = format!("replica {}", replica.place());
-            let silent = look.distant && replica.near;
-            // Only an acknowledging replica accepts back its own lost transactions.
-            let lacks_own =
-                |status: &ServerStatus| primary.history.has_more_of(status.writer, &status.history);
-            let follow = || match replica.status() {
-                Some(status) if silent && lacks_own(status) => Command::SetDistant(false),
-                _ => Command::Follow(replica.address.clone(), !silent),
-            };
-            let Some(status) = replica.status() else {
-                let reason = replica.trouble().unwrap_or_default();
-                let text = format!("replica {} is not responding: {reason}", replica.place());
+            if let Some(reason) = replica.trouble() {
+                let text = format!("{topic} is not responding: {reason}");
                 self.note_once(&topic, NoteKind::Seen, text, commands);
-                continue;
-            };
-            let broken =
-                status.replication.as_ref().filter(|one| one.broken && one.source == source);
-            if let Some(broken) = broken {
-                let error = broken.error.clone().unwrap_or_default();
-                commands.push(Command::Rebuild(replica.address.clone(), error));
-            } else if status.follows(&source) {
-                self.said.remove(&topic);
-                if status.semi_sync || !status.read_only {
-                    commands.push(follow());
-                }
-            } else if let Some(gtid) = status.history.missing_in(&primary.history) {
-                let why =
-                    format!("it has unacknowledged transaction {gtid}, which the primary lacks");
-                commands.push(Command::Rebuild(replica.address.clone(), why));
             } else {
-                commands.push(follow());
+                self.said.remove(&topic);
+                commands.extend(replica::reconcile(look, self.record(), replica, primary));
             }
         }
-        let (patience, members) = (self.rules.cross_zone_timeout, &self.members);
-        let known = |seen: &ServerProbe| members.get(&seen.place());
-        let trusted = |seen: &ServerProbe| known(seen).is_some_and(|one| one.trusted);
-        let wanted = self.distant.arrange(now, look, primary, patience, trusted);
+        let record = &self.history.record;
+        if self.stalled_since.take_if(|since| now - *since >= ACKNOWLEDGEMENT_TIMEOUT).is_some() {
+            let repeat = |replica| replica::repeat_acknowledgement(record, replica, primary);
+            commands.extend(look.replicas.iter().find_map(repeat));
+        }
+        let trusted = |seen: &ServerProbe| record.server(&seen.place()).is_trusted;
+        let wanted =
+            self.distant.arrange(now, look, primary, self.rules.cross_zone_timeout, trusted);
         let late = |address: &ServerAddress| {
-            members.get(&place(address)).is_none_or(|member| !member.keeps_up)
+            let name = place(address);
+            !self.keeping_up.contains(&name) || record.server(&name).fork.is_some()
         };
-        // Defer the change for a lagging replica, which must apply its relay log first.
-        let wanted = wanted.into_iter().filter(
-            |command| !matches!(command, Command::Acknowledge(replica, _) if late(replica)),
-        );
+        let is_repointing = commands.iter().any(|it| matches!(it, Command::Follow(_, true)));
+        let wanted = wanted.into_iter().filter(|command| match command {
+            // A lagging replica must apply its relay log first.
+            Command::Acknowledge(replica, _) => !late(replica),
+            // A replica in the primary's zone may be about to acknowledge.
+            Command::SetDistant(true) => !is_repointing,
+            _ => true,
+        });
         commands.extend(wanted);
+    }
+
+    /// While no primary serves, secures what the replicas have, and fences a primary that lacks it.
+    fn preserve(&mut self, look: &ShardProbe, commands: &mut Vec<Command>) {
+        if self.record().is_fenced()
+            && look.primary.status().is_some_and(|status| !status.read_only)
+        {
+            commands.push(Command::Fence);
+        }
+        if let Some(problem) = self.record().problem() {
+            self.note_once("history", NoteKind::Seen, problem, commands);
+        }
+        let preserve = |replica| replica::preserve(self.record(), replica);
+        commands.extend(look.replicas.iter().filter_map(preserve));
     }
 
     fn failing(
@@ -410,8 +398,11 @@ impl GroupState {
         commands: &mut Vec<Command>,
     ) {
         let place = look.primary.place();
-        if self.failures >= self.rules.failures_min {
-            commands.extend(restart_io_threads(look));
+        self.preserve(look, commands);
+        let is_fenced = self.record().is_fenced();
+        if self.failures >= self.rules.failures_min && !is_fenced {
+            let listen = |replica| replica::listen(look, self.record(), replica);
+            commands.extend(look.replicas.iter().filter_map(listen));
         }
         let reason = match verdict {
             Verdict::Alive => return,
@@ -424,8 +415,10 @@ impl GroupState {
             }
             Verdict::Dead(reason) => reason,
         };
-        let text = format!("primary {place} is down: {reason}");
-        self.note_once("verdict", NoteKind::Seen, text, commands);
+        if !is_fenced {
+            let text = format!("primary {place} is down: {reason}");
+            self.note_once("verdict", NoteKind::Seen, text, commands);
+        }
         let refusal = match policy {
             FailoverPolicy::Off => {
                 Some("failover is off; enable it with shardline shard failover auto".to_owned())
@@ -453,13 +446,8 @@ impl GroupState {
 
     /// The replicas that may have acknowledged a write. The new primary must be one of them.
     pub fn counted(&self, look: &ShardProbe) -> Vec<ServerAddress> {
-        let counted = look.replicas.iter().filter(|seen| self.counts(look, seen));
+        let counted = look.replicas.iter().filter(|seen| self.history.counts(look, seen));
         counted.map(|seen| seen.address.clone()).collect()
-    }
-
-    fn counts(&self, look: &ShardProbe, seen: &ServerProbe) -> bool {
-        let silent = look.distant && seen.near;
-        !silent && self.members.get(&seen.place()).is_none_or(|member| member.acknowledges)
     }
 
     /// Checks that every replica that may have acknowledged a write still has it.
@@ -470,32 +458,33 @@ impl GroupState {
         let mut any = false;
         for replica in &look.replicas {
             let place = replica.place();
-            let member = self.members.get(&place);
-            if !self.counts(look, replica) {
+            if !self.history.counts(look, replica) {
                 continue;
             }
             if let Some(reason) = replica.trouble() {
                 return Err(format!(
                     "cannot promote a replica: {place} is not responding ({reason}) and may hold \
-                     the only copy of acknowledged writes; bring it or the primary back online"
+                     the only copy of acknowledged writes; bring it or the primary back online, \
+                     {REMEDY}"
                 ));
             }
-            if !member.is_some_and(|member| member.trusted) {
+            let known = self.record().server(&place);
+            if !known.is_trusted || (known.has_restarted && !self.history.is_nothing_missing(look))
+            {
                 return Err(format!(
                     "cannot promote a replica: {place} may have lost writes that it \
                      acknowledged, because it was restarted or stopped and had not caught up; \
-                     bring the primary back online"
+                     bring the primary back online with its data, {REMEDY}"
                 ));
             }
             any = true;
         }
         match any {
             true => Ok(()),
-            false => {
-                Err("cannot promote a replica: none has acknowledged a write; bring the primary \
-                     back online"
-                    .to_owned())
-            }
+            false => Err(format!(
+                "cannot promote a replica: none has acknowledged a write; bring the primary back \
+                 online with its data, {REMEDY}"
+            )),
         }
     }
 
@@ -529,40 +518,6 @@ impl GroupState {
             commands.push(Command::Note(kind, text));
         }
     }
-}
-
-/// Restarts stopped I/O threads, as left by a replica restart. Those replicas may be the only ones
-/// that can reach the primary; if so, its commits resume and it is known to be alive.
-fn restart_io_threads(look: &ShardProbe) -> impl Iterator<Item = Command> {
-    let source = look.primary.place();
-    let is_deaf = move |seen: &&ServerProbe| {
-        let silent = look.distant && seen.near;
-        let replication = seen.status().and_then(|status| status.replication.as_ref());
-        !silent
-            && replication.is_some_and(|one| {
-                one.source == source && one.by_gtid && !one.receiving && one.error.is_none()
-            })
-    };
-    look.replicas.iter().filter(is_deaf).map(|seen| Command::Listen(seen.address.clone()))
-}
-
-/// Chooses the first replica whose history contains those of all the others.
-///
-/// # Errors
-/// No replica qualifies; the message lists each history and the remedy.
-pub fn choose(histories: &[(ServerAddress, GtidHistory)]) -> Result<ServerAddress, String> {
-    let all = || histories.iter();
-    let complete = all().find(|(_, history)| all().all(|(_, other)| history.contains(other)));
-    if let Some((address, _)) = complete {
-        return Ok(address.clone());
-    }
-    let listed: Vec<String> =
-        all().map(|(address, history)| format!("{} has {history}", place(address))).collect();
-    Err(format!(
-        "cannot promote a replica: none has all transactions of the others ({}); bring the \
-         primary back online, or remove the diverged replicas with shardline shard remove-replica",
-        listed.join("; ")
-    ))
 }
 
 #[cfg(test)]

@@ -4,8 +4,14 @@
 //! assigns them, so the last number per server and domain describes a whole history. MySQL has a
 //! set of numbers per server. Two diverged servers each have GTIDs that the other lacks.
 
-use shardline_binlog::gtid::{GtidSet, parse_uuid};
+use serde::{Deserialize, Serialize};
+use shardline_binlog::gtid::{GtidSet, GtidSource, parse_uuid};
 use std::{collections::BTreeMap, fmt};
+
+/// The MariaDB GTID domain that marks an incomplete copy.
+pub(crate) const INCOMPLETE_DOMAIN: u32 = u32::MAX - 1;
+/// The MySQL server UUID that marks an incomplete copy.
+pub(crate) const INCOMPLETE_UUID: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
 
 /// The server that originates a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +37,8 @@ impl GtidOrigin {
 }
 
 /// The set of transactions that a server has.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct GtidHistory {
     /// MariaDB: the last sequence number, by domain and server.
     last: BTreeMap<(u32, u32), u64>,
@@ -54,15 +61,21 @@ impl GtidHistory {
             if parts.next().is_some() {
                 return None;
             }
-            let last = history.last.entry((domain, server)).or_default();
-            *last = number.max(*last);
+            history.add(domain, server, number);
         }
         Some(history)
     }
 
+    /// Adds a MariaDB GTID.
+    pub(crate) fn add(&mut self, domain: u32, server: u32, number: u64) {
+        let last = self.last.entry((domain, server)).or_default();
+        *last = number.max(*last);
+    }
+
     /// Whether `self` contains all of `other`.
     pub fn contains(&self, other: &GtidHistory) -> bool {
-        other.missing_in(self).is_none()
+        other.last.iter().all(|(origin, number)| self.last.get(origin) >= Some(number))
+            && other.set.without(&self.set).is_empty()
     }
 
     /// Whether `self` has a transaction from `writer` that `other` lacks.
@@ -101,6 +114,37 @@ impl GtidHistory {
         self
     }
 
+    /// The transactions that are in both histories.
+    #[must_use]
+    pub fn intersection(&self, other: &GtidHistory) -> Self {
+        let both = |(origin, number): (&(u32, u32), &u64)| {
+            Some((*origin, *number.min(other.last.get(origin)?)))
+        };
+        Self {
+            last: self.last.iter().filter_map(both).collect(),
+            set: self.set.without(&self.set.without(&other.set)),
+        }
+    }
+
+    /// The transactions that originate from servers other than `writer`.
+    #[must_use]
+    pub fn except_from(mut self, writer: GtidOrigin) -> Self {
+        match writer {
+            GtidOrigin::Number(server) => self.last.retain(|(_, origin), _| *origin != server),
+            GtidOrigin::Uuid(uuid) => {
+                let own = GtidSet::first(GtidSource { uuid, tag: "".into() }, u64::MAX >> 2);
+                self.set = self.set.without(&own);
+            }
+        }
+        self
+    }
+
+    /// Whether the server was marked as an incomplete copy.
+    pub fn is_incomplete(&self) -> bool {
+        self.last.keys().any(|(domain, _)| *domain == INCOMPLETE_DOMAIN)
+            || self.set.contains_uuid(&[0xff; 16])
+    }
+
     /// The `gtid_binlog_state` of a server at `position`: other origins first, then `position`.
     pub fn followed_by(&self, position: &str) -> String {
         let Some(at) = GtidHistory::parse(position) else { return position.to_owned() };
@@ -120,6 +164,20 @@ impl GtidHistory {
     /// Whether the history has no transactions.
     pub fn is_empty(&self) -> bool {
         self.last.is_empty() && self.set.is_empty()
+    }
+}
+
+impl TryFrom<String> for GtidHistory {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::parse(&text).ok_or_else(|| format!("{text:?} is not a list of GTIDs"))
+    }
+}
+
+impl From<GtidHistory> for String {
+    fn from(history: GtidHistory) -> Self {
+        history.to_string()
     }
 }
 
@@ -182,6 +240,16 @@ mod tests {
         let state = history("0-1-7,0-2-9,1-1-4");
         assert_eq!(state.followed_by("0-2-12,1-3-5"), "0-1-7,1-1-4,0-2-12,1-3-5");
         assert_eq!(GtidHistory::default().followed_by("0-2-12"), "0-2-12");
+    }
+
+    #[test]
+    fn intersection_and_except_from_work_for_both_families() {
+        assert_eq!(history("0-1-7,0-2-9").intersection(&history("0-1-5,0-3-6")), history("0-1-5"));
+        assert_eq!(history("one:1-7,two:1").intersection(&history("one:1-5")), history("one:1-5"));
+        assert_eq!(history("0-1-7,0-2-9").except_from(GtidOrigin::Number(2)), history("0-1-7"));
+        let writer = GtidOrigin::parse(TWO).expect("a UUID");
+        assert_eq!(history("one:1-7,two:1-4").except_from(writer), history("one:1-7"));
+        assert!(history(&format!("{INCOMPLETE_UUID}:1")).is_incomplete());
     }
 
     #[test]

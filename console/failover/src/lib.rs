@@ -8,7 +8,9 @@
 
 pub mod gtid;
 pub mod probe;
+pub mod record;
 
+mod candidates;
 pub mod group;
 
 #[cfg(test)]
@@ -17,12 +19,16 @@ mod simulation;
 mod acknowledge;
 pub mod claim;
 mod commands;
+mod log_events;
 pub mod member;
 mod outage;
+mod relay_log;
 
 mod failover;
+pub mod forced;
 pub mod provision;
 mod rebuild;
+mod salvage;
 pub mod switchover;
 mod watch;
 
@@ -32,9 +38,11 @@ use claim::{Claim, Premise};
 use member::Member;
 use outage::Outage;
 use parking_lot::Mutex;
+use probe::ServerStatus;
+use record::GroupRecord;
 use shardline_admin::error::OperationError;
 use shardline_base::{Policy, Shutdown, Tasks, chain};
-use shardline_local::servers::LocalShards;
+use shardline_local::{saved::SavedData, servers::LocalShards};
 use shardline_meta_client::{ClusterStatus, MetaClient, ProposeError};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
@@ -60,6 +68,10 @@ const SET_UP_MAX: Duration = Duration::from_secs(60);
 const RENEWED_MS: u64 = 4_000;
 /// Catalog record kind for shards in which only other zones acknowledge. Its text is the primary.
 const DISTANT: &str = "distant-replicas";
+/// Attempts to change a shard's record while other processes change it too.
+const RECORD_ATTEMPTS: u32 = 5;
+/// Interval between searches for saved data that has expired.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Polling interval.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -94,8 +106,8 @@ impl From<ProposeError> for SupervisorError {
 enum SupervisorRole {
     /// Probes the servers and acts.
     Leader,
-    /// Standby: probes only. The leader may fail together with a primary, and a supervisor that has
-    /// not observed the replicas cannot determine which of them has every write.
+    /// Standby: probes only. The leader may fail together with a primary, and a leader of an
+    /// earlier release does not record which replicas have every write.
     Standby,
     /// Idle.
     None,
@@ -118,6 +130,8 @@ pub struct Supervisor {
     meta: Arc<MetaClient>,
     account: Account,
     local: OnceLock<Arc<LocalShards>>,
+    /// Without a place for what only a replica has, no replica is rebuilt.
+    saved: OnceLock<SavedData>,
     incarnation: OnceLock<Incarnations>,
     part: Mutex<SupervisorRole>,
     watched: Mutex<BTreeMap<ShardId, Shutdown>>,
@@ -136,6 +150,7 @@ impl Supervisor {
             meta,
             account,
             local: OnceLock::new(),
+            saved: OnceLock::new(),
             incarnation: OnceLock::new(),
             part: Mutex::new(SupervisorRole::None),
             watched: Mutex::default(),
@@ -145,7 +160,13 @@ impl Supervisor {
     /// Registers the local servers that this process manages.
     pub fn set_local(&self, local: Arc<LocalShards>) {
         // Called once, during process setup.
-        let _ = self.local.set(local);
+        let _ = self.local.set(local.clone());
+        self.set_saved_data(local.saved_data());
+    }
+
+    /// Sets where a rebuild saves the data that only its replica has.
+    pub fn set_saved_data(&self, saved: SavedData) {
+        let _ = self.saved.set(saved);
     }
 
     /// Registers the callback that returns this process's incarnation.
@@ -157,7 +178,7 @@ impl Supervisor {
     }
 
     /// Configures every server's role before the cluster is used, without failing over. Returns
-    /// when every primary accepts writes, or after a timeout.
+    /// when every primary accepts writes or needs a repair, which only a running proxy can make.
     ///
     /// # Errors
     /// A shard's primary does not accept writes in time.
@@ -171,6 +192,10 @@ impl Supervisor {
                 watch.tick(Some(FailoverPolicy::Off)).await;
                 match watch.serves() {
                     Ok(()) => return Ok(()),
+                    Err(reason) if watch.needs_repair => {
+                        tracing::error!(shard = %shard.name, reason, "the shard cannot commit; see `shardline shard journal`");
+                        return Ok(());
+                    }
                     Err(reason) if Instant::now() >= deadline => {
                         return Err(format!("shard {}: {reason}", shard.name));
                     }
@@ -187,6 +212,7 @@ impl Supervisor {
         self.watched.lock().clear();
         let tasks = Tasks::new("supervisor", &stop);
         let mut outage = Outage::default();
+        let mut expiry_due = Instant::now();
         loop {
             let asked = Instant::now();
             let status = self.status().await.ok().filter(|status| status.confirmed);
@@ -203,6 +229,13 @@ impl Supervisor {
                 tracing::info!(?part, "supervisor role changed");
             }
             self.follow_shards(&tasks);
+            if part == SupervisorRole::Leader {
+                self.drop_unused_records().await;
+            }
+            if let Some(saved) = self.saved.get().filter(|_| asked >= expiry_due).cloned() {
+                expiry_due = asked + EXPIRY_INTERVAL;
+                tokio::task::spawn_blocking(move || saved.expire(shardline_base::unix_s()));
+            }
             if stop.or(tokio::time::sleep(LEAD_PAUSE)).await.is_none() {
                 break;
             }
@@ -268,14 +301,60 @@ impl Supervisor {
         Ok(self.meta.propose(change).await?)
     }
 
+    /// Changes a shard's record, provided that the shard's servers keep their roles.
+    async fn update_record(
+        &self,
+        shard: &Shard,
+        update: impl Fn(&mut GroupRecord),
+    ) -> Result<(), SupervisorError> {
+        for _ in 0..RECORD_ATTEMPTS {
+            let catalog = self.catalog();
+            if catalog.shards.get(&shard.id).is_none_or(|now| **now != *shard) {
+                break;
+            }
+            let mut record = GroupRecord::of(&catalog, shard);
+            update(&mut record);
+            match self.propose(record.change(&catalog, shard.id)).await {
+                Err(SupervisorError::Moved(_)) => tokio::time::sleep(PAUSE * 4).await,
+                stored => return stored.map(drop),
+            }
+        }
+        Err(SupervisorError::Moved("the shard's servers changed concurrently".to_owned()))
+    }
+
+    /// Drops the records of shards without replicas, which nothing keeps up to date.
+    async fn drop_unused_records(&self) {
+        let catalog = self.catalog();
+        let groups = || catalog.shards.values().filter(|shard| !shard.replicas.is_empty());
+        for (name, stored) in catalog.records.get(record::KIND).into_iter().flatten() {
+            if groups().all(|shard| shard.id.to_string() != *name) {
+                let (kind, name) = (record::KIND.to_owned(), name.clone());
+                // The next round tries again.
+                drop(self.propose(Change::DropRecord { kind, name, from: stored.version }).await);
+            }
+        }
+    }
+
+    /// Returns the primary's status, if it is still the process that was verified.
+    async fn verified_primary(&self, shard: &Shard) -> Result<ServerStatus, SupervisorError> {
+        let record = GroupRecord::of(&self.catalog(), shard);
+        let status = self.member(&shard.primary).status().await?;
+        if record.is_verified(&status) {
+            return Ok(status);
+        }
+        Err(SupervisorError::Moved("the primary has restarted or changed".to_owned()))
+    }
+
     /// Writes an entry to the journal, and always to the log.
     async fn note(&self, shard: &Shard, kind: NoteKind, text: &str) {
         tracing::warn!(shard = %shard.name, %kind, "{text}");
         let cut = text.floor_char_boundary(NOTE_BYTES_MAX);
-        // Skip repeated refusals, which would push their cause out of the journal.
+        // Skip repeated attempts, which would push their cause out of the journal.
         let supervision = self.meta.catalog().supervision.clone();
-        let last = supervision.journal.iter().rfind(|note| note.shard == shard.id);
-        if kind == NoteKind::Refused && last.is_some_and(|note| note.text == text[..cut]) {
+        let notes = supervision.journal.iter().rev().filter(|note| note.shard == shard.id);
+        let mut attempts =
+            notes.take_while(|note| matches!(note.kind, NoteKind::Decided | NoteKind::Refused));
+        if attempts.any(|note| note.text == text[..cut]) {
             return;
         }
         let change = Change::NoteSupervision {

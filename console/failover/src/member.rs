@@ -4,7 +4,7 @@
 use crate::{
     SupervisorError,
     gtid::{GtidHistory, GtidOrigin},
-    probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus},
+    probe::{ProbeOutcome, Replication, ServerInstance, ServerProbe, ServerStatus},
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_admin::{
@@ -25,12 +25,15 @@ pub(super) const ORDER_MAX: Duration = Duration::from_secs(5);
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
 /// `ER_DISK_FULL`.
 const DISK_FULL: u16 = 1021;
+const ER_NO_SUCH_TABLE: u16 = 1146;
+/// Holds a MariaDB server's data identity. It is neither replicated nor copied by a rebuild.
+pub(super) const IDENTITY_TABLE: &str = "mysql.shardline_identity";
 /// The shortest semi-synchronous timeout that counts as indefinite.
 const WAIT_MIN_MS: u64 = 3_600_000;
 
 // These statements use MariaDB's terms; [`Dialect`] translates them.
-const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN ('Uptime', \
-     'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')";
+const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
+     ('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')";
 const REPLICATION: &str = "SHOW SLAVE STATUS";
 
 /// A failed operation on a server.
@@ -47,6 +50,8 @@ pub struct Member {
     pub address: ServerAddress,
     pub(super) account: Account,
     connection: Option<Conn>,
+    /// What was read over this connection, which ends with the server process.
+    instance: ServerInstance,
     /// Whether reconnecting is disabled.
     is_pinned: bool,
     /// The dialect of the connected server.
@@ -56,7 +61,14 @@ pub struct Member {
 impl Member {
     /// Creates a handle that connects on first use.
     pub fn new(address: ServerAddress, account: Account) -> Self {
-        Member { address, account, connection: None, is_pinned: false, dialect: Dialect::default() }
+        Member {
+            address,
+            account,
+            connection: None,
+            instance: ServerInstance::default(),
+            is_pinned: false,
+            dialect: Dialect::default(),
+        }
     }
 
     pub(super) fn error(&self, reason: impl std::fmt::Display) -> MemberError {
@@ -73,6 +85,7 @@ impl Member {
                 let mut connection = Conn::new(login(&self.address, &self.account)).await?;
                 let version: Option<String> = connection.query_first("SELECT VERSION()").await?;
                 self.dialect = Dialect::of(&version.unwrap_or_default());
+                self.instance = ServerInstance::default();
                 connection
             }
         };
@@ -137,6 +150,9 @@ impl Member {
         let asked = async {
             self.connected().await?;
             let dialect = self.dialect;
+            if self.instance.identity.is_none() {
+                self.instance = read_instance(self.connected().await?, dialect).await?;
+            }
             let connection = self.connected().await?;
             let state = connection.query_first::<Row, _>(dialect.state()).await?;
             let counters = dialect.translate(COUNTERS);
@@ -147,7 +163,7 @@ impl Member {
         };
         match tokio::time::timeout(LOOK_MAX, asked).await {
             Ok(Ok((Some(state), counters, replication))) => {
-                match status_of(self.dialect, state, counters, replication) {
+                match status_of(self.dialect, self.instance.clone(), state, counters, replication) {
                     Some(status) => ProbeOutcome::Status(Box::new(status)),
                     None => ProbeOutcome::Strange("cannot parse the server's status".to_owned()),
                 }
@@ -226,8 +242,30 @@ impl Member {
     }
 }
 
+async fn read_instance(
+    connection: &mut Conn,
+    dialect: Dialect,
+) -> Result<ServerInstance, mysql_async::Error> {
+    let (schema, identity) = match dialect {
+        Dialect::Mariadb => ("information_schema", format!("SELECT uuid FROM {IDENTITY_TABLE}")),
+        Dialect::Mysql => ("performance_schema", "SELECT @@server_uuid".to_owned()),
+    };
+    // Both terms come from the statement's start time, so the difference never varies.
+    let started = format!(
+        "SELECT UNIX_TIMESTAMP() - CAST(variable_value AS SIGNED) FROM {schema}.global_status \
+         WHERE variable_name = 'Uptime'"
+    );
+    let started_unix_s = connection.query_first(started).await?.unwrap_or_default();
+    let identity = match connection.query_first(identity).await {
+        Err(mysql_async::Error::Server(error)) if error.code == ER_NO_SUCH_TABLE => None,
+        identity => identity?,
+    };
+    Ok(ServerInstance { identity, started_unix_s })
+}
+
 fn status_of(
     dialect: Dialect,
+    instance: ServerInstance,
     mut state: Row,
     counters: Vec<(String, String)>,
     replication: Option<Row>,
@@ -241,7 +279,9 @@ fn status_of(
     let alone: u8 = state.take(5)?;
     Some(ServerStatus {
         writer: GtidOrigin::parse(&state.take::<String, _>(0)?)?,
-        uptime_s: counter("uptime")?,
+        instance,
+        durable_relay_log: state.take::<u8, _>(9)? != 0,
+        has_waiting_commit: counter("rpl_semi_sync_master_wait_sessions").unwrap_or(0) > 0,
         read_only: shardline_wire::variable::is_on(state.take::<String, _>(1)?),
         disk_full: state.take::<u64, _>(8)? != 0,
         semi_sync: state.take::<u8, _>(2)? != 0,
@@ -263,8 +303,8 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
     let io = text("Slave_IO_Running");
     let (io_errno, sql_errno) = (text("Last_IO_Errno"), text("Last_SQL_Errno"));
     let (io_error, sql_error) = (text("Last_IO_Error"), text("Last_SQL_Error"));
-    let broken =
-        !["", "0"].contains(&sql_errno.as_str()) || FATAL_READ.contains(&io_errno.as_str());
+    let apply_failed = !["", "0"].contains(&sql_errno.as_str());
+    let broken = apply_failed || FATAL_READ.contains(&io_errno.as_str());
     let error = [sql_error, io_error].into_iter().find(|error| !error.is_empty());
     Some(Replication {
         source: format!("{}:{}", text("Master_Host"), text("Master_Port")),
@@ -281,6 +321,7 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
         })?,
         error,
         broken,
+        apply_failed,
     })
 }
 

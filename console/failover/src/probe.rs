@@ -1,6 +1,10 @@
 //! Results of probing the servers of a shard. Plain data; [`crate::member`] runs the queries.
 
-use crate::gtid::{GtidHistory, GtidOrigin};
+use crate::{
+    gtid::{GtidHistory, GtidOrigin},
+    record::GroupRecord,
+};
+use serde::{Deserialize, Serialize};
 use shardline_admin::server::place;
 use shardline_model::catalog::ServerAddress;
 
@@ -13,6 +17,8 @@ pub struct ShardProbe {
     pub replicas: Vec<ServerProbe>,
     /// Whether the catalog records that no replica in this primary's zone acknowledges.
     pub distant: bool,
+    /// The catalog's record of the servers, read before they were probed.
+    pub record: GroupRecord,
 }
 
 /// The probe of one server.
@@ -41,13 +47,26 @@ pub enum ProbeOutcome {
     Full(String),
 }
 
+/// Identifies one run of a server on one data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerInstance {
+    /// The data directory's UUID; `None` on a MariaDB server that has not been given one yet.
+    pub identity: Option<String>,
+    /// When the server started, by its own clock. Only compared for equality.
+    pub started_unix_s: u64,
+}
+
 /// The status of a reachable server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerStatus {
     /// The id under which the server writes its own transactions.
     pub writer: GtidOrigin,
-    /// Seconds since the server started.
-    pub uptime_s: u64,
+    /// The server process and its data directory.
+    pub instance: ServerInstance,
+    /// Whether the relay log survives a power failure and the restart after it.
+    pub durable_relay_log: bool,
+    /// Whether a commit is waiting for a replica's acknowledgement.
+    pub has_waiting_commit: bool,
     /// Whether `read_only` is on.
     pub read_only: bool,
     /// Whether writes are waiting for disk space.
@@ -85,6 +104,8 @@ pub struct Replication {
     pub error: Option<String>,
     /// Whether the error is permanent: an apply error, or the source lacks required binlogs.
     pub broken: bool,
+    /// Whether the SQL thread has stopped at an error.
+    pub apply_failed: bool,
 }
 
 impl ServerProbe {
@@ -130,13 +151,13 @@ impl ServerStatus {
         found.is_some_and(|one| one.source == source && one.applying && one.by_gtid)
     }
 
-    /// Whether the server's identity, `read_only` and replication role match those in `other`.
+    /// Whether the server's process, `read_only` and replication role match those in `other`.
     pub fn has_same_role(&self, other: &ServerStatus) -> bool {
         let part = |status: &ServerStatus| {
             let replication = status.replication.as_ref();
             let replication =
                 replication.map(|one| (one.source.clone(), one.receiving, one.applying));
-            (status.writer, status.read_only, replication)
+            (status.writer, status.instance.started_unix_s, status.read_only, replication)
         };
         part(self) == part(other)
     }
@@ -145,6 +166,23 @@ impl ServerStatus {
     pub fn received(&self) -> GtidHistory {
         let received = self.replication.as_ref().map(|one| one.received.clone());
         self.history.clone().with(&received.unwrap_or_default())
+    }
+
+    /// Whether the relay log may hold transactions that [`Self::received`] does not list, as after
+    /// a restart. A plain `START SLAVE` would discard them.
+    pub fn has_unread_relay_log(&self) -> bool {
+        let is_read = |one: &Replication| one.receiving || (one.applying && one.by_gtid);
+        !self.replication.as_ref().is_none_or(is_read)
+    }
+
+    /// Whether the server is configured as a replica of `source`, running or not.
+    pub fn has_source(&self, source: &str) -> bool {
+        self.replication.as_ref().is_some_and(|one| one.source == source)
+    }
+
+    /// Whether the I/O thread is connected to its source.
+    pub fn is_connected(&self) -> bool {
+        self.replication.as_ref().is_some_and(|one| one.connected)
     }
 
     /// Whether every received transaction has been applied.

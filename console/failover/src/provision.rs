@@ -3,7 +3,7 @@
 
 use crate::{
     claim::{Claim, LOCK},
-    gtid::GtidHistory,
+    gtid::{GtidHistory, INCOMPLETE_DOMAIN, INCOMPLETE_UUID},
     member::{Member, MemberError},
 };
 use shardline_admin::{
@@ -14,11 +14,12 @@ use shardline_admin::{
 use shardline_backup::archive::{
     dump::{copy_from_head, is_dumped},
     follow::position,
+    invalid_views::{InvalidViews, resolve_placeholders},
     tools::{LoginFile, Tool},
 };
 use shardline_binlog::Position;
 use shardline_model::{
-    catalog::ServerAddress,
+    catalog::{Catalog, ServerAddress},
     sql::{quote_identifier, quote_string},
 };
 use std::{
@@ -29,9 +30,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The MariaDB GTID domain and MySQL server UUID that mark an incomplete copy.
-const NO_DOMAIN: &str = "4294967294";
-const NO_SERVER: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
 const COPY_MAX: Duration = Duration::from_secs(7 * 86_400);
 const PACKETS: &str = "--max-allowed-packet=1G";
 /// Timeout for a server to restart after cloning.
@@ -43,18 +41,22 @@ const PAUSE: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// A binary is missing, or a server returns an error. The target is then unusable.
-pub async fn provision(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
+pub async fn provision(
+    source: &ServerAddress,
+    mut target: Claim,
+    catalog: &Catalog,
+) -> Result<(), OperationError> {
     let (from, to) = (place(source), place(&target.address));
     tracing::info!(from, to, "provisioning server from a full copy");
     let server = Server::connect(&from, source, &target.account).await?;
     mark_incomplete(&mut target).await?;
     match target.dialect {
-        Dialect::Mariadb => load(server, source, target).await,
+        Dialect::Mariadb => load(server, source, target, catalog).await,
         Dialect::Mysql => clone(source, target).await,
     }
 }
 
-/// Wipes a replica except for its accounts. Its unacknowledged transactions are lost.
+/// Wipes a replica except for its accounts. The caller has saved what only this server has.
 ///
 /// # Errors
 /// A statement fails, or the claim is lost.
@@ -76,7 +78,7 @@ pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
 /// Writes a GTID that no primary has, so an interrupted copy is never mistaken for a valid replica.
 /// Also disables binary logging for the claim's session.
 async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
-    if is_incomplete(&target.status().await?.history) {
+    if target.status().await?.history.is_incomplete() {
         // Kill any client that is still loading an earlier copy.
         target.kill_clients().await?;
     } else {
@@ -84,10 +86,10 @@ async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
         target.stop_replicating().await?;
         let mark = match target.dialect {
             Dialect::Mariadb => format!(
-                "SET SESSION gtid_domain_id = {NO_DOMAIN}; DROP DATABASE IF EXISTS _shardline_incomplete"
+                "SET SESSION gtid_domain_id = {INCOMPLETE_DOMAIN}; DROP DATABASE IF EXISTS _shardline_incomplete"
             ),
             Dialect::Mysql => format!(
-                "SET GLOBAL super_read_only = OFF; SET gtid_next = '{NO_SERVER}:1'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC"
+                "SET GLOBAL super_read_only = OFF; SET gtid_next = '{INCOMPLETE_UUID}:1'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC"
             ),
         };
         for sql in mark.split("; ") {
@@ -98,16 +100,12 @@ async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
     target.execute(&format!("SET SESSION sql_log_bin = 0, SESSION wait_timeout = {seconds}")).await
 }
 
-fn is_incomplete(history: &GtidHistory) -> bool {
-    let is_mark = |one: &str| one.starts_with(NO_DOMAIN) || one.starts_with(NO_SERVER);
-    history.to_string().split(',').map(str::trim).any(is_mark)
-}
-
 /// Provisions a MariaDB server: copies the accounts, then dumps and loads the data.
 async fn load(
     mut server: Server,
     source: &ServerAddress,
     mut target: Claim,
+    catalog: &Catalog,
 ) -> Result<(), OperationError> {
     let state = "SELECT @@gtid_binlog_state";
     let before = server.texts(state).await?.concat().concat();
@@ -115,10 +113,12 @@ async fn load(
     let (from, to, login) = (source.clone(), target.address.clone(), target.account.clone());
     let all = ["--single-transaction", "--master-data=2", "--routines", "--events"];
     let all = all.into_iter().chain(["--triggers", "--hex-blob", PACKETS, "--all-databases"]);
-    let others = server.texts("SHOW DATABASES").await?.into_iter().flatten();
-    let others = others.filter(|name| !is_dumped(name));
-    let others = others.map(|name| format!("--ignore-database={name}"));
-    let all: Vec<String> = all.map(str::to_owned).chain(others).collect();
+    let databases = server.texts("SHOW DATABASES").await?.into_iter().flatten();
+    let (dumped, others): (Vec<_>, Vec<_>) = databases.partition(|name| is_dumped(name));
+    let invalid_views = InvalidViews::find(&mut server, &dumped, catalog).await?;
+    let others = others.iter().map(|name| format!("--ignore-database={name}"));
+    let all: Vec<String> =
+        all.map(str::to_owned).chain(others).chain(invalid_views.options()).collect();
     // The client starts only while we hold the claim, and a new holder kills all clients.
     let head = format!(
         "DELIMITER //\nIF NOT (IS_USED_LOCK({LOCK}) <=> {}) THEN SIGNAL SQLSTATE '45000' \
@@ -129,13 +129,16 @@ async fn load(
         let scratch = Scratch::new(&to);
         let from = LoginFile::write(&scratch.0.join("from"), &from, &login, Dialect::Mariadb)?;
         let to = LoginFile::write(&scratch.0.join("to"), &to, &login, Dialect::Mariadb)?;
-        pipe(&scratch.0, &from, &to, &head, &all)
+        pipe(&scratch.0, &from, &to, &head, &all, &invalid_views.placeholders())
     });
     let broken = |error| OperationError::failed("broken", format!("worker task failed: {error}"));
     let at = piped.await.map_err(broken)??;
     let Position { file, offset } =
         at.ok_or_else(|| Tool::Dump.failed("its output has no binlog position"))?;
     let has = position(&mut server, &file, offset).await?.unwrap_or_default().to_string();
+    let name = place(&target.address);
+    let mut loaded = Server::connect(&name, &target.address, &target.account).await?;
+    resolve_placeholders(&mut loaded, catalog).await?;
     // Copy accounts created during the dump. Replicas skip their statements if they recur.
     copy_accounts(&mut server, &mut target).await?;
     // The last GTID listed for a domain is its current position.
@@ -208,7 +211,7 @@ async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), Operatio
     loop {
         let has = member.status().await.map(|status| status.history);
         match (has, &cloned) {
-            (Ok(has), _) if !has.is_empty() && !is_incomplete(&has) => return Ok(()),
+            (Ok(has), _) if !has.is_empty() && !has.is_incomplete() => return Ok(()),
             (_, Err(error)) if Instant::now() >= deadline => {
                 let reason = error.to_string().replace(&account.password, "...");
                 return Err(OperationError::failed("clone", reason)
@@ -246,13 +249,14 @@ impl Drop for Scratch {
     }
 }
 
-/// Pipes `head` and then a dump into `to`. Returns the dump's binlog coordinates, if present.
+/// Pipes `head`, a dump and `tail` into `to`. Returns the dump's binlog coordinates, if present.
 fn pipe(
     scratch: &Path,
     from: &LoginFile,
     to: &LoginFile,
     head: &str,
     arguments: &[String],
+    tail: &str,
 ) -> Result<Option<Position>, OperationError> {
     let said = |name: &str| {
         let path = scratch.join(name);
@@ -272,7 +276,8 @@ fn pipe(
     let mut client = Tool::Client.start(client.stdout(Stdio::null()).stderr(client_log))?;
     let copied = dump.stdout.take().zip(client.stdin.take()).map(|(out, mut stdin)| {
         stdin.write_all(head.as_bytes())?;
-        copy_from_head(out, stdin)
+        let at = copy_from_head(out, &mut stdin)?;
+        stdin.write_all(tail.as_bytes()).map(|()| at)
     });
     let waited = |ended: io::Result<std::process::ExitStatus>, tool: Tool| {
         ended.map_err(|error| tool.failed(&error.to_string()))

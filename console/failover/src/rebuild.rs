@@ -1,12 +1,19 @@
-//! Rebuilds a replica that is broken or has transactions that were never acknowledged.
+//! Rebuilds a replica that is broken or has diverged, from a verified primary. Whatever the primary
+//! may lack is saved first, and nothing is erased if that fails.
 
 use crate::{
     Supervisor,
     claim::{Claim, Premise},
-    member::{Member, ORDER_MAX},
+    member::Member,
     provision::{empty, provision},
+    record::GroupRecord,
+    salvage,
 };
 use shardline_admin::{error::OperationError, server::place};
+use shardline_local::{
+    saved::{KEEP_DAYS, SavedData},
+    servers::LocalShards,
+};
 use shardline_model::{
     catalog::{ServerAddress, Shard},
     supervision::{FailoverPolicy, NoteKind},
@@ -14,6 +21,7 @@ use shardline_model::{
 use std::{
     collections::BTreeMap,
     convert::Infallible,
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -22,124 +30,213 @@ use tokio::task::JoinHandle;
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
 const DEADLOCK_POLL: Duration = Duration::from_secs(1);
-/// Finds the commit that waits for an acknowledgement, if a read by the backend account, which the
-/// dump uses, has waited for a metadata lock for 5 seconds.
-const BLOCKING_COMMIT: &str = "SELECT id FROM information_schema.processlist \
-     WHERE state LIKE 'Waiting for semi-sync ACK%' AND EXISTS (\
-     SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for %lock' \
-     AND time >= 5 AND user = SUBSTRING_INDEX(USER(), '@', 1) \
-     AND (info LIKE 'SHOW %' OR info LIKE 'SELECT %' OR info LIKE 'USE %'))";
+/// Finds a read by the backend account, which the dump uses, that has waited for a metadata lock
+/// for 5 seconds.
+const BLOCKED_DUMP: &str = "SELECT 1 FROM information_schema.processlist \
+     WHERE state LIKE 'Waiting for %lock' AND time >= 5 \
+     AND user = SUBSTRING_INDEX(USER(), '@', 1) \
+     AND (info LIKE 'SHOW %' OR info LIKE 'SELECT %' OR info LIKE 'USE %')";
 
-/// The rebuilds of one shard, by replica address.
+/// The rebuilds of one shard. Only one runs at a time, so that the other replicas keep their data.
 #[derive(Default)]
 pub(super) struct Rebuilds {
+    /// When each replica was last seen being rebuilt.
     tried: BTreeMap<String, Instant>,
-    copies: BTreeMap<String, JoinHandle<()>>,
+    last: Option<(ServerAddress, JoinHandle<bool>)>,
 }
 
 impl Rebuilds {
-    /// Whether a copy to the replica is running. It gets no other commands meanwhile.
+    /// Notes the end of a rebuild. Call it before a probe, so that no command is based on a state
+    /// from the middle of one.
+    pub(super) async fn reap(&mut self) {
+        if let Some((replica, task)) = self.last.take_if(|(_, task)| task.is_finished())
+            && !task.await.unwrap_or(false)
+        {
+            // A replica that keeps failing must not starve the others.
+            self.tried.insert(place(&replica), Instant::now());
+        }
+    }
+
+    /// Whether the replica is being rebuilt. It gets no other commands meanwhile.
     pub(super) fn is_busy(&self, replica: &ServerAddress) -> bool {
-        self.copies.get(&place(replica)).is_some_and(|copy| !copy.is_finished())
+        self.last.as_ref().is_some_and(|(address, _)| address == replica)
     }
 
-    /// Whether enough time has passed since the last attempt.
+    /// Whether no rebuild runs, and enough time has passed since the replica's last one.
     pub(super) fn is_due(&self, replica: &ServerAddress) -> bool {
-        self.tried.get(&place(replica)).is_none_or(|at| at.elapsed() >= REBUILD_PAUSE)
+        self.last.is_none()
+            && self.tried.get(&place(replica)).is_none_or(|at| at.elapsed() >= REBUILD_PAUSE)
     }
 
-    /// Starts a rebuild. A copy runs in the background; the next probe after it starts replication.
-    pub(super) async fn begin(
+    /// Starts a rebuild in the background.
+    pub(super) fn begin(
         &mut self,
         supervisor: &Arc<Supervisor>,
         shard: &Arc<Shard>,
+        saved: &SavedData,
         replica: Claim,
-        why: &str,
+        reason: &str,
     ) {
-        let key = place(&replica.address);
-        self.tried.insert(key.clone(), Instant::now());
-        match renew(supervisor, shard, replica).await {
-            Ok(None) => {
-                let text = format!("replica {key} was rebuilt: {why}");
-                supervisor.note(shard, NoteKind::Done, &text).await;
-            }
-            Ok(Some(replica)) => {
-                let text = format!("rebuilding replica {key} from a copy of the primary: {why}");
-                supervisor.note(shard, NoteKind::Decided, &text).await;
-                self.copies
-                    .insert(key, tokio::spawn(copy(supervisor.clone(), shard.clone(), replica)));
-            }
-            Err(error) => {
-                let text = format!("replica {key} is unusable: {why}; {}", error.message);
-                supervisor.note(shard, NoteKind::Refused, &text).await;
-            }
-        }
+        let address = replica.address.clone();
+        self.tried.insert(place(&address), Instant::now());
+        let rebuild = Rebuild {
+            supervisor: supervisor.clone(),
+            shard: shard.clone(),
+            saved: saved.clone(),
+            local: supervisor.local.get().filter(|local| local.runs(&address)).cloned(),
+            name: place(&address),
+            reason: reason.to_owned(),
+        };
+        self.last = Some((address, tokio::spawn(rebuild.run(replica))));
     }
 }
 
-/// Resets a locally managed server. Returns the claim if the replica still needs a full copy.
-async fn renew(
-    supervisor: &Supervisor,
-    shard: &Shard,
-    mut replica: Claim,
-) -> Result<Option<Claim>, OperationError> {
-    // Discard nothing unless the primary responds.
-    let has_whole_log = supervisor.member(&shard.primary).has_whole_log().await?;
-    let address = replica.address.clone();
-    let Some(local) = supervisor.local.get().filter(|local| local.runs(&address)) else {
-        if supervisor.catalog().supervision.policy != FailoverPolicy::Auto {
-            let text =
-                "wiping and rebuilding it requires the auto policy: shardline shard failover auto";
+/// The rebuild of one replica.
+struct Rebuild {
+    supervisor: Arc<Supervisor>,
+    shard: Arc<Shard>,
+    saved: SavedData,
+    /// Present if this process runs the replica's server.
+    local: Option<Arc<LocalShards>>,
+    name: String,
+    reason: String,
+}
+
+/// What is kept of a replica.
+enum Salvage {
+    /// The primary has everything.
+    Nothing,
+    /// A file was written to this directory.
+    File(PathBuf),
+    /// The data directory is to be moved into this directory.
+    DataDirectory(PathBuf),
+}
+
+impl Rebuild {
+    /// Rebuilds the replica, writes the outcome to the journal, and returns whether it succeeded.
+    async fn run(self, replica: Claim) -> bool {
+        let (name, reason) = (&self.name, &self.reason);
+        let (kind, text) = match self.rebuild(replica).await {
+            Ok(source) => (NoteKind::Done, format!("replica {name} was rebuilt from {source}")),
+            Err(error) => (
+                NoteKind::Refused,
+                format!(
+                    "replica {name} is unusable: {reason}; cannot rebuild it: {}",
+                    error.message
+                ),
+            ),
+        };
+        self.supervisor.note(&self.shard, kind, &text).await;
+        kind == NoteKind::Done
+    }
+
+    /// Returns where the replica gets its data from.
+    async fn rebuild(&self, mut replica: Claim) -> Result<&'static str, OperationError> {
+        let Self { supervisor, shard, name, .. } = self;
+        if self.local.is_none() && supervisor.catalog().supervision.policy != FailoverPolicy::Auto {
+            let text = "that requires the auto policy: shardline shard failover auto";
             return Err(OperationError::precondition("policy", text));
         }
-        return Ok(Some(replica));
-    };
-    // No claim protects its files, but once it is down only this process restarts it.
-    replica.execute("SHUTDOWN").await?;
-    local.rebuild(&address).await?;
-    let mut replica = supervisor.claim(&address, &Premise::new(shard, None)).await?;
-    if !has_whole_log {
-        return Ok(Some(replica));
+        let salvage = self.save(&mut replica).await?;
+
+        let has_whole_log = supervisor.member(&shard.primary).has_whole_log().await?;
+        let kept = match &salvage {
+            Salvage::Nothing => "it has no data that the primary lacks".to_owned(),
+            Salvage::File(path) | Salvage::DataDirectory(path) => format!(
+                "what only it has is kept for {KEEP_DAYS} days in {} on the supervisor's host",
+                path.display()
+            ),
+        };
+        let text = format!("rebuilding replica {name} ({kept}): {}", self.reason);
+        supervisor.note(shard, NoteKind::Decided, &text).await;
+        // Saving can take hours.
+        let premise = Premise::new(shard, None);
+        premise.confirm(&supervisor.meta).await?;
+        supervisor.verified_primary(shard).await?;
+
+        if let Some(local) = &self.local {
+            let address = replica.address.clone();
+            let keep_in = match &salvage {
+                Salvage::DataDirectory(path) => Some(path.as_path()),
+                Salvage::Nothing | Salvage::File(_) => None,
+            };
+            // No claim protects its files, but once it is down only this process restarts it.
+            replica.execute("SHUTDOWN").await?;
+            local.rebuild(&address, keep_in).await?;
+            replica = supervisor.claim(&address, &premise).await?;
+        } else {
+            empty(&mut replica).await?;
+        }
+        supervisor.update_record(shard, |record| record.forget_data(name)).await?;
+
+        if self.local.is_some() && has_whole_log {
+            // With a new server id it accepts all events. The next probe decides who acknowledges.
+            replica.follow(&shard.primary, false).await?;
+            return Ok("the primary's binary log");
+        }
+        let catalog = supervisor.catalog();
+        tokio::select! {
+            done = provision(&shard.primary, replica, &catalog) => done.map(|()| "a copy of the primary"),
+            never = break_deadlocks(supervisor.member(&shard.primary)) => match never {},
+        }
     }
-    // With a new server id it accepts all events. The next probe decides who acknowledges.
-    replica.follow(&shard.primary, false).await?;
-    Ok(None)
+
+    /// Stops the replica's replication, and saves what the primary may lack.
+    async fn save(&self, replica: &mut Claim) -> Result<Salvage, OperationError> {
+        if replica.status().await?.history.is_incomplete() {
+            // The attempt that marked it had saved its data.
+            return Ok(Salvage::Nothing);
+        }
+        replica.step_down().await?;
+        let is_drained = replica.apply_all().await.is_ok();
+        let status = replica.status().await?;
+        let record = GroupRecord::of(&self.supervisor.catalog(), &self.shard);
+        let known = record.server(&self.name);
+        let shared =
+            known.shared_with(&self.supervisor.verified_primary(&self.shard).await?.history);
+
+        // An apply error suggests changes that were never logged. Moving a directory costs little.
+        let is_logged = !known.has_lost_data && (is_drained || self.local.is_none());
+        if (is_logged && shared.contains(&status.received()))
+            || (is_drained && salvage::databases(replica).await?.is_empty())
+        {
+            return Ok(Salvage::Nothing);
+        }
+        let directory = self.saved.create(&format!("{}-{}", self.shard.name, self.name))?;
+        if is_logged {
+            match salvage::save_transactions(replica, &shared, &directory).await {
+                Ok(()) => return Ok(Salvage::File(directory)),
+                Err(error) => {
+                    tracing::warn!(replica = self.name, %error, "cannot save only the extra transactions");
+                }
+            }
+        }
+        if self.local.is_some() {
+            return Ok(Salvage::DataDirectory(directory));
+        }
+        let dumped = salvage::save_dump(replica, &directory, &self.supervisor.catalog()).await;
+        dumped.inspect_err(|_| drop(std::fs::remove_dir(&directory)))?;
+        Ok(Salvage::File(directory))
+    }
 }
 
-async fn copy(supervisor: Arc<Supervisor>, shard: Arc<Shard>, mut replica: Claim) {
-    let key = place(&replica.address);
-    let done = async {
-        empty(&mut replica).await?;
-        provision(&shard.primary, replica).await
-    };
-    let done = tokio::select! {
-        done = done => done,
-        never = break_deadlocks(supervisor.member(&shard.primary)), if shard.replicas.len() == 1 => {
-            match never {}
-        }
-    };
-    let (kind, text) = match done {
-        Ok(()) => (NoteKind::Done, format!("replica {key} was rebuilt from a copy of the primary")),
-        Err(error) => {
-            (NoteKind::Refused, format!("cannot rebuild replica {key}: {}", error.message))
-        }
-    };
-    supervisor.note(&shard, kind, &text).await;
-}
-
-/// While a shard's only replica is rebuilt, no commit is acknowledged. A statement that waits to
-/// commit keeps its metadata locks, so the dump may wait for it, and it for the dump. Killing the
-/// connection ends the wait on MariaDB, and leaves the client with an unknown outcome.
+/// While no replica is connected, no commit is acknowledged. A statement that waits to commit keeps
+/// its metadata locks, so the dump may wait for it, and it for the dump. Abandoning its commit
+/// group ends the wait, and leaves those clients with an unknown outcome.
 async fn break_deadlocks(mut primary: Member) -> Infallible {
     loop {
         tokio::time::sleep(DEADLOCK_POLL).await;
         // The copy itself reports a primary that does not respond.
-        let Ok(Some(id)) = primary.value(BLOCKING_COMMIT).await else { continue };
-        tracing::warn!(
-            primary = place(&primary.address),
-            connection = id,
-            "killing a connection whose commit waits for the replica and blocks its rebuild"
-        );
-        drop(primary.ask(&format!("KILL CONNECTION {id}"), ORDER_MAX).await);
+        let Ok(status) = primary.status().await else { continue };
+        if status.has_waiting_commit
+            && status.acknowledging == 0
+            && primary.is_busy(BLOCKED_DUMP).await.unwrap_or(false)
+        {
+            tracing::warn!(
+                primary = place(&primary.address),
+                "killing the connections whose commits wait for a replica and block its rebuild"
+            );
+            drop(primary.abandon_commit_group().await);
+        }
     }
 }

@@ -7,6 +7,7 @@ use crate::{
     claim::{Claim, Premise},
     gtid::GtidHistory,
     member::Member,
+    record::{GroupRecord, Promotion},
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use shardline_model::{
     catalog::{ServerAddress, Shard},
     change::Change,
     id::{Epoch, ShardId},
+    sql::kill_connection,
     supervision::{HandoverKind, NoteKind},
 };
 use std::{
@@ -57,6 +59,8 @@ pub struct SwitchoverResult {
     pub to: String,
     /// How long statements on the shard were paused, in milliseconds.
     pub pause_ms: u64,
+    /// The acknowledged commits that a forced switchover may lose. Empty if it loses none.
+    pub may_lose: Vec<String>,
 }
 
 impl Supervisor {
@@ -81,6 +85,38 @@ impl Supervisor {
                 done => return done,
             }
         }
+    }
+
+    /// Returns what [`Self::switchover`] would do.
+    ///
+    /// # Errors
+    /// The primary does not serve, or no such replica follows it.
+    pub async fn preview_switchover(
+        &self,
+        shard: &Shard,
+        wanted: Option<&str>,
+    ) -> Result<SwitchoverResult, SupervisorError> {
+        let (old, new) = self.sides(shard, wanted).await?;
+        let (from, to) = (place(&old.address), place(&new.address));
+        Ok(SwitchoverResult { shard: shard.name.clone(), from, to, ..SwitchoverResult::default() })
+    }
+
+    /// Returns the shard's record, if its primary responds and has lost nothing.
+    async fn require_serving(
+        &self,
+        shard: &Shard,
+        primary: &mut Member,
+    ) -> Result<GroupRecord, SupervisorError> {
+        const REMEDY: &str = "if the primary is lost for good, use --force";
+        let record = GroupRecord::of(&self.catalog(), shard);
+        let status = primary.status().await;
+        let status =
+            status.map_err(|error| primary.error(format!("{}; {REMEDY}", error.reason)))?;
+        if record.may_serve(&status) {
+            return Ok(record);
+        }
+        let problem = record.problem().unwrap_or_else(|| "the primary has restarted".to_owned());
+        Err(SupervisorError::Refused(format!("{problem}; {REMEDY}")))
     }
 
     async fn switch_over_once(
@@ -109,6 +145,7 @@ impl Supervisor {
             from: place(&shard.primary),
             to: place(&to),
             pause_ms: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX),
+            may_lose: Vec::new(),
         };
         if let Err(error) = leave(&mut old, &to).await {
             tracing::warn!(shard = %shard.name, %error, "cannot make the old primary a replica yet");
@@ -132,12 +169,16 @@ impl Supervisor {
             None => true,
             Some(wanted) => is_called(address, wanted),
         };
+        let mut primary = self.member(&shard.primary);
+        let record = self.require_serving(shard, &mut primary).await?;
         let mut reasons = Vec::new();
         for replica in shard.replicas.iter().filter(|replica| is_wanted(replica)) {
             let mut member = self.member(replica);
             match member.status().await {
-                Ok(status) if status.follows(&source) => {
-                    return Ok((self.member(&shard.primary), member));
+                Ok(status)
+                    if status.follows(&source) && record.server(&place(replica)).fork.is_none() =>
+                {
+                    return Ok((primary, member));
                 }
                 Ok(_) => {
                     reasons.push(format!("{} is not replicating from the primary", place(replica)))
@@ -169,6 +210,7 @@ impl Supervisor {
         if !new.status().await?.follows(&place(&shard.primary)) {
             return Err(new.error("no longer replicating from the primary").into());
         }
+        let record = self.require_serving(shard, &mut old).await?;
         drain(&mut old).await?;
         old.execute("SET SESSION lock_wait_timeout = 1").await?;
         let locked = old.execute("FLUSH TABLES WITH READ LOCK");
@@ -179,10 +221,16 @@ impl Supervisor {
         let all = old.status().await?.history;
         wait_for(&mut new, &all, LOCK_MAX).await?;
         old.execute("DO 0").await?;
-        let (from, to) = (shard.primary.clone(), new.address.clone());
-        self.propose(Change::SetPrimary { shard: shard.id, since, from, to }).await?;
+        let followers = record.servers.iter().filter(|(_, server)| server.is_consistent());
+        let promotion = Promotion {
+            primary: place(&new.address),
+            instance: new.status().await?.instance,
+            position: all,
+            followers: followers.map(|(name, _)| name.clone()).collect(),
+        };
+        self.set_primary(shard, since, &new.address, &promotion).await?;
         // The supervisor repairs any failure from here on.
-        if let Err(error) = self.hand_over(shard, since, &mut old, &mut new).await {
+        if let Err(error) = self.hand_over(shard, since, &promotion, &mut old, &mut new).await {
             tracing::warn!(shard = %shard.name, %error, "switchover incomplete; the supervisor will finish it");
         }
         Ok(old)
@@ -194,11 +242,14 @@ impl Supervisor {
         &self,
         shard: &Shard,
         since: Epoch,
+        promotion: &Promotion,
         old: &mut Claim,
         new: &mut Claim,
     ) -> Result<(), SupervisorError> {
         new.lead().await?;
-        let others = shard.replicas.iter().filter(|replica| **replica != new.address);
+        let others = shard.replicas.iter().filter(|replica| {
+            **replica != new.address && promotion.followers.contains(&place(replica))
+        });
         let premise = Premise::led_by(shard, &new.address, Some(since));
         let followed = join_all(others.map(|replica| async {
             let mut claim = self.claim(replica, &premise).await?;
@@ -212,7 +263,7 @@ impl Supervisor {
         Ok(())
     }
 
-    async fn give_up(&self, shard: &Shard, since: Epoch, error: &SupervisorError) {
+    pub(super) async fn give_up(&self, shard: &Shard, since: Epoch, error: &SupervisorError) {
         if let Err(error) = self.propose(Change::EndHandover { shard: shard.id, since }).await {
             tracing::warn!(shard = %shard.name, %error, "cannot end the handover");
         }
@@ -226,10 +277,7 @@ async fn leave(old: &mut Claim, new: &ServerAddress) -> Result<(), SupervisorErr
     if old.status().await?.follows(&place(new)) {
         return Ok(());
     }
-    old.kill_clients().await?;
-    old.refuse_writes().await?;
-    // Clients that connected meanwhile wait for the lock, and may be exempt from `read_only`.
-    old.kill_clients().await?;
+    old.fence().await?;
     old.execute("UNLOCK TABLES").await?;
     Ok(old.follow(new, true).await?)
 }
@@ -281,7 +329,7 @@ async fn drain(old: &mut Claim) -> Result<(), SupervisorError> {
     // Statements blocked on their row locks would keep us from getting the read lock.
     for id in old.texts(IDLE).await?.concat() {
         // The connection may have closed already.
-        drop(old.execute(&format!("KILL CONNECTION {id}")).await);
+        drop(old.execute(&kill_connection(id)).await);
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use crate::{
     member::Member,
     probe::{ServerProbe, ShardProbe},
     rebuild::Rebuilds,
+    record::GroupRecord,
 };
 use futures_util::future::join_all;
 use shardline_admin::server::place;
@@ -14,7 +15,7 @@ use shardline_base::Shutdown;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
-    id::{Epoch, ShardId},
+    id::ShardId,
     supervision::{FailoverPolicy, HandoverKind, NoteKind},
 };
 use std::{
@@ -35,6 +36,8 @@ pub(super) struct ShardWatcher {
     members: Vec<Member>,
     last: Option<ShardProbe>,
     rebuilds: Rebuilds,
+    /// Whether the shard cannot commit until a promotion or a rebuild.
+    pub(super) needs_repair: bool,
 }
 
 impl ShardWatcher {
@@ -47,6 +50,7 @@ impl ShardWatcher {
             members: Vec::new(),
             last: None,
             rebuilds: Rebuilds::default(),
+            needs_repair: false,
         }
     }
 
@@ -84,6 +88,7 @@ impl ShardWatcher {
 
     /// Probes once and executes the resulting commands. `policy` overrides the catalog's.
     pub(super) async fn tick(&mut self, policy: Option<FailoverPolicy>) {
+        self.rebuilds.reap().await;
         let catalog = self.supervisor.catalog();
         let shard = catalog.shards.get(&self.shard).filter(|shard| !shard.replicas.is_empty());
         let Some(shard) = shard.cloned() else { return };
@@ -91,8 +96,16 @@ impl ShardWatcher {
         let policy = policy.unwrap_or(catalog.supervision.policy);
         let handover = catalog.handovers.get(&self.shard).copied();
         let commands = self.group.step(Instant::now(), &look, handover, policy);
+        let rebuilds = commands.iter().filter(|it| matches!(it, Command::Rebuild(..))).count();
+        self.needs_repair = rebuilds == shard.replicas.len() || self.group.record().is_fenced();
         self.last = Some(look);
         for command in commands {
+            // At startup, the refusal would name a policy that the operator has not chosen.
+            if policy != catalog.supervision.policy
+                && matches!(command, Command::Note(NoteKind::Refused, _))
+            {
+                continue;
+            }
             // The topology may have changed since the probe.
             let now = self.supervisor.catalog();
             let same = now.shards.get(&self.shard) == Some(&shard)
@@ -100,8 +113,12 @@ impl ShardWatcher {
             if !same {
                 return;
             }
-            if let Err(error) = self.execute(&shard, handover.map(|one| one.since), &command).await
-            {
+            if let Err(error) = self.execute(&catalog, &shard, &command).await {
+                if matches!(command, Command::Store(_)) {
+                    tracing::info!(shard = %shard.name, %error, "cannot record the servers' state; deferring to the next probe");
+                    self.group.repeat_notes();
+                    return;
+                }
                 tracing::warn!(shard = %shard.name, ?command, %error, "command failed; deferring to the next probe");
             }
         }
@@ -126,7 +143,7 @@ impl ShardWatcher {
     }
 
     /// Probes the replicas before the primary, so that none appears to be ahead of it.
-    async fn look(&mut self, catalog: &Catalog, shard: &Shard) -> ShardProbe {
+    pub(super) async fn look(&mut self, catalog: &Catalog, shard: &Shard) -> ShardProbe {
         let wanted = || std::iter::once(&shard.primary).chain(&shard.replicas);
         let same = self.members.iter().map(|member| &member.address).eq(wanted());
         if !same {
@@ -146,7 +163,7 @@ impl ShardWatcher {
             replicas.iter_mut().for_each(|seen| seen.near = zone(&seen.address) == own);
         }
         let distant = Supervisor::is_distant(catalog, shard);
-        ShardProbe { primary, replicas, distant }
+        ShardProbe { primary, replicas, distant, record: GroupRecord::stored(catalog, shard.id) }
     }
 
     /// Claims a server, provided that its role is unchanged since the last probe.
@@ -170,29 +187,51 @@ impl ShardWatcher {
 
     async fn execute(
         &mut self,
+        catalog: &Catalog,
         shard: &Arc<Shard>,
-        handover: Option<Epoch>,
         command: &Command,
     ) -> Result<(), SupervisorError> {
+        let handover = catalog.handovers.get(&shard.id).map(|one| one.since);
         let premise = Premise::new(shard, handover);
         match command {
             Command::Follow(replica, _)
             | Command::Listen(replica)
+            | Command::Drain(replica)
+            | Command::AssignIdentity(replica)
             | Command::Acknowledge(replica, _)
             | Command::Rebuild(replica, _)
                 if self.rebuilds.is_busy(replica) => {}
+            Command::Store(record) => {
+                self.supervisor.propose(record.change(catalog, shard.id)).await?;
+            }
+            Command::AssignIdentity(server) => {
+                self.claim(server, &premise).await?.assign_identity().await?;
+            }
+            Command::Fence => self.claim(&shard.primary, &premise).await?.fence().await?,
+            Command::Drain(replica) => {
+                let mut claim = self.claim(replica, &premise).await?;
+                claim.step_down().await?;
+                if let Err(error) = claim.apply_all().await {
+                    let text = format!("cannot apply the relay log of {error}");
+                    self.supervisor.note(shard, NoteKind::Refused, &text).await;
+                }
+            }
             Command::Note(kind, text) => self.supervisor.note(shard, *kind, text).await,
             Command::Lead => {
                 self.claim(&shard.primary, &premise).await?.lead().await?;
                 tracing::info!(shard = %shard.name, "the primary is accepting writes");
             }
             Command::Follow(replica, acknowledges) => {
-                self.claim(replica, &premise).await?.follow(&shard.primary, *acknowledges).await?;
+                let mut claim = self.claim(replica, &premise).await?;
+                // The relay log is discarded, so the primary must still have its transactions.
+                self.supervisor.verified_primary(shard).await?;
+                claim.follow(&shard.primary, *acknowledges).await?;
                 let (replica, source) = (place(replica), place(&shard.primary));
                 tracing::info!(shard = %shard.name, replica, source, "replication started");
             }
             Command::Listen(replica) => {
                 let mut claim = self.claim(replica, &premise).await?;
+                claim.set_acknowledges(true).await?;
                 claim.execute_translated("START SLAVE IO_THREAD").await?;
                 tracing::info!(shard = %shard.name, replica = place(replica), "restarted replica I/O thread");
             }
@@ -208,9 +247,11 @@ impl ShardWatcher {
                 self.supervisor.note(shard, NoteKind::Done, text).await;
             }
             Command::Rebuild(replica, why) => {
-                if self.rebuilds.is_due(replica) {
+                if let Some(saved) = self.supervisor.saved.get()
+                    && self.rebuilds.is_due(replica)
+                {
                     let claim = self.claim(replica, &premise).await?;
-                    self.rebuilds.begin(&self.supervisor, shard, claim, why).await;
+                    self.rebuilds.begin(&self.supervisor, shard, saved, claim, why);
                 }
             }
             Command::BeginFailover(reason) => {

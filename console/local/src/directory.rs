@@ -25,7 +25,7 @@ const RUN: &str = "run.json";
 /// File name of the API token that local commands use.
 pub const CONSOLE_TOKEN: &str = "console.token";
 /// The entries that Shardline may create in the directory; `purge` deletes these.
-const ENTRIES: [&str; 15] = [
+const ENTRIES: [&str; 16] = [
     CLAIM,
     "template",
     "template.draft",
@@ -33,6 +33,7 @@ const ENTRIES: [&str; 15] = [
     "template.new",
     "template.tmp",
     "shards",
+    crate::saved::SAVED,
     "meta",
     "tls",
     "logs",

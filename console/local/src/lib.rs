@@ -15,6 +15,7 @@ pub mod directory;
 pub mod leftover;
 pub mod ports;
 pub mod replicas;
+pub mod saved;
 pub mod servers;
 pub mod supervisor;
 

@@ -2,10 +2,12 @@
 
 use crate::{
     directory::{ClusterDirState, LocalReplica, LocalServer, first_server_port},
+    saved::{SAVED, SavedData, rename_durably},
     servers::{LocalShards, Servers, failed, prepare_folders},
 };
 use shardline_admin::error::OperationError;
 use shardline_model::catalog::ServerAddress;
+use std::path::Path;
 
 /// Maximum number of local replicas per shard.
 const LOCAL_REPLICAS_MAX: usize = 4;
@@ -24,11 +26,31 @@ impl LocalShards {
         self.state().is_ok_and(is_it)
     }
 
-    /// Stops a server, deletes its data and restarts it from the template.
+    /// Returns where the data of erased servers is kept.
+    pub fn saved_data(&self) -> SavedData {
+        SavedData::at(&self.folder.path(SAVED))
+    }
+
+    /// Moves a stopped server's data directory into `keep_in`, if that is given.
+    fn keep_data(&self, name: &str, keep_in: Option<&Path>) -> Result<(), OperationError> {
+        let data = self.folder.shard_data(name);
+        let Some(keep_in) = keep_in.filter(|_| data.exists()) else { return Ok(()) };
+        rename_durably(&data, &keep_in.join("data")).map_err(|error| {
+            let (from, to) = (data.display(), keep_in.display());
+            OperationError::failed("disk", format!("cannot move {from} into {to}: {error}"))
+        })
+    }
+
+    /// Stops a server and restarts it from the template. Its data directory is moved into
+    /// `keep_in`, or deleted.
     ///
     /// # Errors
     /// Its data directory cannot be created, or it fails to start.
-    pub async fn rebuild(&self, address: &ServerAddress) -> Result<(), OperationError> {
+    pub async fn rebuild(
+        &self,
+        address: &ServerAddress,
+        keep_in: Option<&Path>,
+    ) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
         let server = find_server(&state, address).and_then(|server| state.renumber(&server.name));
@@ -37,6 +59,10 @@ impl LocalShards {
         })?;
         self.folder.save(&state).map_err(failed)?;
         servers.stop_one(&server.name).await;
+        if let Err(error) = self.keep_data(&server.name, keep_in) {
+            self.start(&mut servers, &server).await?;
+            return Err(error);
+        }
         let mut tries = 1;
         loop {
             self.remove_files(&server.name)?;
@@ -112,12 +138,17 @@ impl LocalShards {
         self.folder.save(&state).map_err(failed)
     }
 
-    /// Stops a replica that has left the catalog and deletes its files. Do not pass a shard's first
-    /// server, which stays in the directory's state for as long as the shard exists.
+    /// Stops a replica that has left the catalog and deletes its files, after moving its data
+    /// directory into `keep_in`. Do not pass a shard's first server, which stays in the directory's
+    /// state for as long as the shard exists.
     ///
     /// # Errors
     /// The cluster directory cannot be written.
-    pub async fn remove_replica(&self, address: &ServerAddress) -> Result<(), OperationError> {
+    pub async fn remove_replica(
+        &self,
+        address: &ServerAddress,
+        keep_in: Option<&Path>,
+    ) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
         let Some(server) = find_server(&state, address) else { return Ok(()) };
@@ -131,6 +162,7 @@ impl LocalShards {
             }
         }
         self.folder.save(&state).map_err(failed)?;
+        self.keep_data(&server.name, keep_in)?;
         self.remove_files(&server.name)
     }
 
@@ -160,7 +192,7 @@ impl LocalShards {
 
 /// Finds the local server at `address` by its socket name and port.
 fn find_server(state: &ClusterDirState, address: &ServerAddress) -> Option<LocalServer> {
-    let socket = std::path::Path::new(address.socket.as_deref()?);
+    let socket = Path::new(address.socket.as_deref()?);
     let name = socket.file_stem()?.to_string_lossy().into_owned();
     state.servers().into_iter().find(|server| server.name == name && server.port == address.port)
 }

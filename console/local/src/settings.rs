@@ -145,7 +145,8 @@ const MYSQLS_REPLICATION: [&str; 8] = [
     "--rpl-semi-sync-replica-enabled=ON",
     "--replica-net-timeout=1",
     "--relay-log=relay",
-    "--relay-log-recovery=ON",
+    // Recovery would discard acknowledged commits that the replica had not applied.
+    "--relay-log-recovery=OFF",
 ];
 const OF_MYSQLS_GROUP: [&str; 5] = [
     "--super-read-only=ON",

@@ -173,6 +173,13 @@ impl Operations {
         let _ = self.statistics.inside.set(inside);
     }
 
+    /// Sets the directory in which a rebuild saves what only its replica has.
+    pub fn set_saved_data_dir(&self, directory: &std::path::Path) {
+        if let Some(supervisor) = self.topology.supervisor.get() {
+            supervisor.set_saved_data(shardline_local::saved::SavedData::at(directory));
+        }
+    }
+
     /// Sets the default backup directory.
     pub fn set_backup_folder(&self, folder: std::path::PathBuf) {
         let _ = self.recovery.backup_folder.set(folder);

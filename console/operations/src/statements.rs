@@ -508,7 +508,7 @@ impl Operations {
     ) -> Option<Result<OperationTable, OperationError>> {
         Some(match (name, arguments) {
             ("shard_switchover", [shard, to @ ..]) if to.len() < 2 => {
-                let request = SwitchoverRequest { to: to.first().cloned() };
+                let request = SwitchoverRequest { to: to.first().cloned(), ..Default::default() };
                 self.topology.switch_over(shard, &request).await.map(|done| switched(&done))
             }
             ("shard_add_replica", [shard, server @ ..]) if server.len() < 2 => {

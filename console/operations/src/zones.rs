@@ -200,8 +200,10 @@ impl Operations {
             let mut reason = "the shard has no replica in this zone".to_owned();
             let mut done = None;
             for replica in shard.replicas.iter().filter(|replica| is_there(replica)) {
-                let request =
-                    crate::topology::replicas::SwitchoverRequest { to: Some(place(replica)) };
+                let request = crate::topology::replicas::SwitchoverRequest {
+                    to: Some(place(replica)),
+                    ..Default::default()
+                };
                 match self.topology.switch_over(&shard.name, &request).await {
                     Ok(switched) => {
                         done = Some(switched);

@@ -231,6 +231,13 @@ pub struct ReplicaArguments {
     /// New primary: HOST:PORT, a port, or a name such as s1-r1 [default: a caught-up replica]
     #[arg(long, env = "SHARDLINE_TO", value_name = "REPLICA")]
     pub to: Option<String>,
+    /// If the primary is unreachable or has lost data, promote the best server that responds;
+    /// lists the commits that may be lost, and asks first
+    #[arg(long, env = "SHARDLINE_FORCE_SWITCHOVER", value_parser = BoolishValueParser::new())]
+    pub force: bool,
+    /// Confirmation options.
+    #[command(flatten)]
+    pub consent: ConsentArguments,
     /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,

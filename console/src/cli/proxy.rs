@@ -41,6 +41,9 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
         let (proxy, admin, readiness) =
             (TaskGroup::new("proxy"), TaskGroup::new("admin"), Readiness::default());
         let operations = nodes::start_proxy(&proxy, config, meta.clone(), data.handle()).await?;
+        let sibling = arguments.backups.as_ref().or(arguments.lease_file.as_ref());
+        let saved = shardline_local::saved::SAVED;
+        operations.set_saved_data_dir(&sibling.map_or(saved.into(), |it| it.with_file_name(saved)));
         if let Some(folder) = &arguments.backups {
             operations.set_backup_folder(folder.clone());
         }

@@ -24,20 +24,41 @@ use shardline_operations::{
 };
 
 pub(super) async fn switch_over(arguments: &ReplicaArguments) -> Result<(), Failure> {
-    let request = SwitchoverRequest { to: arguments.to.clone() };
+    let api = client(&arguments.api)?;
     let path = format!("/api/v1/shards/{}:switchover", arguments.name);
-    let done: SwitchoverResult = client(&arguments.api)?.post(&path, &request).await?;
-    match arguments.api.output {
-        Output::Json => print_json(&done),
-        Output::Table => {
-            let SwitchoverResult { shard, from, to, pause_ms } = &done;
-            println!(
-                "✓ switched the primary of {shard} from {from} to {to}; statements paused for \
-                 {pause_ms} ms"
-            );
-            Ok(())
-        }
+    let (force, consent) = (arguments.force, arguments.consent);
+    let request = SwitchoverRequest { to: arguments.to.clone(), force, dry_run: consent.dry_run };
+    if force && !consent.dry_run && !consent.yes {
+        let preview = SwitchoverRequest { dry_run: true, ..request.clone() };
+        let preview: SwitchoverResult = api.post(&path, &preview).await?;
+        eprintln!("{}", losses(&preview));
+        let what = format!("make {} the primary of {}", preview.to, preview.shard);
+        confirm::ask(&what, &arguments.name, consent)?;
     }
+    let done: SwitchoverResult = api.post(&path, &request).await?;
+    if matches!(arguments.api.output, Output::Json) {
+        return print_json(&done);
+    }
+    let SwitchoverResult { shard, from, to, pause_ms, .. } = &done;
+    if consent.dry_run {
+        println!("would switch the primary of {shard} from {from} to {to}");
+    } else {
+        println!(
+            "✓ switched the primary of {shard} from {from} to {to}; statements paused for \
+             {pause_ms} ms"
+        );
+    }
+    if force {
+        println!("{}", losses(&done));
+    }
+    Ok(())
+}
+
+fn losses(switchover: &SwitchoverResult) -> String {
+    if switchover.may_lose.is_empty() {
+        return "No acknowledged commit is lost.".to_owned();
+    }
+    format!("May be lost:\n  - {}", switchover.may_lose.join("\n  - "))
 }
 
 pub(super) async fn add(arguments: &AddReplicaArguments) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::{Shutdown, chain};
+use shardline_failover::record::GroupRecord;
 use shardline_local::directory::ClusterDir;
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, NodeRole};
 use shardline_model::catalog::{Catalog, ServerAddress};
@@ -108,7 +109,10 @@ async fn gather(
     let catalog = client.catalog();
     let mut shards = Vec::new();
     for shard in catalog.shards.values() {
-        let (state, mut detail) = probe(&shard.primary).await;
+        let (state, mut detail) = match GroupRecord::of(&catalog, shard).problem() {
+            Some(problem) => ("down", problem),
+            None => probe(&shard.primary).await,
+        };
         if catalog.is_compute_node(shard.id) {
             detail.push_str(" · compute node: runs cross-shard queries, holds no sharded data");
         }

@@ -19,6 +19,7 @@ mod uptime;
 
 mod audit;
 mod constraints;
+mod disks;
 mod follower;
 mod run;
 

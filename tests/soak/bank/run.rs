@@ -365,7 +365,7 @@ impl Day {
 }
 
 /// Counts the errors returned to clients, with their variable parts removed.
-fn reasons(operations: &[RecordedOperation]) -> BTreeMap<String, u64> {
+pub(super) fn reasons(operations: &[RecordedOperation]) -> BTreeMap<String, u64> {
     let mut reasons = BTreeMap::new();
     for operation in operations {
         let text = match &operation.fate {

@@ -1,1 +1,4 @@
 //! No acknowledged commit and no last copy is lost: see `docs/internals/durability.md`.
+
+mod cancelled_commits;
+mod lost_primary;

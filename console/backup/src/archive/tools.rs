@@ -109,7 +109,8 @@ impl Tool {
 
 /// The tools that match one server's dialect.
 #[derive(Clone, Debug)]
-pub(crate) struct Toolset {
+pub struct Toolset {
+    /// The server's dialect.
     pub dialect: Dialect,
     /// The server's own `bin` directory, which exists only if the server is on this host.
     folder: PathBuf,
@@ -117,14 +118,14 @@ pub(crate) struct Toolset {
 
 impl Toolset {
     /// Detects the dialect and `bin` directory of `server`.
-    pub(crate) async fn of(server: &mut Server) -> Result<Self, OperationError> {
+    pub async fn of(server: &mut Server) -> Result<Self, OperationError> {
         let dialect = Dialect::of_server(server).await?;
         let base = server.texts("SELECT @@basedir").await?.concat().concat();
         Ok(Self { dialect, folder: Path::new(&base).join("bin") })
     }
 
     /// Maps a MariaDB tool to its equivalent in this dialect.
-    pub(crate) fn tool(&self, tool: Tool) -> Tool {
+    pub fn tool(&self, tool: Tool) -> Tool {
         match (self.dialect, tool) {
             (Dialect::Mysql, Tool::Dump) => Tool::MysqlDump,
             (Dialect::Mysql, Tool::Binlog) => Tool::MysqlBinlog,
@@ -135,7 +136,7 @@ impl Toolset {
     }
 
     /// Builds a command for this dialect's equivalent of `tool`.
-    pub(crate) fn command(&self, tool: Tool) -> Result<Command, OperationError> {
+    pub fn command(&self, tool: Tool) -> Result<Command, OperationError> {
         let folder = (self.dialect == Dialect::Mysql).then_some(&*self.folder);
         self.tool(tool).command_in(folder)
     }
@@ -160,7 +161,7 @@ impl LoginFile {
         let roots = account.roots.as_ref().filter(|_| socket.is_none());
         let file = Self { path, roots: roots.map(|_| beside.with_extension("ca")) };
         let mut text = format!(
-            "[client]\nuser={}\npassword={}\ndefault-character-set=utf8mb4\n",
+            "[client]\nuser={}\npassword={}\nloose-default-character-set=utf8mb4\n",
             quoted(&account.user),
             quoted(&account.password)
         );

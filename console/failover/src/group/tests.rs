@@ -29,14 +29,19 @@ fn look(disk_full: bool) -> ShardProbe {
         ..ServerStatus::default()
     };
     let seen = |port, status| {
-        let status = ServerStatus { history: history.clone(), uptime_s: 9, ..status };
+        let status = ServerStatus { history: history.clone(), ..status };
         ServerProbe {
             address: address(port),
             answer: ProbeOutcome::Status(Box::new(status)),
             near: false,
         }
     };
-    ShardProbe { primary: seen(1, leads), replicas: vec![seen(2, follows)], distant: false }
+    ShardProbe {
+        primary: seen(1, leads),
+        replicas: vec![seen(2, follows)],
+        distant: false,
+        record: GroupRecord::default(),
+    }
 }
 
 #[test]
@@ -58,7 +63,7 @@ fn a_primary_without_room_is_replaced_though_it_answers() {
 fn a_shard_whose_primaries_die_one_after_the_other_is_left_alone_for_a_while() {
     let (rules, start) = (FailoverLimits::default(), Instant::now());
     let mut group = GroupState::new(rules);
-    (0..rules.failovers_max).for_each(|_| group.promoted(start, &address(1), &[address(2)]));
+    (0..rules.failovers_max).for_each(|_| group.promoted(start));
     let mut step = |second: u64, full| {
         group.step(start + Duration::from_secs(second), &look(full), None, FailoverPolicy::Auto)
     };

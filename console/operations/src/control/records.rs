@@ -98,6 +98,7 @@ mod tests {
         (
             (shardline_policy::StatementRule, shardline_policy::SqlAuditPolicy),
             crate::control::staged_upgrade::StagedUpgrade,
+            shardline_failover::record::GroupRecord,
             (
                 shardline_policy::SlowSqlPolicy,
                 shardline_policy::StatementTimePolicy,
@@ -109,7 +110,8 @@ mod tests {
 
     #[test]
     fn no_record_changes_without_a_new_cluster_version() {
-        let records = Walker::json(&[]).layout::<StoredRecords>();
+        let records =
+            Walker::json(&[("position", "0-1-1"), ("fork", "0-1-1")]).layout::<StoredRecords>();
         layout::check("catalog-records", ClusterVersion::CURRENT.0, &records);
     }
 }

@@ -142,7 +142,13 @@ impl Monitoring {
         let limit = depth.limit();
         let asked = self.ask(address, depth, &mut facts);
         facts.problem = match tokio::time::timeout(limit, asked).await {
-            Ok(Ok(())) => None,
+            Ok(Ok(())) => {
+                let catalog = self.control.catalog();
+                let shard = catalog.shard_named(shard).filter(|_| primary);
+                shard.and_then(|it| {
+                    shardline_failover::record::GroupRecord::of(&catalog, it).problem()
+                })
+            }
             Ok(Err(error)) => Some(error.message),
             Err(_) => Some(format!("no response within {} s", limit.as_secs())),
         };

@@ -12,6 +12,7 @@ use shardline_failover::{
     member::{Member, MemberError},
     probe::ServerStatus,
     provision::provision,
+    record::GroupRecord,
     switchover::is_called,
 };
 use shardline_model::{
@@ -29,6 +30,10 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// How long a new replica may be unreachable.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
+const PROMOTE_FIRST: &str = "choose a primary first: shardline shard switchover --force --dry-run";
+/// Finds a table that a freshly installed server does not have.
+const USER_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
+     ('mysql', 'sys', 'information_schema', 'performance_schema') LIMIT 1";
 
 /// A request to add a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -56,6 +61,13 @@ pub struct RemoveReplicaRequest {
 pub struct SwitchoverRequest {
     /// The replica's `host:port`, port or local name. Defaults to an up-to-date replica.
     pub to: Option<String>,
+    /// If the primary is unreachable or has lost data, promote the best server that responds, even
+    /// if acknowledged commits may be lost.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// Return the expected result without changing anything.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 /// The failover policy: what the supervisor does when a primary fails.
@@ -126,8 +138,17 @@ impl Topology {
         request: &SwitchoverRequest,
     ) -> Result<SwitchoverResult, OperationError> {
         let supervisor = self.supervisor()?;
-        let id = named(&self.control.catalog(), name)?.id;
-        Ok(supervisor.switchover(id, request.to.as_deref()).await?)
+        let shard = named(&self.control.catalog(), name)?.clone();
+        let wanted = request.to.as_deref();
+        if request.force
+            && let Some(forced) = supervisor.plan_forced_switchover(&shard, wanted).await?
+        {
+            return Ok(if request.dry_run { forced.preview } else { forced.run().await? });
+        }
+        if request.dry_run {
+            return Ok(supervisor.preview_switchover(&shard, wanted).await?);
+        }
+        Ok(supervisor.switchover(shard.id, wanted).await?)
     }
 
     /// Adds a replica to a shard without interrupting the shard.
@@ -150,7 +171,7 @@ impl Topology {
                 })?;
                 let address = local.add_replica(&shard.name).await?;
                 if let Err(error) = self.join_replica(name, &address).await {
-                    local.remove_replica(&address).await?;
+                    local.remove_replica(&address, None).await?;
                     return Err(error);
                 }
                 local.set_replica_in_catalog(&address, true).await?;
@@ -188,10 +209,23 @@ impl Topology {
         address: &ServerAddress,
     ) -> Result<(), OperationError> {
         let (mut primary, mut replica) = (self.member(&shard.primary), self.member(address));
-        if status_with_retry(&mut replica).await?.history.is_empty()
-            && !primary.has_whole_log().await?
-        {
-            provision(&shard.primary, self.claim(shard, address).await?).await?;
+        if let Some(problem) = GroupRecord::of(&self.control.catalog(), shard).problem() {
+            return Err(OperationError::precondition("refused", problem).hint(PROMOTE_FIRST));
+        }
+        let new = status_with_retry(&mut replica).await?;
+        if new.history.is_empty() {
+            // Both a copy and a replay of the binary log would overwrite its tables.
+            if replica.is_busy(USER_TABLES).await? {
+                let message = format!("{} has tables, but no GTIDs of the primary", place(address));
+                return Err(OperationError::precondition("diverged", message)
+                    .hint("use an empty server, or a copy of the primary with its GTID state"));
+            }
+            // A server that replaces a former primary would skip the events with its `server_id`.
+            let reuses_id = primary.status().await?.history.has_more_of(new.writer, &new.history);
+            if reuses_id || !primary.has_whole_log().await? {
+                let target = self.claim(shard, address).await?;
+                provision(&shard.primary, target, &self.control.catalog()).await?;
+            }
         }
         let (has, all) =
             (status_with_retry(&mut replica).await?.history, primary.status().await?.history);
@@ -245,25 +279,14 @@ impl Topology {
         })?;
         let shard = named(&self.control.catalog(), name)?.clone();
         let address = self.replica_to_remove(&shard, &request.replica)?;
-        let (mut primary, mut replica) = (self.member(&shard.primary), self.member(&address));
-        if !request.force {
-            let known = async {
-                primary.status().await?;
-                replica.status().await
-            };
-            known.await.map_err(|error| {
-                OperationError::precondition("unreachable", error.to_string()).hint(
-                    "the replica and the primary must both be reachable, because the replica may \
-                     hold the only copy of acknowledged writes; use --force if it is lost",
-                )
-            })?;
-        }
+        let mut replica = self.member(&address);
+        let is_redundant = self.check_removal(&shard, &mut replica, request).await?;
         let from = shard.replicas.clone();
         let to: Vec<_> = from.iter().filter(|one| **one != address).cloned().collect();
         let after = Shard { replicas: to.clone(), ..Shard::clone(&shard) };
         self.control.propose(Change::SetReplicas { shard: shard.id, from, to }).await?;
         if after.replicas.is_empty() {
-            self.claim(&after, &shard.primary).await?.stop_waiting().await?;
+            self.claim(&after, &shard.primary).await?.lead_alone().await?;
         }
         // An unreachable replica is left as it is.
         let stopped = async {
@@ -275,10 +298,46 @@ impl Topology {
         if let Err(error) = stopped.await {
             tracing::warn!(%error, "cannot stop replication on the removed replica");
         }
-        if let Some(local) = self.local.get() {
-            local.remove_replica(&address).await?;
+        if let Some(local) = self.local.get().filter(|local| local.runs(&address)) {
+            let label = format!("{}-{}", shard.name, place(&address));
+            let keep_in = (!is_redundant).then(|| local.saved_data().create(&label)).transpose()?;
+            local.remove_replica(&address, keep_in.as_deref()).await?;
         }
         self.shard(name).await
+    }
+
+    /// Checks that a replica may be removed. Returns whether the primary provably has all its data.
+    async fn check_removal(
+        &self,
+        shard: &Shard,
+        replica: &mut Member,
+        request: &RemoveReplicaRequest,
+    ) -> Result<bool, OperationError> {
+        let record = GroupRecord::of(&self.control.catalog(), shard);
+        let status = replica.status().await;
+        let primary = self.member(&shard.primary).status().await;
+        let is_in_doubt = primary.as_ref().is_ok_and(|primary| !record.may_serve(primary));
+        // Without replicas, nothing would keep a primary that has lost data from serving.
+        if (is_in_doubt && !request.force) || (record.is_fenced() && shard.replicas.len() == 1) {
+            let problem = record.problem().unwrap_or_else(|| "the primary has restarted".into());
+            return Err(OperationError::precondition("refused", problem).hint(PROMOTE_FIRST));
+        }
+        match (status, primary) {
+            (Ok(status), Ok(primary)) => {
+                Ok(record.is_redundant(&place(&replica.address), &status, &primary))
+            }
+            (_, Err(error)) if shard.replicas.len() == 1 => {
+                Err(OperationError::precondition("unreachable", error.to_string())
+                    .hint(PROMOTE_FIRST))
+            }
+            _ if request.force => Ok(false),
+            (_, Err(error)) | (Err(error), _) => {
+                Err(OperationError::precondition("unreachable", error.to_string()).hint(
+                    "the replica and the primary must both be reachable, because the replica may \
+                     hold the only copy of acknowledged writes; use --force if it is lost",
+                ))
+            }
+        }
     }
 
     fn replica_to_remove(

@@ -49,7 +49,9 @@ impl Topology {
         };
         match asked.await {
             Ok(rows) => {
-                view.up = true;
+                view.problem =
+                    shardline_failover::record::GroupRecord::of(catalog, shard).problem();
+                view.up = view.problem.is_none();
                 let of = |place: usize| {
                     rows.first().and_then(|row| row.get(place)).map(|text| number(text))
                 };

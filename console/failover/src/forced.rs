@@ -1,0 +1,184 @@
+//! Forced switchover: promotes the best server that responds when the primary is lost and no
+//! promotion is provably safe. The result says which acknowledged commits may be lost.
+
+use crate::{
+    Supervisor, SupervisorError, SwitchoverResult,
+    candidates::{Candidate, choose_by_force, possible_losses},
+    claim::{Claim, Premise},
+    failover::{CATALOG_TIMEOUT, FOLLOWED_MAX, fence},
+    probe::{ServerProbe, ShardProbe},
+    record::GroupRecord,
+    switchover::is_called,
+    watch::ShardWatcher,
+};
+use futures_util::future::try_join_all;
+use shardline_admin::server::place;
+use shardline_model::{
+    catalog::Shard,
+    change::Change,
+    id::Epoch,
+    supervision::{HandoverKind, NoteKind},
+};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// Attempts after a lost claim. The leading supervisor may be applying the same relay logs.
+const ATTEMPTS: u32 = 5;
+/// How long a server must fail to respond before it is left out.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
+
+/// A forced switchover that has been checked and has changed nothing yet.
+pub struct ForcedSwitchover {
+    supervisor: Arc<Supervisor>,
+    shard: Arc<Shard>,
+    wanted: Option<String>,
+    probe: ShardProbe,
+    record: GroupRecord,
+    /// The expected result.
+    pub preview: SwitchoverResult,
+}
+
+impl Supervisor {
+    /// Plans a forced switchover; `None` if the primary serves, so that no force is needed.
+    ///
+    /// # Errors
+    /// No server can be promoted.
+    pub async fn plan_forced_switchover(
+        self: &Arc<Self>,
+        shard: &Arc<Shard>,
+        wanted: Option<&str>,
+    ) -> Result<Option<ForcedSwitchover>, SupervisorError> {
+        if shard.replicas.is_empty() {
+            return Ok(None);
+        }
+        let mut watcher = ShardWatcher::new(self.clone(), shard.id);
+        let probe = watcher.probe_patiently(shard).await;
+        watcher.group.remember(Instant::now(), &probe);
+        let record = watcher.group.record().clone();
+        if probe.primary.working().is_some_and(|primary| record.may_serve(primary)) {
+            return Ok(None);
+        }
+
+        let resolve = |name: &str| {
+            let found = servers(&probe).find(|server| is_called(&server.address, name));
+            let unknown = || format!("shard {} has no server {name}", shard.name);
+            found.map(ServerProbe::place).ok_or_else(unknown).map_err(SupervisorError::Refused)
+        };
+        let wanted = wanted.map(resolve).transpose()?;
+        let candidates: Vec<Candidate> = usable(&probe)
+            .filter_map(|it| Some(Candidate { name: it.place(), status: it.status()?.clone() }))
+            .collect();
+        let chosen = choose_by_force(&record, &candidates, wanted.as_deref())
+            .map_err(SupervisorError::Refused)?;
+        let preview = SwitchoverResult {
+            shard: shard.name.clone(),
+            from: place(&shard.primary),
+            to: chosen.name.clone(),
+            may_lose: possible_losses(&probe, &record, &candidates, chosen),
+            pause_ms: 0,
+        };
+        let (supervisor, shard) = (self.clone(), shard.clone());
+        Ok(Some(ForcedSwitchover { supervisor, shard, wanted, probe, record, preview }))
+    }
+}
+
+impl ShardWatcher {
+    /// Probes until each server has responded once, or [`RESPONSE_TIMEOUT`] has passed. A single
+    /// failed probe must not leave out the server that has the most.
+    async fn probe_patiently(&mut self, shard: &Shard) -> ShardProbe {
+        let catalog = self.supervisor.catalog();
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
+        let mut probe = self.look(&catalog, shard).await;
+        while servers(&probe).any(|it| it.status().is_none()) && Instant::now() < deadline {
+            tokio::time::sleep(PROBE_PAUSE).await;
+            let next = self.look(&catalog, shard).await;
+            let known = probe.replicas.iter_mut().chain([&mut probe.primary]);
+            for (known, next) in known.zip(servers(&next)).filter(|it| it.1.status().is_some()) {
+                known.clone_from(next);
+            }
+        }
+        probe
+    }
+}
+
+impl ForcedSwitchover {
+    /// Promotes the server that has the most once all relay logs are applied.
+    ///
+    /// # Errors
+    /// A server or the topology has changed since the plan.
+    pub async fn run(self) -> Result<SwitchoverResult, SupervisorError> {
+        let (supervisor, shard) = (&self.supervisor, &self.shard);
+        let begun = Instant::now();
+        // A failover that cannot finish would compete for the servers.
+        if let Some(open) = supervisor.catalog().handovers.get(&shard.id) {
+            Premise::new(shard, Some(open.since)).confirm(&supervisor.meta).await?;
+            supervisor.propose(Change::EndHandover { shard: shard.id, since: open.since }).await?;
+        }
+        let (primary, kind) = (shard.primary.clone(), HandoverKind::Switchover);
+        let change = Change::BeginHandover { shard: shard.id, primary, kind };
+        let since = supervisor.propose(change).await?.epoch;
+
+        let mut attempts = 1;
+        let mut result = loop {
+            match self.promote(since).await {
+                Ok(result) => break result,
+                Err(SupervisorError::Member(_)) if attempts < ATTEMPTS => {
+                    attempts += 1;
+                    tokio::time::sleep(PROBE_PAUSE).await;
+                }
+                Err(error) => {
+                    supervisor.give_up(shard, since, &error).await;
+                    return Err(error);
+                }
+            }
+        };
+        result.pause_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        Ok(result)
+    }
+
+    async fn promote(&self, since: Epoch) -> Result<SwitchoverResult, SupervisorError> {
+        let Self { supervisor, shard, probe, record, .. } = self;
+        supervisor.wait_for_proxies(since, FOLLOWED_MAX, CATALOG_TIMEOUT).await?;
+        supervisor.forget_distant(shard).await?;
+        let premise = Premise::new(shard, Some(since));
+        fence(supervisor, &shard.primary, &premise).await;
+        let drained = try_join_all(usable(probe).map(|server| async {
+            let mut claim = supervisor.claim(&server.address, &premise).await?;
+            claim.apply_all().await?;
+            let candidate = Candidate { name: server.place(), status: claim.status().await? };
+            Ok::<_, SupervisorError>((candidate, claim))
+        }));
+        let (candidates, claims): (Vec<_>, Vec<Claim>) = drained.await?.into_iter().unzip();
+
+        let chosen = choose_by_force(record, &candidates, self.wanted.as_deref())
+            .map_err(SupervisorError::Refused)?;
+        let may_lose = possible_losses(probe, record, &candidates, chosen);
+        let promotion = chosen.promotion(record, &candidates);
+        // The leading supervisor may not have stored yet what the plan's probe has found.
+        supervisor.update_record(shard, |stored| stored.add_findings(record)).await?;
+        supervisor.install_primary(shard, since, &promotion, claims).await?;
+
+        let losses = if may_lose.is_empty() { "nothing".to_owned() } else { may_lose.join("; ") };
+        let text = format!(
+            "promoted {} at {} in a forced switchover from {}; may be lost: {losses}",
+            chosen.name, promotion.position, self.preview.from
+        );
+        supervisor.note(shard, NoteKind::Done, &text).await;
+        Ok(SwitchoverResult { to: promotion.primary, may_lose, ..self.preview.clone() })
+    }
+}
+
+/// All servers, with the primary last: of two with equal histories, the replica is preferred.
+fn servers(probe: &ShardProbe) -> impl Iterator<Item = &ServerProbe> {
+    probe.replicas.iter().chain([&probe.primary])
+}
+
+/// The servers that respond, can write, and can apply their relay logs.
+fn usable(probe: &ShardProbe) -> impl Iterator<Item = &ServerProbe> {
+    servers(probe).filter(|server| {
+        server.working().is_some_and(|it| it.replication.as_ref().is_none_or(|it| !it.apply_failed))
+    })
+}

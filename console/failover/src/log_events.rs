@@ -1,0 +1,156 @@
+//! Finds transactions in a MariaDB server's binary log or relay log, with `SHOW ... EVENTS`.
+
+use crate::{
+    gtid::GtidHistory,
+    member::{Member, MemberError},
+};
+use shardline_binlog::Position;
+use shardline_model::sql::quote_string;
+
+/// Maximum number of events that one statement lists.
+const PAGE_EVENTS: usize = 2_048;
+/// The offset of a file's first event.
+const FIRST_EVENT: &str = "4";
+/// The server's messages for a file that does not exist, and for an event that is cut short.
+const NO_SUCH_FILE: &str = "Could not find target log";
+const TORN_EVENT: &str = "Wrong offset or I/O error";
+
+/// The transactions of a log that a given history lacks.
+#[derive(Debug, Default)]
+pub(super) struct LogTail {
+    /// Where the first of them begins.
+    pub(super) start: Option<Position>,
+    /// Those whose last event is in the log.
+    pub(super) complete: GtidHistory,
+    open: Option<OpenTransaction>,
+}
+
+#[derive(Debug)]
+struct OpenTransaction {
+    gtid: GtidHistory,
+    /// It is one statement without a commit event, such as DDL.
+    is_standalone: bool,
+}
+
+impl LogTail {
+    /// Processes a row of `SHOW ... EVENTS`.
+    fn push(&mut self, event: &[String], known: &GtidHistory) {
+        let [file, offset, kind, _, _, info] = event else { return };
+        if kind == "Gtid" {
+            let gtid = info.split(' ').skip_while(|word| *word != "GTID").nth(1);
+            let gtid = gtid.and_then(GtidHistory::parse).filter(|gtid| !known.contains(gtid));
+            let is_standalone = info.starts_with("GTID");
+            self.open = gtid.map(|gtid| OpenTransaction { gtid, is_standalone });
+            if self.open.is_some() && self.start.is_none() {
+                self.start =
+                    offset.parse().ok().map(|offset| Position { file: file.clone(), offset });
+            }
+            return;
+        }
+        let ends = |open: &mut OpenTransaction| match kind.as_str() {
+            "Xid" | "XA_prepare" => true,
+            "Query" | "Query_compressed" => {
+                open.is_standalone || info == "COMMIT" || info == "ROLLBACK"
+            }
+            _ => false,
+        };
+        if let Some(ended) = self.open.take_if(ends) {
+            self.complete = std::mem::take(&mut self.complete).with(&ended.gtid);
+        }
+    }
+}
+
+impl Member {
+    /// Finds the transactions in the relay log that `applied` lacks.
+    pub(super) async fn relay_log_tail(
+        &mut self,
+        applied: &GtidHistory,
+    ) -> Result<LogTail, MemberError> {
+        let first = self.value("SHOW RELAYLOG EVENTS LIMIT 1").await?;
+        self.scan("RELAYLOG", first, applied).await
+    }
+
+    /// Finds the first transaction in the binary log that `known` lacks; `None` if it was purged.
+    pub(super) async fn binlog_position_after(
+        &mut self,
+        known: &GtidHistory,
+    ) -> Result<Option<Position>, MemberError> {
+        let files = self.texts("SHOW BINARY LOGS").await?;
+        for file in files.iter().rev().filter_map(|row| row.first()) {
+            let head = format!("SHOW BINLOG EVENTS IN {} LIMIT 3", quote_string(file));
+            let before = self.texts(&head).await?.iter().find_map(|event| match &event[..] {
+                [_, _, kind, _, _, info] if kind == "Gtid_list" => {
+                    GtidHistory::parse(info.trim_matches(['[', ']']))
+                }
+                _ => None,
+            });
+            if before.is_some_and(|before| known.contains(&before)) {
+                return Ok(self.scan("BINLOG", Some(file.clone()), known).await?.start);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the file `next` and all later ones of a log that does not grow.
+    async fn scan(
+        &mut self,
+        log: &str,
+        mut next: Option<String>,
+        known: &GtidHistory,
+    ) -> Result<LogTail, MemberError> {
+        let mut tail = LogTail::default();
+        while let Some(file) = next {
+            let show = format!("SHOW {log} EVENTS IN {}", quote_string(&file));
+            let mut offset = FIRST_EVENT.to_owned();
+            let mut count = PAGE_EVENTS;
+            while count > 0 {
+                // Each page skips one event: the file's header, or the last one of the page before.
+                match self.texts(&format!("{show} FROM {offset} LIMIT 1, {count}")).await {
+                    Ok(events) => {
+                        events.iter().for_each(|event| tail.push(event, known));
+                        let Some(last) = events.last().and_then(|row| row.get(1)) else { break };
+                        offset.clone_from(last);
+                    }
+                    Err(error) if error.reason.contains(NO_SUCH_FILE) => return Ok(tail),
+                    // A crash can leave one at the end. The events before it count.
+                    Err(error) if error.reason.contains(TORN_EVENT) => count /= 2,
+                    Err(error) => return Err(error),
+                }
+            }
+            next = next_file(&file);
+        }
+        Ok(tail)
+    }
+}
+
+fn next_file(file: &str) -> Option<String> {
+    let (stem, number) = file.rsplit_once('.')?;
+    Some(format!("{stem}.{:06}", number.parse::<u64>().ok()? + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tail_skips_applied_and_partial_transactions() {
+        let events = [
+            ("Gtid", "BEGIN GTID 0-1-7"),
+            ("Xid", "COMMIT /* xid=1 */"),
+            ("Gtid", "BEGIN GTID 0-1-8 cid=3"),
+            ("Query", "COMMIT"),
+            ("Gtid", "GTID 0-1-9"),
+            ("Query", "DROP TABLE t"),
+            ("Gtid", "BEGIN GTID 0-1-10"),
+            ("Query", "SAVEPOINT `a`"),
+        ];
+        let applied = GtidHistory::parse("0-1-7").expect("a history");
+        let mut tail = LogTail::default();
+        for (offset, (kind, info)) in events.into_iter().enumerate() {
+            let row = ["relay.000002", &offset.to_string(), kind, "1", "0", info];
+            tail.push(&row.map(str::to_owned), &applied);
+        }
+        assert_eq!(tail.start.map(|start| start.offset), Some(2));
+        assert_eq!(tail.complete.to_string(), "0-1-9");
+    }
+}

@@ -1,0 +1,89 @@
+//! The directory that keeps data from erased servers for a limited time.
+
+use shardline_admin::error::OperationError;
+use std::{
+    fs::{self, DirBuilder, File},
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+/// The name of the directory.
+pub const SAVED: &str = "saved";
+/// How long saved data is kept.
+pub const KEEP_DAYS: u64 = 7;
+/// Precedes the Unix time in an entry's name. Entries without it never expire.
+const TIME_MARK: &str = ".saved-at-";
+
+/// A directory with one entry for each time that a server was erased.
+#[derive(Clone, Debug)]
+pub struct SavedData {
+    root: PathBuf,
+}
+
+impl SavedData {
+    /// Uses the directory `root`, which is created when it is first needed.
+    pub fn at(root: &Path) -> Self {
+        Self { root: std::path::absolute(root).unwrap_or_else(|_| root.to_owned()) }
+    }
+
+    /// Creates an empty entry for a server, readable only by its owner.
+    ///
+    /// # Errors
+    /// The directory cannot be created.
+    pub fn create(&self, server: &str) -> Result<PathBuf, OperationError> {
+        let server = server.replace(|it: char| !it.is_alphanumeric() && it != '.', "-");
+        let path = self.root.join(format!("{server}{TIME_MARK}{}", shardline_base::unix_s()));
+        let create = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
+            DirBuilder::new().mode(0o700).create(&path)?;
+            File::open(&self.root)?.sync_all()
+        };
+        create().map_err(|error| {
+            let root = self.root.display();
+            OperationError::failed("disk", format!("cannot save data in {root}: {error}"))
+        })?;
+        Ok(path)
+    }
+
+    /// Deletes the entries that are older than [`KEEP_DAYS`].
+    pub fn expire(&self, now_unix_s: u64) {
+        for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let saved_at = name.rsplit_once(TIME_MARK).and_then(|(_, time)| time.parse().ok());
+            if saved_at.is_some_and(|at| now_unix_s.saturating_sub(at) > KEEP_DAYS * 86_400) {
+                match fs::remove_dir_all(entry.path()) {
+                    Ok(()) => tracing::info!(name, "deleted expired data of an erased server"),
+                    Err(error) => tracing::warn!(name, %error, "cannot delete expired data"),
+                }
+            }
+        }
+    }
+}
+
+/// Renames a file or directory, and flushes the new name to disk.
+///
+/// # Errors
+/// The rename or the flush fails.
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    File::open(to.parent().unwrap_or(to))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expire_deletes_only_old_entries_of_its_own() {
+        let root = tempfile::tempdir().expect("a directory");
+        let saved = SavedData::at(root.path());
+        let entry = saved.create("s1-../db:3306").expect("an entry");
+        assert_eq!(entry.parent(), Some(root.path()));
+        fs::create_dir(root.path().join("keep-1")).expect("a directory");
+        saved.expire(shardline_base::unix_s() + (KEEP_DAYS - 1) * 86_400);
+        assert!(entry.exists());
+        saved.expire(shardline_base::unix_s() + (KEEP_DAYS + 1) * 86_400);
+        assert!(!entry.exists() && root.path().join("keep-1").exists());
+    }
+}

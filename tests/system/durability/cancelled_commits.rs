@@ -1,0 +1,79 @@
+//! A commit that no replica has never returns OK, whatever is done to the waiting statements.
+
+use anyhow::{Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{ClusterConfig, groups::ReplicatedCluster, sql, timing::HANG, wait};
+use tokio::task::JoinHandle;
+
+const CLIENTS: usize = 8;
+
+fn insert(mut client: Conn, id: usize) -> JoinHandle<Result<(), mysql_async::Error>> {
+    tokio::spawn(async move { client.query_drop(format!("INSERT INTO d.t VALUES ({id})")).await })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_time_limits_and_disconnects_acknowledge_nothing() -> Result<()> {
+    let config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let mut group = ReplicatedCluster::start(config).await?;
+    let mut admin = group.cluster.connect(0).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        "CREATE USER limited IDENTIFIED BY 'secret' WITH MAX_STATEMENT_TIME 1",
+        "GRANT ALL ON d.* TO limited",
+        "INSERT INTO d.t VALUES (100)",
+    ];
+    sql::run(&mut admin, &setup).await?;
+    let limited = group.cluster.options(0).user(Some("limited")).pass(Some("secret"));
+    let mut clients = vec![sql::connect(limited).await?];
+    while clients.len() < CLIENTS {
+        clients.push(group.cluster.connect(0).await?);
+    }
+    let ids: Vec<u32> = clients.iter().map(Conn::id).collect();
+    let primary = group.server(0, 0).options();
+    let wait_for = async |condition: &str, count: usize| {
+        let query = format!(
+            "SELECT id FROM information_schema.processlist WHERE info LIKE 'INSERT INTO d.t%' \
+             AND {condition}"
+        );
+        wait::until(condition, HANG, || async {
+            let found = sql::rows(&mut sql::connect(primary.clone()).await?, &query).await?;
+            ensure!(found.len() == count, "{found:?}");
+            Ok(())
+        })
+        .await
+    };
+    for replica in [1, 2] {
+        group.server(0, replica).kill().await?;
+    }
+
+    let mut inserts = Vec::new();
+    for (id, client) in clients.into_iter().enumerate() {
+        inserts.push(insert(client, id));
+        wait_for("state RLIKE 'semi-sync|commit'", id + 1).await?;
+    }
+    sql::run(&mut admin, &[format!("KILL QUERY {}", ids[1]), format!("KILL {}", ids[2])]).await?;
+    let mut hanging_up = tokio::process::Command::new("mariadb")
+        .args(["--no-defaults", "-uroot", "-h127.0.0.1", "-e", "INSERT INTO d.t VALUES (50)"])
+        .arg(format!("-P{}", group.cluster.proxies[0].port()))
+        .kill_on_drop(true)
+        .spawn()?;
+    wait_for("state RLIKE 'semi-sync|commit'", CLIENTS + 1).await?;
+    hanging_up.kill().await?;
+
+    let bystanders = inserts.split_off(3);
+    let mut errors = Vec::new();
+    for insert in inserts {
+        errors.push(insert.await?.err().map(|error| sql::error_number(&error)));
+    }
+    ensure!(matches!(errors[..], [Some(Some(1180)), Some(Some(1180)), Some(_)]), "{errors:?}");
+    wait_for("command = 'Killed'", 4).await?;
+    ensure!(!bystanders.iter().any(JoinHandle::is_finished), "a commit has stopped waiting");
+    ensure!(sql::value(&mut admin, "SELECT COUNT(*) FROM d.t").await? == "1");
+
+    group.wait_redundant().await?;
+    for insert in bystanders {
+        insert.await??;
+    }
+    group.checksums(0, "d.t").await.map(drop)
+}

@@ -1,0 +1,194 @@
+//! A primary that returns with a blank or outdated disk, or never: the replicas' data survives.
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::Conn;
+use shardline_tests::{
+    ClusterConfig, UpCluster, groups::ReplicatedCluster, server::is_mysql, sql, timing::HANG, up,
+    wait,
+};
+use std::{fs, io::Write};
+
+async fn start(options: &[&str]) -> Result<ReplicatedCluster> {
+    let mut config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    config.tuning.options.extend(options.iter().map(|option| (*option).to_owned()));
+    let group = ReplicatedCluster::start(config).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (name VARCHAR(20) PRIMARY KEY)",
+        // A view of a dropped table must stop neither saving nor copying.
+        "CREATE TABLE d.old (id INT)",
+        "CREATE VIEW d.stale AS SELECT id FROM d.old",
+        "DROP TABLE d.old",
+    ];
+    sql::run(&mut group.cluster.connect(0).await?, &setup).await?;
+    Ok(group)
+}
+
+async fn write(group: &ReplicatedCluster, name: &str) -> Result<()> {
+    let replace = [format!("REPLACE INTO d.t VALUES ('{name}')")];
+    wait::until("a write", HANG, || async {
+        sql::run(&mut group.cluster.connect(0).await?, &replace).await
+    })
+    .await
+}
+
+/// Waits until all servers have rejoined with equal checksums, and compares the rows.
+async fn expect_rows(group: &mut ReplicatedCluster, expected: &str) -> Result<()> {
+    group.wait_redundant().await?;
+    group.checksums(0, "d.t").await?;
+    let query = "SELECT GROUP_CONCAT(name ORDER BY name) FROM d.t";
+    let rows = sql::value(&mut group.cluster.connect(0).await?, query).await?;
+    ensure!(rows == expected, "{rows}\n{}", group.journal_after(0).await?.0);
+    Ok(())
+}
+
+/// Writes rows that the replicas acknowledge, but cannot apply while the connections are open.
+async fn write_to_relay_logs(group: &mut ReplicatedCluster, names: &[&str]) -> Result<Vec<Conn>> {
+    write(group, "a").await?;
+    group.checksums(0, "d.t").await?;
+    let mut locks = Vec::new();
+    for replica in [1, 2] {
+        let mut connection = group.server(0, replica).connect().await?;
+        sql::run(&mut connection, &["LOCK TABLES d.t READ"]).await?;
+        locks.push(connection);
+    }
+    for name in names {
+        write(group, name).await?;
+    }
+    Ok(locks)
+}
+
+/// Runs the commands of the manual's runbook, and returns their output.
+async fn run_runbook(group: &ReplicatedCluster) -> Result<String> {
+    let manual =
+        fs::read_to_string(shardline_tests::checkout().join("docs/operations/failover.md"))?;
+    let section = manual.split("## The primary never returns").nth(1).context("the runbook")?;
+    let mut output = String::new();
+    for line in section.split("```").nth(1).context("its commands")?.lines().skip(1) {
+        let command = line.split('#').next().and_then(|line| line.strip_prefix("shardline "));
+        output += &group.run(command.context("a command")?).await?;
+    }
+    Ok(output)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runbook_recovers_relay_logs_after_a_power_cut() -> Result<()> {
+    let mut group = start(&[]).await?;
+    let _locks = write_to_relay_logs(&mut group, &["b", "c"]).await?;
+    group.cut_power(0).await?;
+    for replica in [1, 2] {
+        let data = group.server(0, replica).folder().join("data");
+        let index = fs::read_to_string(data.join("relay.index"))?;
+        let last = data.join(index.lines().last().context("a relay log")?);
+        // The header of a query event of 200 bytes, without its body.
+        let torn = [1, 0, 0, 0, 2, 10, 0, 0, 0, 200, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        fs::OpenOptions::new().append(true).open(last)?.write_all(&torn)?;
+        group.server(0, replica).restart().await?;
+    }
+    group.wait_journal(0, "switchover --force").await?;
+    for (command, reason) in [("s1", "use --force"), ("s1 --force", "May be lost")] {
+        let refused = group.run(&format!("shard switchover {command}")).await.err();
+        ensure!(format!("{refused:?}").contains(reason), "{refused:?}");
+    }
+    ensure!(group.primary(0).await? == 0);
+
+    let output = run_runbook(&group).await?;
+    ensure!(output.contains("May be lost") && output.contains("✓ switched"), "{output}");
+    write(&group, "d").await?;
+    expect_rows(&mut group, "a,b,c,d").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blank_primary_is_fenced_after_a_power_cut() -> Result<()> {
+    let mut group = start(&[]).await?;
+    write(&group, "a").await?;
+    group.cut_power(0).await?;
+    group.server(0, 0).blank_disk().await?;
+    for server in group.servers(0) {
+        server.restart().await?;
+    }
+    group.wait_journal(0, "has lost data and is fenced").await?;
+    group.wait_journal(0, "had not caught up").await?;
+    let shown = group.run("shard show s1").await?;
+    ensure!(shown.contains("is fenced"), "{shown}");
+    let remove = format!("shard remove-replica s1 {} --yes", group.server(0, 1).port());
+    ensure!(group.run(&remove).await.is_err(), "a replica with the only data was removed");
+
+    run_runbook(&group).await?;
+    expect_rows(&mut group, "a").await
+}
+
+/// Only the relay logs show that the disk is outdated, and being synced, they prove the failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn outdated_primary_is_replaced_if_relay_logs_are_synced() -> Result<()> {
+    let mut group = start(&["--sync-relay-log=1"]).await?;
+    let _locks = write_to_relay_logs(&mut group, &[]).await?;
+    group.server(0, 0).take_image()?;
+    write(&group, "b").await?;
+    group.cut_power(0).await?;
+    group.server(0, 0).restore_image().await?;
+    expect_rows(&mut group, "a,b").await?;
+    group.wait_journal(0, "has lost data and is fenced").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rebuild_saves_the_commits_that_a_forced_switchover_lost() -> Result<()> {
+    let mut group = start(&[]).await?;
+    write(&group, "shared").await?;
+    group.checksums(0, "d.t").await?;
+    group.server(0, 2).kill().await?;
+    write(&group, "stranded").await?;
+    group.server(0, 1).kill().await?;
+    group.server(0, 0).kill().await?;
+    group.server(0, 2).restart().await?;
+    let output = run_runbook(&group).await?;
+    let absent = format!("only 127.0.0.1:{} acknowledged", group.server(0, 1).port());
+    ensure!(output.contains(&absent), "{output}");
+
+    expect_rows(&mut group, "shared").await?;
+    let saved: Vec<_> = fs::read_dir(group.saved())?.collect::<Result<_, _>>()?;
+    ensure!(saved.len() == 2, "{saved:?}");
+    for entry in saved {
+        let text = fs::read(entry.path().join("transactions.sql"))?;
+        let text = String::from_utf8_lossy(&text);
+        ensure!(text.contains("'stranded'") && !text.contains("'shared'"), "{text}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_keeps_the_directory_of_a_primary_that_lost_its_binlog() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "1", "--replicas", "1"], None).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        "INSERT INTO d.t VALUES (1)",
+    ];
+    sql::run(&mut cluster.connect().await?, &setup).await?;
+    cluster.process().freeze()?;
+    let reset = if is_mysql() { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" };
+    sql::run(&mut cluster.connect_shard("s1-r1").await?, &["STOP REPLICA"]).await?;
+    wait::until("the binlog is deleted", HANG, || async {
+        sql::run(&mut cluster.connect_shard("s1").await?, &[reset]).await
+    })
+    .await?;
+    cluster.process().kill().await?;
+
+    cluster.restart(&[]).await?;
+    let dir = cluster.dir().display().to_string();
+    let forced =
+        up::run_shardline(["shard", "switchover", "s1", "--force", "--yes", "--dir", &dir]).await?;
+    ensure!(forced.status.success(), "{forced:?}");
+    wait::until("the old primary has rejoined", HANG, || async {
+        sql::run(&mut cluster.connect().await?, &["REPLACE INTO d.t VALUES (2)"]).await?;
+        let sum =
+            sql::value(&mut cluster.connect_shard("s1").await?, "SELECT SUM(id) FROM d.t").await?;
+        ensure!(sum == "3", "{sum}");
+        Ok(())
+    })
+    .await?;
+    let saved =
+        fs::read_dir(cluster.dir().join("saved"))?.next().context("nothing was saved")??;
+    ensure!(saved.path().join("data/d/t.ibd").is_file());
+    Ok(())
+}
