@@ -433,6 +433,10 @@ impl Mover {
             // This side holds a copy of every row, whichever side owns them.
             return Ok(());
         }
+        if side == Side::Target && !self.is_prepared().await? {
+            // The move has copied nothing, so any rows there have another origin.
+            return Ok(());
+        }
         purge::purge(&self.spec, &self.names(Direction::Forward), side, &self.purged).await
     }
 

@@ -96,7 +96,7 @@ impl LocalShards {
         }
         let name = (1..)
             .map(|number| format!("{shard}-r{number}"))
-            .find(|name| replicas.iter().all(|replica| replica.name != *name))
+            .find(|name| state.servers().iter().all(|server| server.name != *name))
             .unwrap_or_default();
         let port = self.free_port(first_server_port(&state))?;
         let replica = LocalReplica { name: name.clone(), port, server_id, unsown: true };

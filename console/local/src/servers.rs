@@ -258,6 +258,11 @@ impl LocalShards {
             let message = format!("a local cluster can have at most {LOCAL_SHARDS_MAX} shards");
             return Err(OperationError::precondition("limit", message));
         }
+        // A server's name is also the name of its directory.
+        if state.servers().iter().any(|server| server.name == name) {
+            let message = format!("a replica is named {name}; choose another name for the shard");
+            return Err(OperationError::precondition("exists", message));
+        }
         let server_id = state.free_server_id();
         let (port, replicas) = (first_server_port(state), Vec::new());
         let name = name.to_owned();

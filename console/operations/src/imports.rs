@@ -4,7 +4,7 @@ mod view;
 
 use crate::{
     cdc::BinlogRequest,
-    control::{ControlPlane, LOOK_PAUSE, Late},
+    control::{ControlPlane, LOOK_PAUSE, Late, schema_copy},
     monitoring::Monitoring,
 };
 use futures_util::future::BoxFuture;
@@ -45,6 +45,8 @@ const REHEARSE_PERCENT: u8 = 1;
 /// How long a check may take, and how long this process's catalog may take to show a change.
 const CHECK_MAX: Duration = Duration::from_secs(600);
 const SEEN_MAX: Duration = Duration::from_secs(10);
+/// How long the source may take to list its tables before an import is cancelled.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The imports of a cluster.
 pub struct Imports {
@@ -206,7 +208,55 @@ impl Imports {
                 format!("the check took more than {} s", CHECK_MAX.as_secs()),
             )
         };
-        Ok((settings, checked.map_err(slow)?.map_err(failed)?))
+        let mut checked = checked.map_err(slow)?.map_err(failed)?;
+        if checked.report.obstacles().next().is_none() {
+            self.check_shards_are_empty(&settings.databases, &mut checked.report).await?;
+        }
+        Ok((settings, checked))
+    }
+
+    /// Reports tables and routines that the catalog does not list. The import would drop them.
+    async fn check_shards_are_empty(
+        &self,
+        databases: &[String],
+        report: &mut CheckReport,
+    ) -> Result<(), OperationError> {
+        for shard in self.control.catalog().shards.values() {
+            let mut server = self.control.server(&shard.name, &shard.primary).await?;
+            for database in databases {
+                if let Some((kind, name)) =
+                    schema_copy::objects(database, &mut server).await?.first()
+                {
+                    let kind = kind.to_lowercase();
+                    let message =
+                        format!("Shard {} has the {kind} {database}.{name} already.", shard.name);
+                    report.add(check::Severity::Obstacle, "database", message, "Move or drop it.");
+                }
+            }
+        }
+        report.findings.sort_by_key(|finding| finding.severity);
+        Ok(())
+    }
+
+    /// Checks that cancelling an import would not drop the last copy of its databases.
+    ///
+    /// # Errors
+    /// The copy is complete, and the source is unreachable or lacks one of its tables.
+    pub async fn check_cancel(&self, id: u32) -> Result<(), OperationError> {
+        let job = find(&self.control.catalog(), id)?;
+        if !matches!(job.state, State::CatchingUp | State::Verifying | State::Ready) {
+            return Ok(());
+        }
+        let checked = self.importer.check_source_has_tables(&job.settings);
+        let reason = match tokio::time::timeout(SOURCE_TIMEOUT, checked).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the source does not respond".to_owned(),
+        };
+        let message =
+            format!("cannot cancel import {id}, whose copy may be the last one: {reason}");
+        Err(OperationError::precondition("import", message)
+            .hint("keep the copy with `import cutover --old-server lost`, or pass --force"))
     }
 
     /// Lists what would stop an import. It changes nothing.

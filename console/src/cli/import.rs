@@ -94,10 +94,11 @@ pub(super) async fn run(verb: &ImportVerb) -> Result<(), Failure> {
             )
             .await
         }
-        ImportVerb::Cancel(step) => {
+        ImportVerb::Cancel(arguments::CancelArguments { step, force }) => {
             let what =
                 "drop the databases from the cluster, so that clients must use the old server";
-            confirmed(step, "cancel", what, json!({})).await
+            let body = if *force { json!({ "force": true }) } else { json!({}) };
+            confirmed(step, "cancel", what, body).await
         }
         ImportVerb::Throttle(arguments::ThrottleArguments { job, max_mbps, api }) => {
             let (path, body) = (format!("{PATH}/{job}:throttle"), json!({ "max_mbps": max_mbps }));

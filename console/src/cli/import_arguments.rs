@@ -24,7 +24,7 @@ pub enum ImportVerb {
     /// End an import after its cutover; a rollback is then impossible
     Finish(StepArguments),
     /// End an import before its cutover, and drop the copy
-    Cancel(StepArguments),
+    Cancel(CancelArguments),
     /// Limit the rate of copying and verifying
     Throttle(ThrottleArguments),
 }
@@ -176,6 +176,17 @@ pub struct CutoverArguments {
     /// What to do about the old server
     #[arg(long, env = "SHARDLINE_OLD_SERVER", default_value = "auto", value_name = "CHOICE")]
     pub old_server: OldServerChoice,
+}
+
+/// Arguments of `shardline import cancel`.
+#[derive(Args, Clone, Debug)]
+pub struct CancelArguments {
+    /// The import.
+    #[command(flatten)]
+    pub step: StepArguments,
+    /// Drop the copy although the source is unreachable or lacks some of its tables
+    #[arg(long, env = "SHARDLINE_FORCE", value_parser = BoolishValueParser::new())]
+    pub force: bool,
 }
 
 /// Arguments of `shardline import throttle`.

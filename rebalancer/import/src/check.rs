@@ -5,7 +5,7 @@ mod settings;
 
 use crate::{
     Importer,
-    error::Result,
+    error::{ImportError, Result},
     job::{Name, Settings},
 };
 use schemars::JsonSchema;
@@ -99,7 +99,8 @@ impl Report {
         self.findings.iter().filter(|finding| finding.severity == Severity::Obstacle)
     }
 
-    fn add(
+    /// Adds a finding, unless the report has it.
+    pub fn add(
         &mut self,
         severity: Severity,
         topic: &str,
@@ -122,6 +123,22 @@ pub(crate) fn is_colocated(catalog: &Catalog, name: &Name) -> bool {
 }
 
 impl Importer {
+    /// Checks that the cluster's copy is not the last one.
+    ///
+    /// # Errors
+    /// The source is unreachable, or lacks a table of the copy.
+    pub async fn check_source_has_tables(&self, settings: &Settings) -> Result<()> {
+        let sides = self.sides(settings)?;
+        let copied = sides.cluster.open().await?.tables(&settings.databases).await?;
+        let present = sides.source.open().await?.tables(&settings.databases).await?;
+        match copied.iter().find(|copy| present.iter().all(|table| table.name != copy.name)) {
+            Some(copy) => {
+                Err(ImportError::Blocked(format!("the source has no table {}", copy.name)))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Checks the source and this cluster for an import.
     ///
     /// # Errors

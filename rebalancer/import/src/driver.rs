@@ -188,7 +188,8 @@ async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
         if tracker.job.checkpoint.is_suspect || is_first {
             tracker.job.state = if is_first { State::Verifying } else { tracker.job.state };
             tracker.save().await?;
-            link.verify(true, tracker).await?;
+            // A repair would erase what only the old server has. Differences there stop a rollback.
+            link.verify(link.target.side != Side::Source, tracker).await?;
             tracker.job.state = if is_first { State::Ready } else { tracker.job.state };
             tracker.save().await?;
             continue;
@@ -232,6 +233,14 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
         let name = request.name();
         return Err(ImportError::Blocked(format!(
             "the import's state does not allow {name} any more"
+        )));
+    }
+    if let (Request::Cutover { force: false, .. }, Some(table)) =
+        (request, tracker.job.checkpoint.partial.first().filter(|_| route.is_some()))
+    {
+        return Err(ImportError::Blocked(format!(
+            "table {table} was being copied again and is incomplete; pass --force, and restore \
+             its earlier copy from the recycle bin"
         )));
     }
     let sides = importer.sides(&tracker.job.settings);

@@ -161,6 +161,9 @@ pub struct Checkpoint {
     pub has_stale_list: bool,
     /// Whether the target may lack changes, so that it must be verified and repaired.
     pub is_suspect: bool,
+    /// The tables that are being copied again, so that the target has only some of their rows.
+    #[serde(default)]
+    pub partial: BTreeSet<Name>,
 }
 
 /// An object that the target does not have.

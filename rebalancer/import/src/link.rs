@@ -201,6 +201,7 @@ impl Link {
         tracing::info!(import = tracker.job.id, tables = ?order, "copying tables again");
         let (since, mut writers) = (self.log.visible().await?, None);
         tracker.job.checkpoint.has_stale_list = true;
+        tracker.job.checkpoint.partial.extend(order.iter().cloned());
         tracker.save().await?;
         for name in &order {
             if tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name)
@@ -215,6 +216,7 @@ impl Link {
                 self.copy_table(name, Key::new(), writers, tracker).await?;
             }
         }
+        tracker.job.checkpoint.partial.retain(|name| !order.contains(name));
         let (until, recopied) = (self.log.end().await?, &mut tracker.job.checkpoint.recopied);
         recopied.retain(|Recopied(name, ..)| !order.contains(name));
         recopied.extend(order.into_iter().map(|name| Recopied(name, since.clone(), until.clone())));

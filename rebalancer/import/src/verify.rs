@@ -64,7 +64,8 @@ impl Link {
         let (databases, mut result) =
             (tracker.job.settings.databases.clone(), Verification::default());
         // A change that raises the suspicion again may be in a table that is already compared.
-        let was_suspect = repairs && std::mem::take(&mut tracker.job.checkpoint.is_suspect);
+        let is_conclusive = repairs || self.target.side == shardline_model::import::Side::Source;
+        let was_suspect = is_conclusive && std::mem::take(&mut tracker.job.checkpoint.is_suspect);
         let verified = async {
             let names = |tables: Vec<crate::tables::Listed>| {
                 BTreeSet::from_iter(tables.into_iter().map(|it| it.name))
@@ -82,6 +83,9 @@ impl Link {
         let verified: Result<()> = verified.await;
         tracker.job.checkpoint.is_suspect |= was_suspect && verified.is_err();
         verified?;
+        if repairs {
+            tracker.job.checkpoint.partial.clear();
+        }
         tracker.job.verification = Some(Verification { at_unix_s: unix_s(), ..result });
         Ok(())
     }

@@ -2,3 +2,4 @@
 
 mod cancelled_commits;
 mod lost_primary;
+mod overwrites;

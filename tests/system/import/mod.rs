@@ -1,5 +1,6 @@
 //! Tests online imports from real servers, with the `shardline import` command.
 
+mod last_copy;
 mod life;
 mod obstacles;
 mod schema_changes;

@@ -44,6 +44,14 @@ struct ImportRollbackRequest {
     force: bool,
 }
 
+/// Options of a cancellation.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+struct ImportCancelRequest {
+    /// Drop the copy although the source is unreachable or lacks some of its tables.
+    force: bool,
+}
+
 /// A limit for an import.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -111,7 +119,7 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("import finish")
         .does("End an import after its cutover"),
-        Endpoint::post::<Empty, ImportView, _>(
+        Endpoint::post::<ImportCancelRequest, ImportView, _>(
             "cancelImport",
             "/imports/{id}:cancel",
             CHANGE,
@@ -176,7 +184,10 @@ async fn finish(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn cancel(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let Empty {} = call.body()?;
+    let ImportCancelRequest { force } = call.body()?;
+    if !force {
+        call.operations().imports.check_cancel(id(&call)?).await?;
+    }
     step(&call, ImportVerb::Cancel).await
 }
 

@@ -67,6 +67,13 @@ impl Topology {
             known => known.is_some(),
         };
         let (primary, replicas) = self.new_server(request).await?;
+        // Only that server was checked for data, which the copy would overwrite.
+        if let Some(shard) = known.filter(|shard| shard.primary != primary) {
+            let (name, server) = (&shard.name, shardline_admin::server::place(&shard.primary));
+            let message = format!("shard {name} is already joining on {server}");
+            return Err(OperationError::precondition("exists", message)
+                .hint(format!("name that server, or run `shardline shard remove {name}` first")));
+        }
         let catalog = self.control.catalog();
         let mut target = self.control.server(&request.name, &primary).await?;
         target.refuse_unsupported().await?;

@@ -133,6 +133,14 @@ impl Session {
                 .and_then(|it| it.runs_as().map(str::to_owned)),
         };
         if *or_replace {
+            // A server checks the definition before it finds that the name is taken.
+            const ER_TRG_ALREADY_EXISTS: u16 = 1359;
+            if existing.is_some()
+                && let Err(failure) = self.make_trigger(&shards[..1], name, &create, true).await
+                && !matches!(&failure, Failure::Sql(error) if error.number == ER_TRG_ALREADY_EXISTS)
+            {
+                return Err(failure);
+            }
             self.drop_trigger(shards, name, true, existing.take()).await?;
             self.exec.diagnostics.clear();
         }

@@ -23,6 +23,10 @@ use shardline_router::utf8_literal;
 use shardline_txn_driver::control::ControlError;
 use std::sync::Arc;
 
+/// Errors that say nothing about the table: too many connections, a shutdown, a lock wait timeout,
+/// a deadlock, kills and time limits.
+const TRANSIENT: [u16; 8] = [1040, 1053, 1205, 1213, 1317, 1927, 1969, 3024];
+
 fn unreachable(catalog: &Catalog, shard: ShardId, error: &ControlError) -> SqlError {
     SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
 }
@@ -44,7 +48,11 @@ pub(super) async fn keep_rows(
     // A table that is damaged, or missing on a shard, must still be dropped.
     match has_more_rows(exec, table, 0).await {
         Ok(true) => {}
-        Err(Failure::Sql(error)) if !error.is_from_server() => return Err(error.into()),
+        Err(Failure::Sql(error))
+            if !error.is_from_server() || TRANSIENT.contains(&error.number) =>
+        {
+            return Err(error.into());
+        }
         Ok(false) | Err(Failure::Sql(_)) => return Ok(()),
         Err(failure) => return Err(failure),
     }
@@ -58,7 +66,7 @@ pub(super) async fn keep_rows(
         })
     };
     let stored = match read.await {
-        Err(ControlError::Refused(_)) => return Ok(()),
+        Err(ControlError::Refused(error)) if !TRANSIENT.contains(&error.code) => return Ok(()),
         read => read.map_err(|error| unreachable(catalog, shard, &error))?,
     };
     let options = stored.definition.rsplit("\n)").next().unwrap_or_default();
