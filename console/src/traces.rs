@@ -7,7 +7,10 @@ use shardline_base::{Shutdown, chain};
 use shardline_meta_client::MetaClient;
 use shardline_proxy::server::handle::ProxyHandle;
 use shardline_stats::{TraceParent, TracedStatement};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// Interval between exports.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -20,24 +23,19 @@ const SERVER: u8 = 2;
 const CLIENT: u8 = 3;
 
 /// Exports pending spans every second until shutdown. Spans that fail to export are dropped.
-pub(crate) async fn send(
-    collector: String,
-    inside: ProxyHandle,
-    meta: Arc<MetaClient>,
-    stop: Shutdown,
-) {
-    let url = format!("{}{PATH}", collector.trim_end_matches('/'));
-    let client = shardline_admin::http::client(REQUEST_MAX);
-    let client = match client {
-        Ok(client) => client,
-        Err(error) => return tracing::error!(error, "trace export is disabled"),
-    };
-    let mut fails = false;
+pub(crate) async fn send(inside: ProxyHandle, meta: Arc<MetaClient>, stop: Shutdown) {
+    let (mut fails, client) = (false, OnceLock::new());
     while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
         let statements = inside.statistics().take_traced();
-        if statements.is_empty() {
+        let Some(collector) = inside.traces_to().filter(|_| !statements.is_empty()) else {
             continue;
-        }
+        };
+        let url = format!("{}{PATH}", collector.trim_end_matches('/'));
+        let client = client.get_or_init(|| {
+            shardline_admin::http::client(REQUEST_MAX)
+                .inspect_err(|error| tracing::error!(error, "trace export is disabled"))
+        });
+        let Ok(client) = client else { continue };
         let catalog = meta.catalog();
         let name = |shard| catalog.shards.get(&shard).map(|shard| shard.name.clone());
         let spans: Vec<Value> = statements.iter().flat_map(|one| spans(one, &name)).collect();

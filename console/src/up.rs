@@ -5,5 +5,6 @@ pub mod detach;
 pub mod nodes;
 pub mod plan;
 mod restore;
+pub mod settings;
 pub mod summary;
 pub mod tls;

@@ -2,10 +2,20 @@
 
 use crate::operations::Operations;
 use shardline_backend::config::{BackendAccount, ReadFrom};
+use shardline_model::{catalog::Catalog, record::Records};
 use shardline_wire::{proxy_protocol::Network, tls::Roots};
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-/// Startup configuration of a proxy.
+/// Derives a proxy's limits and settings from the catalog.
+pub trait SettingsSource: std::fmt::Debug + Send + Sync {
+    /// Whether two catalogs give the same settings. Cheap: it runs for every login.
+    fn is_unchanged(&self, before: &Records, now: &Records) -> bool;
+
+    /// Overrides the startup configuration with the cluster's limits and settings.
+    fn apply(&self, config: &mut ProxyConfig, catalog: &Catalog);
+}
+
+/// Configuration of a proxy.
 #[derive(Clone, Debug)]
 pub struct ProxyConfig {
     /// The listen address for clients. Port 0 picks a free port.
@@ -48,6 +58,8 @@ pub struct ProxyConfig {
     pub traces_to: Option<String>,
     /// Handler for cluster operations issued in SQL. `None` rejects them.
     pub operations: Option<Arc<dyn Operations>>,
+    /// The source of the settings that change while the proxy runs. With `None`, none do.
+    pub settings: Option<Arc<dyn SettingsSource>>,
 }
 
 /// How a session's reads see distributed transactions.
@@ -177,6 +189,15 @@ impl ProxyConfig {
         shardline_mysql::account::Account { user, password, roots: self.backend_roots.clone() }
     }
 
+    /// Returns this configuration with the cluster's limits and settings.
+    pub(crate) fn with_settings_of(&self, catalog: &Catalog) -> Self {
+        let mut config = self.clone();
+        if let Some(source) = &self.settings {
+            source.apply(&mut config, catalog);
+        }
+        config
+    }
+
     /// A configuration with default limits.
     pub fn new(listen: SocketAddr, backend: BackendAccount) -> Self {
         ProxyConfig {
@@ -200,6 +221,7 @@ impl ProxyConfig {
             sql_audit_dir: None,
             traces_to: None,
             operations: None,
+            settings: None,
         }
     }
 }

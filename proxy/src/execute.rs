@@ -133,14 +133,15 @@ impl Executor {
         registration: Registration,
         worker_slot: WorkerSlot,
     ) -> Self {
+        let config = &shared.settings().config;
         Self {
             state: SessionState::new(Names::utf8mb4(), None),
-            mode: SqlMode::of_server(&shared.wire.server_version),
-            settings: Settings::new(&shared.config),
+            mode: SqlMode::of_server(&shared.startup.server_version),
+            settings: Settings::new(config),
             values: SessionValues {
                 connection_id: registration.id.into(),
-                read_consistency: shared.config.read_consistency.name(),
-                read_from: shared.config.read_from.name(),
+                read_consistency: config.read_consistency.name(),
+                read_from: config.read_from.name(),
                 socket: shared.socket.clone(),
                 port: shared.port,
                 ..SessionValues::default()

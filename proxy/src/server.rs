@@ -8,6 +8,7 @@ pub mod handle;
 mod history;
 mod index_cleanup;
 pub mod plans;
+mod settings;
 
 use crate::{
     cluster::{
@@ -20,28 +21,23 @@ use crate::{
         self_checks::SelfChecks,
         worker::Workers,
     },
-    config::{ClientTls, ProxyConfig},
+    config::ProxyConfig,
     telemetry::metrics::Metrics,
 };
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use clients::{AcceptedSocket, admit};
 use futures_util::future::BoxFuture;
 use handle::ProxyHandle;
-use shardline_backend::{PoolConfig, PoolLimits, PoolSet, config::ReadFrom};
+use shardline_backend::{PoolConfig, PoolSet, config::ReadFrom};
 use shardline_base::{BackoffConfig, Policy, Shutdown, Tasks};
 use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistration};
 use shardline_model::id::{Epoch, Incarnation};
 use shardline_router::router::{Router, RouterConfig};
 use shardline_stats::{self as stats, Statistics};
 use shardline_txn_driver::{
-    Distributed, announce::upkeep, audit, deadlock, isolation, janitor, setup::SetupError,
+    Distributed, announce::upkeep, deadlock, isolation, janitor, setup::SetupError,
 };
-use shardline_wire::{
-    auth::Verifiers,
-    capability::Capabilities,
-    server::{ServerConfig, ServerConfigError},
-    tls::{self, TlsError},
-};
+use shardline_wire::{auth::Verifiers, server::ServerConfigError, tls::TlsError};
 use std::{
     io,
     net::SocketAddr,
@@ -51,8 +47,6 @@ use std::{
 };
 use tokio::net::{TcpListener, UnixListener};
 
-/// Maximum number of prepared statements cached per backend connection.
-const BACKEND_STATEMENTS_MAX: usize = 512;
 /// Interval between checks of whether old catalogs are still in use.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between checks for a new lease, which has not acknowledged any catalog yet.
@@ -132,19 +126,23 @@ impl ProxyConfig {
             .as_deref()
             .map(|path| bind_socket(path).map_err(listening(path.display().to_string())));
         let unix = unix.transpose()?;
-        let wire = self.wire_config()?;
+        let current = settings::first(&self, &meta.catalog())?;
+        let config = &current.config;
         let workers = Workers::start(self.workers).map_err(ProxyError::Threads)?;
         let lease = meta.lease(registration(address)).await.map_err(ProxyError::Lease)?;
-        let pools = PoolSet::new(PoolConfig { own_address: Some(address), ..self.pool_config() });
+        let pools = PoolSet::new(PoolConfig {
+            own_address: Some(address),
+            ..settings::pool_config(config)
+        });
         pools.apply_catalog(&meta.catalog());
-        if self.read_from != ReadFrom::Primary {
+        if config.read_from != ReadFrom::Primary {
             pools.want_readers(&meta.catalog());
         }
-        let limits = self.limits.clone();
+        let limits = config.limits.clone();
         let distributed = Arc::new(Distributed::new(meta.clone(), pools.clone()));
         distributed.begin(lease.incarnation()).map_err(ProxyError::Incarnation)?;
         let socket = self.socket.as_deref().map(|path| path.display().to_string());
-        let statistics = Statistics::new(self.workers, self.traces_to.is_some());
+        let statistics = Statistics::new(self.workers, config.traces_to.is_some());
         let peer = peer_password(&self.backend);
         let peer = peer.map(|password| Verifiers::of_password(password.as_bytes())).transpose();
         let peer = peer.map_err(|error| ProxyError::Login(error.into()))?;
@@ -161,7 +159,9 @@ impl ProxyConfig {
             sequences: Sequences::new(meta.clone(), limits.sequence_block),
             pass_through: Default::default(),
             binlog: shardline_cdc::ClusterBinlog::new(meta.clone(), self.account()),
-            config: self,
+            startup: self,
+            current: ArcSwap::from_pointee(current),
+            reconfiguring: Default::default(),
             meta,
             lease: ArcSwapOption::from_pointee(lease),
             router: Router::new(RouterConfig::default()),
@@ -173,75 +173,11 @@ impl ProxyConfig {
             programs: Default::default(),
             memos: Default::default(),
             self_checks: SelfChecks::default(),
-            wire,
             peer,
-            merging: shardline_merge::SharedMergeBudget::new(limits.merge_bytes_max),
-            computing: tokio::sync::Semaphore::new((limits.backend_connections_max / 2).max(1)),
             schema_changes: SchemaChanges::new(),
         });
         Ok(Proxy { shared, tcp, unix, address, workers })
     }
-
-    fn pool_config(&self) -> PoolConfig {
-        let limits = &self.limits;
-        let usual = PoolConfig::new(self.backend.clone());
-        PoolConfig {
-            tls: self.backend_roots.as_ref().map(|roots| roots.config.clone()),
-            limits: PoolLimits {
-                connections_max: limits.backend_connections_max,
-                waiters_max: limits.backend_waiters_max,
-                ..usual.limits
-            },
-            checkout_timeout: limits.checkout_timeout,
-            unreachable_wait: limits.unreachable_wait,
-            connect_timeout: limits.connect_timeout,
-            statements_max: BACKEND_STATEMENTS_MAX,
-            workers: self.workers,
-            ..usual
-        }
-    }
-
-    fn wire_config(&self) -> Result<ServerConfig, ProxyError> {
-        let wire = ServerConfig::new(self.server_version.clone()).map_err(ProxyError::Login)?;
-        let clients = self.client_authority.as_deref().map(str::as_bytes);
-        let tls = match &self.tls {
-            ClientTls::Off => None,
-            ClientTls::Files { certificate, key } => {
-                let (chain, key) = (read(certificate)?, read(key)?);
-                Some(tls::server_config(&chain, &key, clients).map_err(ProxyError::Tls)?)
-            }
-            ClientTls::SelfSigned => {
-                let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-                let made = rcgen::generate_simple_self_signed(names)
-                    .map_err(|error| ProxyError::Certificate { reason: error.to_string() })?;
-                let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
-                let config = tls::server_config(chain.as_bytes(), key.as_bytes(), clients);
-                Some(config.map_err(ProxyError::Tls)?)
-            }
-        };
-        let mut capabilities = match self.local_infile {
-            true => wire.capabilities.union(Capabilities::LOCAL_FILES),
-            false => wire.capabilities,
-        };
-        if self.server_version.contains("MariaDB") {
-            capabilities = capabilities.union(Capabilities::BULK_OPERATIONS);
-        }
-        if self.extended_metadata {
-            capabilities = capabilities.union(Capabilities::EXTENDED_METADATA);
-        }
-        Ok(ServerConfig {
-            capabilities,
-            tls,
-            forwarders: self.forwarders.clone(),
-            login_timeout: self.limits.handshake_timeout,
-            max_allowed_packet: self.limits.packet_bytes_max,
-            ..wire
-        })
-    }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, ProxyError> {
-    std::fs::read(path).map_err(|source| ProxyError::TlsFile { path: path.to_owned(), source })
 }
 
 /// Binds a Unix socket, first removing a stale socket file. A live socket is an error.
@@ -326,7 +262,7 @@ impl Proxy {
         drop((tcp, unix));
         tracing::info!(sessions = sessions.len(), "draining");
         shared.registry.drain();
-        sessions.stop_within(shared.config.drain_timeout).await;
+        sessions.stop_within(shared.startup.drain_timeout).await;
         shared.distributed.announcements().leave();
         // The threads have no sessions left, so they stop at once.
         let _ = tokio::task::spawn_blocking(|| workers.stop()).await;
@@ -376,7 +312,7 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         ("isolation level", |shared, stop| {
             Box::pin(isolation::follow(shared.distributed.clone(), stop))
         }),
-        ("auditor", |shared, stop| Box::pin(audit::follow::run(shared.distributed.clone(), stop))),
+        ("auditor", |shared, stop| Box::pin(settings::run_auditor(shared, stop))),
         ("statistics", |shared, stop| Box::pin(record_points(shared, stop))),
         ("history", |shared, stop| Box::pin(history::run(shared, stop))),
         ("policies", |shared, stop| Box::pin(crate::cluster::policies::run(shared, stop))),
@@ -385,9 +321,7 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         ("collations", |shared, stop| Box::pin(crate::cluster::collations::run(shared, stop))),
         ("panic reports", |shared, stop| Box::pin(crate::cluster::panics::report(shared, stop))),
     ];
-    for (name, start) in
-        all.into_iter().filter(|(name, _)| *name != "auditor" || shared.config.auditor)
-    {
+    for (name, start) in all {
         let shared = shared.clone();
         tasks.spawn_restarting(name, move |stop| start(shared.clone(), stop));
     }
@@ -471,6 +405,7 @@ async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
         let catalog = shared.meta.catalog();
         let newest = catalog.epoch;
         if applied != Some(newest) {
+            settings::refresh(&shared);
             shared.pools.apply_catalog(&catalog);
             holds::forget_sequences(&catalog, &shared.sequences);
             (applied, seen) = (Some(newest), std::time::Instant::now());

@@ -132,7 +132,7 @@ impl Session {
     ) -> Result<Self, Box<(Client, SqlError)>> {
         let AuthenticatedClient { client, registration, worker_slot, login, attempt, scramble } =
             admitted;
-        let statements = Statements::new(&shared.config.limits);
+        let statements = Statements::new(&shared.settings().config.limits);
         let mut session = Session {
             multi_statements: client.capabilities.contains(Capabilities::MULTI_STATEMENTS),
             user: String::new(),
@@ -287,7 +287,7 @@ impl Session {
 
     /// Waits for the next command. A drain ends an idle session that is outside a transaction.
     async fn next_command(&mut self) -> Result<Payload, ClientLost> {
-        let timeout = self.exec.settings.idle_timeout(&self.exec.shared.config.limits);
+        let timeout = self.exec.settings.idle_timeout(&self.exec.shared.startup.limits);
         let open = self.exec.transaction.is_open();
         let (connection, kill) = (&mut self.exec.client.connection, &self.exec.registration.kill);
         let event = poll_fn(|cx| {

@@ -46,6 +46,8 @@ pub fn changes(
     if catalog.last_ids.shard == 0 && SharedSettings::default_read_level(catalog).is_none() {
         changes.push(SharedSettings::defaults_of_new_cluster());
     }
+    // Before the accounts, so that no session starts without the settings.
+    changes.extend(seed.shared.as_ref().and_then(|shared| shared.change(catalog)));
     // Keep an existing name: the cluster may have been renamed.
     if catalog.cluster.is_empty() {
         changes.push(Change::SetCluster { name: seed.cluster.clone() });
@@ -85,7 +87,6 @@ pub fn changes(
     let records =
         seed.records.differences(catalog).map_err(|why| Failure::new(ExitReason::Usage, why))?;
     changes.extend(records.into_iter().filter_map(|(_, change)| change));
-    changes.extend(seed.shared.as_ref().and_then(|shared| shared.change(catalog)));
     if let Some(policy) = seed.failover
         && catalog.supervision.policy != policy
     {

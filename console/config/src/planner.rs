@@ -147,9 +147,7 @@ fn plan_settings(catalog: &Catalog, wish: &DesiredState<'_>, steps: &mut Vec<Ste
         let key = (*kind, name.clone());
         let (before, after) = (now.get(&key).cloned(), then.get(&key).cloned());
         if before != after {
-            let mut step = Step::new(*kind, name.clone(), before, after);
-            step.reversible.push_str("; each proxy picks up the change when it restarts");
-            steps.push(step);
+            steps.push(Step::new(*kind, name.clone(), before, after));
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The `limits`, `settings` and `policies` sections of `cluster.yaml`. Limits and settings are
-//! stored as one catalog record, which each proxy reads at startup.
+//! stored as one catalog record, which every proxy follows.
 
 use crate::step::StepKind;
 use schemars::JsonSchema;

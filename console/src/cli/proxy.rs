@@ -1,7 +1,10 @@
 //! The `shardline proxy` command: runs one proxy.
 
 use super::arguments::ProxyArguments;
-use crate::up::nodes::{self, TaskGroup};
+use crate::up::{
+    nodes::{self, TaskGroup},
+    settings::ClusterSettings,
+};
 use shardline_admin::exit::{ExitReason, Failure};
 use shardline_api::server::Readiness;
 use shardline_backend::config::BackendAccount;
@@ -9,7 +12,7 @@ use shardline_base::{Shutdown, chain};
 use shardline_config::{self as config, seed};
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_proxy::config::{ClientTls, ProxyConfig};
-use std::{env, fs, time::Duration};
+use std::{env, fs, sync::Arc, time::Duration};
 
 /// How long the HTTP port may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
@@ -21,6 +24,8 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
         Some(path) => Some(config::load(path, |name| env::var(name).ok())?),
         None => None,
     };
+    let overrides = own.as_ref().map(seed::shared).unwrap_or_default();
+    config.settings = Some(Arc::new(ClusterSettings { overrides }));
     let telemetry = super::telemetry(&arguments.log)?;
     let control = super::runtime("control", 1)?;
     let data = super::runtime("proxy", 1)?;
@@ -34,10 +39,6 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
                 format!("cannot connect to the metadata service: {}", chain(&error)),
             )
         })?;
-        nodes::apply_catalog(&mut config, &meta.catalog());
-        if let Some(file) = &own {
-            nodes::apply(&mut config, &seed::shared(file));
-        }
         let (proxy, admin, readiness) =
             (TaskGroup::new("proxy"), TaskGroup::new("admin"), Readiness::default());
         let operations = nodes::start_proxy(&proxy, config, meta.clone(), data.handle()).await?;

@@ -3,7 +3,9 @@
 
 use super::{
     nodes::{self, TaskGroup},
-    plan, restore, summary, tls,
+    plan, restore,
+    settings::ClusterSettings,
+    summary, tls,
 };
 use crate::demo;
 use mysql_async::{Opts, OptsBuilder, prelude::Queryable};
@@ -256,7 +258,7 @@ impl Cluster {
         config.server_version = self.programs.greeting();
         config.sql_audit_dir = Some(self.folder.path("sql-audit"));
         config.extended_metadata = self.programs.is_mariadb();
-        nodes::apply_catalog(&mut config, &meta.catalog());
+        config.settings = Some(Arc::new(ClusterSettings::default()));
         let parts = running.proxy.insert(TaskGroup::new("proxy"));
         nodes::start_proxy(parts, config, meta, data).await
     }

@@ -11,14 +11,11 @@ use shardline_api::{
     listener::{self, AdminTls},
     server::{self as admin, Readiness},
 };
-use shardline_backend::config::ReadFrom;
 use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
-use shardline_config::{NetworkSpec, ReadLevel, ReadSource, SettingsSpec, SharedSettings};
 use shardline_failover::Supervisor;
 use shardline_meta_client::MetaClient;
-use shardline_model::catalog::Catalog;
 use shardline_operations::Operations;
-use shardline_proxy::config::{ClientTls, ProxyConfig, ReadConsistency};
+use shardline_proxy::config::{ClientTls, ProxyConfig};
 use shardline_rebalancer::{FlowSettings, driver::Driver};
 use shardline_wire::tls::Roots;
 use std::{
@@ -237,7 +234,6 @@ pub async fn start_proxy(
     let listen = config.listen;
     let account = config.account();
     let (jobs, names) = (meta.clone(), meta.clone());
-    let traces_to = config.traces_to.clone();
     let operations = Operations::new(meta.clone(), account.clone());
     let supervisor = Supervisor::new(meta.clone(), account.clone());
     operations.set_supervisor(supervisor.clone());
@@ -258,12 +254,10 @@ pub async fn start_proxy(
     operations.set_proxy_handle(proxy.inside());
     supervisor.set_incarnation(proxy.incarnation());
     parts.keep_running("supervisor", move |stop| supervisor.clone().run(stop));
-    if let Some(collector) = traces_to {
-        let inside = proxy.inside();
-        parts.keep_running("traces", move |stop| {
-            crate::traces::send(collector.clone(), inside.clone(), names.clone(), stop)
-        });
-    }
+    let inside = proxy.inside();
+    parts.keep_running("traces", move |stop| {
+        crate::traces::send(inside.clone(), names.clone(), stop)
+    });
     let [journal, alarms, backups, archive, rotation, binlog, imports] =
         [(); 7].map(|()| operations.clone());
     parts.keep_running("journal", move |stop| journal.clone().run(stop));
@@ -279,73 +273,4 @@ pub async fn start_proxy(
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));
     Ok(operations)
-}
-
-/// Overrides the proxy's configuration with the limits and settings that are set in `shared`.
-pub fn apply(config: &mut ProxyConfig, shared: &SharedSettings) {
-    apply_limits(&mut config.limits, &shared.limits);
-    let SettingsSpec {
-        read_consistency,
-        read_from,
-        auditor,
-        local_infile,
-        proxy_protocol_from,
-        client_authority,
-        traces_to,
-    } = &shared.settings;
-    config.traces_to = traces_to.as_ref().map(|collector| collector.url().to_owned());
-    config.client_authority = client_authority.clone().or(config.client_authority.take());
-    if let Some(networks) = proxy_protocol_from {
-        config.forwarders = networks.iter().map(NetworkSpec::network).collect();
-    }
-    config.local_infile = local_infile.unwrap_or(config.local_infile);
-    config.auditor = auditor.unwrap_or(config.auditor);
-    if let Some(source) = read_from {
-        config.read_from = match source {
-            ReadSource::Primary => ReadFrom::Primary,
-            ReadSource::Replica => ReadFrom::Replica,
-            ReadSource::Nearest => ReadFrom::Nearest,
-        };
-    }
-    if let Some(level) = read_consistency {
-        (config.read_consistency, config.read_consistency_is_default) =
-            (consistency(*level), false);
-    }
-}
-
-/// Applies the cluster's defaults, and then its limits and settings.
-pub fn apply_catalog(config: &mut ProxyConfig, catalog: &Catalog) {
-    config.read_consistency =
-        SharedSettings::default_read_level(catalog).map(consistency).unwrap_or_default();
-    apply(config, &SharedSettings::of(catalog));
-}
-
-fn consistency(level: ReadLevel) -> ReadConsistency {
-    match level {
-        ReadLevel::Local => ReadConsistency::Local,
-        ReadLevel::Committed => ReadConsistency::Committed,
-        ReadLevel::Atomic => ReadConsistency::Atomic,
-        ReadLevel::Strict => ReadConsistency::Strict,
-    }
-}
-
-fn apply_limits(limits: &mut shardline_proxy::config::Limits, wanted: &shardline_config::Limits) {
-    let set = |target: &mut usize, wanted: Option<usize>| *target = wanted.unwrap_or(*target);
-    set(&mut limits.client_connections_max, wanted.sessions_max);
-    set(&mut limits.backend_connections_max, wanted.shard_connections_max);
-    set(&mut limits.backend_waiters_max, wanted.shard_waiters_max);
-    set(&mut limits.held_statements_max, wanted.held_statements_max);
-    set(&mut limits.packet_bytes_max, wanted.packet_bytes_max);
-    set(&mut limits.compute_rows_max, wanted.compute_rows_max);
-    set(&mut limits.merge_bytes_max, wanted.merge_bytes_max);
-    set(&mut limits.compute_bytes_max, wanted.compute_bytes_max);
-    if let Some(timeout_ms) = wanted.compute_timeout_ms {
-        limits.compute_timeout = Duration::from_millis(timeout_ms);
-    }
-    if let Some(wait_ms) = wanted.unreachable_wait_ms {
-        limits.unreachable_wait = Duration::from_millis(wait_ms);
-    }
-    if let Some(wait_ms) = wanted.checkout_timeout_ms {
-        limits.checkout_timeout = Duration::from_millis(wait_ms);
-    }
 }

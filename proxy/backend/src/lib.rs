@@ -19,6 +19,7 @@ mod overflow;
 mod packet;
 mod pinned;
 mod pool;
+mod pool_limits;
 mod pool_set;
 mod pool_state;
 mod read_replicas;

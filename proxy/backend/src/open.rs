@@ -40,7 +40,8 @@ impl ShardPool {
             }
             (core.address.clone(), core.replicated, core.term)
         };
-        let connected = connect(self.shard(), self.name(), &address, self.config(), class, account);
+        let config = self.config();
+        let connected = connect(self.shard(), self.name(), &address, &config, class, account);
         let mut connection = connected.await?;
         connection.count_statements(self.statements.clone());
         let cuttable = self

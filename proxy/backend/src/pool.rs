@@ -14,6 +14,7 @@ use crate::{
     },
     statements::SharedStatementCount,
 };
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use shardline_model::{
     catalog::{ServerAddress, Shard},
@@ -88,7 +89,7 @@ pub(crate) struct ShardPool {
     shard: ShardId,
     home: ShardId,
     name: Arc<str>,
-    config: Arc<PoolConfig>,
+    pub(super) config: ArcSwap<PoolConfig>,
     core: Mutex<PoolInner>,
     /// Requests an immediate health probe.
     pub(crate) suspicion: Notify,
@@ -129,7 +130,7 @@ impl ShardPool {
             shard: shard.id,
             home,
             name: shard.name.as_str().into(),
-            config,
+            config: ArcSwap::new(config),
             core: Mutex::new(core),
             suspicion: Notify::new(),
             opened: Notify::new(),
@@ -158,10 +159,6 @@ impl ShardPool {
 
     pub(crate) fn name(&self) -> &Arc<str> {
         &self.name
-    }
-
-    pub(crate) fn config(&self) -> &PoolConfig {
-        &self.config
     }
 
     pub(super) fn core(&self) -> &Mutex<PoolInner> {
@@ -251,7 +248,7 @@ impl ShardPool {
         wanted: ConnRequest,
     ) -> Result<PooledConnection, BackendError> {
         let started = Instant::now();
-        let turn = tokio::time::timeout(self.config.checkout_timeout, &mut waiting.receiver);
+        let turn = tokio::time::timeout(self.config().checkout_timeout, &mut waiting.receiver);
         let answer = tokio::select! {
             biased;
             answer = turn => answer,
@@ -276,7 +273,7 @@ impl ShardPool {
             // A sender is only removed in order to send on it, so this is a timeout.
             Ok(Err(_)) | Err(_) => Err(BackendError::CheckoutTimeout {
                 name: self.name.clone(),
-                limit: self.config.limits.connections_max,
+                limit: self.config().limits.connections_max,
                 waited: started.elapsed(),
             }),
         }
@@ -369,7 +366,7 @@ impl ShardPool {
     }
 
     /// Carries out the accounting's decision after a connection or slot was returned.
-    fn settle(self: &Arc<Self>, mut returned: ReturnAction<Box<BackendConnection>>) {
+    pub(super) fn settle(self: &Arc<Self>, mut returned: ReturnAction<Box<BackendConnection>>) {
         loop {
             if let Some(connection) = returned.close.take() {
                 connection.close();

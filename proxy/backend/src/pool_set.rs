@@ -82,6 +82,11 @@ impl PoolConfig {
             own_address: None,
         }
     }
+
+    pub(crate) fn with_limits_of(&self, other: &Self) -> Self {
+        let Self { limits, checkout_timeout, unreachable_wait, .. } = *other;
+        Self { limits, checkout_timeout, unreachable_wait, ..self.clone() }
+    }
 }
 
 /// The target of a KILL statement.
@@ -117,7 +122,7 @@ pub struct PoolStatus {
 /// The pools of all shards.
 #[derive(Debug)]
 pub struct PoolSet {
-    config: Arc<PoolConfig>,
+    config: ArcSwap<PoolConfig>,
     /// Indexed by shard id; ids are assigned from 1 without gaps.
     pools: ArcSwap<Vec<Option<Arc<ShardPool>>>>,
     pub(super) readers: ReadReplicas,
@@ -137,7 +142,7 @@ impl PoolSet {
         let (orphans, queue) = mpsc::channel(ORPHANS_MAX);
         Arc::new(PoolSet {
             reserve: OverflowPermits::new(config.limits.connections_max),
-            config: Arc::new(config),
+            config: ArcSwap::from_pointee(config),
             pools: ArcSwap::default(),
             readers: ReadReplicas::default(),
             sources: ImportSources::default(),
@@ -188,7 +193,7 @@ impl PoolSet {
         let others = self.readers.follow(catalog, |server, home| self.open(server, home));
         // A source has none of the proxy's own accounts.
         let others = others
-            | self.sources.follow(catalog, &self.config, |source, config| {
+            | self.sources.follow(catalog, &self.config.load(), |source, config| {
                 let (orphans, reserve) = (self.orphans.clone(), self.reserve.clone());
                 let logins = SharedLoginProvider::default();
                 Arc::new(ShardPool::new(
@@ -210,9 +215,17 @@ impl PoolSet {
         self.changed.notify_one();
     }
 
+    /// Gives all pools the limits and waits of `wanted`.
+    pub fn set_limits(&self, wanted: &PoolConfig) {
+        let _changing = self.changing.lock();
+        self.config.store(Arc::new(self.config.load().with_limits_of(wanted)));
+        self.reserve.resize(wanted.limits.connections_max);
+        self.all_pools().iter().for_each(|pool| pool.set_limits(wanted));
+    }
+
     /// Creates a pool for a shard's primary or for one of its replicas.
     fn open(&self, server: &Shard, home: ShardId) -> Arc<ShardPool> {
-        let (config, orphans) = (self.config.clone(), self.orphans.clone());
+        let (config, orphans) = (self.config.load_full(), self.orphans.clone());
         let (logins, reserve) = (self.logins.clone(), self.reserve.clone());
         Arc::new(ShardPool::new(server, home, config, orphans, logins, reserve))
     }
@@ -266,12 +279,12 @@ impl PoolSet {
 
     /// The proxy's listen address.
     pub(super) fn own_address(&self) -> Option<SocketAddr> {
-        self.config.own_address
+        self.config.load().own_address
     }
 
     /// The configured account.
     pub fn account(&self) -> Arc<crate::config::BackendAccount> {
-        Arc::new(self.config.account.clone())
+        Arc::new(self.config.load().account.clone())
     }
 
     /// The address of a shard's server.

@@ -118,6 +118,25 @@ impl<C> PoolState<C> {
         self.limits
     }
 
+    /// Changes the limits. Idle connections beyond them are closed and lent ones when they return;
+    /// new slots go to the waiters.
+    pub(crate) fn set_limits(&mut self, limits: PoolLimits) -> Vec<ReturnAction<C>> {
+        self.limits = limits;
+        let mut actions = Vec::new();
+        while self.idle_count + self.lent > limits.connections_max
+            && let Some(idle) = self.take_oldest_idle()
+        {
+            actions.push(ReturnAction { grant: None, close: Some(idle.connection) });
+        }
+        while self.lent < limits.connections_max
+            && let Some((ticket, _)) = self.waiters.pop_front()
+        {
+            self.lent += 1;
+            actions.push(ReturnAction { grant: Some((ticket, Grant::Open)), close: None });
+        }
+        actions
+    }
+
     /// The number of idle connections.
     pub(crate) fn idle(&self) -> usize {
         self.idle_count

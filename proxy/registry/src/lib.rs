@@ -21,7 +21,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -50,7 +50,7 @@ pub struct Registry {
     /// Open multi-shard transactions.
     spreads: MultiShardTxns,
     started: Instant,
-    sessions_max: usize,
+    sessions_max: AtomicUsize,
     deadlines: deadline::Alarm,
 }
 
@@ -141,9 +141,14 @@ impl Registry {
             sessions,
             spreads,
             started: Instant::now(),
-            sessions_max,
+            sessions_max: sessions_max.into(),
             deadlines: Default::default(),
         }
+    }
+
+    /// Changes the session limit. Open sessions stay.
+    pub fn set_sessions_max(&self, sessions_max: usize) {
+        self.sessions_max.store(sessions_max, Ordering::Relaxed);
     }
 
     /// How long this proxy has been up.
@@ -167,8 +172,9 @@ impl Registry {
     /// The session limit is reached.
     pub fn register(self: &Arc<Self>, proxy: u32, host: String) -> Result<Registration, SqlError> {
         let mut sessions = self.sessions.lock();
-        if sessions.by_id.len() >= self.sessions_max {
-            return Err(SqlError::too_many_connections(self.sessions_max));
+        let sessions_max = self.sessions_max.load(Ordering::Relaxed);
+        if sessions.by_id.len() >= sessions_max {
+            return Err(SqlError::too_many_connections(sessions_max));
         }
         let id = sessions.next_id(proxy);
         sessions.opened += 1;

@@ -5,10 +5,10 @@ use super::{
     schema_change::SchemaChanges, self_checks::SelfChecks,
 };
 use crate::{config::ProxyConfig, error::SqlError, telemetry::metrics::Metrics};
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use shardline_backend::PoolSet;
 use shardline_meta_client::{MetaClient, ProxyLease};
-use shardline_model::id::ShardId;
+use shardline_model::{id::ShardId, record::Records};
 use shardline_router::router::Router;
 use shardline_stats::Statistics;
 use shardline_txn_driver::Distributed;
@@ -17,8 +17,12 @@ use std::{sync::Arc, time::Instant};
 
 /// The proxy-wide state that sessions use.
 pub(crate) struct Shared {
-    /// The proxy's configuration.
-    pub(crate) config: ProxyConfig,
+    /// The configuration at startup, without the cluster's settings; see [`Shared::settings`].
+    pub(crate) startup: ProxyConfig,
+    /// The settings in force.
+    pub(crate) current: ArcSwap<CurrentSettings>,
+    /// Held while `current` is replaced.
+    pub(crate) reconfiguring: parking_lot::Mutex<()>,
     /// The Unix socket that clients may use; empty when there is none.
     pub(crate) socket: Arc<str>,
     /// The port that clients use.
@@ -57,14 +61,8 @@ pub(crate) struct Shared {
     pub(crate) memos: super::memos::Memos,
     /// The self-check ratio and results.
     pub(crate) self_checks: SelfChecks,
-    /// Handshake and authentication settings.
-    pub(crate) wire: ServerConfig,
     /// The password verifiers for peer proxies.
     pub(crate) peer: Option<Verifiers>,
-    /// Limits concurrent compute plans. Each holds a connection on its compute node while it waits
-    /// for others, so the limit is below a shard's connection limit.
-    pub(crate) computing: tokio::sync::Semaphore,
-    pub(crate) merging: shardline_merge::SharedMergeBudget,
     /// The cluster binlog.
     pub(crate) binlog: shardline_cdc::ClusterBinlog,
     /// The state of the imports' routes.
@@ -73,7 +71,26 @@ pub(crate) struct Shared {
     pub(crate) schema_changes: SchemaChanges,
 }
 
+/// What depends on the cluster's limits and settings. It is replaced whole when they change.
+pub(crate) struct CurrentSettings {
+    /// The catalog records that it was derived from.
+    pub(crate) records: Arc<Records>,
+    /// The startup configuration, overridden by those records.
+    pub(crate) config: ProxyConfig,
+    /// Handshake and authentication settings.
+    pub(crate) wire: ServerConfig,
+    /// Limits concurrent compute plans. Each holds a connection on its compute node while it waits
+    /// for others, so the limit is below a shard's connection limit.
+    pub(crate) computing: Arc<tokio::sync::Semaphore>,
+    pub(crate) merging: shardline_merge::SharedMergeBudget,
+}
+
 impl Shared {
+    /// Returns the settings in force.
+    pub(crate) fn settings(&self) -> Arc<CurrentSettings> {
+        self.current.load_full()
+    }
+
     /// All shards with their names.
     pub(crate) fn named_shards(&self) -> Vec<(ShardId, String)> {
         let catalog = self.meta.catalog();

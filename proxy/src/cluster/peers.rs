@@ -74,13 +74,13 @@ impl fmt::Debug for OwnLogin {
 impl Shared {
     /// Returns the peer login for this proxy; `None` without a backend password.
     pub(crate) fn own_login(&self) -> Option<OwnLogin> {
-        let host = match self.config.listen.ip() {
+        let host = match self.startup.listen.ip() {
             IpAddr::V4(host) if host.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(host) if host.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
             host => host,
         };
         let address = SocketAddr::new(host, self.port);
-        let password = peer_password(&self.config.backend)?;
+        let password = peer_password(&self.startup.backend)?;
         Some(OwnLogin { address, user: PEER_USER.to_owned(), password })
     }
 
@@ -114,7 +114,7 @@ impl Shared {
     }
 
     async fn log_in_to_peer(&self, address: &str) -> Result<BackendConnection, String> {
-        let own = &self.config.backend;
+        let own = &self.startup.backend;
         let password = peer_password(own).ok_or("the backend account has no password")?;
         let (host, port) = address
             .rsplit_once(':')

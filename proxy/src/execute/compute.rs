@@ -31,7 +31,7 @@ use shardline_backend::{ConnClass, ConnRequest};
 use shardline_model::id::ShardId;
 use shardline_router::plan::Compute;
 use shardline_stats::Phase;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 
 impl Executor {
     /// Materializes the rows on one of `shards`, runs the statement there and forwards the
@@ -77,7 +77,8 @@ impl Executor {
     ) -> Result<(), Failure> {
         let had_locks = self.named_locks.is_any();
         let connection = self.connection_of_locks(home).await?;
-        let mut scratch = ComputeConnection::new(connection, &self.shared.config.limits, None);
+        let mut scratch =
+            ComputeConnection::new(connection, &self.shared.settings().config.limits, None);
         let mut answered = scratch.prepare_to_fill(plan, &self.state);
         if answered.is_ok() {
             answered = self.compute_on(&mut scratch, plan, run).await;
@@ -115,12 +116,13 @@ impl Executor {
     }
 
     /// Waits for a permit that limits the number of concurrent compute plans, and begins their phase.
-    pub(super) async fn acquire_compute_permit<'s>(
+    pub(super) async fn acquire_compute_permit(
         &mut self,
-        shared: &'s Shared,
-    ) -> Result<SemaphorePermit<'s>, Failure> {
-        let patience = shared.config.limits.checkout_timeout;
-        let turn = tokio::time::timeout(patience, shared.computing.acquire());
+        shared: &Shared,
+    ) -> Result<OwnedSemaphorePermit, Failure> {
+        let patience = shared.settings().config.limits.checkout_timeout;
+        let turn =
+            tokio::time::timeout(patience, shared.settings().computing.clone().acquire_owned());
         self.observed.enter(Phase::Connection);
         let turn = self.await_interruptibly(turn).await?;
         self.observed.enter(Phase::Compute);
@@ -157,7 +159,7 @@ impl Executor {
         for shard in shards {
             match self.checkout(shard, ConnRequest { class, ..wanted }).await {
                 Ok(connection) => {
-                    let limits = &self.shared.config.limits;
+                    let limits = &self.shared.settings().config.limits;
                     let mut scratch = ComputeConnection::new(connection, limits, planned);
                     scratch.prepare_to_fill(plan, &self.state)?;
                     return Ok(scratch);

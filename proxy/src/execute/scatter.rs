@@ -194,10 +194,10 @@ impl Executor {
             Protocol::Text => RowFormat::Text,
             Protocol::Binary => RowFormat::Binary,
         };
-        let bytes_max = self.shared.config.limits.merge_bytes_max;
+        let bytes_max = self.shared.settings().config.limits.merge_bytes_max;
         let limits = MergeLimits { rows_max: ROWS_MAX, bytes_max };
         let mut merger = Merger::new(&plan.merge, format, sources.all.len(), limits)
-            .within(&self.shared.merging);
+            .within(&self.shared.settings().merging);
         for index in 0..sources.all.len() {
             let columns = self.read_head(sources, index).await?;
             merger.columns(index, &columns).map_err(|error| match error {

@@ -61,6 +61,7 @@ pub(super) fn admit(
     socket: AcceptedSocket,
     peer: String,
 ) {
+    super::settings::refresh(shared);
     // The lease's proxy id makes the connection id unique in the cluster.
     let held = shared.lease.load_full().filter(|lease| lease.valid());
     let place = held
@@ -169,14 +170,14 @@ async fn log_in(
             return None;
         }
     };
-    let users = shared.users(None);
+    let (users, settings) = (shared.users(None), shared.settings());
     // MySQL does not send MariaDB's extended column definitions, and results are relayed as they are.
     let is_mysql = |(route, _): (ImportRoute, _)| route.passes_through && !route.source.is_mariadb;
     let plain = shared.meta.catalog().import_routes().any(is_mysql).then(|| {
-        let capabilities = shared.wire.capabilities.difference(Capabilities::EXTENDED_METADATA);
-        Box::new(server::ServerConfig { capabilities, ..shared.wire.clone() })
+        let capabilities = settings.wire.capabilities.difference(Capabilities::EXTENDED_METADATA);
+        Box::new(server::ServerConfig { capabilities, ..settings.wire.clone() })
     });
-    let login = server::accept(stream, id, plain.as_deref().unwrap_or(&shared.wire), &users);
+    let login = server::accept(stream, id, plain.as_deref().unwrap_or(&settings.wire), &users);
     let accepted = shutdown.or(login).await?;
     let attempt = shared.authenticated(id, users, accepted.as_ref().err());
     let accepted = accepted.inspect_err(|error| log_refused(id, error)).ok()?;
@@ -194,6 +195,8 @@ async fn log_in(
         scramble: accepted.scramble,
     };
     shared.metrics.connections.increment(1);
+    // The account may have arrived during the login, together with new settings.
+    super::settings::refresh(shared);
     match Session::new(shared.clone(), admitted) {
         Ok(session) => Some(Box::new(session)),
         Err(refused) => {

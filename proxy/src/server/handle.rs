@@ -82,6 +82,11 @@ impl ProxyHandle {
         &self.shared.statistics
     }
 
+    /// Returns the URL of the trace collector that the settings name.
+    pub fn traces_to(&self) -> Option<String> {
+        self.shared.settings().config.traces_to.clone()
+    }
+
     /// Returns the proxy id, or `None` without a lease.
     pub fn proxy(&self) -> Option<ProxyId> {
         self.shared.lease.load().as_ref().map(|lease| lease.proxy_id())

@@ -80,7 +80,7 @@ impl Session {
         };
         let form = SplitSql::of(&tokens, row.clone());
         let mut text = prepared.sql[..row.start].to_vec();
-        let (first, max) = (text.len(), self.exec.shared.config.limits.packet_bytes_max);
+        let (first, max) = (text.len(), self.exec.shared.settings().config.limits.packet_bytes_max);
         while let Some(values) = rows.next_row(types).map_err(|_| wrong())? {
             if text.len() > first {
                 text.push(b',');

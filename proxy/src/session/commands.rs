@@ -185,12 +185,13 @@ impl Session {
         self.handlers = Default::default();
         self.unlock_tables().await?;
         self.exec.transaction = crate::execute::transaction::Transaction::default();
-        self.statements = Statements::new(&self.exec.shared.config.limits);
+        self.statements = Statements::new(&self.exec.shared.settings().config.limits);
         let database = self.exec.state.database().map(str::to_owned);
         self.exec.state = SessionState::new(self.exec.state.names().clone(), database.as_deref());
-        self.exec.mode = SqlMode::of_server(&self.exec.shared.wire.server_version);
+        self.exec.mode = SqlMode::of_server(&self.exec.shared.startup.server_version);
         self.reads_utf8();
-        self.exec.settings = crate::execute::settings::Settings::new(&self.exec.shared.config);
+        self.exec.settings =
+            crate::execute::settings::Settings::new(&self.exec.shared.settings().config);
         self.exec.values.read_consistency = self.exec.settings.read_consistency.name();
         self.exec.values.read_from = self.exec.settings.read_from.name();
         pipeline::policy::show_time_variables(&mut self.exec);
@@ -215,7 +216,7 @@ impl Session {
             rest,
             self.exec.client.capabilities,
             self.scramble,
-            &shared.wire,
+            &shared.settings().wire,
             &users,
         )
         .await;

@@ -58,7 +58,7 @@ impl Session {
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
-        let limits = &self.exec.shared.config.limits;
+        let limits = &self.exec.shared.startup.limits;
         // The session itself holds one reference.
         if Arc::strong_count(&self.cursors) > limits.cursors_max {
             return Err(SqlError::too_many_cursors(limits.cursors_max).into());

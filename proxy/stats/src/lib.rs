@@ -34,6 +34,7 @@ use shardline_router::{
 };
 use slow::SlowLog;
 use smallvec::SmallVec;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -51,8 +52,10 @@ const USUAL_POINTS: usize = 5;
 pub struct Statistics {
     workers: Box<[Mutex<Worker>]>,
     slow: SlowLog,
-    /// Traced statements awaiting export; `None` if no collector is configured.
-    traces: Option<Traces>,
+    /// Traced statements awaiting export.
+    traces: Traces,
+    /// Whether a collector is configured.
+    keeps_traces: AtomicBool,
     series: Mutex<Series>,
     digest_series: Mutex<digest_series::DigestSeries>,
     began: Instant,
@@ -221,7 +224,8 @@ impl Statistics {
                 })
                 .collect(),
             slow: SlowLog::default(),
-            traces: keeps_traces.then(Traces::default),
+            traces: Traces::default(),
+            keeps_traces: keeps_traces.into(),
             series: Mutex::default(),
             digest_series: Mutex::default(),
             began: Instant::now(),
@@ -261,21 +265,26 @@ impl Statistics {
     /// Takes the trace context from a comment in `sql`, if there is one.
     #[inline]
     pub fn read_trace_comment(&self, observed: &mut StatementObservation, sql: &[u8]) {
-        if self.traces.is_some() && observed.trace.is_none() {
+        if self.keeps_traces.load(Ordering::Relaxed) && observed.trace.is_none() {
             observed.trace = TraceParent::of(sql);
         }
     }
 
     /// Sets the trace context that the client sent separately from the SQL text.
     pub fn set_trace(&self, observed: &mut StatementObservation, trace: &str) {
-        if self.traces.is_some() {
+        if self.keeps_traces.load(Ordering::Relaxed) {
             observed.trace = TraceParent::read(trace);
         }
     }
 
     /// Takes the traced statements that have finished since the last call.
     pub fn take_traced(&self) -> Vec<TracedStatement> {
-        self.traces.as_ref().map_or_else(Vec::new, Traces::take)
+        self.traces.take()
+    }
+
+    /// Starts or stops collecting traced statements.
+    pub fn set_keeps_traces(&self, keeps_traces: bool) {
+        self.keeps_traces.store(keeps_traces, Ordering::Relaxed);
     }
 
     /// Records a finished command.
@@ -315,8 +324,8 @@ impl Statistics {
         let shard_time =
             |shard: &ShardId| ShardTime { shard: *shard, took: observed.time_on(*shard, took) };
         let shards: Vec<ShardTime> = observed.shards.iter().map(shard_time).collect();
-        if let (Some(traces), Some(parent)) = (&self.traces, parent) {
-            traces.push(TracedStatement {
+        if let Some(parent) = parent {
+            self.traces.push(TracedStatement {
                 parent,
                 began: self.unix(end.started),
                 took,

@@ -117,7 +117,7 @@ impl Executor {
             let query = format!("{query} LIMIT {}", KEYS_MAX + 1);
             let limits = TextLimits {
                 rows_max: usize::MAX,
-                bytes_max: self.shared.config.limits.compute_bytes_max,
+                bytes_max: self.shared.settings().config.limits.compute_bytes_max,
             };
             let rows = match scratch.try_query(query.as_bytes(), limits).await? {
                 Some(result) if result.rows.len() <= KEYS_MAX => result.rows,

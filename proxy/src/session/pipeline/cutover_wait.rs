@@ -196,7 +196,7 @@ impl Session {
         began: Instant,
     ) -> Result<(), Failure> {
         let shared = self.exec.shared.clone();
-        let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
+        let _place = shared.holds.wait(shared.settings().config.limits.held_statements_max)?;
         let waited_from = Instant::now();
         self.exec.registration.set_state(crate::cluster::registry::WAITING_FOR_CUTOVER);
         let waited = self.wait_until_released(holds, began).await;

@@ -158,7 +158,7 @@ pub(super) fn enter(
 /// Waits for a cutover or a rollback. The caller must hold no catalog snapshot.
 pub(super) async fn wait(session: &mut Session, id: u32, since: Epoch) -> Result<(), Failure> {
     let (shared, began) = (session.exec.shared.clone(), Instant::now());
-    let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
+    let _place = shared.holds.wait(shared.settings().config.limits.held_statements_max)?;
     session.exec.registration.set_state(WAITING_FOR_CUTOVER);
     let waited = session.exec.await_interruptibly(hold::wait(&shared.meta, id, since)).await;
     session.exec.registration.set_state("");

@@ -83,7 +83,7 @@ impl Session {
             return Err(SqlError::not_preparable().into());
         }
         let can = self.exec.client.capabilities.contains(Capabilities::LOCAL_FILES);
-        if !self.exec.shared.config.local_infile || !can {
+        if !self.exec.shared.settings().config.local_infile || !can {
             return Err(SqlError::local_infile_off().into());
         }
         self.exec.client.connection.queue_with(|out| {
@@ -132,7 +132,7 @@ impl Session {
     }
 
     async fn load_lines(&mut self, loading: &mut LoadState<'_>) -> Result<(), Failure> {
-        let line_max = self.exec.shared.config.limits.packet_bytes_max;
+        let line_max = self.exec.shared.settings().config.limits.packet_bytes_max;
         let mut wanted = CHUNK_BYTES;
         loop {
             while !loading.ended && loading.lines.waiting() < wanted {

@@ -221,7 +221,7 @@ impl Session {
     /// Waits until all of these locks are released. The caller must hold no catalog snapshot.
     pub(crate) async fn wait_for_unlock(&mut self, locks: &[ObservedLock]) -> Result<(), Failure> {
         let shared = self.exec.shared.clone();
-        let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
+        let _place = shared.holds.wait(shared.settings().config.limits.held_statements_max)?;
         let deadline = self.lock_deadline(None);
         self.exec.registration.set_state(STATE);
         let waited = self

@@ -20,7 +20,7 @@ const TEXT_BYTES_MAX: usize = 8 << 20;
 
 impl Session {
     fn operations(&self) -> Result<Arc<dyn Operations>, Failure> {
-        let operations = self.exec.shared.config.operations.clone();
+        let operations = self.exec.shared.startup.operations.clone();
         let refuse = || {
             let reason = "this proxy was built without cluster operations";
             SqlError::operation(reason, Some("connect to a proxy started by `shardline`")).into()
@@ -36,7 +36,7 @@ impl Session {
 
     /// The columns of SHOW JOBS.
     pub(super) fn jobs_columns(&self) -> Vec<ColumnDefinition> {
-        let operations = self.exec.shared.config.operations.as_ref();
+        let operations = self.exec.shared.startup.operations.as_ref();
         operations.map(|all| shown(all.columns(VirtualTable::Jobs)).columns).unwrap_or_default()
     }
 

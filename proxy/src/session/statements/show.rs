@@ -218,7 +218,7 @@ impl Session {
     /// Lists the `shardline_*` variables. `global` selects the defaults for new sessions.
     pub(super) fn variables_table(&self, global: bool, pattern: &str) -> Table {
         let mut table = Table::of_text(&["Variable_name", "Value"]);
-        let usual = Settings::new(&self.exec.shared.config);
+        let usual = Settings::new(&self.exec.shared.settings().config);
         let settings = if global { &usual } else { &self.exec.settings };
         let scheduler = if self.exec.catalog().runs_events() { "ON" } else { "OFF" };
         let own = settings.variables(self.exec.shared.self_checks.share());
