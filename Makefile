@@ -34,8 +34,8 @@ test: deps-tests lint tests/clients/node/node_modules/ready tests/console/node_m
 	cd tests/console && node --test --test-reporter=spec smoke.test.mjs
 	tests/demo.sh target/debug/shardline
 
-test-full: ## run the suites that `make test` omits; `make test-PART` runs one
-	$(MAKE) -j1 --keep-going $(PARTS:%=test-%)
+test-full: ## run the suites that `make test` omits, unless they have passed on this commit
+	MAKE="$(MAKE)" tests/full.sh $(PARTS)
 
 test-system test-packets test-soak: test-%: deps-tests
 	$(LINTED) tests/run.py $*

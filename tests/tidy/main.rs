@@ -3,6 +3,7 @@
 mod crates;
 mod files;
 mod folders;
+mod full_run;
 mod links;
 
 use std::path::{Path, PathBuf};
