@@ -19,6 +19,8 @@ use std::{
 };
 use tokio_rustls::TlsConnector;
 
+/// The file of the [`CatchUpMarker`].
+pub(crate) const MARKER: &str = "incomplete";
 /// Timeout for one member's response.
 const ASK_LIMIT: Duration = Duration::from_millis(500);
 /// Delay between polling rounds.
@@ -34,7 +36,7 @@ pub(crate) struct CatchUpMarker {
 
 impl CatchUpMarker {
     pub(crate) fn open(folder: &Path) -> Self {
-        let mark = folder.join("incomplete");
+        let mark = folder.join(MARKER);
         Self { lost: mark.exists().into(), mark }
     }
 
@@ -120,7 +122,10 @@ async fn initialise(raft: &Raft<MetaRaft>, config: &Config) -> Result<(), String
 }
 
 /// Fetches a member's status; `None` if it does not respond, which is normal at first startup.
-async fn fetch_status(address: &str, tls: Option<&TlsConnector>) -> Option<ClusterStatus> {
+pub(crate) async fn fetch_status(
+    address: &str,
+    tls: Option<&TlsConnector>,
+) -> Option<ClusterStatus> {
     let mut frames = transport::connect(address, tls, Channel::Client, ASK_LIMIT).await.ok()?;
     let asking = async {
         frames.send(&Request::ClusterStatus).await?;

@@ -3,6 +3,7 @@
 //! deterministic, replicated state.
 
 use serde::{Deserialize, Serialize};
+use shardline_meta_client::generation::Generation;
 use shardline_meta_client::rpc::{INCARNATIONS_MAX, IncarnationState, MarkRefusal};
 use shardline_model::id::{Incarnation, ProxyId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,10 +17,11 @@ pub(crate) struct Incarnations {
 }
 
 impl Incarnations {
-    /// Creates a registry in which all the given incarnations have ended.
-    pub(crate) fn all_ended(ended: &BTreeSet<Incarnation>) -> Self {
+    /// Creates a registry in which all the given incarnations have ended. New ones are numbered
+    /// after them, and within `generation`.
+    pub(crate) fn all_ended(ended: &BTreeSet<Incarnation>, generation: Generation) -> Self {
         let known = ended.iter().map(|one| (*one, IncarnationState::Ended)).collect();
-        Self { last: ended.last().map_or(0, |last| last.0), known }
+        Self { last: ended.last().map_or(0, |last| last.0).max(generation.first()), known }
     }
 
     /// Starts a new incarnation; `None` if too many are unswept.

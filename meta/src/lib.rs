@@ -19,6 +19,8 @@ mod members;
 mod network;
 pub mod node;
 mod peer_pool;
+pub mod recovery;
+mod retirement;
 mod server;
 mod service;
 mod snapshot_file;

@@ -17,6 +17,9 @@ use shardline_meta_client::codec::{self, CodecError, Encoded};
 use shardline_model::version::{ClusterVersion, NewerFormat};
 use std::{fmt::Debug, io, ops::RangeBounds, path::Path, sync::Arc};
 
+/// The name of the file in a node's directory.
+pub(crate) const FILE: &str = "log.redb";
+
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";

@@ -67,10 +67,10 @@ struct MachineState {
 
 /// The state and its position in the log.
 #[derive(Clone, Default)]
-struct AppliedState {
-    state: State,
-    applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, openraft::BasicNode>,
+pub(crate) struct AppliedState {
+    pub(crate) state: State,
+    pub(crate) applied: Option<LogId<u64>>,
+    pub(crate) membership: StoredMembership<u64, openraft::BasicNode>,
 }
 
 impl Machine {
@@ -85,6 +85,11 @@ impl Machine {
                 AppliedState { state, applied: meta.last_log_id, membership: meta.last_membership }
             }
         };
+        Ok(Self::at(folder, at))
+    }
+
+    /// Creates a machine in this state, which keeps its snapshot in `folder`.
+    pub(crate) fn at(folder: &Path, at: AppliedState) -> Self {
         let hub = WatchFeed::new(at.state.catalog.clone());
         let shared = MachineState {
             folder: folder.to_owned(),
@@ -92,7 +97,7 @@ impl Machine {
             hub,
             file: tokio::sync::Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared) })
+        Self { shared: Arc::new(shared) }
     }
 
     pub(crate) fn hub(&self) -> &WatchFeed {

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use shardline_meta_client::{
     codec::{Encoded, Message},
     frame::{self, FrameError},
+    generation::Generation,
     transport::{Frames, TransportError},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -33,6 +34,18 @@ pub(crate) enum RaftRequest {
     Append(AppendEntriesRequest<MetaRaft>),
     Vote(VoteRequest<u64>),
     Snapshot(InstallSnapshotRequest<MetaRaft>),
+}
+
+impl RaftRequest {
+    /// Returns the generation of its sender.
+    pub(crate) fn generation(&self) -> Generation {
+        let vote = match self {
+            Self::Append(request) => request.vote,
+            Self::Vote(request) => request.vote,
+            Self::Snapshot(request) => request.vote,
+        };
+        Generation::of(vote.leader_id.term)
+    }
 }
 
 /// The response to the [`RaftRequest`] variant of the same name.

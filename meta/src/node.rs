@@ -6,15 +6,16 @@ use crate::{
     config::{Config, ConfigError},
     lease_board::LeaseBoard,
     lease_driver,
-    log_store::{LogStore, OpenError},
+    log_store::{self, LogStore, OpenError},
     machine::{Machine, MachineError},
     network::Network,
     peer_pool::PeerPool,
+    retirement,
     server::Server,
     service::{Context, SNAPSHOTS_AT_ONCE},
 };
 use futures_util::future::BoxFuture;
-use openraft::Raft;
+use openraft::{Raft, storage::RaftLogStorage};
 use parking_lot::Mutex;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_meta_client::TlsError;
@@ -25,6 +26,13 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 /// Grace period for the node's tasks at shutdown.
 const STOP_LIMIT: Duration = Duration::from_secs(2);
+
+/// A recovery has replaced the service that a node's data belongs to, or was interrupted there.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the metadata in {} was replaced by `shardline cluster recover-metadata`; move the \
+         directory away, and add an empty node with `shardline cluster set-nodes`. If that command \
+         was interrupted on this node, run it again", .0.display())]
+pub struct Replaced(PathBuf);
 
 /// Why a node cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +76,9 @@ pub enum BuildError {
         #[source]
         source: std::io::Error,
     },
+    /// The node belongs to a replaced service.
+    #[error(transparent)]
+    Replaced(Replaced),
     /// Raft did not start.
     #[error("cannot start Raft: {reason}")]
     Raft {
@@ -90,6 +101,9 @@ pub enum NodeError {
         /// The error that Raft reported.
         reason: String,
     },
+    /// The node belongs to a replaced service.
+    #[error(transparent)]
+    Replaced(Replaced),
     /// Initialization at first startup failed.
     #[error("metadata node {node_id} could not initialize the cluster: {reason}")]
     Initialise {
@@ -130,11 +144,14 @@ impl Config {
         let acceptor = self.tls.as_ref().map(|files| files.acceptor()).transpose()?;
         let connector = self.tls.as_ref().map(|files| files.connector()).transpose()?;
         let folder = self.data_dir.clone();
+        if folder.join(retirement::MARKER).exists() {
+            return Err(BuildError::Replaced(Replaced(folder)));
+        }
         std::fs::create_dir_all(&folder)
             .map_err(|source| BuildError::Folder { folder: folder.clone(), source })?;
         let unusable =
             |source| BuildError::Log { folder: folder.clone(), source: Box::new(source) };
-        let log = LogStore::open(&folder.join("log.redb")).map_err(|error| match error {
+        let log = LogStore::open(&folder.join(log_store::FILE)).map_err(|error| match error {
             OpenError::Storage(source) => unusable(source),
             OpenError::Newer(newer) => {
                 let what = format!("{} in {}", newer.what, folder.display());
@@ -153,13 +170,18 @@ impl Config {
 
     pub(crate) async fn assemble(
         self,
-        log: LogStore,
+        mut log: LogStore,
         machine: Machine,
         listener: TcpListener,
         acceptor: Option<TlsAcceptor>,
         connector: Option<TlsConnector>,
     ) -> Result<MetaNode, BuildError> {
         let network = Network { pool: PeerPool::new(connector.clone()), silent: Arc::default() };
+        let silent = network.silent.clone();
+        let vote = log
+            .read_vote()
+            .await
+            .map_err(|error| BuildError::Raft { reason: error.to_string() })?;
         let memory = CatchUpMarker::open(&self.data_dir);
         let mut settings = self.timing.raft();
         settings.enable_elect = !memory.is_lost();
@@ -177,6 +199,8 @@ impl Config {
             quorum_silence: Duration::from_millis(self.timing.election_timeout_max_ms * 2),
             snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE),
             memory,
+            first_term: vote.map_or(0, |vote| vote.leader_id.term),
+            silent,
             connector,
         });
         Ok(MetaNode { config: self, context, listener, acceptor })
@@ -219,6 +243,12 @@ impl MetaNode {
         let working = async {
             tokio::select! {
                 error = beginning => error,
+                () = context.replaced() => {
+                    if let Err(error) = retirement::mark(&config.data_dir) {
+                        tracing::warn!(%error, "cannot mark the data directory as replaced");
+                    }
+                    NodeError::Replaced(Replaced(config.data_dir.clone()))
+                }
                 reason = fatal_reason(&context.raft) => {
                     NodeError::Fatal { node_id, folder: config.data_dir.clone(), reason }
                 }

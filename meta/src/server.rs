@@ -25,6 +25,8 @@ const IDLE_LIMIT: Duration = Duration::from_secs(300);
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept (e.g. out of file descriptors), to avoid a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay before a node of another generation is disconnected, since it retries at once.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Server {
     pub(crate) listener: TcpListener,
@@ -107,6 +109,11 @@ async fn serve_node(mut frames: Frames, context: &Context) -> Result<(), FrameEr
             return Ok(());
         }
         if matches!(question, network::RaftRequest::Vote(_)) && context.memory.is_lost() {
+            return Ok(());
+        }
+        // A response would give a replaced node the term with which it could overwrite this one.
+        if context.generation().is_some_and(|own| own != question.generation()) {
+            tokio::time::sleep(REFUSAL_PAUSE).await;
             return Ok(());
         }
         let answer = network::answer(&context.raft, question).await;

@@ -19,7 +19,11 @@ use shardline_meta_client::{
     rpc::{LeaseInstance, LeaseRefusal, Request, Response},
 };
 use shardline_model::{id::ProxyId, version::ClusterVersion};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
@@ -43,6 +47,10 @@ pub(crate) struct Context {
     pub(crate) quorum_silence: Duration,
     pub(crate) snapshots: Semaphore,
     pub(crate) memory: CatchUpMarker,
+    /// The Raft term that was stored at startup.
+    pub(crate) first_term: u64,
+    /// The nodes whose last Raft request failed.
+    pub(crate) silent: Arc<Mutex<BTreeSet<u64>>>,
     /// The TLS connector for connections to other nodes.
     pub(crate) connector: Option<TlsConnector>,
 }

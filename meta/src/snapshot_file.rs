@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const MAGIC: [u8; 7] = *b"SLSNAP\0";
 /// The format version is the cluster version plus this: the first release wrote format 7.
 const FORMAT_OFFSET: u32 = 6;
-const FILE: &str = "snapshot";
+pub(crate) const FILE: &str = "snapshot";
 const FRESH_FILE: &str = "snapshot.new";
 
 /// Why the snapshot cannot be read or written.

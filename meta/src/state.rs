@@ -6,6 +6,7 @@ use crate::{
     incarnations::Incarnations,
 };
 use serde::{Deserialize, Serialize};
+use shardline_meta_client::generation::Generation;
 use shardline_meta_client::rpc::{
     LeaseInstance, LeaseRefusal, MarkRefusal, PROXY_ID_MAX, ProxyRegistration,
     REGISTRATION_TEXT_BYTES_MAX, RESERVE_COUNT_MAX, Rejection, RejectionKind, RequestId,
@@ -32,7 +33,7 @@ pub(crate) struct State {
     /// The catalog; shared with readers, so a change copies it.
     pub(crate) catalog: Arc<Catalog>,
     /// The next sequence value of each table; 1 for tables without an entry.
-    sequences: BTreeMap<TableId, u64>,
+    pub(crate) sequences: BTreeMap<TableId, u64>,
     /// The lease holder of each proxy id.
     pub(crate) leases: BTreeMap<ProxyId, Lease>,
     /// Proxy incarnations that have not been swept.
@@ -98,10 +99,14 @@ impl State {
     }
 
     /// Installs another service's catalog. New incarnations are numbered after those in `ended`.
-    fn plant(&mut self, catalog: &Arc<Catalog>, ended: &BTreeSet<Incarnation>) -> CommandResult {
+    pub(crate) fn plant(
+        &mut self,
+        catalog: &Arc<Catalog>,
+        ended: &BTreeSet<Incarnation>,
+    ) -> CommandResult {
         if self.epoch() == Epoch::default() && self.leases.is_empty() {
             self.catalog = catalog.clone();
-            self.incarnations = Incarnations::all_ended(ended);
+            self.incarnations = Incarnations::all_ended(ended, Generation::of(catalog.epoch.0));
         }
         match self.catalog == *catalog {
             true => CommandResult::Planted(catalog.epoch),

@@ -22,6 +22,7 @@ use shardline_cdc::ClusterBinlog;
 use shardline_meta_client::{
     MetaClient, ProposeError, RejectionKind,
     job::{JobSet, Resumable, RunningJob, Takeover, Unfinished, resume_orphans},
+    pause::Activity,
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
@@ -196,11 +197,17 @@ impl Resumable for Driver {
     }
 }
 
-/// Whether a job is runnable: it has moves, is not over, and has not failed.
+/// Whether a job is runnable: it has moves, is not over or paused, and has not failed.
 fn is_driven(catalog: &Catalog, job: &Job) -> bool {
     // The proxies run the schema changes that copy nothing.
     let is_native = |one: &Arc<SchemaChange>| one.job == job.id && one.copy.is_none();
     if catalog.schema_changes.values().any(is_native) {
+        return false;
+    }
+    // A swap of tables that has begun blocks them until it ends.
+    let is_swapping = |one: &Arc<SchemaChange>| one.job == job.id && one.stage.is_running();
+    if Activity::Jobs.holds(catalog, job.since) && !catalog.schema_changes.values().any(is_swapping)
+    {
         return false;
     }
     let has_moves = catalog.transfers_of(job.id).next().is_some();

@@ -273,6 +273,11 @@ impl Cluster {
         sql::connect(self.options(proxy)).await
     }
 
+    /// Returns a path in the cluster's directory, such as `meta1` or `password`.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
     /// Addresses of all metadata nodes, separated by commas.
     pub fn meta_addresses(&self) -> String {
         self.meta.iter().map(Node::address).collect::<Vec<_>>().join(",")

@@ -25,6 +25,7 @@ pub mod relay;
 pub mod released;
 pub mod replica;
 pub mod rows;
+pub mod runbook;
 pub mod sql;
 pub mod tpch;
 pub mod witness;

@@ -113,6 +113,11 @@ impl UpCluster {
         }
     }
 
+    /// Removes an environment variable, from the next restart.
+    pub fn remove_variable(&mut self, name: &str) {
+        self.variables.retain(|(known, _)| known != name);
+    }
+
     /// Restarts the cluster in its directory after it has exited.
     pub async fn restart(&mut self, arguments: &[&str]) -> Result<()> {
         let arguments: Vec<OsString> = arguments.iter().map(OsString::from).collect();

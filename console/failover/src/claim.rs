@@ -119,6 +119,7 @@ impl Claim {
     ) -> Result<Self, SupervisorError> {
         member.connect().await?;
         member.pin();
+        crate::generation::check(&mut member, meta).await?;
         let begun = Instant::now();
         let in_the_way =
             format!("SELECT IF(GET_LOCK({LOCK}, 0), NULL, IFNULL(IS_USED_LOCK({LOCK}), 0))");

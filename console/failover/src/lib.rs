@@ -20,6 +20,7 @@ mod acknowledge;
 pub mod claim;
 mod commands;
 mod log_events;
+mod generation;
 pub mod member;
 mod outage;
 mod relay_log;

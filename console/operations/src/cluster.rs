@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::number};
 use shardline_meta_client::{
     IncarnationState,
+    pause::paused,
     rpc::{ClusterStatus, NodeRole},
 };
 use shardline_model::{
@@ -101,6 +102,9 @@ pub struct ClusterView {
     pub leader: Option<u64>,
     /// Number of unfinished jobs.
     pub jobs_running: u64,
+    /// The activities that are paused since a recovery.
+    #[serde(default)]
+    pub paused: Vec<String>,
     /// Number of databases.
     pub databases: u64,
     /// Number of tables and views.
@@ -226,6 +230,7 @@ impl Operations {
             meta_nodes: UpCount { up: nodes - behind, all: nodes },
             leader: status.as_ref().and_then(|status| status.leader),
             jobs_running: catalog.jobs.values().filter(running).count() as u64,
+            paused: paused(&catalog),
             databases: catalog.databases.len() as u64,
             tables: catalog.tables().count() as u64,
             uptime_s: inside.map_or(0, |inside| inside.uptime().as_secs()),
@@ -409,6 +414,9 @@ fn health(
                 add(HealthLevel::Warn, "incarnations_ended", text, "/proxies".to_owned());
             }
         }
+    }
+    if let Some(text) = crate::control::pause::describe(&paused(catalog)) {
+        add(HealthLevel::Warn, "paused", text, "/cluster".to_owned());
     }
     for (id, job) in &catalog.jobs {
         if job.state.phase == JobPhase::Failed {

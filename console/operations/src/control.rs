@@ -1,5 +1,6 @@
 //! What every part of the operations uses: the catalog, and connections to the shards' servers.
 
+pub mod pause;
 pub(crate) mod records;
 pub(crate) mod schema_copy;
 pub mod staged_upgrade;

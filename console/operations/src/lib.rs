@@ -39,7 +39,7 @@ use recovery::Recovery;
 use shardline_base::Shutdown;
 use shardline_failover::Supervisor;
 use shardline_local::servers::LocalShards;
-use shardline_meta_client::MetaClient;
+use shardline_meta_client::{MetaClient, pause::Activity};
 use shardline_mysql::account::Account;
 use shardline_proxy::server::handle::ProxyHandle;
 use shardline_rebalancer::driver::Driver;
@@ -197,18 +197,23 @@ impl Operations {
 
     /// Runs scheduled inspections and backups, and purges the recycle bin, until `stop`.
     pub async fn run_schedules(self: Arc<Self>, stop: Shutdown) {
+        let runs = |activity: Activity| !activity.is_paused(&self.control.meta.catalog());
         while stop.or(tokio::time::sleep(SCHEDULE_PAUSE)).await.is_some() {
             if self.recovery.leads()
+                && runs(Activity::Schedules)
                 && let Err(error) = self.monitoring.inspect_when_due().await
             {
                 tracing::warn!(%error, "scheduled inspection postponed");
             }
             if self.recovery.leads()
+                && runs(Activity::RecycleBin)
                 && let Err(error) = self.purge_when_due().await
             {
                 tracing::warn!(%error, "purging the recycle bin postponed");
             }
-            self.recovery.run_schedules().await;
+            if runs(Activity::Schedules) {
+                self.recovery.run_schedules().await;
+            }
         }
     }
 }

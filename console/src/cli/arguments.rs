@@ -238,6 +238,9 @@ pub struct UpArguments {
     /// Recovery time for --archive, in UTC, such as "2026-11-21 14:05:00" [default: the latest]
     #[arg(long, env = "SHARDLINE_AT", value_name = "TIME", requires = "archive")]
     pub at: Option<String>,
+    /// Pause events, jobs and other activities until `cluster resume`, as --archive does
+    #[arg(long, env = "SHARDLINE_PAUSED", value_parser = BoolishValueParser::new())]
+    pub paused: bool,
     /// Number of metadata nodes in a new cluster: 1 or 3
     #[arg(long, env = "SHARDLINE_META_NODES", value_name = "N", default_value = "1", value_parser = clap::value_parser!(u8).range(1..=3))]
     pub meta_nodes: u8,

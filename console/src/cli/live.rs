@@ -144,6 +144,10 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
         ClusterVerb::Upgrade(arguments) => deploy::upgrade(arguments).await,
         ClusterVerb::Rollback(arguments) => deploy::roll_back(arguments).await,
         ClusterVerb::Finalize(arguments) => super::finalize::run(arguments).await,
+        ClusterVerb::RecoverMetadata(arguments) => {
+            super::recovery::recover_metadata(arguments).await
+        }
+        ClusterVerb::Resume(arguments) => super::recovery::resume(arguments).await,
         ClusterVerb::SetNodes(arguments) => deploy::set_nodes(arguments).await,
     }
 }

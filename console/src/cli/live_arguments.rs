@@ -7,6 +7,7 @@ use super::{
     },
     diagnosis_arguments::{LoadArguments, ResolveArguments, SlowArguments},
     operator_arguments::ApiArguments,
+    recovery_arguments::{RecoverArguments, ResumeArguments},
 };
 use clap::{Args, Subcommand, builder::BoolishValueParser};
 
@@ -41,6 +42,10 @@ pub enum ClusterVerb {
     Finalize(UpgradeArguments),
     /// Change the metadata nodes online, for example to replace a lost one or grow from 1 to 3
     SetNodes(NodesArguments),
+    /// Restart the metadata service from a surviving node or from the shards' copy of the catalog
+    RecoverMetadata(RecoverArguments),
+    /// Resume the events, jobs and other activities that are paused since a recovery
+    Resume(ResumeArguments),
 }
 
 /// Arguments of `shardline cluster rates`.

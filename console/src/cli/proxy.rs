@@ -1,6 +1,7 @@
 //! The `shardline proxy` command: runs one proxy.
 
 use super::arguments::ProxyArguments;
+use crate::catalog_copy::ownership;
 use crate::up::{
     nodes::{self, TaskGroup},
     settings::ClusterSettings,
@@ -12,7 +13,7 @@ use shardline_base::{Shutdown, chain};
 use shardline_config::{self as config, seed};
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_proxy::config::{ClientTls, ProxyConfig};
-use std::{env, fs, sync::Arc, time::Duration};
+use std::{env, fs, path::Path, sync::Arc, time::Duration};
 
 /// How long the HTTP port may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
@@ -39,6 +40,9 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
                 format!("cannot connect to the metadata service: {}", chain(&error)),
             )
         })?;
+        let copy = TaskGroup::new("catalog copy");
+        ownership::check(&meta, &config.account()).await?;
+        nodes::start_catalog_copy(&copy, &meta, config.account()).await;
         let (proxy, admin, readiness) =
             (TaskGroup::new("proxy"), TaskGroup::new("admin"), Readiness::default());
         let operations = nodes::start_proxy(&proxy, config, meta.clone(), data.handle()).await?;
@@ -57,10 +61,12 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
         let result = tokio::select! {
             signal = nodes::stop_signal() => signal.map(|_| ()),
             failure = proxy.failed() => Err(failure),
+            failure = copy.failed() => Err(failure),
             failure = admin.failed() => Err(failure),
         };
         readiness.set(false);
         proxy.stop(nodes::PROXY_STOP).await;
+        copy.stop(STOP_LIMIT).await;
         meta.stop().await;
         admin.stop(STOP_LIMIT).await;
         result
@@ -70,16 +76,9 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
 }
 
 fn proxy_config(arguments: &ProxyArguments) -> Result<ProxyConfig, Failure> {
-    let password = match &arguments.backend_password_file {
-        Some(path) => fs::read_to_string(path).map_err(|error| {
-            let path = path.display();
-            Failure::new(ExitReason::Unavailable, format!("cannot read {path}: {error}"))
-        })?,
-        None => String::new(),
-    };
     let backend = BackendAccount {
         user: arguments.backend_user.clone(),
-        password: shardline_config::environment::password_in(&password).to_owned(),
+        password: backend_password(arguments.backend_password_file.as_deref())?,
     };
     let mut config = ProxyConfig::new(arguments.listen, backend);
     if let (Some(certificate), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) {
@@ -96,4 +95,16 @@ fn proxy_config(arguments: &ProxyArguments) -> Result<ProxyConfig, Failure> {
         config.extended_metadata = version.contains("MariaDB");
     }
     Ok(config)
+}
+
+/// Reads the backend account's password; empty without a file.
+pub(super) fn backend_password(file: Option<&Path>) -> Result<String, Failure> {
+    let password = match file {
+        Some(path) => fs::read_to_string(path).map_err(|error| {
+            let path = path.display();
+            Failure::new(ExitReason::Unavailable, format!("cannot read {path}: {error}"))
+        })?,
+        None => String::new(),
+    };
+    Ok(shardline_config::environment::password_in(&password).to_owned())
 }

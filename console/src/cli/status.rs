@@ -8,9 +8,9 @@ use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::{Shutdown, chain};
 use shardline_failover::record::GroupRecord;
 use shardline_local::directory::ClusterDir;
-use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, NodeRole};
+use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, NodeRole, pause::paused};
 use shardline_model::catalog::{Catalog, ServerAddress};
-use shardline_operations::control::upgrade::ClusterVersionView;
+use shardline_operations::control::{pause::describe, upgrade::ClusterVersionView};
 use std::time::{Duration, Instant};
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 
@@ -33,6 +33,7 @@ struct StatusReport {
     proxies: Vec<ProxyLine>,
     databases: usize,
     tables: usize,
+    paused: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -160,6 +161,7 @@ fn report(catalog: &Catalog, status: &ClusterStatus, shards: Vec<ShardLine>) -> 
         proxies: proxies.collect(),
         databases: catalog.databases.len(),
         tables: catalog.tables().count(),
+        paused: paused(catalog),
     }
 }
 
@@ -186,6 +188,9 @@ fn print_tables(report: &StatusReport) {
         report.tables,
         report.cluster_version.describe()
     );
+    if let Some(text) = describe(&report.paused) {
+        println!("! {text}\n");
+    }
     let mut shards = table(&["SHARD", "PRIMARY", "REPLICAS", "STATE", "DETAIL"]);
     for line in &report.shards {
         let replicas = line.replicas.to_string();

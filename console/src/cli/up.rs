@@ -57,6 +57,7 @@ pub(super) fn run(arguments: &UpArguments) -> Result<(), Failure> {
         telemetry: super::telemetry(&arguments.log)?,
         demo: arguments.demo,
         load: arguments.load,
+        paused: arguments.paused,
         past,
     };
     let control = super::runtime("control", 2)?;

@@ -4,7 +4,7 @@ use super::{
     files, layout, members,
     plan::{HostPlan, HostProcess, HostWriteRequest, Secrets, ServerProcess},
 };
-use crate::up::nodes::roots;
+use crate::{catalog_copy::ownership, up::nodes::roots};
 use serde::{Deserialize, Serialize};
 use shardline_admin::exit::{ExitReason, Failure};
 use shardline_base::{Shutdown, chain};
@@ -201,15 +201,21 @@ pub async fn bootstrap_catalog(plan: &HostPlan, changes: Vec<Change>) -> Result<
         upgrade::finalize_new_cluster(&meta).await;
         bootstrap::propose(&meta, changes).await?;
     }
-    let account = Account::load_or_create(Path::new(files::PASSWORD))?;
-    let login = shardline_mysql::account::Account {
-        user: account.user,
-        password: account.password,
-        roots: Some(roots(Path::new(files::AUTHORITY))?),
-    };
+    let login = backend_account()?;
+    ownership::check(&meta, &login).await?;
     let set_up = Supervisor::new(meta.clone(), login).set_up().await;
     meta.stop().await;
     set_up.map_err(|reason| Failure::new(ExitReason::Failed, reason))
+}
+
+/// Returns the account with which this host connects to the database servers.
+pub(crate) fn backend_account() -> Result<shardline_mysql::account::Account, Failure> {
+    let account = Account::load_or_create(Path::new(files::PASSWORD))?;
+    Ok(shardline_mysql::account::Account {
+        user: account.user,
+        password: account.password,
+        roots: Some(roots(Path::new(files::AUTHORITY))?),
+    })
 }
 
 /// Reads the cluster version from the metadata service.

@@ -7,7 +7,7 @@ use super::{
     settings::ClusterSettings,
     summary, tls,
 };
-use crate::demo;
+use crate::{catalog_copy::ownership, demo};
 use mysql_async::{Opts, OptsBuilder, prelude::Queryable};
 use shardline_admin::{
     exit::{ExitReason, Failure},
@@ -26,12 +26,14 @@ use shardline_local::{
     ports::ReservedPorts,
     servers::{self, LocalShards, Servers},
 };
-use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_meta_client::{
+    ClientConfig, MetaClient,
+    pause::{pause_all, paused},
+};
 use shardline_model::sql::quote_identifier;
-use shardline_operations::Operations;
+use shardline_operations::{Operations, control::pause::describe};
 use shardline_proxy::config::{ClientTls, ProxyConfig};
 use std::{
-    collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
@@ -60,6 +62,8 @@ pub struct Cluster {
     pub demo: bool,
     /// Whether to run the demo workload.
     pub load: bool,
+    /// Whether to pause the events, jobs and other activities.
+    pub paused: bool,
     /// The archive recovery point to restore from, if any.
     pub past: Option<RecoveryPlan>,
 }
@@ -70,6 +74,7 @@ struct StartedComponents {
     servers: Option<Arc<LocalShards>>,
     meta: Option<TaskGroup>,
     client: Option<Arc<MetaClient>>,
+    copy: Option<TaskGroup>,
     proxy: Option<TaskGroup>,
     admin: Option<TaskGroup>,
     load: Option<Tasks>,
@@ -154,9 +159,8 @@ impl Cluster {
         if let Some(brought) = brought {
             brought.plant(&meta).await?;
         }
-        sow::apply_seed(&meta, &seed).await?;
-        set_up_groups(&meta, &account).await?;
-        let operations = self.start_proxy(running, &state, &account, meta, data).await?;
+        self.prepare_catalog(running, &meta, &seed, &account).await?;
+        let operations = self.start_proxy(running, &state, &account, meta.clone(), data).await?;
         // This process is the whole cluster, unless an older `shardline proxy` has joined it.
         if let Err(error) = operations.control.finalize_upgrade().await {
             tracing::warn!(%error, "the upgrade is not finalized; run `shardline cluster finalize`");
@@ -198,6 +202,7 @@ impl Cluster {
                 (None, false) => "new cluster".to_owned(),
             },
         );
+        run.headline.extend(describe(&paused(&meta.catalog())).map(|text| format!("\n! {text}")));
         folder.publish(&run)?;
         let link = api.map(|api| api.login_link()).transpose()?;
         crate::terminal::announce(&summary::lines(folder, &run, link.as_deref()));
@@ -208,29 +213,38 @@ impl Cluster {
         Ok(())
     }
 
+    /// Brings the catalog and the servers' roles up to date, before the proxy uses them.
+    async fn prepare_catalog(
+        &self,
+        running: &mut StartedComponents,
+        meta: &Arc<MetaClient>,
+        seed: &seed::Seed,
+        account: &Account,
+    ) -> Result<(), Failure> {
+        sow::apply_seed(meta, seed).await?;
+        ownership::check(meta, &login(account)).await?;
+        if self.paused || self.past.is_some() {
+            let changes = pause_all(&meta.catalog());
+            sow::propose(meta, changes).await?;
+        }
+        set_up_groups(meta, account).await?;
+        let copy = running.copy.insert(TaskGroup::new("catalog copy"));
+        nodes::start_catalog_copy(copy, meta, login(account)).await;
+        Ok(())
+    }
+
     async fn start_meta(
         &self,
         running: &mut StartedComponents,
         state: &ClusterDirState,
     ) -> Result<Arc<MetaClient>, Failure> {
         let parts = running.meta.insert(TaskGroup::new("metadata"));
-        let members: BTreeMap<u64, String> = (1..)
-            .zip(&state.meta_ports)
-            .map(|(id, port)| (id, loopback(*port).to_string()))
-            .collect();
-        for (id, port) in (1..).zip(&state.meta_ports) {
-            let config = shardline_meta::Config {
-                node_id: id,
-                listen: loopback(*port),
-                data_dir: self.folder.path("meta").join(id.to_string()),
-                members: members.clone(),
-                tls: None,
-                timing: shardline_meta::Timing::default(),
-            };
+        for config in plan::meta_nodes(&self.folder, state) {
             nodes::start_meta(parts, config).await?;
         }
         // The client must outlive the proxy, which uses it to release its lease.
-        let mut config = ClientConfig::new(members.into_values());
+        let mut config =
+            ClientConfig::new(state.meta_ports.iter().map(|port| loopback(*port).to_string()));
         config.lease_file = Some(self.folder.path("proxy.lease"));
         let client = MetaClient::connect(config, &Shutdown::new()).await.map_err(|error| {
             Failure::new(
@@ -306,11 +320,14 @@ impl Cluster {
 impl StartedComponents {
     /// Waits until an essential component exits.
     async fn failed(&self) -> Failure {
-        let (Some(meta), Some(proxy), Some(admin)) = (&self.meta, &self.proxy, &self.admin) else {
+        let (Some(meta), Some(copy), Some(proxy), Some(admin)) =
+            (&self.meta, &self.copy, &self.proxy, &self.admin)
+        else {
             return Failure::new(ExitReason::Failed, "some components were not started");
         };
         tokio::select! {
             failure = meta.failed() => failure,
+            failure = copy.failed() => failure,
             failure = proxy.failed() => failure,
             failure = admin.failed() => failure,
         }
@@ -324,6 +341,9 @@ impl StartedComponents {
         }
         if let Some(proxy) = self.proxy {
             proxy.stop(nodes::PROXY_STOP).await;
+        }
+        if let Some(copy) = self.copy {
+            copy.stop(META_STOP).await;
         }
         if let Some(client) = self.client {
             client.stop().await;

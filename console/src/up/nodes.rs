@@ -1,6 +1,7 @@
 //! Starts a metadata node, a proxy or an HTTP port. `shardline up` combines these components in one
 //! process; `shardline meta` and `shardline proxy` run them separately.
 
+use crate::catalog_copy::keeper::CopyKeeper;
 use parking_lot::Mutex;
 use shardline_admin::{
     exit::{ExitReason, Failure},
@@ -13,7 +14,8 @@ use shardline_api::{
 };
 use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
 use shardline_failover::Supervisor;
-use shardline_meta_client::MetaClient;
+use shardline_meta_client::{MetaClient, pause::Activity};
+use shardline_mysql::account::Account;
 use shardline_operations::Operations;
 use shardline_proxy::config::{ClientTls, ProxyConfig};
 use shardline_rebalancer::{FlowSettings, driver::Driver};
@@ -76,6 +78,26 @@ impl TaskGroup {
         F: Future<Output = ()> + Send + 'static,
     {
         self.tasks.spawn_restarting(name, start);
+    }
+
+    /// Like [`Self::keep_running`], from the time when `activity` is not paused.
+    fn keep_running_once_resumed<F>(
+        &self,
+        activity: Activity,
+        meta: &Arc<MetaClient>,
+        mut start: impl FnMut(Shutdown) -> F + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let meta = meta.clone();
+        self.keep_running(activity.name(), move |stop| {
+            let (meta, work) = (meta.clone(), Box::pin(start(stop.clone())));
+            async move {
+                if activity.resumed(&meta, &stop).await {
+                    work.await;
+                }
+            }
+        });
     }
 
     /// Waits until a task exits unexpectedly and returns the cause.
@@ -224,6 +246,14 @@ pub fn roots(path: &Path) -> Result<Roots, Failure> {
     Roots::new(pem).map_err(|error| wrong(chain(&error)))
 }
 
+/// Starts copying the catalog to the shards. `parts` must outlive the proxy, which changes the
+/// catalog while it drains.
+pub async fn start_catalog_copy(parts: &TaskGroup, meta: &Arc<MetaClient>, account: Account) {
+    let (keeper, epoch) = (CopyKeeper::install(meta, account), meta.catalog().epoch);
+    parts.run("catalog copy", keeper.clone().run(meta.clone(), parts.shutdown().clone()));
+    keeper.stored(epoch).await;
+}
+
 /// Builds and runs a proxy on the `data` runtime, and starts the cluster's background services.
 pub async fn start_proxy(
     parts: &TaskGroup,
@@ -241,7 +271,7 @@ pub async fn start_proxy(
         operations.add_certificate(certificate.clone());
     }
     config.operations = Some(operations.clone());
-    let built = data.spawn(config.build(meta)).await;
+    let built = data.spawn(config.build(meta.clone())).await;
     let proxy =
         built.map_err(|error| Failure::new(ExitReason::Failed, error))?.map_err(|error| {
             Failure::new(
@@ -263,9 +293,15 @@ pub async fn start_proxy(
     parts.keep_running("journal", move |stop| journal.clone().run(stop));
     parts.keep_running("alarms", move |stop| alarms.monitoring.clone().watch_alarms(stop));
     parts.keep_running("backups", move |stop| backups.clone().run_schedules(stop));
-    parts.keep_running("archive", move |stop| archive.recovery.clone().run_archiver(stop));
-    parts.keep_running("rotation", move |stop| rotation.clone().run_rotations(stop));
-    parts.keep_running("binlog", move |stop| binlog.clone().run_binlog_merger(stop));
+    parts.keep_running_once_resumed(Activity::Archive, &meta, move |stop| {
+        archive.recovery.clone().run_archiver(stop)
+    });
+    parts.keep_running_once_resumed(Activity::Rotation, &meta, move |stop| {
+        rotation.clone().run_rotations(stop)
+    });
+    parts.keep_running_once_resumed(Activity::Binlog, &meta, move |stop| {
+        binlog.clone().run_binlog_merger(stop)
+    });
     parts.keep_running("imports", move |stop| imports.imports.run(stop));
     let statistics = operations.statistics.clone();
     parts.keep_running("slow history", move |stop| statistics.clone().keep_slow_history(stop));

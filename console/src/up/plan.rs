@@ -8,6 +8,7 @@ use shardline_local::{
     ports::{PortRequest, ReservedPorts, SHARD_PORT},
     settings::ServerTuning,
 };
+use std::net::{Ipv4Addr, SocketAddr};
 
 /// Preferred ports.
 const SQL_PORT: u16 = 4306;
@@ -19,7 +20,7 @@ const SHARDS: u32 = 3;
 const COMPUTE: u32 = 1;
 
 /// The cluster options given on the command line. `None` means that an option was omitted.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct UpOptions {
     /// Number of shards.
     pub shards: Option<u32>,
@@ -217,6 +218,22 @@ pub fn tuning(file: Option<&ClusterFile>) -> ServerTuning {
         tuning.options.clone_from(&local.options);
     }
     tuning
+}
+
+/// Returns the configuration of each metadata node.
+pub fn meta_nodes(folder: &ClusterDir, state: &ClusterDirState) -> Vec<shardline_meta::Config> {
+    let addresses =
+        state.meta_ports.iter().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, *port)));
+    let nodes = (1_u64..).zip(addresses);
+    let config = |(node_id, listen): (u64, _)| shardline_meta::Config {
+        node_id,
+        listen,
+        data_dir: folder.path("meta").join(node_id.to_string()),
+        members: nodes.clone().map(|(id, address)| (id, address.to_string())).collect(),
+        tls: None,
+        timing: shardline_meta::Timing::default(),
+    };
+    nodes.clone().map(config).collect()
 }
 
 /// Builds the catalog seed, which excludes databases and tables.

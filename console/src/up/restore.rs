@@ -1,24 +1,24 @@
 //! Point-in-time recovery into a new local cluster. The servers are loaded from an archive before
 //! anything else can use them, and the metadata service gets the catalog of that time.
 
+use crate::{catalog_copy::table, metadata_recovery::sequences};
 use shardline_admin::{
     exit::{ExitReason, Failure},
-    server::{Server, number},
+    server::Server,
 };
 use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
 use shardline_base::chain;
-use shardline_config::Seed;
+use shardline_config::{Seed, rotation::Rotations};
 use shardline_local::{
     Account, ServerBinaries,
     directory::{ClusterDir, ClusterDirState},
 };
 use shardline_meta_client::MetaClient;
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::Catalog,
     id::{Incarnation, ShardId, TableId},
-    sql::quote_identifier,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,7 @@ use std::{
 pub(super) struct RestoredState {
     catalog: Catalog,
     lives: BTreeSet<Incarnation>,
-    /// The highest AUTO_INCREMENT value in each table.
+    /// The next AUTO_INCREMENT value of each table.
     numbers: BTreeMap<TableId, u64>,
 }
 
@@ -100,35 +100,23 @@ pub(super) async fn restore_servers(
         roots: None,
     };
     past.bring(&homes, &login).await?;
-    let catalog = relocate_catalog(&past.catalog, &homes);
+    let mut catalog = relocate_catalog(&past.catalog, &homes);
+    // Once resumed, rotation and events continue as they were configured.
+    let rotations = Rotations::of(&past.catalog).change(&catalog);
+    for change in
+        rotations.into_iter().chain(catalog.with_event_scheduler(past.catalog.runs_events()))
+    {
+        catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
+    }
     let mut brought = RestoredState { catalog, lives: BTreeSet::new(), numbers: BTreeMap::new() };
     for home in homes.values() {
         let mut server = Server::connect("restored", &home.address, &login).await?;
         brought.lives.extend(read_incarnations(&mut server).await?);
-        let databases = brought.catalog.databases.values();
-        let tables = databases.flat_map(|database| database.tables.values());
-        let tables: Vec<(Arc<Table>, String)> = tables
-            .filter_map(|table| Some((table.clone(), auto_increment_column(table)?)))
-            .collect();
-        for (table, column) in tables {
-            let sql = format!(
-                "SELECT MAX({}) FROM {}.{}",
-                quote_identifier(&column),
-                quote_identifier(&table.database),
-                quote_identifier(&table.name)
-            );
-            let rows = server.texts(&sql).await?;
-            let last = rows.first().and_then(|row| row.first()).map_or(0, |last| number(last));
-            let known = brought.numbers.entry(table.id).or_default();
-            *known = last.max(*known);
-        }
+        sequences::raise(&mut brought.numbers, &brought.catalog, &mut server).await?;
+        // This copy describes the original cluster, and names its servers.
+        server.run(table::DROP).await?;
     }
     Ok(brought)
-}
-
-/// Returns the name of the table's AUTO_INCREMENT column, if any.
-fn auto_increment_column(table: &Table) -> Option<String> {
-    table.columns.get(table.auto_increment?).map(|column| column.name.clone())
 }
 
 impl RestoredState {
@@ -141,8 +129,8 @@ impl RestoredState {
             )
         };
         meta.plant(Arc::new(self.catalog), self.lives).await.map_err(|error| failed(&error))?;
-        for (table, last) in self.numbers {
-            let moved = meta.reserve(table, 0, Some(last.saturating_add(1))).await;
+        for (table, next) in self.numbers {
+            let moved = meta.reserve(table, 0, Some(next)).await;
             moved.map_err(|error| failed(&error))?;
         }
         Ok(())

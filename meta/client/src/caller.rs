@@ -4,6 +4,7 @@
 use crate::{
     CallError, ClientConfig,
     frame::FrameError,
+    generation::Generation,
     rpc::{ClusterStatus, Request, Response},
     transport::{self, Channel, Frames, TransportError},
 };
@@ -32,6 +33,8 @@ pub(crate) struct Caller {
     next_endpoint: AtomicUsize,
     /// Idle connections with their endpoints, oldest first.
     idle: Mutex<VecDeque<(String, Frames)>>,
+    /// The generation of the catalog in use. Nodes of earlier ones are avoided.
+    generation: Mutex<Generation>,
     permits: Semaphore,
     shutdown: Shutdown,
 }
@@ -63,6 +66,7 @@ impl Caller {
             leader: Mutex::new(None),
             next_endpoint: AtomicUsize::new(0),
             idle: Mutex::default(),
+            generation: Mutex::default(),
             permits: Semaphore::new(CALLS_MAX),
             shutdown,
         }
@@ -187,7 +191,37 @@ impl Caller {
     /// Opens a new, unpooled connection, as a watch needs.
     pub(crate) async fn connect(&self, endpoint: &str) -> Result<Frames, TransportError> {
         let limit = Duration::from_millis(self.config.timing.connect_timeout_ms);
-        transport::connect(endpoint, self.tls.as_ref(), Channel::Client, limit).await
+        let mut frames =
+            transport::connect(endpoint, self.tls.as_ref(), Channel::Client, limit).await?;
+        let required = *self.generation.lock();
+        if required == Generation::default() {
+            return Ok(frames);
+        }
+        // Nodes that a recovery has replaced can return and elect a leader among themselves.
+        let status = async {
+            frames.send(&Request::ClusterStatus).await?;
+            frames.receive::<Response>().await
+        };
+        let reason = match tokio::time::timeout(limit, status).await {
+            Ok(Ok(Some(Response::Status(status))))
+                if Generation::of(status.epoch.0) >= required =>
+            {
+                return Ok(frames);
+            }
+            Ok(Ok(Some(Response::Status(_)))) => "its catalog predates the last recovery",
+            Ok(_) | Err(_) => "it did not report its status",
+        };
+        Err(TransportError::Connect {
+            endpoint: endpoint.to_owned(),
+            source: std::io::Error::other(reason),
+        })
+    }
+
+    /// From now on, uses no node of a generation before this one.
+    pub(crate) fn require_generation(&self, generation: Generation) {
+        if std::mem::replace(&mut *self.generation.lock(), generation) != generation {
+            self.idle.lock().clear();
+        }
     }
 
     /// Returns the cached leader, or else the next endpoint in round-robin order.

@@ -4,10 +4,11 @@ use crate::{
     CallError, ClientConfig, ClusterStatus, ConnectError, LeaseError, MarkError, ProposeError,
     ProxyLease, ProxyRegistration, ReserveError,
     caller::Caller,
+    generation::Generation,
     lease,
     lease_file::LeaseFile,
     rpc::{Request, RequestId, Response},
-    watcher::Watcher,
+    watcher::{CatalogGate, Watcher},
 };
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -23,7 +24,7 @@ use std::{
     hash::{BuildHasher, RandomState},
     ops::Range,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
@@ -47,6 +48,7 @@ pub(crate) struct ClientState {
     epoch: watch::Sender<Option<Epoch>>,
     /// Mirrors `epoch` without the `Option`, for subscribers.
     known_epoch: watch::Sender<Epoch>,
+    pub(crate) gate: OnceLock<Arc<dyn CatalogGate>>,
     watch_failure: Mutex<String>,
     client: u64,
     next_request: AtomicU64,
@@ -79,6 +81,7 @@ impl MetaClient {
             in_use: Mutex::default(),
             epoch: watch::Sender::new(None),
             known_epoch: watch::Sender::new(Epoch::default()),
+            gate: OnceLock::new(),
             watch_failure: Mutex::default(),
             client: RandomState::new().hash_one(std::process::id()),
             next_request: AtomicU64::new(1),
@@ -100,6 +103,11 @@ impl MetaClient {
                 Err(ConnectError::Call(CallError::Stopping { operation: "receive the catalog" }))
             }
         }
+    }
+
+    /// Passes every later catalog through `gate`. Only the first call has an effect.
+    pub fn set_gate(&self, gate: Arc<dyn CatalogGate>) {
+        self.shared.gate.get_or_init(|| gate);
     }
 
     /// Returns the newest catalog received. Takes a few nanoseconds and never blocks.
@@ -305,6 +313,7 @@ impl ClientState {
     /// Installs a new current catalog, and only then notifies subscribers of its epoch.
     pub(crate) fn publish(&self, catalog: Arc<Catalog>) {
         let epoch = catalog.epoch;
+        self.caller.require_generation(Generation::of(epoch.0));
         // Register the catalog before any reader can reference it.
         let mut in_use = self.in_use.lock();
         in_use.retain(|(_, catalog)| catalog.strong_count() > 0);

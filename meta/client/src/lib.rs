@@ -20,9 +20,11 @@ pub mod tls;
 pub mod transport;
 mod watcher;
 
+pub mod generation;
 pub mod job;
 pub mod mismatch;
 pub mod panic;
+pub mod pause;
 
 pub use client::MetaClient;
 pub use config::{ClientConfig, ClientTiming};
@@ -33,3 +35,4 @@ pub use rpc::{
     ProxyRegistration, Rejection, RejectionKind,
 };
 pub use tls::{TlsError, TlsFiles};
+pub use watcher::CatalogGate;

@@ -9,7 +9,20 @@ use crate::{
     transport::Frames,
 };
 use shardline_base::Shutdown;
-use std::{sync::Arc, time::Duration};
+use shardline_model::{catalog::Catalog, change::Change};
+use std::{pin::Pin, sync::Arc, time::Duration};
+
+/// Sees each catalog before anything else in the process does.
+pub trait CatalogGate: Send + Sync {
+    /// Returns whether the process may use `catalog`; if not, it keeps its last one. `change` led to
+    /// it, and is `None` for a snapshot. Later catalogs wait meanwhile, so this must be quick, and
+    /// must not propose a change.
+    fn admit<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        change: Option<&'a Change>,
+    ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
+}
 
 pub(crate) struct Watcher {
     shared: Arc<ClientState>,
@@ -75,8 +88,15 @@ impl Watcher {
                 Ok(Ok(None)) => return StreamEnd::Broken("connection closed".to_owned()),
                 Ok(Ok(Some(event))) => event,
             };
+            let change = match &event {
+                WatchEvent::Change { change, .. } => Some(change.clone()),
+                _ => None,
+            };
             match self.replica.step(event) {
-                Ok(ReplicaUpdate::Advanced(catalog)) => self.shared.publish(catalog),
+                Ok(ReplicaUpdate::Advanced(catalog)) => match self.shared.gate.get() {
+                    Some(gate) if !gate.admit(&catalog, change.as_deref()).await => {}
+                    Some(_) | None => self.shared.publish(catalog),
+                },
                 Ok(ReplicaUpdate::Unchanged) => {}
                 Ok(ReplicaUpdate::Moved(leader)) => return StreamEnd::Moved(leader),
                 Err(gap) => {

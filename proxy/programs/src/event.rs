@@ -68,6 +68,8 @@ pub struct Context<'a> {
     pub is_proxy: bool,
     /// The current Unix time.
     pub now_unix_s: u64,
+    /// When the last pause of all events ended. Executions that were due before are skipped.
+    pub resumed_unix_s: Option<u64>,
 }
 
 /// What remains to do for a statement.
@@ -286,14 +288,17 @@ impl<H: Host> Run<'_, H> {
             return Ok(Answer::Done);
         };
         let candidates = self.host.row(&schedule::next_sql(&event, now)).await?;
+        let is_missed = event.next_unix_s < self.context.resumed_unix_s;
         event.next_unix_s = schedule::next(&candidates, now);
-        event.last_executed = candidates.into_iter().next().flatten();
+        if !is_missed {
+            event.last_executed = candidates.into_iter().next().flatten();
+        }
         if event.next_unix_s.is_none() {
             event.status = EventStatus::Disabled;
         }
-        let stays = event.next_unix_s.is_some() || event.is_preserved;
+        let stays = event.next_unix_s.is_some() || event.is_preserved || is_missed;
         let change = if stays { event.put(Some(version)) } else { event.remove(version) };
-        Ok(if self.host.propose(change).await? {
+        Ok(if self.host.propose(change).await? && !is_missed {
             Answer::Run(Box::new(event))
         } else {
             Answer::Done

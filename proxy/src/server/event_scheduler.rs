@@ -4,6 +4,7 @@
 use crate::cluster::context::Shared;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use shardline_base::Shutdown;
+use shardline_meta_client::pause::Activity;
 use shardline_model::{id::Epoch, sql::quote_qualified};
 use shardline_programs::event::is_due;
 use std::{
@@ -22,6 +23,9 @@ const RUNNING_MAX: usize = 64;
 /// Runs until `stop`.
 pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     let Some(own) = shared.own_login().map(|login| login.address.to_string()) else { return };
+    if !Activity::Events.resumed(&shared.meta, &stop).await {
+        return;
+    }
     let (mut running, mut started) = (FuturesUnordered::new(), HashSet::<Epoch>::new());
     let (mut records, mut events) = (Arc::default(), Vec::new());
     let mut ticks = tokio::time::interval(PAUSE);

@@ -8,6 +8,7 @@ use crate::{
     setup::{IncarnationCredentials, SetupError},
 };
 use shardline_backend::TextResult;
+use shardline_meta_client::generation::{Generation, NEWEST_INCARNATION};
 use shardline_model::{id::Incarnation, sql::quote_string};
 use shardline_txn::sql::{self, SCHEMA_VERSION, SETUP};
 use std::time::{Duration, Instant};
@@ -53,6 +54,10 @@ impl SetupSteps<'_> {
         let version = create_tables(self.connection).await;
         let version =
             version.map_err(|error| self.refusal("create the _shardline tables", error))?;
+        let newest = first(self.ask(NEWEST_INCARNATION, "read the incarnations").await?);
+        if Generation::of(self.mine.incarnation.0).is_replaced_by(newest.as_deref()) {
+            return Err(StepError::Ended(SetupError::Fenced(self.mine.incarnation)));
+        }
         let (role, missing) = self.create_account().await?;
         self.register().await?;
         let obstacle = if version > SCHEMA_VERSION {

@@ -12,6 +12,7 @@ use crate::{
 };
 use shardline_base::BackoffConfig;
 use shardline_meta_client::job::{JobSet, Resumable, RunningJob, Takeover, Unfinished};
+use shardline_meta_client::pause::Activity;
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -46,6 +47,12 @@ impl Resumable for Importer {
 
     fn unfinished(&self, catalog: &Catalog, me: Incarnation) -> Vec<Unfinished<u32>> {
         let jobs = Job::all(catalog).into_iter().filter(|(job, _)| !job.state.has_ended());
+        let jobs = jobs.filter(|(job, version)| {
+            let control =
+                catalog.records.get(job::CONTROLS).and_then(|all| all.get(&job.id.to_string()));
+            let steered = control.map(|record| record.version).unwrap_or_default();
+            !Activity::Imports.holds(catalog, steered.max(*version))
+        });
         jobs.map(|(job, version)| {
             let (id, owner, mine) = (job.id, job.owner, Job { owner: Some(me), ..job });
             let claim =

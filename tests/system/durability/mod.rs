@@ -3,3 +3,6 @@
 mod cancelled_commits;
 mod lost_primary;
 mod overwrites;
+mod metadata;
+mod paused;
+mod settings;

@@ -9,7 +9,10 @@ use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_operations::{
     cluster::{ClusterView, MetaNodeView, ProxyView, ServerView},
-    control::upgrade::ClusterVersionView,
+    control::{
+        pause::{ResumeRequest, ResumeView},
+        upgrade::ClusterVersionView,
+    },
     monitoring::capacity::CapacityView,
     statistics::{
         advice::KeyAdvice,
@@ -38,6 +41,14 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("cluster finalize")
         .does("Raise the cluster version after every metadata node and proxy is upgraded"),
+        Endpoint::post::<ResumeRequest, ResumeView, _>(
+            "resumeCluster",
+            "/cluster:resume",
+            CHANGE,
+            resume,
+        )
+        .cli("cluster resume")
+        .does("Resume the activities that are paused since a recovery"),
         Endpoint::get::<Listing<ServerView>, _>("listServers", "/servers", READ, servers)
             .cli("cluster servers")
             .does("List the servers of all shards"),
@@ -94,6 +105,10 @@ async fn cluster(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn finalize(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     Reply::of(&call.operations().control.finalize_upgrade().await?)
+}
+
+async fn resume(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().control.resume(&call.body()?).await?)
 }
 
 async fn servers(call: Arc<Call>) -> Result<Reply, OperationError> {

@@ -173,6 +173,7 @@ impl Sandbox {
             program,
             arguments: [
                 "up".into(),
+                "--paused".into(),
                 "--dir".into(),
                 dir.into(),
                 "--config".into(),

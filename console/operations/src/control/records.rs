@@ -90,7 +90,12 @@ mod tests {
             shardline_meta_client::mismatch::SelfCheckMismatch,
             shardline_model::function::FunctionDependencies,
         ),
-        (shardline_meta_client::panic::ReportedPanic, shardline_model::binlog::BinlogSettings),
+        (
+            shardline_meta_client::panic::ReportedPanic,
+            shardline_model::binlog::BinlogSettings,
+            shardline_meta_client::pause::Pause,
+            shardline_meta_client::generation::ClusterIdentity,
+        ),
         (
             (shardline_model::import::ImportRoute, shardline_import::rehearsal::Report),
             (shardline_import::job::Job, shardline_import::job::Control),

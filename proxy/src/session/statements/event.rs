@@ -7,7 +7,7 @@ use crate::{
     execute::Position,
     session::Session,
 };
-use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_meta_client::{ProposeError, RejectionKind, pause::Activity};
 use shardline_model::{catalog::Catalog, change::Change, privileges::Privileges};
 use shardline_programs::event::{self, Answer, Context, Host};
 use shardline_results::{answer::Protocol, diagnostics::Level};
@@ -28,6 +28,7 @@ pub(super) async fn run(
         user: &user,
         is_proxy: session.user == PEER_USER,
         now_unix_s: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+        resumed_unix_s: Activity::Events.resumed_unix_s(&session.exec.catalog()),
     };
     let mut answer = Answer::Done;
     let mut run = async |session: &mut Session| {

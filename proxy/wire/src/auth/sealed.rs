@@ -1,5 +1,5 @@
-//! Encrypts a password that must be stored and later sent to a server. The key is derived from
-//! another password, which every proxy has and the metadata service does not.
+//! Encrypts what must be stored and read back: a password, or a copy of the catalog. The key is
+//! derived from a password, which every proxy has and the metadata service does not.
 
 use super::scramble::RandomError;
 use aws_lc_rs::{
@@ -20,7 +20,15 @@ fn key(secret: &str) -> Option<LessSafeKey> {
 /// # Errors
 /// The system's random number generator fails.
 pub fn seal(password: &str, secret: &str) -> Result<String, RandomError> {
-    let (mut nonce, mut data) = ([0; NONCE_LEN], password.as_bytes().to_vec());
+    seal_bytes(password.as_bytes(), secret)
+}
+
+/// Like [`seal`], for any bytes.
+///
+/// # Errors
+/// The system's random number generator fails.
+pub fn seal_bytes(plain: &[u8], secret: &str) -> Result<String, RandomError> {
+    let (mut nonce, mut data) = ([0; NONCE_LEN], plain.to_vec());
     rand::fill(&mut nonce).map_err(|_| RandomError)?;
     let key = key(secret).ok_or(RandomError)?;
     key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut data)
@@ -30,11 +38,15 @@ pub fn seal(password: &str, secret: &str) -> Result<String, RandomError> {
 
 /// Decrypts what [`seal`] returned; `None` if `secret` is another one.
 pub fn unseal(sealed: &str, secret: &str) -> Option<String> {
-    let mut bytes = HEXLOWER.decode(sealed.as_bytes()).ok()?;
+    String::from_utf8(unseal_bytes(HEXLOWER.decode(sealed.as_bytes()).ok()?, secret)?).ok()
+}
+
+/// Decrypts the bytes whose hexadecimal form [`seal_bytes`] returned; `None` if they are damaged or
+/// `secret` is another one.
+pub fn unseal_bytes(mut bytes: Vec<u8>, secret: &str) -> Option<Vec<u8>> {
     let (nonce, data) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
     let nonce = Nonce::assume_unique_for_key(*nonce);
-    let password = key(secret)?.open_in_place(nonce, Aad::empty(), data).ok()?;
-    String::from_utf8(password.to_vec()).ok()
+    Some(key(secret)?.open_in_place(nonce, Aad::empty(), data).ok()?.to_vec())
 }
 
 #[cfg(test)]

@@ -1,0 +1,236 @@
+//! Decides what a recovered metadata service starts with, from the surviving nodes and the shards.
+//! It only reads: `shardline_meta::recovery` writes the result.
+
+mod checks;
+pub(crate) mod sequences;
+mod servers;
+
+use crate::catalog_copy::{
+    holders,
+    table::{self, CopyTable},
+};
+use servers::ShardServers;
+use shardline_admin::{
+    exit::{ExitReason, Failure},
+    server::{number, place},
+};
+use shardline_config::{Seed, bootstrap};
+use shardline_meta::recovery::{Metadata, NodeDirectory, Survivor};
+use shardline_meta_client::{
+    generation::{ClusterIdentity, Generation},
+    pause::pause_all,
+};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress},
+    change::Change,
+    id::{Epoch, Incarnation},
+};
+use shardline_mysql::account::Account;
+use std::sync::Arc;
+
+/// The kinds of records that describe the lost processes, or that the copy does not keep current.
+const DISCARDED: [&str; 4] =
+    ["distant-replicas", "server_history", "staged-upgrade", "unsubscribed"];
+/// The incarnations that are not swept yet, and so still have their accounts.
+const INCARNATIONS: &str = "SELECT id FROM _shardline.incarnation WHERE NOT dead OR \
+     CAST(CONCAT('shardline-', id) AS BINARY) IN (SELECT CAST(user AS BINARY) FROM mysql.user)";
+
+/// Where to look, and what the operator has decided.
+pub(crate) struct RecoveryRequest {
+    /// The id of the node that is recovered.
+    pub(crate) node_id: u64,
+    pub(crate) account: Account,
+    /// Servers to ask, besides those that the catalogs name.
+    pub(crate) servers: Vec<ServerAddress>,
+    /// The current addresses of an `up` directory's servers.
+    pub(crate) local: Option<Seed>,
+    /// Servers that are primaries whatever the catalog says, as `HOST:PORT`.
+    pub(crate) primaries: Vec<String>,
+    /// The cluster to recover, if the servers have copies of several.
+    pub(crate) cluster_id: Option<String>,
+}
+
+/// What the operator must know before recovering.
+#[derive(Debug, Default)]
+pub(crate) struct RecoveryReport {
+    /// The catalogs that were found, and the one that is used.
+    pub(crate) sources: Vec<String>,
+    /// What may be lost.
+    pub(crate) losses: Vec<String>,
+    /// Signs that the recovery would damage data.
+    pub(crate) obstacles: Vec<String>,
+}
+
+/// Returns the metadata to restart with.
+pub(crate) async fn plan(
+    request: &RecoveryRequest,
+    nodes: &[NodeDirectory],
+) -> Result<(Metadata, RecoveryReport), Failure> {
+    let (mut report, mut servers) =
+        (RecoveryReport::default(), ShardServers::new(request.account.clone()));
+    servers.add(request.servers.iter()).await;
+    let mut survivors = Vec::new();
+    for node in nodes {
+        let found = match &node.survivor {
+            Ok(survivor) => {
+                servers.add_shards(&request.relocated(&survivor.latest.catalog)?).await;
+                survivors.push(survivor);
+                format!("epoch {}", survivor.latest.catalog.epoch.0)
+            }
+            Err(reason) => format!("unusable, because {reason}"),
+        };
+        report.sources.push(format!("{}: {found}", node.path().display()));
+    }
+    let copy = read_copy(request, &mut servers, &mut report).await?;
+    // A node that was bootstrapped after the loss knows nothing of this cluster.
+    let id = |catalog: &Catalog| ClusterIdentity::of(catalog).map(|identity| identity.id);
+    survivors.retain(|it| copy.as_ref().is_none_or(|copy| id(copy) == id(&it.latest.catalog)));
+    let catalog = choose(copy.as_ref(), &survivors, &mut report).ok_or_else(|| {
+        let searched = [report.sources.clone(), servers.describe()].concat().join("\n  ");
+        Failure::new(
+            ExitReason::Precondition,
+            format!("found no catalog to recover:\n  {searched}"),
+        )
+        .hint("name a server of the oldest shard with --server, or restore a backup")
+    })?;
+    let mut metadata = Metadata { catalog: request.relocated(catalog)?, ..Metadata::default() };
+    servers.add_shards(&metadata.catalog).await;
+    checks::set_primaries(&mut metadata.catalog, &request.primaries)?;
+    checks::run(&metadata.catalog, &request.primaries, &mut servers, &mut report).await?;
+    for survivor in &survivors {
+        metadata.incarnations.extend(&survivor.latest.incarnations);
+        for (table, next) in &survivor.latest.sequences {
+            let known = metadata.sequences.entry(*table).or_default();
+            *known = (*next).max(*known);
+        }
+    }
+    read_counters(&mut metadata, &mut servers).await?;
+    let stored = id(catalog).and_then(|id| servers.newest(&id));
+    begin_generation(&mut metadata, stored.unwrap_or_default(), request.node_id)?;
+    report.losses.extend([
+        "the latest alarms, inspection reports, and entries of the audit log and failover journal"
+            .to_owned(),
+        "AUTO_INCREMENT values that were issued but never reached a shard may be issued again"
+            .to_owned(),
+    ]);
+    Ok((metadata, report))
+}
+
+impl RecoveryRequest {
+    /// Returns a catalog with the addresses that its servers have now.
+    fn relocated(&self, catalog: &Catalog) -> Result<Catalog, Failure> {
+        let mut catalog = catalog.clone();
+        let changes =
+            self.local.as_ref().map(|seed| bootstrap::changes(&catalog, seed)).transpose()?;
+        for change in changes.into_iter().flatten() {
+            if let Change::UpdateShard { id, primary, replicas, .. } = change
+                && let Some(shard) = catalog.shards.get_mut(&id).map(Arc::make_mut)
+            {
+                (shard.primary, shard.replicas) = (primary, replicas);
+            }
+        }
+        Ok(catalog)
+    }
+}
+
+/// Reads the newest copy. Each copy may name further servers, which may have a newer one.
+async fn read_copy(
+    request: &RecoveryRequest,
+    servers: &mut ShardServers,
+    report: &mut RecoveryReport,
+) -> Result<Option<Catalog>, Failure> {
+    let Some(id) = servers.cluster_id(request.cluster_id.as_deref())? else { return Ok(None) };
+    let table = CopyTable::new(&id, &request.account.password);
+    let (mut newest, mut tried) = (None::<Catalog>, Vec::new());
+    loop {
+        let known = newest.as_ref().map(|catalog| catalog.epoch);
+        let untried = servers
+            .reachable()
+            .filter(|it| !tried.contains(&it.place) && it.copies.get(&id).copied() > known);
+        let Some(server) = untried.max_by_key(|it| it.copies.get(&id).copied()) else { break };
+        tried.push(server.place.clone());
+        let name = format!("the copy on {}", server.place);
+        match table.read(&mut server.connection).await {
+            Ok(catalog) => {
+                report.sources.push(format!("{name}: epoch {}", catalog.epoch.0));
+                servers.add_shards(&request.relocated(&catalog)?).await;
+                newest = newest.into_iter().chain([catalog]).max_by_key(|it| it.epoch);
+            }
+            Err(error) => {
+                report.sources.push(format!("{name}: unusable, because {}", error.message))
+            }
+        }
+    }
+    if let Some(stored) =
+        servers.newest(&id).filter(|it| Some(*it) > newest.as_ref().map(|it| it.epoch))
+    {
+        report.obstacles.push(format!("the newest copy, of epoch {}, cannot be read", stored.0));
+    }
+    if let Some(copy) = newest.as_ref().map(|it| request.relocated(it)).transpose()? {
+        for shard in holders(&copy).filter(|shard| servers.get(&shard.primary).is_err()) {
+            report
+                .losses
+                .push(format!("catalog changes that reached only {}", place(&shard.primary)));
+        }
+    }
+    Ok(newest)
+}
+
+/// Chooses the newest catalog. A proxy has used no entry that the copy lacks, so a survivor's
+/// uncommitted entries count only if there is no copy.
+fn choose<'a>(
+    copy: Option<&'a Catalog>,
+    survivors: &[&'a Survivor],
+    report: &mut RecoveryReport,
+) -> Option<&'a Catalog> {
+    let own =
+        survivors.iter().map(|it| if copy.is_some() { &it.committed } else { &it.latest.catalog });
+    let chosen = own.chain(copy).filter(|it| !it.shards.is_empty()).max_by_key(|it| it.epoch)?;
+    report.sources.push(format!(
+        "using epoch {}: {} shards, {} tables, {} open jobs",
+        chosen.epoch.0,
+        chosen.shards.len(),
+        chosen.tables().count(),
+        chosen.jobs.values().filter(|job| !job.state.phase.is_over()).count()
+    ));
+    if copy.is_none() {
+        report.obstacles.push(
+            "no shard has a usable copy of the catalog, so every change that this node missed is \
+             lost; if one of them moved data, those rows will be missing"
+                .to_owned(),
+        );
+    }
+    Some(chosen)
+}
+
+/// Adds the incarnations and AUTO_INCREMENT values that the servers have seen.
+async fn read_counters(metadata: &mut Metadata, servers: &mut ShardServers) -> Result<(), Failure> {
+    let Metadata { catalog, sequences, incarnations } = metadata;
+    for address in servers::addresses(catalog) {
+        let Ok(server) = servers.get(address) else { continue };
+        sequences::raise(sequences, catalog, &mut server.connection).await?;
+        if table::exists(&mut server.connection, "incarnation").await? {
+            let ids = server.connection.texts(INCARNATIONS).await?.concat();
+            incarnations.extend(ids.iter().map(|id| Incarnation(number(id))));
+        }
+    }
+    Ok(())
+}
+
+/// Moves the catalog into a new generation, with everything paused. `stored` is the newest epoch on
+/// the shards.
+fn begin_generation(metadata: &mut Metadata, stored: Epoch, node_id: u64) -> Result<(), Failure> {
+    let catalog = &mut metadata.catalog;
+    let known = catalog.epoch.max(stored);
+    let highest = metadata.incarnations.last().map_or(0, |last| last.0).max(known.0);
+    catalog.epoch = Epoch(Generation::of(highest).next(node_id).first());
+    catalog.barrier = None;
+    catalog.table_locks.clear();
+    Arc::make_mut(&mut catalog.records).retain(|kind, _| !DISCARDED.contains(&kind.as_str()));
+    let identity = ClusterIdentity::of(catalog)
+        .map(|it| ClusterIdentity { recovered_from: Some(known), ..it }.put(catalog));
+    for change in pause_all(catalog).into_iter().chain(identity) {
+        catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
+    }
+    Ok(())
+}
