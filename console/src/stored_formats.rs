@@ -41,6 +41,7 @@ fn no_stored_type_changes_without_a_new_version() {
         archive::RecoveryPoint,
     )>();
     layout::check("archive", archive::FORMAT, &archive);
+    layout::check("catalog-copy", 1, &format!("{}\n", crate::catalog_copy::table::CREATE));
     layout::check("host", host::FORMAT, &walker().layout::<host::HostWriteRequest>());
     let plans = Walker::json(&[]).layout::<(RebalancePlan, config_plan::SavedPlan)>();
     layout::check("plan-files", PLAN_FORMAT, &plans);
@@ -61,34 +62,49 @@ fn directory_with(names: &[&str]) -> tempfile::TempDir {
 
 #[test]
 fn the_released_up_directory_reads_whole() {
-    let directory = directory_with(&["up/shardline.json", "up/run.json"]);
-    let folder = ClusterDir::open(directory.path()).expect("readable").expect("an up directory");
-    let state = folder.state().expect("readable").expect("present");
-    fixture::assert_contains(&state, &recorded("up/shardline.json"));
-    assert_eq!(state.data_shard_names(), ["s1", "s2", "s3"]);
-    let run = folder.run_state().expect("readable").expect("present");
-    fixture::assert_contains(&run, &recorded("up/run.json"));
+    for release in fixture::RELEASES {
+        let directory = directory_with(&[
+            &format!("{release}/up/shardline.json"),
+            &format!("{release}/up/run.json"),
+        ]);
+        let folder =
+            ClusterDir::open(directory.path()).expect("readable").expect("an up directory");
+        let state = folder.state().expect("readable").expect("present");
+        fixture::assert_contains(&state, &recorded(&format!("{release}/up/shardline.json")));
+        assert_eq!(state.data_shard_names(), ["s1", "s2", "s3"]);
+        let run = folder.run_state().expect("readable").expect("present");
+        fixture::assert_contains(&run, &recorded(&format!("{release}/up/run.json")));
+    }
 }
 
 #[test]
 fn the_released_host_file_reads_whole() {
-    let plan = files::read_plan(&fixture::path("host.json")).expect("readable").expect("present");
-    fixture::assert_contains(&plan, &recorded("host.json"));
-    assert_eq!((plan.format, plan.members.len(), plan.servers[0].server_id), (1, 3, 7));
+    for release in fixture::RELEASES {
+        let plan = files::read_plan(&fixture::path(&format!("{release}/host.json")))
+            .expect("readable")
+            .expect("present");
+        fixture::assert_contains(&plan, &recorded(&format!("{release}/host.json")));
+        assert_eq!((plan.format, plan.members.len(), plan.servers[0].server_id), (1, 3, 7));
+    }
 }
 
 #[test]
 fn the_released_plan_files_read_whole() {
-    let plan = rebalance_plan::read(&fixture::path("rebalance-plan.json")).expect("readable");
-    fixture::assert_contains(&plan, &recorded("rebalance-plan.json"));
-    assert!(!plan.moves.is_empty() && plan.moves.iter().all(|planned| planned.to_name == "s3"));
-    let plan = config_plan::read_plan_file(&fixture::path("config-plan.json")).expect("readable");
-    fixture::assert_contains(&plan, &recorded("config-plan.json"));
+    for release in fixture::RELEASES {
+        let plan = rebalance_plan::read(&fixture::path(&format!("{release}/rebalance-plan.json")))
+            .expect("readable");
+        fixture::assert_contains(&plan, &recorded(&format!("{release}/rebalance-plan.json")));
+        assert!(!plan.moves.is_empty() && plan.moves.iter().all(|planned| planned.to_name == "s3"));
+        let plan =
+            config_plan::read_plan_file(&fixture::path(&format!("{release}/config-plan.json")))
+                .expect("readable");
+        fixture::assert_contains(&plan, &recorded(&format!("{release}/config-plan.json")));
+    }
 }
 
 #[test]
 fn the_released_cluster_file_reads_whole() {
-    let file = config::load(&fixture::path("../../record/cluster.yaml"), |_| None).expect("valid");
+    let file = config::load(&fixture::path("../record/cluster.yaml"), |_| None).expect("valid");
     let tables = &file.databases["bank"].value.tables;
     assert_eq!((file.name(), tables.len(), file.users.len()), ("bank", 6, 2));
     assert_eq!(tables["entry"].value.colocate.as_deref(), Some("account"));

@@ -1,9 +1,13 @@
-//! A `shardline up` directory that the real released build has used, opened by this build.
+//! A `shardline up` directory that a real released build has used, opened by this build.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use shardline_model::version::ClusterVersion;
-use shardline_tests::{UpCluster, process, released, sql};
+use shardline_tests::{
+    UpCluster,
+    import::{self, ImportCommand, Source},
+    process, released, sql,
+};
 use std::{path::Path, process::Stdio};
 
 /// Runs a command of one build on the cluster. Returns its success and its output.
@@ -22,15 +26,21 @@ async fn json(program: &Path, cluster: &UpCluster, words: &[&str]) -> Result<Val
     serde_json::from_str(&printed).context(printed)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_released_directory_opens_and_its_rebalance_rolls_back() -> Result<()> {
-    let (old, new) = (released::program()?, process::shardline()?);
+shardline_tests::test_each_release!(a_released_directory_opens_and_its_rebalance_rolls_back);
+
+async fn a_released_directory_opens_and_its_rebalance_rolls_back(
+    release: released::Release,
+) -> Result<()> {
+    let (old, new) = (release.program()?, process::shardline()?);
     let mut cluster =
         UpCluster::start_program(&old, &[], Some(released::CLUSTER_YAML), &[]).await?;
     let mut client = cluster.connect().await?;
     released::create_bank(&mut client).await?;
     let (finalized, printed) = attempt(&new, &cluster, &["cluster", "finalize", "--yes"]).await?;
-    ensure!(!finalized && printed.contains("runs Shardline 0.1.0"), "{printed}");
+    ensure!(
+        !finalized && printed.contains(&format!("runs Shardline {}", release.version)),
+        "{printed}"
+    );
     let backup = json(&old, &cluster, &["backup", "create"]).await?;
     json(&old, &cluster, &["shard", "add", "s3", "--local"]).await?;
     let before = cluster.catalog().await?;
@@ -42,7 +52,7 @@ async fn a_released_directory_opens_and_its_rebalance_rolls_back() -> Result<()>
         .await?;
     let checksums = released::checksums(&mut client).await?;
     let moved = cluster.catalog().await?;
-    ensure!(moved.version == ClusterVersion::FIRST && moved.groups != before.groups);
+    ensure!(moved.version.0 == release.cluster_version && moved.groups != before.groups);
     cluster.process().kill().await?;
 
     cluster.restart(&[]).await?;
@@ -68,15 +78,21 @@ async fn a_released_directory_opens_and_its_rebalance_rolls_back() -> Result<()>
     let refused =
         tokio::time::timeout(shardline_tests::timing::HANG, attempt(&old, &cluster, &["up"]));
     let (started, printed) = refused.await.context("the released build runs")??;
-    ensure!(!started && printed.contains("metadata log"), "{printed}");
+    let reason = if release == released::V0_1 { "metadata log" } else { "the Raft log" };
+    ensure!(!started && printed.contains(reason), "{printed}");
     cluster.restart(&[]).await?;
     ensure!(released::checksums(&mut cluster.connect().await?).await? == checksums);
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_released_cluster_keeps_its_in_doubt_transactions_and_its_read_level() -> Result<()> {
-    let mut cluster = UpCluster::start_program(&released::program()?, &[], None, &[]).await?;
+shardline_tests::test_each_release!(
+    a_released_cluster_keeps_its_in_doubt_transactions_and_its_read_level
+);
+
+async fn a_released_cluster_keeps_its_in_doubt_transactions_and_its_read_level(
+    release: released::Release,
+) -> Result<()> {
+    let mut cluster = UpCluster::start_program(&release.program()?, &[], None, &[]).await?;
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &["CREATE DATABASE bank"]).await?;
     sql::run(&mut cluster.connect_shard("s1").await?, &[released::BLOCK_DECISIONS]).await?;
@@ -85,13 +101,51 @@ async fn a_released_cluster_keeps_its_in_doubt_transactions_and_its_read_level()
 
     cluster.restart(&[]).await?;
     let mut client = cluster.connect().await?;
-    ensure!(sql::value(&mut client, "SELECT @@shardline_read_consistency").await? == "local");
+    let level = if release == released::V0_1 { "local" } else { "atomic" };
+    ensure!(sql::value(&mut client, "SELECT @@shardline_read_consistency").await? == level);
     let dir = cluster.dir().display().to_string();
     let mut inspect = tokio::process::Command::new(process::shardline()?);
     let report = inspect.args(["inspect", "run", "-o", "json", "--dir", &dir]).output().await?;
     let findings = String::from_utf8_lossy(&report.stdout);
-    ensure!(findings.contains("read_consistency = local"), "{report:?}");
+    ensure!(findings.contains("read_consistency = local") == (level == "local"), "{report:?}");
     released::check_in_doubt(&mut client).await?;
     sql::run(&mut cluster.connect_shard("s1").await?, &[released::ALLOW_DECISIONS]).await?;
     released::until_compensated(cluster.options()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_a_shadow_alter_and_the_binlog_continue_from_0_10_0() -> Result<()> {
+    let (old, new) = (released::V0_10.program()?, process::shardline()?);
+    let mut cluster = UpCluster::start_program(&old, &["--shards", "2"], None, &[]).await?;
+    json(&old, &cluster, &["cdc", "enable"]).await?;
+    json(&old, &cluster, &["policy", "set", "sql_audit", "logins=true"]).await?;
+    let (source, imports) = (Source::start("legacy").await?, ImportCommand::of(&cluster));
+    source
+        .run(&[
+            "CREATE DATABASE legacy",
+            "CREATE TABLE legacy.note (id INT PRIMARY KEY) SELECT 1 AS id",
+        ])
+        .await?;
+    imports.json(&format!("start {} --yes", source.arguments("legacy"))).await?;
+    let features = include_str!("../formats/record/features.sql").lines();
+    sql::run(&mut cluster.connect().await?, &Vec::from_iter(features)).await?;
+    let job = cluster.catalog().await?.last_ids.job.to_string();
+    json(&old, &cluster, &["job", "wait", &job]).await?;
+    cluster.process().kill().await?;
+
+    source.run(&["INSERT INTO legacy.note VALUES (2)"]).await?;
+    cluster.restart(&[]).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["UPDATE shop.item SET price = price + 1"]).await?;
+    json(&new, &cluster, &["rebalance", "cutover", &job]).await?;
+    json(&new, &cluster, &["table", "undrop", "shop.dropped"]).await?;
+    let total = "SELECT SUM(price) FROM shop.item JOIN shop.dropped USING (id)";
+    ensure!(sql::value(&mut client, total).await? == "650.00");
+    // The rollback carries the new row back through the cluster binlog.
+    imports.json("cutover 1 --yes").await?;
+    sql::run(&mut client, &["INSERT INTO legacy.note VALUES (3)"]).await?;
+    let expected = import::checksums(&mut client, "legacy").await?;
+    imports.json("rollback 1 --yes").await?;
+    ensure!(import::checksums(&mut source.server.connect().await?, "legacy").await? == expected);
+    json(&new, &cluster, &["sql-audit", "verify"]).await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! The released build, and the small bank that its fixtures and the upgrade tests contain.
+//! The released builds, and the small bank that their fixtures and the upgrade tests contain.
 
 use crate::sql;
 use anyhow::{Result, ensure};
@@ -10,14 +10,54 @@ pub const CLUSTER_YAML: &str = include_str!("../formats/record/cluster.yaml");
 const BANK: &str = include_str!("../formats/record/bank.sql");
 const CHECKSUMS: &str = include_str!("../formats/record/checksums.sql");
 
-/// Returns the path of the released `shardline`.
-///
-/// # Errors
-/// It has not been built.
-pub fn program() -> Result<PathBuf> {
-    let path = crate::checkout().join("target/released/shardline");
-    ensure!(path.is_file(), "no {}: run tests/formats/record/build-released.sh", path.display());
-    Ok(path)
+/// A released build.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Release {
+    /// Its commit, which names its fixtures and its build directory.
+    pub commit: &'static str,
+    /// Its package version.
+    pub version: &'static str,
+    /// The newest cluster version that it supports.
+    pub cluster_version: u32,
+}
+
+/// Release 0.1.0.
+pub const V0_1: Release = Release { commit: "e6da92f", version: "0.1.0", cluster_version: 1 };
+/// Release 0.10.0.
+pub const V0_10: Release = Release { commit: "91425739", version: "0.10.0", cluster_version: 10 };
+
+impl Release {
+    /// Returns the path of its `shardline`.
+    ///
+    /// # Errors
+    /// It has not been built.
+    pub fn program(self) -> Result<PathBuf> {
+        let path = crate::checkout().join(format!("target/released/{}/shardline", self.commit));
+        ensure!(
+            path.is_file(),
+            "no {}: run tests/formats/record/build-released.sh",
+            path.display()
+        );
+        Ok(path)
+    }
+}
+
+/// Makes a module of tests of each named `async fn(Release) -> Result<()>`, one for each release.
+#[macro_export]
+macro_rules! test_each_release {
+    ($($test:ident),+) => {$(
+        mod $test {
+            #[tokio::test(flavor = "multi_thread")]
+            async fn from_0_1_0() -> anyhow::Result<()> {
+                super::$test($crate::released::V0_1).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn from_0_10_0() -> anyhow::Result<()> {
+                super::$test($crate::released::V0_10).await
+            }
+        }
+    )+};
 }
 
 /// Creates and fills the bank's tables, in the existing database `bank`.

@@ -1,4 +1,6 @@
-//! A backup, an archive and the `_shardline` tables that the released build wrote, on real servers.
+//! A backup, an archive and the `_shardline` tables that the released builds wrote, on real servers.
+
+mod features;
 
 use crate::{mover::bench::endpoint, operations::ends_with};
 use anyhow::{Context, Result, ensure};
@@ -9,17 +11,22 @@ use shardline_rebalancer::{FlowSettings, MoveSpec, Mover, TableSpec};
 use shardline_tests::{Cluster, ClusterConfig, Server, UpCluster, folder::Folder, released, sql};
 use std::{fs, process::Command};
 
-fn text(name: &str) -> Result<String> {
-    Ok(String::from_utf8(fixture::bytes(name))?)
+fn text(release: released::Release, name: &str) -> Result<String> {
+    Ok(String::from_utf8(fixture::bytes(&format!("{}/{name}", release.commit)))?)
 }
 
 /// Copies the released backups, so that nothing is written into the checkout. Returns the
 /// directory's guard, its path, and the name of the logical backup.
-fn released_backups() -> Result<(Folder, String, String)> {
+fn released_backups(release: released::Release) -> Result<(Folder, String, String)> {
     let folder = Folder::new()?;
     let path = folder.path().join("backups");
     ensure!(
-        Command::new("cp").arg("-r").arg(fixture::path("backups")).arg(&path).status()?.success()
+        Command::new("cp")
+            .arg("-r")
+            .arg(fixture::path(release.commit).join("backups"))
+            .arg(&path)
+            .status()?
+            .success()
     );
     let names = fs::read_dir(&path)?.map(|entry| Ok(entry?.file_name().display().to_string()));
     let names: Vec<String> = names.collect::<Result<_>>()?;
@@ -27,10 +34,10 @@ fn released_backups() -> Result<(Folder, String, String)> {
     Ok((folder, path.display().to_string(), id))
 }
 
-async fn check_bank(cluster: &UpCluster) -> Result<()> {
+async fn check_bank(release: released::Release, cluster: &UpCluster) -> Result<()> {
     let mut client = cluster.connect().await?;
     let found = released::checksums(&mut client).await?;
-    ensure!(found == text("checksums.tsv")?, "{found}");
+    ensure!(found == text(release, "checksums.tsv")?, "{found}");
     let duplicate = "INSERT INTO bank.account VALUES (99, 'XX00000017', NULL, 0)";
     ensure!(sql::error_of(&mut client, duplicate).await? == 1062, "the global index is lost");
     sql::run(&mut client, &["INSERT INTO bank.entry (account_id) VALUES (1)"]).await?;
@@ -38,10 +45,14 @@ async fn check_bank(cluster: &UpCluster) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_released_backup_restores_with_equal_checksums_and_a_newer_one_is_refused() -> Result<()>
-{
-    let (_folder, path, id) = released_backups()?;
+shardline_tests::test_each_release!(
+    the_released_backup_restores_with_equal_checksums_and_a_newer_one_is_refused
+);
+
+async fn the_released_backup_restores_with_equal_checksums_and_a_newer_one_is_refused(
+    release: released::Release,
+) -> Result<()> {
+    let (_folder, path, id) = released_backups(release)?;
     let cluster = UpCluster::start(&["--shards", "2"], None).await?;
     let restore = ["restore", "start", &id, "--from", &path];
 
@@ -56,28 +67,37 @@ async fn the_released_backup_restores_with_equal_checksums_and_a_newer_one_is_re
     ends_with(&cluster, 0, &[&restore[..], &["--configuration"]].concat()).await?;
     let catalog = cluster.catalog().await?;
     ensure!(catalog.users.contains_key("report") && catalog.access.users.contains_key("auditor"));
-    check_bank(&cluster).await
+    check_bank(release, &cluster).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_released_archive_recovers_with_equal_checksums() -> Result<()> {
-    let (_folder, path, _) = released_backups()?;
-    let (archive, time) = (format!("{path}/archive"), text("archive-time.txt")?);
-    check_bank(&UpCluster::start(&["--archive", &archive, "--at", time.trim()], None).await?).await
+shardline_tests::test_each_release!(the_released_archive_recovers_with_equal_checksums);
+
+async fn the_released_archive_recovers_with_equal_checksums(
+    release: released::Release,
+) -> Result<()> {
+    let (_folder, path, _) = released_backups(release)?;
+    let (archive, time) = (format!("{path}/archive"), text(release, "archive-time.txt")?);
+    check_bank(
+        release,
+        &UpCluster::start(&["--archive", &archive, "--at", time.trim()], None).await?,
+    )
+    .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_released_shardline_tables_are_read_and_used() -> Result<()> {
+shardline_tests::test_each_release!(the_released_shardline_tables_are_read_and_used);
+
+async fn the_released_shardline_tables_are_read_and_used(release: released::Release) -> Result<()> {
     let mut servers = Vec::new();
     for (id, dump) in [(1, "_shardline-s1.sql"), (3, "_shardline-s3.sql")] {
         let server = Server::start_with(ClusterConfig::default().tuning, id).await?;
-        server.connect().await?.query_drop(text(dump)?).await?;
+        server.connect().await?.query_drop(text(release, dump)?).await?;
         servers.push(server);
     }
 
-    // The open rebalance moved these slots from s1 to s3, and cut over at epoch 109.
+    // The open rebalance moved these slots from s1 to s3, and cut over at this epoch.
+    let (id, epoch) = if release == released::V0_1 { ("m12", 109) } else { ("m10", 99) };
     let spec = MoveSpec {
-        id: "m12".into(),
+        id: id.into(),
         owner: "i2".into(),
         tables: vec![TableSpec {
             proxies_enforce_keys: false,
@@ -91,7 +111,7 @@ async fn the_released_shardline_tables_are_read_and_used() -> Result<()> {
         target: endpoint(&servers[1]),
     };
     let switches = Mover::new(spec, FlowSettings::default())?.read_cutover_records().await?;
-    ensure!((switches.forward, switches.reverse) == (Some(109), None), "{switches:?}");
+    ensure!((switches.forward, switches.reverse) == (Some(epoch), None), "{switches:?}");
 
     let config = ClusterConfig { meta: 1, proxies: 1, ..ClusterConfig::default() };
     let cluster = Cluster::start_over(servers, config).await?;

@@ -72,8 +72,9 @@ fn golden_files_of_later_cluster_versions_read_and_write_alike() {
 }
 
 fn check_frames<T: Message + Serialize>(name: &str) {
-    let mut stream = BytesMut::from(&fixture::bytes(&format!("metadata/{name}.frames.gz"))[..]);
-    for recorded in fixture::json_lines(&format!("metadata/{name}.jsonl.gz")) {
+    let mut stream =
+        BytesMut::from(&fixture::bytes(&format!("e6da92f/metadata/{name}.frames.gz"))[..]);
+    for recorded in fixture::json_lines(&format!("e6da92f/metadata/{name}.jsonl.gz")) {
         let body = frame::take(&mut stream).expect("a frame").expect("one for each line");
         let message: T = frame::decode(&body, ClusterVersion::FIRST).expect("decoded");
         fixture::assert_contains(&message, &recorded);
@@ -100,7 +101,7 @@ fn open_log(directory: &Path, name: &str) -> LogStore {
 
 /// Checks that a log has the vote, the positions and the entries of `metadata/log.redb.gz`.
 pub(crate) async fn assert_released_content(log: &mut LogStore) {
-    let recorded = fixture::json_lines("metadata/log.jsonl.gz");
+    let recorded = fixture::json_lines("e6da92f/metadata/log.jsonl.gz");
     let last = recorded.len() as u64;
     let entries = log.try_get_log_entries(1..=last).await.expect("read");
     fixture::assert_contains(&entries, &recorded.into());
@@ -113,7 +114,7 @@ pub(crate) async fn assert_released_content(log: &mut LogStore) {
 #[tokio::test]
 async fn the_released_log_reads_whole_before_and_after_its_migration() {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut log = open_log(directory.path(), "metadata/log.redb.gz");
+    let mut log = open_log(directory.path(), "e6da92f/metadata/log.redb.gz");
     assert_released_content(&mut log).await;
     log.migrate(ClusterVersion::CURRENT).expect("migrated");
     assert_released_content(&mut log).await;
@@ -123,7 +124,7 @@ async fn the_released_log_reads_whole_before_and_after_its_migration() {
 async fn the_released_snapshot_reads_and_writes_alike() {
     let directory = tempfile::tempdir().expect("a directory");
     let (path, released) =
-        (directory.path().join("snapshot"), fixture::bytes("metadata/snapshot.gz"));
+        (directory.path().join("snapshot"), fixture::bytes("e6da92f/metadata/snapshot.gz"));
     fs::write(&path, &released).expect("written");
     let body = snapshot_file::read(directory.path()).expect("read").expect("present").body;
     let mut machine = Machine::open(directory.path()).expect("opened");
@@ -132,7 +133,7 @@ async fn the_released_snapshot_reads_and_writes_alike() {
     let phases = state.catalog.jobs.values().map(|job| format!("{:?}", job.state.phase));
     assert_eq!(phases.collect::<BTreeSet<_>>().len(), 13);
     let locks = Vec::from_iter(std::mem::take(&mut Arc::make_mut(&mut state.catalog).table_locks));
-    let recorded = fixture::json_lines("metadata/snapshot.jsonl.gz").remove(0);
+    let recorded = fixture::json_lines("e6da92f/metadata/snapshot.jsonl.gz").remove(0);
     fixture::assert_contains(&(meta, state, locks), &recorded);
 
     // Until the upgrade is finalized, the released build can read the next snapshot too.
@@ -149,7 +150,7 @@ fn the_released_snapshot_loads_after_a_field_is_added() {
         tenants: Vec<String>,
     }
     let directory = tempfile::tempdir().expect("a directory");
-    fs::write(directory.path().join("snapshot"), fixture::bytes("metadata/snapshot.gz"))
+    fs::write(directory.path().join("snapshot"), fixture::bytes("e6da92f/metadata/snapshot.gz"))
         .expect("written");
     let file = snapshot_file::read(directory.path()).expect("read").expect("present");
     let next: NextState = codec::decode(file.version, &file.body).expect("decoded");
@@ -159,7 +160,7 @@ fn the_released_snapshot_loads_after_a_field_is_added() {
 #[tokio::test]
 async fn the_log_of_a_released_cluster_replays_to_its_catalog() {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut log = open_log(directory.path(), "up/log.redb.gz");
+    let mut log = open_log(directory.path(), "e6da92f/up/log.redb.gz");
     let mut machine = Machine::open(directory.path()).expect("opened");
     machine.apply(log.try_get_log_entries(..).await.expect("read")).await.expect("applied");
     let catalog = machine.with_state(|state| state.catalog.clone());

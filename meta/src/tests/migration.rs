@@ -21,7 +21,7 @@ use std::{io, sync::Arc};
 
 /// The index after the last entry of the fixture.
 fn next_index() -> u64 {
-    fixture::json_lines("metadata/log.jsonl.gz").len() as u64 + 1
+    fixture::json_lines("e6da92f/metadata/log.jsonl.gz").len() as u64 + 1
 }
 
 /// An in-memory file. Once `writes_left` is 0, it stays as kill -9 would leave it.
@@ -105,7 +105,7 @@ fn finalize(index: u64) -> Entry<MetaRaft> {
 
 #[tokio::test]
 async fn the_log_keeps_the_released_format_until_the_upgrade_is_finalized() {
-    let (file, index) = (File::new(fixture::bytes("metadata/log.redb.gz")), next_index());
+    let (file, index) = (File::new(fixture::bytes("e6da92f/metadata/log.redb.gz")), next_index());
     let mut log = file.log();
     let rename = entry(index, Change::SetCluster { name: "bank".to_owned() });
     log.blocking_append([rename]).await.expect("appended");
@@ -117,7 +117,7 @@ async fn the_log_keeps_the_released_format_until_the_upgrade_is_finalized() {
 
 #[tokio::test]
 async fn a_crash_at_any_write_of_the_migration_loses_nothing() {
-    let (released, index) = (fixture::bytes("metadata/log.redb.gz"), next_index());
+    let (released, index) = (fixture::bytes("e6da92f/metadata/log.redb.gz"), next_index());
     for writes in 0..1_000 {
         let file = File::new(released.clone());
         let mut log = file.log();
@@ -140,7 +140,7 @@ async fn a_crash_at_any_write_of_the_migration_loses_nothing() {
 
 #[test]
 fn a_newer_log_is_refused_with_both_versions() {
-    let file = File::new(fixture::bytes("metadata/log.redb.gz"));
+    let file = File::new(fixture::bytes("e6da92f/metadata/log.redb.gz"));
     file.log().migrate(ClusterVersion(99)).expect("marked");
     let Err(OpenError::Newer(newer)) = LogStore::over(file.database()) else { panic!("opened") };
     assert_eq!((newer.found, newer.supported), (99, ClusterVersion::CURRENT.0));

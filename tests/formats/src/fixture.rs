@@ -1,5 +1,5 @@
-//! Files that the released build `e6da92f` wrote. `record/record.sh` says how. Later
-//! versions have golden files, recorded when the version is introduced.
+//! Files that the released builds wrote, as `COMMIT/NAME`. `record/record.sh` says how. Each
+//! cluster version also has golden files, recorded when the version is introduced.
 
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde::Serialize;
@@ -10,9 +10,12 @@ use std::{
     path::PathBuf,
 };
 
+/// The commits of the releases.
+pub const RELEASES: [&str; 2] = ["e6da92f", "91425739"];
+
 /// Returns the path of a fixture.
 pub fn path(name: &str) -> PathBuf {
-    crate::package_dir().join("fixtures/e6da92f").join(name)
+    crate::package_dir().join("fixtures").join(name)
 }
 
 /// Reads a fixture, and decompresses it if its name ends with `.gz`.
@@ -32,7 +35,7 @@ pub fn bytes(name: &str) -> Vec<u8> {
 /// # Panics
 /// The file is missing.
 pub fn golden(name: &str, record: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
-    let name = format!("../golden/{name}.gz");
+    let name = format!("golden/{name}.gz");
     if !path(&name).exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&record()).expect("memory is writable");

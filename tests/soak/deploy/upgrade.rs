@@ -36,13 +36,17 @@ users:
   app: {password: \"${APP_PASSWORD}\"}
 ";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_released_build_is_upgraded_rolled_back_and_finalized() -> Result<()> {
-    if !inside("deploy::upgrade::the_released_build_is_upgraded_rolled_back_and_finalized")? {
+shardline_tests::test_each_release!(the_released_build_is_upgraded_rolled_back_and_finalized);
+
+async fn the_released_build_is_upgraded_rolled_back_and_finalized(
+    release: released::Release,
+) -> Result<()> {
+    let test = "deploy::upgrade::the_released_build_is_upgraded_rolled_back_and_finalized";
+    if !inside(&format!("{test}::from_{}", release.version.replace('.', "_")))? {
         return Ok(());
     }
     let hosts = Hosts::start(&HOSTS).await?;
-    let done = upgrade(&hosts).await;
+    let done = upgrade(&hosts, release).await;
     if done.is_err() {
         println!("{}", hosts.journals()?);
     }
@@ -55,11 +59,11 @@ fn json(hosts: &Hosts, command: &str) -> Result<Value> {
 }
 
 /// Deploys with the released build, as its operator did. Returns the backup's name and the job's id.
-async fn deploy_released(hosts: &Hosts) -> Result<(String, String)> {
+async fn deploy_released(hosts: &Hosts, release: released::Release) -> Result<(String, String)> {
     fs::write(hosts.folder().join("cluster.yaml"), FILE)?;
     let new = hosts.folder().join("new");
     fs::rename(hosts.program(), &new)?;
-    hosts.use_program(&released::program()?)?;
+    hosts.use_program(&release.program()?)?;
     hosts.operate(&["cluster", "deploy"])?;
     fs::rename(new, hosts.program())?;
 
@@ -71,8 +75,8 @@ async fn deploy_released(hosts: &Hosts) -> Result<(String, String)> {
     Ok((backup["id"].as_str().context("a name")?.to_owned(), job["id"].to_string()))
 }
 
-async fn upgrade(hosts: &Hosts) -> Result<()> {
-    let (backup, job) = deploy_released(hosts).await?;
+async fn upgrade(hosts: &Hosts, release: released::Release) -> Result<()> {
+    let (backup, job) = deploy_released(hosts, release).await?;
     let (addresses, old) = (hosts.addresses(), version(hosts, "db1")?);
     let checksums =
         async || released::checksums(&mut sql::connect(options(&addresses[1])).await?).await;
@@ -108,13 +112,17 @@ async fn upgrade(hosts: &Hosts) -> Result<()> {
         )
         .await?;
     }
-    ensure!(json(hosts, "status")?["clusterVersion"]["active"] == 1, "it finalized by itself");
+    ensure!(
+        json(hosts, "status")?["clusterVersion"]["active"] == release.cluster_version,
+        "it finalized by itself"
+    );
 
-    an_old_node_blocks_finalization(hosts, &old).await?;
+    let too_old = &format!("only version {}", release.cluster_version);
+    an_old_node_blocks_finalization(hosts, &old, too_old).await?;
     ensure!(json(hosts, "cluster finalize --yes")?["active"] == ClusterVersion::CURRENT.0);
     let refused = hosts.operator(&["cluster", "rollback", "--yes"])?;
     let said = String::from_utf8_lossy(&refused.stderr);
-    ensure!(refused.status.code() == Some(5) && said.contains("only version 1"), "{said}");
+    ensure!(refused.status.code() == Some(5) && said.contains(too_old), "{said}");
     all_run_old(false)?;
 
     json(hosts, &format!("rebalance rollback {job} --yes"))?;
@@ -140,7 +148,7 @@ async fn upgrade(hosts: &Hosts) -> Result<()> {
 }
 
 /// Runs the metadata node of db3 with the released build for a while.
-async fn an_old_node_blocks_finalization(hosts: &Hosts, old: &str) -> Result<()> {
+async fn an_old_node_blocks_finalization(hosts: &Hosts, old: &str, too_old: &str) -> Result<()> {
     let restart_with = |build: &str| {
         let link = format!("ln -sfn {build} /opt/shardline/current");
         hosts.said("db3", &format!("{link} && systemctl restart shardline-meta"))?;
@@ -151,6 +159,6 @@ async fn an_old_node_blocks_finalization(hosts: &Hosts, old: &str) -> Result<()>
     let refused = hosts.on("db1", "shardline cluster finalize --yes")?;
     let said = String::from_utf8_lossy(&refused.stderr);
     ensure!(refused.status.code() == Some(5), "{said}");
-    ensure!(said.contains("10.77.0.3:4390") && said.contains("only version 1"), "{said}");
+    ensure!(said.contains("10.77.0.3:4390") && said.contains(too_old), "{said}");
     restart_with(&new).map(drop)
 }
