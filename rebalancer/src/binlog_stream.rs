@@ -135,7 +135,7 @@ impl Stream {
             match body {
                 EventBody::Rotate(rotate) => stream.file = rotate.file.to_string(),
                 EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => {
-                    let offset = header.end.saturating_sub(header.length).into();
+                    let offset = stream.events.offset().saturating_sub(header.length.into());
                     return Ok(Position { file: stream.file, offset });
                 }
                 _ => {}
@@ -177,11 +177,11 @@ impl Stream {
             let progress =
                 progress.map_err(|error| MoveError::log(self.side, &self.position, &error))?;
             if end > 0 && !artificial && heartbeat.is_none() {
-                self.position = Position { file: self.file.clone(), offset: u64::from(end) };
+                self.position = Position { file: self.file.clone(), offset: self.events.offset() };
             }
             match progress {
                 CollectProgress::Transaction(transaction) => {
-                    let offset = u64::from(transaction.end);
+                    let offset = self.events.offset();
                     let position = Position { file: self.file.clone(), offset };
                     return Ok(StreamItem::Transaction(transaction, position));
                 }

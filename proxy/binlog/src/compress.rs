@@ -1,5 +1,5 @@
-//! Decompression to a known size: zlib for MariaDB's events and columns, zstd for MySQL's
-//! transaction payloads. Memory grows with the actual output, not with the declared size.
+//! Decompresses MariaDB's events and columns to a known size. Memory grows with the actual output,
+//! not with the declared size.
 
 use crate::{decoder::EVENT_MAX, error::DecodeError, reader::Reader};
 use bytes::Bytes;
@@ -19,12 +19,6 @@ pub(crate) fn inflate(
     } else {
         read_exact_length(flate2::read::DeflateDecoder::new(compressed), length)
     }
-}
-
-/// Decompresses zstd frames to exactly `length` bytes.
-pub(crate) fn unzstd(compressed: &[u8], length: usize) -> Result<Bytes, DecodeError> {
-    let invalid = |_| DecodeError::Invalid { field: "compressed payload" };
-    read_exact_length(zstd::stream::read::Decoder::new(compressed).map_err(invalid)?, length)
 }
 
 fn read_exact_length(source: impl Read, length: usize) -> Result<Bytes, DecodeError> {
@@ -77,10 +71,6 @@ mod tests {
             assert!(inflate(&packed, length, true).is_err(), "{length}");
         }
         assert!(inflate(&packed, 5_000, false).is_err());
-        let packed = zstd::encode_all(&bytes[..], 3).expect("memory");
-        assert_eq!(unzstd(&packed, 5_000).as_deref(), Ok(&bytes[..]));
-        assert!(unzstd(&packed, 4_999).is_err());
-        assert!(unzstd(&packed[..packed.len() - 1], 5_000).is_err());
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! The binlog event decoder. Verifies checksums, tracks the table maps that rows events refer to,
 //! decompresses events, and rejects unsupported ones.
 
+mod payload;
+
 use crate::{
-    compress,
     control::{self, Checksum, Family, FormatDescription, Heartbeat, Query, Rotate},
     encode::CHECKSUM_LENGTH,
     error::DecodeError,
@@ -16,6 +17,7 @@ use crate::{
     table_map::TableMap,
 };
 use bytes::Bytes;
+use payload::PayloadEvents;
 use std::{collections::HashMap, sync::Arc};
 
 /// Maximum event size in bytes, also after decompression. Equals the servers' packet size limit.
@@ -96,17 +98,35 @@ impl Decoder {
         if EventKind::from_byte(header.kind) == Some(EventKind::FormatDescription) {
             return self.format(header, &event);
         }
-        let end = match self.checksum {
-            Checksum::None => event.len(),
-            Checksum::Crc32 => verify_checksum(&event, header)?,
-        };
-        let data = if end < HEADER_LENGTH {
-            return Err(DecodeError::Truncated { field: "checksum" });
-        } else {
-            event.slice(HEADER_LENGTH..end)
-        };
+        let data = self.verified_data(header, &event)?;
         let body = self.body(header, data.clone(), false)?;
         Ok(Event { header, body, data })
+    }
+
+    /// Like [`Decoder::decode`], but yields the events of a transaction payload one at a time, so
+    /// their total size has no limit.
+    pub fn decode_each(
+        &mut self,
+        event: Bytes,
+    ) -> impl Iterator<Item = Result<Event, DecodeError>> + Send {
+        let is_payload =
+            |it: &EventHeader| EventKind::from_byte(it.kind) == Some(EventKind::TransactionPayload);
+        let payload = EventHeader::decode(&event).ok().filter(is_payload);
+        let open = |header| PayloadEvents::open(self.verified_data(header, &event)?);
+        let (only, inner) = match payload.map(open) {
+            Some(Ok(inner)) => (None, Some(inner)),
+            Some(Err(error)) => (Some(Err(error)), None),
+            None => (Some(self.decode(event)), None),
+        };
+        only.into_iter().chain(inner.into_iter().flatten().map(|it| self.inner_event(&it?)))
+    }
+
+    fn verified_data(&self, header: EventHeader, event: &Bytes) -> Result<Bytes, DecodeError> {
+        let end = match self.checksum {
+            Checksum::None => event.len(),
+            Checksum::Crc32 => verify_checksum(event, header)?,
+        };
+        Ok(event.slice(HEADER_LENGTH..end))
     }
 
     /// Decodes a format description event and adopts its settings. This event has a checksum field
@@ -206,60 +226,19 @@ impl Decoder {
         Ok(body)
     }
 
-    /// Decodes a transaction payload: type-length-value fields ending with type 0, then the
-    /// compressed events, which have no checksums of their own.
     fn payload(&mut self, body: Bytes) -> Result<Vec<Event>, DecodeError> {
-        let field = "transaction payload";
-        let mut reader = Reader::new(body);
-        let (mut method, mut size, mut original) = (None, None, None);
-        loop {
-            let kind = reader.lenenc(field)?;
-            if kind == 0 {
-                break;
-            }
-            let mut value = Reader::new(reader.lenenc_bytes(field)?);
-            match kind {
-                1 => size = Some(value.lenenc(field)?),
-                2 => method = Some(value.lenenc(field)?),
-                3 => original = Some(value.lenenc(field)?),
-                _ => {}
-            }
+        let events = PayloadEvents::open(body)?;
+        if events.remaining > EVENT_MAX as u64 {
+            return Err(DecodeError::TooLarge { field: "transaction payload", limit: EVENT_MAX });
         }
-        let packed = match size {
-            Some(size) => reader.bytes_of(size, field)?,
-            None => reader.rest(),
-        };
-        let events = match method {
-            Some(0) => {
-                let original = original.ok_or(DecodeError::Truncated { field })?;
-                let original = usize::try_from(original)
-                    .ok()
-                    .filter(|length| *length <= EVENT_MAX)
-                    .ok_or(DecodeError::TooLarge { field, limit: EVENT_MAX })?;
-                compress::unzstd(&packed, original)?
-            }
-            Some(255) => packed,
-            _ => return Err(DecodeError::Invalid { field: "payload compression type" }),
-        };
-        self.inner_events(events)
+        events.map(|event| self.inner_event(&event?)).collect()
     }
 
-    fn inner_events(&mut self, mut bytes: Bytes) -> Result<Vec<Event>, DecodeError> {
-        let mut events = Vec::new();
-        while !bytes.is_empty() {
-            let field = "event inside a payload";
-            let length = bytes.get(9..13).and_then(|length| length.try_into().ok());
-            let length = length.map(u32::from_le_bytes).ok_or(DecodeError::Truncated { field })?;
-            let length = usize::try_from(length)
-                .ok()
-                .filter(|length| (HEADER_LENGTH..=bytes.len()).contains(length))
-                .ok_or(DecodeError::Truncated { field })?;
-            let event = bytes.split_to(length);
-            let header = EventHeader::decode(&event)?;
-            let data = event.slice(HEADER_LENGTH..);
-            events.push(Event { header, body: self.body(header, data.clone(), true)?, data });
-        }
-        Ok(events)
+    /// Decodes an event of a payload, which has no checksum of its own.
+    fn inner_event(&mut self, event: &Bytes) -> Result<Event, DecodeError> {
+        let header = EventHeader::decode(event)?;
+        let data = event.slice(HEADER_LENGTH..);
+        Ok(Event { header, body: self.body(header, data.clone(), true)?, data })
     }
 }
 

@@ -1,18 +1,17 @@
 //! Finds the transaction that inserts a marker row, without decoding other transactions' rows.
 //!
-//! The marker may be a transaction's last row, so its events are buffered undecoded, up to a limit,
-//! until it ends. Unsupported events (statement format, XA, other engines) are skipped in other
-//! transactions, and are an error only in the target transaction.
+//! The marker may be a transaction's last row, so every transaction's rows go undecoded into a
+//! [`ChangeLog`] until it ends. Unsupported events (statement format, XA, other engines) are
+//! skipped in other transactions, and are an error only in the target transaction.
 
 use crate::{
+    change_log::{ChangeLog, LogEntry},
     control::Query,
     decoder::{Event, EventBody},
     error::DecodeError,
     rows::{ChangeKind, Row, Rows},
     table_map::TableMap,
-    transaction::{
-        CollectError, CollectProgress, Transaction, TransactionCollector, TransactionLimits,
-    },
+    transaction::CollectError,
 };
 
 /// The marker row that identifies the target transaction.
@@ -31,27 +30,21 @@ pub struct TransactionFinder<'a> {
     mark: MarkerRow<'a>,
     /// Selects the tables whose changes are collected.
     wanted: &'a (dyn Fn(&TableMap) -> bool + Sync),
-    limits: TransactionLimits,
     open: Option<ScannedTransaction>,
 }
 
 /// The transaction being scanned.
 #[derive(Default)]
 struct ScannedTransaction {
-    events: Vec<Event>,
-    bytes: usize,
+    log: ChangeLog,
     found: bool,
     spoiled: Option<CollectError>,
 }
 
 impl<'a> TransactionFinder<'a> {
     /// Creates a finder positioned between transactions.
-    pub fn new(
-        mark: MarkerRow<'a>,
-        wanted: &'a (dyn Fn(&TableMap) -> bool + Sync),
-        limits: TransactionLimits,
-    ) -> Self {
-        Self { mark, wanted, limits, open: None }
+    pub fn new(mark: MarkerRow<'a>, wanted: &'a (dyn Fn(&TableMap) -> bool + Sync)) -> Self {
+        Self { mark, wanted, open: None }
     }
 
     /// Processes the decoder's next result. Returns the target transaction at its last event.
@@ -61,17 +54,18 @@ impl<'a> TransactionFinder<'a> {
     pub fn push(
         &mut self,
         event: Result<Event, DecodeError>,
-    ) -> Result<Option<Transaction>, CollectError> {
+    ) -> Result<Option<ChangeLog>, CollectError> {
         let event = match event {
             Ok(event) => event,
-            Err(error) => return self.handle_decode_error(error),
+            Err(error) if error.is_corruption() => return Err(error.into()),
+            Err(error) => {
+                self.keep(Err(error.into()));
+                return Ok(None);
+            }
         };
         match event.body {
             EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => {
-                self.open = Some(ScannedTransaction {
-                    events: vec![event],
-                    ..ScannedTransaction::default()
-                });
+                self.open = Some(ScannedTransaction::default());
                 Ok(None)
             }
             EventBody::Payload(inner) => {
@@ -83,25 +77,27 @@ impl<'a> TransactionFinder<'a> {
                 Ok(None)
             }
             EventBody::Query(ref query) if query.is("BEGIN") && self.open.is_none() => {
-                self.open = Some(ScannedTransaction {
-                    events: vec![event],
-                    ..ScannedTransaction::default()
-                });
+                self.open = Some(ScannedTransaction::default());
                 Ok(None)
             }
-            EventBody::Query(ref query) if ends_transaction(query) => self.end(event),
-            EventBody::Xid(_) => self.end(event),
-            EventBody::Query(_) => {
-                self.keep(event);
+            EventBody::Query(query) if query.is("COMMIT") => self.end(),
+            EventBody::Query(query) if query.is("ROLLBACK") => {
+                self.keep(Err(CollectError::RolledBack { statement: "ROLLBACK" }));
+                self.end()
+            }
+            EventBody::Xid(_) => self.end(),
+            EventBody::Query(query) if query.is("BEGIN") => Ok(None),
+            EventBody::Query(query) => {
+                self.keep(entry_of(&query));
                 Ok(None)
             }
-            EventBody::Rows(ref rows) => {
-                let (is_mark, wanted) = (self.is_mark(rows)?, (self.wanted)(rows.table()));
+            EventBody::Rows(rows) => {
+                let (is_mark, wanted) = (self.is_mark(&rows)?, (self.wanted)(rows.table()));
                 if let Some(open) = &mut self.open {
                     open.found |= is_mark;
                 }
                 if wanted {
-                    self.keep(event);
+                    self.keep(Ok(LogEntry::Rows(rows)));
                 }
                 Ok(None)
             }
@@ -137,52 +133,33 @@ impl<'a> TransactionFinder<'a> {
         Ok(false)
     }
 
-    fn keep(&mut self, event: Event) {
-        let Some(open) = &mut self.open else { return };
-        open.bytes = open.bytes.saturating_add(event.header.length as usize);
-        if open.bytes > self.limits.bytes_max {
-            open.fail(CollectError::TooManyBytes { limit: self.limits.bytes_max });
-        }
-        if open.spoiled.is_none() {
-            open.events.push(event);
+    /// Takes a chunk of the current transaction and its index, once it has `bytes` bytes. Index 0
+    /// makes all earlier chunks obsolete.
+    pub fn take_chunk(&mut self, bytes: usize) -> Option<(usize, Vec<u8>)> {
+        self.open.as_mut()?.log.take_chunk(bytes)
+    }
+
+    fn keep(&mut self, entry: Result<LogEntry, CollectError>) {
+        let Some(open) = self.open.as_mut().filter(|open| open.spoiled.is_none()) else { return };
+        match entry {
+            Ok(entry) => open.log.push(entry),
+            Err(error) => open.spoiled = Some(error),
         }
     }
 
-    fn handle_decode_error(
-        &mut self,
-        error: DecodeError,
-    ) -> Result<Option<Transaction>, CollectError> {
-        if error.is_corruption() {
-            return Err(error.into());
-        }
-        if let Some(open) = &mut self.open {
-            open.fail(error.into());
-        }
-        Ok(None)
-    }
-
-    fn end(&mut self, event: Event) -> Result<Option<Transaction>, CollectError> {
+    fn end(&mut self) -> Result<Option<ChangeLog>, CollectError> {
         let Some(open) = self.open.take().filter(|open| open.found) else { return Ok(None) };
-        if let Some(error) = open.spoiled {
-            return Err(error);
-        }
-        let mut collector = TransactionCollector::new(self.limits);
-        for event in open.events.into_iter().chain([event]) {
-            if let CollectProgress::Transaction(found) = collector.push(event, self.wanted)? {
-                return Ok(Some(found));
-            }
-        }
-        Err(CollectError::OutOfOrder { event: "end of transaction" })
+        open.spoiled.map_or(Ok(Some(open.log)), Err)
     }
 }
 
-impl ScannedTransaction {
-    fn fail(&mut self, error: CollectError) {
-        self.events = Vec::new();
-        self.spoiled.get_or_insert(error);
-    }
-}
-
-fn ends_transaction(query: &Query) -> bool {
-    query.is("COMMIT") || query.is("ROLLBACK")
+fn entry_of(query: &Query) -> Result<LogEntry, CollectError> {
+    let sql = String::from_utf8_lossy(query.sql.trim_ascii());
+    let name_after = |prefix: &str| {
+        let name = sql.get(prefix.len()..).filter(|_| query.starts_with(prefix))?;
+        Some(name.trim().trim_matches(['`', '"']).to_lowercase().into())
+    };
+    let entry = name_after("SAVEPOINT").map(LogEntry::Savepoint);
+    let entry = entry.or_else(|| name_after("ROLLBACK TO").map(LogEntry::RollbackTo));
+    entry.ok_or_else(|| CollectError::Statement { sql: sql.chars().take(200).collect() })
 }

@@ -29,6 +29,7 @@ pub mod encode;
 pub mod request;
 pub mod transaction;
 
+pub mod change_log;
 pub mod find;
 
 pub mod literal;
@@ -36,6 +37,7 @@ pub mod undo;
 
 pub mod fuzz;
 pub mod position;
+pub mod stream_offset;
 
 pub use control::Family;
 pub use decoder::{Decoder, Event, EventBody};

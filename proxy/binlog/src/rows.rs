@@ -3,6 +3,7 @@
 mod encode;
 
 use crate::{
+    change_log::{put_sized, take_sized},
     compress,
     error::DecodeError,
     header::RowsKind,
@@ -138,6 +139,31 @@ impl Rows {
     /// Whether the session had `foreign_key_checks` on, so that unlogged cascades took place.
     pub fn checks_foreign_keys(&self) -> bool {
         self.flags & NO_FOREIGN_KEY_CHECKS == 0
+    }
+
+    /// Size of the rows that are not decoded yet, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.data.remaining()
+    }
+
+    /// Appends everything but the table, for [`Rows::load`].
+    pub(crate) fn store(mut self, out: &mut Vec<u8>) {
+        out.push(self.change as u8);
+        out.extend(self.flags.to_le_bytes());
+        for part in [&self.first[..], &self.second, &self.data.rest()] {
+            put_sized(out, part);
+        }
+    }
+
+    /// Reads what [`Rows::store`] wrote.
+    pub(crate) fn load(table: Arc<TableMap>, from: &mut Reader) -> Result<Self, DecodeError> {
+        let field = "stored rows";
+        let (code, flags) = (from.u8(field)?, from.u16(field)?);
+        let mut kinds = [ChangeKind::Insert, ChangeKind::Update, ChangeKind::Delete].into_iter();
+        let change =
+            kinds.find(|kind| *kind as u8 == code).ok_or(DecodeError::Invalid { field })?;
+        let (first, second) = (take_sized(from)?.to_vec(), take_sized(from)?.to_vec());
+        Ok(Self { table, change, flags, first, second, data: Reader::new(take_sized(from)?) })
     }
 
     fn image(&mut self, second: bool) -> Result<Row, DecodeError> {

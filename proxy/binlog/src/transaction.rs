@@ -44,7 +44,7 @@ pub struct Transaction {
     pub statements: Vec<Query>,
     /// The XID; `None` for DDL and for transactions that end with a COMMIT query event.
     pub xid: Option<u64>,
-    /// The end position of the last event, in the file named by the last [`CollectProgress::File`].
+    /// The end position of the last event in its file, modulo 4 GiB.
     pub end: u32,
 }
 
@@ -83,6 +83,12 @@ pub enum CollectError {
         /// `ROLLBACK` or `ROLLBACK TO`.
         statement: &'static str,
     },
+    /// A change has no row images.
+    #[error("part of the transaction was logged in statement format: {sql}")]
+    Statement {
+        /// The start of the statement.
+        sql: String,
+    },
     /// The stream starts in the middle of a transaction, or events are missing.
     #[error("unexpected {event}: binlog events are missing or out of order")]
     OutOfOrder {
@@ -96,7 +102,7 @@ pub enum CollectError {
 pub struct TransactionLimits {
     /// Maximum number of row changes.
     pub rows_max: usize,
-    /// Maximum total size of the events, in bytes.
+    /// Maximum total size of the events that are kept, in bytes.
     pub bytes_max: usize,
 }
 
@@ -149,7 +155,12 @@ impl TransactionCollector {
             }
             return Ok(last);
         }
-        if let Some(open) = &mut self.open {
+        let is_kept = match &event.body {
+            EventBody::Rows(rows) => wanted(rows.table()),
+            EventBody::TableMap(table) => wanted(table),
+            body => matches!(body, EventBody::Query(_)),
+        };
+        if let Some(open) = self.open.as_mut().filter(|_| is_kept) {
             open.bytes = open.bytes.saturating_add(bytes);
             if open.bytes > self.limits.bytes_max {
                 return Err(CollectError::TooManyBytes { limit: self.limits.bytes_max });

@@ -14,6 +14,7 @@
 pub mod definition;
 mod expression;
 pub mod image;
+mod long_values;
 pub mod plan;
 pub mod sql_type;
 
@@ -21,6 +22,7 @@ use crate::{rows::ChangeKind, transaction::RowChange};
 use thiserror::Error;
 
 pub use definition::{ColumnDefinition, Generated, TableDefinition};
+pub use long_values::UserVariable;
 pub use sql_type::SqlType;
 
 /// Session settings for undo statements. Strict mode is off because stored values may be invalid
@@ -41,6 +43,8 @@ pub struct UndoStatement {
     pub change: usize,
     /// The type of the original change.
     pub kind: ChangeKind,
+    /// The user variables to set first.
+    pub variables: Vec<UserVariable>,
     /// The compensating statement. It must affect exactly one row.
     pub sql: String,
     /// A query that counts rows equal to the before image, and must return 1 after `sql`. `None`
@@ -156,7 +160,7 @@ pub fn plan<'a>(
     let mut tables = plan::MappedTableCache::new(definition);
     let mut statements = Vec::with_capacity(changes.len());
     for (place, change) in changes.iter().enumerate().rev() {
-        let table = tables.of(&change.table)?;
+        let table = tables.of(change)?;
         let Some(statement) = table.undo(place, change)? else { continue };
         let longest = statement.verify.as_ref().map_or(0, String::len).max(statement.sql.len());
         if longest > statement_max {
@@ -203,7 +207,7 @@ pub fn report_row<'a>(
     change: &RowChange,
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
 ) -> Result<RowReport, UndoError> {
-    plan::MappedTableCache::new(definition).of(&change.table)?.subject(change)
+    plan::MappedTableCache::new(definition).of(change)?.subject(change)
 }
 
 /// Builds statements that restore every row's before image unconditionally. They overwrite later
@@ -216,16 +220,17 @@ pub fn overwrite<'a>(
     changes: &[RowChange],
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
     statement_max: usize,
-) -> Result<Vec<String>, UndoError> {
+) -> Result<Vec<UndoStatement>, UndoError> {
     let mut tables = plan::MappedTableCache::new(definition);
     let mut statements = Vec::with_capacity(2 * changes.len());
-    for change in changes.iter().rev() {
-        for sql in tables.of(&change.table)?.overwrite(change)? {
+    for (place, change) in changes.iter().enumerate().rev() {
+        let table = tables.of(change)?;
+        for sql in table.overwrite(change)? {
             if sql.len() > statement_max {
                 let table = change.table.full_name();
                 return Err(UndoError::TooLarge { table, length: sql.len(), limit: statement_max });
             }
-            statements.push(sql);
+            statements.push(table.statement(place, change, sql));
         }
     }
     Ok(statements)

@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use shardline_binlog::{
-    Decoder, Family, Transaction, TransactionCollector, Value,
+    Decoder, Family, RowChange, Transaction, TransactionCollector, Value,
+    change_log::ReverseStep,
     control::Checksum,
     find::{MarkerRow, TransactionFinder},
     json::Json,
@@ -11,24 +12,32 @@ use shardline_binlog::{
     transaction::{CollectProgress, TransactionId, TransactionLimits},
 };
 
-/// Counts the changes of the first transaction that inserts the row `name`; 0 if none does.
-fn find(file: &'static [u8], name: &'static str, bytes_max: usize) -> Result<usize, String> {
+/// Returns the changes of the first transaction that inserts the row `name`.
+fn find(file: &'static [u8], name: &'static str, chunk_bytes: usize) -> Vec<RowChange> {
     let mut rest = Bytes::from_static(file);
     let mut decoder = Decoder::new(Checksum::None);
     let is_it = |row: &Row| row[1] == Some(Value::Bytes(Bytes::from_static(name.as_bytes())));
     let mark = MarkerRow { database: "shop", table: "item", is_it: &is_it };
-    let limits = TransactionLimits { bytes_max, ..TransactionLimits::default() };
-    let mut finder = TransactionFinder::new(mark, &|_| true, limits);
-    while !rest.is_empty() {
+    let mut finder = TransactionFinder::new(mark, &|_| true);
+    let (mut found, mut chunks, mut changes) = (None, Vec::new(), Vec::new());
+    while !rest.is_empty() && found.is_none() {
         let length = u32::from_le_bytes(rest[9..13].try_into().expect("four bytes"));
-        let event = decoder.decode(rest.split_to(length as usize));
-        match finder.push(event) {
-            Ok(Some(found)) => return Ok(found.changes.len()),
-            Ok(None) => {}
-            Err(error) => return Err(error.to_string()),
+        for event in decoder.decode_each(rest.split_to(length as usize)) {
+            found = finder.push(event).expect("a valid event");
+            if let Some((index, chunk)) = finder.take_chunk(chunk_bytes) {
+                chunks.truncate(index);
+                chunks.push(chunk);
+            }
         }
     }
-    Ok(0)
+    let mut reader = found.unwrap_or_default().reverse().expect("a valid log");
+    loop {
+        match reader.step().expect("valid rows") {
+            ReverseStep::Batch(batch) => changes = [batch, changes].concat(),
+            ReverseStep::Load(index) => reader.load(chunks[index].clone()).expect("a chunk"),
+            ReverseStep::End => return changes,
+        }
+    }
 }
 
 #[test]
@@ -39,10 +48,13 @@ fn one_transaction_is_found_by_a_row_of_it() {
         include_bytes!("../corpus/stream/mysql"),
         include_bytes!("../corpus/stream/mysql_compressed"),
     ] {
-        assert_eq!(find(file, "Käse", 1 << 20), Ok(2));
-        assert_eq!(find(file, "neu", 1 << 20), Ok(4));
-        assert_eq!(find(file, "nowhere", 10), Ok(0));
-        assert!(find(file, "neu", 10).is_err_and(|error| error.contains("10 bytes")));
+        let mut expected = transactions(file);
+        expected.retain(|transaction| !transaction.changes.is_empty());
+        for chunk_bytes in [1, 1 << 20] {
+            assert_eq!(find(file, "Käse", chunk_bytes), expected[0].changes);
+            assert_eq!(find(file, "neu", chunk_bytes), expected[1].changes);
+            assert_eq!(find(file, "nowhere", chunk_bytes), []);
+        }
     }
 }
 

@@ -134,17 +134,19 @@ impl SqlError {
         )
     }
 
-    /// A distributed transaction was aborted at COMMIT.
-    pub fn transaction_aborted(xid: &str, why: &str) -> Self {
+    /// A distributed transaction was aborted at COMMIT. If it `is_unfinished`, some branch may not
+    /// be compensated yet.
+    pub fn transaction_aborted(xid: &str, why: &str, is_unfinished: bool) -> Self {
+        let (state, changes) = match is_unfinished {
+            true => ("is being rolled back", "Its rows stay locked until its changes are undone"),
+            false => ("rolled back on all shards", "None of its changes remain"),
+        };
         Self::new(
             number::LOCK_DEADLOCK,
             b"40001",
             "transaction_aborted",
             RetryClass::Transaction,
-            format!(
-                "Transaction {xid} rolled back on all shards: {why}. None of its changes remain; \
-                 try restarting transaction"
-            ),
+            format!("Transaction {xid} {state}: {why}. {changes}; try restarting transaction"),
         )
     }
 

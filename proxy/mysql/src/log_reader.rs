@@ -7,8 +7,8 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_binlog::{
-    Decoder, EventBody, EventHeader, EventKind, control::Checksum, header::HEADER_LENGTH,
-    position::Position, request::DumpFlags,
+    Decoder, EventBody, EventHeader, EventKind, control::Checksum, position::Position,
+    request::DumpFlags,
 };
 
 /// An item read from the binlog.
@@ -75,13 +75,11 @@ impl LogReader {
                 }
                 _ => {
                     let end = self.at.offset + event.len() as u64;
-                    // From MariaDB 11.4 the events inside a transaction have no end position.
-                    let is_misplaced = header.end != 0 && end != u64::from(header.end);
-                    if is_misplaced || event.len() < HEADER_LENGTH {
+                    if end != self.events.offset() {
                         let reason = format!(
                             "gap before the event that ends at offset {}; check whether the \
                              binlog is encrypted",
-                            header.end
+                            self.events.offset()
                         );
                         return Err(unreadable(reason));
                     }

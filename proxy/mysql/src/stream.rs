@@ -5,6 +5,7 @@ use bytes::Bytes;
 use shardline_binlog::{
     Family, Position,
     request::{self, DumpFlags, StreamPacket},
+    stream_offset::StreamOffset,
 };
 use shardline_wire::ErrPacket;
 use std::{
@@ -44,16 +45,22 @@ impl Transport for Connection {
 }
 
 /// A server's binlog events, undecoded, from a position onward.
-pub struct BinlogStream<T = Connection>(T);
+pub struct BinlogStream<T = Connection> {
+    transport: T,
+    offset: StreamOffset,
+}
 
 impl<T: Transport> BinlogStream<T> {
     /// Requests the binlog from `from`, which is the end of an event or offset 4.
     pub async fn open(transport: T, flags: DumpFlags, from: &Position) -> Result<Self, Error> {
-        let offset = u32::try_from(from.offset).map_err(|_| {
-            Error::Binlog("the file exceeds 4 GiB: set max_binlog_size to 1 GiB or less".to_owned())
-        })?;
-        Self::request(transport, |server_id| request::dump(server_id, flags, &from.file, offset))
-            .await
+        let (offset, start) = StreamOffset::starting_at(from.offset);
+        let command = |server_id| request::dump(server_id, flags, &from.file, start);
+        Ok(Self { offset, ..Self::request(transport, command).await? })
+    }
+
+    /// The end of the last event in its file. Unlike the event's header, it does not wrap at 4 GiB.
+    pub fn offset(&self) -> u64 {
+        self.offset.get()
     }
 
     /// Requests the transactions after a GTID state, as the server's `gtid_binlog_pos` or
@@ -82,13 +89,30 @@ impl<T: Transport> BinlogStream<T> {
         packets.set_sequence(0);
         packets.queue_packet(&command(server_id));
         packets.flush().await.map_err(connection_error)?;
-        Ok(Self(transport))
+        Ok(Self { transport, offset: StreamOffset::default() })
     }
 
     /// The next event, or `None` at the end of a non-blocking stream.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let packet = tokio::time::timeout(SILENCE_MAX, self.0.packets().read_packet()).await;
-        let packet = packet.map_err(|_| Error::Lost("no binlog event or heartbeat".to_owned()))?;
+        while let Some(event) = self.receive().await? {
+            if let Some(event) = self.offset.advance(event) {
+                return Ok(Some(event));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn receive(&mut self) -> Result<Option<Bytes>, Error> {
+        let packets = self.transport.packets();
+        let packet = loop {
+            // A large event may take longer, as long as its bytes keep arriving.
+            let progress = (packets.sequence(), packets.buffered().len());
+            match tokio::time::timeout(SILENCE_MAX, packets.read_packet()).await {
+                Ok(packet) => break packet,
+                Err(_) if progress != (packets.sequence(), packets.buffered().len()) => {}
+                Err(_) => return Err(Error::Lost("no binlog event or heartbeat".to_owned())),
+            }
+        };
         match StreamPacket::from_payload(packet.map_err(connection_error)?) {
             StreamPacket::Event(event) => Ok(Some(event)),
             StreamPacket::End => Ok(None),

@@ -6,17 +6,19 @@
 use crate::{
     anchor::number,
     control::{Control, ControlConnection, ControlError},
+    spool::{CHUNK_BYTES, Spool},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
 use shardline_backend::{BackendConnection, PoolSet, TextResult};
 use shardline_base::chain;
 use shardline_binlog::{
-    Decoder, EventBody, Family, Position, Row, TableMap, Transaction, Value,
+    Decoder, EventBody, Family, Position, Row, TableMap, Value,
+    change_log::ChangeLog,
     control::Checksum,
     find::{MarkerRow, TransactionFinder},
     request::DumpFlags,
-    transaction::{CollectError, TransactionLimits},
+    transaction::CollectError,
 };
 use shardline_model::id::ShardId;
 use shardline_mysql::{
@@ -40,14 +42,10 @@ const SAMPLES_MAX: usize = 256;
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 /// The search starts this many microseconds before the branch's prepare time.
 const MARGIN_US: u64 = 2_000_000;
-/// Timeout for one search across all files.
-const SEARCH_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of files whose creation time is read to pick the likeliest one.
 const AGES_MAX: usize = 64;
 /// The position of a file's first event.
 const FILE_START: u64 = 4;
-/// Size limits of a branch's changes; a larger branch cannot be compensated.
-const LIMITS: TransactionLimits = TransactionLimits { rows_max: 1_000_000, bytes_max: 256 << 20 };
 
 /// The end of a binlog at a time on its server's clock, in microseconds.
 #[derive(Clone, Debug)]
@@ -95,7 +93,7 @@ pub(crate) struct BinlogSearcher {
 
 /// The result of reading one range of a binlog.
 enum RangeSearchResult {
-    Found(Box<Transaction>),
+    Found(ChangeLog, Spool),
     /// The range was read to its end without a match.
     Read,
     /// The server does not have the range.
@@ -144,26 +142,11 @@ impl BinlogSearcher {
         shard: ShardId,
         xid: Xid,
         prepared_us: Option<u64>,
-    ) -> Result<Transaction, SearchError> {
-        match tokio::time::timeout(SEARCH_MAX, self.search(shard, xid, prepared_us)).await {
-            Ok(found) => found,
-            Err(_) => Err(SearchError::Never(format!(
-                "the branch's changes were not found in the binlog within {} s",
-                SEARCH_MAX.as_secs()
-            ))),
-        }
-    }
-
-    async fn search(
-        &self,
-        shard: ShardId,
-        xid: Xid,
-        prepared_us: Option<u64>,
-    ) -> Result<Transaction, SearchError> {
+    ) -> Result<(ChangeLog, Spool), SearchError> {
         let hint = prepared_us.and_then(|at| self.samples.lock().get(&shard)?.before(at));
         if let Some(from) = hint {
             match self.read(shard, xid, &from, false).await {
-                Ok(RangeSearchResult::Found(found)) => return Ok(*found),
+                Ok(RangeSearchResult::Found(log, spool)) => return Ok((log, spool)),
                 // After a failover the position may be another server's, so search by file.
                 Ok(RangeSearchResult::Read | RangeSearchResult::Gone(_))
                 | Err(SearchError::Never(_)) => {
@@ -176,7 +159,7 @@ impl BinlogSearcher {
         for file in self.files_by_likelihood(shard, prepared_us).await? {
             let from = Position { file, offset: FILE_START };
             match self.read(shard, xid, &from, true).await {
-                Ok(RangeSearchResult::Found(found)) => return Ok(*found),
+                Ok(RangeSearchResult::Found(log, spool)) => return Ok((log, spool)),
                 Ok(RangeSearchResult::Read) => {}
                 Ok(RangeSearchResult::Gone(reason)) => trouble = format!(" ({reason})"),
                 Err(error) => return Err(error),
@@ -244,27 +227,30 @@ impl BinlogSearcher {
         let is_it = |row: &Row| is_branch(row, xid);
         let mark = MarkerRow { database: "_shardline", table: "branch", is_it: &is_it };
         let wanted = |table: &TableMap| &*table.database != "_shardline";
-        let mut finder = TransactionFinder::new(mark, &wanted, LIMITS);
+        let (mut finder, mut spool) = (TransactionFinder::new(mark, &wanted), Spool::default());
         let mut decoder = Decoder::new(Checksum::Crc32);
         let mut stream = stream(&self.pools, shard, from).await?;
         loop {
-            let event = match stream.next().await {
-                Ok(Some(event)) => decoder.decode(event),
+            let events = match stream.next().await {
+                Ok(Some(event)) => decoder.decode_each(event),
                 Ok(None) => return Ok(RangeSearchResult::Read),
                 Err(Error::Purged(reason)) => return Ok(RangeSearchResult::Gone(reason)),
                 Err(error) => return Err(error.into()),
             };
-            if let Ok(event) = &event
-                && let EventBody::Rotate(next) = &event.body
-                && one_file
-                && *next.file != *from.file
-            {
-                return Ok(RangeSearchResult::Read);
-            }
-            match finder.push(event) {
-                Ok(Some(found)) => return Ok(RangeSearchResult::Found(Box::new(found))),
-                Ok(None) => {}
-                Err(error) => return Err(unreadable(&error)),
+            for event in events {
+                if let Ok(event) = &event
+                    && let EventBody::Rotate(next) = &event.body
+                    && one_file
+                    && *next.file != *from.file
+                {
+                    return Ok(RangeSearchResult::Read);
+                }
+                if let Some(log) = finder.push(event).map_err(|error| unreadable(&error))? {
+                    return Ok(RangeSearchResult::Found(log, spool));
+                }
+                if let Some((index, chunk)) = finder.take_chunk(CHUNK_BYTES) {
+                    spool.put(index, chunk).await;
+                }
             }
         }
     }

@@ -68,6 +68,8 @@ pub struct CommitRequest {
 pub struct CommitResult {
     /// The outcome to report to the client.
     pub outcome: Outcome,
+    /// Whether recovery took over, so that changes of an aborted transaction may remain for now.
+    pub is_unfinished: bool,
     /// The error of the first server that refused to prepare.
     pub refusal: Option<String>,
     /// The connections that are still usable.
@@ -145,7 +147,7 @@ impl Distributed {
             // The task ended with the proxy; other proxies resolve what it left behind.
             Err(_) => {
                 let (outcome, connections) = (Outcome::Unknown, Vec::new());
-                CommitResult { outcome, refusal: None, connections }
+                CommitResult { outcome, is_unfinished: true, refusal: None, connections }
             }
         }
     }
@@ -494,7 +496,7 @@ impl CommitDriver {
                 self.distributed.hand_over((committed, announced), self.anchor_thread, catalog);
             }
         }
-        self.into_result()
+        CommitResult { is_unfinished: ending == CommitEnding::HandedOver, ..self.into_result() }
     }
 
     fn into_result(self) -> CommitResult {
@@ -505,7 +507,12 @@ impl CommitDriver {
         let connections = connections.filter(|connection| connection.is_clean()).collect();
         let outcome = self.outcome.unwrap_or(Outcome::Unknown);
         self.distributed.recovery.branch_resolver.telemetry.answered(&outcome);
-        CommitResult { outcome, refusal: self.refusal.get().cloned(), connections }
+        CommitResult {
+            outcome,
+            is_unfinished: false,
+            refusal: self.refusal.get().cloned(),
+            connections,
+        }
     }
 }
 

@@ -207,6 +207,22 @@ impl ControlConnection {
         self.done(answer)
     }
 
+    /// Runs one packet for as long as it takes, unless `lost` completes first.
+    pub(crate) async fn run_until(
+        &mut self,
+        packet: &Packet,
+        lost: impl Future<Output = ControlError>,
+    ) -> Result<PacketResponse, ControlError> {
+        tokio::select! {
+            biased;
+            answer = self.connection.run_packet(packet, LIMITS) => self.done(Ok(answer)),
+            error = lost => {
+                self.connection.poison();
+                Err(error)
+            }
+        }
+    }
+
     /// Whether a transaction is open, according to the last successful response.
     pub fn in_transaction(&self) -> bool {
         self.connection.in_transaction()

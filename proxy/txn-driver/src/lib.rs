@@ -37,6 +37,7 @@ pub(crate) mod resolve_branch;
 pub mod deadlock;
 
 mod binlog;
+mod spool;
 pub mod stuck;
 mod table_definitions;
 mod undo;

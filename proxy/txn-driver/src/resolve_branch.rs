@@ -9,13 +9,14 @@ use crate::{
     binlog::{BinlogSearcher, SearchError, prepared_us},
     control::{Control, ControlConnection, ControlError, DUPLICATE},
     fault,
+    spool::BranchChanges,
     stuck::{Choice, StuckBranches, StuckResolution},
     table_definitions::{self, DefinitionError, UndoCheckCache},
     telemetry::Telemetry,
-    undo::{CompensationError, PartialUndo, Undo},
+    undo::{CompensationError, PartialUndo, Undo, run_while_alive},
 };
 use shardline_backend::PoolSet;
-use shardline_binlog::{RowChange, undo::SESSION};
+use shardline_binlog::undo::SESSION;
 use shardline_model::id::ShardId;
 use shardline_txn::{
     lock_key::LockSet,
@@ -23,7 +24,18 @@ use shardline_txn::{
     sql::{self, FENCED, PREPARED, TxnParticipants},
     xid::Xid,
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+
+/// Interval between statements on the idle transaction during the binlog search, which keep the
+/// server from ending it.
+const KEEPALIVE_PERIOD: Duration = Duration::from_millis(500);
+/// Lifts the server's limits, and keeps the undo's SQL text out of the binlog. Each server family
+/// rejects the other's variables.
+const OPTIONAL_SETTINGS: [&str; 3] = [
+    "SET SESSION max_statement_time = 0, sql_big_selects = 1",
+    "SET SESSION max_execution_time = 0, sql_big_selects = 1",
+    "SET SESSION binlog_annotate_row_events = 0",
+];
 
 /// Fences or compensates the branches of aborted transactions.
 pub struct BranchResolver {
@@ -134,16 +146,16 @@ impl BranchResolver {
             Ok(true) => return self.end(names.xid, shard, held).await,
             Ok(false) => {}
             Err(CompensationError::Later(error)) => {
-                held.roll_back().await;
+                self.roll_back(shard, held).await;
                 return Err(error);
             }
             Err(CompensationError::Never(reason)) => {
-                held.roll_back().await;
+                self.roll_back(shard, held).await;
                 self.found_stuck(names, shard, reason, PartialUndo::default());
                 return Ok(BranchResolution::Stuck);
             }
         }
-        held.roll_back().await;
+        self.roll_back(shard, held).await;
         self.survey(names, shard).await
     }
 
@@ -159,17 +171,17 @@ impl BranchResolver {
         match self.undo_matching(names.xid, shard, &mut held).await {
             Ok(survey) if survey.differing == 0 => self.end(names.xid, shard, held).await,
             Ok(survey) => {
-                held.roll_back().await;
+                self.roll_back(shard, held).await;
                 let reason = "another writer has since changed the branch's rows".to_owned();
                 self.found_stuck(names, shard, reason, survey);
                 Ok(BranchResolution::Stuck)
             }
             Err(CompensationError::Later(error)) => {
-                held.roll_back().await;
+                self.roll_back(shard, held).await;
                 Err(error)
             }
             Err(CompensationError::Never(reason)) => {
-                held.roll_back().await;
+                self.roll_back(shard, held).await;
                 self.found_stuck(names, shard, reason, PartialUndo::default());
                 Ok(BranchResolution::Stuck)
             }
@@ -221,6 +233,12 @@ impl BranchResolver {
         for statement in SESSION {
             connection.query(statement).await?;
         }
+        for statement in OPTIONAL_SETTINGS {
+            match connection.query(statement).await {
+                Ok(_) | Err(ControlError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
         let prepared_us = prepared_us(&mut connection, xid).await?;
         let packet = connection.query("SELECT @@max_allowed_packet").await?.rows;
         let packet = packet.first().and_then(|row| number(row.first()?.as_ref()?));
@@ -234,28 +252,30 @@ impl BranchResolver {
         &self,
         xid: Xid,
         shard: ShardId,
-        held: &LockedBranch,
-    ) -> Result<(Vec<RowChange>, table_definitions::TableDefinitions), CompensationError> {
-        let found = match self.logs.find(shard, xid, held.prepared_us).await {
+        held: &mut LockedBranch,
+    ) -> Result<(Undo<'_>, BranchChanges), CompensationError> {
+        let mut search = Box::pin(self.logs.find(shard, xid, held.prepared_us));
+        let found = loop {
+            match tokio::time::timeout(KEEPALIVE_PERIOD, &mut search).await {
+                Ok(found) => break found,
+                Err(_) => held.connection.query("DO 0").await?,
+            };
+        };
+        let (log, spool) = match found {
             Ok(found) => found,
             Err(SearchError::Later(reason)) => {
                 return Err(CompensationError::Later(ControlError::Unreachable(reason)));
             }
             Err(SearchError::Never(reason)) => return Err(CompensationError::Never(reason)),
         };
-        if let Some(statement) = found.statements.first() {
-            let text = String::from_utf8_lossy(&statement.sql).into_owned();
-            return Err(CompensationError::Never(format!(
-                "part of the branch was logged in statement format: {text}"
-            )));
-        }
         let definitions =
-            match table_definitions::of_changes(&self.control, shard, &found.changes).await {
+            match table_definitions::of_tables(&self.control, shard, log.tables()).await {
                 Ok(definitions) => definitions,
                 Err(DefinitionError::Control(error)) => return Err(error.into()),
                 Err(DefinitionError::Undo(error)) => return Err(error.into()),
             };
-        Ok((found.changes, definitions))
+        let undo = Undo { control: &self.control, shard, definitions, packet_max: held.packet_max };
+        Ok((undo, BranchChanges::new(log, spool)?))
     }
 
     async fn undo(
@@ -264,13 +284,13 @@ impl BranchResolver {
         shard: ShardId,
         held: &mut LockedBranch,
     ) -> Result<bool, CompensationError> {
-        let (changes, definitions) = self.changes(xid, shard, held).await?;
+        let (undo, changes) = self.changes(xid, shard, held).await?;
         fault::point("settle.before_undo", shard).await.map_err(ControlError::from)?;
-        let undone = self.of(shard, &changes, &definitions, held).all(&mut held.connection).await?;
-        if undone {
-            self.telemetry.undone(changes.len());
+        let undone = undo.all(changes, &mut held.connection).await?;
+        if let Some(undone) = undone {
+            self.telemetry.undone(undone);
         }
-        Ok(undone)
+        Ok(undone.is_some())
     }
 
     async fn undo_matching(
@@ -279,18 +299,8 @@ impl BranchResolver {
         shard: ShardId,
         held: &mut LockedBranch,
     ) -> Result<PartialUndo, CompensationError> {
-        let (changes, definitions) = self.changes(xid, shard, held).await?;
-        self.of(shard, &changes, &definitions, held).undo_matching(&mut held.connection).await
-    }
-
-    fn of<'a>(
-        &'a self,
-        shard: ShardId,
-        changes: &'a [RowChange],
-        definitions: &'a table_definitions::TableDefinitions,
-        held: &LockedBranch,
-    ) -> Undo<'a> {
-        Undo { control: &self.control, shard, changes, definitions, packet_max: held.packet_max }
+        let (undo, changes) = self.changes(xid, shard, held).await?;
+        undo.undo_matching(changes, &mut held.connection).await
     }
 
     /// Deletes the lock rows and the branch row, and commits them with the undo.
@@ -307,9 +317,10 @@ impl BranchResolver {
                 "the server rolled back the compensating transaction".to_owned(),
             ));
         }
-        let answer = held.connection.run(&sql::finish_compensation(xid, &held.locks)).await?;
+        let packet = sql::finish_compensation(xid, &held.locks);
+        let answer = run_while_alive(&self.control, shard, &mut held.connection, &packet).await?;
         if let Some((_, error)) = answer.failed {
-            held.roll_back().await;
+            self.roll_back(shard, held).await;
             return Err(ControlError::Refused(error));
         }
         fault::point("settle.after_end", shard).await?;
@@ -346,7 +357,7 @@ impl BranchResolver {
                 Ok(done)
             }
             Err(trouble) => {
-                held.roll_back().await;
+                self.roll_back(shard, held).await;
                 Err(trouble.into())
             }
         }
@@ -362,9 +373,8 @@ impl BranchResolver {
         match choice {
             Choice::Keep => Ok(StuckResolution::default()),
             Choice::Restore => {
-                let (changes, definitions) = self.changes(xid, shard, held).await?;
-                let undo = self.of(shard, &changes, &definitions, held);
-                let undone = undo.overwrite(&mut held.connection).await?;
+                let (undo, changes) = self.changes(xid, shard, held).await?;
+                let undone = undo.overwrite(changes, &mut held.connection).await?;
                 Ok(StuckResolution { undone, kept: 0 })
             }
             Choice::Merge => {
@@ -373,13 +383,14 @@ impl BranchResolver {
             }
         }
     }
-}
 
-impl LockedBranch {
     /// Releases the row lock at once; after a disconnect it could linger. The connection is not
     /// reused, because its settings differ from those of other control connections.
-    async fn roll_back(mut self) {
-        if let Err(error) = self.connection.query("ROLLBACK").await {
+    async fn roll_back(&self, shard: ShardId, mut held: LockedBranch) {
+        let packet = sql::roll_back();
+        if let Err(error) =
+            run_while_alive(&self.control, shard, &mut held.connection, &packet).await
+        {
             tracing::debug!(%error, "cannot roll back a compensating transaction; closing its connection");
         }
     }

@@ -8,7 +8,7 @@ use crate::{
 use parking_lot::Mutex;
 use shardline_backend::TextResult;
 use shardline_binlog::{
-    RowChange, literal,
+    TableMap, literal,
     undo::{TableDefinition, UndoError, definition},
 };
 use shardline_model::{
@@ -94,17 +94,14 @@ pub(super) async fn read(
 }
 
 /// Reads the definitions of all tables that were changed.
-pub(super) async fn of_changes(
+pub(super) async fn of_tables(
     control: &Control,
     shard: ShardId,
-    changes: &[RowChange],
+    tables: &[std::sync::Arc<TableMap>],
 ) -> Result<TableDefinitions, DefinitionError> {
     let mut all = TableDefinitions::new();
-    for change in changes {
-        let name = (change.table.database.to_string(), change.table.table.to_string());
-        if all.contains_key(&name) {
-            continue;
-        }
+    for table in tables {
+        let name = (table.database.to_string(), table.table.to_string());
         let mut found = read(control, shard, &name.0, &name.1).await?;
         // A branch is prepared only if the proxy ran its cascades, and those are logged.
         found.cascades.clear();

@@ -7,6 +7,8 @@
 use crate::{
     anchor::number,
     control::{Control, ControlConnection, ControlError},
+    fault,
+    spool::BranchChanges,
     stuck::StuckRow,
     table_definitions::TableDefinitions,
 };
@@ -23,8 +25,12 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of changes planned at once.
-const PLANNED_MAX: usize = 64;
+/// Maximum bytes of a long value that one statement sends.
+const PIECE_BYTES: usize = 4 << 20;
+/// Interval between checks that the server is still running a packet.
+const PROBE_PERIOD: Duration = Duration::from_secs(2);
+/// A connection is lost when this many checks in a row fail.
+const PROBES_FAILED_MAX: u32 = 2;
 /// Maximum bytes of statements per packet, unless a single statement is larger.
 const PACKET_BYTES: usize = 1 << 20;
 /// How long a packet runs before its blockers are looked up.
@@ -62,8 +68,7 @@ impl From<UndoError> for CompensationError {
 pub(super) struct Undo<'a> {
     pub(super) control: &'a Control,
     pub(super) shard: ShardId,
-    pub(super) changes: &'a [RowChange],
-    pub(super) definitions: &'a TableDefinitions,
+    pub(super) definitions: TableDefinitions,
     /// The server's `max_allowed_packet`.
     pub(super) packet_max: usize,
 }
@@ -78,62 +83,68 @@ pub(super) struct PartialUndo {
     pub(super) rows: Vec<StuckRow>,
 }
 
-impl<'u> Undo<'u> {
-    /// Undoes all changes. Returns false if a row differs; the caller must then roll back.
+impl Undo<'_> {
+    /// Undoes and counts all changes. `None` if a row differs; the caller must then roll back.
     pub(super) async fn all(
         &self,
+        mut changes: BranchChanges,
         connection: &mut ControlConnection,
-    ) -> Result<bool, CompensationError> {
-        let mut end = self.changes.len();
-        while end > 0 {
-            let start = end.saturating_sub(PLANNED_MAX);
-            let statements = self.plan(&self.changes[start..end])?;
+    ) -> Result<Option<usize>, CompensationError> {
+        let mut undone = 0;
+        while let Some(changes) = changes.next().await? {
+            fault::point("settle.undo_batch", self.shard).await.map_err(ControlError::from)?;
+            let statements = self.plan(&changes)?;
             let mut rest = &statements[..];
             while !rest.is_empty() {
-                let (batch, later) = rest.split_at(batch_length(rest));
+                let length = batch_length(rest, PACKET_BYTES.min(self.statement_max()));
+                let (batch, later) = rest.split_at(length);
                 if !self.run(connection, batch).await?.0 {
-                    return Ok(false);
+                    return Ok(None);
                 }
                 rest = later;
             }
-            end = start;
+            undone += changes.len();
         }
-        Ok(true)
+        Ok(Some(undone))
     }
 
     /// Undoes the changes whose rows still match what the branch wrote. A row that differs is left
     /// as it is, including the branch's earlier changes to it.
     pub(super) async fn undo_matching(
         &self,
+        mut changes: BranchChanges,
         connection: &mut ControlConnection,
     ) -> Result<PartialUndo, CompensationError> {
         let mut survey = PartialUndo::default();
-        let mut left: HashSet<(String, String)> = HashSet::new();
-        for change in self.changes.iter().rev() {
-            let subject = undo::report_row(change, &self.lookup())?;
-            let key = (subject.table.clone(), subject.key.clone());
-            let reason = if left.contains(&key) {
-                "a later change to the same row cannot be undone".to_owned()
-            } else {
-                let statements = self.plan(std::slice::from_ref(change))?;
-                send(connection, "SAVEPOINT shardline_undo").await?;
-                let (undone, reason) = self.run(connection, &statements).await?;
-                if undone {
-                    survey.undone += 1;
-                    continue;
+        let mut left: HashSet<u128> = HashSet::new();
+        while let Some(changes) = changes.next().await? {
+            for change in changes.iter().rev() {
+                let subject = undo::report_row(change, &self.lookup())?;
+                let key = row_hash(&subject);
+                let reason = if left.contains(&key) {
+                    "a later change to the same row cannot be undone".to_owned()
+                } else {
+                    let statements = self.plan(std::slice::from_ref(change))?;
+                    send(connection, "SAVEPOINT shardline_undo").await?;
+                    let (undone, reason) = self.run(connection, &statements).await?;
+                    if undone {
+                        survey.undone += 1;
+                        continue;
+                    }
+                    send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
+                    reason
+                };
+                survey.differing += 1;
+                if !left.contains(&key) && survey.rows.len() < ROWS_LISTED_MAX {
+                    survey.rows.push(describe(connection, &subject, reason).await?);
                 }
-                send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
-                reason
-            };
-            survey.differing += 1;
-            if !left.contains(&key) && survey.rows.len() < ROWS_LISTED_MAX {
-                survey.rows.push(describe(connection, &subject, reason).await?);
-            }
-            left.insert(key);
-            if change.kind == ChangeKind::Update {
-                let before = RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
-                let before = undo::report_row(&before, &self.lookup())?;
-                left.insert((before.table, before.key));
+                left.insert(key);
+                if change.kind == ChangeKind::Update {
+                    let before =
+                        RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
+                    let before = undo::report_row(&before, &self.lookup())?;
+                    left.insert(row_hash(&before));
+                }
             }
         }
         Ok(survey)
@@ -142,14 +153,14 @@ impl<'u> Undo<'u> {
     /// Restores every row's before image, whatever its current value.
     pub(super) async fn overwrite(
         &self,
+        mut changes: BranchChanges,
         connection: &mut ControlConnection,
     ) -> Result<usize, CompensationError> {
-        let mut end = self.changes.len();
-        while end > 0 {
-            let start = end.saturating_sub(PLANNED_MAX);
-            let changes = &self.changes[start..end];
-            for sql in undo::overwrite(changes, &self.lookup(), self.statement_max())? {
-                let packet = Packet::default().then(StatementRole::Plain, &sql);
+        let mut undone = 0;
+        while let Some(changes) = changes.next().await? {
+            for statement in undo::overwrite(&changes, &self.lookup(), self.statement_max())? {
+                self.set_variables(connection, &statement).await?;
+                let packet = Packet::default().then(StatementRole::Plain, &statement.sql);
                 let answer = self.run_killing_blockers(connection, &packet).await?;
                 if let Some((_, error)) = answer.failed {
                     return Err(match is_transient(error.code) {
@@ -158,17 +169,43 @@ impl<'u> Undo<'u> {
                     });
                 }
             }
-            end = start;
+            undone += changes.len();
         }
-        Ok(self.changes.len())
+        Ok(undone)
+    }
+
+    async fn set_variables(
+        &self,
+        connection: &mut ControlConnection,
+        statement: &UndoStatement,
+    ) -> Result<(), CompensationError> {
+        for variable in &statement.variables {
+            if variable.value.len() > self.packet_max {
+                return Err(CompensationError::Never(format!(
+                    "a value of {} bytes exceeds the shard's max_allowed_packet; raise that, and \
+                     the proxy retries within a minute",
+                    variable.value.len()
+                )));
+            }
+            for sql in variable.assignments(PIECE_BYTES.min(self.statement_max())) {
+                let packet = Packet::default().then(StatementRole::Plain, &sql);
+                let answer = run_while_alive(self.control, self.shard, connection, &packet).await?;
+                if let Some((_, error)) = answer.failed {
+                    return Err(ControlError::Refused(error).into());
+                }
+            }
+        }
+        Ok(())
     }
 
     fn plan(&self, changes: &[RowChange]) -> Result<Vec<UndoStatement>, CompensationError> {
         Ok(undo::plan(changes, &self.lookup(), self.statement_max())?)
     }
 
-    fn lookup(&self) -> impl Fn(&str, &str) -> Option<&'u TableDefinition> + Send + Sync + use<'u> {
-        let definitions = self.definitions;
+    fn lookup<'u>(
+        &'u self,
+    ) -> impl Fn(&str, &str) -> Option<&'u TableDefinition> + Send + Sync + use<'u> {
+        let definitions = &self.definitions;
         move |database, table| definitions.get(&(database.to_owned(), table.to_owned()))
     }
 
@@ -187,6 +224,7 @@ impl<'u> Undo<'u> {
         }
         let mut packet = Packet::default();
         for statement in statements {
+            self.set_variables(connection, statement).await?;
             packet = packet.then(StatementRole::Plain, &statement.sql);
             if let Some(verify) = &statement.verify {
                 packet = packet.then(StatementRole::Check, verify);
@@ -223,7 +261,8 @@ impl<'u> Undo<'u> {
         packet: &Packet,
     ) -> Result<PacketResponse, ControlError> {
         let thread = connection.thread_id();
-        let mut work = std::pin::pin!(connection.run(packet));
+        let mut work =
+            std::pin::pin!(run_while_alive(self.control, self.shard, connection, packet));
         loop {
             if let Some(done) = until(work.as_mut(), tokio::time::sleep(LOOK_AFTER)).await {
                 return done;
@@ -259,6 +298,34 @@ impl<'u> Undo<'u> {
     }
 }
 
+/// Runs a packet while the server is seen to work on it. No fixed timeout suits every branch.
+pub(super) async fn run_while_alive(
+    control: &Control,
+    shard: ShardId,
+    connection: &mut ControlConnection,
+    packet: &Packet,
+) -> Result<PacketResponse, ControlError> {
+    let thread = connection.thread_id();
+    let lost = async {
+        let mut failed = 0;
+        while failed < PROBES_FAILED_MAX {
+            tokio::time::sleep(PROBE_PERIOD).await;
+            let sql = format!(
+                "SELECT 1 FROM information_schema.processlist WHERE id = {thread} AND command = 'Query'"
+            );
+            let is_running = control.query(shard, &sql).await.is_ok_and(|it| !it.rows.is_empty());
+            failed = if is_running { 0 } else { failed + 1 };
+        }
+        ControlError::Lost("the server neither responds to the undo nor runs it".to_owned())
+    };
+    connection.run_until(packet, lost).await
+}
+
+/// Identifies a row in 16 bytes, since millions may differ.
+fn row_hash(row: &RowReport) -> u128 {
+    xxhash_rust::xxh3::xxh3_128(format!("{}\0{}", row.table, row.key).as_bytes())
+}
+
 /// Returns the result of `work`, or `None` if `other` finishes first.
 async fn until<T>(work: impl Future<Output = T>, other: impl Future<Output = ()>) -> Option<T> {
     tokio::select! {
@@ -278,12 +345,13 @@ fn is_incarnation(user: &str) -> bool {
     number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
-/// The number of statements that fit in the next packet; at least 1.
-fn batch_length(statements: &[UndoStatement]) -> usize {
+/// The number of statements that fit in the next packet; at least 1. One that reads variables
+/// goes alone, because the next reuses their names.
+fn batch_length(statements: &[UndoStatement], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fits = |statement: &&UndoStatement| {
         bytes += statement.sql.len() + statement.verify.as_ref().map_or(0, String::len) + 4;
-        bytes <= PACKET_BYTES
+        bytes <= bytes_max && statement.variables.is_empty()
     };
     statements.iter().take_while(fits).count().max(1)
 }
@@ -324,11 +392,12 @@ mod tests {
             change: 0,
             kind: ChangeKind::Insert,
             sql: "x".repeat(length),
+            variables: Vec::new(),
             verify: None,
         };
-        assert_eq!(batch_length(&[statement(PACKET_BYTES * 2), statement(1)]), 1);
+        assert_eq!(batch_length(&[statement(PACKET_BYTES * 2), statement(1)], PACKET_BYTES), 1);
         let small = vec![statement(PACKET_BYTES / 4); 9];
-        assert_eq!(batch_length(&small), 3);
-        assert_eq!(batch_length(&small[..2]), 2);
+        assert_eq!(batch_length(&small, PACKET_BYTES), 3);
+        assert_eq!(batch_length(&small[..2], PACKET_BYTES), 2);
     }
 }

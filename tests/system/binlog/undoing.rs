@@ -34,6 +34,11 @@ pub(crate) async fn prepare(connection: &mut Conn) -> Result<()> {
 pub(crate) async fn run(connection: &mut Conn, statements: &[UndoStatement]) -> Result<()> {
     connection.query_drop("START TRANSACTION").await?;
     for statement in statements {
+        for variable in &statement.variables {
+            for assignment in variable.assignments(STATEMENT_MAX / 4) {
+                connection.query_drop(assignment).await?;
+            }
+        }
         connection.query_drop(&statement.sql).await?;
         let affected = connection.affected_rows();
         ensure!(affected == 1, "{affected} rows affected by {}", statement.sql);

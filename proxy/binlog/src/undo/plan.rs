@@ -4,6 +4,7 @@ use super::{
     RowReport, UndoError, UndoStatement,
     definition::{ColumnDefinition, Generated, TableDefinition},
     expression::{self, ExpressionError},
+    long_values::{LONG_BYTES, LongValues},
 };
 use crate::{
     literal,
@@ -24,12 +25,15 @@ pub(super) struct MappedTableCache<'a, 'f> {
 }
 
 /// A table definition, with the index of each of its columns in the row images.
+#[derive(Clone)]
 pub(super) struct MappedTable<'a> {
     definition: &'a TableDefinition,
     /// `None` for virtual generated columns, which are ignored.
     places: Vec<Option<usize>>,
     /// Keeps the table map alive, because its address is the cache key.
     _map: Arc<TableMap>,
+    /// The long values of the change at hand.
+    long: LongValues,
 }
 
 impl<'a, 'f> MappedTableCache<'a, 'f> {
@@ -37,7 +41,16 @@ impl<'a, 'f> MappedTableCache<'a, 'f> {
         Self { definition, known: HashMap::new() }
     }
 
-    pub(super) fn of(&mut self, map: &Arc<TableMap>) -> Result<Rc<MappedTable<'a>>, UndoError> {
+    /// Returns the table of `change`, for statements about that change.
+    pub(super) fn of(&mut self, change: &RowChange) -> Result<Rc<MappedTable<'a>>, UndoError> {
+        let mut table = self.table(&change.table)?;
+        if let Some(long) = LongValues::of(change) {
+            Rc::make_mut(&mut table).long = long;
+        }
+        Ok(table)
+    }
+
+    fn table(&mut self, map: &Arc<TableMap>) -> Result<Rc<MappedTable<'a>>, UndoError> {
         if let Some(found) = self.known.get(&Arc::as_ptr(map)) {
             return Ok(Rc::clone(found));
         }
@@ -48,7 +61,12 @@ impl<'a, 'f> MappedTableCache<'a, 'f> {
         let places = places
             .map(|(place, column)| place.filter(|_| column.generated != Generated::Virtual))
             .collect();
-        let matched = Rc::new(MappedTable { definition, places, _map: Arc::clone(map) });
+        let matched = Rc::new(MappedTable {
+            definition,
+            places,
+            _map: Arc::clone(map),
+            long: LongValues::default(),
+        });
         self.known.insert(Arc::as_ptr(map), Rc::clone(&matched));
         Ok(matched)
     }
@@ -127,7 +145,12 @@ impl<'a> MappedTable<'a> {
                 (self.update(&before, &after)?, Some(self.count(&before)?))
             }
         };
-        Ok(Some(UndoStatement { change: place, kind: change.kind, sql, verify }))
+        Ok(Some(UndoStatement { verify, ..self.statement(place, change, sql) }))
+    }
+
+    pub(super) fn statement(&self, place: usize, change: &RowChange, sql: String) -> UndoStatement {
+        let variables = self.long.read_by(&sql);
+        UndoStatement { change: place, kind: change.kind, variables, sql, verify: None }
     }
 
     fn normalize_row(
@@ -246,7 +269,13 @@ impl<'a> MappedTable<'a> {
             shown.map(pair).collect::<Vec<_>>().join(between)
         };
         let expected = (change.kind != ChangeKind::Delete).then(|| readable(&row, true, ", "));
-        let values = row.iter().map(|(column, _)| expression::display_expression(column));
+        let values = row.iter().map(|(column, value)| {
+            let shown = expression::display_expression(column);
+            match self.long.variable(value) {
+                Some(_) => format!("LEFT({shown}, {LONG_BYTES})"),
+                None => shown,
+            }
+        });
         let values = values.collect::<Vec<_>>().join(", ");
         let condition = self.key(&row)?;
         Ok(RowReport {
@@ -295,14 +324,17 @@ impl<'a> MappedTable<'a> {
             conditions.extend(expression::index_predicate(column, value));
         }
         for (column, value) in row {
-            let exact = expression::exact_predicate(column, value);
+            let long = self.long.predicate(column, value);
+            let exact = long.map_or_else(|| expression::exact_predicate(column, value), Ok);
             conditions.push(exact.map_err(|unfit| self.unfit(column, unfit))?);
         }
         Ok(conditions.join(" AND "))
     }
 
     fn to_sql(&self, column: &ColumnDefinition, value: &Value) -> Result<String, UndoError> {
-        expression::to_sql(column, value).map_err(|unfit| self.unfit(column, unfit))
+        let long = self.long.to_sql(column, value);
+        long.map_or_else(|| expression::to_sql(column, value), Ok)
+            .map_err(|unfit| self.unfit(column, unfit))
     }
 
     fn unfit(&self, column: &ColumnDefinition, unfit: ExpressionError) -> UndoError {

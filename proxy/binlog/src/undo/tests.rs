@@ -183,7 +183,8 @@ fn a_statement_that_the_server_would_not_take_is_refused() {
 fn overwriting_goes_by_the_key_alone() {
     let definition = definition();
     let of = |changes: &[RowChange]| {
-        overwrite(changes, &|_, _| Some(&definition), 1_000).expect("statements")
+        let all = overwrite(changes, &|_, _| Some(&definition), 1_000).expect("statements");
+        all.into_iter().map(|statement| statement.sql).collect::<Vec<_>>()
     };
     let inserted = change(ChangeKind::Insert, None, Some(row(5, "a")));
     assert_eq!(of(&[inserted]), ["DELETE FROM `d`.`t` WHERE `id` <=> 5"]);

@@ -188,7 +188,8 @@ impl Executor {
                 if let (AbortReason::Refused(_), Some(refusal)) = (why, done.refusal) {
                     text = format!("{text} ({refusal})");
                 }
-                Err(SqlError::transaction_aborted(&xid.to_string(), &text).into())
+                Err(SqlError::transaction_aborted(&xid.to_string(), &text, done.is_unfinished)
+                    .into())
             }
             Outcome::Unknown => Err(SqlError::outcome_unknown(&xid.to_string()).into()),
         }

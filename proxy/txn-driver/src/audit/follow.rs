@@ -207,7 +207,7 @@ async fn read(
         let event = decoder.decode(event);
         let (mut end, mut next) = (0, None);
         if let Ok(event) = &event {
-            end = event.header.end.into();
+            end = stream.offset();
             if let EventBody::Rotate(rotate) = &event.body {
                 next = Some((rotate.file.clone(), rotate.position));
             }

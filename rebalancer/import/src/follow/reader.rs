@@ -107,9 +107,9 @@ impl Reader {
             let (mut decoder, mut complete) = (Decoder::new(Checksum::Crc32), Vec::new());
             let error = loop {
                 let read = stream.wait().await;
-                if let Err(error) =
-                    read.and_then(|it| collector.push(decoder.decode(it), &mut complete))
-                {
+                if let Err(error) = read.and_then(|it| {
+                    collector.push(decoder.decode(it), stream.offset(), &mut complete)
+                }) {
                     break error;
                 }
                 for (logged, bytes) in complete.drain(..) {
@@ -173,18 +173,22 @@ impl Collector {
         ));
     }
 
-    fn push(&mut self, event: Result<Event, DecodeError>, out: &mut Complete) -> Result<(), Error> {
+    /// Adds an event that ends at `offset`.
+    fn push(
+        &mut self,
+        event: Result<Event, DecodeError>,
+        offset: u64,
+        out: &mut Complete,
+    ) -> Result<(), Error> {
         let Event { header, body, data } = match event {
             Ok(event) => event,
-            Err(error) => return self.undecodable(error, out),
+            Err(error) => return self.undecodable(error, offset, out),
         };
-        let (end, unix_s) = (Some(u64::from(header.end)), Some(u64::from(header.timestamp)));
+        let (end, unix_s) = (Some(offset), Some(u64::from(header.timestamp)));
         match body {
             EventBody::Payload(events) => {
-                for mut event in events {
-                    // Inner events have no positions of their own.
-                    event.header.end = header.end;
-                    self.push(Ok(event), out)?;
+                for event in events {
+                    self.push(Ok(event), offset, out)?;
                 }
             }
             EventBody::MariadbGtid(gtid) => self.is_open = !gtid.standalone,
@@ -241,26 +245,31 @@ impl Collector {
         }
     }
 
-    fn undecodable(&mut self, error: DecodeError, out: &mut Complete) -> Result<(), Error> {
+    fn undecodable(
+        &mut self,
+        error: DecodeError,
+        end: u64,
+        out: &mut Complete,
+    ) -> Result<(), Error> {
         match error {
             // These precede a change in statement format, which is handled as unknown.
             DecodeError::Unsupported {
                 event: "INTVAR" | "RAND" | "USER_VAR" | "BEGIN_LOAD_QUERY" | "LOAD",
                 ..
             } => {}
-            DecodeError::Unsupported { event: "XA_PREPARE", end, .. } => {
+            DecodeError::Unsupported { event: "XA_PREPARE", .. } => {
                 let is_unknown = !std::mem::take(&mut self.changes).is_empty();
                 if is_unknown {
                     let text =
                         "an XA transaction changes an imported table, which is not supported";
                     return Err(Error::Binlog(text.to_owned()));
                 }
-                self.emit(None, Some(end.into()), None, out);
+                self.emit(None, Some(end), None, out);
             }
             DecodeError::Unsupported { event: "EXECUTE_LOAD_QUERY", .. } => {
                 self.emit(Some(None), None, None, out)
             }
-            DecodeError::Incident { end, .. } => self.emit(Some(None), Some(end.into()), None, out),
+            DecodeError::Incident { .. } => self.emit(Some(None), Some(end), None, out),
             error => return Err(Error::Binlog(format!("in {}: {error}", self.position.0))),
         }
         Ok(())
