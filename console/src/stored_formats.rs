@@ -8,7 +8,7 @@ use crate::{
 use serde_json::{Value, json};
 use shardline_admin::format::PLAN_FORMAT;
 use shardline_backup::{
-    archive::{directory::ArchiveDir, record as archive},
+    archive::{directory::ArchiveDir, generation, record as archive},
     logical::{configuration::Item, manifest},
 };
 use shardline_config as config;
@@ -42,6 +42,8 @@ fn no_stored_type_changes_without_a_new_version() {
     )>();
     layout::check("archive", archive::FORMAT, &archive);
     layout::check("catalog-copy", 1, &format!("{}\n", crate::catalog_copy::table::CREATE));
+    let index = walker().layout::<generation::GenerationIndex>();
+    layout::check("archive-copy", generation::INDEX_FORMAT, &index);
     layout::check("host", host::FORMAT, &walker().layout::<host::HostWriteRequest>());
     let plans = Walker::json(&[]).layout::<(RebalancePlan, config_plan::SavedPlan)>();
     layout::check("plan-files", PLAN_FORMAT, &plans);

@@ -10,14 +10,19 @@ pub mod replay_plan;
 
 pub mod tools;
 
+mod inventory;
 mod log_file;
+mod replay_check;
+mod retention;
 
 mod clone;
 pub mod dump;
 pub mod follow;
+pub mod invalid_views;
 mod points;
 
 pub mod archiver;
+pub mod generation;
 pub mod mirror;
 
 mod accounts;

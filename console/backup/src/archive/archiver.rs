@@ -4,9 +4,13 @@ use super::{
     directory::ArchiveDir,
     dump::{DumpPosition, DumpSource, dump, is_dumped},
     follow::{Follower, position},
+    invalid_views::InvalidViews,
+    inventory,
     mirror::ArchiveMirror,
     points::{PointRecorder, now_ms},
     record::{BaseDump, DumpFormat},
+    replay_check::reaches_head,
+    retention::purge_before,
     tools::Toolset,
 };
 use crate::logical::worker_pool::WorkerPool;
@@ -15,7 +19,10 @@ use shardline_admin::{error::OperationError, server::Server};
 use shardline_base::Shutdown;
 use shardline_binlog::{Position, gtid::executed::ExecutedGtids};
 use shardline_meta_client::MetaClient;
-use shardline_model::{catalog::ServerAddress, id::ShardId};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress},
+    id::ShardId,
+};
 use shardline_mysql::account::Account;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,14 +83,18 @@ impl Archiver {
     /// Runs the archiver until shutdown.
     ///
     /// # Errors
-    /// Another process holds the archive, or the directory is unusable.
+    /// Another process holds the archive, the directory is unusable, or it has lost a file. The
+    /// next run continues from what is left.
     pub async fn run(self, stop: Shutdown) -> Result<(), OperationError> {
         let cluster = self.meta.catalog().cluster.clone();
         let lock = self.place.take(&cluster)?;
         let crew = WorkerPool::start("archive", 2)?;
         let kept = crew.run(async move {
-            self.keep(&stop).await;
-            Ok(())
+            let lost = inventory::watch(self.place.clone(), inventory::list(&self.place));
+            tokio::select! {
+                () = self.keep(&stop) => Ok(()),
+                Ok(error) = tokio::spawn(lost) => Err(error),
+            }
         });
         let kept = kept.await;
         drop(lock);
@@ -93,12 +104,14 @@ impl Archiver {
     async fn keep(mut self, stop: &Shutdown) {
         let cluster = self.meta.catalog().cluster.clone();
         *self.health.lock() = ArchiverHealth::default();
+        let keep_ms = u64::from(self.habits.keep_days) * DAY_MS;
         let copies = self.copies.take().map(|copies| {
             let (place, health) = (self.place.clone(), self.health.clone());
-            tokio::spawn(copies.run(place, cluster, health, stop.clone()))
+            tokio::spawn(copies.run(place, cluster, keep_ms, health, stop.clone()))
         });
         let (mut followers, mut points) = (BTreeMap::new(), PointRecorder::default());
         let (mut dumped, mut cleaned) = (BTreeSet::new(), None::<Instant>);
+        let mut purge = None;
         let dumps = tokio::spawn(self.dumps().run(stop.clone()));
         while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
             self.follow_all(&mut followers, stop);
@@ -108,12 +121,16 @@ impl Archiver {
             };
             let trouble = followers.values().find_map(|one| one.copied.lock().trouble.clone());
             self.health.lock().trouble = trouble.or(looked.err().map(|error| error.message));
-            if cleaned.is_none_or(|cleaned| cleaned.elapsed() >= CLEAN_PAUSE) {
+            if cleaned.is_none_or(|cleaned| cleaned.elapsed() >= CLEAN_PAUSE)
+                && purge.as_ref().is_none_or(tokio::task::JoinHandle::is_finished)
+            {
                 cleaned = Some(Instant::now());
-                let oldest = now_ms().saturating_sub(u64::from(self.habits.keep_days) * DAY_MS);
-                if let Err(error) = self.place.purge_before(oldest) {
-                    tracing::warn!(%error, "cannot remove expired archive files");
-                }
+                let place = self.place.clone();
+                purge = Some(tokio::task::spawn_blocking(move || {
+                    if let Err(error) = purge_before(&place, now_ms().saturating_sub(keep_ms)) {
+                        tracing::warn!(%error, "keeping expired archive files");
+                    }
+                }));
             }
         }
         dumps.abort();
@@ -160,6 +177,7 @@ impl Archiver {
             account: self.account.clone(),
             every_ms: u64::from(self.habits.dump_every_h) * HOUR_MS,
             files: self.habits.files,
+            checked: BTreeMap::new(),
             health: self.health.clone(),
         }
     }
@@ -172,11 +190,13 @@ struct DumpScheduler {
     account: Account,
     every_ms: u64,
     files: bool,
+    /// The run of each shard to which a dump is known to lead.
+    checked: BTreeMap<ShardId, u32>,
     health: Arc<Mutex<ArchiverHealth>>,
 }
 
 impl DumpScheduler {
-    async fn run(self, stop: Shutdown) {
+    async fn run(mut self, stop: Shutdown) {
         while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
             let shards: Vec<ShardId> = self.meta.catalog().shards.keys().copied().collect();
             for shard in shards {
@@ -193,16 +213,15 @@ impl DumpScheduler {
     }
 
     /// Dumps a shard when a dump is due, or at once if no dump connects to the current run.
-    async fn keep_up(&self, shard: ShardId) -> Result<(), OperationError> {
+    async fn keep_up(&mut self, shard: ShardId) -> Result<(), OperationError> {
         let (runs, bases) = (self.place.runs(shard)?, self.place.bases(shard)?);
         let Some(run) = runs.last() else { return Ok(()) };
-        let leads = |base: &BaseDump| {
-            let rest = runs.iter().filter(|run| run.number > base.run);
-            rest.clone().all(|run| run.joins)
-        };
-        let newest = bases.last().filter(|base| leads(base));
+        let connects = self.checked.get(&shard) == Some(&run.number)
+            || tokio::task::block_in_place(|| reaches_head(&self.place, shard, run));
+        let newest = bases.last().filter(|_| connects);
         let began_ms = now_ms();
         if newest.is_some_and(|base| began_ms.saturating_sub(base.began_ms) < self.every_ms) {
+            self.checked.insert(shard, run.number);
             return Ok(());
         }
         let catalog = self.meta.catalog();
@@ -220,10 +239,21 @@ impl DumpScheduler {
         let form = if here.is_some() { DumpFormat::Files } else { DumpFormat::Statements };
         let databases = server.texts("SHOW DATABASES").await?.into_iter().flatten();
         let databases: Vec<String> = databases.filter(|name| is_dumped(name)).collect();
+        let catalog = Catalog::clone(&self.meta.catalog());
+        let invalid_views = match form {
+            DumpFormat::Statements => InvalidViews::find(&mut server, &databases, &catalog).await?,
+            DumpFormat::Files => InvalidViews::default(),
+        };
         let (place, account) = (self.place.clone(), self.account.clone());
         let dumped = tokio::task::spawn_blocking(move || {
-            let databases = &databases;
-            let source = DumpSource { kit: &kit, address: &address, account: &account, databases };
+            let (databases, invalid_views) = (&databases, &invalid_views);
+            let source = DumpSource {
+                kit: &kit,
+                address: &address,
+                account: &account,
+                databases,
+                invalid_views,
+            };
             dump(&place, shard, began_ms, form, &source)
         });
         let broken = |error| OperationError::failed("broken", format!("dump task failed: {error}"));
@@ -235,10 +265,13 @@ impl DumpScheduler {
             DumpPosition::Had(has) => has,
         };
         if !has.has(&run.start) {
+            drop(std::fs::remove_file(self.place.dump(shard, began_ms, form)));
             let message = "the dumped replica is behind the start of the archived binlog";
             return Err(OperationError::precondition("behind", message));
         }
         tracing::info!(%shard, ?form, bytes = base.bytes, %has, "dumped shard into the archive");
-        self.place.add_base(shard, &BaseDump { run: run.number, has, ..base })
+        self.place.add_base(shard, &BaseDump { run: run.number, has, ..base })?;
+        self.checked.insert(shard, run.number);
+        Ok(())
     }
 }

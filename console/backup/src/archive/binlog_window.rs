@@ -25,7 +25,7 @@ use std::{
 
 /// Transactions read on each side of the point: more than a server commits during one sample.
 const STEPS_MAX: usize = 100_000;
-/// Maximum user rows tracked per transaction. Larger transactions cannot be compensated anyway.
+/// Maximum user rows tracked per transaction. Its lock rows are always tracked.
 const ROWS_MAX: usize = 10_000_000;
 
 /// Reads a shard's binlog window around `at`. Blocks the thread.

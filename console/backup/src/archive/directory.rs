@@ -17,12 +17,18 @@ use std::{
 };
 
 /// Recovery points are stored in one file per day.
-const DAY_MS: u64 = 86_400_000;
+pub(super) const DAY_MS: u64 = 86_400_000;
 /// How long a recovery point stays valid after a sample: the sampling interval plus a margin.
 const LOOK_MS: u64 = 2_500;
 /// Bytes searched for the last line. A recovery point of 1,000 shards is smaller.
 const TAIL_BYTES: u64 = 1 << 20;
 const RECORD_BYTES_MAX: u64 = 1 << 30;
+/// The file that names what retention has removed, as a JSON array.
+const EXPIRED: &str = "expired";
+/// How many names of earlier removals it keeps. To the S3 copy, an older one looks like a loss.
+const EXPIRED_MAX: usize = 10_000;
+/// Name prefix of the further archives inside a fetched copy.
+pub(super) const GENERATION: &str = "generation-";
 
 /// An archive directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +37,7 @@ pub struct ArchiveDir {
 }
 
 /// The sorted numbers `N` of the directory entries named `{begin}N{end}`.
-fn numbered(folder: &Path, begin: &str, end: &str) -> Vec<u64> {
+pub(super) fn numbered(folder: &Path, begin: &str, end: &str) -> Vec<u64> {
     let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|one| one.file_name());
     let number = |name: std::ffi::OsString| {
         name.to_str()?.strip_prefix(begin)?.strip_suffix(end)?.parse().ok()
@@ -69,6 +75,13 @@ impl ArchiveDir {
     /// The path of the archive directory.
     pub fn root(&self) -> &Path {
         &self.root
+    }
+
+    /// This archive, and those that a fetched copy has from after each loss of the directory.
+    pub(super) fn generations(&self) -> Vec<Self> {
+        let later = numbered(&self.root, GENERATION, "").into_iter();
+        let later = later.map(|id| Self { root: self.root.join(format!("{GENERATION}{id}")) });
+        [self.clone()].into_iter().chain(later).collect()
     }
 
     /// Creates or reopens the archive for writing. The returned file holds the exclusive lock.
@@ -133,11 +146,22 @@ impl ArchiveDir {
         let written = file.write_all(&text).and_then(|()| file.sync_all());
         written
             .and_then(|()| fs::rename(&draft, path))
+            .and_then(|()| File::open(path.parent().unwrap_or(&self.root))?.sync_all())
             .map_err(|error| failed("write", path, &error))
     }
 
-    fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<T, OperationError> {
-        parse_record(path, &read_record(path)?)
+    /// Reads a shard's records named `{prefix}N.json`. A corrupt one counts as lost.
+    fn records<T: DeserializeOwned>(
+        &self,
+        shard: ShardId,
+        prefix: &str,
+    ) -> Result<Vec<T>, OperationError> {
+        let mut all = Vec::new();
+        for number in numbered(&self.shard(shard), prefix, ".json") {
+            let path = self.shard(shard).join(format!("{prefix}{number}.json"));
+            all.extend(parse_record(&path, &read_record(&path)?).ok());
+        }
+        Ok(all)
     }
 
     fn shard(&self, shard: ShardId) -> PathBuf {
@@ -151,9 +175,16 @@ impl ArchiveDir {
 
     /// Lists a shard's runs, oldest first.
     pub fn runs(&self, shard: ShardId) -> Result<Vec<BinlogRun>, OperationError> {
-        let numbers = numbered(&self.shard(shard), "log-", ".json");
-        let path = |number: u64| self.shard(shard).join(format!("log-{number}.json"));
-        numbers.into_iter().map(|number| self.read(&path(number))).collect()
+        self.records(shard, "log-")
+    }
+
+    /// A run number that nothing in the directory uses or refers to.
+    pub(super) fn next_run(&self, shard: ShardId) -> Result<u32, OperationError> {
+        let named = ["", ".json"].map(|end| numbered(&self.shard(shard), "log-", end)).concat();
+        let named = named.into_iter().filter_map(|number| u32::try_from(number).ok());
+        let dumped = self.bases(shard)?.into_iter().map(|base| base.run);
+        let sampled = self.ends()?.and_then(|(_, last)| Some(last.shards.get(&shard)?.run));
+        Ok(named.chain(dumped).chain(sampled).max().unwrap_or(0) + 1)
     }
 
     /// Creates the directory and the record of a new run.
@@ -171,11 +202,20 @@ impl ArchiveDir {
         files
     }
 
-    /// Lists a shard's dumps, oldest first.
+    /// Lists a shard's dumps whose files have the recorded size, oldest first.
     pub fn bases(&self, shard: ShardId) -> Result<Vec<BaseDump>, OperationError> {
-        let numbers = numbered(&self.shard(shard), "dump-", ".json");
-        let path = |number: u64| self.shard(shard).join(format!("dump-{number}.json"));
-        numbers.into_iter().map(|number| self.read(&path(number))).collect()
+        let mut all: Vec<BaseDump> = self.records(shard, "dump-")?;
+        let file = |base: &BaseDump| fs::metadata(self.dump(shard, base.began_ms, base.form));
+        all.retain(|base| file(base).is_ok_and(|about| about.len() == base.bytes));
+        Ok(all)
+    }
+
+    pub(super) fn base_file(&self, shard: ShardId, began_ms: u64) -> PathBuf {
+        self.shard(shard).join(format!("dump-{began_ms}.json"))
+    }
+
+    pub(super) fn catalog_file(&self, epoch: u64) -> PathBuf {
+        self.root.join(format!("catalog-{epoch}.json"))
     }
 
     /// The path of a dump file.
@@ -189,12 +229,17 @@ impl ArchiveDir {
 
     /// Records a dump whose file is complete.
     pub(super) fn add_base(&self, shard: ShardId, base: &BaseDump) -> Result<(), OperationError> {
-        self.write(&self.shard(shard).join(format!("dump-{}.json", base.began_ms)), base)
+        self.write(&self.base_file(shard, base.began_ms), base)
     }
 
     /// Stores a catalog snapshot.
     pub(super) fn add_catalog(&self, catalog: &Catalog) -> Result<(), OperationError> {
-        self.write(&self.root.join(format!("catalog-{}.json", catalog.epoch.0)), catalog)
+        let path = self.catalog_file(catalog.epoch.0);
+        // Replacing the file would look like a loss.
+        if fs::read(&path).is_ok_and(|text| serde_json::to_vec(catalog).ok() == Some(text)) {
+            return Ok(());
+        }
+        self.write(&path, catalog)
     }
 
     /// Reads the catalog snapshot of `epoch`.
@@ -207,7 +252,7 @@ impl ArchiveDir {
         struct Mark {
             version: u32,
         }
-        let path = self.root.join(format!("catalog-{epoch}.json"));
+        let path = self.catalog_file(epoch);
         let text = read_record(&path)?;
         if let Ok(Mark { version }) = serde_json::from_slice(&text) {
             NewerFormat::check(path.display(), version, ClusterVersion::CURRENT.0)?;
@@ -215,7 +260,7 @@ impl ArchiveDir {
         parse_record(&path, &text)
     }
 
-    fn points_file(&self, day: u64) -> PathBuf {
+    pub(super) fn points_file(&self, day: u64) -> PathBuf {
         self.root.join(format!("points-{day}.jsonl"))
     }
 
@@ -250,7 +295,10 @@ impl ArchiveDir {
     }
 
     /// Reads the first and the last recovery point of a day.
-    fn edges(&self, day: u64) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
+    pub(super) fn edges(
+        &self,
+        day: u64,
+    ) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
         let path = self.points_file(day);
         let read = || {
             let mut file = File::open(&path)?;
@@ -330,57 +378,33 @@ impl ArchiveDir {
         })
     }
 
-    /// Removes files needed only for times before `at_ms`. Keeps at least one dump per shard.
-    ///
-    /// # Errors
-    /// An I/O error occurs.
-    pub(super) fn purge_before(&self, at_ms: u64) -> Result<(), OperationError> {
-        let remove = |path: &Path| match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(failed("remove", path, &error))
-            }
-            Ok(()) | Err(_) => Ok(()),
-        };
-        let mut oldest_ms = u64::MAX;
-        for shard in numbered(&self.root, "shard-", "") {
-            let shard = ShardId(shard.try_into().unwrap_or(0));
-            let bases = self.bases(shard)?;
-            let kept = bases.iter().rfind(|base| base.began_ms <= at_ms).or(bases.first());
-            let Some(kept) = kept else { continue };
-            oldest_ms = oldest_ms.min(kept.began_ms);
-            for base in bases.iter().take_while(|base| base.began_ms < kept.began_ms) {
-                remove(&self.shard(shard).join(format!("dump-{}.json", base.began_ms)))?;
-                remove(&self.dump(shard, base.began_ms, base.form))?;
-            }
-            for run in self.runs(shard)?.iter().take_while(|run| run.number <= kept.run) {
-                let files = self.logs(shard, run.number);
-                // The dump covers files last written before it began. Keep the newest file.
-                let newest = files.last().filter(|_| run.number == kept.run).cloned();
-                for file in files.iter().filter(|file| Some(*file) != newest.as_ref()) {
-                    let written = fs::metadata(file).and_then(|about| about.modified());
-                    let written = written.map_err(|error| failed("read", file, &error))?;
-                    let since = written.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-                    if since.as_millis() < u128::from(kept.began_ms) {
-                        remove(file)?;
-                    }
-                }
+    /// Finds the last recovery point at or before `at_ms`, however long before.
+    pub(super) fn point_before(&self, at_ms: u64) -> Result<Option<RecoveryPoint>, OperationError> {
+        let days = numbered(&self.root, "points-", ".jsonl");
+        for day in days.into_iter().rev().filter(|day| *day <= at_ms / DAY_MS) {
+            if let Some(point) = self.points(day)?.into_iter().rfind(|it| it.at_ms <= at_ms) {
+                return Ok(Some(point));
             }
         }
-        if oldest_ms == u64::MAX {
-            return Ok(());
-        }
-        for day in numbered(&self.root, "points-", ".jsonl") {
-            if (day + 1) * DAY_MS < oldest_ms {
-                remove(&self.points_file(day))?;
-            }
-        }
-        let first = self.ends()?.map_or(0, |(first, _)| first.catalog);
-        for epoch in numbered(&self.root, "catalog-", ".json") {
-            if epoch < first {
-                remove(&self.root.join(format!("catalog-{epoch}.json")))?;
-            }
-        }
-        Ok(())
+        Ok(None)
+    }
+
+    /// The files that retention has removed, as paths below the root.
+    pub(super) fn expired(&self) -> Vec<String> {
+        let path = self.root.join(EXPIRED);
+        read_record(&path).and_then(|text| parse_record(&path, &text)).unwrap_or_default()
+    }
+
+    /// Records files as expired, and then removes them.
+    pub(super) fn expire(&self, files: &[PathBuf]) -> Result<(), OperationError> {
+        let mut names = self.expired();
+        names.drain(..names.len().saturating_sub(EXPIRED_MAX));
+        let below = files.iter().filter_map(|file| file.strip_prefix(&self.root).ok());
+        names.extend(below.map(|name| name.display().to_string()));
+        self.write(&self.root.join(EXPIRED), &names)?;
+        let remove =
+            |file: &PathBuf| fs::remove_file(file).map_err(|it| failed("remove", file, &it));
+        files.iter().try_for_each(remove)
     }
 
     /// Total size of the archive, in bytes.

@@ -2,6 +2,7 @@
 
 use super::{
     directory::ArchiveDir,
+    invalid_views::InvalidViews,
     record::{BaseDump, DumpFormat},
     tools::{LoginFile, Tool, Toolset},
 };
@@ -80,6 +81,7 @@ pub(super) struct DumpSource<'a> {
     pub(super) account: &'a Account,
     /// Databases in a logical dump. A physical dump includes all databases.
     pub(super) databases: &'a [String],
+    pub(super) invalid_views: &'a InvalidViews,
 }
 
 /// Dumps a server into the archive and returns the dump's record and binlog position. Blocks the
@@ -106,7 +108,7 @@ pub(super) fn dump(
                 Dialect::Mariadb => ["--master-data=2"],
                 Dialect::Mysql => ["--set-gtid-purged=ON"],
             });
-            command.args(STATEMENTS).args(source.databases)
+            command.args(source.invalid_views.options()).args(STATEMENTS).args(source.databases)
         }
         DumpFormat::Files => command
             .args(["--backup", "--stream=mbstream"])
@@ -119,15 +121,16 @@ pub(super) fn dump(
             .stdout
             .take()
             .ok_or_else(|| io::Error::other("cannot capture the tool's output"))?;
-        Ok(match (form, source.kit.dialect) {
+        let at = match (form, source.kit.dialect) {
             (DumpFormat::Statements, Dialect::Mariadb) => {
-                copy_from_head(said, out)?.map(DumpPosition::At)
+                copy_from_head(said, &mut *out)?.map(DumpPosition::At)
             }
             (DumpFormat::Statements, Dialect::Mysql) => {
-                copy_with_set(said, out)?.map(DumpPosition::Had)
+                copy_with_set(said, &mut *out)?.map(DumpPosition::Had)
             }
-            (DumpFormat::Files, _) => io::copy(&mut said, out).map(|_| None)?,
-        })
+            (DumpFormat::Files, _) => return io::copy(&mut said, out).map(|_| None),
+        };
+        out.write_all(source.invalid_views.placeholders().as_bytes()).map(|()| at)
     });
     // Closing the pipe makes the tool exit.
     drop(child.stdout.take());
@@ -217,9 +220,9 @@ fn copied_place(line: &str) -> Option<Position> {
 }
 
 /// Verifies the SHA-256 checksum of a dump file.
-pub(super) fn check(file: &mut File, base: &BaseDump) -> Result<(), OperationError> {
+pub(super) fn check(path: &Path, base: &BaseDump) -> Result<(), OperationError> {
     let mut hashed = Hashed { inner: io::sink(), hash: Sha256::new(), bytes: 0 };
-    let read = io::copy(file, &mut hashed);
+    let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hashed));
     let sound = to_hex(&hashed.hash.finalize()) == base.sha256;
     match read {
         Ok(_) if sound => Ok(()),

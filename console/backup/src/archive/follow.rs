@@ -29,6 +29,7 @@ use std::{
     collections::VecDeque,
     fs::{File, OpenOptions},
     io::{BufWriter, Write},
+    os::unix::fs::MetadataExt,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -163,19 +164,19 @@ impl Follower {
         let Some(run) = self.place.runs(self.shard)?.pop() else { return Ok(None) };
         let Some(last) = self.place.logs(self.shard, run.number).pop() else { return Ok(None) };
         let file = last.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let extent = scan_extent(&last, None)?;
-        if !extent.begun {
+        let Some(extent) = scan_extent(&last, None).ok().filter(|extent| extent.begun) else {
             return Ok(None);
-        }
+        };
         let dialect = Dialect::of_server(server).await?;
         let known = files(server).await?.into_iter().find(|(known, _)| *known == file);
         let same = match known {
             Some((_, length)) if run.server_id == server_id(server).await? => match dialect {
-                Dialect::Mariadb => {
+                // BINLOG_GTID_POS() takes no offset beyond 4 GiB.
+                Dialect::Mariadb if u32::try_from(extent.end).is_ok() => {
                     let theirs = position(server, &file, extent.end).await?;
                     theirs.map(ExecutedGtids::Mariadb).as_ref() == Some(&extent.reached)
                 }
-                Dialect::Mysql => {
+                Dialect::Mariadb | Dialect::Mysql => {
                     let theirs = before(server, dialect, &file).await?;
                     let begins_alike = theirs.has(&extent.start) && extent.start.has(&theirs);
                     length >= extent.end && begins_alike
@@ -198,14 +199,13 @@ impl Follower {
     async fn begin(&self, server: &mut Server) -> Result<RunStart, OperationError> {
         let server_id = server_id(server).await?;
         let dialect = Dialect::of_server(server).await?;
-        let old = self.place.runs(self.shard)?.pop();
+        let number = self.place.next_run(self.shard)?;
+        let old = self.place.runs(self.shard)?.pop().filter(|old| old.number + 1 == number);
         let mut found = None;
         for (file, _) in files(server).await?.into_iter().rev() {
             let start = before(server, dialect, &file).await?;
-            let joins = match &old {
-                Some(old) => self.has(old, &start)?,
-                None => false,
-            };
+            // A run with an unreadable file cannot be continued.
+            let joins = old.as_ref().is_some_and(|old| self.has(old, &start).unwrap_or(false));
             let newest = found.get_or_insert((file.clone(), start.clone(), joins));
             if joins {
                 *newest = (file, start, joins);
@@ -218,7 +218,6 @@ impl Follower {
             let message = "binary logging is disabled on the server: log_bin is OFF";
             return Err(OperationError::precondition("no_log", message));
         };
-        let number = old.map_or(0, |old| old.number) + 1;
         let run = BinlogRun { number, server_id, start, joins };
         self.place.add_run(self.shard, &run)?;
         let reached = run.start.clone();
@@ -236,7 +235,7 @@ impl Follower {
                 for file in files.iter().rev() {
                     let extent = scan_extent(file, None)?;
                     if extent.begun {
-                        return Ok(extent.reached.has(start));
+                        return Ok(extent.complete.has(start));
                     }
                 }
                 return Ok(false);
@@ -399,6 +398,9 @@ impl<'a> BinlogWriter<'a> {
         if let Some(file) = &mut self.file {
             let synced = file.flush().and_then(|()| file.get_ref().sync_data());
             synced.map_err(|error| disk(&error))?;
+            if file.get_ref().metadata().is_ok_and(|about| about.nlink() == 0) {
+                return Err(disk(&std::io::Error::other("the open binlog file was removed")));
+            }
         }
         if self.open != Some(None) {
             self.follower.copied.lock().reached.clone_from(&self.reached);

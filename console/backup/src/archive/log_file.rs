@@ -87,10 +87,20 @@ pub(super) struct BinlogExtent {
     pub(super) begun: bool,
     pub(super) start: ExecutedGtids,
     pub(super) reached: ExecutedGtids,
+    /// Like `reached`, without a last transaction that is cut off.
+    pub(super) complete: ExecutedGtids,
     /// Offset of the end of the last complete event.
     pub(super) end: u64,
-    /// Whether the requested GTID is in the file or in its starting GTID list.
+    /// Whether the requested transaction is whole in the file, or in its starting GTID list.
     pub(super) found: bool,
+}
+
+impl BinlogExtent {
+    fn add(&mut self, gtid: Option<Gtid>, wanted: Option<MariadbGtid>) {
+        let Some(gtid) = gtid else { return };
+        self.found |= wanted.map(Gtid::Mariadb).as_ref() == Some(&gtid);
+        self.reached.reach(gtid);
+    }
 }
 
 /// Scans a file for its GTID range, and for `wanted` if given.
@@ -101,6 +111,8 @@ pub(super) fn scan_extent(
     let mut extent = BinlogExtent::default();
     let Some(mut file) = LogFile::open(path)? else { return Ok(extent) };
     let mut decoder = Decoder::new(Checksum::Crc32);
+    // The last transaction, and whether its last event so far can end one.
+    let (mut last, mut is_whole) = (None::<Gtid>, true);
     while let Some(event) = file.next()? {
         let unreadable = |error: shardline_binlog::DecodeError| broken(path, &error.to_string());
         let header = EventHeader::decode(&event).map_err(unreadable)?;
@@ -125,14 +137,25 @@ pub(super) fn scan_extent(
                 (extent.begun, extent.reached) = (true, extent.start.clone());
             }
             Some(EventKind::MariadbGtid | EventKind::MysqlGtid | EventKind::TaggedGtid) => {
-                if let Some(gtid) = Gtid::of_event(&event) {
-                    extent.found |= wanted.map(Gtid::Mariadb).as_ref() == Some(&gtid);
-                    extent.reached.reach(gtid);
-                }
+                extent.add(std::mem::replace(&mut last, Gtid::of_event(&event)), wanted);
+                is_whole = false;
             }
-            _ => {}
+            Some(
+                EventKind::TableMap
+                | EventKind::Rows(_)
+                | EventKind::AnnotateRows
+                | EventKind::RowsQuery,
+            ) => is_whole = false,
+            Some(EventKind::Query) => {
+                let body = decoder.decode(event).map(|event| event.body);
+                is_whole = !matches!(body, Ok(EventBody::Query(it)) if it.is("BEGIN") || it.starts_with("SAVEPOINT"));
+            }
+            _ => is_whole = true,
         }
     }
+    extent.add(last.take_if(|_| is_whole), wanted);
+    extent.complete = extent.reached.clone();
+    extent.add(last, None);
     extent.end = file.end;
     Ok(extent)
 }
@@ -155,7 +178,7 @@ pub(super) fn files_after(
 }
 
 /// Reads a file's starting GTID state; `None` if its header events are not written yet.
-fn start(path: &Path) -> Result<Option<ExecutedGtids>, OperationError> {
+pub(super) fn start(path: &Path) -> Result<Option<ExecutedGtids>, OperationError> {
     let Some(mut file) = LogFile::open(path)? else { return Ok(None) };
     let mut decoder = Decoder::new(Checksum::Crc32);
     for _ in 0..HEAD_EVENTS_MAX {

@@ -1,8 +1,15 @@
 //! Mirrors an archive to a bucket, in case its host is lost. Files are uploaded in chunks as they
 //! grow, encrypted if keys are set. Data is uploaded before the records that refer to it, so an
-//! interrupted mirror is consistent up to some point in time.
+//! interrupted mirror is consistent up to some point in time. Only retention deletes a file.
 
-use super::{archiver::ArchiverHealth, directory::ArchiveDir};
+use super::{
+    archiver::ArchiverHealth,
+    directory::ArchiveDir,
+    generation::{self, Fingerprint, GenerationId, GenerationIndex, INDEX_FORMAT},
+    inventory::{self, FileKind},
+    points::now_ms,
+    replay_check::{DumpCheck, plan_point},
+};
 use crate::logical::{
     bucket::Bucket,
     encryption::{Identities, Recipients},
@@ -12,13 +19,13 @@ use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_base::Shutdown;
 use std::{
-    collections::BTreeMap,
-    fs::{self, DirBuilder, File, OpenOptions},
+    collections::{BTreeMap, BTreeSet},
+    fs::{DirBuilder, File, OpenOptions},
     io::{self, Read, Seek, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::Path,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// Interval between upload rounds.
@@ -30,6 +37,13 @@ const CHUNK_BYTES_MIN: u64 = 256 << 10;
 const READ_MAX: u64 = 2 * CHUNK_BYTES_MAX;
 /// Path of the unencrypted object that holds the cluster name.
 const ABOUT: [&str; 2] = ["about", "cluster"];
+/// Path of a generation's index, which is not encrypted.
+const INDEX: [&str; 2] = ["about", "index"];
+const INDEX_BYTES_MAX: u64 = 1 << 30;
+/// Interval between listings of the bucket, each followed by a search for expired generations.
+const LIST_PAUSE: Duration = Duration::from_secs(3_600);
+/// Maximum attempts to download a chunk that an upload replaces meanwhile.
+const FETCH_ATTEMPTS_MAX: usize = 5;
 
 /// The byte range of a chunk; the end is exclusive.
 type ChunkRange = (u64, u64);
@@ -44,36 +58,55 @@ pub struct ArchiveMirror {
     pub recipients: Recipients,
 }
 
-/// Lists the names and sizes of the record files if `records`, otherwise of the data files.
-fn files(place: &ArchiveDir, records: bool) -> Vec<(String, u64)> {
-    fn walk(folder: &Path, before: &str, all: &mut Vec<(String, u64)>) {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            let Ok(about) = entry.metadata() else { continue };
-            let name = format!("{before}{}", entry.file_name().to_string_lossy());
-            match about.is_dir() {
-                true => walk(&entry.path(), &format!("{name}/"), all),
-                false => all.push((name, about.len())),
-            }
+/// What the bucket holds, and the generation that the directory continues.
+struct MirrorState {
+    listed: Instant,
+    chunks: ChunksByFile,
+    current: GenerationId,
+    index: GenerationIndex,
+    /// The last update of each other generation, until their expiry has been checked.
+    others: BTreeMap<GenerationId, u64>,
+}
+
+/// Whether the directory still has each of these files, or retention has removed it.
+fn continues<'a>(
+    place: &ArchiveDir,
+    files: impl Iterator<Item = (&'a String, &'a Fingerprint)>,
+) -> bool {
+    let mut missing = BTreeSet::new();
+    for (name, fingerprint) in files {
+        match File::open(place.root().join(name)) {
+            Ok(file) if fingerprint.matches(&file) => {}
+            Ok(_) => return false,
+            Err(_) => missing.extend([name.clone()]),
         }
     }
-    let mut all = Vec::new();
-    walk(place.root(), "", &mut all);
-    all.retain(|(name, _)| if records { is_record(name) } else { is_data(name) });
-    all
+    missing.is_empty() || missing.is_subset(&place.expired().into_iter().collect())
 }
 
-fn is_record(name: &str) -> bool {
-    name.ends_with(".json") || name.ends_with(".jsonl")
-}
-
-/// Matches dumps and binlog files. Temporary files, which include credentials, are excluded.
-fn is_data(name: &str) -> bool {
-    let is_of_log = |folder: &str| folder.starts_with("log-");
-    match name.split('/').collect::<Vec<_>>()[..] {
-        [_shard, folder, _file] => is_of_log(folder),
-        [_shard, file] => file.ends_with(".zst"),
-        _ => false,
+/// Fingerprints the directory's files. Fails unless they continue those of `index`.
+fn survey(
+    place: &ArchiveDir,
+    index: &GenerationIndex,
+) -> io::Result<BTreeMap<String, Fingerprint>> {
+    let mut files = BTreeMap::new();
+    for (name, state) in inventory::list(place) {
+        let fingerprint = match index.files.get(&name).filter(|it| it.length == state.length) {
+            Some(known) => known.clone(),
+            None => {
+                // A power cut must not leave the directory behind the bucket.
+                let file = File::open(place.root().join(&name))?;
+                file.sync_data().and_then(|()| Fingerprint::of(&file, state.length))?
+            }
+        };
+        files.insert(name, fingerprint);
     }
+    let changed = index.files.iter().filter(|(name, known)| files.get(*name) != Some(known));
+    if continues(place, changed) { Ok(files) } else { Err(replaced()) }
+}
+
+fn replaced() -> io::Error {
+    io::Error::other("a file was lost or replaced; the copy continues in a new generation")
 }
 
 fn name(piece: ChunkRange) -> String {
@@ -111,18 +144,19 @@ async fn list_chunks(
 }
 
 impl ArchiveMirror {
-    /// Uploads new data periodically until shutdown.
+    /// Uploads new data periodically until shutdown. `keep_ms` is the retention period.
     pub async fn run(
         self,
         place: ArchiveDir,
         cluster: String,
+        keep_ms: u64,
         health: Arc<Mutex<ArchiverHealth>>,
         stop: Shutdown,
     ) {
         let mut known = None;
         while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
-            let began = super::points::now_ms();
-            let copied = stop.or(self.round(&place, &cluster, &mut known)).await;
+            let began = now_ms();
+            let copied = stop.or(self.round(&place, &cluster, keep_ms, &mut known)).await;
             let Some(copied) = copied else { return };
             let mut health = health.lock();
             match copied {
@@ -140,31 +174,118 @@ impl ArchiveMirror {
         &self,
         place: &ArchiveDir,
         cluster: &str,
-        known: &mut Option<ChunksByFile>,
+        keep_ms: u64,
+        known: &mut Option<MirrorState>,
     ) -> Result<(), OperationError> {
-        let known = match known {
-            Some(known) => known,
-            none => {
-                self.take(cluster).await?;
-                let (all, replaced) = list_chunks(&self.bucket).await?;
-                for (file, piece) in replaced {
-                    self.bucket.delete(&file, &name(piece)).await?;
-                }
-                none.insert(all)
-            }
+        known.take_if(|state| state.listed.elapsed() >= LIST_PAUSE);
+        let state = match known {
+            Some(state) => state,
+            none => none.insert(self.attach(place, cluster).await?),
         };
-        // List records first, so the data they refer to exists and is uploaded before them.
-        let records = files(place, true);
-        let data = files(place, false);
-        for (file, length) in data.iter().chain(&records) {
-            self.copy(place, file, *length, known.entry(file.clone()).or_default()).await?;
+        let files = tokio::task::block_in_place(|| survey(place, &state.index));
+        let files = files.map_err(|error| failed("read", place.root(), &error))?;
+        if files != state.index.files {
+            state.index = GenerationIndex { format: INDEX_FORMAT, updated_ms: now_ms(), files };
+            let text = serde_json::to_vec(&state.index)
+                .map_err(|error| OperationError::failed("record", error.to_string()))?;
+            self.bucket.write(&state.current.path(INDEX[0]), INDEX[1], text).await?;
         }
-        let is_there = |name: &String| data.iter().chain(&records).any(|(file, _)| file == name);
-        let mut gone: Vec<String> = known.keys().filter(|name| !is_there(name)).cloned().collect();
-        gone.sort_by_key(|name| !name.contains(".json"));
-        for file in gone {
-            for piece in known.remove(&file).unwrap_or_default() {
-                self.bucket.delete(&file, &name(piece)).await?;
+        let mut files: Vec<_> = state.index.files.iter().collect();
+        files.sort_by_key(|(file, _)| FileKind::of(file));
+        for (file, fingerprint) in files {
+            let remote = state.current.path(file);
+            let chunks = state.chunks.entry(remote.clone()).or_default();
+            self.copy(&place.root().join(file), &remote, fingerprint, chunks).await?;
+        }
+        // What replaces the expired files is in the bucket by now.
+        let expired = place.expired().into_iter().filter(|it| !state.index.files.contains_key(it));
+        let expired = expired.map(|file| state.current.path(&file)).collect();
+        self.delete(expired, &mut state.chunks).await?;
+        self.expire_generations(place, state, now_ms().saturating_sub(keep_ms)).await
+    }
+
+    /// Lists the bucket, and chooses the newest generation that the directory continues, or a new
+    /// one. Copies by releases before 0.11 have no index, and are not continued.
+    async fn attach(
+        &self,
+        place: &ArchiveDir,
+        cluster: &str,
+    ) -> Result<MirrorState, OperationError> {
+        self.take(cluster).await?;
+        let (chunks, replaced) = list_chunks(&self.bucket).await?;
+        for (file, piece) in replaced {
+            self.bucket.delete(&file, &name(piece)).await?;
+        }
+        let ids: BTreeSet<_> = chunks.keys().map(|path| GenerationId::split(path).0).collect();
+        let new = GenerationId(ids.last().map_or(0, |last| now_ms().max(last.0 + 1)));
+        let (mut chosen, mut others) = (None, BTreeMap::new());
+        for id in ids.into_iter().rev() {
+            let text = self.bucket.read(&id.path(INDEX[0]), INDEX[1], INDEX_BYTES_MAX).await?;
+            let index = text.and_then(|text| serde_json::from_slice(&text).ok());
+            let index: GenerationIndex = index.unwrap_or_default();
+            if chosen.is_none()
+                && index.format == INDEX_FORMAT
+                && continues(place, index.files.iter())
+            {
+                chosen = Some((id, index));
+            } else {
+                // Without an index, it ended when the next one began.
+                let next = others.keys().chain(chosen.as_ref().map(|(id, _)| id)).min();
+                let ended_ms = next.unwrap_or(&new).0;
+                others.insert(id, if index.format == 0 { ended_ms } else { index.updated_ms });
+            }
+        }
+        if chosen.is_none() && !others.is_empty() {
+            tracing::warn!(
+                generation = new.0,
+                "the archive does not continue its S3 copy; keeping that beside a new one"
+            );
+        }
+        let (current, index) = chosen.unwrap_or((new, GenerationIndex::default()));
+        Ok(MirrorState { listed: Instant::now(), chunks, current, index, others })
+    }
+
+    /// Deletes the expired generations, if a point in the current one is recoverable.
+    async fn expire_generations(
+        &self,
+        place: &ArchiveDir,
+        state: &mut MirrorState,
+        cutoff_ms: u64,
+    ) -> Result<(), OperationError> {
+        let mut all = std::mem::take(&mut state.others);
+        all.insert(state.current, u64::MAX);
+        let (expired, uploaded_ms) = (generation::expired(&all, cutoff_ms), state.index.updated_ms);
+        let is_recoverable = || {
+            let point = place.point_before(uploaded_ms).ok().flatten();
+            let plans = point.and_then(|it| plan_point(place, &it, DumpCheck::Checksum).ok());
+            plans.is_some_and(|plans| {
+                let mut dumps = plans.iter().map(|(id, it)| place.base_file(*id, it.base.began_ms));
+                dumps.all(|dump| state.index.files.keys().any(|file| dump.ends_with(file)))
+            })
+        };
+        if expired.is_empty() || !tokio::task::block_in_place(is_recoverable) {
+            return Ok(());
+        }
+        for id in expired {
+            let files = state.chunks.keys().filter(|path| GenerationId::split(path).0 == id);
+            let files = files.cloned().collect();
+            self.delete(files, &mut state.chunks).await?;
+            self.bucket.delete(&id.path(INDEX[0]), INDEX[1]).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes files in the reverse order of their upload, so that the rest can always be fetched.
+    async fn delete(
+        &self,
+        mut files: Vec<String>,
+        chunks: &mut ChunksByFile,
+    ) -> Result<(), OperationError> {
+        files.retain(|file| chunks.contains_key(file));
+        files.sort_by_key(|file| FileKind::of(GenerationId::split(file).1));
+        for file in files.iter().rev() {
+            for piece in chunks.remove(file).unwrap_or_default().into_iter().rev() {
+                self.bucket.delete(file, &name(piece)).await?;
             }
         }
         Ok(())
@@ -186,25 +307,22 @@ impl ArchiveMirror {
         }
     }
 
-    /// Uploads the missing chunks of the first `length` bytes of a file.
+    /// Uploads the missing chunks of the part of `path` that `fingerprint` identifies.
     async fn copy(
         &self,
-        place: &ArchiveDir,
+        path: &Path,
         file: &str,
-        length: u64,
+        fingerprint: &Fingerprint,
         pieces: &mut Vec<ChunkRange>,
     ) -> Result<(), OperationError> {
+        let length = fingerprint.length;
         while pieces.last().map_or(0, |last| last.1) < length {
             let last = pieces.last().copied().unwrap_or_default();
             let short = (0 < last.1 && last.1 - last.0 < CHUNK_BYTES_MIN).then_some(last);
             let start = short.map_or(last.1, |short| short.0);
             let new = (start, length.min(start + CHUNK_BYTES_MAX));
-            let path = place.root().join(file);
-            let bytes = match self.read(&path, new) {
-                // Retention has removed the file.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-                read => read.map_err(|error| failed("read", &path, &error))?,
-            };
+            let bytes =
+                self.read(path, fingerprint, new).map_err(|error| failed("read", path, &error))?;
             self.bucket.write(file, &name(new), bytes).await?;
             if let Some(short) = short {
                 self.bucket.delete(file, &name(short)).await?;
@@ -215,14 +333,19 @@ impl ArchiveMirror {
         Ok(())
     }
 
-    fn read(&self, path: &Path, (start, end): ChunkRange) -> io::Result<Vec<u8>> {
+    fn read(
+        &self,
+        path: &Path,
+        fingerprint: &Fingerprint,
+        (start, end): ChunkRange,
+    ) -> io::Result<Vec<u8>> {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(start))?;
         let mut out = self.recipients.encrypt(Vec::new())?;
-        let copied = io::copy(&mut file.take(end - start), &mut out)?;
-        match copied == end - start {
+        let copied = io::copy(&mut (&file).take(end - start), &mut out)?;
+        match copied == end - start && fingerprint.matches(&file) {
             true => out.finish(),
-            false => Err(io::Error::other("the file was truncated")),
+            false => Err(replaced()),
         }
     }
 }
@@ -261,7 +384,8 @@ pub async fn fetch(
             if piece.0 != at {
                 return Err(missing());
             }
-            let found = bucket.read(&file, &name(piece), READ_MAX).await?.ok_or_else(missing)?;
+            let listed = piece;
+            let (piece, found) = download(bucket, &file, listed).await?.ok_or_else(missing)?;
             let written = match keys.is_empty() {
                 true => out.write_all(&found).map(|()| found.len() as u64),
                 false => keys.open(&found[..]).and_then(|mut found| io::copy(&mut found, &mut out)),
@@ -273,9 +397,30 @@ pub async fn fetch(
                     .hint("if it is encrypted, pass the secret key file with --identity"));
             }
             (at, bytes) = (piece.1, bytes + written);
+            // Later recovery points would refer to data that was not listed.
+            if FileKind::of(GenerationId::split(&file).1) == Some(FileKind::Points) {
+                out.set_len(listed.1).map_err(|error| failed("write", &path, &error))?;
+            }
         }
     }
     Ok(bytes)
+}
+
+/// Reads a chunk, or the longer one by which a running archiver has replaced it.
+async fn download(
+    bucket: &Bucket,
+    file: &str,
+    mut piece: ChunkRange,
+) -> Result<Option<(ChunkRange, Vec<u8>)>, OperationError> {
+    for _ in 0..FETCH_ATTEMPTS_MAX {
+        if let Some(found) = bucket.read(file, &name(piece), READ_MAX).await? {
+            return Ok(Some((piece, found)));
+        }
+        let now = list_chunks(bucket).await?.0.remove(file).unwrap_or_default();
+        let Some(longer) = now.into_iter().find(|other| other.0 == piece.0) else { break };
+        piece = longer;
+    }
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -286,21 +431,5 @@ mod tests {
     fn pieces_are_called_by_their_places() {
         assert_eq!(parse_chunk_name(&name((0, 12))), Some((0, 12)));
         assert_eq!(parse_chunk_name("archive"), None);
-    }
-
-    #[test]
-    fn records_are_told_from_data() {
-        let folder = tempfile::tempdir().expect("folder");
-        let place = ArchiveDir::at(folder.path()).expect("a place");
-        fs::create_dir_all(folder.path().join("shard-1/log-1")).expect("folder");
-        let (log, dump) = ("shard-1/log-1/binlog.1", "shard-1/dump-7.sql.zst");
-        let others = ["lock", "archive.json", "shard-1/dump-7.new", "shard-1/dump-7.sql.login"];
-        for name in others.into_iter().chain([log, dump]) {
-            fs::write(folder.path().join(name), "abc").expect("written");
-        }
-        assert_eq!(files(&place, true), [("archive.json".to_owned(), 3)]);
-        let mut data = files(&place, false);
-        data.sort();
-        assert_eq!(data, [(dump.to_owned(), 3), (log.to_owned(), 3)]);
     }
 }

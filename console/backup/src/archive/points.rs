@@ -187,8 +187,9 @@ impl PointRecorder {
     ) -> Result<(), OperationError> {
         let is_there = |one: &RecoveryPoint| {
             let mut all = one.shards.iter().map(|(shard, reached)| {
-                let copied = followers.get(shard)?.copied.lock().clone();
-                copied.has(reached.run, &reached.gtid)
+                // The binlog of a removed shard will never arrive.
+                let Some(follower) = followers.get(shard) else { return Some(false) };
+                follower.copied.lock().has(reached.run, &reached.gtid)
             });
             all.try_fold(true, |all, one| Some(all & one?))
         };

@@ -47,7 +47,8 @@ fn stretches(
     for here in place(base.run)?..=place(wanted.run)? {
         let next = runs.get(here + 1).filter(|next| next.number <= wanted.run);
         let to = next.map_or(&wanted.gtid, |next| &next.start);
-        if !at.has(&runs[here].start) || next.is_some_and(|next| !next.joins) {
+        let has_gap = |next: &BinlogRun| !next.joins || next.number != runs[here].number + 1;
+        if !at.has(&runs[here].start) || next.is_some_and(has_gap) {
             return None;
         }
         if at.has(to) {

@@ -5,11 +5,12 @@ use super::{
     binlog_window::read_window,
     consistent_cut::compute_cut,
     directory::ArchiveDir,
-    dump,
     files::unpack,
+    invalid_views::resolve_placeholders,
     log_file::files_after,
     record::{DumpFormat, RecoveryPoint},
-    replay_plan::{BinlogRange, ReplayPlan, plan_replay},
+    replay_check::{DumpCheck, plan_point},
+    replay_plan::{BinlogRange, ReplayPlan},
     tools::{LoginFile, Tool, Toolset},
 };
 use shardline_admin::{
@@ -28,7 +29,7 @@ use shardline_mysql::account::Account;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
-    io::{self, BufReader, BufWriter, Write},
+    io::{self, BufRead, BufReader, BufWriter, Write},
     path::{Path, PathBuf},
     process::{ChildStdin, Stdio},
     sync::Arc,
@@ -58,30 +59,58 @@ pub struct RestoreTarget {
 
 impl RecoveryPlan {
     /// Plans a restore to the last recovery point at or before `at_ms` (`None`: the latest).
+    /// Blocks the thread while it verifies the dumps.
     ///
     /// # Errors
     /// There is no such point, or a shard has no dump from which to reach it.
     pub fn find(folder: &Path, at_ms: Option<u64>) -> Result<Self, OperationError> {
-        let place = ArchiveDir::at(folder)?;
-        if place.about()?.is_none() {
-            return Err(OperationError::not_found("archive in", folder.display()));
+        Self::find_checked(folder, at_ms, DumpCheck::Checksum)
+    }
+
+    /// The time of the point that [`RecoveryPlan::find`] would choose. Reads no dump.
+    ///
+    /// # Errors
+    /// See [`RecoveryPlan::find`].
+    pub fn time_ms(folder: &Path, at_ms: u64) -> Result<u64, OperationError> {
+        Self::find_checked(folder, Some(at_ms), DumpCheck::Size).map(|plan| plan.at_ms())
+    }
+
+    fn find_checked(
+        folder: &Path,
+        at_ms: Option<u64>,
+        check: DumpCheck,
+    ) -> Result<Self, OperationError> {
+        let mut error = OperationError::not_found("archive in", folder.display());
+        let (mut found, mut hints) = (Vec::new(), Vec::new());
+        for place in ArchiveDir::at(folder)?.generations() {
+            if place.about()?.is_none() {
+                continue;
+            }
+            match at_ms.map_or_else(|| place.last(), |at_ms| place.point(at_ms)) {
+                Ok(point) => found.push((place, point)),
+                Err(missing) => {
+                    hints.extend(missing.hint.clone());
+                    error = if hints.is_empty() { missing } else { missing.hint(hints.join("; ")) };
+                }
+            }
         }
-        let point = match at_ms {
-            Some(at_ms) => place.point(at_ms)?,
-            None => place.last()?,
-        };
-        let catalog = place.catalog(point.catalog)?;
-        let mut routes = BTreeMap::new();
-        for (shard, reached) in &point.shards {
-            let (bases, runs) = (place.bases(*shard)?, place.runs(*shard)?);
-            let way = plan_replay(&bases, &runs, reached).ok_or_else(|| {
-                let message = format!("shard {shard} has no dump from before the requested time");
-                OperationError::precondition("no_dump", message)
-                    .hint("choose a later time: shardline backup archive show")
-            })?;
-            routes.insert(*shard, way);
+        found.sort_by_key(|(_, point)| point.at_ms);
+        while let Some((place, point)) = found.pop() {
+            match plan_point(&place, &point, check) {
+                Ok(routes) => {
+                    return Ok(Self {
+                        catalog: place.catalog(point.catalog)?,
+                        place,
+                        point,
+                        routes,
+                    });
+                }
+                Err(damage) => error = damage,
+            }
+            // Only the operator may settle for an earlier time than the latest.
+            found.retain(|(_, other)| at_ms.is_some() || other.at_ms == point.at_ms);
         }
-        Ok(Self { place, point, catalog, routes })
+        Err(error)
     }
 
     /// Each shard's name, and whether it is a compute node.
@@ -113,6 +142,7 @@ impl RecoveryPlan {
             let Some(home) = homes.get(&shard) else { continue };
             let mut server = Server::connect("restored", &home.address, login).await?;
             past.check(shard, &mut server).await?;
+            resolve_placeholders(&mut server, &past.catalog).await?;
             server.run(&settings).await?;
         }
         Ok(())
@@ -155,7 +185,6 @@ impl RecoveryPlan {
             if let Some(name) = name.filter(|_| route.base.form == DumpFormat::Files) {
                 let copy = self.place.dump(*shard, route.base.began_ms, DumpFormat::Files);
                 tracing::info!(%shard, bytes = route.base.bytes, "unpacking physical dump");
-                dump::check(&mut open(&copy)?, &route.base)?;
                 unpack(&copy, &data(name), programs, login)?;
             }
         }
@@ -178,9 +207,8 @@ impl RecoveryPlan {
         // A physical dump has already been unpacked.
         if route.base.form == DumpFormat::Statements {
             let path = self.place.dump(shard, route.base.began_ms, DumpFormat::Statements);
-            dump::check(&mut open(&path)?, &route.base)?;
             tracing::info!(%shard, bytes = route.base.bytes, "loading shard dump");
-            self.run_client(kit, &login, &log, |mut stdin| {
+            self.run_client(kit, &login, &log, &["--force"], |mut stdin| {
                 stdin.write_all(b"SET SESSION sql_log_bin = 0;\n")?;
                 let dump = zstd::Decoder::new(open(&path).map_err(io::Error::other)?);
                 io::copy(&mut dump?, &mut stdin).map(|_| ())
@@ -199,15 +227,21 @@ impl RecoveryPlan {
         kit: &Toolset,
         login: &LoginFile,
         log: &Path,
+        options: &[&str],
         write: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<(), OperationError> {
         let (mut client, tool) = (kit.command(Tool::Client)?, kit.tool(Tool::Client));
-        client.arg(login.argument()).args(["--binary-mode", PACKETS]).stdin(Stdio::piped());
+        client
+            .arg(login.argument())
+            .args(["--binary-mode", PACKETS])
+            .args(options)
+            .stdin(Stdio::piped());
         client.stdout(Stdio::null()).stderr(self.place.create(log)?);
         let mut client = tool.start(&mut client)?;
         let written = client.stdin.take().map_or(Ok(()), write);
         let status = client.wait().map_err(|error| tool.failed(&error.to_string()))?;
         // The server's error is more useful than a broken pipe.
+        check_client_errors(tool, log)?;
         tool.ended(status, log)?;
         written.map_err(|error| tool.failed(&error.to_string()))
     }
@@ -248,7 +282,7 @@ impl RecoveryPlan {
         reader.stdout(Stdio::piped()).stderr(self.place.create(&said)?);
         let mut reader = tool.start(&mut reader)?;
         let text = reader.stdout.take().map(|text| BufReader::with_capacity(1 << 20, text));
-        let applied = self.run_client(kit, login, log, |stdin| match text {
+        let applied = self.run_client(kit, login, log, &[], |stdin| match text {
             Some(text) => without_accounts(text, BufWriter::with_capacity(1 << 20, stdin)),
             None => Ok(()),
         });
@@ -298,6 +332,22 @@ impl RecoveryPlan {
             _ => Ok(()),
         }
     }
+}
+
+/// Fails on any error that the client has passed over, except for a trigger that names a dropped
+/// column. A server keeps and dumps such a trigger, but does not create it.
+fn check_client_errors(tool: Tool, log: &Path) -> Result<(), OperationError> {
+    for line in BufReader::new(open(log)?).split(b'\n') {
+        let line = line.map_err(|error| tool.failed(&error.to_string()))?;
+        let error = String::from_utf8_lossy(&line);
+        let is_of_trigger = [" in 'NEW'", " in 'OLD'"].iter().any(|end| error.ends_with(end));
+        if error.starts_with("ERROR 1054 ") && is_of_trigger {
+            tracing::warn!(%error, "skipped a trigger that was invalid; drop or replace it");
+        } else if error.starts_with("ERROR") {
+            return Err(tool.failed(&error));
+        }
+    }
+    Ok(())
 }
 
 fn open(path: &Path) -> Result<File, OperationError> {

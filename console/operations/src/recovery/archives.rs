@@ -297,7 +297,10 @@ impl Recovery {
     }
 
     /// Locates the point in time `at` in the archive.
-    pub(crate) fn find_recovery_point(&self, at: &str) -> Result<RecoveryPoint, OperationError> {
+    pub(crate) async fn find_recovery_point(
+        &self,
+        at: &str,
+    ) -> Result<RecoveryPoint, OperationError> {
         let settings = self.archive_settings().ok_or_else(|| {
             OperationError::precondition("no_archive", "continuous archiving is not enabled")
                 .hint("enable it with `shardline backup archive set`; it covers only later changes")
@@ -307,8 +310,11 @@ impl Recovery {
                 .hint("use UTC, in the format 2026-11-21 14:05:00")
         })?;
         let folder = self.archive_folder(&settings.value.settings)?;
-        let past = RecoveryPlan::find(&folder, Some(at_ms))?;
-        Ok(RecoveryPoint { folder, past, server: self.server_program().map(Path::to_owned) })
+        let place = folder.clone();
+        let found = tokio::task::spawn_blocking(move || RecoveryPlan::time_ms(&place, at_ms));
+        let broken = |error| OperationError::failed("broken", format!("scan failed: {error}"));
+        let at_ms = found.await.map_err(broken)??;
+        Ok(RecoveryPoint { folder, at_ms, server: self.server_program().map(Path::to_owned) })
     }
 }
 
@@ -324,13 +330,13 @@ impl ArchiverTask {
 /// A point in time in the archive.
 pub(crate) struct RecoveryPoint {
     folder: PathBuf,
-    past: RecoveryPlan,
+    at_ms: u64,
     server: Option<PathBuf>,
 }
 
 impl RecoveryPoint {
     pub(crate) fn at_ms(&self) -> u64 {
-        self.past.at_ms()
+        self.at_ms
     }
 
     /// Backs up this point in time by restoring it into a temporary cluster next to the backup.

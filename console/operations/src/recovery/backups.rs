@@ -277,7 +277,10 @@ impl Recovery {
             omitted: self.unregistered_tables(&request.databases).await,
             ..BackupView::default()
         };
-        let past = request.at.as_deref().map(|at| self.find_recovery_point(at)).transpose()?;
+        let past = match &request.at {
+            Some(at) => Some(self.find_recovery_point(at).await?),
+            None => None,
+        };
         let definitions = match past {
             Some(_) => Vec::new(),
             None => self.besides_tables().await?,
@@ -477,7 +480,8 @@ impl Recovery {
     /// The backup is in use, or its files are on another host.
     pub async fn delete_backup(&self, id: &str) -> Result<BackupView, OperationError> {
         let backup = self.backup(id).await?;
-        if backup.state == RUNNING || backup.progress.is_some() {
+        let is_read = self.restores().await.iter().any(|it| it.state == RUNNING && it.backup == id);
+        if backup.state == RUNNING || backup.progress.is_some() || is_read {
             let message = format!("backup {id} is in use");
             return Err(OperationError::precondition("busy", message).hint("retry when it is idle"));
         }

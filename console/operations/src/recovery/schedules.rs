@@ -4,7 +4,7 @@
 use super::{
     Recovery,
     backup_tasks::{INTERRUPTED, RUNNING},
-    backups::{BackupRequest, BackupView, COMPLETE, FAILED, VerifyRequest},
+    backups::{BackupRequest, BackupView, COMPLETE, FAILED, PASSED, VerifyRequest},
 };
 use crate::control::records::VersionedRecord;
 use schemars::JsonSchema;
@@ -121,12 +121,21 @@ impl Schedule {
         missing.then(|| now_unix_s.saturating_sub(first.min(time)))
     }
 
-    /// Returns the complete backups beyond the retention count, oldest first.
+    /// Whether a backup counts towards the retention count.
+    fn is_good(&self, backup: &BackupView) -> bool {
+        let verified = backup.verification.as_ref().map(|check| check.state.as_str());
+        backup.state == COMPLETE
+            && if self.check { verified == Some(PASSED) } else { verified != Some(FAILED) }
+    }
+
+    /// Returns the complete backups that precede `keep` good ones, oldest first.
     fn surplus<'a>(&self, own: &[&'a BackupView]) -> Vec<&'a BackupView> {
         let mut complete: Vec<&BackupView> =
             own.iter().copied().filter(|one| one.state == COMPLETE).collect();
         complete.sort_by_key(|one| one.began_unix_s);
-        complete.truncate(complete.len().saturating_sub(self.keep as usize));
+        let mut good = (0..complete.len()).rev().filter(|at| self.is_good(complete[*at]));
+        let oldest_kept = good.nth((self.keep as usize).saturating_sub(1));
+        complete.truncate(oldest_kept.unwrap_or(0));
         complete
     }
 }
@@ -249,6 +258,23 @@ impl Recovery {
         }
     }
 
+    /// Whether a later good backup still exists. For one on another host, its record must do.
+    async fn has_successor(
+        &self,
+        schedule: &Schedule,
+        own: &[&BackupView],
+        old: &BackupView,
+    ) -> bool {
+        for new in own.iter().filter(|it| it.began_unix_s > old.began_unix_s) {
+            let Ok(store) = self.store(&new.place) else { continue };
+            let is_elsewhere = store.folder().is_some() && !self.leads();
+            if schedule.is_good(new) && (is_elsewhere || store.open(&new.id).await.is_ok()) {
+                return true;
+            }
+        }
+        false
+    }
+
     async fn keep_schedule(
         self: &Arc<Self>,
         schedule: &Schedule,
@@ -257,6 +283,7 @@ impl Recovery {
         for old in schedule.surplus(own) {
             // A failed deletion must not prevent new backups.
             if self.keeps(old)
+                && self.has_successor(schedule, own, old).await
                 && let Err(error) = self.delete_backup(&old.id).await
             {
                 tracing::warn!(id = old.id, %error, "cannot delete expired backup");
@@ -321,12 +348,26 @@ mod tests {
 
     #[test]
     fn the_newest_stay() {
-        let schedule = Schedule { keep: 2, ..Schedule::default() };
+        let schedule = Schedule { keep: 2, check: false, ..Schedule::default() };
         let all = [5, 1, 4, 3].map(|day| backup(day * DAY, COMPLETE));
         let failed = backup(2 * DAY, FAILED);
         let own: Vec<&BackupView> = all.iter().chain([&failed]).collect();
         let gone: Vec<u64> =
             schedule.surplus(&own).iter().map(|one| one.began_unix_s / DAY).collect();
         assert_eq!(gone, [1, 3]);
+    }
+
+    #[test]
+    fn only_a_verified_backup_displaces_an_older_one() {
+        let schedule = Schedule { keep: 1, ..Schedule::default() };
+        let verified = |day: u64, state: &str| {
+            let mut backup = backup(day * DAY, COMPLETE);
+            backup.verification.get_or_insert_default().state = state.to_owned();
+            backup
+        };
+        let (good, bad, new) =
+            (verified(1, PASSED), verified(2, FAILED), backup(3 * DAY, COMPLETE));
+        assert!(schedule.surplus(&[&good, &bad, &new]).is_empty());
+        assert_eq!(schedule.surplus(&[&good, &bad, &verified(3, PASSED)]), [&good, &bad]);
     }
 }

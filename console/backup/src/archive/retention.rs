@@ -1,0 +1,55 @@
+//! Removes the files that only expired recovery points need. Nothing goes unless the last point
+//! before the retention period is shown to be recoverable without it.
+
+use super::{
+    directory::{ArchiveDir, DAY_MS, numbered},
+    log_file::files_after,
+    record::RecoveryPoint,
+    replay_check::{DumpCheck, plan_point},
+};
+use shardline_admin::error::OperationError;
+use std::path::PathBuf;
+
+/// Removes the files that are needed only for times before `at_ms`. Blocks the thread.
+pub(super) fn purge_before(place: &ArchiveDir, at_ms: u64) -> Result<(), OperationError> {
+    let Some(oldest) = place.point_before(at_ms)? else { return Ok(()) };
+    // Read the dumps only if something is due.
+    if obsolete(place, &oldest, DumpCheck::Size)?.is_empty() {
+        return Ok(());
+    }
+    place.expire(&obsolete(place, &oldest, DumpCheck::Checksum)?)
+}
+
+/// The files that neither `oldest` nor a later point needs.
+fn obsolete(
+    place: &ArchiveDir,
+    oldest: &RecoveryPoint,
+    check: DumpCheck,
+) -> Result<Vec<PathBuf>, OperationError> {
+    let plans = plan_point(place, oldest, check)?;
+    let day = oldest.at_ms / DAY_MS;
+    let days = numbered(place.root(), "points-", ".jsonl").into_iter().filter(|it| *it < day);
+    let mut files: Vec<PathBuf> = days.map(|day| place.points_file(day)).collect();
+    let first = place.edges(day)?.map_or(0, |(first, _)| first.catalog);
+    let newest = place.last()?.catalog;
+    let epochs = numbered(place.root(), "catalog-", ".json").into_iter();
+    // Epochs start again if a new cluster takes over the name and the directory.
+    let epochs = epochs.filter(|it| *it < first && first <= oldest.catalog.min(newest));
+    files.extend(epochs.map(|epoch| place.catalog_file(epoch)));
+    for (shard, plan) in plans {
+        let kept = plan.base;
+        for base in place.bases(shard)?.iter().filter(|base| base.began_ms < kept.began_ms) {
+            files.push(place.base_file(shard, base.began_ms));
+            files.push(place.dump(shard, base.began_ms, base.form));
+        }
+        for run in place.runs(shard)?.iter().filter(|run| run.number < kept.run) {
+            files.extend(place.logs(shard, run.number));
+        }
+        let logs = place.logs(shard, kept.run);
+        let needed = files_after(logs.clone(), &kept.has)?;
+        let first = logs.iter().position(|file| Some(file) == needed.first()).unwrap_or(0);
+        // The search for a consistent cut starts one file earlier.
+        files.extend(logs.into_iter().take(first.saturating_sub(1)));
+    }
+    Ok(files)
+}
