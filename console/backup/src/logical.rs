@@ -22,7 +22,9 @@ pub mod check;
 pub mod configuration;
 pub mod take;
 
+mod create_table;
 mod load;
+pub mod replace;
 mod row_values;
 
 pub mod compare;

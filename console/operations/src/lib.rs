@@ -13,6 +13,7 @@ pub mod cdc;
 pub mod policies;
 pub mod recycle_bin;
 mod rotation;
+mod unique_keys;
 pub mod zones;
 
 pub mod access;
@@ -190,9 +191,9 @@ impl Operations {
         self.monitoring.certificates.lock().push(path);
     }
 
-    /// Records job history until `stop`.
+    /// Records job history, and tidies up after reshards, until `stop`.
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
-        stop.or(self.rebalancing.follow_jobs()).await;
+        tokio::join!(stop.or(self.rebalancing.follow_jobs()), stop.or(self.localize_unique_keys()));
     }
 
     /// Runs scheduled inspections and backups, and purges the recycle bin, until `stop`.

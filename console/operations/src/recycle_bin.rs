@@ -4,6 +4,7 @@ use crate::{Operations, monitoring::facts::FactDepth};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::number};
+use shardline_backup::logical::replace::STAGED_PREFIX;
 use shardline_base::unix_s;
 use shardline_model::{
     change::Change,
@@ -80,8 +81,10 @@ fn expiry(bin: &RecycleBin, table: &RecycledTable) -> u64 {
 fn due(bin: &RecycleBin, now_unix_s: u64, is_short: bool) -> Vec<u64> {
     let surplus = bin.tables.len().saturating_sub(RECYCLED_MAX / 2).max(usize::from(is_short));
     let tables = bin.tables.iter().enumerate();
+    // The rows of a failed restore are in its backup.
+    let is_useless = |it: &RecycledTable| it.is_purging || it.table.name.starts_with(STAGED_PREFIX);
     let due =
-        tables.filter(|(at, it)| *at < surplus || it.is_purging || expiry(bin, it) <= now_unix_s);
+        tables.filter(|(at, it)| *at < surplus || is_useless(it) || expiry(bin, it) <= now_unix_s);
     due.map(|(_, table)| table.id).collect()
 }
 

@@ -180,9 +180,13 @@ async fn log_in(
     let login = server::accept(stream, id, plain.as_deref().unwrap_or(&settings.wire), &users);
     let accepted = shutdown.or(login).await?;
     let attempt = shared.authenticated(id, users, accepted.as_ref().err());
-    let accepted = accepted.inspect_err(|error| log_refused(id, error)).ok()?;
+    let mut accepted = accepted.inspect_err(|error| log_refused(id, error)).ok()?;
     if let Some(client) = accepted.forwarded {
         registration.set_host(client.to_string());
+    }
+    if accepted.login.user == crate::cluster::peers::PEER_USER {
+        // A restore sends whole rows, which may have outgrown the clients' limit.
+        accepted.connection.set_max_allowed_packet(1 << 30);
     }
     let capabilities = accepted.login.capabilities;
     let client = Client::new(accepted.connection, capabilities);

@@ -1,8 +1,12 @@
 //! Loads a backup's rows through a proxy, using several sessions that each load one file at a time.
 
 use super::{
-    manifest::PartEntry, progress::Progress, row_values::values, session::Session,
-    store::StoredBackup, worker_pool::given_up,
+    manifest::PartEntry,
+    progress::Progress,
+    row_values::{push_compact, values},
+    session::Session,
+    store::StoredBackup,
+    worker_pool::given_up,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
@@ -55,6 +59,10 @@ impl Loader {
     }
 
     async fn write(&self, session: &mut Session) -> Result<(), OperationError> {
+        // Stored rows may have bypassed their CHECK constraints.
+        if session.is_mariadb().await? {
+            session.run("SET check_constraint_checks = 0").await?;
+        }
         while !self.progress.is_given_up() {
             let next = self.parts.lock().pop_front();
             let Some((table, part)) = next else { break };
@@ -85,7 +93,11 @@ impl Loader {
             } else {
                 batch.sql.push(b',');
             }
-            batch.sql.extend_from_slice(row);
+            if row.len() < STATEMENT_BYTES {
+                batch.sql.extend_from_slice(row);
+            } else {
+                push_compact(&mut batch.sql, row);
+            }
             batch.rows += 1;
             // Rows with an unknown owner may belong to different shards, so send each alone.
             let alone = table.spread.is_some() && owner.is_none();
@@ -105,9 +117,7 @@ impl Loader {
             return Err(given_up());
         }
         let (rows, bytes) = (batch.rows, batch.sql.len() as u64);
-        let sql = String::from_utf8(batch.sql)
-            .map_err(|_| OperationError::precondition("damaged", "a row is not valid UTF-8"))?;
-        session.run_with_retries(&sql).await?;
+        session.run_with_retries(&batch.sql).await?;
         self.progress.count(rows, bytes);
         Ok(())
     }

@@ -2,9 +2,11 @@
 //! through the proxy's routing, verifies row counts, and builds the global indexes.
 
 use super::{
+    create_table::{adapt_create_table, colocation, global_indexes, set_clause},
     load::{Loader, TableLoad},
-    manifest::{Manifest, TableEntry},
+    manifest::{DefinitionEntry, Manifest, TableEntry},
     progress::Progress,
+    replace::{self, Replacement},
     session::{Login, Session},
     slice::TableReader,
     store::StoredBackup,
@@ -19,6 +21,7 @@ use shardline_model::{
 };
 use shardline_router::row_owner::RowOwners;
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -26,6 +29,10 @@ use std::{
 /// Timeout for new tables to appear in this process's catalog.
 const SEEN_MAX: Duration = Duration::from_secs(30);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// The distribution clause of an unsharded table.
+pub(super) const SINGLE: &str = "SINGLE";
+/// A backup does not record the SQL mode of a routine or trigger. These change the syntax.
+const SQL_MODES: [&str; 4] = ["", ",ANSI_QUOTES", ",NO_BACKSLASH_ESCAPES", ",ORACLE"];
 
 /// The cluster to restore into.
 #[derive(Clone)]
@@ -44,31 +51,69 @@ pub fn nonempty_databases(manifest: &Manifest, catalog: &Catalog) -> Vec<String>
     manifest.databases.iter().map(|database| &database.name).filter(has_tables).cloned().collect()
 }
 
-/// Drops the `dropped` databases and restores a backup. Returns notes on objects not restored.
+/// Restores a backup. The `replaced` databases keep their tables until all rows are loaded. Returns
+/// notes on objects that were not restored as they were.
 ///
 /// # Errors
 /// A statement fails, a file is corrupt, or a row count differs. The restore can be rerun.
 pub async fn restore(
     kept: &Arc<StoredBackup>,
     target: &Target,
-    dropped: &[String],
+    replaced: &[String],
+    workers: usize,
+    progress: &Arc<Progress>,
+) -> Result<Vec<String>, OperationError> {
+    let manifest = &kept.manifest;
+    if replaced.is_empty() {
+        let notes = load_tables(kept, manifest.tables.clone(), target, workers, progress).await?;
+        return Ok([notes, create_definitions(&target.login, manifest).await?].concat());
+    }
+    let replacement = Replacement::begin(target, manifest, replaced).await?;
+    let swapped = async {
+        let notes =
+            load_tables(kept, replacement.staged.clone(), target, workers, progress).await?;
+        progress.begin("replacing the old tables", 0);
+        Ok::<_, OperationError>((notes, replacement.swap().await?))
+    };
+    let (mut notes, displaced) = match swapped.await {
+        Ok(swapped) => swapped,
+        Err(error) => {
+            if let Err(error) = replacement.discard_staged().await {
+                tracing::warn!(%error, "cannot drop the tables of a failed restore; the next does");
+            }
+            let message = format!("no existing table was dropped: {}", error.message);
+            return Err(OperationError { message, ..error });
+        }
+    };
+    let finished = async {
+        replacement.hand_over(&displaced).await?;
+        notes.extend(create_definitions(&target.login, manifest).await?);
+        replacement.drop_displaced(&displaced).await
+    };
+    finished.await.map_err(|error| {
+        let message = format!(
+            "the rows are restored, and the old tables are kept as {}*, but constraints and stored \
+             programs may be missing; run the restore again: {}",
+            replace::DISPLACED_PREFIX,
+            error.message
+        );
+        OperationError { message, ..error }
+    })?;
+    Ok(notes)
+}
+
+/// Creates, fills and indexes `entries`, which correspond to the manifest's tables. Returns notes.
+async fn load_tables(
+    kept: &Arc<StoredBackup>,
+    mut entries: Vec<TableEntry>,
+    target: &Target,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
     let crew = WorkerPool::start("restore", workers)?;
     progress.begin("creating tables", 0);
-    let catalog = Catalog::clone(&target.meta.catalog());
-    let shards = catalog.open_shards().into_iter().filter_map(|id| catalog.shards.get(&id));
-    let shards: Vec<String> = shards.map(|shard| shard.name.clone()).collect();
-    let (login, source, dropped) = (target.login.clone(), kept.clone(), dropped.to_vec());
-    crew.run(async move {
-        let mut session = Session::open(&login).await?;
-        define(&mut session, &source.manifest, &dropped, &shards).await?;
-        session.close().await;
-        Ok(())
-    })
-    .await?;
-    let tables = prepare_tables(target, &kept.manifest).await?;
+    let notes = define(target, &kept.manifest, &mut entries).await?;
+    let tables = prepare_tables(target, &entries).await?;
     progress.begin("loading rows", kept.manifest.rows());
     let parts = kept.manifest.tables.iter().enumerate();
     let parts =
@@ -85,85 +130,68 @@ pub async fn restore(
     });
     crew.all(all).await?;
     progress.begin("counting rows", kept.manifest.rows());
-    let (login, source) = (target.login.clone(), kept.clone());
-    crew.run(async move {
-        let mut session = Session::open(&login).await?;
-        let notes = conclude(&mut session, &source.manifest).await?;
-        session.close().await;
-        Ok(notes)
-    })
-    .await
+    count_and_index(&target.login, &entries).await?;
+    Ok(notes)
 }
 
 async fn define(
-    session: &mut Session,
+    target: &Target,
     manifest: &Manifest,
-    dropped: &[String],
-    shards: &[String],
-) -> Result<(), OperationError> {
-    for name in dropped {
-        session.run(&format!("DROP DATABASE IF EXISTS {}", quote_identifier(name))).await?;
-    }
+    entries: &mut [TableEntry],
+) -> Result<Vec<String>, OperationError> {
+    let catalog = Catalog::clone(&target.meta.catalog());
+    let shards: Vec<String> =
+        catalog.open_shards().into_iter().map(|id| catalog.shard_name(id)).collect();
+    let (mut session, mut notes) = (Session::open(&target.login).await?, Vec::new());
     for database in &manifest.databases {
         let create = &database.create;
         let create = create.replacen("CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS", 1);
         session.run(&create).await?;
     }
     // Retry tables that refer to a table created later.
-    let mut left: Vec<&TableEntry> = manifest.tables.iter().collect();
+    let mut left: Vec<_> = entries.iter_mut().zip(&manifest.tables).collect();
     while !left.is_empty() {
-        let (before, mut later, mut last) = (left.len(), Vec::new(), None);
-        for table in left {
+        let (before, mut failed) = (left.len(), Vec::new());
+        for (table, original) in left {
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
-            if let Err(error) =
-                session.run(&adapt_create_table(table, &manifest.shards, shards)).await
-            {
-                later.push(table);
-                last = Some(error);
+            let create = adapt_create_table(table, &manifest.shards, &shards);
+            if let Err(error) = session.run(&create).await {
+                failed.push((table, original, error));
             }
         }
-        match last {
-            Some(error) if later.len() == before => return Err(error),
-            Some(_) | None => left = later,
+        if failed.len() == before {
+            let (table, original, error) = &mut failed[0];
+            if table.clause.as_deref() == Some(SINGLE) || has_own_placement(original, manifest) {
+                return Err(error.clone());
+            }
+            set_clause(table, SINGLE);
+            notes.push(format!("{} is a single table: {}", original.full_name(), error.message));
         }
+        left = failed.into_iter().map(|(table, original, _)| (table, original)).collect();
     }
-    Ok(())
+    session.close().await;
+    Ok(notes)
 }
 
-/// Adapts a `CREATE TABLE` to the current shards, replacing missing ones round-robin. Unique global
-/// indexes become plain keys until the rows are loaded.
-fn adapt_create_table(table: &TableEntry, before: &[String], now: &[String]) -> String {
-    let mut create = table.create.clone();
-    for index in &table.global_indexes {
-        let name = quote_identifier(&index.name);
-        create =
-            create.replacen(&format!("\n  UNIQUE KEY {name} ("), &format!("\n  KEY {name} ("), 1);
-    }
-    let Some(clause) = &table.clause else { return create };
-    let mut placed = clause.clone();
-    for (place, name) in before.iter().enumerate() {
-        if now.contains(name) || now.is_empty() {
-            continue;
-        }
-        let on = |name: &String| format!(" ON {}", quote_identifier(name));
-        placed = placed.replace(&on(name), &on(&now[place % now.len()]));
-    }
-    let carrier = |clause: &str| format!("/*!999999 {clause} */");
-    create.replacen(&carrier(clause), &carrier(&placed), 1)
+/// Whether the backup alone determines a table's placement. If not, a rule of the cluster or a
+/// table outside the backup does, which may be missing or unsuitable.
+fn has_own_placement(table: &TableEntry, manifest: &Manifest) -> bool {
+    table.clause.as_ref().is_some_and(|clause| {
+        !clause.contains(" COLOCATE (")
+            || manifest.tables.iter().any(|it| clause.contains(&colocation(&table.database, it)))
+    })
 }
 
 /// Waits for the tables to appear in the catalog, and restores their AUTO_INCREMENT counters.
 async fn prepare_tables(
     target: &Target,
-    manifest: &Manifest,
+    entries: &[TableEntry],
 ) -> Result<Vec<TableLoad>, OperationError> {
     let begun = Instant::now();
     let catalog = loop {
         let catalog = Catalog::clone(&target.meta.catalog());
-        let missing = manifest
-            .tables
-            .iter()
-            .find(|table| catalog.table(&table.database, &table.name).is_none());
+        let missing =
+            entries.iter().find(|table| catalog.table(&table.database, &table.name).is_none());
         match missing {
             None => break catalog,
             Some(table) if begun.elapsed() > SEEN_MAX => {
@@ -177,7 +205,7 @@ async fn prepare_tables(
         }
     };
     let mut all = Vec::new();
-    for entry in &manifest.tables {
+    for entry in entries {
         let missing = || OperationError::not_found("table", entry.full_name());
         let table = catalog.table(&entry.database, &entry.name).ok_or_else(missing)?;
         if let Some(next) = entry.next_id {
@@ -197,12 +225,10 @@ async fn prepare_tables(
     Ok(all)
 }
 
-/// Verifies row counts, then creates global indexes, views and stored programs. Returns notes.
-async fn conclude(
-    session: &mut Session,
-    manifest: &Manifest,
-) -> Result<Vec<String>, OperationError> {
-    for table in &manifest.tables {
+/// Verifies row counts, and builds the global indexes.
+async fn count_and_index(login: &Login, entries: &[TableEntry]) -> Result<(), OperationError> {
+    let mut session = Session::open(login).await?;
+    for table in entries {
         let name = quote_qualified(&table.database, &table.name);
         let counted = session.texts(&format!("SELECT COUNT(*) FROM {name}")).await?;
         let counted = counted.first().and_then(|row| row.first()).cloned().unwrap_or_default();
@@ -212,7 +238,7 @@ async fn conclude(
             return Err(OperationError::failed("rows", message)
                 .hint("check for concurrent writes to the table, then rerun the restore"));
         }
-        for index in &table.global_indexes {
+        for index in global_indexes(table) {
             let repeats = index.repeats;
             let columns: Vec<String> =
                 index.columns.iter().map(|column| quote_identifier(column)).collect();
@@ -222,36 +248,59 @@ async fn conclude(
             session.run(&create).await?;
         }
     }
-    let mut notes = Vec::new();
-    for one in &manifest.definitions {
-        session.run(&format!("USE {}", quote_identifier(&one.database))).await?;
-        if let Err(error) = session.run(&one.create).await {
-            notes.push(format!(
-                "cannot restore {} {}.{}: {}",
-                one.kind, one.database, one.name, error.message
-            ));
+    session.close().await;
+    Ok(())
+}
+
+/// Creates the views and stored programs. Returns a note for each that the cluster rejects.
+async fn create_definitions(
+    login: &Login,
+    manifest: &Manifest,
+) -> Result<Vec<String>, OperationError> {
+    let mut session = Session::open(login).await?;
+    let usual = session.texts("SELECT @@sql_mode").await?.concat().concat();
+    // Each event follows an entry that changes the session's settings.
+    let (events, mut left): (Vec<_>, Vec<_>) =
+        manifest.definitions.iter().partition(|one| one.kind.starts_with("EVENT"));
+    let mut notes = BTreeMap::new();
+    // Repeat for views that use later ones.
+    let mut before = usize::MAX;
+    while left.len() < before {
+        before = left.len();
+        for mode in SQL_MODES {
+            if left.is_empty()
+                || session.run(&format!("SET sql_mode = '{usual}{mode}'")).await.is_err()
+            {
+                continue;
+            }
+            for one in std::mem::take(&mut left) {
+                let key = (&one.database, &one.name, &one.kind);
+                if one.kind == "VIEW" && !mode.is_empty() {
+                    left.push(one);
+                } else if let Some(note) = create_definition(&mut session, one).await? {
+                    notes.entry(key).or_insert(note);
+                    left.push(one);
+                } else {
+                    notes.remove(&key);
+                }
+            }
         }
     }
+    session.run(&format!("SET sql_mode = '{usual}'")).await?;
+    let mut notes: Vec<String> = notes.into_values().collect();
+    for one in events {
+        notes.extend(create_definition(&mut session, one).await?);
+    }
+    session.close().await;
     Ok(notes)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shards_that_are_gone_are_replaced_in_turn() {
-        let clause = "SHARD BY RANGE (`d`) (VALUES LESS THAN (1) ON `s1`, VALUES LESS THAN (MAXVALUE) ON `s3`)";
-        let create =
-            format!("CREATE TABLE `t` (\n  `d` int\n) /*!999999 {clause} */ ENGINE=InnoDB");
-        let table = TableEntry { create, clause: Some(clause.into()), ..TableEntry::default() };
-        let names =
-            |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        let before = names(&["s1", "s2", "s3"]);
-        assert_eq!(adapt_create_table(&table, &before, &before), table.create);
-        let two = adapt_create_table(&table, &before, &names(&["s1", "s2"]));
-        assert!(two.contains("(1) ON `s1`") && two.contains("(MAXVALUE) ON `s1`"), "{two}");
-        let others = adapt_create_table(&table, &before, &names(&["a", "b"]));
-        assert!(others.contains("(1) ON `a`") && others.contains("(MAXVALUE) ON `a`"), "{others}");
-    }
+async fn create_definition(
+    session: &mut Session,
+    one: &DefinitionEntry,
+) -> Result<Option<String>, OperationError> {
+    let DefinitionEntry { kind, database, name, create } = one;
+    session.run(&format!("USE {}", quote_identifier(database))).await?;
+    let error = session.run(create).await.err();
+    Ok(error.map(|error| format!("cannot restore {kind} {database}.{name}: {}", error.message)))
 }

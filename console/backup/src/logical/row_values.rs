@@ -1,5 +1,25 @@
 //! Splits a backup's encoded row into its literals. No I/O.
 
+use super::value::push_text;
+use data_encoding::HEXLOWER;
+
+/// Appends a row with its long binary values as strings. In hexadecimal they take twice their
+/// size, which may exceed `max_allowed_packet`.
+pub(super) fn push_compact(out: &mut Vec<u8>, row: &[u8]) {
+    for (at, value) in values(row).into_iter().enumerate() {
+        out.push(if at == 0 { b'(' } else { b',' });
+        let digits = value.strip_prefix(b"x'").and_then(|rest| rest.strip_suffix(b"'"));
+        match digits.filter(|it| it.len() > 8 << 10).and_then(|it| HEXLOWER.decode(it).ok()) {
+            Some(bytes) => {
+                out.extend_from_slice(b"_binary");
+                push_text(out, &bytes);
+            }
+            None => out.extend_from_slice(value),
+        }
+    }
+    out.push(b')');
+}
+
 /// Splits an encoded row into its literals.
 pub(super) fn values(row: &[u8]) -> Vec<&[u8]> {
     let inside = row.strip_prefix(b"(").and_then(|row| row.strip_suffix(b")")).unwrap_or_default();

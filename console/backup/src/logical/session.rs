@@ -62,9 +62,10 @@ pub async fn wait_for_snapshot(login: &Login, patience: Duration) -> Result<(), 
     }
 }
 
-fn failed(sql: &str, reason: &str) -> OperationError {
-    let cut = sql.floor_char_boundary(200);
-    OperationError::failed("statement", format!("{reason} (in: {})", &sql[..cut]))
+fn failed(sql: impl AsRef<[u8]>, reason: &str) -> OperationError {
+    let sql = sql.as_ref();
+    let start = String::from_utf8_lossy(&sql[..sql.len().min(200)]);
+    OperationError::failed("statement", format!("{reason} (in: {start})"))
 }
 
 fn silent() -> Error {
@@ -96,19 +97,27 @@ impl Session {
         Ok(session)
     }
 
-    async fn run_with_timeout(&mut self, sql: &str) -> Result<(), Error> {
+    /// Whether the shards run MariaDB.
+    pub(super) async fn is_mariadb(&mut self) -> Result<bool, OperationError> {
+        Ok(!self.texts("SHOW VARIABLES LIKE 'check_constraint_checks'").await?.is_empty())
+    }
+
+    async fn run_with_timeout(&mut self, sql: &[u8]) -> Result<(), Error> {
         let ran = tokio::time::timeout(ANSWER_MAX, self.connection.query_drop(sql)).await;
         ran.unwrap_or_else(|_| Err(silent()))
     }
 
     /// Runs a statement.
     pub(super) async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
-        self.run_with_timeout(sql).await.map_err(|error| failed(sql, &chain(&error)))
+        self.run_with_timeout(sql.as_bytes()).await.map_err(|error| failed(sql, &chain(&error)))
     }
 
     /// Runs a statement. Returns false on a lock wait timeout or deadlock.
-    pub(super) async fn run_unless_locked(&mut self, sql: &str) -> Result<bool, OperationError> {
-        match self.run_with_timeout(sql).await {
+    pub(super) async fn run_unless_locked(
+        &mut self,
+        sql: impl AsRef<[u8]>,
+    ) -> Result<bool, OperationError> {
+        match self.run_with_timeout(sql.as_ref()).await {
             Ok(()) => Ok(true),
             Err(Error::Server(error)) if ROLLED_BACK.contains(&error.code) => Ok(false),
             Err(error) => Err(failed(sql, &chain(&error))),
@@ -116,7 +125,7 @@ impl Session {
     }
 
     /// Runs an autocommit statement, retrying on lock wait timeouts and deadlocks.
-    pub(super) async fn run_with_retries(&mut self, sql: &str) -> Result<(), OperationError> {
+    pub(super) async fn run_with_retries(&mut self, sql: &[u8]) -> Result<(), OperationError> {
         for attempt in 1..=ATTEMPTS_MAX {
             if self.run_unless_locked(sql).await? {
                 return Ok(());

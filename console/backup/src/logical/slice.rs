@@ -50,7 +50,8 @@ impl TableReader {
             ),
             columns: written.iter().map(|column| column.name.clone()).collect(),
             forms,
-            selected: selected.join(", "),
+            // A table may have only generated columns.
+            selected: if selected.is_empty() { "NULL".to_owned() } else { selected.join(", ") },
             key: whole.map(|column| quote_identifier(&column.name)),
         }
     }
@@ -100,8 +101,9 @@ impl TableReader {
         session
             .each(&sql, |row| {
                 line.clear();
+                line.push(b'(');
                 for (place, form) in self.forms.iter().enumerate() {
-                    line.push(if place == 0 { b'(' } else { b',' });
+                    line.extend((place > 0).then_some(b','));
                     form.push(&mut line, bytes(row, place));
                 }
                 line.push(b')');

@@ -9,6 +9,7 @@ use super::{
     },
     part::PartWriter,
     progress::Progress,
+    replace::STAGED_PREFIX,
     session::{Login, Session},
     slice::{Slice, TableReader},
     snapshot::ConsistentSnapshot,
@@ -204,11 +205,14 @@ fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
     DefinitionEntry { create, ..entry.clone() }
 }
 
-/// The tables to dump, in creation order. Excludes views and global index tables.
+/// The tables to dump, in creation order. Excludes views, global indexes and unfinished restores.
 fn tables_of(catalog: &Catalog, manifest: &Manifest) -> Vec<Arc<Table>> {
     let chosen = |table: &&Arc<Table>| {
         let database = manifest.databases.iter().any(|one| one.name == table.database);
-        database && !table.is_view() && !catalog.is_global_index(table.id)
+        // An index table outlives its index for a moment.
+        let is_internal =
+            [STAGED_PREFIX, "_shardline_index_"].iter().any(|it| table.name.starts_with(it));
+        database && !is_internal && !table.is_view() && !catalog.is_global_index(table.id)
     };
     let mut tables: Vec<Arc<Table>> = catalog.tables().filter(chosen).cloned().collect();
     tables.sort_by_key(|table| table.id);
@@ -224,6 +228,7 @@ fn global_indexes(catalog: &Catalog, table: &Table) -> Vec<GlobalIndexEntry> {
     // CREATE TABLE makes the others, which `CREATE INDEX .. GLOBAL` cannot express.
     let indexes = catalog.global_indexes_of(table.id);
     indexes
+        .filter(|index| !index.filling && table.sharding().is_some())
         .filter(|index| !index.is_primary() && (index.is_whole() || !index.unique))
         .map(entry)
         .collect()

@@ -75,7 +75,7 @@ impl ValueFormat {
 
 /// Appends a quoted string. Bytewise escaping is safe because no byte of a multibyte UTF-8
 /// character looks like a quote. Newlines are escaped to keep the row on one line.
-fn push_text(out: &mut Vec<u8>, value: &[u8]) {
+pub(super) fn push_text(out: &mut Vec<u8>, value: &[u8]) {
     out.push(b'\'');
     for byte in value {
         match byte {

@@ -13,6 +13,7 @@ use shardline_backup::logical::{
     check::check,
     configuration::{bring, no_configuration},
     progress::{Progress, ProgressView},
+    replace::check_replaceable,
     restore::{Target, nonempty_databases, restore},
     selection::select,
     store,
@@ -95,7 +96,7 @@ pub struct RestoreView {
     pub began_unix_s: u64,
     /// Duration, in milliseconds.
     pub took_ms: Option<u64>,
-    /// Databases being restored; empty until writing starts.
+    /// Databases being restored; empty until writing starts. Overwritten ones are added at the end.
     pub databases: Vec<String>,
     /// Number of tables in the backup.
     pub tables: u64,
@@ -240,6 +241,7 @@ impl Recovery {
         if !plan.occupied.is_empty() {
             check_consent(&request, &plan)?;
         }
+        check_replaceable(&self.control.catalog(), &plan.databases)?;
         let began_unix_s = unix_s();
         let id = self.fresh_name::<RestoreView>(began_unix_s);
         let running = self.begin_work(&work_name(&id))?;
@@ -276,12 +278,14 @@ impl Recovery {
         let begun = Instant::now();
         let restored = async {
             refuse_damaged(&kept, workers, &running.control.progress).await?;
-            // From here on the databases belong to this restore, even if it fails.
+            // From here on the databases belong to this restore, even if it fails. The occupied
+            // ones keep their data until it is complete.
             view.databases.clone_from(&plan.databases);
+            view.databases.retain(|name| !plan.occupied.contains(name));
             self.put_task_record(&view).await?;
-            let dropped = [&plan.occupied[..], &plan.leftover].concat();
+            let replaced = [&plan.occupied[..], &plan.leftover].concat();
             let mut notes =
-                restore(&kept, &target, &dropped, workers, &running.control.progress).await?;
+                restore(&kept, &target, &replaced, workers, &running.control.progress).await?;
             if configuration {
                 notes.extend(bring(&kept, &target.meta).await?);
             }
@@ -289,7 +293,7 @@ impl Recovery {
         };
         match restored.await {
             Ok(notes) => {
-                view.notes = notes;
+                (view.notes, view.databases) = (notes, plan.databases);
                 COMPLETE.clone_into(&mut view.state);
             }
             Err(error) => {

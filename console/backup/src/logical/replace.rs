@@ -1,0 +1,282 @@
+//! Replaces the contents of databases in a restore. The backup's tables are loaded under temporary
+//! names beside the old ones, and one `RENAME TABLE` exchanges them all. The old ones go last.
+
+use super::{
+    create_table::{colocation, elements, set_clause, without},
+    manifest::{Manifest, TableEntry},
+    restore::{SINGLE, Target},
+    session::Session,
+};
+use shardline_admin::error::OperationError;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    schema::SchemaObject,
+    sql::{quote_identifier, quote_qualified, quote_string},
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// Name prefix of a table that a restore is loading. Its rows are in the backup.
+pub const STAGED_PREFIX: &str = "_shardline_restore_";
+/// Name prefix of a table that a restore has replaced.
+pub(super) const DISPLACED_PREFIX: &str = "_shardline_old_";
+/// Maximum characters in such a name. Servers derive constraint names of up to 64 from it.
+const NAME_CHARS_MAX: usize = 52;
+/// How long a statement waits for open transactions and for jobs, in seconds.
+const LOCK_WAIT_S: u32 = 30;
+
+/// Refuses to replace databases that a job or an import is changing.
+///
+/// # Errors
+/// Names the job.
+pub fn check_replaceable(catalog: &Catalog, databases: &[String]) -> Result<(), OperationError> {
+    for name in databases {
+        let moving = tables_of(catalog, name)
+            .find_map(|table| catalog.check_table_not_moving(name, &table.name).err());
+        let altering = catalog.schema_change_of(&SchemaObject::Database(name.clone()));
+        let import = catalog.import_routes().find(|(route, _)| route.has(name));
+        let reason = match (moving, altering.filter(|it| it.copy.is_some()), import) {
+            (Some(error), ..) => error.to_string(),
+            (_, Some(change), _) => format!("job {} is altering a table", change.job),
+            (.., Some((route, _))) => format!("import {} is open", route.id),
+            (None, None, None) => continue,
+        };
+        let message = format!("cannot replace database {name}; nothing was changed: {reason}");
+        return Err(OperationError::precondition("busy", message)
+            .hint("finish or cancel that first, then run the restore again"));
+    }
+    Ok(())
+}
+
+/// The tables and views of a database, without those of global indexes.
+fn tables_of<'c>(
+    catalog: &'c Catalog,
+    database: &str,
+) -> impl Iterator<Item = &'c Arc<Table>> + use<'c> {
+    let tables = catalog.databases.get(database).into_iter().flat_map(|it| it.tables.values());
+    tables.filter(|table| !catalog.is_global_index(table.id))
+}
+
+/// A restore that replaces existing tables.
+pub(super) struct Replacement<'a> {
+    target: &'a Target,
+    manifest: &'a Manifest,
+    databases: &'a [String],
+    is_mariadb: bool,
+    /// The manifest's tables under temporary names, without constraints whose names are taken.
+    pub(super) staged: Vec<TableEntry>,
+}
+
+/// What the exchange has set aside. Names are quoted and qualified.
+#[derive(Default)]
+pub(super) struct Displaced {
+    tables: Vec<String>,
+    views: Vec<String>,
+    /// The foreign keys by which tables in other databases referenced the old tables.
+    references: BTreeMap<String, Vec<String>>,
+}
+
+impl<'a> Replacement<'a> {
+    /// Chooses the temporary names, and drops what an interrupted restore has loaded.
+    pub(super) async fn begin(
+        target: &'a Target,
+        manifest: &'a Manifest,
+        databases: &'a [String],
+    ) -> Result<Self, OperationError> {
+        let catalog = Catalog::clone(&target.meta.catalog());
+        check_replaceable(&catalog, databases)?;
+        let is_mariadb = Session::open(&target.login).await?.is_mariadb().await?;
+        let mut new = Self { target, manifest, databases, is_mariadb, staged: Vec::new() };
+        new.drop_tables(|table| table.name.starts_with(STAGED_PREFIX)).await?;
+        new.staged = new.stage(&catalog);
+        Ok(new)
+    }
+
+    fn stage(&self, catalog: &Catalog) -> Vec<TableEntry> {
+        let (originals, mut staged) = (&self.manifest.tables, self.manifest.tables.clone());
+        for (at, table) in staged.iter_mut().enumerate() {
+            let name = temporary_name(STAGED_PREFIX, catalog, at, &table.name);
+            let [old, new] = [&table.name, &name].map(|name| quote_identifier(name));
+            let create = without(&table.create, |it| self.drop_clause(it).is_some());
+            table.create = create.replacen(&old, &new, 1);
+            if table.clause.is_none() {
+                // Rules go by the final name.
+                let rule = catalog.rule_for(&table.database, &table.name);
+                table.global_indexes.clear();
+                set_clause(table, rule.map_or(SINGLE, |rule| &rule.clause));
+            }
+            table.name = name;
+        }
+        for at in 0..staged.len() {
+            let TableEntry { database, clause: Some(clause), .. } = &staged[at] else { continue };
+            let mut pairs = originals.iter().zip(&staged).filter(|_| clause.contains("COLOCATE"));
+            if let Some((old, new)) = pairs.find(|it| clause.contains(&colocation(database, it.0)))
+            {
+                let clause = clause.replace(&colocation(database, old), &colocation(database, new));
+                set_clause(&mut staged[at], &clause);
+            }
+        }
+        staged
+    }
+
+    /// The clause that drops a constraint whose name must be unique in its database; `None` for
+    /// any other element of a table definition.
+    fn drop_clause(&self, element: &str) -> Option<String> {
+        let rest = element.strip_prefix("CONSTRAINT ")?;
+        match rest.split_once("` CHECK (") {
+            Some((name, _)) => (!self.is_mariadb).then(|| format!("DROP CHECK {name}`")),
+            None => Some(format!("DROP FOREIGN KEY {}`", rest.split_once("` FOREIGN KEY (")?.0)),
+        }
+    }
+
+    async fn session(&self) -> Result<Session, OperationError> {
+        let mut session = Session::open(&self.target.login).await?;
+        session.run(&format!("SET lock_wait_timeout = {LOCK_WAIT_S}")).await?;
+        Ok(session)
+    }
+
+    /// Drops the tables that still have their temporary names.
+    pub(super) async fn discard_staged(&self) -> Result<(), OperationError> {
+        self.drop_tables(|table| self.staged.iter().any(|it| it.name == table.name)).await
+    }
+
+    async fn drop_tables(&self, is_dropped: impl Fn(&Table) -> bool) -> Result<(), OperationError> {
+        let catalog = Catalog::clone(&self.target.meta.catalog());
+        let mut session = self.session().await?;
+        for database in &self.manifest.databases {
+            let tables = tables_of(&catalog, &database.name).filter(|table| is_dropped(table));
+            let names: Vec<_> = tables.map(|it| quote_qualified(&it.database, &it.name)).collect();
+            for name in names {
+                session.run(&format!("DROP TABLE IF EXISTS {name}")).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Exchanges the tables in one schema change, which all shards apply or none.
+    pub(super) async fn swap(&self) -> Result<Displaced, OperationError> {
+        let catalog = Catalog::clone(&self.target.meta.catalog());
+        check_replaceable(&catalog, self.databases)?;
+        let (mut session, mut displaced) = (self.session().await?, Displaced::default());
+        let old = self.databases.iter().flat_map(|name| tables_of(&catalog, name));
+        let old: Vec<_> = old.filter(|table| !table.name.starts_with(STAGED_PREFIX)).collect();
+        let mut renames = Vec::new();
+        for (at, table) in old.into_iter().enumerate() {
+            let mut name = quote_qualified(&table.database, &table.name);
+            let is_same = |it: &TableEntry| it.database == table.database && it.name == table.name;
+            if !table.is_view() || self.manifest.tables.iter().any(is_same) {
+                let aside = temporary_name(DISPLACED_PREFIX, &catalog, at, &table.name);
+                let aside = quote_qualified(&table.database, &aside);
+                renames.push(format!("{name} TO {aside}"));
+                name = aside;
+            }
+            if table.is_view() { &mut displaced.views } else { &mut displaced.tables }.push(name);
+            for (child, key) in catalog.children_of(table) {
+                if !self.databases.contains(&child.database) {
+                    let child = quote_qualified(&child.database, &child.name);
+                    let start = format!("CONSTRAINT {} FOREIGN KEY", quote_identifier(&key.name));
+                    let mut keys = self.read_constraints(&mut session, &child).await?;
+                    keys.retain(|key| key.starts_with(&start));
+                    displaced.references.entry(child).or_default().extend(keys);
+                }
+            }
+        }
+        for pair in self.staged.iter().zip(&self.manifest.tables) {
+            let [from, to] = [pair.0, pair.1].map(|it| quote_qualified(&it.database, &it.name));
+            renames.push(format!("{from} TO {to}"));
+        }
+        if !renames.is_empty() {
+            session.run(&format!("RENAME TABLE {}", renames.join(", "))).await?;
+        }
+        Ok(displaced)
+    }
+
+    fn constraints(&self, create: &str) -> Vec<String> {
+        elements(create).filter(|it| self.drop_clause(it).is_some()).map(str::to_owned).collect()
+    }
+
+    async fn read_constraints(
+        &self,
+        session: &mut Session,
+        table: &str,
+    ) -> Result<Vec<String>, OperationError> {
+        let shown = session.texts(&format!("SHOW CREATE TABLE {table}")).await?.concat();
+        Ok(self.constraints(shown.get(1).map_or("", String::as_str)))
+    }
+
+    /// Frees the names of the old constraints, views and stored programs, and gives the new tables
+    /// their constraints. Foreign keys from other databases have followed the old tables.
+    pub(super) async fn hand_over(&self, displaced: &Displaced) -> Result<(), OperationError> {
+        let mut session = self.session().await?;
+        let (dropping, adding) =
+            (|it: &str| self.drop_clause(it), |it: &str| Some(format!("ADD {it}")));
+        for (child, keys) in &displaced.references {
+            alter(&mut session, child, keys, dropping).await?;
+            alter(&mut session, child, keys, adding).await?;
+        }
+        for database in &self.manifest.databases {
+            if self.databases.contains(&database.name) {
+                drop_programs(&mut session, &database.name).await?;
+                session.run(&database.create.replacen("CREATE", "ALTER", 1)).await?;
+            }
+        }
+        for view in &displaced.views {
+            session.run(&format!("DROP VIEW IF EXISTS {view}")).await?;
+        }
+        for table in &displaced.tables {
+            let constraints = self.read_constraints(&mut session, table).await?;
+            alter(&mut session, table, &constraints, dropping).await?;
+        }
+        for table in &self.manifest.tables {
+            session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
+            let (name, constraints) =
+                (quote_identifier(&table.name), self.constraints(&table.create));
+            alter(&mut session, &name, &constraints, adding).await?;
+        }
+        Ok(())
+    }
+
+    /// Drops the old tables, which puts them in the recycle bin.
+    pub(super) async fn drop_displaced(&self, displaced: &Displaced) -> Result<(), OperationError> {
+        let mut session = self.session().await?;
+        for table in &displaced.tables {
+            session.run(&format!("DROP TABLE IF EXISTS {table}")).await?;
+        }
+        Ok(())
+    }
+}
+
+fn temporary_name(prefix: &str, catalog: &Catalog, at: usize, name: &str) -> String {
+    let name = format!("{prefix}{}_{at}_{name}", catalog.epoch.0);
+    name.chars().take(NAME_CHARS_MAX).collect::<String>().trim_end().to_owned()
+}
+
+async fn alter(
+    session: &mut Session,
+    table: &str,
+    constraints: &[String],
+    clause: impl Fn(&str) -> Option<String>,
+) -> Result<(), OperationError> {
+    let clauses: Vec<String> = constraints.iter().filter_map(|it| clause(it)).collect();
+    if clauses.is_empty() {
+        return Ok(());
+    }
+    session.run(&format!("ALTER TABLE {table} {}", clauses.join(", "))).await
+}
+
+async fn drop_programs(session: &mut Session, database: &str) -> Result<(), OperationError> {
+    for (kind, noun) in
+        [("'EVENT'", "event"), ("'TRIGGER'", "trigger"), ("routine_type", "routine")]
+    {
+        let list = format!(
+            "SELECT {kind}, {noun}_name FROM information_schema.{noun}s WHERE CAST({noun}_schema AS BINARY) = {}",
+            quote_string(database)
+        );
+        for row in session.texts(&list).await? {
+            let [kind, name] = &row[..] else { continue };
+            session
+                .run(&format!("DROP {kind} IF EXISTS {}", quote_qualified(database, name)))
+                .await?;
+        }
+    }
+    Ok(())
+}
