@@ -1,6 +1,7 @@
 //! Adds, drains and removes shards and replicas, and switches primaries.
 
 pub mod joining;
+mod last_copies;
 mod new_server;
 pub mod replicas;
 pub(crate) mod shards;

@@ -46,7 +46,8 @@ pub(super) async fn run(verb: &ShardVerb) -> Result<(), Failure> {
             if arguments.consent.dry_run {
                 let shard: ShardView = api.get(&format!("/api/v1/shards/{name}")).await?;
                 println!(
-                    "would remove {name} ({}) from the catalog and stop its local server",
+                    "would remove {name} ({}) from the catalog and delete its local server, unless it \
+                     has the only copy of any rows",
                     shard.address
                 );
                 return Ok(());

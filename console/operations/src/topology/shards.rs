@@ -124,7 +124,7 @@ impl Topology {
     /// Removes an empty shard, and its server if this process started it.
     ///
     /// # Errors
-    /// The shard does not exist or is not empty.
+    /// The shard does not exist, is not empty, or has the only copy of something.
     pub async fn remove_shard(&self, name: &str) -> Result<ShardView, OperationError> {
         let _alone = self.membership.start_alone(()).map_err(|_| {
             OperationError::precondition("busy", "another shard is being added or removed")
@@ -138,6 +138,7 @@ impl Topology {
         }
         // The proposal below reports a shard that is not empty.
         if catalog.check(&Change::RemoveShard { id }).is_ok() && !catalog.is_joining(id) {
+            self.refuse_last_copies(&catalog, named(&catalog, name)?).await?;
             self.control.release_from_binlog(id).await?;
         }
         if let Some(local) = self.local.get() {

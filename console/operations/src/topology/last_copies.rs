@@ -1,0 +1,115 @@
+//! Refuses to remove a drained shard that has the only copy of something that a drain does not
+//! move: rows in the recycle bin, unregistered tables, or the decision of an in-doubt transaction.
+
+use super::Topology;
+use crate::control::schema_copy::NOT_OURS;
+use shardline_admin::{error::OperationError, server::Server};
+use shardline_backup::logical::replace::STAGED_PREFIX;
+use shardline_model::{
+    catalog::{Catalog, Shard, TableKind},
+    id::ShardId,
+    recycle::RecycledTable,
+    sql::quote_qualified,
+};
+use std::time::Duration;
+
+/// Maximum number of names in an error.
+const NAMES_MAX: usize = 10;
+/// How often, and at which interval, to look for branches that are about to be cleaned up.
+const LOOKS_MAX: u32 = 25;
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+
+fn refuse(shard: &Shard, what: &str, names: &[String], hint: &str) -> Result<(), OperationError> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let more = if names.len() > NAMES_MAX { ", ..." } else { "" };
+    let names = names[..names.len().min(NAMES_MAX)].join(", ");
+    let message = format!("cannot remove {}: only it has {what}: {names}{more}", shard.name);
+    Err(OperationError::precondition("last_copy", message).hint(hint))
+}
+
+fn needs(entry: &RecycledTable, shard: ShardId, catalog: &Catalog) -> bool {
+    let is_there = match (&entry.table.kind, &entry.group) {
+        (TableKind::Single { shard: owner }, _) => *owner == shard,
+        (_, Some(group)) => group.placement.shards().contains(&shard),
+        (_, None) => entry.shards.iter().filter(|it| catalog.shards.contains_key(it)).eq([&shard]),
+    };
+    is_there && !entry.is_purging && !entry.table.name.starts_with(STAGED_PREFIX)
+}
+
+impl Topology {
+    pub(super) async fn refuse_last_copies(
+        &self,
+        catalog: &Catalog,
+        shard: &Shard,
+    ) -> Result<(), OperationError> {
+        let recycled = catalog.recycle_bin.tables.iter().filter(|it| needs(it, shard.id, catalog));
+        let names: Vec<_> =
+            recycled.map(|it| format!("{}.{}", it.table.database, it.table.name)).collect();
+        let hint = "wait until they expire, delete them with `shardline table purge`, or restore \
+                    them with `shardline table undrop` and drain the shard again";
+        refuse(shard, "some rows of these tables in the recycle bin", &names, hint)?;
+        // A server that is gone for good must remain removable.
+        let Ok(mut server) = self.control.server(&shard.name, &shard.primary).await else {
+            return Ok(());
+        };
+        // Only a server that this process runs loses its files.
+        if self.local.get().is_some() && shard.primary.socket.is_some() {
+            let hint = "register them with CREATE DATABASE IF NOT EXISTS and drain the shard \
+                        again, or drop them on its server";
+            let names = unregistered_tables(catalog, &mut server).await?;
+            refuse(shard, "the rows of these unregistered tables", &names, hint)?;
+        }
+        for other in catalog.shards.values() {
+            if !catalog.is_joining(other.id) {
+                let mut server = self.control.server(&other.name, &other.primary).await?;
+                let xids = anchored_on(shard.id, &mut server).await?;
+                let hint = "retry when they are resolved: shardline txn list";
+                refuse(shard, "the decisions of these unfinished transactions", &xids, hint)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The server's tables that have rows and are not in the catalog.
+async fn unregistered_tables(
+    catalog: &Catalog,
+    server: &mut Server,
+) -> Result<Vec<String>, OperationError> {
+    let list = format!(
+        "SELECT table_schema, table_name FROM information_schema.tables \
+         WHERE table_type NOT IN ('VIEW', 'SEQUENCE') AND table_schema NOT IN {NOT_OURS}"
+    );
+    let mut found = Vec::new();
+    for row in server.texts(&list).await? {
+        let [database, table] = &row[..] else { continue };
+        let any = format!("SELECT 1 FROM {} LIMIT 1", quote_qualified(database, table));
+        if catalog.table(database, table).is_none() && !server.rows(&any).await?.is_empty() {
+            found.push(format!("{database}.{table}"));
+        }
+    }
+    Ok(found)
+}
+
+/// The transactions with this anchor whose branches stay prepared on the server.
+async fn anchored_on(anchor: ShardId, server: &mut Server) -> Result<Vec<String>, OperationError> {
+    let exists = "SELECT 1 FROM information_schema.tables \
+                  WHERE table_schema = '_shardline' AND table_name = 'branch'";
+    if server.rows(exists).await?.is_empty() {
+        return Ok(Vec::new());
+    }
+    let list =
+        format!("SELECT HEX(xid) FROM _shardline.branch WHERE state = 1 AND anchor = {}", anchor.0);
+    let mut xids = server.texts(&list).await?.concat();
+    for _ in 0..LOOKS_MAX {
+        if xids.is_empty() {
+            break;
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+        let now = server.texts(&list).await?.concat();
+        xids.retain(|xid| now.contains(xid));
+    }
+    Ok(xids)
+}
