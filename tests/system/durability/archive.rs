@@ -1,0 +1,231 @@
+//! The archive survives invalid objects and the loss of its directory, and retention keeps the last
+//! good copy.
+
+use super::bucket::Bucket;
+use crate::operations::json;
+use anyhow::{Context, Result, ensure};
+use shardline_backup::archive::restore::RecoveryPlan;
+use shardline_tests::{UpCluster, folder::Folder, process, sql, wait};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const COPY: &str = "s3://b/archive";
+
+/// A cluster with the table `d.t`, whose archive is copied to a bucket.
+struct Fixture {
+    cluster: UpCluster,
+    bucket: Bucket,
+    scratch: Folder,
+    /// The time of a recovery point after each inserted row, in Unix milliseconds.
+    points: Vec<u64>,
+}
+
+impl Fixture {
+    async fn start(statements: &[&str]) -> Result<Self> {
+        let bucket = Bucket::start().await?;
+        let cluster = UpCluster::start_with(&["--shards", "1"], None, &bucket.variables()).await?;
+        let create = ["CREATE DATABASE d", "USE d", "CREATE TABLE t (id INT PRIMARY KEY)"];
+        sql::run(&mut cluster.connect().await?, &[&create, statements].concat()).await?;
+        json(&cluster, &["backup", "archive", "set", "--copy-to", COPY]).await?;
+        Ok(Self { cluster, bucket, scratch: Folder::new()?, points: Vec::new() })
+    }
+
+    fn archive(&self) -> PathBuf {
+        self.cluster.dir().join("backups/archive")
+    }
+
+    async fn fetch(&self) -> Result<PathBuf> {
+        let to = self.scratch.path().join("fetched");
+        fs::remove_dir_all(&to).ok();
+        let mut command = tokio::process::Command::new(process::shardline()?);
+        command.args(["backup", "archive", "fetch", COPY, "--to"]).arg(&to);
+        let output = command.envs(self.bucket.variables()).output().await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(to)
+    }
+
+    /// Inserts a row, and waits until it is recoverable from the directory and from the bucket.
+    async fn insert(&mut self) -> Result<()> {
+        let insert = format!("INSERT INTO d.t VALUES ({})", self.points.len());
+        sql::run(&mut self.cluster.connect().await?, &[insert]).await?;
+        let inserted_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as u64;
+        let at_ms = wait::until("the row is in the bucket", LIMIT, async || {
+            let at_ms = RecoveryPlan::find(&self.archive(), None)?.at_ms();
+            let line = format!("{{\"at_ms\":{at_ms},");
+            let has = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).contains(&line);
+            ensure!(at_ms > inserted_ms && self.bucket.objects.lock().values().any(has));
+            Ok(at_ms)
+        });
+        let at_ms = at_ms.await?;
+        self.points.push(at_ms);
+        Ok(())
+    }
+
+    /// Recovers from the bucket to the point after the row `last`, and counts the rows.
+    async fn recover(&self, last: usize) -> Result<UpCluster> {
+        let (archive, at_ms) = (self.fetch().await?.display().to_string(), self.points[last]);
+        let second = shardline_admin::time::format_utc(at_ms / 1_000);
+        let at = format!("{}.{:03}", second.trim_end_matches('Z'), at_ms % 1_000);
+        let recovered = UpCluster::start(&["--archive", &archive, "--at", &at], None).await?;
+        let rows = sql::value(&mut recovered.connect().await?, "SELECT COUNT(*) FROM d.t").await?;
+        ensure!(rows == (last + 1).to_string(), "{rows} rows at point {last}");
+        Ok(recovered)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_with_invalid_objects_outlives_the_archive_directory() -> Result<()> {
+    let mut fixture = Fixture::start(&[
+        "CREATE TABLE gone (id INT)",
+        "CREATE TABLE changed (id INT, x INT)",
+        "CREATE VIEW stale AS SELECT x FROM changed",
+        "CREATE VIEW repaired AS SELECT id FROM gone",
+        "CREATE TRIGGER broken BEFORE INSERT ON changed FOR EACH ROW SET NEW.x = 1",
+        "ALTER TABLE changed DROP x",
+        "DROP TABLE gone",
+    ])
+    .await?;
+    wait::until("there is a dump", LIMIT, async || {
+        Ok(RecoveryPlan::find(&fixture.archive(), None)?)
+    })
+    .await?;
+    let repair = [
+        "CREATE TABLE d.gone AS SELECT 7 AS id",
+        "CREATE VIEW d.outermost AS SELECT id FROM d.repaired",
+    ];
+    sql::run(&mut fixture.cluster.connect().await?, &repair).await?;
+    fixture.insert().await?;
+    fs::rename(fixture.archive(), fixture.scratch.path().join("lost"))?;
+    fixture.insert().await?;
+
+    let (old, _new) = (fixture.recover(0).await?, fixture.recover(1).await?);
+    let mut shard = old.connect_shard("s1").await?;
+    ensure!(sql::value(&mut shard, "SELECT id FROM d.outermost").await? == "7");
+    ensure!(sql::error_of(&mut shard, "SELECT * FROM d.stale").await? == 1356);
+    Ok(())
+}
+
+mod slow {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    /// The files in `folder` whose names contain `part`, sorted.
+    fn files(folder: &Path, part: &str) -> Result<Vec<PathBuf>> {
+        let entries = fs::read_dir(folder)?.flatten();
+        let entries = entries.filter(|it| it.file_name().to_string_lossy().contains(part));
+        let mut all: Vec<_> = entries.map(|entry| entry.path()).collect();
+        all.sort();
+        Ok(all)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_point_survives_each_kind_of_loss() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        let (archive, older) = (fixture.archive(), fixture.scratch.path().join("older"));
+        fixture.insert().await?;
+        fixture.cluster.stop().await?;
+        ensure!(
+            std::process::Command::new("cp").arg("-a").args([&archive, &older]).status()?.success()
+        );
+        fixture.cluster.restart(&[]).await?;
+        fixture.insert().await?;
+        ensure!(files(&fixture.fetch().await?, "generation-")?.is_empty(), "nothing was lost");
+
+        fixture.cluster.stop().await?;
+        fs::remove_dir_all(&archive)?;
+        fs::rename(&older, &archive)?;
+        fixture.cluster.restart(&[]).await?;
+        fixture.insert().await?;
+
+        fs::remove_file(&files(&archive.join("shard-1/log-1"), "binlog")?[1])?;
+        let error = RecoveryPlan::find(&archive, Some(fixture.points[2]));
+        ensure!(error.is_err_and(|it| it.code == "damaged"), "a gap in the binlog went unnoticed");
+        fixture.insert().await?;
+
+        let lost = [files(&archive.join("shard-1"), ".zst")?, files(&archive, "catalog-")?];
+        lost.concat().iter().try_for_each(fs::remove_file)?;
+        fixture.insert().await?;
+
+        fixture.cluster.stop().await?;
+        fs::remove_dir_all(&archive)?;
+        fixture.cluster.restart(&[]).await?;
+        fixture.insert().await?;
+        for point in 0..fixture.points.len() {
+            fixture.recover(point).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes all recovery points, and the bucket's two generations, three days older.
+    fn backdate(fixture: &Fixture) -> Result<()> {
+        for path in files(&fixture.archive(), "points-")? {
+            let (mut text, mut day) = (String::new(), 0);
+            for line in fs::read_to_string(&path)?.lines() {
+                let mut point: serde_json::Value = serde_json::from_str(line)?;
+                let at_ms = point["at_ms"].as_u64().context("a time")? - 3 * DAY_MS;
+                (point["at_ms"], day) = (at_ms.into(), at_ms / DAY_MS);
+                text += &format!("{point}\n");
+            }
+            fs::remove_file(&path)?;
+            fs::write(path.with_file_name(format!("points-{day}.jsonl")), text)?;
+        }
+        let mut objects = fixture.bucket.objects.lock();
+        // As in a copy that 0.10.0 wrote.
+        objects.remove("archive/about/index");
+        let started_ms = fixture.points[0] - 3 * DAY_MS;
+        for (key, bytes) in std::mem::take(&mut *objects) {
+            let inner = key.strip_prefix("archive/generation-").and_then(|it| it.split_once('/'));
+            let moved = inner.map(|(_, file)| format!("archive/generation-{started_ms}/{file}"));
+            objects.insert(moved.unwrap_or(key), bytes);
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn retention_removes_a_dump_only_when_a_later_one_is_intact() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        let shard = fixture.archive().join("shard-1");
+        fixture.insert().await?;
+        // This brings a second dump.
+        fs::remove_file(shard.join("log-1.json"))?;
+        fixture.insert().await?;
+        fixture.cluster.stop().await?;
+        backdate(&fixture)?;
+        fixture.cluster.restart(&[]).await?;
+        fixture.insert().await?;
+        let dumps = files(&shard, ".zst")?;
+        let first = dumps[0].file_name().context("a name")?.to_string_lossy();
+        let objects = fixture.bucket.objects.clone();
+        let copies = || objects.lock().keys().filter(|key| key.contains(&*first)).count();
+        ensure!(copies() == 3, "one in each generation");
+
+        let intact = fs::read(&dumps[1])?;
+        let file = fs::OpenOptions::new().write(true).open(&dumps[1])?;
+        let write = |byte: u8| std::os::unix::fs::FileExt::write_all_at(&file, &[byte], 0);
+        let keep = |days| ["backup", "archive", "set", "--copy-to", COPY, "--keep-days", days];
+        write(!intact[0])?;
+        json(&fixture.cluster, &keep("2")).await?;
+        let process = &*fixture.cluster.process();
+        wait::until("retention has run", LIMIT, async || {
+            ensure!(process.log_text().contains("keeping expired archive files"));
+            Ok(())
+        })
+        .await?;
+        ensure!(dumps[0].exists() && copies() >= 3);
+
+        write(intact[0])?;
+        json(&fixture.cluster, &keep("1")).await?;
+        wait::until("only the unexpired second generation has the dump", LIMIT, async || {
+            ensure!(!dumps[0].exists() && copies() == 1, "{} copies", copies());
+            Ok(())
+        })
+        .await?;
+        fixture.insert().await?;
+        fixture.recover(3).await.map(drop)
+    }
+}

@@ -1,0 +1,43 @@
+//! A drained shard is not removed while it has the only copy of anything.
+
+use crate::operations::ends_with;
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_with_a_last_copy_is_not_removed() -> Result<()> {
+    let no_recovery = [("SHARDLINE_FAULTS", "resolve.scan=error")];
+    let cluster = UpCluster::start_with(&["--shards", "2"], None, &no_recovery).await?;
+    ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
+    let create = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "INSERT INTO d.t VALUES (1), (2), (3), (4), (5), (6)",
+        "DROP TABLE d.t",
+    ];
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &create).await?;
+    let (drain, remove) = (
+        ["shard", "drain", "s2", "--until", "finished", "--yes"],
+        ["shard", "remove", "s2", "--yes"],
+    );
+    ends_with(&cluster, 0, &drain).await?;
+    ensure!(ends_with(&cluster, 5, &remove).await?.contains("recycle bin: d.t"));
+    ends_with(&cluster, 0, &["table", "undrop", "d.t"]).await?;
+    ends_with(&cluster, 0, &drain).await?;
+
+    let (mut first, mut second) =
+        (cluster.connect_shard("s1").await?, cluster.connect_shard("s2").await?);
+    sql::run(&mut second, &["CREATE TABLE d.direct (id INT)", "INSERT INTO d.direct VALUES (1)"])
+        .await?;
+    ensure!(ends_with(&cluster, 5, &remove).await?.contains("unregistered tables: d.direct"));
+    sql::run(&mut second, &["DELETE FROM d.direct"]).await?;
+
+    sql::run(&mut first, &["INSERT INTO _shardline.branch VALUES ('x', 1, 2, '', 0, '', NOW())"])
+        .await?;
+    ensure!(ends_with(&cluster, 5, &remove).await?.contains("unfinished transactions"));
+    sql::run(&mut first, &["DELETE FROM _shardline.branch"]).await?;
+    ends_with(&cluster, 0, &remove).await?;
+    ensure!(sql::value(&mut client, "SELECT SUM(id) FROM d.t").await? == "21");
+    Ok(())
+}
