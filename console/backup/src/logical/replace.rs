@@ -96,7 +96,8 @@ impl<'a> Replacement<'a> {
         for (at, table) in staged.iter_mut().enumerate() {
             let name = temporary_name(STAGED_PREFIX, catalog, at, &table.name);
             let [old, new] = [&table.name, &name].map(|name| quote_identifier(name));
-            let create = without(&table.create, |it| self.drop_clause(it).is_some());
+            let create =
+                without(&table.create, |it| is_foreign_key(it) || self.is_deferred_check(it));
             table.create = create.replacen(&old, &new, 1);
             if table.clause.is_none() {
                 // Rules go by the final name.
@@ -118,14 +119,9 @@ impl<'a> Replacement<'a> {
         staged
     }
 
-    /// The clause that drops a constraint whose name must be unique in its database; `None` for
-    /// any other element of a table definition.
-    fn drop_clause(&self, element: &str) -> Option<String> {
-        let rest = element.strip_prefix("CONSTRAINT ")?;
-        match rest.split_once("` CHECK (") {
-            Some((name, _)) => (!self.is_mariadb).then(|| format!("DROP CHECK {name}`")),
-            None => Some(format!("DROP FOREIGN KEY {}`", rest.split_once("` FOREIGN KEY (")?.0)),
-        }
+    /// In MySQL the name of a CHECK constraint is unique in its database, like a foreign key's.
+    fn is_deferred_check(&self, element: &str) -> bool {
+        !self.is_mariadb && element.starts_with("CONSTRAINT ") && !is_foreign_key(element)
     }
 
     async fn session(&self) -> Result<Session, OperationError> {
@@ -174,7 +170,7 @@ impl<'a> Replacement<'a> {
                 if !self.databases.contains(&child.database) {
                     let child = quote_qualified(&child.database, &child.name);
                     let start = format!("CONSTRAINT {} FOREIGN KEY", quote_identifier(&key.name));
-                    let mut keys = self.read_constraints(&mut session, &child).await?;
+                    let mut keys = read_foreign_keys(&mut session, &child).await?;
                     keys.retain(|key| key.starts_with(&start));
                     displaced.references.entry(child).or_default().extend(keys);
                 }
@@ -190,25 +186,10 @@ impl<'a> Replacement<'a> {
         Ok(displaced)
     }
 
-    fn constraints(&self, create: &str) -> Vec<String> {
-        elements(create).filter(|it| self.drop_clause(it).is_some()).map(str::to_owned).collect()
-    }
-
-    async fn read_constraints(
-        &self,
-        session: &mut Session,
-        table: &str,
-    ) -> Result<Vec<String>, OperationError> {
-        let shown = session.texts(&format!("SHOW CREATE TABLE {table}")).await?.concat();
-        Ok(self.constraints(shown.get(1).map_or("", String::as_str)))
-    }
-
-    /// Frees the names of the old constraints, views and stored programs, and gives the new tables
-    /// their constraints. Foreign keys from other databases have followed the old tables.
+    /// Frees the names of the old foreign keys, views and stored programs, and gives the new tables
+    /// their foreign keys. Those from other databases have followed the old tables.
     pub(super) async fn hand_over(&self, displaced: &Displaced) -> Result<(), OperationError> {
         let mut session = self.session().await?;
-        let (dropping, adding) =
-            (|it: &str| self.drop_clause(it), |it: &str| Some(format!("ADD {it}")));
         for (child, keys) in &displaced.references {
             alter(&mut session, child, keys, dropping).await?;
             alter(&mut session, child, keys, adding).await?;
@@ -223,26 +204,56 @@ impl<'a> Replacement<'a> {
             session.run(&format!("DROP VIEW IF EXISTS {view}")).await?;
         }
         for table in &displaced.tables {
-            let constraints = self.read_constraints(&mut session, table).await?;
+            let constraints = read_foreign_keys(&mut session, table).await?;
             alter(&mut session, table, &constraints, dropping).await?;
         }
+        self.add_constraints(&mut session, is_foreign_key).await
+    }
+
+    async fn add_constraints(
+        &self,
+        session: &mut Session,
+        is_added: impl Fn(&str) -> bool,
+    ) -> Result<(), OperationError> {
         for table in &self.manifest.tables {
+            let added: Vec<_> =
+                elements(&table.create).filter(|it| is_added(it)).map(str::to_owned).collect();
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
-            let (name, constraints) =
-                (quote_identifier(&table.name), self.constraints(&table.create));
-            alter(&mut session, &name, &constraints, adding).await?;
+            alter(session, &quote_identifier(&table.name), &added, adding).await?;
         }
         Ok(())
     }
 
-    /// Drops the old tables, which puts them in the recycle bin.
+    /// Drops the old tables into the recycle bin, which frees the names of their CHECK constraints.
     pub(super) async fn drop_displaced(&self, displaced: &Displaced) -> Result<(), OperationError> {
         let mut session = self.session().await?;
         for table in &displaced.tables {
             session.run(&format!("DROP TABLE IF EXISTS {table}")).await?;
         }
-        Ok(())
+        self.add_constraints(&mut session, |it| self.is_deferred_check(it)).await
     }
+}
+
+fn adding(constraint: &str) -> Option<String> {
+    Some(format!("ADD {constraint}"))
+}
+
+/// The clause that drops a foreign key; `None` for any other element of a table definition.
+fn dropping(element: &str) -> Option<String> {
+    let (name, rest) = element.strip_prefix("CONSTRAINT ")?.split_once("` ")?;
+    rest.starts_with("FOREIGN KEY (").then(|| format!("DROP FOREIGN KEY {name}`"))
+}
+
+fn is_foreign_key(element: &str) -> bool {
+    dropping(element).is_some()
+}
+
+async fn read_foreign_keys(
+    session: &mut Session,
+    table: &str,
+) -> Result<Vec<String>, OperationError> {
+    let create = session.texts(&format!("SHOW CREATE TABLE {table}")).await?.concat().concat();
+    Ok(elements(&create).filter(|it| is_foreign_key(it)).map(str::to_owned).collect())
 }
 
 fn temporary_name(prefix: &str, catalog: &Catalog, at: usize, name: &str) -> String {

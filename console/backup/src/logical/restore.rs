@@ -92,8 +92,8 @@ pub async fn restore(
     };
     finished.await.map_err(|error| {
         let message = format!(
-            "the rows are restored, and the old tables are kept as {}*, but constraints and stored \
-             programs may be missing; run the restore again: {}",
+            "the rows are restored, but constraints and stored programs may be missing, so run the \
+             restore again; the old tables are named {}*, in their database or the recycle bin: {}",
             replace::DISPLACED_PREFIX,
             error.message
         );
