@@ -29,6 +29,7 @@ mod accounts;
 mod binlog_window;
 mod consistent_cut;
 mod files;
+mod large_statements;
 
 pub mod invalid_views;
 pub mod restore;

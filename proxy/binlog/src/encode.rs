@@ -120,6 +120,17 @@ pub(crate) fn bitmap(bits: impl IntoIterator<Item = bool>) -> Vec<u8> {
     bytes
 }
 
+/// Overwrites a field inside an event, and renews the checksum if it had a valid one.
+pub fn patch(event: &[u8], at: usize, field: &[u8]) -> bytes::Bytes {
+    let (mut patched, end) = (event.to_vec(), event.len() - CHECKSUM_LENGTH);
+    patched[at..at + field.len()].copy_from_slice(field);
+    if event[end..] == crc32fast::hash(&event[..end]).to_le_bytes() {
+        let checksum = crc32fast::hash(&patched[..end]);
+        patched[end..].copy_from_slice(&checksum.to_le_bytes());
+    }
+    patched.into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

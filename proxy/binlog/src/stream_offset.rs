@@ -2,7 +2,7 @@
 //! a file past that size, but event headers and `COM_BINLOG_DUMP` have only 32 bits.
 
 use crate::{
-    encode::CHECKSUM_LENGTH,
+    encode::patch,
     header::{EventHeader, EventKind, HEADER_LENGTH},
 };
 use bytes::{Buf, Bytes};
@@ -70,17 +70,6 @@ impl StreamOffset {
 fn widen(expected: u64, end: u32) -> u64 {
     let distance = if end == 0 { 0 } else { end.wrapping_sub(expected as u32) as i32 };
     expected.checked_add_signed(distance.into()).unwrap_or(end.into())
-}
-
-/// Overwrites a field, and renews the checksum if the event had a valid one.
-fn patch(event: &[u8], at: usize, field: &[u8]) -> Bytes {
-    let (mut patched, end) = (event.to_vec(), event.len() - CHECKSUM_LENGTH);
-    patched[at..at + field.len()].copy_from_slice(field);
-    if event[end..] == crc32fast::hash(&event[..end]).to_le_bytes() {
-        let checksum = crc32fast::hash(&patched[..end]);
-        patched[end..].copy_from_slice(&checksum.to_le_bytes());
-    }
-    patched.into()
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub struct TransactionView {
 pub enum TransactionStatus {
     /// Committed on all its shards.
     Committed,
-    /// Aborted; no changes remain, except in branches that are listed as stuck.
+    /// Aborted; changes remain only in branches that are still being undone, or stuck.
     Aborted,
     /// In doubt: a branch is prepared and the anchor has no decision.
     Undecided,

@@ -161,6 +161,40 @@ mod slow {
         Ok(())
     }
 
+    /// `SHARDLINE_LARGE_UPDATES=16` takes the binlog file past 4 GiB.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_statement_above_the_packet_limit_is_replayed() -> Result<()> {
+        let updates = std::env::var("SHARDLINE_LARGE_UPDATES").map_or(Ok(1), |it| it.parse())?;
+        let cluster = UpCluster::start(&["--shards", "1"], None).await?;
+        let (mut client, archive) =
+            (cluster.connect().await?, cluster.dir().join("backups/archive"));
+        let create =
+            ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, n INT, b LONGBLOB)"];
+        sql::run(&mut client, &create).await?;
+        json(&cluster, &["backup", "archive", "set"]).await?;
+        let archived = async || {
+            let now = shardline_base::unix_s();
+            wait::until("the archive has caught up", LIMIT, async || {
+                let shown = json(&cluster, &["backup", "archive", "show"]).await?;
+                ensure!(shown["last_unix_s"].as_u64() > Some(now), "{shown}");
+                Ok(())
+            })
+            .await
+        };
+        archived().await?;
+        let rows =
+            (0..130).map(|id| format!("INSERT INTO d.t VALUES ({id}, 0, REPEAT('x', 1 << 20))"));
+        sql::run(&mut client, &rows.collect::<Vec<_>>()).await?;
+        let large = vec!["UPDATE d.t SET n = n + 1"; updates];
+        let after = vec!["COMMIT", "DELETE FROM d.t WHERE id = 0"];
+        sql::run(&mut client, &[vec!["BEGIN"], large, after].concat()).await?;
+        archived().await?;
+        let recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+        let sum = sql::value(&mut recovered.connect().await?, "SELECT SUM(n) FROM d.t").await?;
+        ensure!(sum == (129 * updates).to_string(), "{sum}");
+        Ok(())
+    }
+
     /// Makes all recovery points, and the bucket's two generations, three days older.
     fn backdate(fixture: &Fixture) -> Result<()> {
         for path in files(&fixture.archive(), "points-")? {

@@ -26,11 +26,12 @@ const INSTEAD: &[u8] = b"CREATE DATABASE IF NOT EXISTS `_shardline`\n/*!*/;\n";
 pub(super) fn without_accounts(mut text: impl BufRead, mut out: impl Write) -> io::Result<()> {
     let (mut line, mut inside, mut dropped) = (Vec::new(), false, false);
     while text.read_until(b'\n', &mut line)? > 0 {
-        // Lines between statements are comments.
+        // Lines between statements are comments. MySQL's client would send them as statements,
+        // which the server rejects inside a CREATE TABLE .. SELECT.
         if !inside && !line.starts_with(b"#") {
             (inside, dropped) = (true, is_about_accounts(&line));
         }
-        if !dropped {
+        if inside && !dropped {
             out.write_all(&line)?;
         }
         if line.trim_ascii_end().ends_with(END) {
@@ -64,7 +65,8 @@ mod tests {
                    create table grant_me (a int)\n/*!*/;\nINSERT INTO t VALUES ('\ngrant all on x')\n/*!*/;\n";
         let mut out = Vec::new();
         without_accounts(log.as_bytes(), &mut out).expect("copied");
-        let expected = log.replace(
+        let statements = log.replace("# at 4\n#261221 GRANT\n", "").replace("# at 9\n", "");
+        let expected = statements.replace(
             "create  user 'a'\n  identified by 'x'\n",
             "CREATE DATABASE IF NOT EXISTS `_shardline`\n",
         );

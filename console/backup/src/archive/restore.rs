@@ -7,7 +7,8 @@ use super::{
     directory::ArchiveDir,
     files::unpack,
     invalid_views::resolve_placeholders,
-    log_file::files_after,
+    large_statements::split,
+    log_file::{files_after, start},
     record::{DumpFormat, RecoveryPoint},
     replay_check::{DumpCheck, plan_point},
     replay_plan::{BinlogRange, ReplayPlan},
@@ -255,7 +256,20 @@ impl RecoveryPlan {
         login: &LoginFile,
         log: &Path,
     ) -> Result<(), OperationError> {
-        let files = files_after(self.place.logs(shard, stretch.run), &stretch.from)?;
+        let mut files = files_after(self.place.logs(shard, stretch.run), &stretch.from)?;
+        // A later file may be damaged, or still growing.
+        files.retain(|file| !start(file).is_ok_and(|it| it.is_some_and(|it| it.has(&stretch.to))));
+        let mut copies = Vec::new();
+        for (at, file) in files.iter_mut().enumerate() {
+            let copy = log.with_extension(format!("binlog-{at}"));
+            if split(&self.place, file, &copy)? {
+                file.clone_from(&copy);
+                copies.push(copy);
+            }
+        }
+        if files.is_empty() {
+            return Ok(());
+        }
         tracing::info!(%shard, from = %stretch.from, to = %stretch.to, "replaying shard binlog");
         let (mut reader, tool) = (kit.command(Tool::Binlog)?, kit.tool(Tool::Binlog));
         reader.args(["--no-defaults", "--verify-binlog-checksum"]);
@@ -289,7 +303,7 @@ impl RecoveryPlan {
         let read = reader.wait().map_err(|error| tool.failed(&error.to_string()))?;
         applied?;
         tool.ended(read, &said)?;
-        drop(std::fs::remove_file(&said));
+        copies.iter().chain([&said]).for_each(|file| drop(std::fs::remove_file(file)));
         Ok(())
     }
 
