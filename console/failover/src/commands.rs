@@ -106,12 +106,24 @@ impl Claim {
         self.execute("SET GLOBAL read_only = OFF").await
     }
 
-    /// Gives a MariaDB server a data identity, unless it has one.
+    /// Gives a MariaDB server a data identity unless it has one, and stamps it with this run.
     pub(super) async fn assign_identity(&mut self) -> Result<(), MemberError> {
-        self.execute("SET SESSION sql_log_bin = 0, lock_wait_timeout = 0, autocommit = 1").await?;
-        let columns = "(id INT PRIMARY KEY, uuid CHAR(36) NOT NULL) ENGINE = InnoDB";
-        self.execute(&format!("CREATE TABLE IF NOT EXISTS {IDENTITY_TABLE} {columns}")).await?;
-        self.execute(&format!("INSERT IGNORE INTO {IDENTITY_TABLE} VALUES (1, UUID())")).await
+        let status = self.status().await?;
+        if !status.needs_identity() {
+            return Ok(());
+        }
+        let stamp = status.instance.started_unix_s;
+        self.execute("SET SESSION sql_log_bin = 0, lock_wait_timeout = 1, autocommit = 1").await?;
+        self.execute(&format!(
+            "CREATE TABLE IF NOT EXISTS {IDENTITY_TABLE} \
+             (id INT PRIMARY KEY, uuid CHAR(36) NOT NULL, stamp BIGINT NOT NULL) ENGINE = InnoDB"
+        ))
+        .await?;
+        self.execute(&format!(
+            "INSERT INTO {IDENTITY_TABLE} VALUES (1, UUID(), {stamp}) \
+             ON DUPLICATE KEY UPDATE stamp = {stamp}"
+        ))
+        .await
     }
 
     /// Stops replication and removes its configuration.

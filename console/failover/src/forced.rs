@@ -151,12 +151,17 @@ impl ForcedSwitchover {
             let candidate = Candidate { name: server.place(), status: claim.status().await? };
             Ok::<_, SupervisorError>((candidate, claim))
         }));
-        let (candidates, claims): (Vec<_>, Vec<Claim>) = drained.await?.into_iter().unzip();
+        let (candidates, mut claims): (Vec<_>, Vec<Claim>) = drained.await?.into_iter().unzip();
 
         let chosen = choose_by_force(record, &candidates, self.wanted.as_deref())
             .map_err(SupervisorError::Refused)?;
         let may_lose = possible_losses(probe, record, &candidates, chosen);
-        let promotion = chosen.promotion(record, &candidates);
+        let mut promotion = chosen.promotion(record, &candidates);
+        // The server may now use GTIDs again that an image from an earlier run has.
+        if let Some(claim) = claims.iter_mut().find(|it| place(&it.address) == chosen.name) {
+            claim.assign_identity().await?;
+            promotion.instance = claim.status().await?.instance;
+        }
         // The leading supervisor may not have stored yet what the plan's probe has found.
         supervisor.update_record(shard, |stored| stored.add_findings(record)).await?;
         supervisor.install_primary(shard, since, &promotion, claims).await?;

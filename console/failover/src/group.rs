@@ -24,12 +24,14 @@ use shardline_model::{
     supervision::{FailoverPolicy, Handover, HandoverKind, NoteKind},
 };
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
     time::{Duration, Instant},
 };
 
 /// How long a commit may wait for a replica that has it, before the acknowledgement counts as lost.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between attempts to stamp a server. One that keeps failing is used without.
+const STAMP_RETRY: Duration = Duration::from_secs(3);
 /// How a refusal to promote ends.
 const REMEDY: &str = "or see what may be lost with shardline shard switchover --force --dry-run";
 
@@ -71,7 +73,7 @@ impl Default for FailoverLimits {
 pub enum Command {
     /// Store the record in the catalog. If that fails, the later commands must not run.
     Store(Box<GroupRecord>),
-    /// Give a server a data identity.
+    /// Give a server a data identity, and stamp it with its current run.
     AssignIdentity(ServerAddress),
     /// End all writes to a primary that has lost history.
     Fence,
@@ -122,6 +124,9 @@ pub struct GroupState {
     keeping_up: BTreeSet<String>,
     /// Since when a commit has been waiting while the primary's history stood still.
     stalled_since: Option<Instant>,
+    /// The recent attempts to stamp a server, by its name and start time.
+    stamped: BTreeMap<(String, u64), Instant>,
+    has_just_stamped: bool,
     /// The primary's GTID history at its last successful probe.
     primary_had: Option<GtidHistory>,
     failovers: VecDeque<Instant>,
@@ -142,6 +147,8 @@ impl GroupState {
             history: HistoryTracker::default(),
             keeping_up: BTreeSet::new(),
             stalled_since: None,
+            stamped: BTreeMap::new(),
+            has_just_stamped: false,
             primary_had: None,
             failovers: VecDeque::new(),
             handover_seen: None,
@@ -162,6 +169,7 @@ impl GroupState {
         let verdict = self.verdict(now, look);
         let mut commands = Vec::new();
         match handover {
+            _ if self.assign_identities(now, look, handover, &mut commands) => {}
             Some(handover) => self.in_handover(now, look, handover, &mut commands),
             None => {
                 self.handover_seen = None;
@@ -189,6 +197,37 @@ impl GroupState {
             commands.insert(0, Command::Store(Box::new(self.record().clone())));
         }
         commands
+    }
+
+    /// Has new runs stamped, and returns whether it did. All else then waits for the next probe,
+    /// so that the record has a stamp before the server gets new transactions.
+    fn assign_identities(
+        &mut self,
+        now: Instant,
+        look: &ShardProbe,
+        handover: Option<Handover>,
+        commands: &mut Vec<Command>,
+    ) -> bool {
+        let is_switching = handover.is_some_and(|it| it.kind == HandoverKind::Switchover);
+        // However long a failing attempt takes, every other step is free for the rest.
+        if std::mem::take(&mut self.has_just_stamped)
+            || is_switching
+            || self.history.serving(look).is_none()
+        {
+            return false;
+        }
+        self.stamped.retain(|_, at| now - *at < STAMP_RETRY);
+        for server in look.replicas.iter().chain([&look.primary]) {
+            if let Some(status) = server.status().filter(|status| status.needs_identity())
+                && let Entry::Vacant(run) =
+                    self.stamped.entry((server.place(), status.instance.started_unix_s))
+            {
+                run.insert(now);
+                commands.push(Command::AssignIdentity(server.address.clone()));
+            }
+        }
+        self.has_just_stamped = !commands.is_empty();
+        self.has_just_stamped
     }
 
     /// The record of the servers, as of the last probe.
@@ -338,9 +377,6 @@ impl GroupState {
             let text = format!("primary {} {wrong}; reconfiguring it", look.primary.place());
             self.note_once("lead", NoteKind::Seen, text, commands);
             commands.push(Command::Lead);
-        }
-        if leads && primary.instance.identity.is_none() {
-            commands.push(Command::AssignIdentity(look.primary.address.clone()));
         }
         for replica in &look.replicas {
             let topic = format!("replica {}", replica.place());

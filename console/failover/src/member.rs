@@ -150,7 +150,10 @@ impl Member {
         let asked = async {
             self.connected().await?;
             let dialect = self.dialect;
-            if self.instance.identity.is_none() {
+            let known = &self.instance;
+            let may_change =
+                dialect == Dialect::Mariadb && known.stamp_unix_s < known.started_unix_s;
+            if known.identity.is_none() || may_change {
                 self.instance = read_instance(self.connected().await?, dialect).await?;
             }
             let connection = self.connected().await?;
@@ -247,8 +250,10 @@ async fn read_instance(
     dialect: Dialect,
 ) -> Result<ServerInstance, mysql_async::Error> {
     let (schema, identity) = match dialect {
-        Dialect::Mariadb => ("information_schema", format!("SELECT uuid FROM {IDENTITY_TABLE}")),
-        Dialect::Mysql => ("performance_schema", "SELECT @@server_uuid".to_owned()),
+        Dialect::Mariadb => {
+            ("information_schema", format!("SELECT uuid, stamp FROM {IDENTITY_TABLE}"))
+        }
+        Dialect::Mysql => ("performance_schema", "SELECT @@server_uuid, 0".to_owned()),
     };
     // Both terms come from the statement's start time, so the difference never varies.
     let started = format!(
@@ -256,11 +261,12 @@ async fn read_instance(
          WHERE variable_name = 'Uptime'"
     );
     let started_unix_s = connection.query_first(started).await?.unwrap_or_default();
-    let identity = match connection.query_first(identity).await {
+    let stored: Option<(String, u64)> = match connection.query_first(identity).await {
         Err(mysql_async::Error::Server(error)) if error.code == ER_NO_SUCH_TABLE => None,
-        identity => identity?,
+        stored => stored?,
     };
-    Ok(ServerInstance { identity, started_unix_s })
+    let (identity, stamp) = stored.unzip();
+    Ok(ServerInstance { identity, started_unix_s, stamp_unix_s: stamp.unwrap_or(0) })
 }
 
 fn status_of(

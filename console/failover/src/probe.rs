@@ -52,8 +52,11 @@ pub enum ProbeOutcome {
 pub struct ServerInstance {
     /// The data directory's UUID; `None` on a MariaDB server that has not been given one yet.
     pub identity: Option<String>,
-    /// When the server started, by its own clock. Only compared for equality.
+    /// When the server started, by its own clock.
     pub started_unix_s: u64,
+    /// The latest start time that the supervisor has written into the data directory, which
+    /// reveals a disk image from an earlier run. Always 0 on MySQL.
+    pub stamp_unix_s: u64,
 }
 
 /// The status of a reachable server.
@@ -178,6 +181,12 @@ impl ServerStatus {
     /// Whether the server is configured as a replica of `source`, running or not.
     pub fn has_source(&self, source: &str) -> bool {
         self.replication.as_ref().is_some_and(|one| one.source == source)
+    }
+
+    /// Whether the data directory lacks an identity, or the stamp of this run.
+    pub fn needs_identity(&self) -> bool {
+        matches!(self.writer, GtidOrigin::Number(_))
+            && self.instance.stamp_unix_s < self.instance.started_unix_s
     }
 
     /// Whether the I/O thread is connected to its source.

@@ -72,14 +72,18 @@ impl ServerRecord {
     /// Describes how a server falls short of this record, if it does.
     pub(crate) fn shortfall(&self, status: &ServerStatus) -> Option<String> {
         if self.has_other_identity(status) {
-            return Some("its data directory was replaced".to_owned());
+            return Some("its data directory was replaced or rolled back".to_owned());
         }
         let missing = self.position.missing_in(&status.history)?;
         Some(format!("it no longer has transaction {missing}"))
     }
 
+    /// Whether the data directory is another one, or an image from an earlier run. Its GTIDs may
+    /// then denote other transactions.
     pub(crate) fn has_other_identity(&self, status: &ServerStatus) -> bool {
-        self.instance.identity.is_some() && self.instance.identity != status.instance.identity
+        let (known, now) = (&self.instance, &status.instance);
+        (known.identity.is_some() && known.identity != now.identity)
+            || now.stamp_unix_s < known.stamp_unix_s
     }
 
     /// The GTIDs that denote the same transactions on this server as in `history`.

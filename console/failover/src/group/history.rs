@@ -133,6 +133,9 @@ impl HistoryTracker {
             server.has_restarted = true;
             progress.target = None;
         }
+        if server.has_other_identity(status) {
+            server.fork = Some(GtidHistory::default());
+        }
         if has_lost_data {
             server.has_lost_data = true;
             server.position = GtidHistory::default();

@@ -44,7 +44,7 @@ pub(super) fn reconcile(
         return Some(Command::Drain(address()));
     }
     if follows && status.read_only && !status.semi_sync {
-        return status.instance.identity.is_none().then(|| Command::AssignIdentity(address()));
+        return None;
     }
     // It may have been the primary of an earlier term, and would skip events with its `server_id`.
     if known.has_lost_data

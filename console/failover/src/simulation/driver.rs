@@ -195,10 +195,7 @@ impl Run {
                     self.oracle.check_primary(&self.world, self.primary);
                 }
             }
-            Command::AssignIdentity(server) => {
-                let identity = self.world.next_id();
-                self.world.servers[index(&server)].disk.identity.get_or_insert(identity);
-            }
+            Command::AssignIdentity(server) => self.world.assign_identity(index(&server)),
             Command::Fence => self.fence(self.primary),
             Command::Lead => self.lead(),
             Command::Drain(replica) => drop(self.drain(index(&replica))),
@@ -339,6 +336,9 @@ impl Run {
         self.forced += 1;
         self.record = self.current_record();
         self.record.add_findings(record);
-        self.install(chosen.promotion(record, &all));
+        let new = self.index_of(&chosen.name);
+        self.world.assign_identity(new);
+        let instance = self.world.status(new).instance;
+        self.install(Promotion { instance, ..chosen.promotion(record, &all) });
     }
 }

@@ -22,6 +22,7 @@ pub(super) struct Transaction {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     pub(super) identity: Option<u64>,
+    pub(super) stamp: u64,
     pub(super) log: Vec<Transaction>,
     pub(super) relay_log: Vec<Transaction>,
     pub(super) source: Option<usize>,
@@ -123,6 +124,13 @@ impl World {
         let server = &self.servers[at];
         let source = server.disk.source.filter(|_| self.runs(at) && server.process.receiving)?;
         (self.runs(source) && server.cut_from != Some(source)).then_some(source)
+    }
+
+    pub(super) fn assign_identity(&mut self, at: usize) {
+        let identity = self.next_id();
+        let Server { disk, process, .. } = &mut self.servers[at];
+        disk.identity.get_or_insert(identity);
+        disk.stamp = process.started;
     }
 
     pub(super) fn crash(&mut self, at: usize) {
@@ -276,7 +284,11 @@ impl World {
         let identity = disk.identity.map(|identity| identity.to_string());
         ServerStatus {
             writer: GtidOrigin::Number(at as u32 + 1),
-            instance: ServerInstance { identity, started_unix_s: process.started },
+            instance: ServerInstance {
+                identity,
+                started_unix_s: process.started,
+                stamp_unix_s: disk.stamp,
+            },
             durable_relay_log: self.syncs_relay_logs,
             has_waiting_commit: !process.waiting.is_empty(),
             read_only: !process.is_writable,
