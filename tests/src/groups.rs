@@ -85,25 +85,23 @@ impl ReplicatedCluster {
         self.cluster.folder.path().join("saved")
     }
 
-    /// Kills a shard's servers and all proxies at the same instant, and restarts the proxies.
-    pub async fn cut_power(&mut self, shard: usize) -> Result<()> {
+    /// Kills the servers of these shards and all proxies at one instant, and restarts the proxies.
+    pub async fn cut_power(&mut self, shards: &[usize]) -> Result<()> {
+        for shard in shards {
+            self.servers(*shard).iter().try_for_each(|server| server.process()?.freeze())?;
+        }
         for proxy in &mut self.cluster.proxies {
             proxy.process.kill().await?;
         }
-        self.kill_servers(shard).await?;
-        for number in 0..self.cluster.proxies.len() {
-            self.cluster.proxies[number].restart().await?;
+        for shard in shards {
+            for server in self.servers(*shard) {
+                server.kill().await?;
+            }
+        }
+        for proxy in &mut self.cluster.proxies {
+            proxy.restart().await?;
         }
         wait::until("the API responds", HANG, || self.run("shard failover")).await.map(drop)
-    }
-
-    /// Kills a shard's servers at the same instant.
-    pub async fn kill_servers(&mut self, shard: usize) -> Result<()> {
-        self.servers(shard).iter().try_for_each(|server| server.process()?.freeze())?;
-        for server in self.servers(shard) {
-            server.kill().await?;
-        }
-        Ok(())
     }
 
     /// Starts all servers that have ended, and waits until every shard could fail over.

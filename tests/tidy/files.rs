@@ -56,3 +56,26 @@ fn no_test_is_ignored() {
         .collect();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
+
+/// On MariaDB, a plain `KILL` acknowledges commits that no replica has.
+#[test]
+fn kill_statements_are_built_in_one_place() {
+    const ALLOWED: [&str; 3] = [
+        "meta/model/src/sql.rs",
+        // It closes the connections of the whole commit group first.
+        "console/failover/src/commands.rs",
+        // It sends them to another proxy.
+        "proxy/src/cluster/sessions.rs",
+    ];
+    let starts =
+        ["\"KILL {", "\"KILL QUERY {", "\"KILL CONNECTION {", "\"KILL HARD", "\"KILL USER"];
+    for path in files_with("rs") {
+        let name = shown(&path);
+        let is_product = !name.starts_with("tests/") && !name.starts_with("benchmarks/");
+        if is_product && !ALLOWED.contains(&name.as_str()) {
+            let text = fs::read_to_string(&path).expect("UTF-8");
+            let found = starts.iter().find(|start| text.contains(**start));
+            assert_eq!(found, None, "{name}: use shardline_model::sql::kill_connection");
+        }
+    }
+}

@@ -31,5 +31,4 @@ mod consistent_cut;
 mod files;
 mod large_statements;
 
-pub mod invalid_views;
 pub mod restore;

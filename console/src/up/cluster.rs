@@ -284,6 +284,10 @@ impl Cluster {
         state: &mut ClusterDirState,
     ) -> Result<String, Failure> {
         if !self.demo {
+            // From now on, the database of an interrupted load may hold the user's own data.
+            if !state.progress.demo_loaded && std::mem::take(&mut state.progress.demo_begun) {
+                self.folder.save(state)?;
+            }
             return Ok(String::new());
         }
         let options = client_options(state.sql_port, None);

@@ -1,6 +1,7 @@
 //! The bank on replica groups whose disks fail, under clients that cancel, time out and hang up.
 //!
-//! `SHARDLINE_BANK_FAULTS` sets the number of faults; by default, each kind occurs once.
+//! `SHARDLINE_BANK_FAULTS` sets the number of faults. A fault hits one shard, and most rounds
+//! have one on every shard at once.
 
 use super::{
     audit,
@@ -26,6 +27,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// Enough for each kind to occur.
+const FAULT_COUNT: u64 = 27;
 const TELLERS: usize = 8;
 /// How long commits wait in vain for the replicas; longer than the clients' time limit.
 const ISOLATION: Duration = Duration::from_millis(1_500);
@@ -88,22 +91,28 @@ async fn disk_faults_and_cancelled_commits_lose_nothing() -> Result<()> {
         tokio::spawn(teller.work())
     }));
     let root: Opts = groups.cluster.options(1).into();
-    let reader =
-        tokio::spawn(reader::read(vec![root.clone()], Random::new(random.next()), stop.clone()));
-    let canceller = tokio::spawn(cancel_statements(root, Random::new(random.next()), stop.clone()));
+    let reader = tokio::spawn(reader::read(vec![root], Random::new(random.next()), stop.clone()));
+    let patient = groups.cluster.options(1).user(Some("patient")).pass(Some("secret"));
+    let canceller =
+        tokio::spawn(cancel_statements(patient.into(), Random::new(random.next()), stop.clone()));
 
-    let count = number("SHARDLINE_BANK_FAULTS", FAULTS.len() as u64) as usize;
-    let mut forced = 0;
-    for (number, fault) in FAULTS.iter().cycle().take(count).enumerate() {
-        let (shard, begun) = (random.below(SHARDS as u64) as usize, Instant::now());
+    let wanted = number("SHARDLINE_BANK_FAULTS", FAULT_COUNT) as usize;
+    let (mut count, mut forced) = (0, 0);
+    for fault in FAULTS.iter().cycle() {
+        let one = random.below(SHARDS as u64) as usize;
+        let shards = if random.per_mille(200) { vec![one] } else { Vec::from_iter(0..SHARDS) };
+        let begun = Instant::now();
         let (_, last_note) = groups.journal_after(0).await?;
-        inject(&mut groups, shard, *fault, &mut random).await?;
-        forced +=
-            recover(&mut groups, shard, last_note).await.with_context(|| format!("{fault:?}"))?;
-        println!("{}: {fault:?} on s{}: {:.1?}", number + 1, shard + 1, begun.elapsed());
+        inject(&mut groups, &shards, *fault, &mut random).await?;
+        forced += recover(&mut groups, last_note).await.with_context(|| format!("{fault:?}"))?;
+        count += shards.len();
+        println!("{count}: {fault:?} on {shards:?}: {:.1?}", begun.elapsed());
         // Nothing here needs what the rebuilds have saved.
         std::fs::remove_dir_all(groups.saved()).ok();
-        if reader.is_finished() || tellers.iter().any(|teller| teller.is_finished()) {
+        if count >= wanted
+            || reader.is_finished()
+            || tellers.iter().any(|teller| teller.is_finished())
+        {
             break;
         }
     }
@@ -137,38 +146,46 @@ async fn disk_faults_and_cancelled_commits_lose_nothing() -> Result<()> {
 
 async fn inject(
     groups: &mut ReplicatedCluster,
-    shard: usize,
+    shards: &[usize],
     fault: Fault,
     random: &mut Random,
 ) -> Result<()> {
-    let primary = groups.primary(shard).await?;
-    let replicas = [(primary + 1) % 3, (primary + 2) % 3];
-    let (victim, disk) = match fault {
-        Fault::Isolation => (primary, Disk::Blank),
-        Fault::Primary(disk) | Fault::PowerCut(disk) => (primary, disk),
-        Fault::Replica(disk) => (replicas[random.below(2) as usize], disk),
+    let (offset, disk) = match fault {
+        Fault::Isolation => (0, Disk::Blank),
+        Fault::Primary(disk) | Fault::PowerCut(disk) => (0, disk),
+        Fault::Replica(disk) => (random.between(1, 3) as usize, disk),
     };
     wait_for_transfer(groups).await?;
-    if let Disk::Outdated = disk {
-        groups.server(shard, victim).take_image()?;
+    let mut victims = Vec::new();
+    for shard in shards.iter().copied() {
+        let victim = (groups.primary(shard).await? + offset) % 3;
+        if let Disk::Outdated = disk {
+            groups.server(shard, victim).take_image()?;
+        }
+        victims.push((shard, victim));
     }
     tokio::time::sleep(Duration::from_millis(random.between(20, 500))).await;
+
     match fault {
         Fault::Isolation => {
-            for replica in replicas {
-                groups.server(shard, replica).kill().await?;
+            for (shard, primary) in victims.iter().copied() {
+                groups.server(shard, (primary + 1) % 3).kill().await?;
+                groups.server(shard, (primary + 2) % 3).kill().await?;
             }
             tokio::time::sleep(ISOLATION).await;
         }
-        Fault::PowerCut(_) => groups.cut_power(shard).await?,
+        Fault::PowerCut(_) => groups.cut_power(shards).await?,
         Fault::Primary(_) | Fault::Replica(_) => {}
     }
-    let server = groups.server(shard, victim);
-    match disk {
-        Disk::Intact => server.kill().await,
-        Disk::Blank => server.blank_disk().await,
-        Disk::Outdated => server.restore_image().await,
+    for (shard, victim) in victims {
+        let server = groups.server(shard, victim);
+        match disk {
+            Disk::Intact => server.kill().await?,
+            Disk::Blank => server.blank_disk().await?,
+            Disk::Outdated => server.restore_image().await?,
+        }
     }
+    Ok(())
 }
 
 /// Waits until transfers commit, so that every fault hits a working bank.
@@ -186,18 +203,22 @@ async fn wait_for_transfer(groups: &ReplicatedCluster) -> Result<()> {
 
 /// Restarts the servers, and forces a switchover if the supervisor refuses to replace a fenced
 /// primary. Returns the number of forced switchovers.
-async fn recover(groups: &mut ReplicatedCluster, shard: usize, last_note: u64) -> Result<u32> {
+async fn recover(groups: &mut ReplicatedCluster, last_note: u64) -> Result<u32> {
     let deadline = Instant::now() + HANG;
     let mut forced = 0;
     while let Err(error) = groups.check_redundant().await {
         let (journal, _) = groups.journal_after(last_note).await?;
         ensure!(Instant::now() < deadline, "{error:#}\n{journal}");
-        let is_refused =
-            ["had not caught up", "was replaced 8 times"].iter().any(|it| journal.contains(it));
-        if is_refused && journal.contains("is fenced") && !journal.contains("promoted ") {
-            let command = format!("shard switchover s{} --force --yes", shard + 1);
-            groups.run(&command).await.context(journal)?;
-            forced += 1;
+        for shard in 1..=SHARDS {
+            let name = format!(" s{shard}: ");
+            let says =
+                |text| journal.lines().any(|line| line.contains(&name) && line.contains(text));
+            let is_refused = says("had not caught up") || says("was replaced 8 times");
+            if is_refused && says("is fenced") && !says("promoted ") {
+                let command = format!("shard switchover s{shard} --force --yes");
+                groups.run(&command).await.with_context(|| journal.clone())?;
+                forced += 1;
+            }
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -211,7 +232,8 @@ async fn cancel_statements(proxy: Opts, mut random: Random, stop: Shutdown) -> u
         let kill = async {
             let mut connection = sql::connect(proxy.clone()).await?;
             let mut sessions = sql::rows(&mut connection, "SHOW PROCESSLIST").await?;
-            sessions.retain(|row| ["patient", "limited"].contains(&&*row[1]) && row[4] != "Sleep");
+            let own = connection.id().to_string();
+            sessions.retain(|row| row[1] == "patient" && row[4] != "Sleep" && row[0] != own);
             let victim = sessions.get(random.below(sessions.len() as u64) as usize);
             let kind = if random.per_mille(700) { "QUERY" } else { "CONNECTION" };
             sql::run(&mut connection, &[format!("KILL {kind} {}", victim.context("idle")?[0])])

@@ -75,7 +75,7 @@ async fn run_runbook(group: &ReplicatedCluster) -> Result<String> {
 async fn runbook_recovers_relay_logs_after_a_power_cut() -> Result<()> {
     let mut group = start(&[]).await?;
     let _locks = write_to_relay_logs(&mut group, &["b", "c"]).await?;
-    group.cut_power(0).await?;
+    group.cut_power(&[0]).await?;
     for replica in [1, 2] {
         let data = group.server(0, replica).folder().join("data");
         let index = fs::read_to_string(data.join("relay.index"))?;
@@ -102,7 +102,7 @@ async fn runbook_recovers_relay_logs_after_a_power_cut() -> Result<()> {
 async fn blank_primary_is_fenced_after_a_power_cut() -> Result<()> {
     let mut group = start(&[]).await?;
     write(&group, "a").await?;
-    group.cut_power(0).await?;
+    group.cut_power(&[0]).await?;
     group.server(0, 0).blank_disk().await?;
     for server in group.servers(0) {
         server.restart().await?;
@@ -125,7 +125,7 @@ async fn outdated_primary_is_replaced_if_relay_logs_are_synced() -> Result<()> {
     let _locks = write_to_relay_logs(&mut group, &[]).await?;
     group.server(0, 0).take_image()?;
     write(&group, "b").await?;
-    group.cut_power(0).await?;
+    group.cut_power(&[0]).await?;
     group.server(0, 0).restore_image().await?;
     expect_rows(&mut group, "a,b").await?;
     group.wait_journal(0, "has lost data and is fenced").await

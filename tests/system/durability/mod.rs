@@ -1,14 +1,14 @@
 //! No acknowledged commit and no last copy is lost: see `docs/internals/durability.md`.
 
-mod cancelled_commits;
-mod lost_primary;
-mod overwrites;
-mod metadata;
-mod paused;
-mod settings;
 mod archive;
 mod bucket;
+mod cancelled_commits;
 mod large_binlog;
 mod large_transaction;
+mod lost_primary;
+mod metadata;
+mod overwrites;
+mod paused;
 mod restore;
+mod settings;
 mod shard_removal;

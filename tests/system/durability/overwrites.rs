@@ -38,10 +38,11 @@ async fn failed_commands_keep_existing_data() -> Result<()> {
 
     let failed = run("rebalance start --table d.t --slots 0-16383 --to s1-r1 --yes").await;
     ensure!(failed.is_err(), "the move ignored the row on its target");
-    run("rebalance cancel 1 --yes").await?;
+    let job = sql::value(&mut client, "SELECT MAX(id) FROM shardline.jobs").await?;
+    run(&format!("rebalance cancel {job} --yes")).await?;
+    let query = format!("SELECT phase FROM shardline.jobs WHERE id = {job}");
     wait::until("the job is cancelled", HANG, || async {
-        let phase =
-            sql::value(&mut cluster.connect().await?, "SELECT phase FROM shardline.jobs").await?;
+        let phase = sql::value(&mut cluster.connect().await?, &query).await?;
         ensure!(phase == "cancelled", "{phase}");
         Ok(())
     })
