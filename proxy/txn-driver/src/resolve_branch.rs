@@ -274,7 +274,13 @@ impl BranchResolver {
                 Err(DefinitionError::Control(error)) => return Err(error.into()),
                 Err(DefinitionError::Undo(error)) => return Err(error.into()),
             };
-        let undo = Undo { control: &self.control, shard, definitions, packet_max: held.packet_max };
+        let undo = Undo {
+            control: &self.control,
+            shard,
+            definitions,
+            packet_max: held.packet_max,
+            packets: 0.into(),
+        };
         Ok((undo, BranchChanges::new(log, spool)?))
     }
 

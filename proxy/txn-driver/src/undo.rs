@@ -22,6 +22,7 @@ use shardline_txn::sql::{Packet, StatementRole};
 use std::{
     collections::{BTreeSet, HashSet},
     future::Future,
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -35,6 +36,11 @@ const PROBES_FAILED_MAX: u32 = 2;
 const PACKET_BYTES: usize = 1 << 20;
 /// How long a packet runs before its blockers are looked up.
 const LOOK_AFTER: Duration = Duration::from_millis(50);
+/// After this many packets the undo is a long one. Starting it again would cost more than waiting
+/// for a lock, and its packets are slow without being blocked.
+const LONG_PACKETS: u64 = 100;
+const LONG_LOOK_AFTER: Duration = Duration::from_millis(500);
+const LONG_LOCK_WAIT: &str = "SET SESSION innodb_lock_wait_timeout = 600";
 /// Maximum number of rows listed with their images.
 pub(super) const ROWS_LISTED_MAX: usize = 16;
 /// Bytes reserved for a packet's overhead beyond its statements.
@@ -71,6 +77,8 @@ pub(super) struct Undo<'a> {
     pub(super) definitions: TableDefinitions,
     /// The server's `max_allowed_packet`.
     pub(super) packet_max: usize,
+    /// The number of packets sent so far.
+    pub(super) packets: AtomicU64,
 }
 
 /// The result of undoing only the rows that still match.
@@ -261,10 +269,15 @@ impl Undo<'_> {
         packet: &Packet,
     ) -> Result<PacketResponse, ControlError> {
         let thread = connection.thread_id();
+        let sent = self.packets.fetch_add(1, Ordering::Relaxed);
+        if sent == LONG_PACKETS {
+            send(connection, LONG_LOCK_WAIT).await?;
+        }
+        let look_after = if sent < LONG_PACKETS { LOOK_AFTER } else { LONG_LOOK_AFTER };
         let mut work =
             std::pin::pin!(run_while_alive(self.control, self.shard, connection, packet));
         loop {
-            if let Some(done) = until(work.as_mut(), tokio::time::sleep(LOOK_AFTER)).await {
+            if let Some(done) = until(work.as_mut(), tokio::time::sleep(look_after)).await {
                 return done;
             }
             if let Some(done) = until(work.as_mut(), self.kill_blockers(thread)).await {

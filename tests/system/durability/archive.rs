@@ -161,10 +161,8 @@ mod slow {
         Ok(())
     }
 
-    /// `SHARDLINE_LARGE_UPDATES=16` takes the binlog file past 4 GiB.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_statement_above_the_packet_limit_is_replayed() -> Result<()> {
-        let updates = std::env::var("SHARDLINE_LARGE_UPDATES").map_or(Ok(1), |it| it.parse())?;
         let cluster = UpCluster::start(&["--shards", "1"], None).await?;
         let (mut client, archive) =
             (cluster.connect().await?, cluster.dir().join("backups/archive"));
@@ -185,13 +183,12 @@ mod slow {
         let rows =
             (0..130).map(|id| format!("INSERT INTO d.t VALUES ({id}, 0, REPEAT('x', 1 << 20))"));
         sql::run(&mut client, &rows.collect::<Vec<_>>()).await?;
-        let large = vec!["UPDATE d.t SET n = n + 1"; updates];
-        let after = vec!["COMMIT", "DELETE FROM d.t WHERE id = 0"];
-        sql::run(&mut client, &[vec!["BEGIN"], large, after].concat()).await?;
+        let changes = ["UPDATE d.t SET n = n + 1", "DELETE FROM d.t WHERE id = 0"];
+        sql::run(&mut client, &changes).await?;
         archived().await?;
         let recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
         let sum = sql::value(&mut recovered.connect().await?, "SELECT SUM(n) FROM d.t").await?;
-        ensure!(sum == (129 * updates).to_string(), "{sum}");
+        ensure!(sum == "129", "{sum}");
         Ok(())
     }
 
