@@ -138,11 +138,12 @@ async fn an_import_a_shadow_alter_and_the_binlog_continue_from_0_10_0() -> Resul
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &["UPDATE shop.item SET price = price + 1"]).await?;
     json(&new, &cluster, &["rebalance", "cutover", &job]).await?;
+    json(&new, &cluster, &["job", "wait", &job]).await?;
     json(&new, &cluster, &["table", "undrop", "shop.dropped"]).await?;
     let total = "SELECT SUM(price) FROM shop.item JOIN shop.dropped USING (id)";
     ensure!(sql::value(&mut client, total).await? == "650.00");
     // The rollback carries the new row back through the cluster binlog.
-    imports.json("cutover 1 --yes").await?;
+    imports.json("cutover 1 --yes --old-server unchanged").await?;
     sql::run(&mut client, &["INSERT INTO legacy.note VALUES (3)"]).await?;
     let expected = import::checksums(&mut client, "legacy").await?;
     imports.json("rollback 1 --yes").await?;

@@ -80,6 +80,7 @@ async fn the_archive_recovers_with_its_jobs_recycle_bin_and_cluster_binlog() -> 
     let moving = catalog.moves.values().next().context("a move")?.job.0.to_string();
     ends_with(&cluster, 0, &["rebalance", "finish", &moving, "--yes"]).await?;
     ends_with(&cluster, 0, &["rebalance", "cutover", "17"]).await?;
+    ends_with(&cluster, 0, &["job", "wait", "17"]).await?;
     let total =
         "SELECT SUM(price) FROM shop.item JOIN shop.dropped USING (id) JOIN legacy.note USING (id)";
     ensure!(sql::value(&mut client, total).await? == "650.00");
