@@ -8,13 +8,13 @@ use shardline_admin::{
 use shardline_model::{
     catalog::Catalog,
     id::TableId,
-    sql::{quote_identifier, quote_qualified},
+    sql::{quote_identifier, quote_qualified, quote_string},
 };
 use std::collections::BTreeMap;
 
-const COUNTERS: &str = "SELECT table_schema, table_name, auto_increment \
-     FROM information_schema.tables \
-     WHERE table_schema NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
+const COLUMNS: &str = "SELECT table_schema, table_name, column_name \
+     FROM information_schema.columns WHERE extra LIKE '%auto_increment%' \
+     AND table_schema NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 
 /// Raises each table's next value past those that a server has stored, also in deleted rows.
 pub(crate) async fn raise(
@@ -26,32 +26,59 @@ pub(crate) async fn raise(
         server.run("SET information_schema_stats_expiry = 0").await?;
     }
     let (mut counters, mut unlisted) = (BTreeMap::new(), 0);
-    for row in server.texts(COUNTERS).await? {
-        let [database, name, counter] = &row[..] else { continue };
-        match catalog.table(database, name) {
-            Some(table) => counters.extend([(table.id, number(counter))]),
-            None => unlisted = number(counter).max(unlisted),
+    for row in server.texts(COLUMNS).await? {
+        let [database, name, column] = &row[..] else { continue };
+        if let Some(table) = catalog.table(database, name) {
+            counters.insert(table.id, next_value(server, database, name, column).await?);
+        } else if !catalog.schema_changes.is_empty() {
+            unlisted = next_value(server, database, name, column).await?.max(unlisted);
         }
     }
     for table in catalog.tables() {
         let Some(column) = table.auto_increment.and_then(|at| table.columns.get(at)) else {
             continue;
         };
-        let is_changing = super::checks::is_changing(catalog, table);
         let next = match counters.get(&table.id) {
-            Some(0) if !is_changing => {
-                let (column, name) =
-                    (quote_identifier(&column.name), quote_qualified(&table.database, &table.name));
-                let last = server.texts(&format!("SELECT MAX({column}) FROM {name}")).await?;
-                number(&last.concat().concat()).saturating_add(1)
-            }
             Some(counter) => *counter,
-            // The server already has the table under its next name.
-            None if is_changing => unlisted,
-            None => continue,
+            // The server may already have the table under its next name.
+            None if super::checks::is_changing(catalog, table) => unlisted,
+            // The server lacks the table, or its column is a plain one there.
+            None if counter(server, &table.database, &table.name).await?.is_none() => continue,
+            None => next_value(server, &table.database, &table.name, &column.name).await?,
         };
         let known = sequences.entry(table.id).or_insert(1);
         *known = next.max(*known);
     }
     Ok(())
+}
+
+async fn next_value(
+    server: &mut Server,
+    database: &str,
+    name: &str,
+    column: &str,
+) -> Result<u64, OperationError> {
+    // This comes first: after a restart, MySQL reports an old counter until the table is opened.
+    let sql = format!(
+        "SELECT MAX({}) FROM {}",
+        quote_identifier(column),
+        quote_qualified(database, name)
+    );
+    let last = number(&server.texts(&sql).await?.concat().concat());
+    Ok(counter(server, database, name).await?.unwrap_or(0).max(last.saturating_add(1)))
+}
+
+/// Returns a table's own counter: 0 if it has none, and `None` if there is no such table.
+async fn counter(
+    server: &mut Server,
+    database: &str,
+    name: &str,
+) -> Result<Option<u64>, OperationError> {
+    let sql = format!(
+        "SELECT auto_increment FROM information_schema.tables \
+         WHERE table_schema = {} AND table_name = {}",
+        quote_string(database),
+        quote_string(name)
+    );
+    Ok(server.texts(&sql).await?.concat().first().map(|text| number(text)))
 }
