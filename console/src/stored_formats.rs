@@ -49,8 +49,11 @@ fn no_stored_type_changes_without_a_new_version() {
     layout::check("plan-files", PLAN_FORMAT, &plans);
 }
 
+/// Returns a fixture without its format version, which the readers check and some then discard.
 fn recorded(name: &str) -> Value {
-    fixture::json_lines(name).remove(0)
+    let mut value = fixture::json_lines(name).remove(0);
+    value.as_object_mut().expect("an object").remove("format");
+    value
 }
 
 /// Copies fixtures into a new directory, each under its file name.
