@@ -3,7 +3,7 @@
 use crate::error::OperationError;
 use mysql_async::{Conn, OptsBuilder, Row, SslOpts, Value, prelude::Queryable};
 use shardline_base::chain;
-use shardline_model::catalog::ServerAddress;
+use shardline_model::catalog::{ServerAddress, Shard};
 use shardline_mysql::{account::Account, version::unsupported_server};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -85,6 +85,18 @@ impl Server {
             let message = format!("the server of shard {} is not supported: {reason}", self.name);
             Err(OperationError::precondition("unsupported_server", message))
         })
+    }
+
+    /// Connects to a shard's primary, provided that it serves. In a replica group, a primary is
+    /// read-only until it is verified, and may lack data until then.
+    pub async fn connect_primary(shard: &Shard, account: &Account) -> Result<Self, OperationError> {
+        let mut server = Self::connect(&shard.name, &shard.primary, account).await?;
+        let writable = "SELECT 1 FROM DUAL WHERE CONCAT(@@global.read_only) IN ('0', 'OFF')";
+        if !shard.replicas.is_empty() && server.rows(writable).await?.is_empty() {
+            let message = format!("the primary of shard {} is read-only or fenced", shard.name);
+            return Err(OperationError::unavailable("shard", message));
+        }
+        Ok(server)
     }
 
     /// Runs a query and returns its rows.

@@ -9,6 +9,7 @@ mod lost_primary;
 mod metadata;
 mod overwrites;
 mod paused;
+mod restarted_history;
 mod restore;
 mod settings;
 mod shard_removal;

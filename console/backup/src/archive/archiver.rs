@@ -212,6 +212,17 @@ impl DumpScheduler {
         }
     }
 
+    async fn is_replicating(
+        &self,
+        shard: &str,
+        replica: &ServerAddress,
+    ) -> Result<bool, OperationError> {
+        let mut server = Server::connect(shard, replica, &self.account).await?;
+        let columns = server.named("SHOW REPLICA STATUS").await?.into_iter().flatten();
+        let threads = columns.filter(|(name, _)| name.ends_with("_running"));
+        Ok(threads.filter(|(_, state)| state.as_deref() == Some("Yes")).count() == 2)
+    }
+
     /// Dumps a shard when a dump is due, or at once if no dump connects to the current run.
     async fn keep_up(&mut self, shard: ShardId) -> Result<(), OperationError> {
         let (runs, bases) = (self.place.runs(shard)?, self.place.bases(shard)?);
@@ -227,8 +238,16 @@ impl DumpScheduler {
         let catalog = self.meta.catalog();
         let Some(about) = catalog.shards.get(&shard).cloned() else { return Ok(()) };
         drop(catalog);
-        // Prefer a replica: it has spare capacity and the same GTIDs.
-        let servers = || about.replicas.iter().chain([&about.primary]);
+        Server::connect_primary(&about, &self.account).await?;
+        // Prefer a replica: it has spare capacity and the same GTIDs. One that does not replicate
+        // may have diverged, or be half rebuilt.
+        let mut replicas = Vec::new();
+        for replica in &about.replicas {
+            if self.is_replicating(&about.name, replica).await.unwrap_or(false) {
+                replicas.push(replica);
+            }
+        }
+        let servers = || replicas.iter().copied().chain([&about.primary]);
         let is_here = |address: &&ServerAddress| {
             address.socket.as_ref().is_some_and(|socket| Path::new(socket).exists())
         };

@@ -114,7 +114,7 @@ impl Follower {
 
     /// Copies the binlog until the server is no longer the primary.
     async fn follow(&self, shard: &Shard, stop: &Shutdown) -> Result<(), OperationError> {
-        let mut server = Server::connect(&shard.name, &shard.primary, &self.account).await?;
+        let mut server = Server::connect_primary(shard, &self.account).await?;
         let begin = match self.resume(&mut server).await? {
             Some(begin) => begin,
             None => self.begin(&mut server).await?,
@@ -201,6 +201,10 @@ impl Follower {
         let dialect = Dialect::of_server(server).await?;
         let number = self.place.next_run(self.shard)?;
         let old = self.place.runs(self.shard)?.pop().filter(|old| old.number + 1 == number);
+        // A server that cannot resume its own run, or lacks what was dumped, has lost history. It
+        // may use the same GTIDs for other transactions, so only a new dump leads to its binlog.
+        let has_dumped = self.has_last_dump(server, dialect).await?;
+        let old = old.filter(|old| old.server_id != server_id && has_dumped);
         let mut found = None;
         for (file, _) in files(server).await?.into_iter().rev() {
             let start = before(server, dialect, &file).await?;
@@ -222,6 +226,28 @@ impl Follower {
         self.place.add_run(self.shard, &run)?;
         let reached = run.start.clone();
         Ok(RunStart { run, at: Position { file, offset: MAGIC.len() as u64 }, reached })
+    }
+
+    /// Whether the server has every transaction of the shard's newest dump.
+    async fn has_last_dump(
+        &self,
+        server: &mut Server,
+        dialect: Dialect,
+    ) -> Result<bool, OperationError> {
+        let Some(dump) = self.place.bases(self.shard)?.pop() else { return Ok(true) };
+        if dialect == Dialect::Mysql {
+            let subset = format!("SELECT GTID_SUBSET('{}', @@global.gtid_executed)", dump.has);
+            return Ok(server.texts(&subset).await?.concat() == ["1"]);
+        }
+        // The state has the last sequence number of each domain and server.
+        fn split(gtid: &str) -> Option<(&str, u64)> {
+            let (origin, sequence) = gtid.rsplit_once('-')?;
+            Some((origin, sequence.parse().ok()?))
+        }
+        let state = server.texts("SELECT @@global.gtid_binlog_state").await?.concat().concat();
+        Ok(dump.has.to_string().split(',').filter_map(split).all(|(origin, sequence)| {
+            state.split(',').filter_map(split).any(|own| own.0 == origin && own.1 >= sequence)
+        }))
     }
 
     /// Whether `run` contains the exact transactions at `start`. Sequence numbers are not enough: a

@@ -69,7 +69,7 @@ async fn query_position(
     let (mut server, dialect) = match known {
         Some((address, server, dialect)) if address == shard.primary => (server, dialect),
         _ => {
-            let mut server = Server::connect(&shard.name, &shard.primary, account).await?;
+            let mut server = Server::connect_primary(&shard, account).await?;
             let dialect = Dialect::of_server(&mut server).await?;
             (server, dialect)
         }
