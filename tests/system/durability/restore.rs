@@ -105,6 +105,8 @@ async fn an_overwrite_that_is_refused_fails_or_is_killed_keeps_the_old_data() ->
     ensure!(state(&mut client, &all).await? == current);
     ensure!(ends_with(&cluster, 5, &overwrite[..3]).await?.contains("--overwrite"));
 
+    // A kill just after the exchange leaves `other.t` referencing the displaced table.
+    sql::run(&mut client, &["RENAME TABLE d.t TO d._shardline_old_1_0_t"]).await?;
     let done = json(&cluster, &overwrite).await?;
     ensure!(done["notes"] == serde_json::json!([]), "{done}");
     ensure!(state(&mut client, &all).await? == saved);
@@ -114,6 +116,7 @@ async fn an_overwrite_that_is_refused_fails_or_is_killed_keeps_the_old_data() ->
     ensure!(sql::error_of(&mut client, "INSERT INTO d.t VALUES (9, 1)").await? == 1062);
     sql::run(&mut client, &["DELETE FROM d.t WHERE id = 1", "INSERT INTO d.t VALUES (9, 9)"])
         .await?;
+    sql::run(&mut client, &["INSERT INTO other.t VALUES (9)"]).await?;
     let effects = "SELECT (SELECT SUM(id) FROM d.far), (SELECT MAX(id) FROM a.t)";
     ensure!(sql::rows(&mut client, effects).await? == [["8", "9"]]);
     Ok(())

@@ -159,7 +159,8 @@ impl<'a> Replacement<'a> {
         for (at, table) in old.into_iter().enumerate() {
             let mut name = quote_qualified(&table.database, &table.name);
             let is_same = |it: &TableEntry| it.database == table.database && it.name == table.name;
-            if !table.is_view() || self.manifest.tables.iter().any(is_same) {
+            let former = self.former_name(table);
+            if former.is_none() && (!table.is_view() || self.manifest.tables.iter().any(is_same)) {
                 let aside = temporary_name(DISPLACED_PREFIX, &catalog, at, &table.name);
                 let aside = quote_qualified(&table.database, &aside);
                 renames.push(format!("{name} TO {aside}"));
@@ -172,6 +173,10 @@ impl<'a> Replacement<'a> {
                     let start = format!("CONSTRAINT {} FOREIGN KEY", quote_identifier(&key.name));
                     let mut keys = read_foreign_keys(&mut session, &child).await?;
                     keys.retain(|key| key.starts_with(&start));
+                    if let Some(former) = former {
+                        let [from, to] = [&table.name, former].map(|name| quote_identifier(name));
+                        keys.iter_mut().for_each(|key| *key = key.replace(&from, &to));
+                    }
                     displaced.references.entry(child).or_default().extend(keys);
                 }
             }
@@ -186,13 +191,25 @@ impl<'a> Replacement<'a> {
         Ok(displaced)
     }
 
+    /// The name that a table had before an interrupted restore displaced it.
+    fn former_name(&self, table: &Table) -> Option<&'a String> {
+        let kept = table.name.strip_prefix(DISPLACED_PREFIX)?.splitn(3, '_').nth(2)?;
+        let is_cut = table.name.chars().count() == NAME_CHARS_MAX;
+        let entries = self.manifest.tables.iter().filter(|it| it.database == table.database);
+        let mut names = entries
+            .map(|it| &it.name)
+            .filter(|name| *name == kept || (is_cut && name.starts_with(kept)));
+        names.next().filter(|_| names.next().is_none())
+    }
+
     /// Frees the names of the old foreign keys, views and stored programs, and gives the new tables
     /// their foreign keys. Those from other databases have followed the old tables.
     pub(super) async fn hand_over(&self, displaced: &Displaced) -> Result<(), OperationError> {
         let mut session = self.session().await?;
         for (child, keys) in &displaced.references {
-            alter(&mut session, child, keys, dropping).await?;
-            alter(&mut session, child, keys, adding).await?;
+            for key in keys {
+                self.repoint(&mut session, child, key).await?;
+            }
         }
         for database in &self.manifest.databases {
             if self.databases.contains(&database.name) {
@@ -208,6 +225,23 @@ impl<'a> Replacement<'a> {
             alter(&mut session, table, &constraints, dropping).await?;
         }
         self.add_constraints(&mut session, is_foreign_key).await
+    }
+
+    /// Defines a foreign key anew. It is in no backup, so a copy stands in while it is dropped.
+    async fn repoint(
+        &self,
+        session: &mut Session,
+        child: &str,
+        key: &str,
+    ) -> Result<(), OperationError> {
+        let Some((_, definition)) = key.split_once("` FOREIGN KEY ") else { return Ok(()) };
+        let epoch = self.target.meta.catalog().epoch.0;
+        let copy = [format!("CONSTRAINT `{STAGED_PREFIX}{epoch}` FOREIGN KEY {definition}")];
+        let key = [key.to_owned()];
+        alter(session, child, &copy, adding).await?;
+        alter(session, child, &key, dropping).await?;
+        alter(session, child, &key, adding).await?;
+        alter(session, child, &copy, dropping).await
     }
 
     async fn add_constraints(
