@@ -413,6 +413,8 @@ impl Executor {
         work: impl Future<Output = T>,
     ) -> Result<(T, bool), ClientLost> {
         let mut kills = Vec::new();
+        // The kill stays pending, and `at` may be empty: watching for it again would never yield.
+        let mut is_interrupted = false;
         tokio::pin!(work);
         let done = loop {
             tokio::select! {
@@ -421,9 +423,10 @@ impl Executor {
                 event = interruption(
                     &mut self.client,
                     &self.registration.kill,
-                    kills.is_empty(),
+                    !is_interrupted,
                 ) => match event {
                     Interruption::Query => {
+                        is_interrupted = true;
                         let pools = &self.shared.pools;
                         let kill = |at: &BackendThread| {
                             Cancellation::start(pools.clone(), at.shard, at.thread)
