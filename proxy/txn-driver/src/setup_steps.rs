@@ -51,7 +51,11 @@ impl SetupSteps<'_> {
     /// Runs all steps. Returns the account's privileged role, if it is restricted, and the reason
     /// why the shard cannot take part in distributed transactions, if there is one.
     pub(super) async fn run(mut self) -> Result<(Option<String>, Option<String>), StepError> {
-        let version = create_tables(self.connection).await;
+        // Retried DDL that waits for a replica would pile up, and lock out that replica's rebuild.
+        let version = match wait_for_replica(self.connection).await {
+            Ok(()) => create_tables(self.connection).await,
+            Err(error) => Err(error),
+        };
         let version =
             version.map_err(|error| self.refusal("create the _shardline tables", error))?;
         let newest = first(self.ask(NEWEST_INCARNATION, "read the incarnations").await?);
@@ -233,6 +237,11 @@ pub(super) async fn run_account_statement(
     connection: &mut ControlConnection,
     sql: &str,
 ) -> Result<TextResult, ControlError> {
+    wait_for_replica(connection).await?;
+    connection.query(sql).await
+}
+
+async fn wait_for_replica(connection: &mut ControlConnection) -> Result<(), ControlError> {
     let deadline = Instant::now() + CONTROL_TIMEOUT;
     while lacks_semi_sync_replica(texts(connection.query(ACKNOWLEDGING).await?)) {
         if Instant::now() >= deadline {
@@ -242,7 +251,7 @@ pub(super) async fn run_account_statement(
         }
         tokio::time::sleep(LISTENERS_PAUSE).await;
     }
-    connection.query(sql).await
+    Ok(())
 }
 
 /// Whether semi-sync is on and no replica is connected.
