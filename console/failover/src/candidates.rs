@@ -82,7 +82,10 @@ pub(crate) fn choose_by_force<'a>(
         format!("cannot promote {wanted}: it is not responding, or has an incomplete copy")
     })?;
     // Naming the primary accepts its data, as after it was restored on purpose.
-    match usable.iter().find(|other| other.has_all_of(chosen) && !chosen.has_all_of(other)) {
+    match usable.iter().find(|other| {
+        let can_apply = other.status.replication.as_ref().is_none_or(|it| !it.apply_failed);
+        can_apply && other.has_all_of(chosen) && !chosen.has_all_of(other)
+    }) {
         Some(better) if wanted != record.primary => Err(format!(
             "cannot promote {wanted}: {} has more transactions; promote that server, or omit --to",
             better.name

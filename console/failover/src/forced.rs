@@ -147,12 +147,22 @@ impl ForcedSwitchover {
         fence(supervisor, &shard.primary, &premise).await;
         let drained = try_join_all(usable(probe).map(|server| async {
             let mut claim = supervisor.claim(&server.address, &premise).await?;
-            claim.apply_all().await?;
+            let applied = claim.apply_all().await;
             let candidate = Candidate { name: server.place(), status: claim.status().await? };
+            if apply_failure(&candidate).is_none() {
+                applied?;
+            }
             Ok::<_, SupervisorError>((candidate, claim))
         }));
         let (candidates, mut claims): (Vec<_>, Vec<Claim>) = drained.await?.into_iter().unzip();
 
+        let (candidates, failed): (Vec<_>, Vec<_>) =
+            candidates.into_iter().partition(|it| apply_failure(it).is_none());
+        let is_needed =
+            |failed: &&Candidate| self.wanted.as_ref().is_none_or(|it| *it == failed.name);
+        if let Some(refusal) = failed.iter().filter(is_needed).find_map(apply_failure) {
+            return Err(refusal);
+        }
         let chosen = choose_by_force(record, &candidates, self.wanted.as_deref())
             .map_err(SupervisorError::Refused)?;
         let may_lose = possible_losses(probe, record, &candidates, chosen);
@@ -181,9 +191,17 @@ fn servers(probe: &ShardProbe) -> impl Iterator<Item = &ServerProbe> {
     probe.replicas.iter().chain([&probe.primary])
 }
 
-/// The servers that respond, can write, and can apply their relay logs.
+/// The servers that respond and can write.
 fn usable(probe: &ShardProbe) -> impl Iterator<Item = &ServerProbe> {
-    servers(probe).filter(|server| {
-        server.working().is_some_and(|it| it.replication.as_ref().is_none_or(|it| !it.apply_failed))
-    })
+    servers(probe).filter(|server| server.working().is_some())
+}
+
+/// The refusal for a replica whose SQL thread fails. Promoting it would erase its relay log.
+fn apply_failure(replica: &Candidate) -> Option<SupervisorError> {
+    let error = replica.status.replication.as_ref().filter(|it| it.apply_failed)?.error.as_ref()?;
+    Some(SupervisorError::Refused(format!(
+        "{} cannot apply its relay log, which may hold acknowledged commits: {error}; fix that on \
+         the server with sql_log_bin = 0 and run this command again, or name another server with --to",
+        replica.name
+    )))
 }

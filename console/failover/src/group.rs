@@ -180,6 +180,10 @@ impl GroupState {
                 }
             }
         }
+        if commands.iter().any(|it| matches!(it, Command::BeginFailover(_) | Command::Promote)) {
+            // A promotion drains its candidates, and expects them as they were probed.
+            commands.retain(|command| !matches!(command, Command::Drain(_)));
+        }
         for command in &commands {
             // A replica may acknowledge, or discard its relay log, as soon as the command is issued.
             if let Command::Follow(replica, true)
@@ -534,7 +538,7 @@ impl GroupState {
             format!(
                 "cannot promote a replica: the primary was replaced {} times within {} s, which \
                  suggests another fault; check the shard's servers, then run shardline shard \
-                 switchover or wait",
+                 switchover --force or wait",
                 self.failovers.len(),
                 window.as_secs()
             )

@@ -29,7 +29,8 @@ use tokio::task::JoinHandle;
 
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
-const DEADLOCK_POLL: Duration = Duration::from_secs(1);
+/// Short, because each poll ends only one of the statements that may be queued for the lock.
+const DEADLOCK_POLL: Duration = Duration::from_millis(100);
 /// Finds a read by the backend account, which the dump uses, that has waited for a metadata lock
 /// for 5 seconds.
 const BLOCKED_DUMP: &str = "SELECT 1 FROM information_schema.processlist \

@@ -44,6 +44,7 @@ pub(crate) enum PrimaryState {
 pub(crate) struct ServerRecord {
     pub(crate) instance: ServerInstance,
     /// Transactions that the server has had on disk.
+    #[serde(rename = "gtids")]
     pub(crate) position: GtidHistory,
     /// The servers whose commits it may have acknowledged.
     pub(crate) acknowledges_to: BTreeSet<String>,
@@ -63,6 +64,7 @@ pub(crate) struct ServerRecord {
 pub(crate) struct Promotion {
     pub(crate) primary: String,
     pub(crate) instance: ServerInstance,
+    #[serde(rename = "gtids")]
     pub(crate) position: GtidHistory,
     /// The servers that have nothing beyond `position`, and can receive nothing more.
     pub(crate) followers: BTreeSet<String>,

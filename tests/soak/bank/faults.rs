@@ -11,7 +11,7 @@ use std::{
 };
 
 /// All fault points that this test exercises.
-pub(crate) const POINTS: [&str; 21] = [
+pub(crate) const POINTS: [&str; 22] = [
     "commit.reader",
     "commit.check",
     "commit.before_prepare",
@@ -24,6 +24,7 @@ pub(crate) const POINTS: [&str; 21] = [
     "settle.after_fence",
     "settle.after_read",
     "settle.before_undo",
+    "settle.undo_batch",
     "settle.before_end",
     "settle.after_end",
     "resolve.scan",
@@ -152,6 +153,7 @@ fn provoked(point: &str) -> Vec<String> {
         | "settle.before_fence"
         | "settle.after_read"
         | "settle.before_undo"
+        | "settle.undo_batch"
         | "settle.before_end"
         | "settle.after_end" => refused().collect(),
         // One branch fails while another has not prepared yet.

@@ -102,6 +102,8 @@ async fn runbook_recovers_relay_logs_after_a_power_cut() -> Result<()> {
 async fn blank_primary_is_fenced_after_a_power_cut() -> Result<()> {
     let mut group = start(&[]).await?;
     write(&group, "a").await?;
+    let archive = group.saved().with_file_name("archive");
+    group.run(&format!("backup archive set --to {}", archive.display())).await?;
     group.cut_power(&[0]).await?;
     group.server(0, 0).blank_disk().await?;
     for server in group.servers(0) {
@@ -111,6 +113,12 @@ async fn blank_primary_is_fenced_after_a_power_cut() -> Result<()> {
     group.wait_journal(0, "had not caught up").await?;
     let shown = group.run("shard show s1").await?;
     ensure!(shown.contains("is fenced"), "{shown}");
+    wait::until("the archive refuses the primary", HANG, || async {
+        let shown = group.run("backup archive show").await?;
+        ensure!(shown.contains("read-only or fenced"), "{shown}");
+        Ok(())
+    })
+    .await?;
     let remove = format!("shard remove-replica s1 {} --yes", group.server(0, 1).port());
     ensure!(group.run(&remove).await.is_err(), "a replica with the only data was removed");
 
@@ -191,4 +199,35 @@ async fn up_keeps_the_directory_of_a_primary_that_lost_its_binlog() -> Result<()
         fs::read_dir(cluster.dir().join("saved"))?.next().context("nothing was saved")??;
     ensure!(saved.path().join("data/d/t.ibd").is_file());
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forced_switchover_retries_a_relay_log_after_its_conflict_is_fixed() -> Result<()> {
+    let mut group = start(&[]).await?;
+    write(&group, "a").await?;
+    group.checksums(0, "d.t").await?;
+    let replicas = [group.server(0, 1).options(), group.server(0, 2).options()];
+    let on_replicas = async |statement: &str| {
+        let open = if is_mysql() { "SET GLOBAL super_read_only = OFF" } else { "DO 0" };
+        for replica in &replicas {
+            wait::until(statement, HANG, || async {
+                let mut connection = sql::connect(replica.clone()).await?;
+                sql::run(&mut connection, &[open, "SET sql_log_bin = 0", statement]).await
+            })
+            .await?;
+        }
+        anyhow::Ok(())
+    };
+    group.run("shard failover suggest").await?;
+    on_replicas("REPLACE INTO d.t VALUES ('b')").await?;
+    write(&group, "b").await?;
+    write(&group, "c").await?;
+    group.server(0, 0).blank_disk().await?;
+
+    let refused = group.run("shard switchover s1 --force --yes").await.err();
+    ensure!(format!("{refused:?}").contains("cannot apply its relay log"), "{refused:?}");
+    on_replicas("DELETE FROM d.t WHERE name = 'b'").await?;
+    group.run("shard switchover s1 --force --yes").await?;
+    group.run("shard failover auto").await?;
+    expect_rows(&mut group, "a,b,c").await
 }

@@ -22,7 +22,11 @@ async fn start_reverse_replication_and_cancel_keep_last_copies() -> Result<()> {
     import.ends_with(0, &start).await?;
     import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
     source.run(&["CREATE TABLE shop.kept (id INT PRIMARY KEY)"]).await?;
-    sql::run(&mut cluster.connect().await?, &["ALTER DATABASE shop COLLATE utf8mb4_bin"]).await?;
+    sql::run(
+        &mut cluster.connect().await?,
+        &["USE shop", "ALTER DATABASE shop COLLATE utf8mb4_bin"],
+    )
+    .await?;
     wait::until("the verification reports the table", HANG, || async {
         let view = import.json("status 1").await?;
         ensure!(view["verification"]["differing"] == 1, "{view}");

@@ -228,7 +228,8 @@ impl HistoryTracker {
         };
         let unknown = || probe.replicas.iter().filter(is_unknown);
         let since = *self.unverified_since.get_or_insert(now);
-        if now - since < VERIFY_TIMEOUT && unknown().any(|replica| self.counts(probe, replica)) {
+        let is_awaited = |it: &ServerProbe| it.status().is_some() || self.counts(probe, it);
+        if now - since < VERIFY_TIMEOUT && unknown().any(is_awaited) {
             return false;
         }
         for replica in unknown() {
