@@ -46,6 +46,7 @@ class Step:
     suite: str
     only: list[str] = field(default_factory=list)
     skip: list[str] = field(default_factory=list)
+    skipped_by: str | None = None
     env: dict[str, str] = field(default_factory=dict)
     threads_per_core: float = 2
     in_memory: bool = True
@@ -75,9 +76,14 @@ class Outcome:
 def read_parts() -> dict[str, list[Step]]:
     """Reads the steps of each part."""
     with (ROOT / "tests" / "parts.toml").open("rb") as file:
-        return {
+        parts = {
             part: [Step(**step) for step in steps] for part, steps in tomllib.load(file).items()
         }
+    for step in (step for steps in parts.values() for step in steps):
+        for other in parts[step.skipped_by] if step.skipped_by else []:
+            if other.suite == step.suite:
+                step.only.extend(other.skip)
+    return parts
 
 
 def build() -> list[Binary]:
