@@ -94,7 +94,7 @@ async fn a_node_that_is_down_blocks_finalization_and_an_empty_one_catches_up() {
         cluster.stop(follower).await;
     }
     let snapshot = std::fs::read(cluster.data_dir(follower).join("snapshot")).expect("a snapshot");
-    assert_eq!(snapshot[..8], *b"SLSNAP\0\x10");
+    assert_eq!(snapshot[..8], *b"SLSNAP\0\x11");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

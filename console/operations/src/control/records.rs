@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn no_record_changes_without_a_new_cluster_version() {
         let records =
-            Walker::json(&[("position", "0-1-1"), ("fork", "0-1-1")]).layout::<StoredRecords>();
+            Walker::json(&[("gtids", "0-1-1"), ("fork", "0-1-1")]).layout::<StoredRecords>();
         layout::check("catalog-records", ClusterVersion::CURRENT.0, &records);
     }
 }
