@@ -37,13 +37,13 @@ const CLIENTS: &str = "SELECT id FROM information_schema.processlist WHERE id <>
 const IS_WAITING: &str = "state LIKE 'Waiting for semi-sync ACK%'";
 /// Selects at least the connections that are in a commit group.
 const MAY_BE_COMMITTING: &str =
-    "command <> 'Sleep' AND IFNULL(state, '') NOT LIKE 'Waiting for %lock'";
+    "command NOT IN ('Sleep', 'clone') AND IFNULL(state, '') NOT LIKE 'Waiting for %lock'";
 /// A stopping replica connects to its primary once more. This limits the wait if the primary hangs.
 const SHORT_FAREWELL: &str = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1";
 
 impl Member {
     /// Ends the wait of a MariaDB commit group, after closing the connections of all its members
-    /// so that none gets OK. Their transactions commit. MySQL has no means to do this.
+    /// so that none gets OK. Their transactions commit. On MySQL, no `KILL` ends the wait.
     pub(super) async fn abandon_commit_group(&mut self) -> Result<(), MemberError> {
         if self.dialect == Dialect::Mysql {
             return Ok(());
@@ -55,11 +55,17 @@ impl Member {
         if !self.is_busy(&format!("{waiting} AND id = {leader}")).await? {
             return Ok(());
         }
-        for member in self.texts(&format!("{CLIENTS} AND {MAY_BE_COMMITTING}")).await?.concat() {
-            self.close_connection(&member).await?;
-        }
+        self.close_committing_connections().await?;
         // An acknowledgement may have ended the wait meanwhile.
         drop(self.ask(&format!("KILL HARD CONNECTION {leader}"), ORDER_MAX).await);
+        Ok(())
+    }
+
+    /// Closes at least the connections that are committing. Their commits go on waiting.
+    pub(super) async fn close_committing_connections(&mut self) -> Result<(), MemberError> {
+        for id in self.texts(&format!("{CLIENTS} AND {MAY_BE_COMMITTING}")).await?.concat() {
+            self.close_connection(&id).await?;
+        }
         Ok(())
     }
 

@@ -10,6 +10,7 @@ pub mod gtid;
 pub mod probe;
 pub mod record;
 
+mod blocked_copy;
 mod candidates;
 pub mod group;
 

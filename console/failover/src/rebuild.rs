@@ -3,8 +3,8 @@
 
 use crate::{
     Supervisor,
+    blocked_copy::break_deadlocks,
     claim::{Claim, Premise},
-    member::Member,
     provision::{empty, provision},
     record::GroupRecord,
     salvage,
@@ -20,7 +20,6 @@ use shardline_model::{
 };
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
@@ -29,14 +28,6 @@ use tokio::task::JoinHandle;
 
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
-/// Short, because each poll ends only one of the statements that may be queued for the lock.
-const DEADLOCK_POLL: Duration = Duration::from_millis(100);
-/// Finds a read by the backend account, which the dump uses, that has waited for a metadata lock
-/// for 5 seconds.
-const BLOCKED_DUMP: &str = "SELECT 1 FROM information_schema.processlist \
-     WHERE state LIKE 'Waiting for %lock' AND time >= 5 \
-     AND user = SUBSTRING_INDEX(USER(), '@', 1) \
-     AND (info LIKE 'SHOW %' OR info LIKE 'SELECT %' OR info LIKE 'USE %')";
 
 /// The rebuilds of one shard. Only one runs at a time, so that the other replicas keep their data.
 #[derive(Default)]
@@ -218,26 +209,5 @@ impl Rebuild {
         let dumped = salvage::save_dump(replica, &directory, &self.supervisor.catalog()).await;
         dumped.inspect_err(|_| drop(std::fs::remove_dir(&directory)))?;
         Ok(Salvage::File(directory))
-    }
-}
-
-/// While no replica is connected, no commit is acknowledged. A statement that waits to commit keeps
-/// its metadata locks, so the dump may wait for it, and it for the dump. Abandoning its commit
-/// group ends the wait, and leaves those clients with an unknown outcome.
-async fn break_deadlocks(mut primary: Member) -> Infallible {
-    loop {
-        tokio::time::sleep(DEADLOCK_POLL).await;
-        // The copy itself reports a primary that does not respond.
-        let Ok(status) = primary.status().await else { continue };
-        if status.has_waiting_commit
-            && status.acknowledging == 0
-            && primary.is_busy(BLOCKED_DUMP).await.unwrap_or(false)
-        {
-            tracing::warn!(
-                primary = place(&primary.address),
-                "killing the connections whose commits wait for a replica and block its rebuild"
-            );
-            drop(primary.abandon_commit_group().await);
-        }
     }
 }
