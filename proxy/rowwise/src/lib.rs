@@ -164,7 +164,7 @@ impl<H: Host> Run<'_, H> {
         self.tables.entry(table.id).or_insert_with(describe).clone()
     }
 
-    /// Fires a table's triggers for one row. Returns the columns of `new` that they assigned.
+    /// Fires a table's triggers for one row. Returns the assigned columns of `new`, each once.
     async fn fire(
         &mut self,
         info: &TableInfo,
@@ -186,7 +186,9 @@ impl<H: Host> Run<'_, H> {
             for (variable, value) in program.variables.iter().zip(results) {
                 if value.is_some() && variable.is_new {
                     new[variable.column] = value;
-                    assigned.push(variable.column);
+                    if !assigned.contains(&variable.column) {
+                        assigned.push(variable.column);
+                    }
                 }
             }
         }

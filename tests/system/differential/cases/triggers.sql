@@ -39,3 +39,8 @@ UPDATE trg_seen SET v = 0 WHERE id = 1;
 SELECT * FROM trg_seen WHERE id = 1;
 #! refused
 UPDATE trg_seen SET id = id + 100 WHERE id = 3;
+CREATE TABLE trg_twice (id INT NOT NULL PRIMARY KEY, mail VARCHAR(20), UNIQUE KEY (mail)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER trg_trimmed BEFORE INSERT ON trg_twice FOR EACH ROW SET NEW.mail = TRIM(NEW.mail);
+CREATE TRIGGER trg_lowered BEFORE INSERT ON trg_twice FOR EACH ROW SET NEW.mail = LOWER(NEW.mail);
+INSERT INTO trg_twice VALUES (1, ' Mixed ');
+SELECT * FROM trg_twice;
