@@ -269,9 +269,10 @@ fn pipe(
     dump.arg(from.argument()).args(arguments).stdin(Stdio::null());
     let mut dump = Tool::Dump.start(dump.stdout(Stdio::piped()).stderr(dump_log))?;
     let mut client = Tool::Client.command()?;
+    // Without `--comments`, the client drops the text between two comments of a trigger's body.
     client
         .arg(to.argument())
-        .args(["--binary-mode", "--skip-reconnect", PACKETS])
+        .args(["--binary-mode", "--comments", "--skip-reconnect", PACKETS])
         .stdin(Stdio::piped());
     let mut client = Tool::Client.start(client.stdout(Stdio::null()).stderr(client_log))?;
     let copied = dump.stdout.take().zip(client.stdin.take()).map(|(out, mut stdin)| {

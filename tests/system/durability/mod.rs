@@ -1,6 +1,7 @@
 //! No acknowledged commit and no last copy is lost: see `docs/internals/durability.md`.
 
 mod archive;
+mod archived_triggers;
 mod bucket;
 mod cancelled_commits;
 mod large_binlog;

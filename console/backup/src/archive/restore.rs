@@ -234,7 +234,7 @@ impl RecoveryPlan {
         let (mut client, tool) = (kit.command(Tool::Client)?, kit.tool(Tool::Client));
         client
             .arg(login.argument())
-            .args(["--binary-mode", PACKETS])
+            .args(["--binary-mode", "--comments", PACKETS])
             .args(options)
             .stdin(Stdio::piped());
         client.stdout(Stdio::null()).stderr(self.place.create(log)?);
