@@ -189,6 +189,7 @@ impl Claim {
             if is_done(&status) {
                 return Ok(status.history);
             }
+            self.log_empty_transactions(&is_done).await?;
             let stopped = status.replication.as_ref().is_some_and(|one| !one.applying);
             if stopped {
                 // The history was read before the thread's state.

@@ -72,6 +72,12 @@ impl GtidHistory {
         *last = number.max(*last);
     }
 
+    /// The last MariaDB GTIDs that `other` lacks, as domain, server and sequence number.
+    pub(crate) fn last_missing_in(&self, other: &GtidHistory) -> Vec<(u32, u32, u64)> {
+        let missing = self.last.iter().filter(|(origin, last)| other.last.get(origin) < Some(last));
+        missing.map(|((domain, server), last)| (*domain, *server, *last)).collect()
+    }
+
     /// Whether `self` contains all of `other`.
     pub fn contains(&self, other: &GtidHistory) -> bool {
         other.last.iter().all(|(origin, number)| self.last.get(origin) >= Some(number))

@@ -1,7 +1,7 @@
 //! Starts a replica's SQL thread without discarding its relay log, which may hold the only copy of
 //! acknowledged commits. MariaDB deletes that log when replication by GTID starts from a full stop.
 
-use crate::{claim::Claim, member::MemberError, probe::ServerStatus};
+use crate::{claim::Claim, gtid::GtidHistory, member::MemberError, probe::ServerStatus};
 use shardline_admin::dialect::Dialect;
 use shardline_binlog::Position;
 use shardline_model::sql::quote_string;
@@ -19,6 +19,39 @@ impl Claim {
             self.replay_relay_log().await?;
         }
         self.execute_translated("START SLAVE SQL_THREAD").await
+    }
+
+    /// Logs the GTIDs that the SQL thread has passed without logging them, if nothing else keeps
+    /// `is_done` from holding. The I/O thread must be stopped.
+    ///
+    /// A MariaDB primary logs a transaction of which only a savepoint remains, but its replicas
+    /// do not. If that is the last one, their history would never contain what they received.
+    pub(super) async fn log_empty_transactions(
+        &mut self,
+        is_done: impl Fn(&ServerStatus) -> bool,
+    ) -> Result<(), MemberError> {
+        if self.dialect == Dialect::Mysql {
+            return Ok(());
+        }
+        // With other settings, the log may lack transactions that did change rows.
+        let passed = "SELECT IF(@@sync_binlog = 1 AND @@log_slave_updates, @@gtid_slave_pos, '')";
+        let passed = self.value(passed).await?.and_then(|text| GtidHistory::parse(&text));
+        let passed = passed.unwrap_or_default();
+        let mut status = self.status().await?;
+        let unlogged = passed.last_missing_in(&status.history);
+        status.history = status.history.with(&passed);
+        if !is_done(&status) {
+            return Ok(());
+        }
+        for (domain, server, number) in unlogged {
+            let gtid = format!("gtid_domain_id = {domain}, server_id = {server}");
+            self.execute(&format!("SET SESSION {gtid}, gtid_seq_no = {number}")).await?;
+            // It is logged, and changes no data.
+            let logged = self.execute("FLUSH QUERY CACHE").await;
+            self.execute("SET SESSION gtid_domain_id = DEFAULT, server_id = DEFAULT").await?;
+            logged?;
+        }
+        Ok(())
     }
 
     /// Applies the relay log's complete transactions by file position, then returns to GTIDs.

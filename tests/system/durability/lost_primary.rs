@@ -15,6 +15,7 @@ async fn start(options: &[&str]) -> Result<ReplicatedCluster> {
     let setup = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (name VARCHAR(20) PRIMARY KEY)",
+        "CREATE TRIGGER d.lowered BEFORE INSERT ON d.t FOR EACH ROW SET NEW.name = LOWER(NEW.name)",
         // A view of a dropped table must stop neither saving nor copying.
         "CREATE TABLE d.old (id INT)",
         "CREATE VIEW d.stale AS SELECT id FROM d.old",
@@ -39,6 +40,12 @@ async fn expect_rows(group: &mut ReplicatedCluster, expected: &str) -> Result<()
     let query = "SELECT GROUP_CONCAT(name ORDER BY name) FROM d.t";
     let rows = sql::value(&mut group.cluster.connect(0).await?, query).await?;
     ensure!(rows == expected, "{rows}\n{}", group.journal_after(0).await?.0);
+    let query =
+        "SELECT action_statement FROM information_schema.triggers WHERE trigger_schema = 'd'";
+    for server in 0..3 {
+        let body = sql::value(&mut group.server(0, server).connect().await?, query).await?;
+        ensure!(body.contains("LOWER(NEW.name)"), "server {server}: {body}");
+    }
     Ok(())
 }
 
@@ -230,4 +237,27 @@ async fn forced_switchover_retries_a_relay_log_after_its_conflict_is_fixed() -> 
     group.run("shard switchover s1 --force --yes").await?;
     group.run("shard failover auto").await?;
     expect_rows(&mut group, "a,b,c").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failover_succeeds_after_a_transaction_that_replicas_do_not_log() -> Result<()> {
+    let mut group = start(&[]).await?;
+    write(&group, "a").await?;
+    group.wait_redundant().await?;
+    // The proxy's own writes must not follow it.
+    group.cluster.proxies[0].process.freeze()?;
+    let mut primary = group.server(0, 0).connect().await?;
+    sql::run(&mut primary, &["BEGIN"]).await?;
+    ensure!(sql::error_of(&mut primary, "INSERT INTO d.t VALUES ('undone'), ('a')").await? == 1062);
+    sql::run(&mut primary, &["SAVEPOINT s", "COMMIT"]).await?;
+    if !is_mysql() {
+        let last = sql::value(&mut primary, "SELECT @@last_gtid").await?;
+        let query = format!("SELECT MASTER_GTID_WAIT('{last}', 60), @@gtid_binlog_pos");
+        let replica = sql::rows(&mut group.server(0, 1).connect().await?, &query).await?;
+        ensure!(!last.is_empty() && replica[0][0] == "0" && replica[0][1] != last, "{replica:?}");
+    }
+    group.server(0, 0).kill().await?;
+    group.cluster.proxies[0].process.thaw()?;
+    write(&group, "b").await?;
+    expect_rows(&mut group, "a,b").await
 }
