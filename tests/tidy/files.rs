@@ -60,10 +60,8 @@ fn no_test_is_ignored() {
 /// On MariaDB, a plain `KILL` acknowledges commits that no replica has.
 #[test]
 fn kill_statements_are_built_in_one_place() {
-    const ALLOWED: [&str; 3] = [
+    const ALLOWED: [&str; 2] = [
         "meta/model/src/sql.rs",
-        // It closes the connections of the whole commit group first.
-        "console/failover/src/commands.rs",
         // It sends them to another proxy.
         "proxy/src/cluster/sessions.rs",
     ];

@@ -42,25 +42,6 @@ const MAY_BE_COMMITTING: &str =
 const SHORT_FAREWELL: &str = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1";
 
 impl Member {
-    /// Ends the wait of a MariaDB commit group, after closing the connections of all its members
-    /// so that none gets OK. Their transactions commit. On MySQL, no `KILL` ends the wait.
-    pub(super) async fn abandon_commit_group(&mut self) -> Result<(), MemberError> {
-        if self.dialect == Dialect::Mysql {
-            return Ok(());
-        }
-        let waiting = format!("{CLIENTS} AND {IS_WAITING}");
-        let Some(leader) = self.value(&waiting).await? else { return Ok(()) };
-        self.close_connection(&leader).await?;
-        // It can start no other commit now, and a group that waits accepts no more members.
-        if !self.is_busy(&format!("{waiting} AND id = {leader}")).await? {
-            return Ok(());
-        }
-        self.close_committing_connections().await?;
-        // An acknowledgement may have ended the wait meanwhile.
-        drop(self.ask(&format!("KILL HARD CONNECTION {leader}"), ORDER_MAX).await);
-        Ok(())
-    }
-
     /// Closes at least the connections that are committing. Their commits go on waiting.
     pub(super) async fn close_committing_connections(&mut self) -> Result<(), MemberError> {
         for id in self.texts(&format!("{CLIENTS} AND {MAY_BE_COMMITTING}")).await?.concat() {
@@ -70,7 +51,7 @@ impl Member {
     }
 
     /// Closes a connection, unless it is gone.
-    async fn close_connection(&mut self, id: &str) -> Result<(), MemberError> {
+    pub(super) async fn close_connection(&mut self, id: &str) -> Result<(), MemberError> {
         let Err(error) = self.ask(&kill_connection(id), ORDER_MAX).await else { return Ok(()) };
         if self.is_busy(&format!("{CLIENTS} AND id = {id}")).await? { Err(error) } else { Ok(()) }
     }
@@ -235,7 +216,12 @@ impl Claim {
                 // The connection may have closed already.
                 let _ = self.execute(&kill_connection(id)).await;
             }
-            self.abandon_commit_group().await?;
+            // MariaDB lists a killed connection until its commit ends.
+            if self.dialect == Dialect::Mariadb
+                && self.is_busy(&format!("{CLIENTS} AND {IS_WAITING}")).await?
+            {
+                self.abandon_commits().await?;
+            }
             tokio::time::sleep(PAUSE).await;
         }
     }

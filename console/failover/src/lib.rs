@@ -32,6 +32,7 @@ pub mod provision;
 mod rebuild;
 mod salvage;
 pub mod switchover;
+mod waiting_commits;
 mod watch;
 
 pub use switchover::SwitchoverResult;
