@@ -36,7 +36,12 @@ async fn finish_job(cluster: &UpCluster) -> Result<()> {
         Ok(())
     })
     .await?;
-    ends_with(cluster, 0, &["rebalance", "finish", &job, "--yes"]).await.map(drop)
+    ends_with(cluster, 0, &["rebalance", "finish", &job, "--yes"]).await?;
+    wait::until("the job has finished", LIMIT, async || {
+        ensure!(json(cluster, &["job", "show", &job]).await?["phase"] == "finished");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -43,4 +43,4 @@ CREATE TABLE trg_twice (id INT NOT NULL PRIMARY KEY, mail VARCHAR(20), UNIQUE KE
 CREATE TRIGGER trg_trimmed BEFORE INSERT ON trg_twice FOR EACH ROW SET NEW.mail = TRIM(NEW.mail);
 CREATE TRIGGER trg_lowered BEFORE INSERT ON trg_twice FOR EACH ROW SET NEW.mail = LOWER(NEW.mail);
 INSERT INTO trg_twice VALUES (1, ' Mixed ');
-SELECT * FROM trg_twice;
+SELECT id, HEX(mail) FROM trg_twice;
