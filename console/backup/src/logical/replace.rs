@@ -227,7 +227,7 @@ impl<'a> Replacement<'a> {
         self.add_constraints(&mut session, is_foreign_key).await
     }
 
-    /// Defines a foreign key anew. It is in no backup, so a copy stands in while it is dropped.
+    /// Recreates a foreign key. It is in no backup, so a copy stands in while it is dropped.
     async fn repoint(
         &self,
         session: &mut Session,
