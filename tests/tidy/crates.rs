@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 48] = [
+const ALLOWED: [(&str, &str); 49] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -27,6 +27,7 @@ const ALLOWED: [(&str, &str); 48] = [
     ("meta-client", "base model"),
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
+    ("codec", "model lexer binlog mysql"),
     ("cdc", "BASE lexer binlog mysql"),
     ("cdc-merger", "BASE binlog mysql cdc"),
     ("backend", "base model wire router txn"),
@@ -41,15 +42,15 @@ const ALLOWED: [(&str, &str); 48] = [
     ("passthrough", "BASE router backend error"),
     (
         "proxy",
-        "BASE wire binlog mysql router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough policy accounts governor audit",
+        "BASE wire binlog mysql codec router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough policy accounts governor audit",
     ),
-    ("rebalancer", "BASE wire binlog mysql cdc"),
+    ("rebalancer", "BASE wire binlog mysql codec cdc"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
     ("config", "BASE policy wire router mysql admin monitor"),
     ("advisor", "lexer config"),
-    ("import", "BASE wire binlog mysql router ddl passthrough advisor"),
-    ("backup", "BASE policy binlog mysql router txn admin local"),
+    ("import", "BASE wire binlog mysql codec router ddl passthrough advisor"),
+    ("backup", "BASE policy binlog mysql codec router txn admin local"),
     ("failover", "BASE wire binlog mysql admin local backup"),
     ("monitor", "BASE wire admin local"),
     ("operations", "BASE SERVICES cdc cdc-merger passthrough import"),
@@ -60,7 +61,7 @@ const ALLOWED: [(&str, &str); 48] = [
 ];
 /// Groups of crates, which `ALLOWED` names in capitals.
 const BASE: &str = "base model meta-client";
-const SERVICES: &str = "policy accounts governor audit wire binlog router mysql stats proxy rebalancer admin local config backup failover monitor";
+const SERVICES: &str = "policy accounts governor audit wire binlog router mysql codec stats proxy rebalancer admin local config backup failover monitor";
 
 /// Third-party crates that only the listed crates may use.
 const ROOMS: [(&str, &[&str]); 10] = [

@@ -16,9 +16,8 @@ mod replay_check;
 mod retention;
 
 mod clone;
-pub mod dump;
+mod dump;
 pub mod follow;
-pub mod invalid_views;
 mod points;
 
 pub mod archiver;

@@ -2,3 +2,4 @@
 //! binlogs and base copies for point-in-time recovery.
 pub mod archive;
 pub mod logical;
+pub mod server_dump;

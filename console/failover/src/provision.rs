@@ -11,27 +11,21 @@ use shardline_admin::{
     error::OperationError,
     server::{Server, place},
 };
-use shardline_backup::archive::{
-    dump::{copy_from_head, is_dumped},
-    follow::position,
-    invalid_views::{InvalidViews, resolve_placeholders},
-    tools::{LoginFile, Tool},
+use shardline_backup::{
+    archive::follow::position,
+    server_dump::{DumpPosition, dump, is_dumped, sink::Sink, views::resolve_placeholders},
 };
 use shardline_binlog::Position;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     sql::{quote_identifier, quote_string},
 };
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::{Path, PathBuf},
-    process::Stdio,
-    time::{Duration, Instant},
-};
+use shardline_mysql::{account::endpoint, connection::Connection};
+use std::time::{Duration, Instant};
 
 const COPY_MAX: Duration = Duration::from_secs(7 * 86_400);
-const PACKETS: &str = "--max-allowed-packet=1G";
+/// Timeout for one statement of a dump.
+const STATEMENT_MAX: Duration = Duration::from_secs(3_600);
 /// Timeout for a server to restart after cloning.
 const BACK_MAX: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -40,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Takes as long as reading all rows.
 ///
 /// # Errors
-/// A binary is missing, or a server returns an error. The target is then unusable.
+/// A server returns an error. The target is then unusable.
 pub async fn provision(
     source: &ServerAddress,
     mut target: Claim,
@@ -110,31 +104,11 @@ async fn load(
     let state = "SELECT @@gtid_binlog_state";
     let before = server.texts(state).await?.concat().concat();
     copy_accounts(&mut server, &mut target).await?;
-    let (from, to, login) = (source.clone(), target.address.clone(), target.account.clone());
-    let all = ["--single-transaction", "--master-data=2", "--routines", "--events"];
-    let all = all.into_iter().chain(["--triggers", "--hex-blob", PACKETS, "--all-databases"]);
-    let databases = server.texts("SHOW DATABASES").await?.into_iter().flatten();
-    let (dumped, others): (Vec<_>, Vec<_>) = databases.partition(|name| is_dumped(name));
-    let invalid_views = InvalidViews::find(&mut server, &dumped, catalog).await?;
-    let others = others.iter().map(|name| format!("--ignore-database={name}"));
-    let all: Vec<String> =
-        all.map(str::to_owned).chain(others).chain(invalid_views.options()).collect();
-    // The client starts only while we hold the claim, and a new holder kills all clients.
-    let head = format!(
-        "DELIMITER //\nIF NOT (IS_USED_LOCK({LOCK}) <=> {}) THEN SIGNAL SQLSTATE '45000' \
-         SET MESSAGE_TEXT = 'the claim on it is lost'; END IF//\nDELIMITER ;\nSET SESSION sql_log_bin = 0;\n",
-        target.connection_id().unwrap_or(0)
-    );
-    let piped = tokio::task::spawn_blocking(move || {
-        let scratch = Scratch::new(&to);
-        let from = LoginFile::write(&scratch.0.join("from"), &from, &login, Dialect::Mariadb)?;
-        let to = LoginFile::write(&scratch.0.join("to"), &to, &login, Dialect::Mariadb)?;
-        pipe(&scratch.0, &from, &to, &head, &all, &invalid_views.placeholders())
-    });
-    let broken = |error| OperationError::failed("broken", format!("worker task failed: {error}"));
-    let at = piped.await.map_err(broken)??;
-    let Position { file, offset } =
-        at.ok_or_else(|| Tool::Dump.failed("its output has no binlog position"))?;
+    let mut loader = open_loader(&target).await?;
+    let dumped = dump(source, &target.account, catalog, &mut loader).await?;
+    let DumpPosition::At(Position { file, offset }) = dumped else {
+        return Err(OperationError::precondition("dialect", "cannot seed MariaDB from MySQL"));
+    };
     let has = position(&mut server, &file, offset).await?.unwrap_or_default().to_string();
     let name = place(&target.address);
     let mut loaded = Server::connect(&name, &target.address, &target.account).await?;
@@ -152,6 +126,21 @@ async fn load(
     );
     target.ask(&placed, BACK_MAX).await?;
     Ok(())
+}
+
+/// Opens the session that loads a dump. It starts only while the claim is held, and a new holder
+/// kills all clients.
+async fn open_loader(target: &Claim) -> Result<Connection, OperationError> {
+    let opened = Connection::open(&endpoint(&target.address, &target.account)).await;
+    let mut loader = opened.map_err(|error| OperationError::failed("load", error.to_string()))?;
+    loader.timeout = STATEMENT_MAX;
+    let start = format!(
+        "IF NOT (IS_USED_LOCK({LOCK}) <=> {}) THEN SIGNAL SQLSTATE '45000' \
+         SET MESSAGE_TEXT = 'the claim on it is lost'; END IF; SET SESSION sql_log_bin = 0",
+        target.connection_id().unwrap_or(0)
+    );
+    loader.execute(start.as_bytes()).await?;
+    Ok(loader)
 }
 
 /// Copies the roles, and the accounts that the target does not have.
@@ -226,68 +215,4 @@ async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), Operatio
             _ => tokio::time::sleep(PAUSE).await,
         }
     }
-}
-
-/// A temporary directory for credentials files and tool logs. Removed on drop.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(target: &ServerAddress) -> Self {
-        let name = format!("shardline-provision-{}-{}", std::process::id(), place(target));
-        let path = std::env::temp_dir().join(name);
-        if let Err(error) = fs::create_dir_all(&path) {
-            // The first write into the directory reports the error.
-            tracing::warn!(path = %path.display(), %error, "cannot create scratch directory");
-        }
-        Self(path)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0));
-    }
-}
-
-/// Pipes `head`, a dump and `tail` into `to`. Returns the dump's binlog coordinates, if present.
-fn pipe(
-    scratch: &Path,
-    from: &LoginFile,
-    to: &LoginFile,
-    head: &str,
-    arguments: &[String],
-    tail: &str,
-) -> Result<Option<Position>, OperationError> {
-    let said = |name: &str| {
-        let path = scratch.join(name);
-        let made = File::create(&path);
-        let file = made.map_err(|error| OperationError::failed("files", error.to_string()))?;
-        Ok::<_, OperationError>((path, file))
-    };
-    let ((dump_said, dump_log), (client_said, client_log)) = (said("dump")?, said("client")?);
-    let mut dump = Tool::Dump.command()?;
-    dump.arg(from.argument()).args(arguments).stdin(Stdio::null());
-    let mut dump = Tool::Dump.start(dump.stdout(Stdio::piped()).stderr(dump_log))?;
-    let mut client = Tool::Client.command()?;
-    // Without `--comments`, the client drops the text between two comments of a trigger's body.
-    client
-        .arg(to.argument())
-        .args(["--binary-mode", "--comments", "--skip-reconnect", PACKETS])
-        .stdin(Stdio::piped());
-    let mut client = Tool::Client.start(client.stdout(Stdio::null()).stderr(client_log))?;
-    let copied = dump.stdout.take().zip(client.stdin.take()).map(|(out, mut stdin)| {
-        stdin.write_all(head.as_bytes())?;
-        let at = copy_from_head(out, &mut stdin)?;
-        stdin.write_all(tail.as_bytes()).map(|()| at)
-    });
-    let waited = |ended: io::Result<std::process::ExitStatus>, tool: Tool| {
-        ended.map_err(|error| tool.failed(&error.to_string()))
-    };
-    let (loaded, dumped) = (client.wait(), dump.wait());
-    // The server's error is more useful than a broken pipe.
-    Tool::Client.ended(waited(loaded, Tool::Client)?, &client_said)?;
-    Tool::Dump.ended(waited(dumped, Tool::Dump)?, &dump_said)?;
-    let copied =
-        copied.unwrap_or_else(|| Err(io::Error::other("cannot capture the tool's output")));
-    copied.map_err(|error| Tool::Dump.failed(&error.to_string()))
 }

@@ -7,10 +7,9 @@ use shardline_admin::{
     error::OperationError,
     server::{Server, place},
 };
-use shardline_backup::archive::{
-    dump::is_dumped,
-    invalid_views::InvalidViews,
-    tools::{LoginFile, Tool, Toolset},
+use shardline_backup::{
+    archive::tools::{LoginFile, Tool, Toolset},
+    server_dump::{is_dumped, write_script},
 };
 use shardline_model::catalog::Catalog;
 use std::{
@@ -45,7 +44,7 @@ pub(super) async fn save_transactions(
         range.ok_or_else(|| OperationError::failed("binlog", "the binary log was purged"))?;
     let options = ["--read-from-remote-server", "--to-last-log", "--verbose"].map(str::to_owned);
     let arguments = options.into_iter().chain(range).collect();
-    run_tool(replica, Tool::Binlog, arguments, &directory.join("transactions.sql")).await
+    decode_binlog(replica, arguments, &directory.join("transactions.sql")).await
 }
 
 /// Lists the databases that a rebuild would erase.
@@ -60,47 +59,54 @@ pub(super) async fn save_dump(
     directory: &Path,
     catalog: &Catalog,
 ) -> Result<(), OperationError> {
-    let databases = databases(replica).await?;
-    let invalid_views =
-        InvalidViews::find(&mut connect(replica).await?, &databases, catalog).await?;
-    let options = "--single-transaction --routines --events --hex-blob --max-allowed-packet=1G";
-    let options = options.split(' ').chain(["--databases", "--"]).map(str::to_owned);
-    let arguments = invalid_views.options().chain(options).chain(databases).collect();
-    run_tool(replica, Tool::Dump, arguments, &directory.join("dump.sql")).await
+    let (address, account) = (replica.address.clone(), replica.account.clone());
+    let catalog = catalog.clone();
+    let write = move |file| write_script(&address, &account, &catalog, file).map(drop);
+    write_durably(&directory.join("dump.sql"), write).await
 }
 
-async fn connect(replica: &Claim) -> Result<Server, OperationError> {
-    Server::connect(&place(&replica.address), &replica.address, &replica.account).await
-}
-
-/// Runs a tool against the replica. `output` exists afterwards only if it is complete and on disk.
-async fn run_tool(
+/// Runs the binlog tool against the replica.
+async fn decode_binlog(
     replica: &Claim,
-    tool: Tool,
     arguments: Vec<String>,
     output: &Path,
 ) -> Result<(), OperationError> {
     let (address, account) = (&replica.address, &replica.account);
-    let tools = Toolset::of(&mut connect(replica).await?).await?;
-    let mut command = tools.command(tool)?;
+    let tools = Toolset::of(&mut Server::connect(&place(address), address, account).await?).await?;
+    let mut command = tools.command(Tool::Binlog)?;
     let login = LoginFile::write(output, address, account, replica.dialect)?;
-    let (tool, output) = (tools.tool(tool), output.to_owned());
-    let ran = tokio::task::spawn_blocking(move || {
-        let (draft, log) = (output.with_extension("draft"), output.with_extension("log"));
-        let disk = |error: io::Error| {
-            OperationError::failed("disk", format!("cannot write {}: {error}", output.display()))
-        };
-        let mut write = || {
-            command.arg(login.argument()).args(&arguments).stdin(Stdio::null());
-            command.stdout(File::create(&draft).map_err(disk)?);
-            command.stderr(File::create(&log).map_err(disk)?);
-            tool.ended(tool.start(&mut command)?.wait().map_err(disk)?, &log)?;
+    let tool = tools.tool(Tool::Binlog);
+    let log = output.with_extension("log");
+    write_durably(output, move |file| {
+        command.arg(login.argument()).args(&arguments).stdin(Stdio::null()).stdout(file);
+        command.stderr(File::create(&log).map_err(|error| disk_error(&log, &error))?);
+        let status = tool.start(&mut command)?.wait();
+        let ended = tool.ended(status.map_err(|error| tool.failed(&error.to_string()))?, &log);
+        drop(fs::remove_file(&log));
+        ended
+    })
+    .await
+}
+
+/// `output` exists afterwards only if it is complete and on disk. `write` may block.
+async fn write_durably(
+    output: &Path,
+    write: impl FnOnce(File) -> Result<(), OperationError> + Send + 'static,
+) -> Result<(), OperationError> {
+    let path = output.to_owned();
+    let task = tokio::task::spawn_blocking(move || {
+        let draft = path.with_extension("draft");
+        let disk = |error: io::Error| disk_error(&path, &error);
+        let written = File::create(&draft).map_err(disk).and_then(write).and_then(|()| {
             File::open(&draft).and_then(|file| file.sync_all()).map_err(disk)?;
-            shardline_local::saved::rename_durably(&draft, &output).map_err(disk)
-        };
-        let written = write();
-        drop((fs::remove_file(&draft), fs::remove_file(&log)));
+            shardline_local::saved::rename_durably(&draft, &path).map_err(disk)
+        });
+        drop(fs::remove_file(&draft));
         written
     });
-    ran.await.map_err(|error| tool.failed(&error.to_string()))?
+    task.await.map_err(|error| disk_error(output, &error.into()))?
+}
+
+fn disk_error(path: &Path, error: &io::Error) -> OperationError {
+    OperationError::failed("disk", format!("cannot write {}: {error}", path.display()))
 }

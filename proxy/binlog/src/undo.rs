@@ -17,6 +17,7 @@ pub mod image;
 mod long_values;
 pub mod plan;
 pub mod sql_type;
+mod utc_offset;
 
 use crate::{rows::ChangeKind, transaction::RowChange};
 use thiserror::Error;
@@ -24,6 +25,7 @@ use thiserror::Error;
 pub use definition::{ColumnDefinition, Generated, TableDefinition};
 pub use long_values::UserVariable;
 pub use sql_type::SqlType;
+pub use utc_offset::UtcOffset;
 
 /// Session settings for undo statements. Strict mode is off because stored values may be invalid
 /// under the current SQL mode (`0000-00-00`, `2026-02-31`, an ENUM's empty value). 0 is a real

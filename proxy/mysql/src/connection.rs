@@ -88,6 +88,11 @@ pub(crate) fn connection_error(error: impl std::error::Error) -> Error {
     Error::Lost(chain(&error))
 }
 
+fn decode_row(payload: &Bytes) -> Result<Row, Error> {
+    let values = TextRow::new(payload).map(|value| Ok(value?.map(|it| payload.slice_ref(it))));
+    values.collect::<Result<Row, shardline_wire::DecodeError>>().map_err(|_| Error::Malformed)
+}
+
 fn refused(packet: &[u8]) -> Error {
     ErrPacket::decode(packet).map_or(Error::Malformed, Error::Refused)
 }
@@ -233,10 +238,7 @@ impl Connection {
                         return Err(Error::Malformed);
                     };
                     *room = (rows, bytes);
-                    let values = TextRow::new(&payload)
-                        .map(|value| Ok(value?.map(|value| payload.slice_ref(value))));
-                    let row = values.collect::<Result<Row, shardline_wire::DecodeError>>();
-                    answer.rows.push(row.map_err(|_| Error::Malformed)?);
+                    answer.rows.push(decode_row(&payload)?);
                 }
             }
         }
@@ -265,6 +267,14 @@ impl Connection {
         match self.head().await? {
             None => Ok(()),
             Some(_) => Err(Error::Malformed),
+        }
+    }
+
+    /// Reads the next row; `None` at the end of the result set.
+    pub async fn next_values(&mut self) -> Result<Option<Row>, Error> {
+        match self.next_row().await? {
+            NextRow::Row(payload) => decode_row(&payload).map(Some),
+            NextRow::End(_) => Ok(None),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
 use shardline_backend::PacketResponse;
 use shardline_binlog::{
     ChangeKind, RowChange,
-    undo::{self, RowReport, TableDefinition, UndoError, UndoStatement},
+    undo::{self, Generated, RowReport, TableDefinition, UndoError, UndoStatement, UtcOffset},
 };
 use shardline_model::id::ShardId;
 use shardline_txn::sql::{Packet, StatementRole};
@@ -125,6 +125,7 @@ impl Undo<'_> {
     ) -> Result<PartialUndo, CompensationError> {
         let mut survey = PartialUndo::default();
         let mut left: HashSet<u128> = HashSet::new();
+        let mut zones = UtcOffset::all();
         while let Some(changes) = changes.next().await? {
             for change in changes.iter().rev() {
                 let subject = undo::report_row(change, &self.lookup())?;
@@ -132,14 +133,10 @@ impl Undo<'_> {
                 let reason = if left.contains(&key) {
                     "a later change to the same row cannot be undone".to_owned()
                 } else {
-                    let statements = self.plan(std::slice::from_ref(change))?;
-                    send(connection, "SAVEPOINT shardline_undo").await?;
-                    let (undone, reason) = self.run(connection, &statements).await?;
-                    if undone {
+                    let Some(reason) = self.undo_row(connection, change, &mut zones).await? else {
                         survey.undone += 1;
                         continue;
-                    }
-                    send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
+                    };
                     reason
                 };
                 survey.differing += 1;
@@ -156,6 +153,52 @@ impl Undo<'_> {
             }
         }
         Ok(survey)
+    }
+
+    /// Undoes one change, or returns why its row does not match. For a table with stored generated
+    /// columns it tries `zones` in turn, and moves the one that restores the row to the front.
+    async fn undo_row(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+        zones: &mut [UtcOffset],
+    ) -> Result<Option<String>, CompensationError> {
+        let table = self.lookup()(&change.table.database, &change.table.table);
+        let columns = table.map_or(&[][..], |table| &table.columns);
+        if change.kind == ChangeKind::Insert
+            || columns.iter().all(|it| it.generated != Generated::Stored)
+        {
+            return self.try_undo(connection, change).await;
+        }
+
+        let mut mismatch = None;
+        for tried in 0..zones.len() {
+            let Some(local) = zones[tried].localize(change) else { continue };
+            send(connection, &format!("SET time_zone = '{}'", zones[tried])).await?;
+            mismatch = self.try_undo(connection, &local).await?;
+            if mismatch.is_none() {
+                zones[..=tried].rotate_right(1);
+                break;
+            }
+        }
+        send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+        Ok(mismatch)
+    }
+
+    /// Undoes one change, or changes nothing and returns why.
+    async fn try_undo(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+    ) -> Result<Option<String>, CompensationError> {
+        let statements = self.plan(std::slice::from_ref(change))?;
+        send(connection, "SAVEPOINT shardline_undo").await?;
+        let (is_undone, reason) = self.run(connection, &statements).await?;
+        if is_undone {
+            return Ok(None);
+        }
+        send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
+        Ok(Some(reason))
     }
 
     /// Restores every row's before image, whatever its current value.

@@ -2,9 +2,8 @@
 
 use super::{
     directory::ArchiveDir,
-    dump::{DumpPosition, DumpSource, dump, is_dumped},
+    dump::{DumpSource, dump},
     follow::{Follower, position},
-    invalid_views::InvalidViews,
     inventory,
     mirror::ArchiveMirror,
     points::{PointRecorder, now_ms},
@@ -13,7 +12,7 @@ use super::{
     retention::purge_before,
     tools::Toolset,
 };
-use crate::logical::worker_pool::WorkerPool;
+use crate::{logical::worker_pool::WorkerPool, server_dump::DumpPosition};
 use parking_lot::Mutex;
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_base::Shutdown;
@@ -256,23 +255,11 @@ impl DumpScheduler {
         let mut server = Server::connect(&about.name, &address, &self.account).await?;
         let kit = Toolset::of(&mut server).await?;
         let form = if here.is_some() { DumpFormat::Files } else { DumpFormat::Statements };
-        let databases = server.texts("SHOW DATABASES").await?.into_iter().flatten();
-        let databases: Vec<String> = databases.filter(|name| is_dumped(name)).collect();
         let catalog = Catalog::clone(&self.meta.catalog());
-        let invalid_views = match form {
-            DumpFormat::Statements => InvalidViews::find(&mut server, &databases, &catalog).await?,
-            DumpFormat::Files => InvalidViews::default(),
-        };
         let (place, account) = (self.place.clone(), self.account.clone());
         let dumped = tokio::task::spawn_blocking(move || {
-            let (databases, invalid_views) = (&databases, &invalid_views);
-            let source = DumpSource {
-                kit: &kit,
-                address: &address,
-                account: &account,
-                databases,
-                invalid_views,
-            };
+            let source =
+                DumpSource { kit: &kit, address: &address, account: &account, catalog: &catalog };
             dump(&place, shard, began_ms, form, &source)
         });
         let broken = |error| OperationError::failed("broken", format!("dump task failed: {error}"));

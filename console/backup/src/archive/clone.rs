@@ -2,11 +2,12 @@
 
 use super::{
     directory::ArchiveDir,
-    dump::{DumpPosition, DumpSource, write_compressed},
+    dump::{DumpSource, write_compressed},
     files::run,
     record::{BaseDump, DumpFormat},
     tools::{LoginFile, Tool},
 };
+use crate::server_dump::DumpPosition;
 use shardline_admin::error::OperationError;
 use shardline_local::{Account, ServerBinaries, account::LOOPBACK, template::running_as_root};
 use shardline_model::{id::ShardId, sql::quote_string};

@@ -6,7 +6,6 @@ use super::{
     consistent_cut::compute_cut,
     directory::ArchiveDir,
     files::unpack,
-    invalid_views::resolve_placeholders,
     large_statements::split,
     log_file::{files_after, start},
     record::{DumpFormat, RecoveryPoint},
@@ -14,6 +13,7 @@ use super::{
     replay_plan::{BinlogRange, ReplayPlan},
     tools::{LoginFile, Tool, Toolset},
 };
+use crate::server_dump::views::resolve_placeholders;
 use shardline_admin::{
     dialect::Dialect,
     error::OperationError,
@@ -349,7 +349,7 @@ impl RecoveryPlan {
 }
 
 /// Fails on any error that the client has passed over, except for a trigger that names a dropped
-/// column. A server keeps and dumps such a trigger, but does not create it.
+/// column. Dumps from `mariadb-dump` may have one, and a server does not create it.
 fn check_client_errors(tool: Tool, log: &Path) -> Result<(), OperationError> {
     for line in BufReader::new(open(log)?).split(b'\n') {
         let line = line.map_err(|error| tool.failed(&error.to_string()))?;

@@ -18,8 +18,6 @@ const SAID_BYTES_MAX: usize = 600;
 /// An external MariaDB or MySQL binary.
 #[derive(Clone, Copy, Debug)]
 pub enum Tool {
-    /// `mariadb-dump`.
-    Dump,
     /// `mariadb-binlog`.
     Binlog,
     /// `mariadb`.
@@ -30,8 +28,6 @@ pub enum Tool {
     Unpack,
     /// A server that is started only to run bootstrap statements.
     Server,
-    /// `mysqldump`.
-    MysqlDump,
     /// `mysqlbinlog`.
     MysqlBinlog,
     /// `mysql`.
@@ -43,13 +39,12 @@ pub enum Tool {
 impl Tool {
     fn name(self) -> &'static str {
         match self {
-            Tool::Dump => "mariadb-dump",
             Tool::Binlog => "mariadb-binlog",
             Tool::Client => "mariadb",
             Tool::Files => "mariadb-backup",
             Tool::Unpack => "mbstream",
             Tool::Server => "mariadbd",
-            Tool::MysqlDump => "mysqldump",
+
             Tool::MysqlBinlog => "mysqlbinlog",
             Tool::MysqlClient => "mysql",
             Tool::MysqlServer => "mysqld",
@@ -59,10 +54,10 @@ impl Tool {
     /// The Debian package that provides the binary.
     fn package(self) -> &'static str {
         match self {
-            Tool::Dump | Tool::Binlog | Tool::Client => "mariadb-client",
+            Tool::Binlog | Tool::Client => "mariadb-client",
             Tool::Files | Tool::Unpack => "mariadb-backup",
             Tool::Server => "mariadb-server-core",
-            Tool::MysqlDump | Tool::MysqlBinlog | Tool::MysqlClient => "mysql-client",
+            Tool::MysqlBinlog | Tool::MysqlClient => "mysql-client",
             Tool::MysqlServer => "mysql-server",
         }
     }
@@ -127,7 +122,6 @@ impl Toolset {
     /// Maps a MariaDB tool to its equivalent in this dialect.
     pub fn tool(&self, tool: Tool) -> Tool {
         match (self.dialect, tool) {
-            (Dialect::Mysql, Tool::Dump) => Tool::MysqlDump,
             (Dialect::Mysql, Tool::Binlog) => Tool::MysqlBinlog,
             (Dialect::Mysql, Tool::Client) => Tool::MysqlClient,
             (Dialect::Mysql, Tool::Server) => Tool::MysqlServer,

@@ -214,16 +214,18 @@ impl<'a> MappedTable<'a> {
         before: &NormalizedRow<'a>,
         after: &NormalizedRow<'a>,
     ) -> Result<String, UndoError> {
+        // A write in another time zone may have changed a generated column alone, and MySQL
+        // computes it again only if a column that it reads is assigned.
+        let is_recomputed = (before.iter().zip(after))
+            .any(|((column, old), (_, new))| !is_written(column) && !old.is_identical(new));
         let mut sets = Vec::new();
         for ((column, old), (_, new)) in before.iter().zip(after) {
             if is_written(column) && (column.on_update || !old.is_identical(new)) {
                 let value = self.to_sql(column, old)?;
                 sets.push(format!("{} = {value}", literal::quote_identifier(&column.name)));
+            } else if is_written(column) && is_recomputed {
+                sets.push(format!("{0} = {0}", literal::quote_identifier(&column.name)));
             }
-        }
-        if sets.is_empty() {
-            let difference = "only generated columns differ between the row images".to_owned();
-            return Err(UndoError::Altered { table: self.definition.full_name(), difference });
         }
         let (sets, condition) = (sets.join(", "), self.condition(after)?);
         Ok(format!("UPDATE {} SET {sets} WHERE {condition}{}", self.table(), self.limit()))

@@ -1,0 +1,187 @@
+//! Streams the rows of one table as INSERT statements, in bounded memory.
+
+use super::{schema::Table, sink::Sink, source::Source};
+use shardline_admin::error::OperationError;
+use shardline_binlog::{literal, undo::Generated};
+use shardline_codec::{
+    ColumnCodec, Row,
+    definition::{ColumnSchema, TableSchema},
+    generated::{UTC, ZoneFinder, set_time_zone},
+};
+use shardline_model::sql::quote_identifier;
+
+/// A statement ends once its values have this many bytes.
+const BATCH_BYTES: usize = 512 << 10;
+/// A longer string is sent in pieces of this size, since its row may exceed `max_allowed_packet`.
+const PIECE_BYTES: usize = 2 << 20;
+
+/// The literal of each stored column.
+type Literals = Vec<Vec<u8>>;
+
+pub(super) async fn dump_table(
+    table: &Table,
+    snapshot: &mut Source,
+    control: &mut Source,
+    sink: &mut impl Sink,
+) -> Result<(), OperationError> {
+    if !table.has_own_rows {
+        return Ok(());
+    }
+    let (schema, history) = with_history(table);
+    if !history.is_empty() {
+        sink.execute(b"SET system_versioning_insert_history = 1").await?;
+    }
+    let zones = ZoneFinder::open(&mut control.connection, &schema).await;
+    let zones = zones.map_err(|error| control.failed(error))?;
+    let mut writer = RowWriter { schema: &schema, zones, control, sink };
+
+    let selected = schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
+    // The constant is for a table that has only virtual columns.
+    let selected: Vec<_> = selected.chain(["0".to_owned()]).collect();
+    let select = format!("SELECT {} FROM {}{history}", selected.join(", "), schema.qualified());
+    let failed = |error| format!("{}: {error}", schema.qualified());
+    snapshot.rows("SAVEPOINT before_table").await?;
+    snapshot.connection.start_rows(select).await.map_err(|it| snapshot.failed(failed(it)))?;
+
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    while let Some(row) =
+        snapshot.connection.next_values().await.map_err(|it| snapshot.failed(failed(it)))?
+    {
+        batch_bytes += row.len() + row.iter().flatten().map(|value| value.len()).sum::<usize>();
+        batch.push(writer.encode(&row).await?);
+        if batch_bytes >= BATCH_BYTES {
+            writer.write(std::mem::take(&mut batch)).await?;
+            batch_bytes = 0;
+        }
+    }
+    writer.write(batch).await?;
+
+    // An instant ALTER can give a column's name to another, without an error for the snapshot.
+    let current = snapshot.table(&schema.database, &schema.name).await?;
+    if !current.columns.starts_with(&table.schema.columns) {
+        return Err(snapshot.failed(format!("{} was altered during the dump", schema.qualified())));
+    }
+    // This releases the table's metadata lock.
+    snapshot.rows("ROLLBACK TO SAVEPOINT before_table").await.map(drop)
+}
+
+/// Returns the columns to copy, and the clause that selects the table's history, if any.
+fn with_history(table: &Table) -> (TableSchema, &'static str) {
+    let mut schema = table.schema.clone();
+    if !table.is_versioned {
+        return (schema, "");
+    }
+    if schema.columns.iter().any(|it| it.is_period && it.data_type != "timestamp") {
+        tracing::warn!(table = schema.qualified(), "history by transaction id cannot be copied");
+        schema.columns.retain(|column| !column.is_period);
+        return (schema, "");
+    }
+    if !schema.columns.iter().any(|column| column.is_period) {
+        schema.columns.extend(["row_start", "row_end"].map(|name| ColumnSchema {
+            name: name.to_owned(),
+            data_type: "timestamp".to_owned(),
+            codec: ColumnCodec::Printed,
+            generated: Generated::No,
+            expression: String::new(),
+            is_period: true,
+            is_read: false,
+        }));
+    }
+    (schema, " FOR SYSTEM_TIME ALL")
+}
+
+struct RowWriter<'a, S> {
+    schema: &'a TableSchema,
+    zones: Option<ZoneFinder>,
+    /// The session of `zones`.
+    control: &'a mut Source,
+    sink: &'a mut S,
+}
+
+impl<S: Sink> RowWriter<'_, S> {
+    /// A long value goes into a user variable. It fills its batch, so no other row overwrites that.
+    async fn encode(&mut self, row: &Row) -> Result<Literals, OperationError> {
+        let mut literals = Vec::with_capacity(row.len());
+        let columns: Vec<_> = self.schema.stored_columns().collect();
+        for (at, (column, value)) in columns.into_iter().zip(row).enumerate() {
+            let long = value.as_ref().filter(|value| value.len() > PIECE_BYTES);
+            let (Some(value), ColumnCodec::String(_)) = (long, &column.codec) else {
+                literals.push(column.codec.literal(value.as_deref()));
+                continue;
+            };
+            let variable = format!("@value_{at}");
+            self.assign(&variable, "_binary''").await?;
+            for piece in value.chunks(PIECE_BYTES) {
+                let longer = format!("CONCAT({variable}, {})", literal::binary(piece));
+                self.assign(&variable, &longer).await?;
+            }
+            // Above the limit CONCAT returns NULL. This statement then fails with the reason.
+            let check = format!(
+                "SET sql_mode = IF({variable} IS NULL, 'a value exceeds max_allowed_packet', @@sql_mode)"
+            );
+            self.sink.execute(check.as_bytes()).await?;
+            literals.push(variable.into_bytes());
+        }
+        Ok(literals)
+    }
+
+    async fn assign(&mut self, variable: &str, value: &str) -> Result<(), OperationError> {
+        let sql = format!("SET {variable} = {value}");
+        if self.zones.is_some() {
+            self.control.rows(&sql).await?;
+        }
+        self.sink.execute(sql.as_bytes()).await
+    }
+
+    async fn write(&mut self, mut rows: Vec<Literals>) -> Result<(), OperationError> {
+        let Some(finder) = &mut self.zones else { return self.insert(&rows).await };
+        let zones = finder.localize(&mut self.control.connection, &mut rows).await;
+        let zones = zones.map_err(|error| self.control.failed(error))?;
+
+        let mut by_zone = std::collections::BTreeMap::<_, Vec<_>>::new();
+        for (zone, row) in zones.into_iter().zip(rows) {
+            by_zone.entry(zone).or_default().push(row);
+        }
+        for (zone, rows) in by_zone {
+            // Refusing would leave the shard without a replica, or the archive without a dump.
+            if zone.is_none() {
+                tracing::warn!(
+                    table = self.schema.qualified(),
+                    rows = rows.len(),
+                    "no time zone gives the stored generated values; the copy computes them in UTC"
+                );
+            }
+            self.sink.execute(set_time_zone(zone.as_deref().unwrap_or(UTC)).as_bytes()).await?;
+            self.insert(&rows).await?;
+        }
+        self.sink.execute(set_time_zone(UTC).as_bytes()).await
+    }
+
+    async fn insert(&mut self, rows: &[Literals]) -> Result<(), OperationError> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        self.sink.execute(&insert_statement(self.schema, rows)).await
+    }
+}
+
+fn insert_statement(schema: &TableSchema, rows: &[Literals]) -> Vec<u8> {
+    let written =
+        schema.stored_columns().enumerate().filter(|(_, it)| it.generated == Generated::No);
+    let (indexes, names): (Vec<_>, Vec<_>) =
+        written.map(|(at, column)| (at, quote_identifier(&column.name))).unzip();
+    let head = format!("INSERT INTO {} ({}) VALUES ", schema.qualified(), names.join(","));
+    let mut sql = head.into_bytes();
+    for row in rows {
+        sql.push(b'(');
+        for at in &indexes {
+            sql.extend_from_slice(&row[*at]);
+            sql.push(b',');
+        }
+        sql.pop_if(|last| *last == b',');
+        sql.extend_from_slice(b"),");
+    }
+    sql.pop();
+    sql
+}

@@ -1,0 +1,120 @@
+//! The definitions of all dumped objects on a server.
+
+use super::{
+    programs,
+    source::{Source, texts},
+    views,
+};
+use shardline_admin::error::OperationError;
+use shardline_binlog::Family;
+use shardline_codec::definition::TableSchema;
+use shardline_model::{catalog::Catalog, sql::quote_identifier};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Engines whose rows belong to other tables or servers.
+const REMOTE_ENGINES: [&str; 4] = ["MRG_MYISAM", "FEDERATED", "SPIDER", "CONNECT"];
+
+pub(super) struct Schema {
+    /// `CREATE DATABASE` statements.
+    databases: Vec<String>,
+    /// Sequences come first, because defaults may read them.
+    pub(super) tables: Vec<Table>,
+    /// The statements that create routines, views, triggers and events, after the rows are loaded.
+    pub(super) programs: Vec<Vec<u8>>,
+    /// InnoDB's table ids, by its own table names.
+    ids: BTreeMap<String, String>,
+}
+
+pub(super) struct Table {
+    pub(super) schema: TableSchema,
+    pub(super) is_versioned: bool,
+    pub(super) has_own_rows: bool,
+}
+
+impl Schema {
+    pub(super) async fn read(
+        source: &mut Source,
+        catalog: &Catalog,
+    ) -> Result<Self, OperationError> {
+        let mut databases = Vec::new();
+        for [name] in list(source, "schema_name", "schemata", "1").await? {
+            let show = format!("SHOW CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&name));
+            let [_, create] = texts(&source.row(&show).await?);
+            databases.push(create);
+        }
+
+        let mut tables = Vec::new();
+        let columns = "table_schema, table_name, table_type, UPPER(engine)";
+        let order = "table_type <> 'SEQUENCE', 1, 2";
+        for [database, name, kind, engine] in list(source, columns, "tables", order).await? {
+            if kind != "VIEW" && kind != "TEMPORARY" {
+                tables.push(Table {
+                    schema: source.table(&database, &name).await?,
+                    is_versioned: kind == "SYSTEM VERSIONED",
+                    has_own_rows: !REMOTE_ENGINES.contains(&engine.as_str()),
+                });
+            }
+        }
+
+        let mut programs = programs::read(source, &tables).await?;
+        programs.extend(views::read(source, catalog).await?);
+        Ok(Self { databases, tables, programs, ids: table_ids(source).await? })
+    }
+
+    pub(super) fn has_definitions_of(&self, other: &Self) -> bool {
+        let definition = |it: &Table| (it.schema.qualified(), it.schema.create_without_counter());
+        self.databases == other.databases
+            && self.programs == other.programs
+            && self.ids == other.ids
+            && self.tables.iter().map(definition).eq(other.tables.iter().map(definition))
+    }
+
+    /// The statements that create the databases and the empty tables.
+    pub(super) fn create_tables(&self) -> Vec<String> {
+        let tables = self.tables.iter().flat_map(|Table { schema, .. }| {
+            [format!("USE {}", quote_identifier(&schema.database)), schema.create.clone()]
+        });
+        self.databases.iter().cloned().chain(tables).collect()
+    }
+
+    /// Fails if a table has taken the name of another since the definitions were read. The snapshot
+    /// may then have returned its rows under that name.
+    pub(super) async fn check_not_swapped(
+        &self,
+        source: &mut Source,
+    ) -> Result<(), OperationError> {
+        let known: BTreeSet<&String> = self.ids.values().collect();
+        for (name, id) in table_ids(source).await? {
+            if known.contains(&id) && self.ids.get(&name).is_some_and(|earlier| *earlier != id) {
+                return Err(source.failed(format!("table {name} was replaced during the dump")));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Selects from a table of `information_schema`, for the dumped databases. The first of `columns`
+/// is the database.
+pub(super) async fn list<const N: usize>(
+    source: &mut Source,
+    columns: &str,
+    table: &str,
+    order: &str,
+) -> Result<Vec<[String; N]>, OperationError> {
+    let database = columns.split(',').next().unwrap_or(columns);
+    let system = super::SYSTEM.join("', '");
+    let sql = format!(
+        "SELECT {columns} FROM information_schema.{table} \
+         WHERE CAST({database} AS BINARY) NOT IN ('{system}') ORDER BY {order}"
+    );
+    source.texts(&sql).await
+}
+
+async fn table_ids(source: &mut Source) -> Result<BTreeMap<String, String>, OperationError> {
+    let tables = match source.connection.family() {
+        Family::Mariadb => "innodb_sys_tables",
+        Family::Mysql => "innodb_tables",
+    };
+    let sql = format!("SELECT name, table_id FROM information_schema.{tables}");
+    Ok(source.texts(&sql).await?.into_iter().map(|[name, id]| (name, id)).collect())
+}

@@ -1,0 +1,119 @@
+//! A session on the server that is dumped. Results are not converted to a character set.
+
+use super::DumpPosition;
+use shardline_admin::{error::OperationError, server::place};
+use shardline_binlog::{Family, Position};
+use shardline_codec::{
+    Row,
+    definition::{TableSchema, read_table},
+};
+use shardline_model::catalog::ServerAddress;
+use shardline_mysql::{
+    account::{Account, endpoint},
+    connection::{Connection, text},
+};
+use std::{fmt::Display, time::Duration};
+
+/// How long a statement may wait for a lock, and the server for a slow sink.
+const STALL_MAX: Duration = Duration::from_secs(3_600);
+/// How long one session may idle while the other reads.
+const IDLE_MAX: Duration = Duration::from_secs(7 * 86_400);
+
+pub(super) struct Source {
+    name: String,
+    pub(super) connection: Connection,
+}
+
+impl Source {
+    pub(super) async fn open(
+        address: &ServerAddress,
+        account: &Account,
+    ) -> Result<Self, OperationError> {
+        let name = place(address);
+        let opened = Connection::open(&endpoint(address, account)).await;
+        let mut connection = opened.map_err(|error| failed(&name, error))?;
+        connection.timeout = STALL_MAX;
+        let time_limit = match connection.family() {
+            Family::Mariadb => "max_statement_time",
+            Family::Mysql => "max_execution_time",
+        };
+        let settings = format!(
+            "{}, character_set_results = binary, autocommit = 1, {time_limit} = 0, \
+             sql_select_limit = {}, sql_big_selects = 1, sql_safe_updates = 0, \
+             sql_quote_show_create = 1, net_write_timeout = {}, wait_timeout = {}; \
+             SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+            shardline_codec::SESSION,
+            u64::MAX,
+            STALL_MAX.as_secs(),
+            IDLE_MAX.as_secs()
+        );
+        let mut source = Self { name, connection };
+        source.rows(&settings).await?;
+        Ok(source)
+    }
+
+    pub(super) fn failed(&self, reason: impl Display) -> OperationError {
+        failed(&self.name, reason)
+    }
+
+    pub(super) async fn rows(&mut self, sql: &str) -> Result<Vec<Row>, OperationError> {
+        let result = self.connection.one(sql).await;
+        result.map(|result| result.rows).map_err(|error| self.failed(error))
+    }
+
+    /// The first row of a statement that must return one.
+    pub(super) async fn row(&mut self, sql: &str) -> Result<Row, OperationError> {
+        let row = self.rows(sql).await?.into_iter().next();
+        row.ok_or_else(|| self.failed(format!("{sql} returned no row")))
+    }
+
+    /// The first `N` columns of each row; NULL is empty.
+    pub(super) async fn texts<const N: usize>(
+        &mut self,
+        sql: &str,
+    ) -> Result<Vec<[String; N]>, OperationError> {
+        Ok(self.rows(sql).await?.iter().map(texts).collect())
+    }
+
+    pub(super) async fn table(
+        &mut self,
+        database: &str,
+        name: &str,
+    ) -> Result<TableSchema, OperationError> {
+        read_table(&mut self.connection, database, name).await.map_err(|error| self.failed(error))
+    }
+
+    /// Starts a transaction, and returns the binlog position of its snapshot.
+    pub(super) async fn start_snapshot(&mut self) -> Result<DumpPosition, OperationError> {
+        const START: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+        let position = match self.connection.family() {
+            Family::Mariadb => {
+                let status = format!("{START}; SHOW STATUS LIKE 'binlog_snapshot_%'");
+                match &self.texts(&status).await?[..] {
+                    [[_, file], [_, offset]] => (offset.parse().ok())
+                        .map(|offset| DumpPosition::At(Position { file: file.clone(), offset })),
+                    _ => None,
+                }
+            }
+            // The first FLUSH waits for long queries, without blocking all commits meanwhile.
+            Family::Mysql => {
+                let locked = format!(
+                    "FLUSH LOCAL TABLES; FLUSH TABLES WITH READ LOCK; {START}; \
+                     SET @executed = @@global.gtid_executed; UNLOCK TABLES; SELECT @executed"
+                );
+                let [executed] = texts(&self.row(&locked).await?);
+                executed.parse().ok().map(DumpPosition::Had)
+            }
+        };
+        position.ok_or_else(|| self.failed("it reports no binlog position"))
+    }
+}
+
+/// The first `N` columns of a row; NULL is empty.
+pub(super) fn texts<const N: usize>(row: &Row) -> [String; N] {
+    std::array::from_fn(|at| text(row, at).unwrap_or_default())
+}
+
+fn failed(server: &str, reason: impl Display) -> OperationError {
+    OperationError::failed("dump", format!("cannot dump {server}: {reason}"))
+}
