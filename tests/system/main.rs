@@ -11,6 +11,7 @@ mod calls;
 mod cdc;
 mod compute;
 mod configuration;
+mod copies;
 mod ddl;
 mod definers;
 mod differential;

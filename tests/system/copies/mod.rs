@@ -1,0 +1,7 @@
+//! Tests that every operation that copies data copies it exactly, with a database that is hard to
+//! copy. `SHARDLINE_SEED` selects another one.
+
+pub(crate) mod hostile;
+
+mod backup;
+mod new_shard;
