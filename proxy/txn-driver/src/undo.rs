@@ -15,7 +15,10 @@ use crate::{
 use shardline_backend::PacketResponse;
 use shardline_binlog::{
     ChangeKind, RowChange,
-    undo::{self, Generated, RowReport, TableDefinition, UndoError, UndoStatement, UtcOffset},
+    undo::{
+        self, ColumnDefinition, Generated, RowReport, SqlType, TableDefinition, UndoError,
+        UndoStatement, UtcOffset,
+    },
 };
 use shardline_model::id::ShardId;
 use shardline_txn::sql::{Packet, StatementRole};
@@ -92,7 +95,8 @@ pub(super) struct PartialUndo {
 }
 
 impl Undo<'_> {
-    /// Undoes and counts all changes. `None` if a row differs; the caller must then roll back.
+    /// Undoes and counts all changes. `None` if a row differs or needs another time zone; the
+    /// caller must then roll back.
     pub(super) async fn all(
         &self,
         mut changes: BranchChanges,
@@ -101,6 +105,9 @@ impl Undo<'_> {
         let mut undone = 0;
         while let Some(changes) = changes.next().await? {
             fault::point("settle.undo_batch", self.shard).await.map_err(ControlError::from)?;
+            if changes.iter().any(|change| self.needs_default_zone(change)) {
+                return Ok(None);
+            }
             let statements = self.plan(&changes)?;
             let mut rest = &statements[..];
             while !rest.is_empty() {
@@ -125,7 +132,7 @@ impl Undo<'_> {
     ) -> Result<PartialUndo, CompensationError> {
         let mut survey = PartialUndo::default();
         let mut left: HashSet<u128> = HashSet::new();
-        let mut zones = UtcOffset::all();
+        let mut zones = time_zones(connection).await?;
         while let Some(changes) = changes.next().await? {
             for change in changes.iter().rev() {
                 let subject = undo::report_row(change, &self.lookup())?;
@@ -163,11 +170,7 @@ impl Undo<'_> {
         change: &RowChange,
         zones: &mut [UtcOffset],
     ) -> Result<Option<String>, CompensationError> {
-        let table = self.lookup()(&change.table.database, &change.table.table);
-        let columns = table.map_or(&[][..], |table| &table.columns);
-        if change.kind == ChangeKind::Insert
-            || columns.iter().all(|it| it.generated != Generated::Stored)
-        {
+        if self.columns(change).iter().all(|column| column.generated != Generated::Stored) {
             return self.try_undo(connection, change).await;
         }
 
@@ -183,6 +186,19 @@ impl Undo<'_> {
         }
         send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
         Ok(mismatch)
+    }
+
+    fn columns(&self, change: &RowChange) -> &[ColumnDefinition] {
+        self.lookup()(&change.table.database, &change.table.table).map_or(&[], |it| &it.columns)
+    }
+
+    /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
+    /// 11.8 omits generated columns from before images.
+    fn needs_default_zone(&self, change: &RowChange) -> bool {
+        let columns = || self.columns(change).iter();
+        change.before.iter().flatten().any(Option::is_none)
+            && columns().any(|column| column.generated == Generated::Stored)
+            && columns().any(|column| matches!(column.kind, SqlType::Timestamp { .. }))
     }
 
     /// Undoes one change, or changes nothing and returns why.
@@ -375,6 +391,17 @@ pub(super) async fn run_while_alive(
         ControlError::Lost("the server neither responds to the undo nor runs it".to_owned())
     };
     connection.run_until(packet, lost).await
+}
+
+/// The time zones in which to try an undo, starting with the offset of the server's default one.
+async fn time_zones(connection: &mut ControlConnection) -> Result<Vec<UtcOffset>, ControlError> {
+    let sql = "SELECT TIME_FORMAT(TIMEDIFF(CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', \
+               @@global.time_zone), UTC_TIMESTAMP()), '%H:%i')";
+    let rows = connection.query(sql).await?.rows;
+    let default = rows.first().and_then(|row| row.first()?.clone()).unwrap_or_default();
+    let mut zones = UtcOffset::all();
+    zones.sort_by_cached_key(|zone| zone.to_string().trim_start_matches('+').as_bytes() != default);
+    Ok(zones)
 }
 
 /// Identifies a row in 16 bytes, since millions may differ.
