@@ -3,7 +3,7 @@
 //! transaction finds another owner in the worker's state row and is rolled back.
 
 use crate::{
-    batch::{Batch, Guard, Method, RowGroup, STATEMENT_BYTES, Statement},
+    batch::{Batch, Guard, Method, RowGroup, RowOp, RowState, STATEMENT_BYTES, Statement},
     error::{MoveError, Side},
     fault,
     in_flight::{ApplyWork, InFlight},
@@ -11,8 +11,10 @@ use crate::{
     session::{READING, Session, WRITING},
     state::FlowStateSql,
     table::Table,
+    zoned_rows,
 };
 use shardline_binlog::position::Position;
+use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_mysql::{account::Endpoint, connection::text};
 use std::time::{Duration, Instant};
 use std::{
@@ -69,6 +71,7 @@ impl ApplyWorker {
         LockRetry::begin(&mut session).await?;
         let limit = packet_limit(&mut session, self.side).await?;
         let mut queue = VecDeque::new();
+        let mut sender = None;
         loop {
             if queue.is_empty() {
                 match self.work.recv().await {
@@ -92,6 +95,7 @@ impl ApplyWorker {
                 queue.push_back(work);
             }
             let mut gathered = self.gather(&mut queue);
+            self.read_zoned_rows(&mut sender, &mut gathered.batch).await?;
             self.write(&mut session, &mut gathered, limit).await?;
             if let Some(position) = gathered.position {
                 self.written = position;
@@ -101,6 +105,28 @@ impl ApplyWorker {
                 self.run.part_done(number);
             }
         }
+    }
+
+    /// Replaces the logged rows of tables with [`Table::zoned`] by their current versions.
+    async fn read_zoned_rows(
+        &self,
+        sender: &mut Option<Session>,
+        batch: &mut Batch,
+    ) -> Result<(), MoveError> {
+        for table in &self.tables {
+            let keys = table.zoned.as_ref().map(|_| batch.upserted_keys(table.number));
+            let Some(keys) = keys.filter(|keys| !keys.is_empty()) else { continue };
+            let session = match sender {
+                Some(session) => session,
+                None => sender.insert(Session::open(self.sender.0, &self.sender.1, READING).await?),
+            };
+            let tuples = zoned_rows::read_current(session, table, &keys).await?;
+            for (key, tuple) in keys.into_iter().zip(tuples) {
+                let change = tuple.map_or(RowState::Delete, RowState::Upsert);
+                batch.push(RowOp { table: table.number, key, change });
+            }
+        }
+        Ok(())
     }
 
     /// Dequeues as much work as fits in one transaction.
@@ -256,6 +282,10 @@ impl ApplyWorker {
             // Binlog readers recognize this transaction by its row, and only a change is logged.
             let other = Position { offset: position.offset + 1, ..position.clone() };
             head.insert(1, self.names.save_lane(self.number, &other));
+        }
+        if self.tables.iter().any(|table| table.zoned.is_some()) {
+            // An earlier attempt may have failed in another zone.
+            head.push(set_time_zone(UTC));
         }
         let (mut packet, mut guards) = (head.join("; ").into_bytes(), vec![None; head.len()]);
         let mut first = true;

@@ -4,6 +4,7 @@
 use crate::parameters::parameter_type;
 use crate::table::Table;
 use crate::table::row_sql;
+use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_wire::statement::ParameterType;
 use std::ops::Range;
 use std::{
@@ -23,6 +24,8 @@ pub(crate) struct Tuple {
     pub(crate) sql: Vec<u8>,
     /// The row's values for the keys of [`Table::guards`].
     pub(crate) guards: Vec<String>,
+    /// The time zone of `sql`, for a row from [`crate::zoned_rows`]. Guards are always in UTC.
+    pub(crate) zone: Option<String>,
 }
 
 /// The final state of a row.
@@ -133,6 +136,13 @@ impl Batch {
         self.rows.len()
     }
 
+    /// Returns the primary keys of the rows to write to a table.
+    pub(crate) fn upserted_keys(&self, table: usize) -> Vec<Vec<String>> {
+        let rows =
+            self.rows.iter().filter(|((of, _), state)| *of == table && **state != RowState::Delete);
+        rows.map(|((_, key), _)| key.clone()).collect()
+    }
+
     /// Deletes the rows with a key value instead of writing them.
     pub(crate) fn withdraw(&mut self, guard: &Guard, value: &str) {
         for (_, state) in self.rows.iter_mut().filter(|((table, _), _)| *table == guard.table) {
@@ -169,27 +179,11 @@ impl Batch {
                 RowState::Upsert(tuple) => Some(tuple),
                 RowState::Delete => None,
             });
-            statements.extend(build_upserts(table, tuples, method));
+            statements
+                .extend(RowGroup::of(tuples).iter().flat_map(|it| it.statements(table, method)));
         }
         statements
     }
-}
-
-fn build_upserts<'a>(
-    table: &Table,
-    tuples: impl Iterator<Item = &'a Tuple>,
-    method: Method,
-) -> Vec<Statement> {
-    let mut statements = Vec::new();
-    let mut open = RowGroup::default();
-    for tuple in tuples {
-        if !open.fits(tuple.sql.len()) {
-            statements.extend(std::mem::take(&mut open).statements(table, method));
-        }
-        open.push(&tuple.sql, tuple.guards.iter().cloned());
-    }
-    statements.extend(open.statements(table, method));
-    statements
 }
 
 /// The rows of one REPLACE statement.
@@ -198,6 +192,8 @@ pub(crate) struct RowGroup {
     /// Comma-separated value lists, or the parameters of a bulk execution.
     tuples: Vec<u8>,
     is_bulk: bool,
+    /// See [`Tuple::zone`].
+    zone: Option<String>,
     /// For each row, its bytes in `tuples` and its guard values.
     rows: Vec<(Range<usize>, Vec<String>)>,
 }
@@ -209,6 +205,21 @@ impl RowGroup {
     /// Creates an empty group for value lists, or for rows of [`crate::parameters`].
     pub(crate) fn new(is_bulk: bool) -> Self {
         Self { is_bulk, ..Self::default() }
+    }
+
+    /// Divides rows into statements.
+    pub(crate) fn of<'a>(tuples: impl Iterator<Item = &'a Tuple>) -> Vec<Self> {
+        let mut tuples: Vec<_> = tuples.collect();
+        tuples.sort_by_key(|tuple| &tuple.zone);
+        let mut groups: Vec<Self> = Vec::new();
+        for tuple in tuples {
+            let open = groups.pop_if(|last| last.zone == tuple.zone && last.fits(tuple.sql.len()));
+            let mut group =
+                open.unwrap_or_else(|| Self { zone: tuple.zone.clone(), ..Self::default() });
+            group.push(&tuple.sql, tuple.guards.iter().cloned());
+            groups.push(group);
+        }
+        groups
     }
 
     /// Whether a tuple still fits. The first always does.
@@ -231,7 +242,7 @@ impl RowGroup {
 
     /// Removes the rows with a key value.
     pub(crate) fn withdraw(&mut self, guard: &Guard, value: &str) {
-        let Self { tuples, rows, .. } = std::mem::replace(self, Self::new(self.is_bulk));
+        let (tuples, rows) = (std::mem::take(&mut self.tuples), std::mem::take(&mut self.rows));
         for (bytes, guards) in rows.into_iter().filter(|row| !guard.matches(&row.1, value)) {
             self.push(&tuples[bytes], guards.into_iter());
         }
@@ -260,6 +271,8 @@ impl RowGroup {
         }
         let inserts = method == Method::Insert && !statements.is_empty();
         let sql = table.write_sql(if inserts { "INSERT" } else { "REPLACE" });
+        let set = |zone: &str| Statement::Write(set_time_zone(zone).into_bytes());
+        statements.extend(self.zone.as_deref().map(set));
         statements.push(if self.is_bulk {
             let types: Vec<_> = table.written_columns().map(parameter_type).collect();
             let sql = format!("{sql}({})", vec!["?"; types.len()].join(","));
@@ -267,6 +280,7 @@ impl RowGroup {
         } else {
             Statement::Write([sql.as_bytes(), &self.tuples].concat())
         });
+        statements.extend(self.zone.as_ref().map(|_| set(UTC)));
         statements
     }
 }
@@ -278,7 +292,9 @@ mod tests {
 
     fn op(key: &str, change: Option<&str>) -> RowOp {
         let change = match change {
-            Some(sql) => RowState::Upsert(Tuple { sql: sql.into(), guards: vec![key.into()] }),
+            Some(sql) => {
+                RowState::Upsert(Tuple { sql: sql.into(), guards: vec![key.into()], zone: None })
+            }
             None => RowState::Delete,
         };
         RowOp { table: 3, key: vec![key.into()], change }

@@ -109,7 +109,7 @@ pub(crate) async fn boundary(
 ) -> Result<Option<Vec<String>>, MoveError> {
     let rows = session.one("finding a chunk boundary", sql).await?.rows;
     let Some(row) = rows.first() else { return Ok(None) };
-    table.key_literals(&row.iter().map(Option::as_deref).collect::<Vec<_>>()).map(Some)
+    Ok(Some(table.key_literals(&row.iter().map(Option::as_deref).collect::<Vec<_>>())))
 }
 
 #[cfg(test)]

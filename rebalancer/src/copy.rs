@@ -13,6 +13,7 @@ use crate::{
     session::{READING, Session},
     state::FlowStateSql,
     table::Table,
+    zoned_rows,
 };
 use bytes::BytesMut;
 use shardline_binlog::literal;
@@ -21,6 +22,7 @@ use shardline_wire::row::TextRow;
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{Semaphore, mpsc};
 
+const WHAT: &str = "reading rows to copy";
 /// Maximum chunk size, in bytes. The rest of the key range becomes another chunk.
 const CHUNK_BYTES_MAX: usize = 16 << 20;
 
@@ -138,7 +140,10 @@ impl InitialCopy {
         let is_bulk =
             self.has_bulk && !table.has_triggers && table.written_columns().next().is_some();
         let mut builder = ChunkBuilder { is_bulk, ..ChunkBuilder::default() };
-        let rest = self.read_rows(session, table, range, &mut builder).await?;
+        let rest = match table.zoned {
+            None => self.read_rows(session, table, range, &mut builder).await?,
+            Some(_) => self.read_zoned_rows(session, table, range, &mut builder).await?,
+        };
         fault::point("copy.read").await?;
         let bytes = builder.bytes as u64;
         let chunk = ChunkRows {
@@ -153,6 +158,34 @@ impl InitialCopy {
         Ok((rest, bytes))
     }
 
+    /// Like [`InitialCopy::read_rows`], for a table with [`Table::zoned`].
+    async fn read_zoned_rows(
+        &self,
+        session: &mut Session,
+        table: &Table,
+        range: &KeyRange,
+        builder: &mut ChunkBuilder,
+    ) -> Result<Option<Vec<String>>, MoveError> {
+        session.start_rows(WHAT, &range.select(table)).await?;
+        let mut rows = Vec::new();
+        let mut rest = None;
+        while rest.is_none() {
+            let row = session.connection.next_values().await;
+            let Some(row) = row.map_err(|error| MoveError::of(self.side, WHAT, error))? else {
+                break;
+            };
+            builder.bytes += row.iter().flatten().map(|value| value.len()).sum::<usize>();
+            if builder.bytes > CHUNK_BYTES_MAX {
+                rest = Some(table.key_literals(&Vec::from_iter(row.iter().map(Option::as_deref))));
+                *session = Session::open(self.side, &self.endpoint, READING).await?;
+            }
+            rows.push(row);
+        }
+        builder.rows = rows.len() as u64;
+        builder.groups = RowGroup::of(zoned_rows::encode(session, table, &rows).await?.iter());
+        Ok(rest)
+    }
+
     /// Reads the rows of a chunk. Returns the last key read if it stopped at the size limit.
     async fn read_rows(
         &self,
@@ -161,7 +194,6 @@ impl InitialCopy {
         range: &KeyRange,
         builder: &mut ChunkBuilder,
     ) -> Result<Option<Vec<String>>, MoveError> {
-        const WHAT: &str = "reading rows to copy";
         session.start_rows(WHAT, &range.select(table)).await?;
         let (mut tuple, mut parameters) = (Vec::new(), BytesMut::new());
         loop {
@@ -177,12 +209,12 @@ impl InitialCopy {
                 &parameters
             } else {
                 tuple.clear();
-                table.push_tuple(&mut tuple, &row)?;
+                table.push_tuple(&mut tuple, &row);
                 &tuple
             };
             builder.push(encoded, table.guards_of_selected(&row));
             if builder.bytes > CHUNK_BYTES_MAX {
-                return table.key_literals(&row).map(Some);
+                return Ok(Some(table.key_literals(&row)));
             }
         }
     }

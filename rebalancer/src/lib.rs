@@ -10,13 +10,13 @@ pub mod spec;
 mod key;
 mod units;
 
-mod literal;
 mod table;
 
 mod batch;
 mod tracker;
 
 mod binlog_stream;
+mod logged_statement;
 mod route;
 
 mod apply_worker;
@@ -41,6 +41,7 @@ mod repair;
 mod shadow;
 pub mod verify;
 mod weights;
+mod zoned_rows;
 
 pub mod cutover_preparation;
 pub mod driver;

@@ -1,24 +1,25 @@
 //! Encodes selected rows as the parameters of MariaDB's bulk execution. The server parses no SQL
-//! for them, which halves its CPU time per row. The values are those of [`crate::literal`].
+//! for them, which halves its CPU time per row. The values are those that the codec selects.
 
-use crate::{error::MoveError, literal::Encoding, table::Table};
+use crate::{error::MoveError, table::Table};
 use bytes::{BufMut, BytesMut};
 use shardline_binlog::undo::{ColumnDefinition, SqlType, UndoError};
 use shardline_wire::{bulk, lenenc, statement::ParameterType, value::ColumnType};
 
-/// A number that a FLOAT column stores as negative zero; the server drops the sign of -0 itself.
-const FLOAT_NEGATIVE_ZERO: f64 = -1e-300;
-
 /// Returns the type in which a column's values are sent.
 pub(crate) fn parameter_type(column: &ColumnDefinition) -> ParameterType {
-    let (kind, unsigned) = match (&column.kind, Encoding::of(&column.kind)) {
-        (SqlType::Int { unsigned, .. }, _) => (ColumnType::LongLong, *unsigned),
-        (SqlType::Bit | SqlType::Enum | SqlType::Set, _) => (ColumnType::LongLong, true),
-        (_, Encoding::Float | Encoding::Double) => (ColumnType::Double, false),
-        (SqlType::Text { charset }, _) if charset == "utf8mb4" => (ColumnType::VarString, false),
+    let (kind, unsigned) = match &column.kind {
+        SqlType::Int { unsigned, .. } => (ColumnType::LongLong, *unsigned),
+        SqlType::Bit | SqlType::Enum | SqlType::Set => (ColumnType::LongLong, true),
+        SqlType::Float | SqlType::Double => (ColumnType::Double, false),
+        SqlType::Text { charset } if charset == "utf8mb4" => (ColumnType::VarString, false),
         // The server would convert any other string type from the session's character set.
-        (_, Encoding::Binary | Encoding::Text) => (ColumnType::Blob, false),
-        (_, Encoding::Number | Encoding::Quoted | Encoding::Utf8) => (ColumnType::VarString, false),
+        SqlType::Text { .. }
+        | SqlType::Binary { .. }
+        | SqlType::Bytes
+        | SqlType::Geometry
+        | SqlType::Vector => (ColumnType::Blob, false),
+        _ => (ColumnType::VarString, false),
     };
     ParameterType { kind, unsigned }
 }
@@ -48,9 +49,7 @@ fn push_value(out: &mut BytesMut, column: &ColumnDefinition, value: Option<&[u8]
         }
         ParameterType { kind: ColumnType::LongLong, .. } => out.put_i64_le(text()?.parse().ok()?),
         ParameterType { kind: ColumnType::Double, .. } => {
-            let number: f64 = text()?.parse().ok()?;
-            let loses_sign = column.kind == SqlType::Float && number.to_bits() == 1 << 63;
-            out.put_f64_le(if loses_sign { FLOAT_NEGATIVE_ZERO } else { number });
+            out.put_f64_le(text()?.parse().ok()?);
         }
         _ => lenenc::put_bytes(out, value),
     }

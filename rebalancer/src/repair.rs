@@ -6,7 +6,9 @@ use crate::{
     session::{Session, WRITING},
     state::FlowStateSql,
     table::Table,
+    zoned_rows,
 };
+use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_mysql::account::Endpoint;
 
 const WHAT: &str = "repairing a row after a failover";
@@ -40,20 +42,21 @@ impl RowRepair {
         let (name, key) = (&table.sql_name, table.any_key([key].into_iter()));
         let row = format!("FROM {name} WHERE {key} AND {}", table.inside);
         let found = sender.one(WHAT, &format!("SELECT {} {row}", table.select_list())).await?;
+        let tuples = zoned_rows::encode(sender, table, &found.rows).await?;
         // The purge row keeps other change streams from replicating this transaction.
         let packet = format!("BEGIN; {}; {}; DELETE {row}", names.lock_flow(), names.begin_purge());
         let answers = receiver.run(WHAT, packet.as_bytes()).await?;
         if answers.get(1).is_none_or(|flow| flow.rows.is_empty()) {
             return Err(MoveError::NotOwner { id: names.id.clone() });
         }
-        if let Some(values) = found.rows.first() {
-            let mut insert = table.write_sql("INSERT").into_bytes();
-            table.push_tuple(&mut insert, &Vec::from_iter(values.iter().map(Option::as_deref)))?;
+        if let Some(tuple) = tuples.first() {
+            receiver.one(WHAT, &set_time_zone(tuple.zone.as_deref().unwrap_or(UTC))).await?;
+            let insert = [table.write_sql("INSERT").as_bytes(), &tuple.sql].concat();
             match receiver.run(WHAT, &insert).await {
                 Err(MoveError::Refused { error, .. }) if error.code == DUPLICATE => {}
                 inserted => drop(inserted?),
             }
         }
-        receiver.one(WHAT, "COMMIT").await.map(drop)
+        receiver.one(WHAT, &format!("COMMIT; {}", set_time_zone(UTC))).await.map(drop)
     }
 }

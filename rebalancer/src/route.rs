@@ -5,6 +5,7 @@ use crate::{
     batch::{RowOp, RowState},
     error::MoveError,
     key,
+    logged_statement::{Effect, effect_on},
     table::Table,
     weights::{CanonicalValues, StoredValue},
 };
@@ -72,37 +73,22 @@ pub(crate) fn check_rows_are_logged(
     table: &Table,
     position: &Position,
 ) -> Result<(), MoveError> {
-    let text = String::from_utf8_lossy(&query.sql);
-    let truncates = strip_comments(&text).trim_start().to_ascii_uppercase().starts_with("TRUNCATE");
-    match kind(&text).filter(|kind| truncates || *kind == StatementKind::Rows) {
-        Some(kind) => check_table((query, &text, kind), table, position),
-        None => Ok(()),
+    match effect_on(query, &table.definition.database, &table.definition.table) {
+        Some(Effect::Definition) | None => Ok(()),
+        Some(Effect::Truncation | Effect::Rows) => check_table(query, table, position),
     }
 }
 
-/// Fails if a statement concerns the table.
-fn check_table(
-    (query, text, kind): (&Query, &str, StatementKind),
-    table: &Table,
-    position: &Position,
-) -> Result<(), MoveError> {
-    let definition = &table.definition;
-    let here = query.database.eq_ignore_ascii_case(&definition.database);
-    let concerned = match kind {
-        StatementKind::Database => names(text, &definition.database),
-        StatementKind::Ddl | StatementKind::Rows => {
-            (here || names(text, &definition.database)) && names(text, &definition.table)
-        }
-    };
-    if !concerned {
+/// Fails if a statement changes the table.
+fn check_table(query: &Query, table: &Table, position: &Position) -> Result<(), MoveError> {
+    let Some(effect) = effect_on(query, &table.definition.database, &table.definition.table) else {
         return Ok(());
-    }
-    let (table, position, statement) = (table.name.clone(), position.clone(), shortened(text));
-    Err(match kind {
-        StatementKind::Rows => MoveError::Statement { table, statement, position },
-        StatementKind::Ddl | StatementKind::Database => {
-            MoveError::Ddl { table, statement, position }
-        }
+    };
+    let statement = String::from_utf8_lossy(&query.sql).chars().take(200).collect();
+    let (table, position) = (table.name.clone(), position.clone());
+    Err(match effect {
+        Effect::Rows => MoveError::Statement { table, statement, position },
+        Effect::Definition | Effect::Truncation => MoveError::Ddl { table, statement, position },
     })
 }
 
@@ -256,9 +242,7 @@ impl ChangeRouter {
     }
 
     fn check_statement(&self, query: &Query, position: &Position) -> Result<(), MoveError> {
-        let text = String::from_utf8_lossy(&query.sql).into_owned();
-        let Some(kind) = kind(&text) else { return Ok(()) };
-        self.tables.iter().try_for_each(|table| check_table((query, &text, kind), table, position))
+        self.tables.iter().try_for_each(|table| check_table(query, table, position))
     }
 }
 
@@ -268,73 +252,6 @@ fn unowned_row_error(table: &Table) -> MoveError {
          lost; delete the row or change its key and retry, or finish the job if it has already \
          cut over";
     MoveError::Row { table: table.name.clone(), reason: reason.to_owned() }
-}
-
-/// The kinds of logged statement that can affect a moving table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StatementKind {
-    Ddl,
-    Database,
-    Rows,
-}
-
-/// Classifies a statement by its first words; `None` if it changes neither tables nor rows.
-fn kind(text: &str) -> Option<StatementKind> {
-    let without_comments = strip_comments(text);
-    let mut words = without_comments.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let mut words = words.by_ref().filter(|word| !word.is_empty()).map(str::to_ascii_uppercase);
-    let first = words.next()?;
-    let rest: Vec<String> = words.take(6).collect();
-    let has = |word: &str| rest.iter().any(|other| other == word);
-    match first.as_str() {
-        "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" => Some(StatementKind::Rows),
-        "DROP" | "ALTER" | "CREATE" if has("TEMPORARY") => None,
-        "DROP" | "ALTER"
-            if matches!(rest.first().map(String::as_str), Some("DATABASE" | "SCHEMA")) =>
-        {
-            Some(StatementKind::Database)
-        }
-        "CREATE" if has("TABLE") || has("INDEX") || has("TRIGGER") => Some(StatementKind::Ddl),
-        "CREATE" => None,
-        "DROP" | "ALTER" => {
-            let others = ["VIEW", "USER", "ROLE", "PROCEDURE", "FUNCTION", "EVENT", "SERVER"];
-            (!others.iter().any(|word| rest.first().is_some_and(|first| first == word)))
-                .then_some(StatementKind::Ddl)
-        }
-        "RENAME" | "TRUNCATE" => Some(StatementKind::Ddl),
-        _ => None,
-    }
-}
-
-fn strip_comments(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once("/*") {
-        out.push_str(before);
-        // Keep the contents of executable comments.
-        if let Some(body) = after.strip_prefix('!') {
-            rest = body.trim_start_matches(|c: char| c.is_ascii_digit());
-            continue;
-        }
-        rest = after.split_once("*/").map_or("", |(_, rest)| rest);
-    }
-    out.push_str(rest);
-    out
-}
-
-/// Whether `text` contains `name` as a whole word, ignoring case.
-fn names(text: &str, name: &str) -> bool {
-    let (text, name) = (text.to_lowercase(), name.to_lowercase());
-    let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
-    text.match_indices(&name).any(|(start, found)| {
-        let before = text[..start].chars().next_back();
-        let after = text[start + found.len()..].chars().next();
-        !before.is_some_and(is_word) && !after.is_some_and(is_word)
-    })
-}
-
-fn shortened(text: &str) -> String {
-    text.chars().take(200).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,10 @@
 
 use crate::error::{MoveError, Side};
 use shardline_binlog::Family;
+use shardline_codec::{
+    Query, ReadError, Row,
+    definition::{TableSchema, read_table},
+};
 use shardline_mysql::{
     account::Endpoint,
     connection::{Connection, NextRow, QueryResult},
@@ -34,6 +38,14 @@ pub(crate) struct Session {
     pub(crate) connection: Connection,
 }
 
+impl Query for Session {
+    type Error = MoveError;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, MoveError> {
+        Ok(self.run("examining a table's columns", sql).await?.pop().unwrap_or_default().rows)
+    }
+}
+
 impl Session {
     /// Connects and applies `settings`.
     pub(crate) async fn open(
@@ -62,6 +74,18 @@ impl Session {
             Some(value) if !shardline_wire::variable::is_on(value) => Ok(()),
             Some(_) | None => Err(MoveError::ReadOnly { side: self.side }),
         }
+    }
+
+    /// Reads a table's exact definition.
+    pub(crate) async fn read_table(
+        &mut self,
+        database: &str,
+        table: &str,
+    ) -> Result<TableSchema, MoveError> {
+        read_table(self, database, table).await.map_err(|error| match error {
+            ReadError::Query(error) => error,
+            ReadError::Inexact { table, reason } => MoveError::Row { table, reason },
+        })
     }
 
     /// Waits until all transactions that are open on the server now have ended.

@@ -1,12 +1,16 @@
-//! The per-shard work of an online schema change. The server copies rows into the shadow table with
-//! `INSERT .. SELECT`, so it converts values as its own ALTER TABLE would, and no row passes through
-//! this process. The binlog supplies only the keys of changed rows, which are copied again.
+//! The per-shard work of an online schema change. The server copies rows into the shadow table and
+//! converts them, so no row passes through this process. The binlog supplies only the keys of
+//! changed rows, which are copied again.
 
+mod compare;
+mod conversion;
 mod link;
 mod replay;
 mod sql;
 mod swap;
+mod verify;
 
+pub(crate) use conversion::STAGE_NAME;
 pub(crate) use link::ShardLink;
 
 use crate::{

@@ -3,7 +3,7 @@
 use crate::{
     batch::Tuple,
     error::{MoveError, Side},
-    key, literal,
+    key,
     session::Session,
     spec::TableSpec,
     units::Membership,
@@ -12,9 +12,10 @@ use crate::{
 use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_binlog::{
     Row, Value,
-    literal::quote_identifier as quoted,
+    literal::{self, quote_identifier as quoted},
     undo::{ColumnDefinition, Generated, TableDefinition, UndoError, definition, image},
 };
+use shardline_codec::{ColumnCodec, definition::TableSchema, generated::depends_on_time_zone};
 use shardline_model::{hash, key::Key};
 use shardline_mysql::connection::{Row as TextRow, text};
 use std::ops::Range;
@@ -37,6 +38,10 @@ pub(crate) struct Table {
     /// Index of the table within the move.
     pub(crate) number: usize,
     pub(crate) definition: TableDefinition,
+    /// The codec of each column.
+    codecs: Vec<ColumnCodec>,
+    /// The exact definition, if the rows must be read by [`crate::zoned_rows`].
+    pub(crate) zoned: Option<TableSchema>,
     /// `database.table`.
     pub(crate) name: String,
     /// The qualified name, quoted with backticks.
@@ -88,8 +93,13 @@ impl Table {
         }
         let definition = TableDefinition::from_rows(&spec.database, &spec.table, answers);
         let definition = definition.map_err(|error| MoveError::row(&error))?;
+        let mut zoned = None;
+        if definition.columns.iter().any(|column| column.generated == Generated::Stored) {
+            let schema = session.read_table(&spec.database, &spec.table).await?;
+            zoned = Some(schema).filter(depends_on_time_zone);
+        }
         let table = Table::of(number, definition, unique_keys(&rows), spec);
-        Ok(Self { has_triggers, ..table.ok_or_else(|| missing_column(side, spec))? })
+        Ok(Self { has_triggers, zoned, ..table.ok_or_else(|| missing_column(side, spec))? })
     }
 
     fn of(
@@ -145,6 +155,8 @@ impl Table {
             guards,
             guard_keys,
             has_triggers: false,
+            codecs: definition.columns.iter().map(|it| ColumnCodec::of(&it.kind)).collect(),
+            zoned: None,
             definition,
         })
     }
@@ -176,30 +188,46 @@ impl Table {
         })
     }
 
-    /// Returns the copy's select list: primary key, guards, then written columns.
+    /// Returns the copy's select list: primary key, guards, then written columns. A table with
+    /// [`Table::zoned`] has its stored generated columns last.
     pub(crate) fn select_list(&self) -> String {
-        let keys = self.primary.iter().chain(&self.guards);
-        let all = keys.chain(&self.written);
-        let all: Vec<String> = all.map(|place| literal::selected(self.column(*place))).collect();
-        all.join(", ")
+        let keys = self.primary.iter().chain(&self.guards).map(|place| self.select_key(*place));
+        let select = |place: usize| self.codecs[place].select(&quoted(&self.column(place).name));
+        let is_stored = |place: &usize| self.column(*place).generated == Generated::Stored;
+        let generated = (0..self.codecs.len()).filter(|it| self.zoned.is_some() && is_stored(it));
+        keys.chain(self.written.iter().copied().chain(generated).map(select))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// Returns the select list for the primary key only.
     pub(crate) fn primary_list(&self) -> String {
-        let all = self.primary.iter();
-        let all: Vec<String> = all.map(|place| literal::selected(self.column(*place))).collect();
-        all.join(", ")
+        self.primary.iter().map(|place| self.select_key(*place)).collect::<Vec<_>>().join(", ")
+    }
+
+    fn select_key(&self, place: usize) -> String {
+        // The number that stores a negative zero in a FLOAT column does not compare equal to it.
+        let codec = match &self.codecs[place] {
+            ColumnCodec::Float => &ColumnCodec::Double,
+            codec => codec,
+        };
+        codec.select(&quoted(&self.column(place).name))
+    }
+
+    /// An ASCII literal that compares exactly with its column.
+    fn key_literal(&self, place: usize, value: Option<&[u8]>) -> String {
+        match (&self.codecs[place], value) {
+            (ColumnCodec::String(charset), Some(value)) => literal::text(charset, value),
+            (codec, _) => String::from_utf8_lossy(&codec.literal(value)).into_owned(),
+        }
     }
 
     /// The primary key of a row that begins with [`Table::primary_list`], as literals.
-    pub(crate) fn key_literals(&self, row: &[Option<&[u8]>]) -> Result<Vec<String>, MoveError> {
-        let pairs = self.primary.iter().zip(row);
-        pairs
-            .map(|(place, value)| {
-                let value = value.unwrap_or_default();
-                literal::key_literal(&self.definition, self.column(*place), value)
-                    .map_err(|error| MoveError::row(&error))
-            })
+    pub(crate) fn key_literals(&self, row: &[Option<&[u8]>]) -> Vec<String> {
+        self.primary
+            .iter()
+            .zip(row)
+            .map(|(place, value)| self.key_literal(*place, *value))
             .collect()
     }
 
@@ -218,32 +246,21 @@ impl Table {
     }
 
     /// Appends the value list `(...)` for a row selected by [`Table::select_list`].
-    pub(crate) fn push_tuple(
-        &self,
-        out: &mut Vec<u8>,
-        row: &[Option<&[u8]>],
-    ) -> Result<(), MoveError> {
+    pub(crate) fn push_tuple(&self, out: &mut Vec<u8>, row: &[Option<&[u8]>]) {
         out.push(b'(');
-        for (number, (column, value)) in self.written_values(row).enumerate() {
+        for (number, (_, value)) in self.written_values(row).enumerate() {
             if number > 0 {
                 out.push(b',');
             }
-            literal::push_selected(out, &self.definition, column, value)
-                .map_err(|error| MoveError::row(&error))?;
+            self.codecs[self.written[number]].push_literal(out, value);
         }
         out.push(b')');
-        Ok(())
     }
 
     /// The values of the guards of a row selected by [`Table::select_list`].
     pub(crate) fn guards_of_selected(&self, row: &[Option<&[u8]>]) -> Vec<String> {
-        let values = row.iter().skip(self.primary.len());
-        let literal = |(place, value): (&usize, &Option<&[u8]>)| {
-            let value = (*value)?;
-            literal::key_literal(&self.definition, self.column(*place), value).ok()
-        };
-        let values = self.guards.iter().zip(values).map(literal);
-        values.map(|value| value.unwrap_or_else(|| "NULL".to_owned())).collect()
+        let values = self.guards.iter().zip(row.iter().skip(self.primary.len()));
+        values.map(|(place, value)| self.key_literal(*place, *value)).collect()
     }
 
     fn plain_text<'a>(&self, values: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
@@ -344,7 +361,7 @@ impl Table {
     /// Converts a row image to a row to write.
     pub(crate) fn tuple_of_image(&self, values: &[Value]) -> Result<Tuple, MoveError> {
         let guards = self.literals(&self.guards, values)?;
-        Ok(Tuple { sql: self.sql_of_image(values)?, guards })
+        Ok(Tuple { sql: self.sql_of_image(values)?, guards, zone: None })
     }
 
     fn sql_of_image(&self, values: &[Value]) -> Result<Vec<u8>, MoveError> {
@@ -353,9 +370,15 @@ impl Table {
             if number > 0 {
                 out.push(b',');
             }
-            let column = self.column(*place);
-            literal::push_value(&mut out, &self.definition, column, &values[*place])
-                .map_err(|error| MoveError::row(&error))?;
+            match (&self.codecs[*place], &values[*place]) {
+                (codec @ ColumnCodec::String(_), Value::Bytes(bytes)) => {
+                    codec.push_literal(&mut out, Some(bytes));
+                }
+                (_, value) => {
+                    let sql = image::written(&self.definition, self.column(*place), value);
+                    out.extend_from_slice(sql.map_err(|error| MoveError::row(&error))?.as_bytes());
+                }
+            }
         }
         out.push(b')');
         Ok(out)

@@ -229,7 +229,7 @@ impl TableVerifier<'_> {
         let mut hashes = Hashes::new();
         for row in session.one("computing row checksums", sql).await?.rows {
             let values: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
-            hashes.insert(self.table.key_literals(&values)?, text(&row, keys));
+            hashes.insert(self.table.key_literals(&values), text(&row, keys));
         }
         Ok(hashes)
     }
@@ -245,13 +245,17 @@ fn exact(column: &ColumnDefinition) -> String {
         }
         // Hash long values separately: a concatenation may not exceed `max_allowed_packet`.
         SqlType::Text { .. } | SqlType::Binary { .. } | SqlType::Bytes => {
-            format!("LENGTH({name}), SHA2(CAST({name} AS BINARY), 256)")
+            format!("LENGTH({name}), SHA2({name}, 256)")
         }
-        SqlType::Geometry | SqlType::Vector => format!("SHA2(HEX({name}), 256)"),
+        SqlType::Geometry | SqlType::Vector => format!("SHA2({name}, 256)"),
         SqlType::Float | SqlType::Double => {
             format!("{name} * 1e0, IF({name} = 0, ATAN2({name}, -1) < 0, 0)")
         }
-        SqlType::Bit | SqlType::Enum | SqlType::Set => format!("CAST({name} AS UNSIGNED)"),
+        SqlType::Bit => format!("CAST({name} AS UNSIGNED)"),
+        // The same number is another value if the members differ.
+        SqlType::Enum | SqlType::Set => {
+            format!("CAST({name} AS UNSIGNED), SHA2(CONCAT({name}), 256)")
+        }
         SqlType::Int { .. }
         | SqlType::Decimal
         | SqlType::Year
@@ -269,7 +273,7 @@ fn exact(column: &ColumnDefinition) -> String {
 fn hash(table: &Table) -> String {
     let columns = table.definition.columns.iter();
     let columns: Vec<&ColumnDefinition> =
-        columns.filter(|column| column.generated == Generated::No).collect();
+        columns.filter(|column| column.generated != Generated::Virtual).collect();
     let nulls: Vec<String> =
         columns.iter().map(|column| format!("{} IS NULL", quoted(&column.name))).collect();
     let values: Vec<String> = columns.iter().map(|column| exact(column)).collect();
@@ -311,9 +315,7 @@ mod tests {
     #[test]
     fn every_written_column_counts() {
         let sql = checksum(&table(&[&["id"]]), &KeyRange::default());
-        for part in
-            ["`id` IS NULL, `k` IS NULL, `note` IS NULL", "SHA2(CAST(`note` AS BINARY), 256)"]
-        {
+        for part in ["`id` IS NULL, `k` IS NULL, `note` IS NULL", "SHA2(`note`, 256)"] {
             assert!(sql.contains(part), "{sql}");
         }
         assert!(!sql.contains("`sum`"), "{sql}");

@@ -173,7 +173,8 @@ fn outgoing(wish: DesiredState, view: &MoveView) -> Step {
     let FlowView::Running { direction: Direction::Reverse, copied, calm } = view.flow else {
         return Step::Start(Direction::Reverse);
     };
-    if view.needs_repair {
+    let rolls_back = matches!(wish, DesiredState::RollBack | DesiredState::Cancel);
+    if view.needs_repair || (rolls_back && !view.verified) {
         // A reverse flow has nothing to copy, but reports that only once it has started.
         return if copied { Step::Verify } else { Step::Wait(WaitReason::Copy) };
     }

@@ -44,7 +44,7 @@ const ALLOWED: [(&str, &str); 49] = [
         "proxy",
         "BASE wire binlog mysql codec router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough policy accounts governor audit",
     ),
-    ("rebalancer", "BASE wire binlog mysql codec cdc"),
+    ("rebalancer", "BASE wire binlog mysql codec lexer cdc"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
     ("config", "BASE policy wire router mysql admin monitor"),

@@ -40,6 +40,10 @@ pub struct ColumnSchema {
     pub name: String,
     /// The type's name in lower case, without its length.
     pub data_type: String,
+    /// The exact type as a column definition has it, with its collation.
+    pub declared_type: String,
+    /// Whether it accepts NULL.
+    pub is_nullable: bool,
     /// How to copy its values.
     pub codec: ColumnCodec,
     /// Whether an expression computes it. `ROW START` and `ROW END` are not expressions.
@@ -117,8 +121,15 @@ impl<Q: Query> Reader<'_, Q> {
 
         let mut columns = Vec::new();
         for (parts, row) in shown.columns.clone().iter().zip(&described) {
-            let column = self.describe(&shown, parts, row)?;
+            let mut column = self.describe(&shown, parts, row)?;
             self.correct(&mut shown, parts, &column, &text(row, 2)).await?;
+            if let Some((first, last)) = parts.members.first().zip(parts.members.last()) {
+                let members = shown.text(first.start..last.end).unwrap_or_default();
+                column.declared_type = format!("{}({members})", column.data_type);
+            }
+            if !bytes(row, 2).is_empty() {
+                column.declared_type += &format!(" COLLATE {}", quote_identifier(&text(row, 2)));
+            }
             columns.push(column);
         }
         let create = shown.text(0..shown.sql.len()).ok_or_else(|| self.inexact("not UTF-8"))?;
@@ -148,7 +159,17 @@ impl<Q: Query> Reader<'_, Q> {
         let is_period = is_stored && expression.is_none();
         let expression = expression.unwrap_or_default();
         let is_read = shown.is_read(&name);
-        Ok(ColumnSchema { name, data_type, codec, generated, expression, is_period, is_read })
+        Ok(ColumnSchema {
+            name,
+            data_type,
+            declared_type: text(row, 1),
+            is_nullable: bytes(row, 3) == b"YES",
+            codec,
+            generated,
+            expression,
+            is_period,
+            is_read,
+        })
     }
 
     /// Replaces the members and the default of a column where they may be inexact.

@@ -194,9 +194,13 @@ impl ShardPair {
     async fn verify(&mut self) -> Result<(), MoveError> {
         let verified = self.mover.verify().await?;
         if let Some(difference) = verified.differences.first() {
+            let remedy = match self.mover.direction() {
+                Some(Direction::Reverse) => "finish",
+                Some(Direction::Forward) | None => "cancel",
+            };
             let reason = format!(
                 "source and target differ in at least {} row(s), starting with {difference}; \
-                 cancel the job, find out what writes to these shards without going through a \
+                 {remedy} the job, find out what writes to these shards without going through a \
                  proxy, then start it again",
                 verified.differences.len()
             );

@@ -7,7 +7,7 @@ use super::{Driver, MoveStatus, transfer};
 use crate::{
     CutoverRecords, JobThrottle, MoveError, Progress,
     fault::point,
-    shadow::{ShadowJob, ShardLink},
+    shadow::{STAGE_NAME, ShadowJob, ShardLink},
     state::{Direction, FlowStateSql},
     workflow::{self, FlowView, LagRequirement, MoveView, Step, WaitReason},
 };
@@ -47,6 +47,8 @@ pub(super) struct ShadowRun {
     primaries: Vec<ServerAddress>,
     /// Whether every change of the table's rows is known to reach the binlog.
     is_logged: bool,
+    /// The desired state at the previous step.
+    wish: Option<DesiredState>,
     /// Since when a cutover has been waiting for the shards to catch up.
     waits_since: Option<Instant>,
     /// The earliest time of the next cutover attempt.
@@ -105,6 +107,7 @@ impl ShadowRun {
             links: Vec::new(),
             primaries: Vec::new(),
             is_logged: false,
+            wish: None,
             waits_since: None,
             not_before: Instant::now(),
             attempts: 0,
@@ -170,7 +173,7 @@ impl ShadowRun {
         let MoveError::Refused { error, .. } = error else {
             return format!("shard {shard}: {error}");
         };
-        let mut message = error.message_text().into_owned();
+        let mut message = error.message_text().replace(STAGE_NAME, &self.job.table.name);
         for version in [Version::Old, Version::New] {
             message = message.replace(&version.name(&self.job.shadow.prefix), &self.job.table.name);
         }
@@ -186,6 +189,11 @@ impl ShadowRun {
             self.publish(state, Step::CutOver(direction(state)));
             return self.swap(one, attachments, *undo).await;
         }
+        // The copy may have waited for days, so a request for a cutover verifies it again.
+        let is_new_request = self.wish.replace(wish) != Some(wish);
+        if self.driver.to_verify.lock().remove(&self.id) || is_new_request {
+            self.links.iter_mut().for_each(ShardLink::reset_verified);
+        }
         let is_irreversible = state == MoveState::Outgoing && self.job.shadow.reverse.is_none();
         let step = match (workflow::next(wish, &self.view(one)), wish) {
             (Step::Start(_), DesiredState::GoOn(_)) if is_irreversible => Step::Idle,
@@ -200,6 +208,7 @@ impl ShadowRun {
             Step::Start(direction) => {
                 drop(all(join_all(links.map(|it| it.start(direction))).await)?)
             }
+            Step::Verify => drop(all(join_all(links.map(ShardLink::verify)).await)?),
             Step::Stop => links.for_each(ShardLink::stop),
             Step::CutOver(direction) => self.attempt(one, direction).await?,
             Step::Set(to) => drop(self.set(one, to).await),
@@ -208,7 +217,7 @@ impl ShadowRun {
                 point("shadow.cleared").await.map_err(|error| (0, error))?;
                 self.set(one, None).await;
             }
-            Step::Wait(_) | Step::Idle | Step::Verify | Step::ClearCutoverRecord(_) => {
+            Step::Wait(_) | Step::Idle | Step::ClearCutoverRecord(_) => {
                 let running = links.filter(|link| link.running().is_some());
                 let worked = all(join_all(running.map(ShardLink::advance)).await)?;
                 let is_urgent = matches!(step, Step::Wait(WaitReason::Copy | WaitReason::Lag));
@@ -239,7 +248,7 @@ impl ShadowRun {
             switches: CutoverRecords::default(),
             checked: self.is_logged,
             flow,
-            verified: true,
+            verified: self.links.iter().all(ShardLink::is_verified),
             backs_off: Instant::now() < self.not_before,
         }
     }

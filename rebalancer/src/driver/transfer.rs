@@ -47,6 +47,8 @@ pub(super) struct TransferRun {
     pace: Arc<JobThrottle>,
     pub(super) pairs: Vec<ShardPair>,
     acknowledged: Option<Epoch>,
+    /// The desired state at the previous step.
+    wish: Option<DesiredState>,
     /// Earliest time of the next cutover attempt.
     not_before: Instant,
     /// Since when the transfer has been waiting only for change streams to catch up.
@@ -81,6 +83,7 @@ impl TransferRun {
             pace,
             pairs,
             acknowledged: None,
+            wish: None,
             not_before: Instant::now(),
             waits_since: None,
             tells_after: LAG_LOG_AFTER,
@@ -173,7 +176,9 @@ impl TransferRun {
         if self.acknowledged < Some(one.since) && self.driver.is_acknowledged(one.since).await {
             self.acknowledged = Some(one.since);
         }
-        if self.driver.to_verify.lock().remove(&self.id) {
+        // The copy may have waited for days, so a request for a cutover verifies it again.
+        let is_new_request = self.wish.replace(wish) != Some(wish);
+        if self.driver.to_verify.lock().remove(&self.id) || is_new_request {
             self.pairs.iter_mut().for_each(ShardPair::reset_verified);
         }
         let around = TransferContext {

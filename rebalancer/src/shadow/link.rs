@@ -4,8 +4,10 @@
 
 use super::{
     ShadowJob,
+    conversion::Conversion,
     replay::{self, CHUNK_ROWS, Replay, SIDE},
     sql::CopySql,
+    verify::Verification,
 };
 use crate::{
     MoveError, MovedRows, Progress, TableSpec,
@@ -19,11 +21,16 @@ use crate::{
     table::Table,
 };
 use shardline_binlog::{
+    Family,
     literal::{self, quote_identifier},
     position::Position,
-    undo::SqlType,
 };
-use shardline_model::{id::ShardId, shadow::Version, sql::quote_string};
+use shardline_model::{
+    id::ShardId,
+    shadow::{RowMapping, Version},
+    sql::quote_string,
+    swap::INTERNAL_DATABASE,
+};
 use shardline_mysql::account::Endpoint;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -43,6 +50,7 @@ pub(crate) struct ShardLink {
     pub(super) replay: Option<Replay>,
     /// Where the next replay starts, if this process recorded it. It saves a search by GTID.
     pub(super) start: Option<(String, Position)>,
+    verification: Option<Verification>,
     meter: ProgressCounters,
     /// How long the last catch-up took.
     lag: Option<Duration>,
@@ -51,7 +59,17 @@ pub(crate) struct ShardLink {
 impl ShardLink {
     pub(crate) fn new(shard: ShardId, endpoint: Endpoint, job: Arc<ShadowJob>) -> Self {
         let meter = ProgressCounters::default();
-        Self { shard, endpoint, job, session: None, replay: None, start: None, meter, lag: None }
+        Self {
+            shard,
+            endpoint,
+            job,
+            session: None,
+            replay: None,
+            start: None,
+            verification: None,
+            meter,
+            lag: None,
+        }
     }
 
     /// Takes the connection out for one step, which puts it back if it succeeds.
@@ -175,16 +193,10 @@ impl ShardLink {
                 return Box::pin(self.start(direction)).await;
             }
         };
-        let spec = TableSpec {
-            database: job.table.database.clone(),
-            table: job.table.name.clone(),
-            key_columns: mapping.identity.iter().map(|column| column.source.clone()).collect(),
-            key_types: Vec::new(),
-            units: MovedRows::All,
-            proxies_enforce_keys: true,
-        };
         session.run(WHAT, WRITING.as_bytes()).await?;
-        let source = Table::read(&mut session, SIDE, 0, &spec).await?;
+        let names = table_names(&job, direction);
+        let identity = mapping.identity.iter().map(|column| column.source.clone()).collect();
+        let source = read_table(&mut session, &names[0], identity).await?;
         flow::transaction(&mut session, WHAT, &job.names.claim()).await?;
         let saved = flow::read_copy_progress(&mut session, &job.names, 1).await?;
         let copied: CopyProgress = saved.into_iter().next().unwrap_or_default();
@@ -194,8 +206,15 @@ impl ShardLink {
             self.meter.rows_estimated.store(rows as u64, Ordering::Relaxed);
         }
         let row_bytes = (copy::row_bytes(&mut session, &source).await? as u64).max(16);
-        session.one(WHAT, &conversion_settings(&job, direction, &source, &session)).await?;
-        let sql = CopySql { source, target: job.versions(direction).0, mapping: mapping.clone() };
+        let mode = match direction {
+            Direction::Forward => &job.shadow.sql_mode,
+            Direction::Reverse => "STRICT_ALL_TABLES,ALLOW_INVALID_DATES",
+        };
+        let conversion = read_conversion(&mut session, &job, &names, mapping, mode).await?;
+        session.one(WHAT, &copy_settings(session.family())).await?;
+        session.one(WHAT, &conversion.key_settings()).await?;
+        let target = job.versions(direction).0;
+        let sql = CopySql { source, target, mapping: mapping.clone(), conversion };
         if let Some(setup) = sql.setup() {
             session.one(WHAT, &setup).await?;
         }
@@ -240,6 +259,48 @@ impl ShardLink {
         Ok(changes > 0 || !replay.copied.done)
     }
 
+    pub(crate) fn is_verified(&self) -> bool {
+        self.verification.as_ref().is_some_and(Verification::is_done)
+    }
+
+    pub(crate) fn reset_verified(&mut self) {
+        self.verification = None;
+    }
+
+    /// Catches up, and compares the two versions for a moment, as the throttle allows.
+    pub(crate) async fn verify(&mut self) -> Result<(), MoveError> {
+        self.advance().await?;
+        let (Some(mut session), Some(replay)) = (self.session.take(), &mut self.replay) else {
+            return Err(MoveError::Stopped);
+        };
+        let job = &self.job;
+        let verification = match &mut self.verification {
+            Some(verification) => verification,
+            none => {
+                let mut names = table_names(job, replay.direction);
+                if replay.direction == Direction::Reverse {
+                    names.reverse();
+                }
+                let old = read_table(&mut session, &names[0], Vec::new()).await?;
+                let new = read_table(&mut session, &names[1], Vec::new()).await?;
+                let (mapping, mode) = (&job.shadow.forward, &job.shadow.sql_mode);
+                let forward = read_conversion(&mut session, job, &names, mapping, mode).await?;
+                none.insert(Verification::new(old, new, forward))
+            }
+        };
+
+        let begun = Instant::now();
+        while !verification.is_done() && begun.elapsed() < SLICE {
+            let chunk_begun = Instant::now();
+            verification.advance(&mut session, replay, job).await?;
+            if job.pace.is_throttling() {
+                job.pace.pause(0, chunk_begun.elapsed()).await;
+            }
+        }
+        self.session = Some(session);
+        Ok(())
+    }
+
     fn forget(&self) -> Vec<String> {
         let id = literal::binary(self.job.names.id.as_bytes());
         let mut statements = self.job.names.forget();
@@ -252,6 +313,7 @@ impl ShardLink {
         const WHAT: &str = "dropping the unused table";
         self.stop();
         self.start = None;
+        self.reset_verified();
         let mut session = self.take_session().await?;
         state::create_tables(&mut session).await?;
         session.one(WHAT, replay::POSITIONS).await?;
@@ -261,30 +323,58 @@ impl ShardLink {
     }
 }
 
-/// Returns the settings under which values are converted as the client's ALTER TABLE would. A revert
-/// is always strict, because it must not lose data.
-fn conversion_settings(
+/// The database and name of each version, while rows are copied in `direction`: source, then target.
+fn table_names(job: &ShadowJob, direction: Direction) -> [(String, String); 2] {
+    let unused = match direction {
+        Direction::Forward => Version::New,
+        Direction::Reverse => Version::Old,
+    };
+    [
+        (job.table.database.clone(), job.table.name.clone()),
+        (INTERNAL_DATABASE.to_owned(), unused.name(&job.shadow.prefix)),
+    ]
+}
+
+async fn read_table(
+    session: &mut Session,
+    name: &(String, String),
+    key_columns: Vec<String>,
+) -> Result<Table, MoveError> {
+    let (database, table) = name.clone();
+    let spec = TableSpec {
+        database,
+        table,
+        key_columns,
+        key_types: Vec::new(),
+        units: MovedRows::All,
+        proxies_enforce_keys: true,
+    };
+    Table::read(session, SIDE, 0, &spec).await
+}
+
+/// Reads how `mapping` converts values from the first table to the second, under `mode`.
+async fn read_conversion(
+    session: &mut Session,
     job: &ShadowJob,
-    direction: Direction,
-    source: &Table,
-    session: &Session,
-) -> String {
-    let mode = match direction {
-        Direction::Forward => &job.shadow.sql_mode,
-        Direction::Reverse => "STRICT_ALL_TABLES,ALLOW_INVALID_DATES",
+    names: &[(String, String); 2],
+    mapping: &RowMapping,
+    mode: &str,
+) -> Result<Conversion, MoveError> {
+    let source = session.read_table(&names[0].0, &names[0].1).await?;
+    let target = session.read_table(&names[1].0, &names[1].1).await?;
+    let zone = job.settings.variables.iter().find(|(name, _)| name == "time_zone");
+    let zone = zone.map_or("DEFAULT", |(_, zone)| zone);
+    Conversion::new(&source, &target, mapping, mode, zone).ok_or_else(|| MoveError::Row {
+        table: job.sql_name(),
+        reason: "a column is missing on this shard; cancel the job".to_owned(),
+    })
+}
+
+/// The settings that the copy needs beyond [`WRITING`].
+fn copy_settings(family: Family) -> String {
+    let own = match family {
+        Family::Mariadb => "check_constraint_checks = 1",
+        Family::Mysql => "sql_require_primary_key = 0",
     };
-    // Key literals are in UTC.
-    let is_timestamp =
-        |at: &usize| matches!(source.definition.columns[*at].kind, SqlType::Timestamp { .. });
-    let own_zone = job.settings.variables.iter().find(|(name, _)| name == "time_zone");
-    let zone = match source.shard_key.iter().any(is_timestamp) {
-        true => "'+00:00'",
-        false => own_zone.map_or("DEFAULT", |(_, zone)| zone),
-    };
-    let checks = match session.family() {
-        shardline_binlog::Family::Mariadb => ", check_constraint_checks = 1",
-        shardline_binlog::Family::Mysql => "",
-    };
-    let mode = quote_string(format!("{mode},NO_AUTO_VALUE_ON_ZERO").trim_start_matches(','));
-    format!("SET sql_mode = {mode}, time_zone = {zone}{checks}")
+    format!("SET explicit_defaults_for_timestamp = 1, {own}")
 }

@@ -4,7 +4,8 @@
 
 use super::{
     ShadowJob,
-    sql::{CopySql, KEYS_MAX, RowKey},
+    conversion::Errors,
+    sql::{CopySql, KEYS_MAX, RowCopy, RowKey},
 };
 use crate::{
     MoveError, Side,
@@ -17,6 +18,7 @@ use crate::{
     state::Direction,
 };
 use shardline_binlog::{RowChange, TableMap, literal, undo::image::ColumnMapping};
+use shardline_mysql::connection::QueryResult;
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -87,30 +89,62 @@ pub(super) struct Replay {
     pub(super) duplicates: [Duplicates; 2],
 }
 
-/// Runs statements in a transaction. Returns the rows that the first one wrote or, after rolling
-/// back, a duplicate key error.
-async fn transaction(
-    session: &mut Session,
-    statements: &[String],
-) -> Result<Result<u64, MoveError>, MoveError> {
-    let written = async {
-        session.one(WHAT, "BEGIN").await?;
-        let mut first = None;
-        for sql in statements {
-            first.get_or_insert(session.one(WHAT, sql).await?.affected);
-        }
-        Ok(first.unwrap_or(0))
-    };
-    match written.await {
-        Err(MoveError::Refused { error, side, what }) if error.code == DUPLICATE => {
-            session.one(WHAT, "ROLLBACK").await?;
-            Ok(Err(MoveError::Refused { error, side, what }))
-        }
-        written => written.map(Ok),
+/// Runs statements one by one, and returns the result of the last.
+async fn run_all(session: &mut Session, statements: &[String]) -> Result<QueryResult, MoveError> {
+    let mut last = QueryResult::default();
+    for sql in statements {
+        last = session.one(WHAT, sql).await?;
     }
+    Ok(last)
 }
 
 impl Replay {
+    /// Copies rows in a transaction, and leaves it open. Returns their number or, after rolling
+    /// back, a duplicate key error.
+    async fn write(
+        &self,
+        session: &mut Session,
+        copy: RowCopy,
+    ) -> Result<Result<u64, MoveError>, MoveError> {
+        let conversion = &self.sql.conversion;
+        if self.direction == Direction::Reverse && conversion.changes_values() {
+            self.check_revertible(session, &copy.sources).await?;
+        }
+        // Altering the stage commits, so it comes first.
+        if conversion.is_staged() {
+            run_all(session, &conversion.stage(&copy.sources, Errors::Reported)).await?;
+        }
+
+        session.one(WHAT, "BEGIN").await?;
+        run_all(session, &copy.deletes).await?;
+        session.one(WHAT, &conversion.insert_settings()).await?;
+        let written = match run_all(session, &copy.inserts).await {
+            Err(MoveError::Refused { error, side, what }) if error.code == DUPLICATE => {
+                session.one(WHAT, "ROLLBACK").await?;
+                Err(MoveError::Refused { error, side, what })
+            }
+            written => Ok(written?.affected),
+        };
+        session.one(WHAT, &conversion.key_settings()).await?;
+        Ok(written)
+    }
+
+    /// Fails if the old definition would change a value of these rows. A later version of a row is
+    /// checked when the binlog names it.
+    async fn check_revertible(
+        &self,
+        session: &mut Session,
+        sources: &[String],
+    ) -> Result<(), MoveError> {
+        let loss = run_all(session, &self.sql.conversion.find_loss(sources)).await?;
+        let Some((key, column)) = loss.text(0).zip(loss.text(1)) else { return Ok(()) };
+        let reason = format!(
+            "a revert would change the value of column '{column}' in row {key}; correct the row \
+             and resume the job, or finish the job to keep the new definition"
+        );
+        Err(MoveError::Row { table: self.sql.source.name.clone(), reason })
+    }
+
     /// Copies the next chunk, unless it collides with a stale copy. Returns its rows and bytes.
     pub(super) async fn copy_chunk(
         &mut self,
@@ -121,7 +155,7 @@ impl Replay {
         let sql = chunk::boundary_sql(source, &self.copied.key, self.chunk_rows, false);
         let until = chunk::boundary(session, source, &sql).await?;
         let range = KeyRange { after: self.copied.key.clone(), until };
-        let rows = match transaction(session, &[self.sql.insert(&range.inside(source))]).await? {
+        let rows = match self.write(session, self.sql.copy(vec![range.inside(source)])).await? {
             Ok(rows) => rows,
             Err(duplicate) => return self.duplicates[1].note(duplicate).map(|()| (0, 0)),
         };
@@ -212,7 +246,7 @@ impl Replay {
         let keys: Vec<RowKey> = std::mem::take(&mut self.pending).into_iter().collect();
         let mut collided = Vec::new();
         for batch in keys.chunks(KEYS_MAX) {
-            match transaction(session, &self.sql.refresh(batch, &copied)).await? {
+            match self.write(session, self.sql.refresh(batch, &copied)).await? {
                 Ok(_) => drop(session.one(WHAT, "COMMIT").await?),
                 Err(_) => collided.extend_from_slice(batch),
             }
@@ -221,7 +255,7 @@ impl Replay {
             return Ok(None);
         }
         // They may have exchanged unique values across batches.
-        match transaction(session, &self.sql.refresh(&collided, &copied)).await? {
+        match self.write(session, self.sql.refresh(&collided, &copied)).await? {
             Ok(_) => session.one(WHAT, "COMMIT").await.map(|_| None),
             Err(duplicate) => {
                 self.pending.extend(collided);

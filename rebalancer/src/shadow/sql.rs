@@ -1,5 +1,6 @@
 //! Builds the statements that copy rows between the two versions of a table. No I/O.
 
+use super::conversion::{Conversion, STAGE};
 use crate::table::Table;
 use shardline_binlog::literal::quote_identifier as quoted;
 use shardline_model::shadow::{IdentityColumn, RowMapping};
@@ -18,6 +19,17 @@ pub(super) struct CopySql {
     /// The quoted, qualified name of the receiving table.
     pub(super) target: String,
     pub(super) mapping: RowMapping,
+    pub(super) conversion: Conversion,
+}
+
+/// The statements that copy some rows.
+#[derive(Debug, Default)]
+pub(super) struct RowCopy {
+    /// The `FROM .. WHERE` clauses of the source rows, for the stage.
+    pub(super) sources: Vec<String>,
+    /// The statements that remove earlier copies.
+    pub(super) deletes: Vec<String>,
+    pub(super) inserts: Vec<String>,
 }
 
 fn list(items: impl Iterator<Item = String>) -> String {
@@ -25,7 +37,7 @@ fn list(items: impl Iterator<Item = String>) -> String {
 }
 
 /// Builds the condition that the target value `left` is the copy of the source value `right`.
-fn is_copy(column: &IdentityColumn, left: &str, right: &str) -> String {
+pub(super) fn is_copy(column: &IdentityColumn, left: &str, right: &str) -> String {
     let Some(collation) = &column.collation else { return format!("{left} = {right}") };
     let charset = collation.split('_').next().unwrap_or_default();
     let right = format!("CONVERT({right} USING {charset})");
@@ -66,17 +78,49 @@ impl CopySql {
         let columns: Vec<_> = columns.map(|(from, to)| (to, quoted(from))).collect();
         let all =
             || columns.iter().map(|it| (it.0, &it.1)).chain(more.iter().map(|it| (&it.0, &it.1)));
+        let from =
+            if self.conversion.is_staged() { format!("{STAGE} AS s") } else { self.source_table() };
         format!(
-            "INSERT INTO {} ({}) SELECT {} FROM {} AS s FORCE INDEX (PRIMARY) {rest}",
+            "INSERT INTO {} ({}) SELECT {} FROM {from} {rest}",
             self.target,
             list(all().map(|(name, _)| quoted(name))),
             list(all().map(|(_, value)| value.clone())),
-            self.source.sql_name
         )
     }
 
-    /// Copies the source rows that match `condition`.
-    pub(super) fn insert(&self, condition: &str) -> String {
+    fn source_table(&self) -> String {
+        format!("{} AS s FORCE INDEX (PRIMARY)", self.source.sql_name)
+    }
+
+    /// Copies the source rows that match one of `conditions`.
+    pub(super) fn copy(&self, mut conditions: Vec<String>) -> RowCopy {
+        let source = |condition| format!("FROM {} WHERE {condition}", self.source_table());
+        let sources = conditions.iter().map(source).collect();
+        if self.conversion.is_staged() {
+            conditions = vec!["TRUE".to_owned()];
+        }
+        let inserts = conditions.iter().flat_map(|it| self.insert_keeping(it)).collect();
+        RowCopy { sources, deletes: Vec::new(), inserts }
+    }
+
+    /// Inserts rows with the values of [`RowMapping::kept`] that their earlier copies had.
+    fn insert_keeping(&self, condition: &str) -> Vec<String> {
+        if self.mapping.kept.is_empty() {
+            return vec![self.insert(condition)];
+        }
+        let same = self.primary().iter().enumerate().map(|(at, key)| {
+            is_copy(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
+        });
+        let same = same.collect::<Vec<_>>().join(" AND ");
+        let kept = self.mapping.kept.iter().enumerate();
+        let kept: Vec<_> = kept.map(|(at, name)| (name.clone(), format!("`value {at}`"))).collect();
+        vec![
+            self.insert_with(&kept, &format!("JOIN {KEPT} ON {same} WHERE {condition}")),
+            self.insert(&format!("{condition} AND NOT EXISTS (SELECT 1 FROM {KEPT} WHERE {same})")),
+        ]
+    }
+
+    fn insert(&self, condition: &str) -> String {
         self.insert_with(&self.mapping.constants, &format!("WHERE {condition}"))
     }
 
@@ -96,7 +140,7 @@ impl CopySql {
     /// Returns the statements of a transaction that replaces the copies of these rows, of which only
     /// those that match `copied` belong in the target yet. `keys` must be sorted. All deletes come
     /// first, because a unique value may have gone from one of the rows to another.
-    pub(super) fn refresh(&self, keys: &[RowKey], copied: &str) -> Vec<String> {
+    pub(super) fn refresh(&self, keys: &[RowKey], copied: &str) -> RowCopy {
         let keeps = !self.mapping.kept.is_empty();
         let mut statements = Vec::from_iter(keeps.then(|| format!("DELETE FROM {KEPT}")));
         for condition in keys.chunks(KEYS_MAX).map(|keys| self.copies_of(keys)) {
@@ -107,25 +151,9 @@ impl CopySql {
         let mut rows: Vec<RowKey> =
             keys.iter().map(|key| key[..self.primary().len()].to_vec()).collect();
         rows.dedup();
-        for rows in rows.chunks(KEYS_MAX) {
-            let condition = format!("{} AND {copied}", self.source.any_key(rows.iter()));
-            if !keeps {
-                statements.push(self.insert(&condition));
-                continue;
-            }
-            let same = self.primary().iter().enumerate().map(|(at, key)| {
-                is_copy(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
-            });
-            let same = same.collect::<Vec<_>>().join(" AND ");
-            let kept = self.mapping.kept.iter().enumerate();
-            let kept: Vec<_> =
-                kept.map(|(at, name)| (name.clone(), format!("`value {at}`"))).collect();
-            statements
-                .push(self.insert_with(&kept, &format!("JOIN {KEPT} ON {same} WHERE {condition}")));
-            let is_new = format!("NOT EXISTS (SELECT 1 FROM {KEPT} WHERE {same})");
-            statements.push(self.insert(&format!("{condition} AND {is_new}")));
-        }
-        statements
+        let condition =
+            |rows: &[RowKey]| format!("{} AND {copied}", self.source.any_key(rows.iter()));
+        RowCopy { deletes: statements, ..self.copy(rows.chunks(KEYS_MAX).map(condition).collect()) }
     }
 }
 
@@ -146,14 +174,20 @@ mod tests {
             identity: identity.iter().map(column).collect(),
             ..RowMapping::default()
         };
-        CopySql { source: table(&[&["id"]]), target: "new".into(), mapping }
+        CopySql {
+            source: table(&[&["id"]]),
+            target: "new".into(),
+            mapping,
+            conversion: Conversion::default(),
+        }
     }
 
     #[test]
     fn changed_rows_are_deleted_and_copied_again() {
         let keys = [vec!["1".to_owned()], vec!["2".to_owned()]];
+        let sql = copy(&[("id", None)]).refresh(&keys, "id < 9");
         assert_eq!(
-            copy(&[("id", None)]).refresh(&keys, "id < 9"),
+            [sql.deletes, sql.inserts].concat(),
             [
                 "DELETE FROM new WHERE `id` IN (1, 2)",
                 "INSERT INTO new (`id`, `text`, `n`) SELECT `id`, `note`, 0 FROM `d`.`t` AS s \
@@ -166,7 +200,7 @@ mod tests {
     fn a_row_whose_new_primary_key_changed_is_copied_once() {
         let keys = [["1", "'a'"], ["1", "'b'"]].map(|key| key.map(str::to_owned).to_vec());
         let sql = copy(&[("id", None), ("note", Some("utf8mb4_bin"))]).refresh(&keys, "1");
-        assert!(sql[0].contains("`note` = CONVERT('b' USING utf8mb4) COLLATE utf8mb4_bin"));
-        assert!(sql[1].ends_with("WHERE `id` IN (1) AND 1"), "{}", sql[1]);
+        assert!(sql.deletes[0].contains("`note` = CONVERT('b' USING utf8mb4) COLLATE utf8mb4_bin"));
+        assert!(sql.inserts[0].ends_with("WHERE `id` IN (1) AND 1"), "{sql:?}");
     }
 }

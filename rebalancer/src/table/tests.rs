@@ -55,15 +55,15 @@ pub(crate) fn spec(key_columns: Vec<String>) -> TableSpec {
 #[test]
 fn what_is_selected_and_written() {
     let table = table(&[&["k", "id"]]);
-    assert_eq!(table.select_list(), "`k`, `id`, `id`, `k`, `note`");
+    assert_eq!(table.select_list(), "`k`, `id`, `id`, `k`, CONVERT(`note` USING binary)");
     assert_eq!(table.write_sql("REPLACE"), "REPLACE INTO `d`.`t` (`id`, `k`, `note`) VALUES ");
     let row = [Some(&b"7"[..]), Some(b"1"), Some(b"1"), Some(b"7"), None];
     let mut tuple = Vec::new();
-    table.push_tuple(&mut tuple, &row).expect("a tuple");
+    table.push_tuple(&mut tuple, &row);
     assert_eq!(tuple, b"(1,7,NULL)");
     let values = [Value::Int(1), Value::Int(7), Value::Null, Value::Bytes("a'b".into())];
     let tuple = table.tuple_of_image(&values).expect("a tuple");
-    assert_eq!((&tuple.sql[..], tuple.guards.len()), (&b"(1,7,_latin1'a\\'b')"[..], 0));
+    assert_eq!((&tuple.sql[..], tuple.guards.len()), (&b"(1,7,'a\\'b')"[..], 0));
     let literals = table.literals_of_image(&values).expect("literals");
     assert_eq!(table.any_key([&literals].into_iter()), "((`k` = 7 AND `id` = 1))");
 }

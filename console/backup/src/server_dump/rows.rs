@@ -81,6 +81,8 @@ fn with_history(table: &Table) -> (TableSchema, &'static str) {
         schema.columns.extend(["row_start", "row_end"].map(|name| ColumnSchema {
             name: name.to_owned(),
             data_type: "timestamp".to_owned(),
+            declared_type: "timestamp(6)".to_owned(),
+            is_nullable: false,
             codec: ColumnCodec::Printed,
             generated: Generated::No,
             expression: String::new(),

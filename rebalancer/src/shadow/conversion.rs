@@ -1,0 +1,255 @@
+//! Converts values as the server's ALTER TABLE does. `INSERT .. SELECT` does not: it cuts a long
+//! TEXT without an error, and prints a FLOAT with other digits. So rows go through a temporary
+//! table, the stage, which is itself altered. No I/O.
+
+use super::compare::{is_identical, key_text};
+use shardline_binlog::{literal::quote_identifier as quoted, undo::Generated};
+use shardline_codec::definition::{ColumnSchema, TableSchema};
+use shardline_model::{shadow::RowMapping, sql::quote_string};
+
+/// The name of the stage in the internal database.
+pub(crate) const STAGE_NAME: &str = "shadow_stage";
+pub(super) const STAGE: &str = "_shardline.shadow_stage";
+/// The modes under which every stored value can be written again.
+const LENIENT: &str = "ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO";
+const UTC: &str = "'+00:00'";
+
+/// A column in both versions of the table.
+#[derive(Clone, Debug)]
+pub(super) struct ColumnPair {
+    pub(super) source: ColumnSchema,
+    pub(super) target: ColumnSchema,
+}
+
+impl ColumnPair {
+    fn is_unchanged(&self) -> bool {
+        self.source.declared_type == self.target.declared_type && !self.rejects_null()
+    }
+
+    fn rejects_null(&self) -> bool {
+        self.source.is_nullable && !self.target.is_nullable
+    }
+
+    /// Whether the target type holds every value as it is, so that any statement copies it exactly.
+    fn is_widened(&self) -> bool {
+        let (from, to) = (&self.source, &self.target);
+        let is_unsigned = |it: &ColumnSchema| it.declared_type.contains("unsigned");
+        let is_varchar = from.data_type == "varchar" && to.data_type == "varchar";
+        let is_wider = match (capacity(from), capacity(to)) {
+            (Some(old), Some(new)) => {
+                old.0 < new.0 && old.1 <= new.1 && (is_unsigned(from) || !is_unsigned(to))
+            }
+            _ => is_varchar && from.codec == to.codec && sizes(from) <= sizes(to),
+        };
+        self.is_unchanged() || (is_wider && !self.rejects_null())
+    }
+}
+
+/// The numbers in a type's parentheses.
+fn sizes(column: &ColumnSchema) -> Vec<u32> {
+    let inside = column.declared_type.split(['(', ')']).nth(1).unwrap_or_default();
+    inside.split(',').filter_map(|size| size.parse().ok()).collect()
+}
+
+/// The most digits that an exact number has before and after its point.
+fn capacity(column: &ColumnSchema) -> Option<(u32, u32)> {
+    Some(match (column.data_type.as_str(), &sizes(column)[..]) {
+        ("tinyint", _) => (3, 0),
+        ("smallint", _) => (5, 0),
+        ("mediumint", _) => (7, 0),
+        ("int", _) => (10, 0),
+        ("bigint", _) => (19, 0),
+        ("decimal", [precision, scale]) => (precision - scale, *scale),
+        _ => return None,
+    })
+}
+
+fn declare(name: &str, column: &ColumnSchema) -> String {
+    let null = if column.is_nullable { "NULL" } else { "NOT NULL" };
+    format!("{} {} {null}", quoted(name), column.declared_type)
+}
+
+/// How the values of one direction are converted.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Conversion {
+    /// The copied columns.
+    pub(super) pairs: Vec<ColumnPair>,
+    /// The stored generated columns that the server's ALTER TABLE would not compute again.
+    pub(super) preserved: Vec<ColumnPair>,
+    /// The columns of [`RowMapping::identity`].
+    pub(super) identity: Vec<ColumnPair>,
+    /// The `sql_mode` and the `time_zone` expression of the conversion.
+    mode: String,
+    zone: String,
+    /// Whether the server computes values for new columns.
+    computes: bool,
+    /// Whether some of those values must pass the mode's checks of dates.
+    checks_dates: bool,
+}
+
+impl Conversion {
+    /// `None` if a table lacks a column of the mapping.
+    pub(super) fn new(
+        source: &TableSchema,
+        target: &TableSchema,
+        mapping: &RowMapping,
+        mode: &str,
+        zone: &str,
+    ) -> Option<Self> {
+        let find = |table: &TableSchema, name: &str| {
+            table.columns.iter().find(|it| it.name.to_lowercase() == name.to_lowercase()).cloned()
+        };
+        let pair = |from: &str, to: &str| {
+            Some(ColumnPair { source: find(source, from)?, target: find(target, to)? })
+        };
+        let pairs: Vec<_> =
+            mapping.columns.iter().map(|(from, to)| pair(from, to)).collect::<Option<_>>()?;
+        let identity = mapping
+            .identity
+            .iter()
+            .map(|it| pair(&it.source, &it.target))
+            .collect::<Option<_>>()?;
+
+        let stored = target.columns.iter().filter(|it| it.generated == Generated::Stored);
+        let is_same = |it: &ColumnPair| {
+            it.is_unchanged()
+                && it.source.generated == Generated::Stored
+                && it.source.expression == it.target.expression
+        };
+        let stored: Option<Vec<_>> =
+            stored.map(|it| pair(&it.name, &it.name).filter(is_same)).collect();
+        let adds_zero_date = mapping.constants.iter().any(|(name, value)| {
+            value == "0" && find(target, name).is_some_and(|it| it.data_type.starts_with("date"))
+        });
+        Some(Self {
+            computes: target.columns.len() > pairs.len(),
+            checks_dates: stored.is_none() || adds_zero_date,
+            preserved: stored
+                .filter(|_| pairs.iter().all(ColumnPair::is_unchanged))
+                .unwrap_or_default(),
+            pairs,
+            identity,
+            mode: mode.to_owned(),
+            zone: zone.to_owned(),
+        })
+    }
+
+    /// Literals of keys are in UTC.
+    fn key_zone(&self) -> &str {
+        let has_timestamp = self.identity.iter().any(|it| it.source.data_type == "timestamp");
+        if has_timestamp { UTC } else { &self.zone }
+    }
+
+    /// Whether a copy may differ from its source, so that only the stage shows the right value.
+    pub(super) fn changes_values(&self) -> bool {
+        !self.pairs.iter().all(ColumnPair::is_widened)
+    }
+
+    /// Whether rows go through the stage.
+    pub(super) fn is_staged(&self) -> bool {
+        self.changes_values() || (self.computes && self.key_zone() != self.zone)
+    }
+
+    fn settings(&self, keeps: impl Fn(&str) -> bool, added: &str, zone: &str) -> String {
+        let modes = self.mode.split(',').filter(|mode| !mode.is_empty() && keeps(mode));
+        let modes = modes.chain([added]).collect::<Vec<_>>().join(",");
+        format!("SET sql_mode = {}, time_zone = {zone}", quote_string(&modes))
+    }
+
+    /// The settings that a session has between copies, under which it selects rows by key.
+    pub(super) fn key_settings(&self) -> String {
+        self.settings(|_| false, LENIENT, self.key_zone())
+    }
+
+    /// The settings of an INSERT into the target. Copied dates are not checked again.
+    pub(super) fn insert_settings(&self) -> String {
+        if self.checks_dates {
+            return self.client_settings();
+        }
+        let zone = if self.is_staged() { &self.zone } else { self.key_zone() };
+        self.settings(|mode| !mode.starts_with("NO_ZERO_"), LENIENT, zone)
+    }
+
+    /// The settings under which a conversion fails as the client's statement would.
+    fn client_settings(&self) -> String {
+        self.settings(|_| true, "NO_AUTO_VALUE_ON_ZERO", &self.zone)
+    }
+
+    fn changed(&self) -> impl Iterator<Item = &ColumnPair> {
+        self.pairs.iter().filter(|pair| !pair.is_unchanged())
+    }
+
+    /// Fills the stage with the converted rows of each `FROM .. WHERE` clause. Its columns have
+    /// their names in the source.
+    pub(super) fn stage(&self, sources: &[String], errors: Errors) -> Vec<String> {
+        let columns = self
+            .pairs
+            .iter()
+            .map(|it| (declare(&it.source.name, &it.source), quoted(&it.source.name)));
+        let mut statements = fill_stage(columns, sources);
+        statements.push(match errors {
+            Errors::Reported => self.client_settings(),
+            Errors::Ignored if self.mode.contains("STRICT_") => {
+                self.settings(|mode| mode.starts_with("TIME_"), LENIENT, &self.zone)
+            }
+            Errors::Ignored => self.client_settings(),
+        });
+        statements.push(alter_stage(self.changed().map(|it| declare(&it.source.name, &it.target))));
+        statements.push(self.key_settings());
+        statements
+    }
+
+    /// Converts rows and converts them back. The last statement selects the key and a column of a
+    /// row that has changed, if there is one.
+    pub(super) fn find_loss(&self, sources: &[String]) -> Vec<String> {
+        let changed: Vec<_> = self.changed().enumerate().collect();
+        let copies = changed.iter().flat_map(|(at, it)| {
+            ["before", "after"]
+                .map(|name| (declare(&format!("{name}_{at}"), &it.source), quoted(&it.source.name)))
+        });
+        let key = key_text(self.identity.iter().map(|it| &it.source), "s");
+        let mut statements = fill_stage(copies.chain([("row_key BLOB".to_owned(), key)]), sources);
+
+        statements.push(self.settings(|_| false, LENIENT, &self.zone));
+        statements.push(alter_stage(
+            changed.iter().map(|(at, it)| declare(&format!("after_{at}"), &it.target)),
+        ));
+        statements.push(alter_stage(
+            changed.iter().map(|(at, it)| declare(&format!("after_{at}"), &it.source)),
+        ));
+        statements.push(self.key_settings());
+
+        let cases = changed.iter().map(|(at, it)| {
+            let is_kept = is_identical(&it.source, &format!("before_{at}"), &format!("after_{at}"));
+            format!(" WHEN NOT ({is_kept}) THEN {}", quote_string(&it.source.name))
+        });
+        let column = format!("CASE{} END", cases.collect::<String>());
+        statements.push(format!(
+            "SELECT row_key, {column} FROM {STAGE} WHERE {column} IS NOT NULL LIMIT 1"
+        ));
+        statements
+    }
+}
+
+/// Whether a value that does not fit fails a conversion, if the mode is strict.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Errors {
+    Reported,
+    Ignored,
+}
+
+/// Each column is a definition, and the expression that fills it.
+fn fill_stage(columns: impl Iterator<Item = (String, String)>, sources: &[String]) -> Vec<String> {
+    let (definitions, values): (Vec<_>, Vec<_>) = columns.unzip();
+    let create = [
+        format!("DROP TEMPORARY TABLE IF EXISTS {STAGE}"),
+        format!("CREATE TEMPORARY TABLE {STAGE} ({}) ENGINE=InnoDB", definitions.join(", ")),
+    ];
+    let insert = |source| format!("INSERT INTO {STAGE} SELECT {} {source}", values.join(", "));
+    create.into_iter().chain(sources.iter().map(insert)).collect()
+}
+
+fn alter_stage(definitions: impl Iterator<Item = String>) -> String {
+    let clauses: Vec<_> = definitions.map(|definition| format!("MODIFY {definition}")).collect();
+    format!("ALTER TABLE {STAGE} {}", clauses.join(", "))
+}

@@ -1,0 +1,84 @@
+//! A move deletes its source rows only when the copy is exact.
+
+use crate::{copies::hostile::Hostile, operations::ends_with};
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql, timing::HANG, wait};
+
+/// Waits until the newest job is in `phase`, and returns its id and its row of SHOW JOBS.
+async fn newest_job(cluster: &UpCluster, phase: &str) -> Result<(String, String)> {
+    let row = wait::until(phase, HANG, async || {
+        let query = "SELECT * FROM shardline.jobs WHERE kind <> 'schema' ORDER BY id DESC LIMIT 1";
+        let row = sql::rows(&mut cluster.connect().await?, query).await?.concat();
+        ensure!([phase, "failed"].contains(&&*row[3]), "{row:?}");
+        Ok(row)
+    })
+    .await?;
+    ensure!(row[3] == phase, "{row:?}");
+    Ok((row[0].clone(), row.join(" ")))
+}
+
+async fn steer(cluster: &UpCluster, verb: &str, job: &str) -> Result<()> {
+    let call = format!("CALL shardline.rebalance_{verb}({job})");
+    sql::rows(&mut cluster.connect().await?, &call).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hostile_database_moves_and_returns() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let options = cluster.options();
+    let mut hostile = Hostile::create(&options, &[]).await?;
+    ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
+    let start =
+        ends_with(&cluster, 0, &["rebalance", "start", "--all", "--until", "ready", "--yes"]);
+    tokio::try_join!(start, hostile.write(&options))?;
+    let (job, _) = newest_job(&cluster, "ready").await?;
+    for (verb, phase) in [("cutover", "watching"), ("rollback", "rolled back")] {
+        hostile.write(&options).await?;
+        steer(&cluster, verb, &job).await?;
+        newest_job(&cluster, phase).await?;
+        hostile.assert_equal(&options).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_copy_stops_the_cutover_and_the_rollback() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at)) STORED) SHARD BY HASH (id)",
+        "SET time_zone = '+08:00'",
+        &format!(
+            "INSERT INTO d.t (id) VALUES {}",
+            Vec::from_iter((0..20).map(|id| format!("({id})"))).join(",")
+        ),
+        "UPDATE d.t SET at = '2020-01-01 02:00'",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let start = "rebalance start --table d.t --slots 0-16383 --to s2 --until ready --yes";
+    ends_with(&cluster, 0, &start.split(' ').collect::<Vec<_>>()).await?;
+    let (job, _) = newest_job(&cluster, "ready").await?;
+    sql::run(&mut client, &["CREATE TABLE d.other (t INT)", "ALTER TABLE d.other ADD KEY (t)"])
+        .await?;
+
+    for (copy, verb, phase) in [("s2", "cutover", "watching"), ("s1", "rollback", "rolled back")] {
+        let mut shard = cluster.connect_shard(copy).await?;
+        let compute_in = |zone| {
+            [
+                format!("SET sql_log_bin = 0, time_zone = '{zone}'"),
+                "UPDATE d.t SET at = at".to_owned(),
+            ]
+        };
+        sql::run(&mut shard, &compute_in("+00:00")).await?;
+        steer(&cluster, verb, &job).await?;
+        let (_, outcome) = newest_job(&cluster, "failed").await?;
+        ensure!(outcome.contains("has different values"), "{outcome}");
+        sql::run(&mut shard, &compute_in("+08:00")).await?;
+        steer(&cluster, "resume", &job).await?;
+        newest_job(&cluster, phase).await?;
+        let days = "SELECT COUNT(*) FROM d.t WHERE day = '2020-01-01'";
+        ensure!(sql::value(&mut client, days).await? == "20");
+    }
+    Ok(())
+}

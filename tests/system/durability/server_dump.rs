@@ -1,0 +1,82 @@
+//! The hostile database survives the dumps of a whole server: in the archive, and to seed a replica.
+
+use super::restarted_history::wait_until_archived;
+use crate::{copies::hostile::Hostile, operations::ends_with};
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, folder::Folder, sql, timing::HANG, wait};
+
+/// What the hostile database lacks: a long value, and a trigger that names a dropped column.
+const EXTRAS: [&str; 6] = [
+    "CREATE DATABASE d",
+    "CREATE TABLE d.t (id INT PRIMARY KEY, b LONGBLOB, t LONGTEXT CHARSET utf16, j JSON, gone INT)",
+    "INSERT INTO d.t VALUES (1, REPEAT(x'00ff27', 1000000), REPEAT('é', 1100000), \
+     JSON_OBJECT('amount', 12345678901234567.80, 'third', 1e0 / 3), 0)",
+    "INSERT INTO d.t (id, b) VALUES (2, REPEAT(x'e25c27000d0a', 1000))",
+    "CREATE TRIGGER d.stale BEFORE UPDATE ON d.t FOR EACH ROW SET NEW.gone = 1",
+    "ALTER TABLE d.t DROP gone",
+];
+const READ_EXTRAS: &str = "SELECT SHA2(b, 0), SHA2(t, 0), j FROM d.t ORDER BY id";
+
+async fn check(hostile: &Hostile, cluster: &UpCluster, extras: &[Vec<String>]) -> Result<()> {
+    hostile.assert_equal(&cluster.options()).await?;
+    let mut client = cluster.connect().await?;
+    ensure!(sql::rows(&mut client, READ_EXTRAS).await? == extras);
+    ensure!(sql::error_of(&mut client, "UPDATE d.t SET j = NULL WHERE id = 2").await? == 1054);
+    Ok(())
+}
+
+async fn start() -> Result<(UpCluster, Hostile, Vec<Vec<String>>)> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let hostile = Hostile::create(&cluster.options(), &[]).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &EXTRAS).await?;
+    let extras = sql::rows(&mut client, READ_EXTRAS).await?;
+    Ok((cluster, hostile, extras))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn point_in_time_recovery_is_exact() -> Result<()> {
+    let (cluster, mut hostile, extras) = start().await?;
+    let folder = Folder::new()?;
+    let archive = folder.path().join("archive");
+    let path = archive.display().to_string();
+    ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
+    for _ in 0..2 {
+        hostile.write(&cluster.options()).await?;
+        wait_until_archived(&archive).await?;
+    }
+
+    let recovered = UpCluster::start(&["--archive", &path], None).await?;
+    check(&hostile, &recovered, &extras).await?;
+    hostile.write(&recovered.options()).await?;
+    check(&hostile, &recovered, &extras).await?;
+    hostile.assert_stale_views_recover(&recovered.options()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seeded_replica_is_exact() -> Result<()> {
+    let (cluster, mut hostile, extras) = start().await?;
+    wait::until("the first binary log is purged", HANG, || async {
+        let mut shard = cluster.connect_shard("s1").await?;
+        let purge = [
+            "/*M!110400 SET GLOBAL slave_connections_needed_for_purge = 0 */",
+            "FLUSH BINARY LOGS",
+            "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY",
+        ];
+        sql::run(&mut shard, &purge).await?;
+        ensure!(!sql::rows(&mut shard, "SHOW BINARY LOGS").await?[0][0].ends_with(".000001"));
+        Ok(())
+    })
+    .await?;
+    let options = cluster.options();
+    let add = ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]);
+    tokio::try_join!(add, hostile.write(&options))?;
+    hostile.write(&options).await?;
+    let switch = || ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]);
+    wait::until("the replica is promoted", HANG, switch).await?;
+
+    check(&hostile, &cluster, &extras).await?;
+    hostile.write(&options).await?;
+    check(&hostile, &cluster, &extras).await?;
+    hostile.assert_stale_views_recover(&options).await
+}

@@ -1,0 +1,231 @@
+//! An online ALTER stores what the server's own would, and no cutover accepts a changed copy.
+
+use super::{reach, start, steer};
+use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{
+    UpCluster,
+    random::{self, Random},
+    sql,
+    timing::HANG,
+    wait,
+};
+
+const TYPES: [&str; 38] = [
+    "TINYINT",
+    "SMALLINT UNSIGNED",
+    "MEDIUMINT UNSIGNED",
+    "INT",
+    "INT(6) ZEROFILL",
+    "BIGINT",
+    "BIGINT UNSIGNED",
+    "DECIMAL(5,2)",
+    "DECIMAL(30,10)",
+    "FLOAT",
+    "FLOAT(7,2)",
+    "DOUBLE",
+    "BIT(9)",
+    "BIT(64)",
+    "YEAR",
+    "DATE",
+    "TIME",
+    "TIME(6)",
+    "DATETIME",
+    "DATETIME(3)",
+    "TIMESTAMP",
+    "TIMESTAMP(6)",
+    "CHAR(4)",
+    "CHAR(30) CHARSET latin1",
+    "VARCHAR(3)",
+    "VARCHAR(40)",
+    "VARCHAR(30) CHARSET cp932",
+    "VARCHAR(30) CHARSET utf16",
+    "TINYTEXT",
+    "TEXT CHARSET utf8mb3",
+    "MEDIUMTEXT",
+    "BINARY(4)",
+    "VARBINARY(30)",
+    "TINYBLOB",
+    "LONGBLOB",
+    "ENUM('a','1','👍')",
+    "ENUM('👍','b','a')",
+    "SET('b','a','1')",
+];
+const VALUES: [&str; 20] = [
+    "NULL",
+    "0",
+    "1",
+    "2",
+    "-1",
+    "0.3",
+    "2.5",
+    "300",
+    "1234567.5",
+    "18446744073709551615",
+    "''",
+    "'a'",
+    "'a    '",
+    "'é'",
+    "'👍'",
+    "x'8790'",
+    "REPEAT('a', 70000)",
+    "'2020-01-01 02:00:00.987654'",
+    "'2020-02-31'",
+    "'23:59:59.9'",
+];
+const MODES: [&str; 3] = ["", "STRICT_TRANS_TABLES", "TRADITIONAL"];
+
+/// A proxy, and the oracle: a session on the only shard, in a database of its own.
+struct Pair {
+    cluster: UpCluster,
+    proxy: Conn,
+    plain: Conn,
+}
+
+impl Pair {
+    async fn start() -> Result<Self> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let (mut proxy, mut plain) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
+        for (side, name) in [(&mut proxy, "d"), (&mut plain, "plain")] {
+            let create = format!("CREATE DATABASE {name} COLLATE utf8mb4_bin");
+            let settings =
+                "SET NAMES utf8mb4, time_zone = '+08:00', explicit_defaults_for_timestamp = 1";
+            sql::run(side, &[&create, &format!("USE {name}"), settings]).await?;
+        }
+        Ok(Self { cluster, proxy, plain })
+    }
+
+    async fn fill(&mut self, columns: &str, rows: &str) -> Result<()> {
+        let (create, insert) =
+            (format!("CREATE TABLE t ({columns})"), format!("INSERT IGNORE INTO t {rows}"));
+        let setup =
+            ["SET sql_mode = 'ALLOW_INVALID_DATES'", "DROP TABLE IF EXISTS t", &create, &insert];
+        sql::run(&mut self.proxy, &setup).await?;
+        sql::run(&mut self.plain, &setup).await
+    }
+
+    /// Returns the job's row of SHOW JOBS once it is in one of `phases`.
+    async fn job(&self, job: &str, phases: &[&str]) -> Result<String> {
+        wait::until("the job stops", HANG, async || {
+            let jobs = sql::rows(&mut self.cluster.connect().await?, "SHOW JOBS").await?;
+            let row = jobs.into_iter().find(|row| row[0] == job).context("no such job")?;
+            ensure!(phases.contains(&&*row[super::PHASE]), "{row:?}");
+            Ok(row.join(" "))
+        })
+        .await
+    }
+
+    /// Alters both tables, and returns how the errors or the bytes of column `v` differ.
+    async fn compare(&mut self, mode: &str, change: &str) -> Result<Option<String>> {
+        let set = [format!("SET sql_mode = '{mode}'")];
+        sql::run(&mut self.proxy, &set).await?;
+        sql::run(&mut self.plain, &set).await?;
+        let expected = self.plain.query_drop(format!("ALTER TABLE t {change}")).await.err();
+        let job = start(&mut self.proxy, &format!("ALTER TABLE t {change} ASYNC")).await?;
+        let outcome = self.job(&job, &["watching", "failed"]).await?;
+        let verb = if outcome.contains("watching") { "finish" } else { "cancel" };
+        steer(&mut self.proxy, verb, &job).await?;
+        self.job(&job, &["finished", "cancelled"]).await?;
+
+        let wanted = expected.as_ref().and_then(sql::error_number);
+        if !outcome.contains(&wanted.map_or("watching".to_owned(), |it| format!("ERROR {it} "))) {
+            return Ok(Some(format!("expected {expected:?}: {outcome}")));
+        }
+        let read = "SELECT HEX(LEFT(CAST(v AS BINARY), 99)), LENGTH(v), v * 1e0 FROM t ORDER BY id";
+        let own = sql::rows(&mut self.plain, read).await?;
+        let other = sql::rows(&mut self.proxy, read).await?;
+        Ok((own != other).then(|| format!("expected {own:?}, found {other:?}")))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conversions_equal_those_of_one_server() -> Result<()> {
+    let mut pair = Pair::start().await?;
+    for (columns, row, change) in [
+        ("v MEDIUMTEXT", "REPEAT('a', 70000)", "MODIFY v TEXT"),
+        ("v FLOAT", "0.3", "MODIFY v VARCHAR(30)"),
+        ("v DATE, n INT", "'0000-00-00', 1", "ADD UNIQUE (n)"),
+        ("at TIMESTAMP NOT NULL", "'2020-01-01 02:00'", "ADD v DATE AS (DATE(at)) STORED"),
+    ] {
+        let key = if columns.starts_with("at") { "id, at" } else { "id" };
+        pair.fill(
+            &format!("id INT, {columns}, PRIMARY KEY ({key})"),
+            &format!("VALUES (1, {row})"),
+        )
+        .await?;
+        let difference = pair.compare("TRADITIONAL", change).await?;
+        ensure!(difference.is_none(), "{change}: {difference:?}");
+    }
+
+    let mut random = Random::new(random::number("SHARDLINE_SEED", 1));
+    let mut differences = Vec::new();
+    for _ in 0..random::number("SHARDLINE_TYPE_PAIRS", 4) {
+        let mut pick = |items: &[&'static str]| items[random.below(items.len())];
+        let (old, new, mode) = (pick(&TYPES), pick(&TYPES), pick(&MODES));
+        // A NULL in a NOT NULL TIMESTAMP becomes the current time.
+        let null =
+            if new.starts_with("TIMESTAMP") { "NULL" } else { pick(&["NULL", "NULL", "NOT NULL"]) };
+        let count = if mode.is_empty() { 12 } else { 2 };
+        let rows: Vec<_> = (0..count).map(|id| format!("({id}, {})", pick(&VALUES))).collect();
+        pair.fill(
+            &format!("id INT PRIMARY KEY, v {old} NULL"),
+            &format!("VALUES {}", rows.join(",")),
+        )
+        .await?;
+        let difference = pair.compare(mode, &format!("MODIFY v {new} {null}")).await?;
+        differences.extend(
+            difference.map(|it| format!("{old} to {new} {null}, '{mode}', {rows:?}: {it}")),
+        );
+    }
+    ensure!(differences.is_empty(), "{differences:#?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_copy_or_a_lossy_revert_stops_the_cutover() -> Result<()> {
+    let mut pair = Pair::start().await?;
+    let columns = "id INT PRIMARY KEY, v DECIMAL(9,2), s TEXT COLLATE utf8mb4_general_ci, f FLOAT, \
+                   p POINT, j JSON, e ENUM('a','b'), hidden INT INVISIBLE";
+    pair.fill(columns, "VALUES (1, 1, 'a', 1234567.5, POINT(1, 2), '[1]', 'a')").await?;
+    let job =
+        start(&mut pair.proxy, "ALTER TABLE t MODIFY v DECIMAL(9,4) ASYNC UNTIL READY").await?;
+    reach(&mut pair.proxy, &job, "ready").await?;
+    let copy = sql::value(&mut pair.plain, "SHOW TABLES FROM _shardline LIKE 'shadow%new'").await?;
+    let update = |set: &str| format!("UPDATE _shardline.{copy} SET {set}");
+    let changes = [
+        "v = 1.0001",
+        "s = 'A'",
+        "f = 1234567.4",
+        "p = POINT(1, 3)",
+        "j = '[2]'",
+        "e = 2",
+        "hidden = 0",
+    ];
+    let others = [
+        format!("DELETE FROM _shardline.{copy}"),
+        format!("INSERT INTO _shardline.{copy} (id) VALUES (2)"),
+    ];
+    let mut verb = "cutover";
+    for damage in changes.map(update).into_iter().chain(others) {
+        sql::run(&mut pair.plain, &[&damage]).await?;
+        steer(&mut pair.proxy, std::mem::replace(&mut verb, "resume"), &job).await?;
+        let outcome = pair.job(&job, &["watching", "failed"]).await?;
+        ensure!(outcome.contains("differs from its copy"), "{damage}: {outcome}");
+        let repair = [
+            format!("DELETE FROM _shardline.{copy}"),
+            format!("INSERT INTO _shardline.{copy} SELECT * FROM d.t"),
+        ];
+        sql::run(&mut pair.plain, &repair).await?;
+    }
+    steer(&mut pair.proxy, "resume", &job).await?;
+    reach(&mut pair.proxy, &job, "watching").await?;
+
+    sql::run(&mut pair.proxy, &["INSERT INTO t (id, v) VALUES (7, 0.0049)"]).await?;
+    steer(&mut pair.proxy, "rollback", &job).await?;
+    let outcome = pair.job(&job, &["rolled back", "failed"]).await?;
+    ensure!(outcome.contains("column 'v' in row id=7"), "{outcome}");
+    ensure!(sql::value(&mut pair.proxy, "SELECT v FROM t WHERE id = 7").await? == "0.0049");
+    sql::run(&mut pair.proxy, &["UPDATE t SET v = 0.01 WHERE id = 7"]).await?;
+    steer(&mut pair.proxy, "rollback", &job).await?;
+    reach(&mut pair.proxy, &job, "rolled back").await
+}
