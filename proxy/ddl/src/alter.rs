@@ -32,8 +32,7 @@ pub fn before_primary_key(sql: &[u8], mode: SqlMode, clause: &str) -> Option<Vec
         |at: usize| tokens.is_keyword(at, "PRIMARY") && !tokens.is_keyword(at - 1, "DROP");
     (1..tokens.len()).find(|at| is_declared(*at))?;
     let table = (0..tokens.len()).find(|at| tokens.is_keyword(*at, "TABLE"))?;
-    let name = after_if_exists(&tokens, table + 1);
-    let first = if tokens.kind(name + 1) == Some(TokenKind::Dot) { name + 3 } else { name + 1 };
+    let first = crate::clauses::first_clause(&tokens, table);
     let (head, rest) = sql.split_at(tokens.get(first)?.span.range().start);
     Some([head, clause.as_bytes(), b", ", rest].concat())
 }

@@ -40,6 +40,13 @@ pub struct AlterClauses {
     pub may_remove_rows: bool,
 }
 
+/// Returns the token after the table name that follows the keyword at `head`, and after its `WAIT`.
+pub(crate) fn first_clause(tokens: &Tokens<'_>, head: usize) -> usize {
+    let name = skip(tokens, head + 1, &["IF", "EXISTS"]);
+    let next = name + if tokens.kind(name + 1) == Some(TokenKind::Dot) { 3 } else { 1 };
+    if tokens.is_keyword(next, "WAIT") { next + 2 } else { skip(tokens, next, &["NOWAIT"]) }
+}
+
 impl AlterClauses {
     /// Reads the clauses of a statement that a server has accepted.
     pub fn of(sql: &[u8], mode: SqlMode) -> Self {
@@ -53,10 +60,7 @@ impl AlterClauses {
         found.lock = (1..head).any(|at| is_alter && is_any(at, &["ONLINE"])).then(|| "NONE".into());
         found.may_remove_rows = (1..head).any(|at| is_any(at, &["IGNORE"]));
         found.is_storage_only = is_alter;
-        let name = skip(&tokens, head + 1, &["IF", "EXISTS"]);
-        let first = name + if tokens.kind(name + 1) == Some(TokenKind::Dot) { 3 } else { 1 };
-        let first =
-            if is_any(first, &["WAIT"]) { first + 2 } else { skip(&tokens, first, &["NOWAIT"]) };
+        let first = first_clause(&tokens, head);
         let mut depth = 0_usize;
         for at in first..tokens.len() {
             match tokens.kind(at) {

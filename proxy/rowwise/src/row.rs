@@ -151,12 +151,25 @@ impl TableInfo {
         quote_identifier(&self.table.columns[column].name)
     }
 
+    /// The column's character set, unless all of its strings convert to UTF-8 and back.
+    fn legacy_charset(&self, column: usize) -> Option<&str> {
+        let charset = self.table.columns[column].collation.as_ref()?.split('_').next()?;
+        let converts =
+            charset.starts_with("utf") || ["ascii", "binary", "latin1", "ucs2"].contains(&charset);
+        (!converts).then_some(charset)
+    }
+
     /// Returns the select list of the needed columns, whose text converts back exactly.
     pub(crate) fn select_list(&self, prefix: &str) -> String {
         let read = |at: &usize| match self.table.columns[*at].type_name() {
             "float" => format!("{prefix}{}*1e0", self.quoted(*at)),
             "bit" | "year" => format!("{prefix}{}+0", self.quoted(*at)),
-            _ => format!("{prefix}{}", self.quoted(*at)),
+            _ => {
+                let name = format!("{prefix}{}", self.quoted(*at));
+                let Some(charset) = self.legacy_charset(*at) else { return name };
+                let again = format!("CONVERT(CONVERT({name} USING utf8mb4) USING {charset})");
+                format!("{name},NULLIF(CONVERT({name} USING binary),CONVERT({again} USING binary))")
+            }
         };
         self.needed.iter().map(read).collect::<Vec<_>>().join(",")
     }
@@ -164,7 +177,18 @@ impl TableInfo {
     /// Takes the values of [`Self::select_list`] from a result row.
     pub(crate) fn row(&self, values: &mut impl Iterator<Item = Value>) -> Row {
         let mut row = vec![None; self.table.columns.len()];
-        self.needed.iter().for_each(|at| row[*at] = values.next());
+        for at in &self.needed {
+            let value = values.next();
+            let stored =
+                self.legacy_charset(*at).and_then(|charset| Some((charset, values.next()?)));
+            row[*at] = match (value, stored) {
+                (Some(Value::Text(text)), Some((charset, Value::Binary(bytes)))) => {
+                    let literal = format!("_{charset} {}", Value::Binary(bytes).sql());
+                    Some(Value::Encoded { text, literal })
+                }
+                (value, _) => value,
+            };
+        }
         row
     }
 
@@ -184,6 +208,9 @@ impl TableInfo {
                         "{name}={} AND CAST(CONVERT({name} USING utf8mb4) AS BINARY)={bytes}",
                         value.sql()
                     )
+                }
+                Value::Encoded { literal, .. } if !self.has_primary_key() => {
+                    format!("{name}={literal} AND CAST({name} AS BINARY)=CAST({literal} AS BINARY)")
                 }
                 _ => format!("{name}={}", value.sql()),
             }

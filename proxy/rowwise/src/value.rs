@@ -18,6 +18,13 @@ pub enum Value {
     Text(String),
     /// A binary string.
     Binary(Vec<u8>),
+    /// A stored string whose bytes do not survive a conversion to UTF-8 and back.
+    Encoded {
+        /// The string as the server converts it to UTF-8.
+        text: String,
+        /// A literal with its character set and its bytes.
+        literal: String,
+    },
 }
 
 impl Value {
@@ -49,7 +56,7 @@ impl Value {
         let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && !b"'\\".contains(&byte);
         match self {
             Self::Null => "NULL".to_owned(),
-            Self::Number(digits) => digits.clone(),
+            Self::Number(literal) | Self::Encoded { literal, .. } => literal.clone(),
             Self::Text(text) if text.bytes().all(is_plain) => format!("'{text}'"),
             Self::Text(text) => format!("_utf8mb4 x'{}'", HEXLOWER.encode(text.as_bytes())),
             Self::Binary(bytes) => format!("x'{}'", HEXLOWER.encode(bytes)),
@@ -60,7 +67,7 @@ impl Value {
     pub fn integer(&self) -> Option<i128> {
         match self {
             Self::Number(text) | Self::Text(text) => text.parse().ok(),
-            Self::Null | Self::Binary(_) => None,
+            Self::Null | Self::Binary(_) | Self::Encoded { .. } => None,
         }
     }
 
@@ -70,6 +77,7 @@ impl Value {
             Self::Null => return column.nullable.then_some(Self::Null),
             Self::Number(text) | Self::Text(text) => Some(text),
             Self::Binary(_) => None,
+            Self::Encoded { .. } => return Some(self.clone()),
         };
         let key_type = KeyType::of_column(column).ok()?;
         let literal = match (&key_type, self) {

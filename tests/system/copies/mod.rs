@@ -5,3 +5,4 @@ pub(crate) mod hostile;
 
 mod backup;
 mod new_shard;
+mod statements;

@@ -117,7 +117,7 @@ impl Cell {
                 _ if text.contains('e') => typed(ColumnType::Double, text),
                 _ => typed(ColumnType::NewDecimal, text),
             },
-            RowValue::Text(text) => match column.type_name() {
+            RowValue::Text(text) | RowValue::Encoded { text, .. } => match column.type_name() {
                 "date" if is_stored => typed(ColumnType::Date, text),
                 "datetime" | "timestamp" if is_stored => typed(ColumnType::DateTime, text),
                 "time" if is_stored => typed(ColumnType::Time, text),

@@ -1,0 +1,39 @@
+//! Statements for which the proxy itself reads values or definitions.
+
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, server::is_mysql, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cascades_find_legacy_keys_and_alter_accepts_wait() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let script = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE maker (id INT, name VARCHAR(8) COLLATE cp932_bin PRIMARY KEY) SHARD BY HASH (id)",
+        "CREATE TABLE item (id INT PRIMARY KEY, maker VARCHAR(8) COLLATE cp932_bin, FOREIGN KEY (maker) \
+         REFERENCES maker (name) ON DELETE CASCADE ON UPDATE CASCADE) SHARD BY HASH (id)",
+        "INSERT INTO maker VALUES (1, _cp932 x'ED40'), (2, '日本'), (3, '東京')",
+        "SET foreign_key_checks = 0",
+        "INSERT INTO item VALUES (10, _cp932 x'ED40'), (11, _cp932 x'ED40'), (12, '日本'), (13, '東京')",
+        "SET foreign_key_checks = 1",
+        "DELETE FROM maker WHERE id = 1",
+        "UPDATE maker SET name = '大阪' WHERE id = 3",
+        "UPDATE maker SET name = '日本' WHERE id = 2",
+    ];
+    sql::run(&mut client, &script).await?;
+    for query in ["SELECT name FROM maker ORDER BY id", "SELECT maker FROM item ORDER BY id"] {
+        let left = sql::rows(&mut client, query).await?.concat();
+        ensure!(left == ["日本", "大阪"], "{query}: {left:?}");
+    }
+
+    let wait = if is_mysql() { "" } else { "WAIT 5" };
+    let script = [
+        "CREATE TABLE reading (id INT NOT NULL) SHARD BY HASH (id)",
+        "INSERT INTO reading VALUES (1)",
+        &format!("ALTER TABLE reading {wait} ADD PRIMARY KEY (id)"),
+    ];
+    sql::run(&mut client, &script).await?;
+    ensure!(sql::error_of(&mut client, "INSERT INTO reading VALUES (1)").await? == 1062);
+    Ok(())
+}
