@@ -60,7 +60,7 @@ async fn the_released_backup_restores_with_equal_checksums_and_a_newer_one_is_re
     let released = fs::read(&manifest)?;
     fs::write(&manifest, r#"{"format": 99}"#)?;
     let refused = ends_with(&cluster, 5, &restore).await?;
-    ensure!(refused.contains("version 99") && refused.contains("version 3"), "{refused}");
+    ensure!(refused.contains("version 99") && refused.contains("version 4"), "{refused}");
     ensure!(!refused.contains("damaged") && !refused.contains("corrupt"), "{refused}");
 
     fs::write(&manifest, released)?;

@@ -50,7 +50,7 @@ const ALLOWED: [(&str, &str); 49] = [
     ("config", "BASE policy wire router mysql admin monitor"),
     ("advisor", "lexer config"),
     ("import", "BASE wire binlog mysql codec router ddl passthrough advisor"),
-    ("backup", "BASE policy binlog mysql codec router txn admin local"),
+    ("backup", "BASE policy binlog mysql codec ddl router txn admin local"),
     ("failover", "BASE wire binlog mysql admin local backup"),
     ("monitor", "BASE wire admin local"),
     ("operations", "BASE SERVICES cdc cdc-merger passthrough import"),

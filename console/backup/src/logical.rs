@@ -3,7 +3,7 @@
 //! shards. See `docs/operations/backup.md`.
 
 pub mod checksum;
-pub mod value;
+mod legacy_value;
 
 pub mod bucket;
 pub mod encryption;
@@ -13,10 +13,17 @@ pub mod progress;
 pub mod store;
 
 pub mod session;
+pub mod target;
 pub(crate) mod worker_pool;
 
 mod slice;
 pub mod snapshot;
+
+mod counters;
+pub mod definitions;
+pub mod losses;
+pub mod objects;
+mod tables;
 
 pub mod check;
 pub mod configuration;
@@ -24,8 +31,10 @@ pub mod take;
 
 mod create_table;
 mod load;
+mod orphans;
 pub mod replace;
 mod row_values;
+mod zones;
 
 pub mod compare;
 pub mod restore;

@@ -181,12 +181,18 @@ async fn create(arguments: &BackupCreateArguments) -> Result<(), Failure> {
     let begun: BackupView = api.post("/api/v1/backups", &request).await?;
     let done = watch(&api, &backup_path(&begun.id), arguments.wait, backup_now).await?;
     print(&done, arguments.api.output)?;
-    if !done.omitted.is_empty() {
+    let is_part = |entry: &&str| entry.ends_with(')') && !entry.starts_with('(');
+    let (parts, tables): (Vec<_>, Vec<_>) =
+        done.omitted.iter().map(String::as_str).partition(is_part);
+    for part in parts {
+        eprintln!("warning: not in the backup: {part}");
+    }
+    if !tables.is_empty() {
         eprintln!(
             "warning: the backup omits tables that the cluster has not registered: {}\n  \
              hint: register them with CREATE DATABASE IF NOT EXISTS, check that every shard is \
              reachable, then take another backup",
-            done.omitted.join(", ")
+            tables.join(", ")
         );
     }
     check_final_state(&done.state, done.error.as_deref(), "the backup")
@@ -383,7 +389,7 @@ fn print(backup: &BackupView, output: Output) -> Result<(), Failure> {
         println!("Databases: {}", backup.databases.join(", "));
     }
     if !backup.omitted.is_empty() {
-        println!("Omitted (not registered): {}", backup.omitted.join(", "));
+        println!("Omitted: {}", backup.omitted.join(", "));
     }
     if let Some(check) = &backup.verification {
         println!("Verification: {} ({})", format_utc(check.began_unix_s), check.state);

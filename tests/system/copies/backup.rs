@@ -2,29 +2,136 @@
 
 use super::hostile::Hostile;
 use crate::operations::{ends_with, json};
-use anyhow::{Context, Result};
-use shardline_tests::UpCluster;
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use shardline_tests::{UpCluster, server::is_mysql, sql, wait};
+use std::time::Duration;
 
-async fn back_up(cluster: &UpCluster) -> Result<String> {
-    let made = json(cluster, &["backup", "create"]).await?;
+async fn back_up(cluster: &UpCluster, options: &[&str]) -> Result<String> {
+    let made = json(cluster, &[&["backup", "create"], options].concat()).await?;
     Ok(made["id"].as_str().context("an id")?.to_owned())
+}
+
+/// Restores a backup, and requires exactly one note with each of these texts.
+async fn restore(cluster: &UpCluster, arguments: &[&str], expected: &[&str]) -> Result<()> {
+    let done = json(cluster, &[&["restore", "start", "--yes"], arguments].concat()).await?;
+    let notes = &done["notes"];
+    ensure!(notes.as_array().context("notes")?.len() == expected.len(), "{notes:#}");
+    ensure!(expected.iter().all(|text| notes.to_string().contains(text)), "{notes:#}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_is_exact() -> Result<()> {
     let source = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
     let mut hostile = Hostile::create(&source.options(), &[]).await?;
-    let (id, place) = (back_up(&source).await?, source.dir().join("backups").display().to_string());
+    let (id, place) =
+        (back_up(&source, &[]).await?, source.dir().join("backups").display().to_string());
 
     let target = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let restored = target.options();
-    ends_with(&target, 0, &["restore", "start", &id, "--from", &place, "--configuration"]).await?;
+    restore(&target, &[&id, "--from", &place, "--configuration"], &["account root"]).await?;
     hostile.assert_equal(&restored).await.context("restored")?;
     hostile.write(&restored).await.context("restored")?;
 
-    let id = back_up(&target).await?;
-    ends_with(&target, 0, &["restore", "start", &id, "--overwrite", "--yes"]).await?;
+    let id = back_up(&target, &[]).await?;
+    restore(&target, &[&id, "--overwrite"], &[]).await?;
     hostile.write(&restored).await.context("overwritten")?;
     hostile.assert_equal(&restored).await.context("overwritten")?;
     hostile.assert_stale_views_recover(&restored).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overwrite_reissues_no_id_and_names_what_differs() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let client = &mut cluster.connect().await?;
+    let mut create = vec![
+        "CREATE DATABASE other",
+        "CREATE DATABASE d COLLATE latin1_bin",
+        "USE d",
+        "CREATE USER ann@'10.%' IDENTIFIED BY 'a long password 1'",
+        "CREATE DEFINER = ann@'10.%' FUNCTION f(a CHAR(1)) RETURNS TEXT DETERMINISTIC RETURN a",
+        "ALTER DATABASE d COLLATE utf8mb4_bin",
+        "CREATE TABLE sharded (id INT AUTO_INCREMENT PRIMARY KEY) SHARD BY HASH (id)",
+        "CREATE TABLE single (id INT AUTO_INCREMENT PRIMARY KEY)",
+        "CREATE TABLE other.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES d.sharded (id))",
+        "INSERT INTO sharded VALUES ()",
+        "CREATE TABLE names (k VARCHAR(4) CHARSET cp932, b BINARY(2), PRIMARY KEY (k, b)) SHARD BY HASH (k, b)",
+        "INSERT INTO names VALUES (_cp932 x'8790', x'ff'), (_cp932 x'ed40', ''), ('表', 1), ('a', 2)",
+        "CREATE TABLE days (id INT PRIMARY KEY CHECK (id > 0), code INT UNIQUE, at TIMESTAMP NULL, \
+         day DATE AS (DATE(at)) STORED) SHARD BY HASH (id)",
+        "CREATE TABLE odd (at TIMESTAMP NULL, clock DATETIME AS (at) STORED)",
+        "SET time_zone = '+01:07'",
+        "INSERT INTO odd (at) VALUES (NOW())",
+        "SET time_zone = '+08:00'",
+        "INSERT INTO days (id, code, at) VALUES (1, 1, '2020-01-01 02:00:00')",
+        "SET GLOBAL event_scheduler = OFF",
+        "CREATE EVENT missed ON SCHEDULE AT NOW() + INTERVAL 3 SECOND ON COMPLETION NOT PRESERVE DO DO 1",
+    ];
+    let mut reads = vec![
+        "SHOW CREATE FUNCTION f",
+        "SHOW CREATE DATABASE d",
+        "SELECT HEX(k), HEX(b) FROM names ORDER BY 1",
+        "SELECT HEX(b) FROM names WHERE k = _cp932 x'8790' AND b = x'ff00'",
+        "SELECT * FROM days",
+    ];
+    let mut notes =
+        vec!["EVENT d.missed", "references d.sharded: 1;", "FUNCTION d.f", "d.odd (clock)"];
+    if is_mysql() {
+        notes.push("CHECK constraints of d.days");
+    } else {
+        create.extend([
+            "CREATE SEQUENCE numbers NOCACHE",
+            "CREATE TABLE h (id INT PRIMARY KEY, n INT) WITH SYSTEM VERSIONING SHARD BY HASH (id)",
+            "INSERT INTO h VALUES (1, 1)",
+            "INSERT INTO h VALUES (2, 1)",
+            "UPDATE h SET n = 2 WHERE id = 1",
+            "DELETE FROM h WHERE id = 2",
+            "CREATE TABLE by_txn (n INT, s BIGINT UNSIGNED AS ROW START, e BIGINT UNSIGNED AS ROW END, \
+             PERIOD FOR SYSTEM_TIME (s, e)) WITH SYSTEM VERSIONING",
+        ]);
+        reads.push("SELECT id, n, row_start, row_end FROM h FOR SYSTEM_TIME ALL ORDER BY id, n");
+        reads.push("SHOW CREATE TABLE h");
+        notes.push("d.by_txn (row history)");
+    }
+    sql::run(client, &create).await?;
+    let mut before = Vec::new();
+    for query in &reads {
+        before.push(sql::rows(client, query).await?);
+    }
+    let id = back_up(&cluster, &["--database", "d"]).await?;
+    ensure!(
+        is_mysql() || ends_with(&cluster, 0, &["backup", "show", &id]).await?.contains("history")
+    );
+
+    let later = [
+        "INSERT INTO sharded VALUES (50000)",
+        "INSERT INTO single VALUES (50000)",
+        "DELETE FROM single",
+        "INSERT INTO other.child VALUES (1), (50000)",
+        "DROP USER ann@'10.%'",
+        if is_mysql() { "DO 0" } else { "SELECT SETVAL(numbers, 50000)" },
+    ];
+    sql::run(client, &later).await?;
+    wait::until("the event's time has passed", Duration::from_secs(120), async || {
+        let due = cluster.catalog().await?.event("d", "missed").context("the event")?.0.next_unix_s;
+        ensure!(due < Some(shardline_base::unix_s()));
+        Ok(())
+    })
+    .await?;
+    restore(&cluster, &[&id, "--overwrite"], &notes).await?;
+
+    for (query, was) in reads.iter().zip(before) {
+        let is = sql::rows(client, query).await?;
+        ensure!(is == was, "{was:?} became {is:?}");
+    }
+    for table in ["sharded", "single"] {
+        client.query_drop(format!("INSERT INTO {table} VALUES ()")).await?;
+        ensure!(client.last_insert_id() > Some(50_000), "{table}: {:?}", client.last_insert_id());
+    }
+    ensure!(is_mysql() || sql::value(client, "SELECT NEXTVAL(numbers)").await? == "50001");
+    ensure!(
+        sql::value(client, "SELECT status FROM information_schema.events").await? == "DISABLED"
+    );
+    Ok(())
 }

@@ -135,7 +135,7 @@ async fn backups_of_unusual_schemas_restore() -> Result<()> {
     let from = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/system/durability/backup-0.10.0");
     let done = json(&cluster, &["restore", "start", "20261230-022339", "--from", from]).await?;
     let notes = done["notes"].as_array().context("notes")?;
-    ensure!(notes.len() == 1 && notes[0].to_string().contains("d.stale"), "{done}");
+    ensure!(notes.len() == 1 && notes[0].to_string().contains("PROCEDURE d.quoted"), "{done}");
     let mut client = cluster.connect().await?;
     for table in ["single", "everywhere", "by_mail"] {
         let duplicate = format!("INSERT INTO d.{table} VALUES (9, 3, 0)");

@@ -2,11 +2,11 @@
 
 use super::{
     checksum::RowChecksum,
+    manifest::Manifest,
     progress::Progress,
-    restore::Target,
     session::Session,
     slice::{Slice, TableReader},
-    store::StoredBackup,
+    target::Target,
     worker_pool::WorkerPool,
 };
 use parking_lot::Mutex;
@@ -25,25 +25,21 @@ struct Comparison {
 /// # Errors
 /// A table does not exist, or a query fails.
 pub async fn compare(
-    kept: &Arc<StoredBackup>,
+    manifest: &Manifest,
     target: &Target,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
-    progress.begin("comparing rows", kept.manifest.rows());
+    progress.begin("comparing rows", manifest.rows());
     let crew = WorkerPool::start("backup-compare", workers)?;
-    let catalog = shardline_model::catalog::Catalog::clone(&target.meta.catalog());
-    let readings = kept.manifest.tables.iter().map(|entry| {
-        let table = catalog.table(&entry.database, &entry.name);
-        let missing = || OperationError::not_found("table", entry.full_name());
-        table.map(|table| TableReader::of(table)).ok_or_else(missing)
-    });
+    let catalog = target.catalog().await?;
+    let readings = manifest.tables.iter().map(|entry| TableReader::of(entry, manifest, &catalog));
     let tables: Vec<TableReader> = readings.collect::<Result<_, _>>()?;
-    let (login, manifest) = (target.login.clone(), kept.clone());
+    let (login, entries) = (target.login.clone(), manifest.tables.clone());
     let planned = crew.run(async move {
         let mut session = Session::open(&login).await?;
         let mut slices = VecDeque::new();
-        for (place, (entry, reading)) in manifest.manifest.tables.iter().zip(&tables).enumerate() {
+        for (place, (entry, reading)) in entries.iter().zip(&tables).enumerate() {
             let bytes = entry.parts.iter().map(|part| part.text_bytes).sum();
             let cut = reading.slices(&mut session, bytes).await?;
             slices.extend(cut.into_iter().map(|slice| (place, slice)));
@@ -61,7 +57,7 @@ pub async fn compare(
     let all = (0..workers.max(1)).map(|_| comparison.clone().run(target.login.clone()));
     crew.all(all).await?;
     let found = comparison.found.lock();
-    let differs = kept.manifest.tables.iter().zip(found.iter());
+    let differs = manifest.tables.iter().zip(found.iter());
     let differs = differs.filter(|(entry, found)| entry.content != **found);
     Ok(differs
         .map(|(entry, found)| {

@@ -4,6 +4,42 @@
 use super::manifest::{GlobalIndexEntry, TableEntry};
 use shardline_model::sql::{quote_identifier, quote_qualified};
 
+/// The names of a system-versioned table's period columns, unless it declares its own.
+pub(super) const IMPLICIT_PERIOD: [&str; 2] = ["row_start", "row_end"];
+
+/// Whether the table has `WITH SYSTEM VERSIONING`.
+pub(super) fn is_versioned(create: &str) -> bool {
+    let options = create.split_once("\n)").map_or("", |it| it.1);
+    options.split('\'').step_by(2).any(|unquoted| unquoted.contains(" WITH SYSTEM VERSIONING"))
+}
+
+/// Declares the implicit period columns, because a proxy routes no INSERT with unknown columns.
+/// Returns the statement that makes them implicit again; `None` if there are none to load.
+pub(super) fn declare_period(table: &mut TableEntry) -> Option<String> {
+    if !table.history || elements(&table.create).any(|it| it.starts_with("PERIOD FOR SYSTEM_TIME"))
+    {
+        return None;
+    }
+    let [start, end] = IMPLICIT_PERIOD;
+    let period = format!(
+        ",\n  {start} timestamp(6) AS ROW START INVISIBLE,\n  {end} timestamp(6) AS ROW END INVISIBLE,\
+         \n  PERIOD FOR SYSTEM_TIME ({start}, {end})\n)"
+    );
+    table.create = table.create.replacen("\n)", &period, 1);
+    let name = quote_qualified(&table.database, &table.name);
+    Some(format!("ALTER TABLE {name} DROP COLUMN {start}, DROP COLUMN {end}"))
+}
+
+/// Earlier releases wrote U+FFFD for each byte of a binary default that is not UTF-8, which makes it
+/// too long for its column. The bytes are lost, and `?` takes their place.
+pub(super) fn shorten_damaged_defaults(create: &str) -> String {
+    let lines = create.split('\n').map(|line| match line.contains("binary(") {
+        true => line.replace(char::REPLACEMENT_CHARACTER, "?"),
+        false => line.to_owned(),
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 fn carrier(clause: &str) -> String {
     format!("/*!999999 {clause} */")
 }
@@ -43,6 +79,15 @@ fn element(line: &str) -> Option<&str> {
 /// Removes the [`elements`] that `is_removed` selects.
 pub(super) fn without(create: &str, is_removed: impl Fn(&str) -> bool) -> String {
     let lines = create.split('\n').filter(|line| !element(line).is_some_and(&is_removed));
+    lines.collect::<Vec<_>>().join("\n").replace(",\n)", "\n)")
+}
+
+/// Removes the foreign keys, and the names of the CHECK constraints.
+pub(super) fn unnamed_checks(create: &str) -> String {
+    let lines = create.split('\n').filter_map(|line| match line.starts_with("  CONSTRAINT ") {
+        true => line.split_once("` CHECK (").map(|(_, check)| format!("  CHECK ({check}")),
+        false => Some(line.to_owned()),
+    });
     lines.collect::<Vec<_>>().join("\n").replace(",\n)", "\n)")
 }
 

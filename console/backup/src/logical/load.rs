@@ -1,15 +1,19 @@
 //! Loads a backup's rows through a proxy, using several sessions that each load one file at a time.
 
 use super::{
-    manifest::PartEntry,
+    manifest::{PartEntry, TableEntry},
     progress::Progress,
-    row_values::{push_compact, values},
+    row_values::{push_compact, split_generated, values, without_introducer},
     session::Session,
+    slice::INSERT_HISTORY,
     store::StoredBackup,
+    target::Target,
     worker_pool::given_up,
+    zones::RowZones,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
+use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_model::id::ShardId;
 use shardline_router::row_owner::RowOwners;
 use std::{
@@ -22,6 +26,8 @@ const STATEMENT_BYTES: usize = 256 << 10;
 
 /// A table being loaded.
 pub(super) struct TableLoad {
+    /// The table, under the name that it is loaded as.
+    pub(super) entry: TableEntry,
     /// The INSERT prefix, up to `VALUES`.
     pub(super) insert: String,
     /// Predicts each row's shard; `None` if all rows go to the same servers.
@@ -32,6 +38,8 @@ pub(super) struct TableLoad {
 pub(super) struct Loader {
     /// The backup being restored.
     pub(super) kept: Arc<StoredBackup>,
+    /// The cluster.
+    pub(super) target: Target,
     /// The tables, in manifest order.
     pub(super) tables: Vec<TableLoad>,
     /// The remaining files, each with its index into `tables`.
@@ -46,6 +54,9 @@ struct Batch {
     sql: Vec<u8>,
     rows: u64,
 }
+
+/// The open statements of one time zone, by shard.
+type Batches = BTreeMap<Option<ShardId>, Batch>;
 
 impl Loader {
     /// Worker loop: loads files until none are left.
@@ -81,35 +92,89 @@ impl Loader {
             OperationError::precondition("damaged", format!("{}: {error}", part.file))
         };
         let mut reader = self.kept.read(part).map_err(damaged)?;
-        let mut batches: BTreeMap<Option<ShardId>, Batch> = BTreeMap::new();
+        if table.entry.history {
+            session.run(INSERT_HISTORY).await?;
+        }
+        let mut zones = RowZones::open(&self.target, &table.entry).await?;
+        let (mut batches, mut pending, mut pending_bytes) = (Batches::new(), Vec::new(), 0);
         while let Some(row) = reader.next_row().map_err(damaged)? {
-            let owner = table.spread.as_ref().and_then(|spread| {
-                let values = values(row);
-                spread.owner(|place| values.get(place).copied())
-            });
-            let batch = batches.entry(owner).or_default();
-            if batch.rows == 0 {
-                batch.sql.extend_from_slice(table.insert.as_bytes());
+            if let Some(zones) = &mut zones {
+                if pending_bytes + row.len() > STATEMENT_BYTES {
+                    self.insert_local(session, table, zones.localize(&pending).await?).await?;
+                    (pending, pending_bytes) = (Vec::new(), 0);
+                }
+                pending_bytes += row.len();
+                pending.push(row.to_vec());
+            } else if table.entry.generated.is_empty() {
+                self.add(session, table, &mut batches, row).await?;
             } else {
-                batch.sql.push(b',');
-            }
-            if row.len() < STATEMENT_BYTES {
-                batch.sql.extend_from_slice(row);
-            } else {
-                push_compact(&mut batch.sql, row);
-            }
-            batch.rows += 1;
-            // Rows with an unknown owner may belong to different shards, so send each alone.
-            let alone = table.spread.is_some() && owner.is_none();
-            if alone || batch.sql.len() >= STATEMENT_BYTES {
-                let full = std::mem::take(batch);
-                self.insert(session, full).await?;
+                self.add(session, table, &mut batches, &split_generated(row).0).await?;
             }
         }
+        if let Some(zones) = &mut zones {
+            self.insert_local(session, table, zones.localize(&pending).await?).await?;
+        }
+        self.flush(session, batches).await?;
+        reader.finish(part).map_err(damaged)
+    }
+
+    /// Inserts each row in its time zone.
+    async fn insert_local(
+        &self,
+        session: &mut Session,
+        table: &TableLoad,
+        mut rows: Vec<(String, Vec<u8>)>,
+    ) -> Result<(), OperationError> {
+        rows.sort_by(|one, other| one.0.cmp(&other.0));
+        for rows in rows.chunk_by(|one, other| one.0 == other.0).collect::<Vec<_>>() {
+            session.run(&set_time_zone(&rows[0].0)).await?;
+            let mut batches = Batches::new();
+            for (_, row) in rows {
+                self.add(session, table, &mut batches, row).await?;
+            }
+            self.flush(session, batches).await?;
+        }
+        session.run(&set_time_zone(UTC)).await
+    }
+
+    /// Adds a row to its shard's statement, and sends that if it is full.
+    async fn add(
+        &self,
+        session: &mut Session,
+        table: &TableLoad,
+        batches: &mut Batches,
+        row: &[u8],
+    ) -> Result<(), OperationError> {
+        let owner = table.spread.as_ref().and_then(|spread| {
+            let values = values(row);
+            spread.owner(|place| values.get(place).copied().map(without_introducer))
+        });
+        let batch = batches.entry(owner).or_default();
+        if batch.rows == 0 {
+            batch.sql.extend_from_slice(table.insert.as_bytes());
+        } else {
+            batch.sql.push(b',');
+        }
+        if row.len() < STATEMENT_BYTES {
+            batch.sql.extend_from_slice(row);
+        } else {
+            push_compact(&mut batch.sql, row);
+        }
+        batch.rows += 1;
+        // Rows with an unknown owner may belong to different shards, so send each alone.
+        let alone = table.spread.is_some() && owner.is_none();
+        if alone || batch.sql.len() >= STATEMENT_BYTES {
+            let full = std::mem::take(batch);
+            self.insert(session, full).await?;
+        }
+        Ok(())
+    }
+
+    async fn flush(&self, session: &mut Session, batches: Batches) -> Result<(), OperationError> {
         for batch in batches.into_values().filter(|batch| batch.rows > 0) {
             self.insert(session, batch).await?;
         }
-        reader.finish(part).map_err(damaged)
+        Ok(())
     }
 
     async fn insert(&self, session: &mut Session, batch: Batch) -> Result<(), OperationError> {

@@ -4,8 +4,9 @@ use super::checksum::RowChecksum;
 use serde::{Deserialize, Serialize};
 
 /// The current backup format version. Version 2 added encryption, and version 3 the accounts and
-/// policies of cluster version 10.
-pub const FORMAT: u32 = 3;
+/// policies of cluster version 10. Version 4 has text in its own character set, stored generated
+/// columns, row history, and the settings of stored programs.
+pub const FORMAT: u32 = 4;
 
 /// The description of one backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ pub struct Manifest {
     pub databases: Vec<DatabaseEntry>,
     /// The tables, in creation order.
     pub tables: Vec<TableEntry>,
-    /// Views and stored programs.
+    /// Views and stored programs. Triggers are in firing order.
     pub definitions: Vec<DefinitionEntry>,
     /// Rules for new tables.
     pub rules: Vec<RuleEntry>,
@@ -64,6 +65,12 @@ pub struct TableEntry {
     pub clause: Option<String>,
     /// Column names, in the order used in the data files.
     pub columns: Vec<String>,
+    /// Whether the files have all versions of each row. The last two `columns` are then its period.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub history: bool,
+    /// The stored generated columns, whose values end each row as a comment.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generated: Vec<String>,
     /// The next AUTO_INCREMENT value that the cluster would allocate.
     pub next_id: Option<u64>,
     /// The table's global indexes.
@@ -75,6 +82,11 @@ pub struct TableEntry {
 }
 
 impl TableEntry {
+    /// The number of `columns` before those of the period.
+    pub(super) fn period_at(&self) -> usize {
+        self.columns.len().saturating_sub(if self.history { 2 } else { 0 })
+    }
+
     /// The qualified name, `database.table`.
     pub fn full_name(&self) -> String {
         format!("{}.{}", self.database, self.name)
@@ -119,6 +131,27 @@ pub struct DefinitionEntry {
     pub name: String,
     /// The `CREATE` statement.
     pub create: String,
+    /// Its bytes in hexadecimal, if they are not UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub create_hex: Option<String>,
+    /// The settings to create it with; `None` before format 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<ObjectSettings>,
+}
+
+/// The settings that an object keeps from its creation. Those that do not apply to it are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectSettings {
+    /// `sql_mode`.
+    pub sql_mode: String,
+    /// `time_zone`.
+    pub time_zone: String,
+    /// `character_set_client`.
+    pub character_set: String,
+    /// `collation_connection`.
+    pub collation: String,
+    /// The default collation of its database.
+    pub database_collation: String,
 }
 
 /// A rule for tables that are created without a distribution clause.
@@ -133,6 +166,15 @@ pub struct RuleEntry {
 }
 
 impl Manifest {
+    /// Whether it has format 4 or a later one.
+    pub(super) fn is_exact(&self) -> bool {
+        self.format >= 4
+    }
+
+    pub(super) fn database_names(&self) -> Vec<String> {
+        self.databases.iter().map(|database| database.name.clone()).collect()
+    }
+
     /// Total number of rows in all tables.
     pub fn rows(&self) -> u64 {
         self.tables.iter().map(|table| table.content.rows).sum()

@@ -2,14 +2,18 @@
 //! names beside the old ones, and one `RENAME TABLE` exchanges them all. The old ones go last.
 
 use super::{
-    create_table::{colocation, elements, set_clause, without},
+    counters,
+    create_table::{colocation, elements, set_clause, unnamed_checks, without},
+    losses::may_depend_on_time_zone,
     manifest::{Manifest, TableEntry},
-    restore::{SINGLE, Target},
+    restore::SINGLE,
     session::Session,
+    target::Target,
 };
 use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::{Catalog, Table},
+    id::TableId,
     schema::SchemaObject,
     sql::{quote_identifier, quote_qualified, quote_string},
 };
@@ -71,6 +75,8 @@ pub(super) struct Replacement<'a> {
 pub(super) struct Displaced {
     tables: Vec<String>,
     views: Vec<String>,
+    /// Each old table, with the one that takes its name.
+    successors: Vec<(TableId, TableId)>,
     /// The foreign keys by which tables in other databases referenced the old tables.
     references: BTreeMap<String, Vec<String>>,
 }
@@ -96,8 +102,12 @@ impl<'a> Replacement<'a> {
         for (at, table) in staged.iter_mut().enumerate() {
             let name = temporary_name(STAGED_PREFIX, catalog, at, &table.name);
             let [old, new] = [&table.name, &name].map(|name| quote_identifier(name));
-            let create =
-                without(&table.create, |it| is_foreign_key(it) || self.is_deferred_check(it));
+            let create = match self.keeps_checks(table) {
+                true => unnamed_checks(&table.create),
+                false => {
+                    without(&table.create, |it| is_foreign_key(it) || self.is_deferred_check(it))
+                }
+            };
             table.create = create.replacen(&old, &new, 1);
             if table.clause.is_none() {
                 // Rules go by the final name.
@@ -124,9 +134,43 @@ impl<'a> Replacement<'a> {
         !self.is_mariadb && element.starts_with("CONSTRAINT ") && !is_foreign_key(element)
     }
 
+    /// Adding a CHECK constraint rebuilds a table, which may change its generated columns. Such a
+    /// table has its constraints from the start, under names that the server chooses.
+    fn keeps_checks(&self, table: &TableEntry) -> bool {
+        may_depend_on_time_zone(&table.create)
+            && elements(&table.create).any(|it| self.is_deferred_check(it))
+    }
+
+    /// Returns a note for each table that [`Self::keeps_checks`].
+    pub(super) fn renamed_checks(&self) -> Vec<String> {
+        let tables = self.manifest.tables.iter().filter(|table| self.keeps_checks(table));
+        tables
+            .map(|it| format!("the CHECK constraints of {} have generated names", it.full_name()))
+            .collect()
+    }
+
+    /// Makes the new tables continue after the ids and sequence values of the old ones.
+    async fn carry_counters(
+        &self,
+        session: &mut Session,
+        displaced: &Displaced,
+    ) -> Result<(), OperationError> {
+        let catalog = self.target.catalog().await?;
+        let tables: BTreeMap<_, _> = catalog.tables().map(|it| (it.id, it)).collect();
+        for (old, new) in &displaced.successors {
+            if let Some((old, new)) = tables.get(old).zip(tables.get(new)) {
+                counters::carry_over(session, self.target, &catalog, [old, new]).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn session(&self) -> Result<Session, OperationError> {
         let mut session = Session::open(&self.target.login).await?;
         session.run(&format!("SET lock_wait_timeout = {LOCK_WAIT_S}")).await?;
+        if self.is_mariadb {
+            session.run("SET system_versioning_alter_history = KEEP").await?;
+        }
         Ok(session)
     }
 
@@ -140,9 +184,12 @@ impl<'a> Replacement<'a> {
         let mut session = self.session().await?;
         for database in &self.manifest.databases {
             let tables = tables_of(&catalog, &database.name).filter(|table| is_dropped(table));
-            let names: Vec<_> = tables.map(|it| quote_qualified(&it.database, &it.name)).collect();
-            for name in names {
-                session.run(&format!("DROP TABLE IF EXISTS {name}")).await?;
+            let drop = |it: &Arc<Table>| {
+                let kind = if it.is_view() { "VIEW" } else { "TABLE" };
+                format!("DROP {kind} IF EXISTS {}", quote_qualified(&it.database, &it.name))
+            };
+            for sql in tables.map(drop).collect::<Vec<_>>() {
+                session.run(&sql).await?;
             }
         }
         Ok(())
@@ -158,9 +205,14 @@ impl<'a> Replacement<'a> {
         let mut renames = Vec::new();
         for (at, table) in old.into_iter().enumerate() {
             let mut name = quote_qualified(&table.database, &table.name);
-            let is_same = |it: &TableEntry| it.database == table.database && it.name == table.name;
             let former = self.former_name(table);
-            if former.is_none() && (!table.is_view() || self.manifest.tables.iter().any(is_same)) {
+            let is_same = |it: &TableEntry| {
+                it.database == table.database && it.name == *former.unwrap_or(&table.name)
+            };
+            let staged = self.manifest.tables.iter().position(is_same).map(|at| &self.staged[at]);
+            let successor = staged.and_then(|it| catalog.table(&it.database, &it.name));
+            displaced.successors.extend(successor.map(|new| (table.id, new.id)));
+            if former.is_none() && (!table.is_view() || staged.is_some()) {
                 let aside = temporary_name(DISPLACED_PREFIX, &catalog, at, &table.name);
                 let aside = quote_qualified(&table.database, &aside);
                 renames.push(format!("{name} TO {aside}"));
@@ -185,6 +237,7 @@ impl<'a> Replacement<'a> {
             let [from, to] = [pair.0, pair.1].map(|it| quote_qualified(&it.database, &it.name));
             renames.push(format!("{from} TO {to}"));
         }
+        self.carry_counters(&mut session, &displaced).await?;
         if !renames.is_empty() {
             session.run(&format!("RENAME TABLE {}", renames.join(", "))).await?;
         }
@@ -206,6 +259,8 @@ impl<'a> Replacement<'a> {
     /// their foreign keys. Those from other databases have followed the old tables.
     pub(super) async fn hand_over(&self, displaced: &Displaced) -> Result<(), OperationError> {
         let mut session = self.session().await?;
+        // Again, for the writes that the exchange waited for.
+        self.carry_counters(&mut session, displaced).await?;
         for (child, keys) in &displaced.references {
             for key in keys {
                 self.repoint(&mut session, child, key).await?;
@@ -224,7 +279,7 @@ impl<'a> Replacement<'a> {
             let constraints = read_foreign_keys(&mut session, table).await?;
             alter(&mut session, table, &constraints, dropping).await?;
         }
-        self.add_constraints(&mut session, is_foreign_key).await
+        self.add_constraints(&mut session, |_, it| is_foreign_key(it)).await
     }
 
     /// Recreates a foreign key. It is in no backup, so a copy stands in while it is dropped.
@@ -247,11 +302,13 @@ impl<'a> Replacement<'a> {
     async fn add_constraints(
         &self,
         session: &mut Session,
-        is_added: impl Fn(&str) -> bool,
+        is_added: impl Fn(&TableEntry, &str) -> bool,
     ) -> Result<(), OperationError> {
         for table in &self.manifest.tables {
-            let added: Vec<_> =
-                elements(&table.create).filter(|it| is_added(it)).map(str::to_owned).collect();
+            let added: Vec<_> = elements(&table.create)
+                .filter(|it| is_added(table, it))
+                .map(str::to_owned)
+                .collect();
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
             alter(session, &quote_identifier(&table.name), &added, adding).await?;
         }
@@ -264,7 +321,10 @@ impl<'a> Replacement<'a> {
         for table in &displaced.tables {
             session.run(&format!("DROP TABLE IF EXISTS {table}")).await?;
         }
-        self.add_constraints(&mut session, |it| self.is_deferred_check(it)).await
+        self.add_constraints(&mut session, |table, it| {
+            self.is_deferred_check(it) && !self.keeps_checks(table)
+        })
+        .await
     }
 }
 

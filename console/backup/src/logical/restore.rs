@@ -2,46 +2,36 @@
 //! through the proxy's routing, verifies row counts, and builds the global indexes.
 
 use super::{
-    create_table::{adapt_create_table, colocation, global_indexes, set_clause},
+    compare::compare,
+    counters,
+    create_table::{
+        adapt_create_table, colocation, declare_period, global_indexes, set_clause,
+        shorten_damaged_defaults,
+    },
+    definitions,
     load::{Loader, TableLoad},
-    manifest::{DefinitionEntry, Manifest, TableEntry},
+    losses::losses,
+    manifest::{Manifest, TableEntry},
+    orphans,
     progress::Progress,
     replace::{self, Replacement},
     session::{Login, Session},
     slice::TableReader,
     store::StoredBackup,
+    target::Target,
     worker_pool::WorkerPool,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
-use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::Catalog,
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::row_owner::RowOwners;
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
-/// Timeout for new tables to appear in this process's catalog.
-const SEEN_MAX: Duration = Duration::from_secs(30);
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
 /// The distribution clause of an unsharded table.
 pub(super) const SINGLE: &str = "SINGLE";
-/// A backup does not record the SQL mode of a routine or trigger. These change the syntax.
-const SQL_MODES: [&str; 4] = ["", ",ANSI_QUOTES", ",NO_BACKSLASH_ESCAPES", ",ORACLE"];
-
-/// The cluster to restore into.
-#[derive(Clone)]
-pub struct Target {
-    /// Login for one of its proxies.
-    pub login: Login,
-    /// Client of its metadata service.
-    pub meta: Arc<MetaClient>,
-}
 
 /// The backup's databases that already contain tables in `catalog`.
 pub fn nonempty_databases(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
@@ -64,10 +54,26 @@ pub async fn restore(
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
     let manifest = &kept.manifest;
-    if replaced.is_empty() {
+    let mut notes = if replaced.is_empty() {
         let notes = load_tables(kept, manifest.tables.clone(), target, workers, progress).await?;
-        return Ok([notes, create_definitions(&target.login, manifest).await?].concat());
-    }
+        [notes, definitions::create(target, manifest).await?].concat()
+    } else {
+        overwrite(kept, target, replaced, workers, progress).await?
+    };
+    progress.begin("checking foreign keys", 0);
+    notes.extend(orphans::find(target, manifest, replaced).await?);
+    notes.extend(losses(manifest).iter().map(|loss| format!("not in the backup: {loss}")));
+    Ok(notes)
+}
+
+async fn overwrite(
+    kept: &Arc<StoredBackup>,
+    target: &Target,
+    replaced: &[String],
+    workers: usize,
+    progress: &Arc<Progress>,
+) -> Result<Vec<String>, OperationError> {
+    let manifest = &kept.manifest;
     let replacement = Replacement::begin(target, manifest, replaced).await?;
     let swapped = async {
         let notes =
@@ -87,7 +93,8 @@ pub async fn restore(
     };
     let finished = async {
         replacement.hand_over(&displaced).await?;
-        notes.extend(create_definitions(&target.login, manifest).await?);
+        notes.extend(definitions::create(target, manifest).await?);
+        notes.extend(replacement.renamed_checks());
         replacement.drop_displaced(&displaced).await
     };
     finished.await.map_err(|error| {
@@ -112,14 +119,25 @@ async fn load_tables(
 ) -> Result<Vec<String>, OperationError> {
     let crew = WorkerPool::start("restore", workers)?;
     progress.begin("creating tables", 0);
-    let notes = define(target, &kept.manifest, &mut entries).await?;
-    let tables = prepare_tables(target, &entries).await?;
+    let (catalog, mut alters) = (target.catalog().await?, Vec::new());
+    for entry in &mut entries {
+        let rule = catalog.rule_for(&entry.database, &entry.name).map(|rule| &rule.clause);
+        if entry.clause.as_ref().or(rule).is_some_and(|clause| !clause.starts_with(SINGLE)) {
+            alters.extend(declare_period(entry));
+        }
+        if !kept.manifest.is_exact() {
+            entry.create = shorten_damaged_defaults(&entry.create);
+        }
+    }
+    let mut notes = define(target, &kept.manifest, &mut entries).await?;
+    let tables = prepare_tables(target, &kept.manifest, &entries).await?;
     progress.begin("loading rows", kept.manifest.rows());
     let parts = kept.manifest.tables.iter().enumerate();
     let parts =
         parts.flat_map(|(place, table)| table.parts.iter().map(move |part| (place, part.clone())));
     let load = Arc::new(Loader {
         kept: kept.clone(),
+        target: target.clone(),
         tables,
         parts: Mutex::new(parts.collect()),
         progress: progress.clone(),
@@ -129,8 +147,25 @@ async fn load_tables(
         async move { load.run(Session::open(&login).await?).await }
     });
     crew.all(all).await?;
+    for alter in alters {
+        let mut session = Session::open(&target.login).await?;
+        session.run("SET system_versioning_alter_history = KEEP").await?;
+        session.run(&alter).await?;
+    }
     progress.begin("counting rows", kept.manifest.rows());
     count_and_index(&target.login, &entries).await?;
+    for (entry, original) in entries.into_iter().zip(&kept.manifest.tables) {
+        let names = entry.generated.join(", ");
+        let one =
+            Manifest { format: kept.manifest.format, tables: vec![entry], ..Manifest::default() };
+        if !names.is_empty() && !compare(&one, target, workers, progress).await?.is_empty() {
+            notes.push(format!(
+                "the servers computed other values than the backup has for the stored generated \
+                 columns of {} ({names}); they depend on a session setting",
+                original.full_name()
+            ));
+        }
+    }
     Ok(notes)
 }
 
@@ -147,6 +182,9 @@ async fn define(
         let create = &database.create;
         let create = create.replacen("CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS", 1);
         session.run(&create).await?;
+        if catalog.databases.get(&database.name).is_some_and(|it| it.tables.is_empty()) {
+            session.run(&database.create.replacen("CREATE", "ALTER", 1)).await?;
+        }
     }
     // Retry tables that refer to a table created later.
     let mut left: Vec<_> = entries.iter_mut().zip(&manifest.tables).collect();
@@ -182,45 +220,23 @@ fn has_own_placement(table: &TableEntry, manifest: &Manifest) -> bool {
     })
 }
 
-/// Waits for the tables to appear in the catalog, and restores their AUTO_INCREMENT counters.
+/// Restores the AUTO_INCREMENT counters of the new tables, and derives their INSERT statements.
 async fn prepare_tables(
     target: &Target,
+    manifest: &Manifest,
     entries: &[TableEntry],
 ) -> Result<Vec<TableLoad>, OperationError> {
-    let begun = Instant::now();
-    let catalog = loop {
-        let catalog = Catalog::clone(&target.meta.catalog());
-        let missing =
-            entries.iter().find(|table| catalog.table(&table.database, &table.name).is_none());
-        match missing {
-            None => break catalog,
-            Some(table) if begun.elapsed() > SEEN_MAX => {
-                let message = format!(
-                    "timed out waiting for new table {} to appear in the catalog",
-                    table.full_name()
-                );
-                return Err(OperationError::timed_out("catalog", message));
-            }
-            Some(_) => tokio::time::sleep(LOOK_PAUSE).await,
-        }
-    };
+    let catalog = target.catalog().await?;
     let mut all = Vec::new();
     for entry in entries {
         let missing = || OperationError::not_found("table", entry.full_name());
         let table = catalog.table(&entry.database, &entry.name).ok_or_else(missing)?;
-        if let Some(next) = entry.next_id {
-            let moved = target.meta.reserve(table.id, 0, Some(next)).await;
-            moved.map_err(|error| {
-                OperationError::unavailable("metadata", shardline_base::chain(&error))
-            })?;
+        if entry.next_id.is_some() {
+            counters::reserve(target, table, entry.next_id).await?;
         }
-        let reading = TableReader::of(table);
-        if reading.columns != entry.columns {
-            let message = format!("the columns of {} differ from the backup", entry.full_name());
-            return Err(OperationError::precondition("columns", message));
-        }
+        let insert = TableReader::of(entry, manifest, &catalog)?.insert();
         let spread = RowOwners::of(&catalog, table, &entry.columns);
-        all.push(TableLoad { insert: reading.insert(), spread });
+        all.push(TableLoad { entry: entry.clone(), insert, spread });
     }
     Ok(all)
 }
@@ -230,7 +246,8 @@ async fn count_and_index(login: &Login, entries: &[TableEntry]) -> Result<(), Op
     let mut session = Session::open(login).await?;
     for table in entries {
         let name = quote_qualified(&table.database, &table.name);
-        let counted = session.texts(&format!("SELECT COUNT(*) FROM {name}")).await?;
+        let versions = if table.history { " FOR SYSTEM_TIME ALL" } else { "" };
+        let counted = session.texts(&format!("SELECT COUNT(*) FROM {name}{versions}")).await?;
         let counted = counted.first().and_then(|row| row.first()).cloned().unwrap_or_default();
         if counted != table.content.rows.to_string() {
             let (table, rows) = (table.full_name(), table.content.rows);
@@ -250,57 +267,4 @@ async fn count_and_index(login: &Login, entries: &[TableEntry]) -> Result<(), Op
     }
     session.close().await;
     Ok(())
-}
-
-/// Creates the views and stored programs. Returns a note for each that the cluster rejects.
-async fn create_definitions(
-    login: &Login,
-    manifest: &Manifest,
-) -> Result<Vec<String>, OperationError> {
-    let mut session = Session::open(login).await?;
-    let usual = session.texts("SELECT @@sql_mode").await?.concat().concat();
-    // Each event follows an entry that changes the session's settings.
-    let (events, mut left): (Vec<_>, Vec<_>) =
-        manifest.definitions.iter().partition(|one| one.kind.starts_with("EVENT"));
-    let mut notes = BTreeMap::new();
-    // Repeat for views that use later ones.
-    let mut before = usize::MAX;
-    while left.len() < before {
-        before = left.len();
-        for mode in SQL_MODES {
-            if left.is_empty()
-                || session.run(&format!("SET sql_mode = '{usual}{mode}'")).await.is_err()
-            {
-                continue;
-            }
-            for one in std::mem::take(&mut left) {
-                let key = (&one.database, &one.name, &one.kind);
-                if one.kind == "VIEW" && !mode.is_empty() {
-                    left.push(one);
-                } else if let Some(note) = create_definition(&mut session, one).await? {
-                    notes.entry(key).or_insert(note);
-                    left.push(one);
-                } else {
-                    notes.remove(&key);
-                }
-            }
-        }
-    }
-    session.run(&format!("SET sql_mode = '{usual}'")).await?;
-    let mut notes: Vec<String> = notes.into_values().collect();
-    for one in events {
-        notes.extend(create_definition(&mut session, one).await?);
-    }
-    session.close().await;
-    Ok(notes)
-}
-
-async fn create_definition(
-    session: &mut Session,
-    one: &DefinitionEntry,
-) -> Result<Option<String>, OperationError> {
-    let DefinitionEntry { kind, database, name, create } = one;
-    session.run(&format!("USE {}", quote_identifier(database))).await?;
-    let error = session.run(create).await.err();
-    Ok(error.map(|error| format!("cannot restore {kind} {database}.{name}: {}", error.message)))
 }

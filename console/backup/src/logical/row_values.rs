@@ -1,10 +1,10 @@
 //! Splits a backup's encoded row into its literals. No I/O.
 
-use super::value::push_text;
+use super::legacy_value::push_text;
 use data_encoding::HEXLOWER;
 
-/// Appends a row with its long binary values as strings. In hexadecimal they take twice their
-/// size, which may exceed `max_allowed_packet`.
+/// Appends a row with its long binary values as strings. Before format 4 they are in hexadecimal,
+/// which may exceed `max_allowed_packet`.
 pub(super) fn push_compact(out: &mut Vec<u8>, row: &[u8]) {
     for (at, value) in values(row).into_iter().enumerate() {
         out.push(if at == 0 { b'(' } else { b',' });
@@ -20,23 +20,48 @@ pub(super) fn push_compact(out: &mut Vec<u8>, row: &[u8]) {
     out.push(b')');
 }
 
+/// Adds the values of stored generated columns to a row. Both are lists in parentheses. No statement
+/// can write those columns, so they become a comment, in hexadecimal.
+pub(super) fn push_generated(row: &mut Vec<u8>, generated: &[u8]) {
+    row.pop();
+    row.extend_from_slice(format!("/*{}*/)", HEXLOWER.encode(generated)).as_bytes());
+}
+
+/// The inverse of [`push_generated`].
+pub(super) fn split_generated(row: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    let split = row.strip_suffix(b"*/)").and_then(|row| {
+        let start = row.iter().rposition(|byte| *byte == b'/')?;
+        Some(([&row[..start], b")"].concat(), HEXLOWER.decode(row.get(start + 2..)?).ok()?))
+    });
+    split.unwrap_or_else(|| (row.to_vec(), Vec::new()))
+}
+
+/// Removes the character set from a hexadecimal literal.
+pub(super) fn without_introducer(value: &[u8]) -> &[u8] {
+    let space = value.iter().position(|byte| *byte == b' ').filter(|_| value.starts_with(b"_"));
+    space.map_or(value, |at| &value[at + 1..])
+}
+
 /// Splits an encoded row into its literals.
 pub(super) fn values(row: &[u8]) -> Vec<&[u8]> {
     let inside = row.strip_prefix(b"(").and_then(|row| row.strip_suffix(b")")).unwrap_or_default();
     let (mut values, mut start, mut quoted, mut escaped) = (Vec::new(), 0, false, false);
+    let mut depth = 0;
     for (place, byte) in inside.iter().enumerate() {
         match byte {
             _ if escaped => escaped = false,
             b'\\' => escaped = true,
             b'\'' => quoted = !quoted,
-            b',' if !quoted => {
+            b'(' if !quoted => depth += 1,
+            b')' if !quoted => depth -= 1,
+            b',' if !quoted && depth == 0 => {
                 values.push(&inside[start..place]);
                 start = place + 1;
             }
             _ => {}
         }
     }
-    values.push(&inside[start..]);
+    values.extend((!inside.is_empty()).then(|| &inside[start..]));
     values
 }
 

@@ -2,11 +2,8 @@
 //! the cluster. This proves that the backup is restorable and measures the recovery time.
 
 use super::{
-    compare::compare,
-    progress::Progress,
-    restore::{Target, restore},
-    session::Login,
-    store::StoredBackup,
+    compare::compare, definitions::LOST, progress::Progress, restore::restore, session::Login,
+    store::StoredBackup, target::Target,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use shardline_admin::{error::OperationError, exit::Failure, secret::random};
@@ -17,6 +14,7 @@ use shardline_local::{
     directory::{ClusterDir, RunState},
 };
 use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_mysql::account::Account;
 use std::{
     ffi::OsString,
     fs::{self, File},
@@ -46,7 +44,7 @@ const KEPT: [&str; 2] = ["SHARDLINE_MARIADBD", "SHARDLINE_SEARCH_PATH"];
 pub struct TestRestoreResult {
     /// Time to start the cluster and restore all rows.
     pub recovery: Duration,
-    /// Tables whose rows differ from the backup.
+    /// Objects that were not restored, and tables whose rows differ from the backup.
     pub findings: Vec<String>,
 }
 
@@ -80,16 +78,16 @@ pub async fn test_restore(
     let dir = kept.room().join(format!(".{}.sandbox", kept.manifest.id));
     let wanted = ["--shards".into(), shards.to_string().into()];
     let sandbox = Sandbox::start(&dir, &wanted, server, READY_MAX).await?;
-    let meta = sandbox.meta().await?;
-    let target = Target { login: sandbox.login(), meta: meta.clone() };
+    let target = sandbox.target().await?;
     let proved = async {
-        restore(kept, &target, &[], workers, progress).await?;
+        let mut findings = restore(kept, &target, &[], workers, progress).await?;
         let recovery = begun.elapsed();
-        let findings = compare(kept, &target, workers, progress).await?;
+        findings.retain(|note| note.starts_with(LOST));
+        findings.extend(compare(&kept.manifest, &target, workers, progress).await?);
         Ok::<_, OperationError>(TestRestoreResult { recovery, findings })
     };
     let proved = proved.await;
-    meta.stop().await;
+    target.meta.stop().await;
     let stopped = sandbox.stop().await;
     let proof = proved?;
     stopped.map(|()| proof)
@@ -196,21 +194,21 @@ impl Sandbox {
         Ok(Self { dir: dir.to_owned(), child, run, password, _spawner: spawner })
     }
 
-    /// The login for the cluster's proxy.
-    pub fn login(&self) -> Login {
-        Login {
+    /// Connects to the cluster. The caller stops the metadata client.
+    pub async fn target(&self) -> Result<Target, OperationError> {
+        let login = Login {
             host: "127.0.0.1".to_owned(),
             port: self.run.sql_port,
             user: USER.to_owned(),
             password: self.password.clone(),
-        }
-    }
-
-    /// Connects to the cluster's metadata service.
-    pub async fn meta(&self) -> Result<Arc<MetaClient>, OperationError> {
+        };
+        let own = shardline_local::Account::load_or_create(&self.dir.join("backend.password"))
+            .map_err(|error| OperationError::failed("sandbox", chain(&error)))?;
+        let account = Account { user: own.user, password: own.password, roots: None };
         let client = ClientConfig::new(self.run.meta.clone());
         let meta = MetaClient::connect(client, &Shutdown::new()).await;
-        meta.map_err(|error| OperationError::unavailable("sandbox", chain(&error)))
+        let meta = meta.map_err(|error| OperationError::unavailable("sandbox", chain(&error)))?;
+        Ok(Target { login, meta, account })
     }
 
     /// Stops the cluster and removes its directory.

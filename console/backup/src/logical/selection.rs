@@ -1,6 +1,9 @@
 //! Narrows a backup's manifest to some of its tables. No I/O.
 
-use super::manifest::{DefinitionEntry, Manifest, TableEntry};
+use super::{
+    create_table::unnamed_checks,
+    manifest::{DefinitionEntry, Manifest, TableEntry},
+};
 use shardline_admin::error::OperationError;
 use shardline_model::sql::quote_identifier;
 
@@ -45,7 +48,11 @@ fn is_trigger_of(definition: &DefinitionEntry, table: &TableEntry) -> bool {
     let words: Vec<&str> = definition.create.split_whitespace().collect();
     let is_end = |three: &[&str]| three.join(" ").eq_ignore_ascii_case("FOR EACH ROW");
     let head = words[..words.windows(3).position(is_end).unwrap_or(0)].join(" ");
-    let names = [quote_identifier(&table.name), table.name.clone()];
+    let names = [
+        quote_identifier(&table.name),
+        format!("\"{}\"", table.name.replace('"', "\"\"")),
+        table.name.clone(),
+    ];
     definition.kind == "TRIGGER"
         && definition.database == table.database
         && names
@@ -56,10 +63,7 @@ fn is_trigger_of(definition: &DefinitionEntry, table: &TableEntry) -> bool {
 
 /// Renames a CREATE TABLE, and removes what must have a unique name in its database.
 fn renamed(create: &str, name: &str) -> String {
-    let lines = create.lines().skip(1).filter_map(|line| match line.starts_with("  CONSTRAINT ") {
-        true => line.split_once("` CHECK (").map(|(_, check)| format!("  CHECK ({check}")),
-        false => Some(line.to_owned()),
-    });
-    let body = lines.collect::<Vec<_>>().join("\n").replace(",\n)", "\n)");
+    let create = unnamed_checks(create);
+    let body = create.split_once('\n').map_or("", |it| it.1);
     format!("CREATE TABLE {} (\n{body}", quote_identifier(name))
 }

@@ -1,9 +1,18 @@
-//! A proxy session for bulk reads and writes, which transfers values exactly as they are stored.
+//! A session on a proxy or on a shard's server, which transfers values exactly as they are stored.
 
 use super::part::SETTINGS;
 use mysql_async::{Conn, Error, OptsBuilder, Row, Value, prelude::Queryable};
-use shardline_admin::error::OperationError;
+use shardline_admin::{
+    error::OperationError,
+    server::{self, RowValues},
+};
 use shardline_base::chain;
+use shardline_codec::{
+    Query, ReadError,
+    definition::{TableSchema, read_table},
+};
+use shardline_model::catalog::ServerAddress;
+use shardline_mysql::account::Account;
 use std::{
     fmt,
     time::{Duration, Instant},
@@ -38,7 +47,7 @@ impl fmt::Debug for Login {
 }
 
 /// A logged-in session.
-pub(super) struct Session {
+pub struct Session {
     connection: Conn,
 }
 
@@ -83,8 +92,27 @@ impl Session {
             .pass(Some(&login.password))
             .prefer_socket(false)
             .stmt_cache_size(0);
+        let mut session = Self::connect(options, "proxy", format!("{login:?}")).await?;
+        // Restored rows keep their AUTO_INCREMENT values.
+        session.run("SET shardline_allow_explicit_ids = 1").await?;
+        Ok(session)
+    }
+
+    /// Connects directly to a server.
+    pub async fn on_server(
+        address: &ServerAddress,
+        account: &Account,
+    ) -> Result<Self, OperationError> {
+        Self::connect(server::login(address, account), "shard", server::place(address)).await
+    }
+
+    async fn connect(
+        options: OptsBuilder,
+        code: &'static str,
+        name: String,
+    ) -> Result<Self, OperationError> {
         let refused = |reason: String| {
-            OperationError::unavailable("proxy", format!("cannot connect to {login:?}: {reason}"))
+            OperationError::unavailable(code, format!("cannot connect to {name}: {reason}"))
         };
         let login = tokio::time::timeout(LOGIN_MAX, Conn::new(options)).await;
         let connection = login
@@ -92,9 +120,19 @@ impl Session {
             .map_err(|error| refused(chain(&error)))?;
         let mut session = Self { connection };
         session.run(SETTINGS).await?;
-        // Restored rows keep their AUTO_INCREMENT values.
-        session.run("SET shardline_allow_explicit_ids = 1").await?;
         Ok(session)
+    }
+
+    /// Reads a table's exact definition. The session must be on a server.
+    pub async fn read_table(
+        &mut self,
+        database: &str,
+        name: &str,
+    ) -> Result<TableSchema, OperationError> {
+        read_table(self, database, name).await.map_err(|error| match error {
+            ReadError::Query(error) => error,
+            ReadError::Inexact { .. } => OperationError::failed("definition", error.to_string()),
+        })
     }
 
     /// Whether the shards run MariaDB.
@@ -108,7 +146,7 @@ impl Session {
     }
 
     /// Runs a statement.
-    pub(super) async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
+    pub async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
         self.run_with_timeout(sql.as_bytes()).await.map_err(|error| failed(sql, &chain(&error)))
     }
 
@@ -138,7 +176,7 @@ impl Session {
     /// Streams the rows of a query to `each`.
     pub(super) async fn each(
         &mut self,
-        sql: &str,
+        sql: &[u8],
         mut each: impl FnMut(&Row) -> Result<(), OperationError>,
     ) -> Result<(), OperationError> {
         let wrong = |error: Error| failed(sql, &chain(&error));
@@ -153,22 +191,44 @@ impl Session {
         }
     }
 
-    /// Collects a small result set as strings. NULL becomes the empty string.
-    pub(super) async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, OperationError> {
+    /// Collects a small result set.
+    pub(super) async fn rows(
+        &mut self,
+        sql: impl AsRef<[u8]>,
+    ) -> Result<Vec<RowValues>, OperationError> {
         let mut all = Vec::new();
-        self.each(sql, |row| {
-            let text = |place| String::from_utf8_lossy(bytes(row, place).unwrap_or_default());
-            all.push((0..row.len()).map(|place| text(place).into_owned()).collect());
+        self.each(sql.as_ref(), |row| {
+            all.push((0..row.len()).map(|at| bytes(row, at).map(<[u8]>::to_vec)).collect());
             Ok(())
         })
         .await?;
         Ok(all)
     }
 
+    /// Collects a small result set as strings. NULL becomes the empty string.
+    pub async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, OperationError> {
+        let text = |it: Option<Vec<u8>>| String::from_utf8_lossy(&it.unwrap_or_default()).into();
+        Ok(self
+            .rows(sql)
+            .await?
+            .into_iter()
+            .map(|row| row.into_iter().map(text).collect())
+            .collect())
+    }
+
     /// Closes the session.
     pub(super) async fn close(self) {
         // The proxy detects the disconnect even if this fails.
         let _ = self.connection.disconnect().await;
+    }
+}
+
+impl Query for Session {
+    type Error = OperationError;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<shardline_codec::Row>, OperationError> {
+        let rows = self.rows(sql).await?.into_iter();
+        Ok(rows.map(|row| row.into_iter().map(|it| it.map(Into::into)).collect()).collect())
     }
 }
 

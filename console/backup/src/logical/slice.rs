@@ -3,25 +3,68 @@
 
 use super::{
     checksum::RowChecksum,
+    legacy_value::ValueFormat,
+    manifest::{Manifest, TableEntry},
+    row_values::push_generated,
     session::{Session, bytes},
-    value::ValueFormat,
 };
 use shardline_admin::error::OperationError;
-use shardline_model::{catalog::Table, sql::quote_identifier};
+use shardline_codec::ColumnCodec;
+use shardline_model::{
+    catalog::Catalog,
+    sql::{quote_identifier, quote_qualified},
+};
 
 /// Target size of a slice, based on the servers' estimates.
 const SLICE_BYTES: u64 = 32 << 20;
 const SLICES_MAX: u64 = 4_096;
+/// The `ROW END` of a current row, before and since MariaDB 11.5.
+const END_OF_TIME: [&[u8]; 2] = [b"2038-01-19 03:14:07.999999", b"2106-02-07 06:28:15.999999"];
+/// What a backup has in its place, so that the row is current on either.
+pub(super) const CURRENT: &[u8] = b"DEFAULT";
+/// Lets a session write the period of a row.
+pub(super) const INSERT_HISTORY: &str = "SET system_versioning_insert_history = 1";
+
+/// How a column is written in a data file.
+#[derive(Clone, Debug)]
+enum Encoding {
+    Exact(ColumnCodec),
+    Legacy(ValueFormat),
+    RowEnd,
+}
+
+impl Encoding {
+    fn select(&self, name: String) -> String {
+        match self {
+            Self::Exact(codec) => codec.select(&name),
+            Self::Legacy(format) => format.selected(name),
+            Self::RowEnd => name,
+        }
+    }
+
+    fn push(&self, out: &mut Vec<u8>, value: Option<&[u8]>) {
+        match self {
+            Self::Exact(codec) => codec.push_literal(out, value),
+            Self::Legacy(format) => format.push(out, value),
+            Self::RowEnd if value.is_some_and(|it| END_OF_TIME.contains(&it)) => {
+                out.extend(CURRENT)
+            }
+            Self::RowEnd => ColumnCodec::Printed.push_literal(out, value),
+        }
+    }
+}
 
 /// The SQL used to dump and load one table.
 #[derive(Clone, Debug)]
 pub(super) struct TableReader {
     /// The qualified table name, in backticks.
-    pub(super) name: String,
-    /// Names of the non-generated columns.
-    pub(super) columns: Vec<String>,
-    forms: Vec<ValueFormat>,
-    selected: String,
+    name: String,
+    /// The quoted names of the columns that a restore writes.
+    columns: Vec<String>,
+    /// The encodings of those, and then of the stored generated columns.
+    encodings: Vec<Encoding>,
+    /// The query for all rows, which ends in a WHERE clause.
+    select: String,
     /// The first primary key column, if it is an integer.
     key: Option<String>,
 }
@@ -30,36 +73,68 @@ pub(super) struct TableReader {
 pub(super) type Slice = (Option<i128>, Option<i128>);
 
 impl TableReader {
-    /// Derives the SQL from a table's definition.
-    pub(super) fn of(table: &Table) -> Self {
-        let written: Vec<_> = table.columns.iter().filter(|column| !column.generated).collect();
-        let forms: Vec<ValueFormat> =
-            written.iter().map(|column| ValueFormat::of(&column.column_type)).collect();
-        let selected: Vec<String> =
-            forms.iter().zip(&written).map(|(form, column)| form.selected(column)).collect();
+    /// Derives the SQL for one of the manifest's tables, from the types in the catalog.
+    pub(super) fn of(
+        entry: &TableEntry,
+        manifest: &Manifest,
+        catalog: &Catalog,
+    ) -> Result<Self, OperationError> {
+        let missing = || OperationError::not_found("table", entry.full_name());
+        let table = catalog.table(&entry.database, &entry.name).ok_or_else(missing)?;
+        let encoding = |name: &String| {
+            let column = table.column(name)?;
+            let (kind, collation) = (&column.column_type, column.collation.as_deref());
+            match manifest.is_exact() {
+                true => ColumnCodec::of_type(kind, collation.unwrap_or("")).map(Encoding::Exact),
+                false => Some(Encoding::Legacy(ValueFormat::of(kind))),
+            }
+        };
+        let plain = &entry.columns[..entry.period_at()];
+        let period = [Encoding::Exact(ColumnCodec::Printed), Encoding::RowEnd];
+        let period = period.into_iter().filter(|_| entry.history).map(Some);
+        let all =
+            plain.iter().map(encoding).chain(period).chain(entry.generated.iter().map(encoding));
+        let written = table.columns.iter().filter(|it| !it.generated).map(|it| &it.name);
+        let encodings =
+            all.collect::<Option<Vec<_>>>().filter(|_| written.eq(plain)).ok_or_else(|| {
+                let message =
+                    format!("the columns of {} differ from the backup", entry.full_name());
+                OperationError::precondition("columns", message)
+            })?;
+        let names = entry.columns.iter().chain(&entry.generated).map(|it| quote_identifier(it));
+        let columns: Vec<_> = names.clone().take(entry.columns.len()).collect();
+        let selected: Vec<_> =
+            encodings.iter().zip(names).map(|(it, name)| it.select(name)).collect();
+        // A table may have only virtual columns.
+        let selected = if selected.is_empty() { "NULL".to_owned() } else { selected.join(", ") };
+        let rows = match &columns[plain.len()..] {
+            // A server refuses to insert a version that was current at no time.
+            [start, end] => format!("FOR SYSTEM_TIME ALL WHERE {start} < {end}"),
+            _ => "WHERE TRUE".to_owned(),
+        };
+        let name = quote_qualified(&table.database, &table.name);
+        let select = format!("SELECT {selected} FROM {name} {rows}");
         let primary = table.unique_keys.first().filter(|key| key.name == "PRIMARY");
         let first = primary.and_then(|key| table.column(key.columns.first()?));
-        let whole = first.filter(|column| column.column_type.to_ascii_lowercase().contains("int"));
-        let whole =
-            whole.filter(|column| ValueFormat::of(&column.column_type) == ValueFormat::Number);
-        Self {
-            name: format!(
-                "{}.{}",
-                quote_identifier(&table.database),
-                quote_identifier(&table.name)
-            ),
-            columns: written.iter().map(|column| column.name.clone()).collect(),
-            forms,
-            // A table may have only generated columns.
-            selected: if selected.is_empty() { "NULL".to_owned() } else { selected.join(", ") },
-            key: whole.map(|column| quote_identifier(&column.name)),
-        }
+        let is_integer = |kind: &str| {
+            kind.contains("int") && ColumnCodec::of_type(kind, "") == Some(ColumnCodec::Number)
+        };
+        let key =
+            first.filter(|it| is_integer(&it.column_type)).map(|it| quote_identifier(&it.name));
+        Ok(Self { name, columns, encodings, select, key })
     }
 
     /// The INSERT prefix, up to `VALUES`.
     pub(super) fn insert(&self) -> String {
-        let columns: Vec<String> = self.columns.iter().map(|name| quote_identifier(name)).collect();
-        format!("INSERT INTO {} ({}) VALUES", self.name, columns.join(", "))
+        format!("INSERT INTO {} ({}) VALUES", self.name, self.columns.join(", "))
+    }
+
+    /// What precedes the rows of each statement in a data file.
+    pub(super) fn file_head(&self) -> String {
+        match self.encodings.iter().any(|it| matches!(it, Encoding::RowEnd)) {
+            true => format!("{INSERT_HISTORY}; {}", self.insert()),
+            false => self.insert(),
+        }
     }
 
     /// Splits the table into slices, given its estimated size in `bytes`.
@@ -88,25 +163,27 @@ impl TableReader {
         slice: Slice,
         mut each: impl FnMut(&[u8]) -> Result<(), OperationError>,
     ) -> Result<(), OperationError> {
-        let mut conditions = Vec::new();
+        let mut conditions = vec![self.select.clone()];
         if let Some(key) = &self.key {
             conditions.extend(slice.0.map(|from| format!("{key} >= {from}")));
             conditions.extend(slice.1.map(|until| format!("{key} < {until}")));
         }
-        let mut sql = format!("SELECT {} FROM {}", self.selected, self.name);
-        if !conditions.is_empty() {
-            sql.push_str(&format!(" WHERE {}", conditions.join(" AND ")));
-        }
-        let mut line = Vec::new();
+        let (mut line, mut generated) = (Vec::new(), Vec::new());
+        let (written, all) = (self.columns.len(), self.encodings.len());
         session
-            .each(&sql, |row| {
-                line.clear();
-                line.push(b'(');
-                for (place, form) in self.forms.iter().enumerate() {
-                    line.extend((place > 0).then_some(b','));
-                    form.push(&mut line, bytes(row, place));
+            .each(conditions.join(" AND ").as_bytes(), |row| {
+                for (out, places) in [(&mut line, 0..written), (&mut generated, written..all)] {
+                    out.clear();
+                    out.push(b'(');
+                    for place in places {
+                        out.extend((out.len() > 1).then_some(b','));
+                        self.encodings[place].push(out, bytes(row, place));
+                    }
+                    out.push(b')');
                 }
-                line.push(b')');
+                if written < all {
+                    push_generated(&mut line, &generated);
+                }
                 each(&line)
             })
             .await

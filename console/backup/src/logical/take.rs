@@ -1,30 +1,22 @@
 //! Takes a backup: sessions that share one consistent snapshot dump all tables, slice by slice.
 
 use super::{
-    configuration,
+    configuration, definitions,
     encryption::Recipients,
-    manifest::{
-        DatabaseEntry, DefinitionEntry, FORMAT, GlobalIndexEntry, Manifest, PartEntry, RuleEntry,
-        TableEntry,
-    },
+    manifest::{DatabaseEntry, FORMAT, Manifest, PartEntry, RuleEntry},
     part::PartWriter,
     progress::Progress,
-    replace::STAGED_PREFIX,
-    session::{Login, Session},
+    session::Session,
     slice::{Slice, TableReader},
     snapshot::ConsistentSnapshot,
     store::{DraftBackup, Store},
+    tables,
+    target::Target,
     worker_pool::{WORKERS_MAX, WorkerPool, given_up},
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
-use shardline_meta_client::MetaClient;
-use shardline_model::event::Event;
-use shardline_model::{
-    catalog::{Catalog, Table},
-    sql::quote_identifier,
-};
-use shardline_router::utf8_literal;
+use shardline_model::{catalog::Catalog, sql::quote_identifier, version::ClusterVersion};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
@@ -35,6 +27,8 @@ use std::{
 
 /// Target uncompressed size of a data file. Files are the unit of parallelism in a restore.
 const PART_BYTES: u64 = 64 << 20;
+/// The cluster version from which every process reads backup format 4.
+const EXACT_VERSION: ClusterVersion = ClusterVersion(11);
 
 /// Parameters of a backup.
 pub struct BackupOptions {
@@ -42,16 +36,12 @@ pub struct BackupOptions {
     pub id: String,
     /// The destination.
     pub store: Store,
-    /// Login for the proxy to read through.
-    pub login: Login,
-    /// Client of the metadata service.
-    pub meta: Arc<MetaClient>,
+    /// The cluster to read.
+    pub source: Target,
     /// Databases to back up; empty means all.
     pub databases: Vec<String>,
     /// Number of parallel sessions.
     pub workers: usize,
-    /// Views and stored programs.
-    pub definitions: Vec<DefinitionEntry>,
     /// Public keys to encrypt the rows to.
     pub recipients: Recipients,
     /// Snapshot time to record, in Unix seconds; `None` means the actual time.
@@ -79,30 +69,21 @@ pub async fn take(
     progress.begin("opening a consistent snapshot", 0);
     let workers = wanted.workers.clamp(1, WORKERS_MAX);
     let crew = WorkerPool::start("backup", workers)?;
-    let moment = ConsistentSnapshot::open(&crew, &wanted.login, &wanted.meta, workers).await?;
+    let source = &wanted.source;
+    let moment = ConsistentSnapshot::open(&crew, &source.login, &source.meta, workers).await?;
     let ConsistentSnapshot { mut sessions, catalog, unix_s } = moment;
     let unix_s = wanted.moment_unix_s.unwrap_or(unix_s);
     let mut manifest = build_manifest(wanted, &catalog, unix_s)?;
-    let tables: Vec<Arc<Table>> = tables_of(&catalog, &manifest);
     progress.begin("reading schema", 0);
     let Some(first) = sessions.pop() else {
         return Err(OperationError::failed("sessions", "no session was opened"));
     };
-    let readings: Vec<TableReader> = tables.iter().map(|table| TableReader::of(table)).collect();
-    let entries = tables.iter().zip(&readings).map(|(table, reading)| TableEntry {
-        database: table.database.clone(),
-        name: table.name.clone(),
-        clause: shardline_router::clause::of_table::clause_text(table, &catalog),
-        columns: reading.columns.clone(),
-        global_indexes: global_indexes(&catalog, table),
-        ..TableEntry::default()
-    });
-    manifest.tables = entries.collect();
-    for (table, entry) in tables.iter().zip(&mut manifest.tables) {
-        if table.auto_increment.is_some() {
-            entry.next_id = Some(next_id(&wanted.meta, table).await?);
-        }
-    }
+    let mut server = source.server(&catalog, None).await?;
+    manifest.tables = tables::read(source, &mut server, &catalog, &manifest).await?;
+    manifest.definitions = definitions::read(&mut server, &catalog, &manifest).await?;
+    server.close().await;
+    let readings = manifest.tables.iter().map(|entry| TableReader::of(entry, &manifest, &catalog));
+    let readings = readings.collect::<Result<_, _>>()?;
     let planned = crew.run(plan(first, manifest, readings)).await?;
     let DumpPlan { session, mut manifest, tables, slices, rows } = planned;
     sessions.push(session);
@@ -150,9 +131,6 @@ fn build_manifest(
     }
     let chosen = |name: &String| wanted.databases.is_empty() || wanted.databases.contains(name);
     let names = catalog.databases.keys().filter(|name| chosen(name));
-    let definitions = wanted.definitions.iter().filter(|one| chosen(&one.database));
-    let events = catalog.events().into_iter().filter(|it| chosen(&it.0.database));
-    let events = events.flat_map(|(event, _)| event_entries(&event));
     let rule = |rule: &shardline_model::catalog::TableRule| RuleEntry {
         database: rule.database.clone(),
         table: rule.table.clone(),
@@ -160,9 +138,10 @@ fn build_manifest(
     };
     Ok(Manifest {
         // The oldest version that can hold it, so that older releases can read the backup.
-        format: match catalog.version >= shardline_policy::POLICY_VERSION {
-            true => FORMAT,
-            false => 1 + u32::from(!wanted.recipients.is_empty()),
+        format: match catalog.version {
+            version if version >= EXACT_VERSION => FORMAT,
+            version if version >= shardline_policy::POLICY_VERSION => 3,
+            _ => 1 + u32::from(!wanted.recipients.is_empty()),
         },
         id: wanted.id.clone(),
         cluster: catalog.cluster.clone(),
@@ -174,72 +153,12 @@ fn build_manifest(
             .map(|name| DatabaseEntry { name: name.clone(), create: String::new() })
             .collect(),
         tables: Vec::new(),
-        definitions: definitions.map(|one| with_definer(one, catalog)).chain(events).collect(),
+        definitions: Vec::new(),
         rules: catalog.rules.iter().map(rule).collect(),
         users: catalog.users.keys().cloned().collect(),
         configuration: None,
         recipients: wanted.recipients.texts(),
     })
-}
-
-/// Returns the statements that restore an event, which takes its settings from the session.
-fn event_entries(event: &Event) -> [DefinitionEntry; 2] {
-    let (mode, zone) = (utf8_literal(&event.sql_mode), utf8_literal(&event.time_zone));
-    let settings = format!("SET sql_mode = {mode}, time_zone = {zone}");
-    [("EVENT SETTINGS", settings), ("EVENT", event.create_sql())].map(|(kind, create)| {
-        let (database, name) = (event.database.clone(), event.name.clone());
-        DefinitionEntry { kind: kind.to_owned(), database, name, create }
-    })
-}
-
-/// Only the catalog has the definers of views and functions.
-fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
-    let DefinitionEntry { kind, database, name, create } = entry;
-    let definer = match kind.as_str() {
-        "VIEW" => catalog.table(database, name).and_then(|view| view.definer.clone()),
-        "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),
-        _ => None,
-    };
-    let create =
-        definer.map_or_else(|| create.clone(), |definer| definer.rewrite_show_create(create));
-    DefinitionEntry { create, ..entry.clone() }
-}
-
-/// The tables to dump, in creation order. Excludes views, global indexes and unfinished restores.
-fn tables_of(catalog: &Catalog, manifest: &Manifest) -> Vec<Arc<Table>> {
-    let chosen = |table: &&Arc<Table>| {
-        let database = manifest.databases.iter().any(|one| one.name == table.database);
-        // An index table outlives its index for a moment.
-        let is_internal =
-            [STAGED_PREFIX, "_shardline_index_"].iter().any(|it| table.name.starts_with(it));
-        database && !is_internal && !table.is_view() && !catalog.is_global_index(table.id)
-    };
-    let mut tables: Vec<Arc<Table>> = catalog.tables().filter(chosen).cloned().collect();
-    tables.sort_by_key(|table| table.id);
-    tables
-}
-
-fn global_indexes(catalog: &Catalog, table: &Table) -> Vec<GlobalIndexEntry> {
-    let entry = |index: &Arc<shardline_model::global_index::GlobalIndex>| GlobalIndexEntry {
-        name: index.name.clone(),
-        columns: index.columns.clone(),
-        repeats: !index.unique,
-    };
-    // CREATE TABLE makes the others, which `CREATE INDEX .. GLOBAL` cannot express.
-    let indexes = catalog.global_indexes_of(table.id);
-    indexes
-        .filter(|index| !index.filling && table.sharding().is_some())
-        .filter(|index| !index.is_primary() && (index.is_whole() || !index.unique))
-        .map(entry)
-        .collect()
-}
-
-/// The next AUTO_INCREMENT value, above that of every existing or deleted row.
-async fn next_id(meta: &MetaClient, table: &Table) -> Result<u64, OperationError> {
-    let asked = meta.reserve(table.id, 0, None).await;
-    let asked = asked
-        .map_err(|error| OperationError::unavailable("metadata", shardline_base::chain(&error)))?;
-    Ok(asked.start)
 }
 
 /// The tables and slices to dump.
@@ -251,7 +170,7 @@ struct DumpPlan {
     rows: u64,
 }
 
-/// Reads the schema and table sizes, and splits large tables. Orders slices largest first.
+/// Reads the databases and table sizes, and splits large tables. Orders slices largest first.
 async fn plan(
     mut session: Session,
     mut manifest: Manifest,
@@ -273,10 +192,7 @@ async fn plan(
         }
     }
     let (mut slices, mut rows) = (Vec::new(), 0);
-    for (place, (entry, reading)) in manifest.tables.iter_mut().zip(&tables).enumerate() {
-        let shown = session.texts(&format!("SHOW CREATE TABLE {}", reading.name)).await?;
-        let text = shown.into_iter().next().and_then(|row| row.into_iter().nth(1));
-        entry.create = text.ok_or_else(missing)?;
+    for (place, (entry, reading)) in manifest.tables.iter().zip(&tables).enumerate() {
         let size = sizes.get(&(entry.database.clone(), entry.name.clone()));
         let (counted, bytes) = size.copied().unwrap_or_default();
         rows += counted;
@@ -341,7 +257,7 @@ impl DumpState {
         let sealed = if recipients.is_empty() { "" } else { ".age" };
         let name = format!("rows-{:06}.sql.zst{sealed}", self.numbers.fetch_add(1, Relaxed));
         let file = self.draft.create(&name)?;
-        let part = PartWriter::new(name, file, recipients, reading.insert());
+        let part = PartWriter::new(name, file, recipients, reading.file_head());
         part.map_err(|error| disk(&error))
     }
 

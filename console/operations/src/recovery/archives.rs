@@ -1,12 +1,12 @@
 //! The continuous archive for point-in-time recovery: its settings, its status, and backups of past
 //! points in time. The process that leads supervision runs the archiver.
 
-use super::{Recovery, backups::entry};
-use crate::control::{records::VersionedRecord, schema_copy};
+use super::Recovery;
+use crate::control::records::VersionedRecord;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use shardline_admin::{error::OperationError, server::Server, time::parse_ms};
+use shardline_admin::{error::OperationError, time::parse_ms};
 use shardline_backup::{
     archive::{
         archiver::{Archiver, ArchiverHealth, ArchiverOptions},
@@ -356,11 +356,9 @@ impl RecoveryPoint {
         let arguments = ["--archive".into(), self.folder.into(), "--at".into(), at.into()];
         let sandbox = Sandbox::start(&dir, &arguments, self.server.as_deref(), BACK_MAX).await?;
         let taken = async {
-            let (login, meta) = (sandbox.login(), sandbox.meta().await?);
-            let definitions = besides_tables(&dir, &meta).await?;
-            let wanted = BackupOptions { login, meta: meta.clone(), definitions, ..wanted };
+            let wanted = BackupOptions { source: sandbox.target().await?, ..wanted };
             let taken = take(&wanted, progress).await;
-            meta.stop().await;
+            wanted.source.meta.stop().await;
             taken
         };
         let taken = taken.await;
@@ -368,28 +366,6 @@ impl RecoveryPoint {
         let manifest = taken?;
         stopped.map(|()| manifest)
     }
-}
-
-/// Reads the views and stored programs of the cluster in `dir`.
-async fn besides_tables(
-    dir: &Path,
-    meta: &shardline_meta_client::MetaClient,
-) -> Result<Vec<shardline_backup::logical::manifest::DefinitionEntry>, OperationError> {
-    let account = shardline_local::Account::load_or_create(&dir.join("backend.password"))
-        .map_err(|error| OperationError::failed("sandbox", shardline_base::chain(&error)))?;
-    let account = shardline_mysql::account::Account {
-        user: account.user,
-        password: account.password,
-        roots: None,
-    };
-    let catalog = shardline_model::catalog::Catalog::clone(&meta.catalog());
-    let Some(shard) = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id)) else {
-        return Ok(Vec::new());
-    };
-    let databases: Vec<String> = catalog.databases.keys().cloned().collect();
-    let mut server = Server::connect(&shard.name, &shard.primary, &account).await?;
-    let all = schema_copy::read_views_and_programs(&databases, &mut server).await?;
-    Ok(all.into_iter().map(entry).collect())
 }
 
 /// Shared status of the archiver, if it runs in this process.

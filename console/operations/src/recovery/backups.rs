@@ -6,18 +6,21 @@ use super::{
     archives::RecoveryPoint,
     backup_tasks::{INTERRUPTED, RUNNING, TaskGuard, TaskRecord, workers},
 };
-use crate::control::schema_copy::{self, NOT_OURS};
+use crate::control::schema_copy::NOT_OURS;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_backup::logical::{
     check::check,
     encryption::{Identities, Recipients},
-    manifest::{DefinitionEntry, Manifest},
+    losses::losses,
+    manifest::Manifest,
     progress::ProgressView,
     sandbox::test_restore,
+    session::Login,
     store::Store,
     take::{BackupOptions, take},
+    target::Target,
 };
 use shardline_base::unix_s;
 use std::{
@@ -31,6 +34,8 @@ use std::{
 const BACKUPS_MAX: usize = 500;
 /// Maximum number of database or table names listed in a record.
 const NAMES_MAX: usize = 200;
+/// Maximum size of the notes in a record.
+const NOTES_BYTES_MAX: usize = 32 << 10;
 /// State of a backup or restore that succeeded.
 pub const COMPLETE: &str = "complete";
 /// State of a backup, restore or verification that failed.
@@ -122,7 +127,7 @@ pub struct BackupView {
     pub bytes: u64,
     /// Error message, if the backup failed.
     pub error: Option<String>,
-    /// Tables that exist on a shard but not in the catalog, and so are not in the backup.
+    /// What the backup lacks: tables that are not in the catalog, and `table (part)` for a part.
     pub omitted: Vec<String>,
     /// Most recent verification.
     pub verification: Option<VerificationView>,
@@ -145,12 +150,23 @@ impl BackupView {
         self.moment_unix_s = Some(manifest.moment_unix_s);
         self.tables = manifest.tables.len() as u64;
         (self.rows, self.bytes) = (manifest.rows(), manifest.bytes());
+        self.omitted.extend(bounded(losses(manifest)));
     }
 }
 
-/// Converts an object definition to a manifest entry.
-pub(super) fn entry([kind, database, name, create]: [String; 4]) -> DefinitionEntry {
-    DefinitionEntry { kind, database, name, create }
+/// Shortens a list to what a catalog record can hold, and logs the rest.
+pub(super) fn bounded(mut notes: Vec<String>) -> Vec<String> {
+    let mut bytes = 0;
+    let fits = |note: &&String| {
+        bytes += note.len();
+        bytes <= NOTES_BYTES_MAX
+    };
+    let rest = notes.split_off(notes.iter().take_while(fits).count());
+    rest.iter().for_each(|note| tracing::warn!("{note}"));
+    notes.extend(
+        (!rest.is_empty()).then(|| format!("(and {} more in the proxy's log)", rest.len())),
+    );
+    notes
 }
 
 fn millis(since: Instant) -> u64 {
@@ -281,23 +297,10 @@ impl Recovery {
             Some(at) => Some(self.find_recovery_point(at).await?),
             None => None,
         };
-        let definitions = match past {
-            Some(_) => Vec::new(),
-            None => self.besides_tables().await?,
-        };
-        let (meta, databases) = (self.control.meta.clone(), request.databases);
+        let (source, databases) = (self.target(login), request.databases);
         let moment_unix_s = past.as_ref().map(|past| past.at_ms() / 1_000);
-        let wanted = BackupOptions {
-            id,
-            store,
-            login,
-            meta,
-            databases,
-            workers,
-            definitions,
-            recipients,
-            moment_unix_s,
-        };
+        let wanted =
+            BackupOptions { id, store, source, databases, workers, recipients, moment_unix_s };
         self.put_task_record(&backup).await?;
         self.runtime.spawn(self.clone().take_backup(backup.clone(), wanted, past, running));
         Ok(backup)
@@ -382,17 +385,9 @@ impl Recovery {
         found.into_iter().take(NAMES_MAX).chain(more).chain(unasked).collect()
     }
 
-    /// Reads the views and stored programs from the oldest shard.
-    async fn besides_tables(&self) -> Result<Vec<DefinitionEntry>, OperationError> {
-        let catalog = self.control.catalog();
-        let Some(shard) = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id))
-        else {
-            return Ok(Vec::new());
-        };
-        let databases: Vec<String> = catalog.databases.keys().cloned().collect();
-        let mut server = self.control.server(&shard.name, &shard.primary).await?;
-        let all = schema_copy::read_views_and_programs(&databases, &mut server).await?;
-        Ok(all.into_iter().map(entry).collect())
+    /// This cluster, through the proxy of `login`.
+    pub(super) fn target(&self, login: Login) -> Target {
+        Target { login, meta: self.control.meta.clone(), account: self.control.account.clone() }
     }
 
     /// Starts verifying a backup in the background.
@@ -450,7 +445,7 @@ impl Recovery {
                 )
                 .await?;
                 verification.recovery_ms = u64::try_from(proof.recovery.as_millis()).ok();
-                findings = proof.findings;
+                findings = bounded(proof.findings);
             }
             Ok::<_, OperationError>(findings)
         };

@@ -4,7 +4,7 @@
 use super::{
     Recovery,
     backup_tasks::{INTERRUPTED, RUNNING, TaskGuard, TaskRecord, workers},
-    backups::{COMPLETE, FAILED, encrypted_error, keys},
+    backups::{COMPLETE, FAILED, bounded, encrypted_error, keys},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,11 +12,13 @@ use shardline_admin::error::OperationError;
 use shardline_backup::logical::{
     check::check,
     configuration::{bring, no_configuration},
+    definitions::missing_definers,
     progress::{Progress, ProgressView},
     replace::check_replaceable,
-    restore::{Target, nonempty_databases, restore},
+    restore::{nonempty_databases, restore},
     selection::select,
     store,
+    target::Target,
 };
 use shardline_base::unix_s;
 use shardline_model::catalog::Catalog;
@@ -260,7 +262,7 @@ impl Recovery {
             self.drop_task_record::<RestoreView>(&oldest.id).await?;
         }
         self.put_task_record(&view).await?;
-        let target = Target { login, meta: self.control.meta.clone() };
+        let target = self.target(login);
         let work =
             RestoreTask { plan, kept, target, workers, configuration: request.configuration };
         let work = self.clone().run_restore(view.clone(), work, running);
@@ -289,7 +291,8 @@ impl Recovery {
             if configuration {
                 notes.extend(bring(&kept, &target.meta).await?);
             }
-            Ok::<_, OperationError>(notes)
+            notes.extend(missing_definers(&kept.manifest, &self.control.catalog()));
+            Ok::<_, OperationError>(bounded(notes))
         };
         match restored.await {
             Ok(notes) => {

@@ -90,7 +90,8 @@ impl Topology {
             self.refuse_same_server(&catalog, &mut target).await?;
             new_server::prepare(&catalog, &mut target).await?;
         }
-        schema_copy::copy_schema(&catalog, &mut from, &mut target).await?;
+        let servers = [&source.primary, &primary];
+        schema_copy::copy_schema(&catalog, servers, &self.control.account).await?;
         let mut copying = self.copying(&request.name, &catalog, &source, &primary)?;
         if let Some(copying) = &mut copying {
             copy(&mut copying.mover, joining).await.map_err(copy_failed)?;
@@ -103,7 +104,7 @@ impl Topology {
                 self.control.propose(change).await?.epoch
             }
         };
-        self.serve(request, since, &catalog, (&mut from, &mut target), copying).await?;
+        self.serve(request, since, &catalog, (&mut from, servers), copying).await?;
         if let Some(local) = self.local.get().filter(|_| request.local) {
             local.joined(&request.name, request.compute).await?;
         }
@@ -116,7 +117,7 @@ impl Topology {
         request: &AddRequest,
         since: Epoch,
         before: &Catalog,
-        (from, target): (&mut Server, &mut Server),
+        (from, servers): (&mut Server, [&ServerAddress; 2]),
         copying: Option<BroadcastCopy>,
     ) -> Result<(), OperationError> {
         self.control.wait_for_acknowledgement(since).await?;
@@ -126,7 +127,7 @@ impl Topology {
             let again = "the schema changed while the shard was being added";
             let again = OperationError::precondition("changed_meanwhile", again)
                 .hint(format!("retry: shardline shard add {}", request.name));
-            if schema_copy::copy_schema(&now, from, target).await?
+            if schema_copy::copy_schema(&now, servers, &self.control.account).await?
                 || broadcast(&now) != broadcast(before)
             {
                 return Err(again);

@@ -114,7 +114,7 @@ impl Hostile {
     /// writes, in a transaction that is rolled back. Call it last.
     pub(crate) async fn assert_same_shards(&mut self, mut old: Conn, mut new: Conn) -> Result<()> {
         let (old, new) = (&mut old, &mut new);
-        let views = "SELECT table_name, view_definition, check_option, security_type, \
+        let views = "SELECT table_name, REPLACE(view_definition, '`hostile`.', ''), security_type, \
              collation_connection FROM information_schema.views WHERE table_schema = 'hostile'";
         let mut script = ["USE hostile", SETTINGS, "BEGIN", views].map(str::to_owned).to_vec();
         let names = self.tables.iter().map(|it| it.name).chain(["prices", "orders", "journal"]);

@@ -65,8 +65,13 @@ pub(super) fn generate(
     }
     if is_mariadb && !without.contains(&Feature::History) {
         let keys = format!("{KEY}, PERIOD FOR SYSTEM_TIME (since, `until`)");
-        tables.push(table("versioned", parse(AMOUNT), KEY, VERSIONED));
-        tables.push(table("periods", parse(&[AMOUNT, PERIOD].concat()), &keys, VERSIONED));
+        tables.push(table("versioned", parse(GENERATED), KEY, VERSIONED));
+        tables.push(table(
+            "periods",
+            parse(&[AMOUNT, GENERATED, PERIOD].concat()),
+            &keys,
+            VERSIONED,
+        ));
     }
     tables
 }

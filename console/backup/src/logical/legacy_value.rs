@@ -1,12 +1,11 @@
-//! Lossless text encoding of rows: the expression that selects each column and the literal that
-//! restores it. A row is always one line, and is encoded identically on every server. No I/O.
+//! The encoding of values in backup formats 1 to 3, whose checksums depend on it. It converts all
+//! text to UTF-8. No I/O.
 
 use data_encoding::HEXLOWER;
-use shardline_model::{catalog::Column, sql::quote_identifier};
 
 /// The encoding of a column's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueFormat {
+pub(super) enum ValueFormat {
     /// An integer or DECIMAL, written verbatim.
     Number,
     /// A floating-point number, written with an exponent so that it is not parsed as DECIMAL.
@@ -21,7 +20,7 @@ pub enum ValueFormat {
 
 impl ValueFormat {
     /// Chooses the encoding for a column type from the catalog.
-    pub fn of(column_type: &str) -> Self {
+    pub(super) fn of(column_type: &str) -> Self {
         let word = column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next();
         match word.unwrap_or_default().to_ascii_lowercase().as_str() {
             "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" => {
@@ -38,9 +37,8 @@ impl ValueFormat {
         }
     }
 
-    /// The SELECT expression for `column`.
-    pub fn selected(self, column: &Column) -> String {
-        let name = quote_identifier(&column.name);
+    /// The SELECT expression for a quoted column name.
+    pub(super) fn selected(self, name: String) -> String {
         match self {
             // The server rounds a FLOAT column when printing it, but not a product.
             ValueFormat::Real => format!("{name} * 1e0"),
@@ -50,7 +48,7 @@ impl ValueFormat {
     }
 
     /// Appends the literal for a selected value; `None` is NULL.
-    pub fn push(self, out: &mut Vec<u8>, value: Option<&[u8]>) {
+    pub(super) fn push(self, out: &mut Vec<u8>, value: Option<&[u8]>) {
         let Some(value) = value else {
             out.extend_from_slice(b"NULL");
             return;

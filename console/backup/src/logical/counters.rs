@@ -1,0 +1,68 @@
+//! The positions of AUTO_INCREMENT columns and sequences. A value that was handed out may live on in
+//! other databases and systems, so a restore only ever moves them forward.
+
+use super::{session::Session, target::Target};
+use shardline_admin::error::OperationError;
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    sql::quote_qualified,
+};
+
+/// Raises the cluster's counter to `floor`, if given, and returns it.
+pub(super) async fn reserve(
+    target: &Target,
+    table: &Table,
+    floor: Option<u64>,
+) -> Result<u64, OperationError> {
+    let range = target.meta.reserve(table.id, 0, floor).await;
+    let failed = |error| OperationError::unavailable("metadata", shardline_base::chain(&error));
+    range.map(|range| range.start).map_err(failed)
+}
+
+/// The next AUTO_INCREMENT value. A single table's comes from its server.
+async fn next_id(target: &Target, catalog: &Catalog, table: &Table) -> Result<u64, OperationError> {
+    if !matches!(table.kind, TableKind::Single { .. }) {
+        return reserve(target, table, None).await;
+    }
+    let mut server = target.server(catalog, Some(table)).await?;
+    let show = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
+    let create = server.texts(&show).await?.concat().concat();
+    server.close().await;
+    Ok(shardline_ddl::definition::next_id(&create).unwrap_or(1))
+}
+
+/// Makes the table or sequence `new` continue after the values that `old` has handed out.
+pub(super) async fn carry_over(
+    session: &mut Session,
+    target: &Target,
+    catalog: &Catalog,
+    [old, new]: [&Table; 2],
+) -> Result<(), OperationError> {
+    let [from, to] = [old, new].map(|table| quote_qualified(&table.database, &table.name));
+    if old.auto_increment.and(new.auto_increment).is_some() {
+        let next = next_id(target, catalog, old).await?;
+        if !matches!(new.kind, TableKind::Single { .. }) {
+            reserve(target, new, Some(next)).await?;
+        } else if next > next_id(target, catalog, new).await? {
+            session.run(&format!("ALTER TABLE {to} AUTO_INCREMENT = {next}")).await?;
+        }
+    } else if is_sequence(session, old).await? && is_sequence(session, new).await? {
+        let query = "SELECT next_not_cached_value, cycle_count, increment < 0 FROM";
+        let was = session.texts(&format!("{query} {from}")).await?.concat();
+        let is = session.texts(&format!("{query} {to}")).await?.concat();
+        // SETVAL ignores an earlier position.
+        if let [next, cycle, is_descending] = &was[..]
+            && was != is
+            && is.last() == Some(is_descending)
+        {
+            session.run(&format!("SELECT SETVAL({to}, {next}, 0, {cycle})")).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn is_sequence(session: &mut Session, table: &Table) -> Result<bool, OperationError> {
+    let show = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
+    Ok(table.column("next_not_cached_value").is_some()
+        && session.texts(&show).await?.concat().concat().contains(" SEQUENCE=1"))
+}

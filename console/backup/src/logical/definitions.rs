@@ -1,0 +1,211 @@
+//! The views and stored programs of a backup. They are stored as their users declared them: a shard
+//! has the text and settings, and the catalog has the definers and the events.
+
+use super::{
+    manifest::{DefinitionEntry, Manifest, ObjectSettings},
+    objects,
+    session::Session,
+    target::Target,
+};
+use data_encoding::HEXLOWER_PERMISSIVE;
+use shardline_admin::error::OperationError;
+use shardline_model::{
+    account::AccountName,
+    catalog::Catalog,
+    event::{Event, EventStatus},
+    sql::{quote_identifier, quote_qualified},
+};
+use shardline_router::{definer::Clauses, lexer::SqlMode, trigger::unwrap_body, utf8_literal};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Before format 4, an entry of this kind precedes each event and has its `SET` statement.
+const EVENT_SETTINGS: &str = "EVENT SETTINGS";
+/// Maximum number of objects that one note names.
+const NAMES_MAX: usize = 20;
+
+/// Reads the definitions for `manifest` from a shard's server and the catalog.
+pub(super) async fn read(
+    server: &mut Session,
+    catalog: &Catalog,
+    manifest: &Manifest,
+) -> Result<Vec<DefinitionEntry>, OperationError> {
+    let databases = manifest.database_names();
+    let mut all = objects::read(server, &databases).await?;
+    all.iter_mut().for_each(|entry| declare(entry, catalog));
+    let events = catalog.events().into_iter().filter(|it| databases.contains(&it.0.database));
+    all.extend(events.map(|(event, _)| event_entry(event)));
+    Ok(if manifest.is_exact() { all } else { all.into_iter().flat_map(downgrade).collect() })
+}
+
+/// Undoes what a proxy changes when it creates an object on the shards.
+fn declare(entry: &mut DefinitionEntry, catalog: &Catalog) {
+    let (database, name) = (&entry.database.clone(), &entry.name.clone());
+    let definer = match entry.kind.as_str() {
+        "VIEW" => catalog.table(database, name).and_then(|view| view.definer.clone()),
+        "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),
+        _ => None,
+    };
+    if let Some(definer) = definer {
+        entry.edit(|text| definer.rewrite_show_create(text));
+    }
+    if entry.kind == "TRIGGER" {
+        entry.edit(|text| unwrap_body(text).into_owned());
+        let tables = catalog.tables().filter(|table| table.database == *database);
+        let trigger = tables.flat_map(|table| table.triggers()).find(|it| it.name == *name);
+        if let Some(account) = trigger.and_then(|it| it.definer.as_ref()) {
+            entry.set_definer(&format!("DEFINER={}", AccountName::of(account).in_sql()));
+        }
+    }
+}
+
+fn event_entry(event: Event) -> DefinitionEntry {
+    let create = event.create_sql();
+    let Event { database, name, sql_mode, time_zone, collation, .. } = event;
+    let settings = Some(ObjectSettings { sql_mode, time_zone, collation, ..Default::default() });
+    DefinitionEntry { kind: "EVENT".to_owned(), database, name, create, create_hex: None, settings }
+}
+
+/// Converts an entry to the formats before 4.
+fn downgrade(mut entry: DefinitionEntry) -> Vec<DefinitionEntry> {
+    entry.create_hex = None;
+    let Some(settings) = entry.settings.take().filter(|_| entry.kind == "EVENT") else {
+        return vec![entry];
+    };
+    let (mode, zone) = (utf8_literal(&settings.sql_mode), utf8_literal(&settings.time_zone));
+    let create = format!("SET sql_mode = {mode}, time_zone = {zone}");
+    vec![DefinitionEntry { kind: EVENT_SETTINGS.to_owned(), create, ..entry.clone() }, entry]
+}
+
+/// The inverse of [`downgrade`], as far as there is one.
+fn upgrade(entries: &[DefinitionEntry]) -> Vec<DefinitionEntry> {
+    let (mut all, mut pending) = (Vec::new(), None);
+    for entry in entries {
+        if entry.kind == EVENT_SETTINGS {
+            let [sql_mode, time_zone] = [1, 3].map(|at| {
+                let digits = entry.create.split('\'').nth(at).unwrap_or_default();
+                let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).unwrap_or_default();
+                String::from_utf8_lossy(&bytes).into_owned()
+            });
+            pending = Some(ObjectSettings { sql_mode, time_zone, ..Default::default() });
+        } else {
+            let settings = pending.take().or_else(|| entry.settings.clone());
+            all.push(DefinitionEntry { settings, ..entry.clone() });
+        }
+    }
+    all
+}
+
+/// The catalog's key of an object's definer, as the backup's cluster resolved it.
+fn definer(entry: &DefinitionEntry, manifest: &Manifest) -> Option<String> {
+    let Clauses { account, host, .. } = Clauses::of(entry.head().as_bytes(), SqlMode::default());
+    let key = AccountName { user: account.as_ref()?, host: &host.unwrap_or_default() }.key();
+    if manifest.users.contains(&key) { Some(key) } else { account }
+}
+
+/// Creates the backup's objects. Returns notes on those that are not as they were.
+pub(super) async fn create(
+    target: &Target,
+    manifest: &Manifest,
+) -> Result<Vec<String>, OperationError> {
+    let (mut entries, databases) = (upgrade(&manifest.definitions), manifest.database_names());
+    for entry in &mut entries {
+        // A proxy ignores the host of an account that does not exist yet, unless it is in the name.
+        if let Some(key) = definer(entry, manifest).filter(|it| AccountName::of(it).user != it) {
+            entry.set_definer(&format!("DEFINER={}@`%`", quote_identifier(&key)));
+        }
+    }
+    let mut session = Session::open(&target.login).await?;
+    let mut rejected = create_all(&mut session, &entries, &databases).await?;
+    let (mut notes, mut missed) = (Vec::new(), Vec::new());
+    let is_created = |entry: &&DefinitionEntry| rejected.iter().all(|it| it.0 != entry.label());
+    let catalog = target.catalog().await?;
+    for entry in entries.iter().filter(|it| it.kind == "EVENT").filter(is_created) {
+        let was_enabled =
+            entry.create.split_once(" PRESERVE ").is_some_and(|it| it.1.starts_with("ENABLE"));
+        let status = catalog.event(&entry.database, &entry.name).map(|it| it.0.status);
+        if status.is_none() {
+            let mut kept = entry.clone();
+            kept.edit(|text| {
+                text.replacen(" COMPLETION NOT PRESERVE ", " COMPLETION PRESERVE ", 1)
+            });
+            missed.push(kept);
+        }
+        if status.is_none_or(|status| was_enabled && status != EventStatus::Enabled) {
+            notes.push(format!(
+                "{} is past its time, so it is disabled and preserved; to run it, give it a new \
+                 schedule with ALTER EVENT",
+                entry.label()
+            ));
+        }
+    }
+    rejected.extend(objects::create(&mut session, &missed, &databases).await?);
+    session.close().await;
+    let unknown = entries.iter().filter(|it| it.settings.is_none() && it.kind != "VIEW");
+    if let Some(names) = names(&unknown.collect::<Vec<_>>()) {
+        notes.push(format!(
+            "a backup of format {} lacks SQL modes and character sets, so the defaults apply, and \
+             may lack the order and definers of triggers; check {names}",
+            manifest.format
+        ));
+    }
+    let lost = rejected.iter().map(|(it, error)| format!("{LOST} {it}: {}", error.message));
+    Ok(lost.chain(notes).collect())
+}
+
+/// A view cannot be created on an object whose definer is missing or lacks privileges. So what views
+/// use is first created without its definer, and then again, from the outermost view inwards.
+async fn create_all(
+    session: &mut Session,
+    entries: &[DefinitionEntry],
+    databases: &[String],
+) -> Result<Vec<(String, OperationError)>, OperationError> {
+    let used_by = |all: &[DefinitionEntry]| {
+        all.iter().flat_map(DefinitionEntry::dependencies).collect::<BTreeSet<_>>()
+    };
+    let (used, mut first, mut left) = (used_by(entries), entries.to_vec(), Vec::new());
+    for entry in first.iter_mut().filter(|it| used.contains(&it.label())) {
+        left.push(entry.clone());
+        entry.set_definer("");
+    }
+    let mut rejected = objects::create(session, &first, databases).await?;
+    left.retain(|entry| rejected.iter().all(|it| it.0 != entry.label()));
+    while !left.is_empty() {
+        let used = used_by(&left);
+        let is_cycle = left.iter().all(|it| used.contains(&it.label()));
+        let outer: Vec<_> =
+            left.extract_if(.., |it| is_cycle || !used.contains(&it.label())).collect();
+        for DefinitionEntry { kind, database, name, .. } in &outer {
+            session.run(&format!("DROP {kind} {}", quote_qualified(database, name))).await?;
+        }
+        rejected.extend(objects::create(session, &outer, databases).await?);
+    }
+    Ok(rejected)
+}
+
+/// How the note on an object that was not restored begins.
+pub(super) const LOST: &str = "cannot restore";
+
+/// Returns a note for each definer that the backup's cluster had and `catalog` lacks.
+pub fn missing_definers(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
+    let mut missing: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    for entry in &manifest.definitions {
+        let account = definer(entry, manifest).filter(|it| manifest.users.contains(it));
+        if let Some(account) = account.filter(|it| !catalog.users.contains_key(it)) {
+            missing.entry(account).or_default().push(entry);
+        }
+    }
+    let note = |(account, entries): (String, Vec<_>)| {
+        let names = names(&entries)?;
+        Some(format!(
+            "account {account} does not exist; create it, as it is the definer of {names}"
+        ))
+    };
+    missing.into_iter().filter_map(note).collect()
+}
+
+fn names(entries: &[&DefinitionEntry]) -> Option<String> {
+    let mut names: Vec<_> = entries.iter().take(NAMES_MAX).map(|it| it.label()).collect();
+    names
+        .extend((entries.len() > NAMES_MAX).then(|| format!("{} more", entries.len() - NAMES_MAX)));
+    (!names.is_empty()).then(|| names.join(", "))
+}

@@ -1,0 +1,114 @@
+//! Describes the tables of a backup. Their definitions come from the shards' servers, because the
+//! text of `SHOW CREATE TABLE` alone is not exact.
+
+use super::{
+    counters,
+    create_table::{IMPLICIT_PERIOD, is_versioned, set_clause},
+    manifest::{GlobalIndexEntry, Manifest, TableEntry},
+    replace::STAGED_PREFIX,
+    session::Session,
+    target::Target,
+};
+use shardline_admin::error::OperationError;
+use shardline_binlog::undo::Generated;
+use shardline_codec::definition::TableSchema;
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    global_index::GlobalIndex,
+};
+use shardline_router::clause::of_table::clause_text;
+use std::sync::Arc;
+
+/// Describes the tables of the manifest's databases. `server` is any shard's.
+pub(super) async fn read(
+    source: &Target,
+    server: &mut Session,
+    catalog: &Catalog,
+    manifest: &Manifest,
+) -> Result<Vec<TableEntry>, OperationError> {
+    let variable = "SHOW VARIABLES LIKE 'system_versioning_insert_history'";
+    let can_insert_history = !server.texts(variable).await?.is_empty();
+    let mut entries = Vec::new();
+    for table in tables_of(catalog, manifest) {
+        let (database, name) = (table.database.clone(), table.name.clone());
+        // Only its own server has a single table's counter.
+        let schema =
+            if matches!(table.kind, TableKind::Single { .. }) && table.auto_increment.is_some() {
+                source.server(catalog, Some(&table)).await?.read_table(&database, &name).await?
+            } else {
+                server.read_table(&database, &name).await?
+            };
+        if !schema.columns.iter().map(|it| &it.name).eq(table.columns.iter().map(|it| &it.name)) {
+            let message =
+                format!("the columns of {database}.{name} on the shards differ from the catalog");
+            return Err(OperationError::precondition("columns", message)
+                .hint("retry when no schema change is running"));
+        }
+        let unique = catalog.unique_global_indexes(table.id).map(AsRef::as_ref);
+        let written = table.columns.iter().filter(|column| !column.generated);
+        let mut entry = TableEntry {
+            database,
+            name,
+            create: shardline_ddl::unique::shown(&schema.create, unique),
+            columns: written.map(|column| column.name.clone()).collect(),
+            global_indexes: global_indexes(catalog, &table),
+            ..TableEntry::default()
+        };
+        if let Some(clause) = clause_text(&table, catalog) {
+            set_clause(&mut entry, &clause);
+        }
+        if table.auto_increment.is_some() {
+            entry.next_id = Some(counters::reserve(source, &table, None).await?);
+        }
+        if manifest.is_exact() {
+            let stored = schema.columns.iter().filter(|it| it.generated == Generated::Stored);
+            entry.generated = stored.map(|column| column.name.clone()).collect();
+            let period = period(&schema).filter(|_| can_insert_history);
+            entry.history = period.is_some();
+            entry.columns.extend(period.into_iter().flatten());
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+/// The `ROW START` and `ROW END` columns of a table that is versioned by time. Transaction ids would
+/// mean nothing on another server.
+fn period(schema: &TableSchema) -> Option<[String; 2]> {
+    let declared: Vec<_> = schema.columns.iter().filter(|column| column.is_period).collect();
+    let [first, second] = declared[..] else {
+        return is_versioned(&schema.create).then(|| IMPLICIT_PERIOD.map(str::to_owned));
+    };
+    let is_in_order = schema.create.find(" AS ROW START") < schema.create.find(" AS ROW END");
+    let period = if is_in_order { [first, second] } else { [second, first] };
+    (first.data_type == "timestamp").then(|| period.map(|column| column.name.clone()))
+}
+
+/// The tables to dump, in creation order. Excludes views, global indexes and unfinished restores.
+fn tables_of(catalog: &Catalog, manifest: &Manifest) -> Vec<Arc<Table>> {
+    let chosen = |table: &&Arc<Table>| {
+        let database = manifest.databases.iter().any(|one| one.name == table.database);
+        // An index table outlives its index for a moment.
+        let is_internal =
+            [STAGED_PREFIX, "_shardline_index_"].iter().any(|it| table.name.starts_with(it));
+        database && !is_internal && !table.is_view() && !catalog.is_global_index(table.id)
+    };
+    let mut tables: Vec<Arc<Table>> = catalog.tables().filter(chosen).cloned().collect();
+    tables.sort_by_key(|table| table.id);
+    tables
+}
+
+fn global_indexes(catalog: &Catalog, table: &Table) -> Vec<GlobalIndexEntry> {
+    let entry = |index: &Arc<GlobalIndex>| GlobalIndexEntry {
+        name: index.name.clone(),
+        columns: index.columns.clone(),
+        repeats: !index.unique,
+    };
+    // CREATE TABLE makes the others, which `CREATE INDEX .. GLOBAL` cannot express.
+    let indexes = catalog.global_indexes_of(table.id);
+    indexes
+        .filter(|index| !index.filling && table.sharding().is_some())
+        .filter(|index| !index.is_primary() && (index.is_whole() || !index.unique))
+        .map(entry)
+        .collect()
+}
