@@ -3,11 +3,12 @@
 
 use crate::{
     error::Result,
-    literal::{self, RowText},
+    row_text::RowText,
     server::{Address, Server},
     shape::{Key, Shape},
 };
 use futures_util::future::try_join_all;
+use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,
@@ -76,9 +77,9 @@ impl Server {
             self.connection.start_rows(sql).await?;
             while let NextRow::Row(payload) = self.connection.next_row().await? {
                 row.clear();
-                for (column, value) in shape.columns.iter().zip(TextRow::new(&payload)) {
+                for (codec, value) in shape.codecs.iter().zip(TextRow::new(&payload)) {
                     let value = value.map_err(|_| Error::Malformed)?;
-                    row.push(|out| literal::push_selected(out, &column.kind, value));
+                    row.push(|out| codec.push_literal(out, value));
                 }
                 each(&row);
             }
@@ -90,14 +91,26 @@ impl Server {
 
     /// Inserts rows. If some exist, as after a restart, it replaces them.
     pub(crate) async fn insert(&mut self, shape: &Shape, rows: &[u8]) -> Result<()> {
-        match self.run_unless(&[&shape.write_head("INSERT"), rows].concat(), &[DUPLICATE]).await? {
-            true => Ok(()),
-            false => self.replace(shape, rows).await,
+        match self.write(shape, "INSERT", rows).await {
+            Err(error) if error.code() == Some(DUPLICATE) => self.replace(shape, rows).await,
+            done => done,
         }
     }
 
     pub(crate) async fn replace(&mut self, shape: &Shape, rows: &[u8]) -> Result<()> {
-        self.run([&shape.write_head("REPLACE"), rows].concat()).await
+        self.write(shape, "REPLACE", rows).await
+    }
+
+    async fn write(&mut self, shape: &Shape, verb: &str, rows: &[u8]) -> Result<()> {
+        let head = shape.write_head(verb);
+        let Some(schema) = &shape.zoned else { return self.run([&head, rows].concat()).await };
+        for (zone, rows) in self.localize(shape, schema, rows).await? {
+            self.run(set_time_zone(&zone)).await?;
+            let done = self.run([&head[..], &rows].concat()).await;
+            self.run(set_time_zone(UTC)).await?;
+            done?;
+        }
+        Ok(())
     }
 }
 

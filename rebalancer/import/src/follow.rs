@@ -18,7 +18,7 @@ use crate::{
     tables,
     tracker::Tracker,
 };
-use batch::{Batch, Step};
+use batch::{Batch, RowChange, Step};
 use reader::{Change, Logged};
 use shardline_base::unix_s;
 use shardline_binlog::control::Query;
@@ -190,7 +190,7 @@ impl Link {
         batch: &mut Batch,
         changes: &[Change],
         at: &Position,
-        tracker: &Tracker,
+        tracker: &mut Tracker,
     ) -> Result<Option<Name>> {
         let (checkpoint, mut rows) = (&tracker.job.checkpoint, Vec::with_capacity(changes.len()));
         for run in changes.chunk_by(|one, other| Arc::ptr_eq(&one.table, &other.table)) {
@@ -211,6 +211,7 @@ impl Link {
             }
             self.follower.changed.insert(name);
         }
+        tracker.job.checkpoint.is_suspect |= rows.iter().any(RowChange::lacks_generated_values);
         rows.into_iter().for_each(|row| batch.add(row));
         Ok(None)
     }

@@ -9,13 +9,14 @@ pub mod job;
 mod server;
 mod tracker;
 
-mod literal;
+mod row_text;
 mod shape;
 
 mod accounts;
 mod dialect;
 mod objects;
 mod tables;
+mod zones;
 
 mod copy;
 mod follow;

@@ -39,6 +39,10 @@ pub(crate) struct Object {
     pub(crate) sql_mode: String,
     /// An event's time zone.
     time_zone: Option<String>,
+    /// The `character_set_client` that it was created with.
+    character_set: String,
+    /// The `collation_connection`, which its string literals have.
+    collation: String,
 }
 
 impl Object {
@@ -102,13 +106,42 @@ impl Server {
         // A view's definition omits the current database.
         self.use_database(&name.0).await?;
         let shown = self.texts(&format!("SHOW CREATE {} {}", kind.word(), name.quoted())).await?;
-        let [_, second, third, fourth] = shown.into_iter().next().unwrap_or_default();
-        let (create, sql_mode, time_zone) = match kind {
-            ObjectKind::Sequence | ObjectKind::View => (second, String::new(), None),
-            ObjectKind::Event => (fourth, second, Some(third)),
-            _ => (third, second, None),
-        };
-        Ok(Object { kind, name: name.clone(), create, sql_mode, time_zone })
+        let row: [String; 6] = shown.into_iter().next().unwrap_or_default();
+        let mut values = row.into_iter().skip(1);
+        let mut next = |is_shown: bool| is_shown.then(|| values.next().unwrap_or_default());
+        let sql_mode =
+            next(!matches!(kind, ObjectKind::Sequence | ObjectKind::View)).unwrap_or_default();
+        let time_zone = next(kind == ObjectKind::Event);
+        let [create, character_set, collation] = [(); 3].map(|()| next(true).unwrap_or_default());
+        Ok(Object {
+            kind,
+            name: name.clone(),
+            create,
+            sql_mode,
+            time_zone,
+            character_set,
+            collation,
+        })
+    }
+
+    /// Runs an object's `CREATE` with its collation. A routine also keeps its character set.
+    async fn run_create(&mut self, object: &Object, dialect: &Dialect) -> Result<()> {
+        let (mut create, set) = (object.create.clone().into_bytes(), &object.character_set);
+        if let Some(collation) = dialect.collation(&object.collation) {
+            let mut settings = format!("SET collation_connection = {}", quote_string(collation));
+            if matches!(object.kind, ObjectKind::Function | ObjectKind::Procedure)
+                && !set.starts_with("utf8")
+            {
+                let (text, set) = (utf8_literal(&object.create), quote_string(set));
+                let digits =
+                    self.value(&format!("SELECT HEX(CONVERT({text} USING {set}))")).await?;
+                create = data_encoding::HEXUPPER.decode(digits.as_bytes()).unwrap_or_default();
+                settings += &format!(", character_set_client = {set}");
+            }
+            self.run(settings).await?;
+        }
+        let done = self.run_in_mode(&create, &dialect.sql_mode(&object.sql_mode)).await;
+        self.run("SET NAMES utf8mb4").await.and(done)
     }
 
     pub(crate) async fn drop_object(&mut self, kind: ObjectKind, name: &Name) -> Result<()> {
@@ -128,11 +161,10 @@ impl Server {
             object.create = dialect::disabled(&object.create, &sql_mode);
             self.run(format!("SET time_zone = {}", quote_string(zone))).await?;
         }
-        let mut created =
-            self.run_in_mode(object.create.as_bytes(), &sql_mode).await.map(|()| true);
+        let mut created = self.run_create(&object, dialect).await.map(|()| true);
         if created.as_ref().is_err_and(|error| error.code() == Some(DEFINER_DENIED)) {
             object.set_definer("");
-            created = self.run_in_mode(object.create.as_bytes(), &sql_mode).await.map(|()| false);
+            created = self.run_create(&object, dialect).await.map(|()| false);
         }
         if object.time_zone.is_some() {
             self.run("SET time_zone = '+00:00'").await?;

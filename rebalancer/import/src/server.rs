@@ -4,6 +4,7 @@ use crate::{
     Importer,
     error::{ImportError, Result},
     job::{Position, Settings},
+    zones::ZoneSearch,
 };
 use shardline_binlog::{Family, undo};
 use shardline_model::{
@@ -29,6 +30,8 @@ const MYSQL_COMMIT_WAIT: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug)]
 pub(crate) struct Address {
     pub(crate) endpoint: Endpoint,
+    /// A database server with the same tables: for the cluster, one of its shards.
+    pub(crate) direct: Endpoint,
     /// What errors call it.
     pub(crate) name: String,
     pub(crate) side: Side,
@@ -47,6 +50,8 @@ pub(crate) struct Sides {
 /// An open session.
 pub(crate) struct Server {
     pub(crate) connection: Connection,
+    direct: Endpoint,
+    pub(crate) zones: Option<ZoneSearch>,
     name: String,
     pub(crate) side: Side,
 }
@@ -61,8 +66,13 @@ pub(crate) struct Log {
 impl Importer {
     pub(crate) fn cluster_address(&self) -> Result<Address> {
         let missing = "an import needs a backend account that has a password";
+        let catalog = self.catalog();
+        let shard = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id));
+        let shard =
+            shard.ok_or_else(|| ImportError::Blocked("the cluster has no shards".into()))?;
+        let direct = endpoint(&shard.primary, &self.account);
         let endpoint = self.host.own_proxy().ok_or_else(|| ImportError::Blocked(missing.into()))?;
-        Ok(Address { endpoint, name: "the cluster".to_owned(), side: Side::Cluster })
+        Ok(Address { endpoint, direct, name: "the cluster".to_owned(), side: Side::Cluster })
     }
 
     pub(crate) fn source_address(&self, login: &SourceLogin) -> Result<Address> {
@@ -77,7 +87,12 @@ impl Importer {
             endpoint(&server, &Account { user: login.user.clone(), password, roots });
         // Without TLS, `caching_sha2_password` has no other way. The check warns of that.
         endpoint.options.ask_public_key = true;
-        Ok(Address { endpoint, name: format!("{}:{}", login.host, login.port), side: Side::Source })
+        Ok(Address {
+            direct: endpoint.clone(),
+            endpoint,
+            name: format!("{}:{}", login.host, login.port),
+            side: Side::Source,
+        })
     }
 
     pub(crate) fn sides(&self, settings: &Settings) -> Result<Sides> {
@@ -141,7 +156,13 @@ impl Address {
             Side::Cluster => self.failed(error),
         };
         let connection = Connection::open(&self.endpoint).await.map_err(failed)?;
-        let mut server = Server { connection, name: self.name.clone(), side: self.side };
+        let mut server = Server {
+            connection,
+            direct: self.direct.clone(),
+            zones: None,
+            name: self.name.clone(),
+            side: self.side,
+        };
         server.run("SET NAMES utf8mb4").await?;
         if self.side == Side::Cluster {
             server.run("SET shardline_importer = 1").await?;
@@ -174,6 +195,13 @@ impl Server {
 
     pub(crate) fn failed(&self, error: connection::Error) -> ImportError {
         ImportError::Server { server: self.name.clone(), error }
+    }
+
+    /// Opens another session on this side, which bypasses the cluster's proxy.
+    pub(crate) async fn open_direct(&mut self) -> Result<Connection> {
+        let mut direct = Connection::open(&self.direct).await.map_err(|it| self.failed(it))?;
+        direct.run(shardline_codec::SESSION.as_bytes()).await.map_err(|it| self.failed(it))?;
+        Ok(direct)
     }
 
     /// Runs statements, and discards their results.

@@ -1,19 +1,21 @@
 //! A table as the target has it, and the statements that read and write its rows. No I/O.
 
-use crate::{
-    job::Name,
-    literal::{self, RowText},
-};
+use crate::{job::Name, row_text::RowText};
 use shardline_binlog::{
-    Row,
-    undo::{ColumnDefinition, Generated, SqlType},
+    Row, Value,
+    json::Json,
+    undo::{ColumnDefinition, Generated, SqlType, image},
 };
+use shardline_codec::{ColumnCodec, definition::TableSchema};
 use shardline_ddl::information_schema::Definition;
 use shardline_model::{
     catalog::{Catalog, Column},
     details::ReferentialAction,
     sql::quote_identifier,
 };
+
+/// Stands for a stored generated value that the binlog omits.
+pub(crate) const UNLOGGED: &[u8] = b"(NULL)";
 
 /// The literals of some columns of a row.
 pub(crate) type Key = Vec<Vec<u8>>;
@@ -22,8 +24,14 @@ pub(crate) type Key = Vec<Vec<u8>>;
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
     pub(crate) name: Name,
-    /// The columns that are not generated.
+    /// The columns that are not generated, and then the stored ones of a `zoned` table.
     pub(crate) columns: Vec<ColumnDefinition>,
+    /// Their codecs.
+    pub(crate) codecs: Vec<ColumnCodec>,
+    /// How many of them are not generated.
+    pub(crate) written: usize,
+    /// The definition, if stored generated columns depend on the time zone.
+    pub(crate) zoned: Option<TableSchema>,
     /// Their positions in a binlog image.
     logged_at: Vec<usize>,
     /// The primary key, or a unique key without NULLs.
@@ -93,8 +101,38 @@ impl Shape {
         }
         cascading.sort_unstable();
         cascading.dedup();
-        let columns = stored.into_iter().map(definition).collect::<Result<_, _>>()?;
-        Ok(Self { name, columns, logged_at, key, identity, reinserts, deletes_cascade, cascading })
+        let columns: Vec<_> = stored.into_iter().map(definition).collect::<Result<_, _>>()?;
+        let codecs = columns.iter().map(|column| ColumnCodec::of(&column.kind)).collect();
+        let (written, zoned) = (columns.len(), None);
+        Ok(Self {
+            name,
+            columns,
+            codecs,
+            written,
+            zoned,
+            logged_at,
+            key,
+            identity,
+            reinserts,
+            deletes_cascade,
+            cascading,
+        })
+    }
+
+    /// Adds the stored generated columns, which are then read, reproduced and verified.
+    pub(crate) fn zoned(
+        mut self,
+        table: &Definition,
+        schema: TableSchema,
+    ) -> Result<Self, ShapeError> {
+        for (at, column) in table.columns.iter().enumerate().filter(|it| it.1.generated) {
+            if let Some(stored) = schema.stored_columns().find(|it| it.name == column.name) {
+                self.columns.push(definition(column)?);
+                self.codecs.push(stored.codec.clone());
+                self.logged_at.push(at);
+            }
+        }
+        Ok(Self { zoned: Some(schema), ..self })
     }
 
     pub(crate) fn column_names(&self) -> Vec<String> {
@@ -112,16 +150,36 @@ impl Shape {
     /// Writes a binlog image as literals; `None` if it lacks columns or has other types.
     pub(crate) fn logged(&self, image: &Row) -> Option<RowText> {
         let mut row = RowText::default();
-        for (column, place) in self.columns.iter().zip(&self.logged_at) {
-            let value = image.get(*place)?.as_ref()?;
-            row.push(|out| literal::push_logged(out, column, value))?;
+        for (at, place) in self.logged_at.iter().enumerate() {
+            match image.get(*place)? {
+                Some(value) => row.push(|out| self.push_logged(out, at, value))?,
+                None if at >= self.written => row.push(|out| out.extend_from_slice(UNLOGGED)),
+                None => return None,
+            }
         }
         Some(row)
     }
 
+    /// Appends the literal of a logged value; `None` if it does not match the column's type.
+    fn push_logged(&self, out: &mut Vec<u8>, at: usize, value: &Value) -> Option<()> {
+        let (column, codec) = (&self.columns[at], &self.codecs[at]);
+        match (&column.kind, value) {
+            // JSON is a type in MySQL, and text in MariaDB.
+            (SqlType::Text { .. } | SqlType::Bytes | SqlType::Json, Value::Bytes(bytes)) => {
+                codec.push_literal(out, Some(bytes));
+            }
+            (SqlType::Text { .. }, Value::Json(json)) => {
+                codec.push_literal(out, Some(Json::decode(json).ok()?.to_string().as_bytes()));
+            }
+            _ => out.extend_from_slice(image::logged(column, value)?.as_bytes()),
+        }
+        Some(())
+    }
+
     /// The query for the rows that meet `condition`; with a limit, for the first in key order.
     pub(crate) fn select(&self, condition: &[u8], limit: Option<usize>) -> Vec<u8> {
-        let columns: Vec<String> = self.columns.iter().map(literal::selection).collect();
+        let columns: Vec<String> =
+            self.codecs.iter().enumerate().map(|(at, it)| it.select(&self.quoted(at))).collect();
         let head = format!("SELECT {} FROM {} WHERE ", columns.join(","), self.name.quoted());
         let key = self.list(self.key.iter().copied());
         let tail = limit.map(|rows| format!(" ORDER BY {key} LIMIT {rows}")).unwrap_or_default();
@@ -130,7 +188,7 @@ impl Shape {
 
     /// An `INSERT` or a `REPLACE`, up to its rows.
     pub(crate) fn write_head(&self, verb: &str) -> Vec<u8> {
-        let columns = self.list(0..self.columns.len());
+        let columns = self.list(0..self.written);
         format!("{verb} INTO {} ({columns}) VALUES ", self.name.quoted()).into_bytes()
     }
 

@@ -8,8 +8,19 @@ use crate::{
     shape::Shape,
 };
 use shardline_binlog::Family;
-use shardline_ddl::information_schema::{self, Definition};
-use shardline_model::{catalog::Catalog, details::ReferentialAction, sql::quote_identifier};
+use shardline_codec::{
+    ReadError,
+    definition::{TableSchema, read_table},
+    generated::depends_on_time_zone,
+};
+use shardline_ddl::{
+    definition::column_line,
+    information_schema::{self, Definition},
+    unique::replace_line,
+};
+use shardline_model::{
+    catalog::Catalog, details::ReferentialAction, import::Side, sql::quote_identifier,
+};
 use shardline_router::utf8_literal;
 use std::collections::BTreeSet;
 
@@ -85,6 +96,35 @@ impl Server {
         }
     }
 
+    /// Reads a base table's exact definition.
+    pub(crate) async fn schema(&mut self, name: &Name) -> Result<TableSchema> {
+        let read = if self.side == Side::Source {
+            read_table(&mut self.connection, &name.0, &name.1).await
+        } else {
+            let mut shard = self.open_direct().await?;
+            let read = read_table(&mut shard, &name.0, &name.1).await;
+            shard.quit();
+            read
+        };
+        read.map_err(|error| match error {
+            ReadError::Query(error) => self.failed(error),
+            ReadError::Inexact { .. } => ImportError::Blocked(error.to_string()),
+        })
+    }
+
+    /// Makes the result of [`Self::create_table`] exact. A shard's keys differ from the cluster's, so
+    /// only its columns are taken.
+    async fn exact(&mut self, name: &Name, shown: &str) -> Result<String> {
+        let TableSchema { create, columns, .. } = self.schema(name).await?;
+        if self.side == Side::Source {
+            return Ok(create);
+        }
+        let lines = columns
+            .iter()
+            .filter_map(|it| column_line(shown, &it.name).zip(column_line(&create, &it.name)));
+        Ok(lines.fold(shown.to_owned(), |text, (old, new)| replace_line(&text, old, new)))
+    }
+
     pub(crate) async fn definition(&mut self, name: &Name) -> Result<Option<Definition>> {
         let columns = self.rows(&information_schema::columns_sql(&name.0, &name.1)).await?;
         let keys = self.rows(&information_schema::unique_keys_sql(&name.0, &name.1)).await?;
@@ -96,7 +136,14 @@ impl Server {
         let blocked = |why: String| ImportError::Blocked(format!("cannot import {name}: {why}"));
         let definition =
             self.definition(name).await?.ok_or_else(|| blocked("it was dropped".into()))?;
-        Shape::new(name.clone(), &definition, catalog).map_err(|why| blocked(why.to_string()))
+        let mut shape = Shape::new(name.clone(), &definition, catalog);
+        if shape.is_ok() && definition.columns.iter().any(|column| column.generated) {
+            let schema = self.schema(name).await?;
+            if depends_on_time_zone(&schema) {
+                shape = shape.and_then(|shape| shape.zoned(&definition, schema));
+            }
+        }
+        shape.map_err(|why| blocked(why.to_string()))
     }
 
     pub(crate) async fn dialect(&mut self) -> Result<Dialect> {
@@ -138,10 +185,11 @@ pub(crate) async fn define_table(
     dialect: &Dialect,
     name: &Name,
 ) -> Result<bool> {
-    let create = origin.create_table(name).await?;
-    if create.is_some() {
+    let mut create = origin.create_table(name).await?;
+    if let Some(create) = &mut create {
         // Keep the old copy for as long as the new one is impossible.
         origin.shape(name, None).await?;
+        *create = origin.exact(name, create).await?;
     }
     if target.create_table(name).await?.is_some() {
         target.run(format!("DROP TABLE {}", name.quoted())).await?;

@@ -9,7 +9,7 @@ use crate::{
     error::Result,
     job::{self, DifferingRow, LISTED_MAX, Name, Verification},
     link::Link,
-    literal::RowText,
+    row_text::RowText,
     server::Server,
     shape::{Key, Shape},
     tracker::Tracker,

@@ -4,5 +4,6 @@
 pub(crate) mod hostile;
 
 mod backup;
+mod import;
 mod new_shard;
 mod statements;

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     dialect::Dialect,
-    error::Result,
+    error::{ImportError, Result},
     job::{Name, ObjectKind, Settings},
     objects::{KINDS, Object},
     server::Server,
@@ -70,6 +70,22 @@ pub(super) async fn check(
     for mut table in tables {
         check_table(&mut table, dialect, &settings.databases, report);
         let Listed { name, rows, bytes, .. } = table.listed.clone();
+        match source.schema(&name).await {
+            Err(error) if error.is_rejection() => report.add(
+                Obstacle,
+                "privileges",
+                format!("The account cannot read the exact definition of {name}: {error}."),
+                format!(
+                    "GRANT CREATE TEMPORARY TABLES ON {}.* to the account.",
+                    quote_identifier(&name.0)
+                ),
+            ),
+            Err(ImportError::Blocked(reason)) => {
+                let message = format!("{name} cannot be imported: {reason}.");
+                report.add(Obstacle, "table", message, "Change the table's definition.");
+            }
+            read => table.create = read?.create,
+        }
         if let Err(reason) = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before)
         {
             let message = format!("{name} cannot be imported: {reason}.");

@@ -6,8 +6,8 @@
 use crate::{
     copy::{STATEMENT_BYTES, append},
     job::Name,
-    literal::RowText,
-    shape::{Key, Shape},
+    row_text::RowText,
+    shape::{Key, Shape, UNLOGGED},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,6 +18,14 @@ pub(super) struct RowChange {
     pub(super) after: Option<RowText>,
     /// Whether the origin applied the referential actions, and did not log them.
     pub(super) cascades: bool,
+}
+
+impl RowChange {
+    /// Whether the binlog omits a value that tells in which time zone the row was written.
+    pub(super) fn lacks_generated_values(&self) -> bool {
+        let mut generated = self.shape.written..self.shape.columns.len();
+        self.after.as_ref().is_some_and(|row| generated.any(|at| row.value(at) == UNLOGGED))
+    }
 }
 
 /// One thing to do on the target.

@@ -74,7 +74,7 @@ impl Counters {
         if let Some(own) = catalog.shards.get(&shard).filter(|_| !self.0.contains_key(&shard)) {
             let endpoint = endpoint(&own.primary, &tracker.importer.account);
             let address =
-                Address { endpoint, name: format!("shard {}", own.name), side: Side::Source };
+                Address { direct: endpoint.clone(), endpoint, name: format!("shard {}", own.name), side: Side::Source };
             self.0.insert(shard, address.open().await?);
         }
         match self.0.get_mut(&shard) {

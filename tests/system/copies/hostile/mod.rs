@@ -81,6 +81,17 @@ impl Hostile {
     /// They use every default, member and trigger, so a damaged definition shows in the next
     /// [`Hostile::assert_equal`].
     pub(crate) async fn write(&mut self, subject: &OptsBuilder) -> Result<()> {
+        self.write_rows(subject).await?;
+        let (mut own, mut other) =
+            (connect(&self.oracle.options()).await?, connect(subject).await?);
+        for statement in programs::calls(self.round, self.is_mariadb) {
+            same(&mut own, &mut other, &statement).await?;
+        }
+        Ok(())
+    }
+
+    /// The part of [`Hostile::write`] that uses no stored program or sequence.
+    pub(crate) async fn write_rows(&mut self, subject: &OptsBuilder) -> Result<()> {
         self.round += 1;
         let (mut own, mut other) =
             (connect(&self.oracle.options()).await?, connect(subject).await?);
@@ -89,9 +100,6 @@ impl Hostile {
                 let succeeded = same(&mut own, &mut other, &statement).await?;
                 ensure!(succeeded, "the oracle rejects {statement}");
             }
-        }
-        for statement in programs::calls(self.round, self.is_mariadb) {
-            same(&mut own, &mut other, &statement).await?;
         }
         Ok(())
     }
