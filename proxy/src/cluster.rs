@@ -12,6 +12,7 @@ pub mod panics;
 pub mod peers;
 pub(crate) mod policies;
 pub(crate) mod programs;
+pub(crate) mod propagation;
 pub(crate) mod schema;
 pub(crate) mod schema_change;
 pub(crate) mod self_checks;

@@ -439,3 +439,23 @@ async fn what_a_shard_lost_and_names_in_latin1_stop_nobody() -> Result<()> {
     ensure!(begun.elapsed() < timing::limit_ms(30_000), "{:?}", begun.elapsed());
     Ok(client.disconnect().await?)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_returns_only_when_no_proxy_uses_the_old_definition() -> Result<()> {
+    let cluster = start(2).await?;
+    let (mut one, mut two) = (client(&cluster, 0).await?, client(&cluster, 1).await?);
+    for (ddl, next) in [
+        ("ALTER TABLE t ADD c INT FIRST", "INSERT INTO t VALUES (0, 1000, 0)"),
+        ("RENAME TABLE t TO u", "DELETE FROM u WHERE id = 1000"),
+        ("CREATE VIEW v AS SELECT id FROM u", "SELECT COUNT(*) FROM v"),
+        ("CREATE DATABASE e", "USE e"),
+    ] {
+        sql::run(&mut one, &[ddl]).await?;
+        sql::run(&mut two, &[next]).await?;
+    }
+    // A proxy that cannot get the new catalog must have stopped serving.
+    cluster.proxies[1].process.freeze()?;
+    sql::run(&mut one, &["CREATE TABLE w (id INT PRIMARY KEY)"]).await?;
+    ensure!(cluster.status().await?.proxies.len() == 1, "a proxy without the table has a lease");
+    Ok(())
+}

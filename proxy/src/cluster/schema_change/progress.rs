@@ -36,10 +36,13 @@ pub(crate) async fn all_acknowledged(shared: &Shared, since: Epoch) -> bool {
 
 /// Acknowledges the catalog's schema holds, unless a command from before `seen` may use their tables.
 pub(crate) fn acknowledge_holds(shared: &Shared, catalog: &Catalog, seen: Instant) {
-    let Some(names) = HeldNames::of(catalog).filter(|_| catalog.version >= DETAILS_VERSION) else {
-        return;
+    let is_clear = match HeldNames::of(catalog) {
+        Some(names) => !shared.registry.is_running_since(seen, |sql| names.are_used_by(sql)),
+        // This tells a finished schema change that the catalog has arrived.
+        None => catalog.held().next().is_none(),
     };
-    if !shared.registry.is_running_since(seen, |sql| names.are_used_by(sql))
+    if is_clear
+        && catalog.version >= DETAILS_VERSION
         && let Some(lease) = &*shared.lease.load()
     {
         lease.acknowledge_schema(catalog.epoch);

@@ -2,6 +2,7 @@
 //! the request and its outcome. If the request cannot be logged, the change is not made.
 
 use crate::{
+    cluster::propagation,
     error::{SqlError, failure::Failure},
     session::Session,
 };
@@ -62,7 +63,8 @@ fn since_1970() -> std::time::Duration {
 }
 
 impl Session {
-    /// Runs `change`, logging the request before it and the outcome after it.
+    /// Runs `change`, logging the request before it and the outcome after it. Returns when all
+    /// proxies have its effects, which a failed change may have too.
     pub(super) async fn run_audited(
         &mut self,
         concern: AuditCategory,
@@ -75,7 +77,9 @@ impl Session {
         if done.is_ok() && matches!(concern, AuditCategory::Routines | AuditCategory::Triggers) {
             done = Box::pin(super::binlog::log(self, sql)).await;
         }
+        let epoch = self.exec.shared.meta.catalog().epoch;
         self.note_ended(asked, &done).await;
+        Box::pin(propagation::await_proxies(&self.exec.shared, epoch)).await;
         done
     }
 

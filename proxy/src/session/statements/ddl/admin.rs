@@ -11,6 +11,7 @@ use crate::cluster::schema::{name_of, show_create};
 use crate::{
     cluster::{
         context::Shared,
+        propagation,
         schema::Definition,
         schema_change::{self, of_state},
     },
@@ -81,6 +82,8 @@ pub(super) async fn make(
                 let asked = schema_change::begin(shared, id, me, deadline);
                 drop(proposing);
                 let ended = asked.ended.await;
+                let epoch = shared.meta.catalog().epoch;
+                propagation::await_proxies(shared, epoch).await;
                 let gone = |_| {
                     SqlError::blocked_by(
                         "the shutdown of this proxy (check the progress with SHOW JOBS)",
