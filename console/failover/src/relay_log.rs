@@ -1,10 +1,27 @@
 //! Starts a replica's SQL thread without discarding its relay log, which may hold the only copy of
 //! acknowledged commits. MariaDB deletes that log when replication by GTID starts from a full stop.
 
-use crate::{claim::Claim, gtid::GtidHistory, member::MemberError, probe::ServerStatus};
+use crate::{
+    claim::Claim,
+    gtid::GtidHistory,
+    member::{Member, MemberError},
+    probe::ServerStatus,
+};
 use shardline_admin::dialect::Dialect;
 use shardline_binlog::Position;
 use shardline_model::sql::quote_string;
+
+impl Member {
+    /// The position of a MariaDB replica's SQL thread, which counts empty transactions too.
+    pub(super) async fn passed_transactions(&mut self) -> Result<GtidHistory, MemberError> {
+        if self.dialect == Dialect::Mysql {
+            return Ok(GtidHistory::default());
+        }
+        // With other settings, the log may lack transactions that did change rows.
+        let passed = "SELECT IF(@@sync_binlog = 1 AND @@log_slave_updates, @@gtid_slave_pos, '')";
+        Ok(self.value(passed).await?.and_then(|text| GtidHistory::parse(&text)).unwrap_or_default())
+    }
+}
 
 impl Claim {
     /// Starts the SQL thread of a replica in the given state, unless it runs.
@@ -22,7 +39,7 @@ impl Claim {
     }
 
     /// Logs the GTIDs that the SQL thread has passed without logging them, if nothing else keeps
-    /// `is_done` from holding. The I/O thread must be stopped.
+    /// `is_done` from holding. The I/O thread must be stopped, or the primary locked.
     ///
     /// A MariaDB primary logs a transaction of which only a savepoint remains, but its replicas
     /// do not. If that is the last one, their history would never contain what they received.
@@ -33,10 +50,7 @@ impl Claim {
         if self.dialect == Dialect::Mysql {
             return Ok(());
         }
-        // With other settings, the log may lack transactions that did change rows.
-        let passed = "SELECT IF(@@sync_binlog = 1 AND @@log_slave_updates, @@gtid_slave_pos, '')";
-        let passed = self.value(passed).await?.and_then(|text| GtidHistory::parse(&text));
-        let passed = passed.unwrap_or_default();
+        let passed = self.passed_transactions().await?;
         let mut status = self.status().await?;
         let unlogged = passed.last_missing_in(&status.history);
         status.history = status.history.with(&passed);

@@ -220,6 +220,7 @@ impl Supervisor {
         // The lock blocks all writes for as long as this connection lives.
         let all = old.status().await?.history;
         wait_for(&mut new, &all, LOCK_MAX).await?;
+        new.log_empty_transactions(|status| status.history.contains(&all)).await?;
         old.execute("DO 0").await?;
         let followers = record.servers.iter().filter(|(_, server)| server.is_consistent());
         let promotion = Promotion {
@@ -301,8 +302,8 @@ async fn wait_for(
 ) -> Result<(), SupervisorError> {
     let deadline = Instant::now() + limit;
     loop {
-        let status = member.status().await?;
-        let Some(missing) = all.missing_in(&status.history) else { return Ok(()) };
+        let applied = member.status().await?.history.with(&member.passed_transactions().await?);
+        let Some(missing) = all.missing_in(&applied) else { return Ok(()) };
         if Instant::now() >= deadline {
             let (place, seconds) = (place(&member.address), limit.as_secs_f32());
             return Err(SupervisorError::Refused(format!(

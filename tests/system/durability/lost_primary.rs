@@ -2,6 +2,11 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::Conn;
+use shardline_base::Shutdown;
+use shardline_failover::Supervisor;
+use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_model::id::ShardId;
+use shardline_mysql::account::Account;
 use shardline_tests::{
     ClusterConfig, UpCluster, groups::ReplicatedCluster, server::is_mysql, sql, timing::HANG, up,
     wait,
@@ -240,10 +245,27 @@ async fn forced_switchover_retries_a_relay_log_after_its_conflict_is_fixed() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_succeeds_after_a_transaction_that_replicas_do_not_log() -> Result<()> {
+async fn switchover_and_failover_succeed_after_a_transaction_that_replicas_do_not_log() -> Result<()>
+{
     let mut group = start(&[]).await?;
     write(&group, "a").await?;
     group.wait_redundant().await?;
+    let mut primary = group.server(0, 0).connect().await?;
+    sql::run(&mut primary, &["BEGIN"]).await?;
+    ensure!(sql::error_of(&mut primary, "INSERT INTO d.t VALUES ('undone'), ('a')").await? == 1062);
+    sql::run(&mut primary, &["SAVEPOINT s", "COMMIT"]).await?;
+    // The API would write its audit entry to the shard's copy of the catalog first.
+    let endpoints = group.cluster.meta_addresses();
+    let meta =
+        MetaClient::connect(ClientConfig::new(endpoints.split(',')), &Shutdown::new()).await?;
+    let known = shardline_tests::server::account();
+    let account = Account { user: known.user, password: known.password, roots: None };
+    Supervisor::new(meta, account).switchover(ShardId(1), None).await?;
+    expect_rows(&mut group, "a").await?;
+    let back = format!("shard switchover s1 --to {}", group.server(0, 0).port());
+    group.run(&back).await?;
+    group.wait_redundant().await?;
+
     // The proxy's own writes must not follow it.
     group.cluster.proxies[0].process.freeze()?;
     let mut primary = group.server(0, 0).connect().await?;
