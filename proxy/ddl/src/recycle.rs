@@ -10,7 +10,7 @@ use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
     global_index::GlobalIndex,
-    recycle::{RecycleChange, RecycledTable},
+    recycle::{RECYCLED_MAX, RecycleChange, RecycledTable},
     schema::ApplyDetection,
     sql::quote_qualified,
     swap::{Attachments, INTERNAL_DATABASE, Swap, SwapStep},
@@ -26,6 +26,12 @@ pub struct StoredTable {
     pub definition: String,
     /// Its constraints and triggers.
     pub attachments: Attachments,
+}
+
+/// Whether the bin is enabled and has room.
+pub fn is_available(catalog: &Catalog) -> bool {
+    let bin = &catalog.recycle_bin;
+    bin.policy.keep_hours > 0 && bin.tables.len() < RECYCLED_MAX && catalog.has_all_details()
 }
 
 /// Makes a DROP TABLE or TRUNCATE keep the table's rows in the bin.
@@ -80,7 +86,7 @@ pub fn keep_rows(
             .join("\n")
             .replace(",\n)", "\n)"),
         attachments: Attachments { referencing: Vec::new(), ..attachments },
-        shards: catalog.shards.keys().copied().collect(),
+        shards: catalog.shards.keys().copied().filter(|it| !catalog.is_joining(*it)).collect(),
         was_truncated,
         since_unix_s: unix_s,
         is_purging: false,

@@ -39,7 +39,7 @@ pub(super) async fn keep_rows(
 ) -> Result<(), Failure> {
     let is_parent = catalog.children_of(table).iter().any(|(child, _)| child.id != table.id);
     // The servers reject the statement for a parent table.
-    if !catalog.can_recycle()
+    if !recycle::is_available(catalog)
         || table.name.starts_with(shardline_ddl::index_change::PREFIX)
         || (is_parent && checks_foreign_keys(exec))
     {
