@@ -44,10 +44,9 @@ pub(super) async fn run(verb: &ShardVerb) -> Result<(), Failure> {
         ShardVerb::Remove(arguments) => {
             let (api, name) = (client(&arguments.api)?, &arguments.name);
             if arguments.consent.dry_run {
-                let shard: ShardView = api.get(&format!("/api/v1/shards/{name}")).await?;
+                let shard: ShardView = api.get(&format!("/api/v1/shards/{name}/removal")).await?;
                 println!(
-                    "would remove {name} ({}) from the catalog and delete its local server, unless it \
-                     has the only copy of any rows",
+                    "would remove {name} ({}) from the catalog and delete its local server",
                     shard.address
                 );
                 return Ok(());

@@ -21,7 +21,14 @@ async fn a_shard_with_a_last_copy_is_not_removed() -> Result<()> {
         ["shard", "drain", "s2", "--until", "finished", "--yes"],
         ["shard", "remove", "s2", "--yes"],
     );
+    let dry_run = ["shard", "remove", "s2", "--dry-run"];
+    ensure!(
+        ends_with(&cluster, 5, &["shard", "remove", "s1", "--dry-run"])
+            .await?
+            .contains("drain it first")
+    );
     ends_with(&cluster, 0, &drain).await?;
+    ensure!(ends_with(&cluster, 5, &dry_run).await?.contains("recycle bin: d.t"));
     ensure!(ends_with(&cluster, 5, &remove).await?.contains("recycle bin: d.t"));
     ends_with(&cluster, 0, &["table", "undrop", "d.t"]).await?;
     ends_with(&cluster, 0, &drain).await?;
@@ -37,6 +44,7 @@ async fn a_shard_with_a_last_copy_is_not_removed() -> Result<()> {
         .await?;
     ensure!(ends_with(&cluster, 5, &remove).await?.contains("unfinished transactions"));
     sql::run(&mut first, &["DELETE FROM _shardline.branch"]).await?;
+    ends_with(&cluster, 0, &dry_run).await?;
     ends_with(&cluster, 0, &remove).await?;
     ensure!(sql::value(&mut client, "SELECT SUM(id) FROM d.t").await? == "21");
     Ok(())

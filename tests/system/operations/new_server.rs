@@ -2,7 +2,10 @@
 
 use super::ends_with;
 use anyhow::{Context, Result, ensure};
+use shardline_base::Shutdown;
 use shardline_local::settings::ServerTuning;
+use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_model::{catalog::ServerAddress, change::Change};
 use shardline_tests::{Server, UpCluster, sql};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,6 +44,21 @@ async fn a_refused_server_keeps_everything() -> Result<()> {
         sql::run(&mut own, &[check, drop]).await?;
     }
 
+    // Another cluster's compute node has no rows but those of broadcast tables.
+    let foreign = [
+        "CREATE DATABASE _shardline",
+        "CREATE TABLE _shardline.schema_version (version INT)",
+        "CREATE TABLE a.rates SELECT 5 AS id",
+    ];
+    for statements in
+        [&foreign[..], &["CREATE TABLE _shardline.owner SELECT 1 AS id, 'other' AS mark"]]
+    {
+        sql::run(&mut own, statements).await?;
+        ensure!(ends_with(&cluster, 5, &add).await?.contains("another cluster"));
+        ensure!(sql::value(&mut own, "SELECT id FROM a.rates").await? == "5");
+    }
+    sql::run(&mut own, &["DROP DATABASE _shardline", "DROP TABLE a.rates"]).await?;
+
     // A shard's own server, under another name.
     let catalog = cluster.catalog().await?;
     let port = catalog.shards.values().next().context("a shard")?.primary.port;
@@ -50,9 +68,25 @@ async fn a_refused_server_keeps_everything() -> Result<()> {
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM a.rates").await? == "1");
 
     ends_with(&cluster, 0, &add).await?;
+    ends_with(&cluster, 0, &["shard", "remove", "big", "--yes"]).await?;
+    ends_with(&cluster, 0, &add).await?;
     sql::run(&mut own, &["CALL tools.p()"]).await?;
     ensure!(sql::value(&mut own, "SELECT id FROM a.rates").await? == "1");
     let plan = sql::rows(&mut client, "EXPLAIN SHARDING DELETE FROM a.rates").await?.concat();
     ensure!(plan.iter().any(|line| line.starts_with("  big: ")), "{plan:?}");
+
+    // As after an interrupted `shard add`.
+    ends_with(&cluster, 0, &["shard", "remove", "big", "--yes"]).await?;
+    ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
+    let meta =
+        MetaClient::connect(ClientConfig::new(cluster.run_file()?.meta), &Shutdown::new()).await?;
+    let primary = ServerAddress { host: "127.0.0.1".to_owned(), port: server.port(), socket: None };
+    sql::run(&mut client, &["INSERT INTO b.t VALUES (7)", "DROP TABLE a.rates"]).await?;
+    meta.propose(Change::JoinShard { name: "big".to_owned(), primary, replicas: Vec::new() })
+        .await?;
+    sql::run(&mut client, &["DROP TABLE b.t"]).await?;
+    ends_with(&cluster, 0, &add).await?;
+    ends_with(&cluster, 0, &["table", "undrop", "b.t"]).await?;
+    ensure!(sql::value(&mut client, "SELECT id FROM b.t").await? == "7");
     cluster.stop().await
 }

@@ -52,6 +52,14 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("shard remove")
         .does("Remove an empty shard"),
+        Endpoint::get::<ShardView, _>(
+            "checkShardRemoval",
+            "/shards/{name}/removal",
+            READ,
+            check_removal,
+        )
+        .cli("shard remove")
+        .does("Check that a shard can be removed"),
     ]
 }
 
@@ -91,4 +99,8 @@ async fn remove(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let name = noted_before(&call).await?;
     Reply::of(&call.operations().topology.remove_shard(&name).await?)
+}
+
+async fn check_removal(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().topology.check_shard_removal(call.part("name")?).await?)
 }

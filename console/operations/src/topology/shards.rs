@@ -121,6 +121,27 @@ impl Topology {
         self.shard(name).await
     }
 
+    /// Returns a shard if it can be removed now. Changes nothing.
+    ///
+    /// # Errors
+    /// The shard does not exist, is not empty, or has the only copy of something.
+    pub async fn check_shard_removal(&self, name: &str) -> Result<ShardView, OperationError> {
+        let catalog = self.control.catalog();
+        let shard = named(&catalog, name)?;
+        if catalog.shards.len() == 1 {
+            let message = format!("cannot remove {name}: it is the only shard");
+            return Err(OperationError::precondition("last_shard", message));
+        }
+        if let Err(error) = catalog.check(&Change::RemoveShard { id: shard.id }) {
+            return Err(OperationError::rejected(&(&error).into())
+                .hint(format!("drain it first: shardline shard drain {name}")));
+        }
+        if !catalog.is_joining(shard.id) {
+            self.refuse_last_copies(&catalog, shard).await?;
+        }
+        self.shard(name).await
+    }
+
     /// Removes an empty shard, and its server if this process started it.
     ///
     /// # Errors
@@ -129,18 +150,13 @@ impl Topology {
         let _alone = self.membership.start_alone(()).map_err(|_| {
             OperationError::precondition("busy", "another shard is being added or removed")
         })?;
-        let view = self.shard(name).await?;
+        let view = self.check_shard_removal(name).await?;
         let id = ShardId(view.id);
         let catalog = self.control.catalog();
-        if catalog.shards.len() == 1 {
-            let message = format!("cannot remove {name}: it is the only shard");
-            return Err(OperationError::precondition("last_shard", message));
-        }
-        // The proposal below reports a shard that is not empty.
-        if catalog.check(&Change::RemoveShard { id }).is_ok() && !catalog.is_joining(id) {
-            self.refuse_last_copies(&catalog, named(&catalog, name)?).await?;
+        if !catalog.is_joining(id) {
             self.control.release_from_binlog(id).await?;
         }
+        self.mark_former_shard(&catalog, named(&catalog, name)?).await;
         if let Some(local) = self.local.get() {
             // Prevents a restart after a crash from adding the shard again.
             local.set_in_catalog(&view.name, false).await?;
