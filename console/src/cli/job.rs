@@ -13,7 +13,7 @@ use shardline_admin::{
     exit::{ExitReason, Failure},
     time::format_utc,
 };
-use shardline_operations::{EventView, JobView, view::Listing};
+use shardline_operations::{EventView, JobVerb, JobView, view::Listing};
 use std::{
     io::{IsTerminal, Write},
     time::{Duration, Instant},
@@ -112,6 +112,28 @@ pub(super) async fn watch(
     let job = wait_or_detach(api, id, wait.timeout_s).await?;
     print(&job, output)?;
     has_succeeded(&job)
+}
+
+/// Gives a job a new goal, and waits until the job has reached it.
+pub(super) async fn steer(
+    api: &ApiClient,
+    id: u64,
+    verb: JobVerb,
+    wait: WaitArguments,
+    output: Output,
+) -> Result<(), Failure> {
+    let asked: JobView = api.post(&format!("/api/v1/jobs/{id}:{}", verb.name()), &()).await?;
+    if wait.no_wait {
+        return print(&asked, output);
+    }
+    let job = wait_or_detach(api, id, wait.timeout_s).await?;
+    print(&job, output)?;
+    has_succeeded(&job)?;
+    if job.wish == asked.wish || (verb == JobVerb::Cutover && job.phase == "finished") {
+        return Ok(());
+    }
+    let message = format!("job {id} got another goal meanwhile, and is in phase '{}'", job.phase);
+    Err(Failure::new(ExitReason::Failed, message).hint(format!("shardline job logs {id}")))
 }
 
 /// Waits for jobs that finish without operator action.

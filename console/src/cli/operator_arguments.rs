@@ -385,7 +385,7 @@ pub enum RebalanceVerb {
     /// Compare the copied data with its source; exit 2 if they differ
     Verify(JobArguments),
     /// Cut over a ready job to the target shards
-    Cutover(JobArguments),
+    Cutover(CutoverJobArguments),
     /// Roll back the data that a job has moved
     Rollback(ConsentedJobArguments),
     /// Finish a job and delete the old copies; this is irreversible
@@ -451,12 +451,26 @@ pub struct JobArguments {
     pub api: ApiArguments,
 }
 
+/// Arguments of `shardline rebalance cutover`.
+#[derive(Args, Clone, Debug)]
+pub struct CutoverJobArguments {
+    /// The job, and connection and output options.
+    #[command(flatten)]
+    pub job: JobArguments,
+    /// Waiting options.
+    #[command(flatten)]
+    pub wait: WaitArguments,
+}
+
 /// Arguments of job commands that require confirmation.
 #[derive(Args, Clone, Debug)]
 pub struct ConsentedJobArguments {
     /// Job id
     #[arg(env = "SHARDLINE_JOB")]
     pub id: u64,
+    /// Waiting options.
+    #[command(flatten)]
+    pub wait: WaitArguments,
     /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,

@@ -3,7 +3,7 @@
 use super::{
     arguments::Output,
     confirm,
-    job::{find, print, print_json, watch},
+    job::{find, print, print_json, steer, watch},
     operator_arguments::{
         ConsentedJobArguments, JobArguments, PlanArguments, RebalanceVerb, StartArguments,
         WaitArguments,
@@ -32,7 +32,10 @@ pub(super) async fn run(verb: &RebalanceVerb) -> Result<(), Failure> {
         }
         RebalanceVerb::Pause(arguments) => act(arguments, JobVerb::Pause).await,
         RebalanceVerb::Resume(arguments) => act(arguments, JobVerb::Resume).await,
-        RebalanceVerb::Cutover(arguments) => act(arguments, JobVerb::Cutover).await,
+        RebalanceVerb::Cutover(arguments) => {
+            let JobArguments { id, api } = &arguments.job;
+            steer(&client(api)?, *id, JobVerb::Cutover, arguments.wait, api.output).await
+        }
         RebalanceVerb::Verify(arguments) => {
             let (api, id) = (client(&arguments.api)?, arguments.id);
             let job: JobView = api.post(&format!("/api/v1/jobs/{id}:verify"), &()).await?;
@@ -186,6 +189,5 @@ async fn confirm_and_run(
         return Ok(());
     }
     confirm::ask(what, &id.to_string(), arguments.consent)?;
-    let job: JobView = api.post(&format!("/api/v1/jobs/{id}:{}", verb.name()), &()).await?;
-    print(&job, arguments.api.output)
+    steer(&api, id, verb, arguments.wait, arguments.api.output).await
 }

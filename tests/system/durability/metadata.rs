@@ -195,6 +195,10 @@ async fn recover_in_mid_move(point: &str, state: MoveState, arguments: &[&str]) 
         "the job was taken over"
     );
 
+    if state.is_owned_by_source() {
+        // The job has this goal already.
+        ensure!(json(&cluster, &["rebalance", "cutover", &job]).await?["phase"] == "watching");
+    }
     let [resume] = runbook::steps("Resume a recovered cluster")?;
     ensure!(runbook::run(&resume, &variables, 0).await?.contains("paused: events, rotation"));
     wait::until("the job continues", HANG, || async {
@@ -205,7 +209,9 @@ async fn recover_in_mid_move(point: &str, state: MoveState, arguments: &[&str]) 
     })
     .await?;
     ensure!(checksums(&mut client, "bank").await? == before);
-    ends_with(&cluster, 0, &["rebalance", "rollback", &job, "--yes"]).await?;
+    ensure!(
+        json(&cluster, &["rebalance", "rollback", &job, "--yes"]).await?["phase"] == "rolled back"
+    );
     ensure!(checksums(&mut client, "bank").await? == before);
     Ok(())
 }

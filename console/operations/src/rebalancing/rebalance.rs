@@ -7,7 +7,7 @@ use crate::{
 };
 use shardline_admin::{error::OperationError, time::parse_ms};
 use shardline_base::unix_s;
-use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_meta_client::{ProposeError, RejectionKind, pause::Activity};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, JOB_TEXT_BYTES_MAX},
@@ -215,7 +215,8 @@ impl Rebalancing {
             let catalog = self.control.catalog();
             let job = super::jobs::find_job(&catalog, id.0)?;
             let state = change(&catalog, job)?;
-            if state == job.state {
+            // Any change ends the pause of a recovered cluster for this job.
+            if state == job.state && !Activity::Jobs.holds(&catalog, job.since) {
                 return Ok(());
             }
             let from = job.since;
