@@ -2,6 +2,7 @@
 
 pub mod pause;
 pub(crate) mod records;
+pub mod restored_tables;
 pub(crate) mod schema_copy;
 pub mod staged_upgrade;
 pub mod upgrade;

@@ -143,6 +143,9 @@ impl Operations {
             return Err(OperationError::precondition("exists", message)
                 .hint("restore it under another name with --as NAME, or drop that table first"));
         }
+        if name != table.name {
+            self.control.note_restored_table(&database, &name).await?;
+        }
         let restored = self.statistics.inside()?.undrop(id, &name).await;
         restored.map_err(|error| OperationError::precondition("undrop", error.message_text()))?;
         Ok(Undropped { database, name })

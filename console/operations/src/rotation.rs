@@ -48,8 +48,12 @@ impl Operations {
     async fn rotate_all(&self, expired: &mut Expired) {
         let (catalog, today) =
             (self.control.catalog(), Offset::UTC.to_datetime(Timestamp::now()).date());
+        self.control.prune_restored_tables(&catalog).await;
         expired.retain(|_, (day, _)| *day == today);
         for (table, rule) in Vec::from_iter(rotated_tables(&Rotations::of(&catalog), &catalog)) {
+            if self.control.is_exempt_from_rotation(&catalog, table) {
+                continue;
+            }
             let moved = self.move_ranges(&catalog, table, rule, today).await;
             let cutoff = rule.drop_after.filter(|_| rule.group_of(&catalog, table).is_ok());
             let cutoff =

@@ -1,6 +1,6 @@
 //! Tests the rotation rules of `cluster.yaml` on a running cluster.
 
-use super::{check, ends_with};
+use super::{check, ends_with, json};
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, sql, wait};
 use std::time::Duration;
@@ -22,10 +22,24 @@ async fn ranges_are_added_archived_and_dropped() -> Result<()> {
         sql::run(&mut client, &[create, format!("INSERT INTO {table} VALUES {}", rows.join(","))])
             .await?;
     }
+    // Tables are rotated in name order, so these come before `log`.
+    ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?["id"].to_string().replace('"', "");
+    for name in ["lo_restored", "dropped"] {
+        ends_with(
+            &cluster,
+            0,
+            &["restore", "start", &backup, "--table", "d.log", "--as", name, "--yes"],
+        )
+        .await?;
+    }
+    sql::run(&mut client, &["DROP TABLE dropped"]).await?;
+    ends_with(&cluster, 0, &["table", "undrop", "d.dropped", "--as", "lo_undropped"]).await?;
+
     let path = cluster.dir().join("rotation.yaml").display().to_string();
     let file = format!(
         "apiVersion: shardline/v1\ndatabases:\n  d:\n    tables:\n      \
-         'log*': {{shard_by: range(day), ranges: [{{on: s1}}], rotation: {RULE}}}\n"
+         'lo*': {{shard_by: range(day), ranges: [{{on: s1}}], rotation: {RULE}}}\n"
     );
     tokio::fs::write(&path, file.replace("s3", "s9")).await?;
     let refusal = ends_with(&cluster, 3, &["plan", "-f", &path]).await?;
@@ -45,6 +59,7 @@ async fn ranges_are_added_archived_and_dropped() -> Result<()> {
     })
     .await?;
     ensure!(check(&cluster, "d", &["log", "log_by_another_key"]).await? == [3, 4]);
+    ensure!(check(&cluster, "d", &["lo_restored", "lo_undropped"]).await? == [4, 4]);
     // The global index has lost the deleted row's entry.
     sql::run(&mut client, &["INSERT INTO log VALUES (-9, UTC_DATE(), UTC_DATE())"]).await?;
     let export = ends_with(&cluster, 0, &["export"]).await?;

@@ -257,6 +257,9 @@ impl Recovery {
             rows: plan.rows,
             ..RestoreView::default()
         };
+        for table in kept.manifest.tables.iter().filter(|_| request.rename.is_some()) {
+            self.control.note_restored_table(&table.database, &table.name).await?;
+        }
         let all: Vec<RestoreView> = self.task_records();
         if let Some(oldest) = all.first().filter(|_| all.len() >= RESTORES_MAX) {
             self.drop_task_record::<RestoreView>(&oldest.id).await?;
