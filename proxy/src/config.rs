@@ -58,6 +58,8 @@ pub struct ProxyConfig {
     pub traces_to: Option<String>,
     /// Handler for cluster operations issued in SQL. `None` rejects them.
     pub operations: Option<Arc<dyn Operations>>,
+    /// Checks the servers of shards without replicas; `None` admits them all.
+    pub server_gate: Option<Arc<dyn shardline_backend::gate::ServerGate>>,
     /// The source of the settings that change while the proxy runs. With `None`, none do.
     pub settings: Option<Arc<dyn SettingsSource>>,
 }
@@ -221,6 +223,7 @@ impl ProxyConfig {
             sql_audit_dir: None,
             traces_to: None,
             operations: None,
+            server_gate: None,
             settings: None,
         }
     }

@@ -132,6 +132,7 @@ impl ProxyConfig {
         let lease = meta.lease(registration(address)).await.map_err(ProxyError::Lease)?;
         let pools = PoolSet::new(PoolConfig {
             own_address: Some(address),
+            gate: self.server_gate.clone(),
             ..settings::pool_config(config)
         });
         pools.apply_catalog(&meta.catalog());

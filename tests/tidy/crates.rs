@@ -51,7 +51,7 @@ const ALLOWED: [(&str, &str); 49] = [
     ("advisor", "lexer config"),
     ("import", "BASE wire binlog mysql codec router ddl passthrough advisor"),
     ("backup", "BASE policy binlog mysql codec ddl router txn admin local"),
-    ("failover", "BASE wire binlog mysql admin local backup"),
+    ("failover", "BASE wire binlog mysql backend admin local backup"),
     ("monitor", "BASE wire admin local"),
     ("operations", "BASE SERVICES cdc cdc-merger passthrough import"),
     ("api", "BASE SERVICES advisor operations"),

@@ -87,12 +87,12 @@ impl Server {
         })
     }
 
-    /// Connects to a shard's primary, provided that it serves. In a replica group, a primary is
-    /// read-only until it is verified, and may lack data until then.
+    /// Connects to a shard's primary, provided that it serves. A read-only primary is fenced or not
+    /// verified yet, and may lack data.
     pub async fn connect_primary(shard: &Shard, account: &Account) -> Result<Self, OperationError> {
         let mut server = Self::connect(&shard.name, &shard.primary, account).await?;
         let writable = "SELECT 1 FROM DUAL WHERE CONCAT(@@global.read_only) IN ('0', 'OFF')";
-        if !shard.replicas.is_empty() && server.rows(writable).await?.is_empty() {
+        if server.rows(writable).await?.is_empty() {
             let message = format!("the primary of shard {} is read-only or fenced", shard.name);
             return Err(OperationError::unavailable("shard", message));
         }

@@ -42,6 +42,27 @@ const MAY_BE_COMMITTING: &str =
 const SHORT_FAREWELL: &str = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1";
 
 impl Member {
+    /// Raises the data directory's stamp to the value of an SQL expression, and gives the directory
+    /// an identity unless it has one.
+    pub(super) async fn write_stamp(&mut self, stamp: &str) -> Result<(), MemberError> {
+        let settings = "SET SESSION sql_log_bin = 0, lock_wait_timeout = 1, autocommit = 1";
+        let create = format!(
+            "CREATE TABLE IF NOT EXISTS {IDENTITY_TABLE} \
+             (id INT PRIMARY KEY, uuid CHAR(36) NOT NULL, stamp BIGINT NOT NULL) ENGINE = InnoDB"
+        );
+        let raise = format!(
+            "INSERT INTO {IDENTITY_TABLE} VALUES (1, UUID(), {stamp}) \
+             ON DUPLICATE KEY UPDATE stamp = GREATEST(stamp, {stamp})"
+        );
+        self.ask(settings, ORDER_MAX).await?;
+        if self.ask(&raise, ORDER_MAX).await.is_err() {
+            for sql in [settings, &create, &raise] {
+                self.ask(sql, ORDER_MAX).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Closes at least the connections that are committing. Their commits go on waiting.
     pub(super) async fn close_committing_connections(&mut self) -> Result<(), MemberError> {
         for id in self.texts(&format!("{CLIENTS} AND {MAY_BE_COMMITTING}")).await?.concat() {
@@ -99,18 +120,7 @@ impl Claim {
         if !status.needs_identity() {
             return Ok(());
         }
-        let stamp = status.instance.started_unix_s;
-        self.execute("SET SESSION sql_log_bin = 0, lock_wait_timeout = 1, autocommit = 1").await?;
-        self.execute(&format!(
-            "CREATE TABLE IF NOT EXISTS {IDENTITY_TABLE} \
-             (id INT PRIMARY KEY, uuid CHAR(36) NOT NULL, stamp BIGINT NOT NULL) ENGINE = InnoDB"
-        ))
-        .await?;
-        self.execute(&format!(
-            "INSERT INTO {IDENTITY_TABLE} VALUES (1, UUID(), {stamp}) \
-             ON DUPLICATE KEY UPDATE stamp = {stamp}"
-        ))
-        .await
+        self.write_stamp(&status.instance.started_unix_s.to_string()).await
     }
 
     /// Stops replication and removes its configuration.

@@ -174,6 +174,9 @@ impl ForcedSwitchover {
         }
         // The leading supervisor may not have stored yet what the plan's probe has found.
         supervisor.update_record(shard, |stored| stored.add_findings(record)).await?;
+        if !may_lose.is_empty() {
+            supervisor.mark_lost_commits(shard.id).await?;
+        }
         supervisor.install_primary(shard, since, &promotion, claims).await?;
 
         let losses = if may_lose.is_empty() { "nothing".to_owned() } else { may_lose.join("; ") };

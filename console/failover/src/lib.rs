@@ -1,12 +1,14 @@
 //! The failover supervisor: monitors shards that have replicas, keeps each server in the role that
 //! the catalog assigns, and replaces a dead primary. [`group`] decides, [`watch`] probes and
-//! executes, and [`failover`] and [`switchover`] replace a primary.
+//! executes, and [`failover`] and [`switchover`] replace a primary. [`standalone`] verifies the
+//! shards without replicas.
 //!
 //! Every proxy process runs a supervisor. Only that of the live proxy with the smallest id acts, as
 //! confirmed by a metadata quorum. Safety does not depend on there being only one: every critical
 //! step is either a conditional catalog change or a statement run under a [`claim`].
 
 pub mod gtid;
+pub mod lost_commits;
 pub mod probe;
 pub mod record;
 
@@ -31,6 +33,7 @@ pub mod forced;
 pub mod provision;
 mod rebuild;
 mod salvage;
+pub mod standalone;
 pub mod switchover;
 mod waiting_commits;
 mod watch;
@@ -54,6 +57,7 @@ use shardline_model::{
     supervision::{FailoverPolicy, NOTE_BYTES_MAX, NoteKind},
 };
 use shardline_mysql::account::Account;
+use standalone::VerifiedServer;
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},
@@ -137,7 +141,10 @@ pub struct Supervisor {
     saved: OnceLock<SavedData>,
     incarnation: OnceLock<Incarnations>,
     part: Mutex<SupervisorRole>,
-    watched: Mutex<BTreeMap<ShardId, Shutdown>>,
+    /// The watch tasks, by shard and by whether it is standalone.
+    watched: Mutex<BTreeMap<(ShardId, bool), Shutdown>>,
+    verified: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<VerifiedServer>>>>>,
+    runtime: tokio::runtime::Handle,
 }
 
 impl std::fmt::Debug for Supervisor {
@@ -157,6 +164,8 @@ impl Supervisor {
             incarnation: OnceLock::new(),
             part: Mutex::new(SupervisorRole::None),
             watched: Mutex::default(),
+            verified: Mutex::default(),
+            runtime: tokio::runtime::Handle::current(),
         })
     }
 
@@ -246,22 +255,36 @@ impl Supervisor {
         tasks.stop_within(Duration::from_secs(2)).await;
     }
 
-    /// Keeps one watch task running for each shard that has replicas.
+    /// Keeps one watch task running for each shard.
     fn follow_shards(self: &Arc<Self>, tasks: &Tasks) {
         let catalog = self.catalog();
         let mut watched = self.watched.lock();
-        watched.retain(|id, stop| {
-            let stays = catalog.shards.get(id).is_some_and(|shard| !shard.replicas.is_empty());
+        self.verified.lock().retain(|id, _| catalog.shards.contains_key(id));
+        watched.retain(|(id, is_standalone), stop| {
+            let stays = catalog
+                .shards
+                .get(id)
+                .is_some_and(|shard| shard.replicas.is_empty() == *is_standalone);
             if !stays {
                 stop.trigger();
             }
             stays
         });
-        for shard in catalog.shards.values().filter(|shard| !shard.replicas.is_empty()) {
-            watched.entry(shard.id).or_insert_with(|| {
+        for shard in catalog.shards.values() {
+            let is_standalone = shard.replicas.is_empty();
+            watched.entry((shard.id, is_standalone)).or_insert_with(|| {
                 let stop = tasks.shutdown().child();
                 let (supervisor, id, own_stop) = (self.clone(), shard.id, stop.clone());
-                let start = move || ShardWatcher::new(supervisor.clone(), id).run(own_stop.clone());
+                let start = move || {
+                    let (supervisor, stop) = (supervisor.clone(), own_stop.clone());
+                    async move {
+                        if is_standalone {
+                            supervisor.watch_standalone(id, &stop).await;
+                        } else {
+                            ShardWatcher::new(supervisor, id).run(stop).await;
+                        }
+                    }
+                };
                 let watching =
                     shardline_base::run_restarting("shard supervisor", stop.clone(), start);
                 tasks.spawn(format!("supervisor of {}", shard.name), Policy::Isolated, watching);
@@ -325,12 +348,11 @@ impl Supervisor {
         Err(SupervisorError::Moved("the shard's servers changed concurrently".to_owned()))
     }
 
-    /// Drops the records of shards without replicas, which nothing keeps up to date.
+    /// Drops the records of removed shards.
     async fn drop_unused_records(&self) {
         let catalog = self.catalog();
-        let groups = || catalog.shards.values().filter(|shard| !shard.replicas.is_empty());
         for (name, stored) in catalog.records.get(record::KIND).into_iter().flatten() {
-            if groups().all(|shard| shard.id.to_string() != *name) {
+            if catalog.shards.values().all(|shard| shard.id.to_string() != *name) {
                 let (kind, name) = (record::KIND.to_owned(), name.clone());
                 // The next round tries again.
                 drop(self.propose(Change::DropRecord { kind, name, from: stored.version }).await);

@@ -10,7 +10,7 @@ use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_admin::{
     dialect::Dialect,
     error::OperationError,
-    server::{login, place},
+    server::{login, number, place},
 };
 use shardline_base::chain;
 use shardline_model::catalog::ServerAddress;
@@ -198,6 +198,45 @@ impl Member {
         }
     }
 
+    /// Reads only the writer, instance, history and `read_only`, which needs no replication plugin.
+    pub(super) async fn standalone_status(&mut self) -> Result<ServerStatus, MemberError> {
+        self.connect().await?;
+        let state = match self.dialect {
+            Dialect::Mariadb => "SELECT @@server_id, @@gtid_binlog_state, CONCAT(@@read_only)",
+            Dialect::Mysql => "SELECT @@server_uuid, @@global.gtid_executed, CONCAT(@@read_only)",
+        };
+        let state = self.texts(state).await?.concat();
+        let [writer, history, read_only] = &state[..] else {
+            return Err(self.error("cannot parse the server's status"));
+        };
+        let exists = "SELECT 1 FROM information_schema.tables \
+                      WHERE table_schema = 'mysql' AND table_name = 'shardline_identity'";
+        let mut stored = Vec::new();
+        if self.is_busy(exists).await? {
+            stored =
+                self.texts(&format!("SELECT uuid, stamp FROM {IDENTITY_TABLE}")).await?.concat();
+        }
+        if self.instance.started_unix_s == 0 {
+            let started = self.value(&start_time_sql(self.dialect)).await?;
+            self.instance.started_unix_s = number(&started.unwrap_or_default());
+        }
+        let instance = ServerInstance {
+            identity: match self.dialect {
+                Dialect::Mariadb => stored.first().cloned(),
+                Dialect::Mysql => Some(writer.clone()),
+            },
+            started_unix_s: self.instance.started_unix_s,
+            stamp_unix_s: stored.get(1).map_or(0, |stamp| number(stamp)),
+        };
+        Ok(ServerStatus {
+            writer: GtidOrigin::parse(writer).unwrap_or_default(),
+            instance,
+            history: GtidHistory::parse(history).unwrap_or_default(),
+            read_only: shardline_wire::variable::is_on(read_only),
+            ..ServerStatus::default()
+        })
+    }
+
     /// Whether `sql` returns any rows.
     ///
     /// # Errors
@@ -245,22 +284,27 @@ impl Member {
     }
 }
 
+/// Both terms come from the statement's start time, so the difference never varies.
+fn start_time_sql(dialect: Dialect) -> String {
+    let schema = match dialect {
+        Dialect::Mariadb => "information_schema",
+        Dialect::Mysql => "performance_schema",
+    };
+    format!(
+        "SELECT UNIX_TIMESTAMP() - CAST(variable_value AS SIGNED) FROM {schema}.global_status \
+         WHERE variable_name = 'Uptime'"
+    )
+}
+
 async fn read_instance(
     connection: &mut Conn,
     dialect: Dialect,
 ) -> Result<ServerInstance, mysql_async::Error> {
-    let (schema, identity) = match dialect {
-        Dialect::Mariadb => {
-            ("information_schema", format!("SELECT uuid, stamp FROM {IDENTITY_TABLE}"))
-        }
-        Dialect::Mysql => ("performance_schema", "SELECT @@server_uuid, 0".to_owned()),
+    let identity = match dialect {
+        Dialect::Mariadb => format!("SELECT uuid, stamp FROM {IDENTITY_TABLE}"),
+        Dialect::Mysql => "SELECT @@server_uuid, 0".to_owned(),
     };
-    // Both terms come from the statement's start time, so the difference never varies.
-    let started = format!(
-        "SELECT UNIX_TIMESTAMP() - CAST(variable_value AS SIGNED) FROM {schema}.global_status \
-         WHERE variable_name = 'Uptime'"
-    );
-    let started_unix_s = connection.query_first(started).await?.unwrap_or_default();
+    let started_unix_s = connection.query_first(start_time_sql(dialect)).await?.unwrap_or_default();
     let stored: Option<(String, u64)> = match connection.query_first(identity).await {
         Err(mysql_async::Error::Server(error)) if error.code == ER_NO_SUCH_TABLE => None,
         stored => stored?,

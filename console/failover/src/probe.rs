@@ -55,7 +55,8 @@ pub struct ServerInstance {
     /// When the server started, by its own clock.
     pub started_unix_s: u64,
     /// The latest start time that the supervisor has written into the data directory, which
-    /// reveals a disk image from an earlier run. Always 0 on MySQL.
+    /// reveals a disk image from an earlier run. 0 in a MySQL replica group. A standalone server
+    /// gets a later stamp with each recorded position.
     pub stamp_unix_s: u64,
 }
 

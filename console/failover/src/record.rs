@@ -1,4 +1,4 @@
-//! The catalog's record of a replica group: each server's data identity and a recent position, and
+//! The catalog's record of a shard: each server's data identity and a recent position, and
 //! which replicas may hold acknowledged commits. It outlives any supervisor and any server's disk.
 //! A change is stored before the supervisor acts on it. No I/O.
 
@@ -109,6 +109,12 @@ impl GroupRecord {
     /// Reads a shard's record, for its current servers.
     pub fn of(catalog: &Catalog, shard: &Shard) -> Self {
         let mut record = Self::stored(catalog, shard.id);
+        if shard.replicas.is_empty() && record.servers.len() == 1 && record.is_fenced() {
+            // The fence follows the server to a new address.
+            record.primary = place(&shard.primary);
+            let known = record.servers.into_values();
+            record.servers = known.map(|it| (record.primary.clone(), it)).collect();
+        }
         record.set_topology(&place(&shard.primary), shard.replicas.iter().map(place).collect());
         record
     }
@@ -130,6 +136,10 @@ impl GroupRecord {
     pub fn problem(&self) -> Option<String> {
         let primary = &self.primary;
         match &self.state {
+            PrimaryState::Fenced(reason) if self.servers.len() == 1 => Some(format!(
+                "primary {primary} has lost data and is fenced: {reason}; restart it on the right \
+                 disk, or see what is lost with shardline shard switchover --force --dry-run"
+            )),
             PrimaryState::Fenced(reason) => {
                 Some(format!("primary {primary} has lost data and is fenced: {reason}"))
             }
@@ -173,6 +183,10 @@ impl GroupRecord {
 
     /// Adapts the record to the catalog's list of servers.
     pub(crate) fn set_topology(&mut self, primary: &str, replicas: BTreeSet<String>) {
+        // The stamps of a standalone server mean something else, so a new group starts afresh.
+        if self.servers.len() == 1 && !replicas.is_empty() && !self.is_fenced() {
+            *self = Self::default();
+        }
         let mut all = replicas;
         all.insert(primary.to_owned());
         self.servers.retain(|name, _| all.contains(name));

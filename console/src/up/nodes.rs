@@ -271,6 +271,7 @@ pub async fn start_proxy(
         operations.add_certificate(certificate.clone());
     }
     config.operations = Some(operations.clone());
+    config.server_gate = Some(supervisor.clone());
     let built = data.spawn(config.build(meta.clone())).await;
     let proxy =
         built.map_err(|error| Failure::new(ExitReason::Failed, error))?.map_err(|error| {

@@ -10,6 +10,7 @@ pub mod config;
 pub mod connect;
 mod connection;
 mod failover_wait;
+pub mod gate;
 mod health;
 pub mod import_sources;
 mod kept_tables;

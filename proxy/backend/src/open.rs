@@ -56,6 +56,9 @@ impl ShardPool {
             );
         }
         if !replicated {
+            if let Some(gate) = config.gate.clone().filter(|_| self.shard() == self.home()) {
+                gate.admit(self.shard()).await.map_err(|reason| self.no_login(reason))?;
+            }
             return Ok(connection);
         }
         match read_only(&mut connection).await? {

@@ -57,6 +57,8 @@ pub struct PoolConfig {
     pub workers: usize,
     /// The proxy's listen address, which determines its zone.
     pub own_address: Option<SocketAddr>,
+    /// Checks the servers of shards without replicas; `None` admits them all.
+    pub gate: Option<Arc<dyn crate::gate::ServerGate>>,
 }
 
 impl PoolConfig {
@@ -80,6 +82,7 @@ impl PoolConfig {
             packet_bytes_max: 1 << 30,
             workers: 1,
             own_address: None,
+            gate: None,
         }
     }
 

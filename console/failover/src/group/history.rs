@@ -14,7 +14,7 @@ use std::{
 /// How long a restarted primary waits for a replica that may have more than it has.
 pub(crate) const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between catalog changes that only advance positions.
-const POSITION_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A supervisor's working copy of the record.
 #[derive(Clone, Debug, Default)]

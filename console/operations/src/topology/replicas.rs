@@ -2,7 +2,7 @@
 //! supervisor's journal.
 
 use super::Topology;
-use crate::{ShardView, view::named};
+use crate::{ShardView, control::schema_copy, view::named};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::place};
@@ -13,6 +13,7 @@ use shardline_failover::{
     probe::ServerStatus,
     provision::provision,
     record::GroupRecord,
+    standalone::CLIENT_TABLES,
     switchover::is_called,
 };
 use shardline_model::{
@@ -141,6 +142,18 @@ impl Topology {
         let shard = named(&self.control.catalog(), name)?.clone();
         let wanted = request.to.as_deref();
         if request.force
+            && shard.replicas.is_empty()
+            && wanted.is_none_or(|name| is_called(&shard.primary, name))
+        {
+            if request.dry_run {
+                return Ok(supervisor.preview_loss(&shard).await?);
+            }
+            let accepted = supervisor.accept_loss(&shard).await?;
+            let hint = "the loss is accepted, but the server lacks tables; create them there";
+            self.create_schema_if_blank(&shard).await.map_err(|error| error.hint(hint))?;
+            return Ok(accepted);
+        }
+        if request.force
             && let Some(forced) = supervisor.plan_forced_switchover(&shard, wanted).await?
         {
             return Ok(if request.dry_run { forced.preview } else { forced.run().await? });
@@ -149,6 +162,24 @@ impl Topology {
             return Ok(supervisor.preview_switchover(&shard, wanted).await?);
         }
         Ok(supervisor.switchover(shard.id, wanted).await?)
+    }
+
+    /// Gives a server that has no tables the definitions of another shard, if there is one.
+    async fn create_schema_if_blank(&self, shard: &Shard) -> Result<(), OperationError> {
+        let catalog = self.control.catalog();
+        let mut target = self.control.server(&shard.name, &shard.primary).await?;
+        let source = catalog.shards.values().find(|it| {
+            it.id != shard.id
+                && !catalog.is_joining(it.id)
+                && !GroupRecord::of(&catalog, it).is_fenced()
+        });
+        if let Some(source) = source
+            && target.rows(CLIENT_TABLES).await?.is_empty()
+        {
+            let mut from = self.control.server(&source.name, &source.primary).await?;
+            schema_copy::copy_schema(&catalog, &mut from, &mut target).await?;
+        }
+        Ok(())
     }
 
     /// Adds a replica to a shard without interrupting the shard.
@@ -317,7 +348,7 @@ impl Topology {
         let status = replica.status().await;
         let primary = self.member(&shard.primary).status().await;
         let is_in_doubt = primary.as_ref().is_ok_and(|primary| !record.may_serve(primary));
-        // Without replicas, nothing would keep a primary that has lost data from serving.
+        // The last replica may have what a fenced primary has lost.
         if (is_in_doubt && !request.force) || (record.is_fenced() && shard.replicas.len() == 1) {
             let problem = record.problem().unwrap_or_else(|| "the primary has restarted".into());
             return Err(OperationError::precondition("refused", problem).hint(PROMOTE_FIRST));
