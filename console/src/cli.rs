@@ -34,6 +34,7 @@ pub mod client;
 mod completion;
 pub(crate) mod configuration;
 mod confirm;
+mod data_check;
 mod deploy;
 mod diagnosis;
 mod down;

@@ -19,6 +19,7 @@ pub mod zones;
 pub mod access;
 pub mod configuring;
 pub mod control;
+pub mod data_check;
 pub mod imports;
 pub mod monitoring;
 mod procedure_arguments;
@@ -191,9 +192,13 @@ impl Operations {
         self.monitoring.certificates.lock().push(path);
     }
 
-    /// Records job history, and tidies up after reshards, until `stop`.
+    /// Records job history, tidies up after reshards and runs data checks, until `stop`.
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
-        tokio::join!(stop.or(self.rebalancing.follow_jobs()), stop.or(self.localize_unique_keys()));
+        tokio::join!(
+            stop.or(self.rebalancing.follow_jobs()),
+            stop.or(self.localize_unique_keys()),
+            stop.or(self.run_data_checks())
+        );
     }
 
     /// Runs scheduled inspections and backups, and purges the recycle bin, until `stop`.

@@ -31,6 +31,7 @@ use shardline_operations::{
 pub(super) async fn run(verb: &InspectVerb) -> Result<(), Failure> {
     match verb {
         InspectVerb::Run(arguments) => inspect(arguments).await,
+        InspectVerb::Data(verb) => super::data_check::run(verb).await,
         InspectVerb::List(api) => list(api).await,
         InspectVerb::Show(arguments) => {
             let language = arguments.format.lang.name();

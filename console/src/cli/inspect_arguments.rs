@@ -1,6 +1,6 @@
 //! Command-line arguments for inspections.
 
-use super::operator_arguments::ApiArguments;
+use super::operator_arguments::{ApiArguments, WaitArguments};
 use clap::{Args, Subcommand, ValueEnum};
 use shardline_monitor::inspection::{Language, Level};
 
@@ -20,6 +20,42 @@ pub enum InspectVerb {
     /// Manage scheduled inspections
     #[command(subcommand)]
     Schedule(InspectScheduleVerb),
+    /// Check and repair global indexes, broadcast copies and cross-shard foreign keys
+    #[command(subcommand)]
+    Data(DataCheckVerb),
+}
+
+/// Subcommands of `shardline inspect data`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum DataCheckVerb {
+    /// Compare the rows online; exit 2 if some are inconsistent
+    Check(DataCheckArguments),
+    /// Compare the rows, and repair what has one right answer
+    Repair(DataRepairArguments),
+    /// Wait for a running check, and show the latest report
+    Show(DataCheckArguments),
+}
+
+/// Arguments of the commands that print a data check's report.
+#[derive(Args, Clone, Debug)]
+pub struct DataCheckArguments {
+    /// Waiting options.
+    #[command(flatten)]
+    pub wait: WaitArguments,
+    /// Connection and output options.
+    #[command(flatten)]
+    pub api: ApiArguments,
+}
+
+/// Arguments of `shardline inspect data repair`.
+#[derive(Args, Clone, Debug)]
+pub struct DataRepairArguments {
+    /// Overwrite the other copies of all broadcast tables with this shard's
+    #[arg(long, env = "SHARDLINE_REPAIR_FROM", value_name = "SHARD")]
+    pub from: Option<String>,
+    /// Waiting, connection and output options.
+    #[command(flatten)]
+    pub check: DataCheckArguments,
 }
 
 /// Subcommands of `shardline inspect schedule`.

@@ -40,7 +40,10 @@ pub(super) async fn switch_over(arguments: &ReplicaArguments) -> Result<(), Fail
         return print_json(&done);
     }
     let SwitchoverResult { shard, from, to, pause_ms, .. } = &done;
-    if consent.dry_run {
+    if from == to {
+        let verb = if consent.dry_run { "would accept" } else { "✓ accepted" };
+        println!("{verb} the data that {to} has for {shard}");
+    } else if consent.dry_run {
         println!("would switch the primary of {shard} from {from} to {to}");
     } else {
         println!(
@@ -50,6 +53,12 @@ pub(super) async fn switch_over(arguments: &ReplicaArguments) -> Result<(), Fail
     }
     if force {
         println!("{}", losses(&done));
+    }
+    if !consent.dry_run && !done.may_lose.is_empty() {
+        println!(
+            "Global indexes and broadcast tables are now being repaired, and foreign keys checked.\n  \
+             next: shardline inspect data show"
+        );
     }
     Ok(())
 }

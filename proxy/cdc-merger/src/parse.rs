@@ -47,7 +47,7 @@ struct Open {
     savepoints: Vec<(Bytes, usize)>,
     /// The rows events of the tables in `_shardline` that classify it.
     own: Vec<Rows>,
-    /// Whether a data move has written it.
+    /// Whether a data move, or the repair of a broadcast copy, has written it.
     is_moved: bool,
     /// Whether it raises a cleanup watermark.
     is_cleanup: bool,
@@ -130,7 +130,7 @@ impl Parser {
             open.changes.push(Change { definition: definition.clone(), rows });
         } else if &*table.database == INTERNAL_DATABASE {
             match &*table.table {
-                "move_lane" | "move_purge" => open.is_moved = true,
+                "move_lane" | "move_purge" | "repair" => open.is_moved = true,
                 "forgotten" => open.is_cleanup = true,
                 "gtx" if rows.change() != ChangeKind::Insert => {}
                 "gtx" | "branch" | mark::TABLE => open.own.push(rows),

@@ -29,11 +29,14 @@ async fn recovery_does_not_replay_a_new_history_on_an_old_dump() -> Result<()> {
     let archive = folder.path().join("archive");
     let path = archive.display().to_string();
     let set = ["backup", "archive", "set", "--to", &path].map(OsString::from);
-    ensure!(up::run_shardline(set.into_iter().chain(api)).await?.status.success());
+    ensure!(up::run_shardline(set.into_iter().chain(api.clone())).await?.status.success());
     wait_until_archived(&archive).await?;
 
+    super::standalone::wait_until_recorded(&cluster, 0).await?;
     cluster.shards[0].restore_image().await?;
     cluster.shards[0].restart().await?;
+    let accept = ["shard", "switchover", "s1", "--force", "--yes"].map(OsString::from);
+    ensure!(up::run_shardline(accept.into_iter().chain(api)).await?.status.success());
     let inserts = Vec::from_iter((1..=40).map(|id| format!("INSERT INTO d.t VALUES ({id})")));
     sql::run(&mut cluster.shards[0].connect().await?, &inserts).await?;
     wait_until_archived(&archive).await?;

@@ -13,6 +13,7 @@ use shardline_monitor::inspection::{
     report::ReportDiff,
 };
 use shardline_operations::{
+    data_check::report::{DataCheckView, DataRepairRequest},
     monitoring::{
         inspection_schedule::{InspectionSchedule, InspectionScheduleView},
         inspections::{InspectRequest, ReportDocument, ReportLine},
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 const READ: AccessRule = AccessRule::Any(&[Scope::Read]);
 const OPERATE: AccessRule = AccessRule::Any(&[Scope::Operate]);
+const CHANGE: AccessRule = AccessRule::Any(&[Scope::Change]);
 
 const LANGUAGE: QueryParameter =
     QueryParameter { name: "lang", kind: "string", text: "Report language: en or zh" };
@@ -86,6 +88,21 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("inspect schedule remove")
         .does("Remove the inspection schedule; reports are kept"),
+        Endpoint::post::<Empty, DataCheckView, _>("checkData", "/data-check", OPERATE, check_data)
+            .cli("inspect data check")
+            .does("Start comparing global indexes, broadcast copies and foreign keys"),
+        Endpoint::post::<DataRepairRequest, DataCheckView, _>(
+            "repairData",
+            "/data-check:repair",
+            CHANGE,
+            repair_data,
+        )
+        .cli("inspect data repair")
+        .does("Start a data check that repairs what has one right answer"),
+        // The report has the keys of rows.
+        Endpoint::get::<DataCheckView, _>("getDataCheck", "/data-check", OPERATE, data_check)
+            .cli("inspect data show")
+            .does("Show the report of the last data check"),
     ]
 }
 
@@ -134,4 +151,17 @@ async fn set_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn remove_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     Reply::of(&call.operations().monitoring.remove_inspection_schedule().await?)
+}
+
+async fn check_data(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    Reply::of(&call.operations().control.start_data_check(None).await?)
+}
+
+async fn repair_data(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().control.start_data_check(Some(call.body()?)).await?)
+}
+
+async fn data_check(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().control.data_check())
 }

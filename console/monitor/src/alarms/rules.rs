@@ -510,6 +510,26 @@ pub const RULES: &[Rule] = &[
         },
     },
     Rule {
+        id: "data_inconsistent",
+        level: High,
+        title: LocalizedText("Data is inconsistent across shards", "分片之间的数据不一致"),
+        advice: LocalizedText(
+            "List the rows with shardline inspect data show",
+            "运行 shardline inspect data show 查看相关行",
+        ),
+        page: "inspection",
+        limit: 0,
+        unit: "",
+        for_s: 0,
+        look: |facts, _| {
+            facts
+                .inconsistent_data
+                .iter()
+                .map(|(object, problem)| Signal::new(object, problem))
+                .collect()
+        },
+    },
+    Rule {
         id: "answers_differ",
         level: High,
         title: LocalizedText(

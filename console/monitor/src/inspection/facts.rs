@@ -26,6 +26,8 @@ pub struct Facts {
     pub unfenced: u64,
     /// The last result mismatch that a query self-check found.
     pub difference: Option<shardline_meta_client::mismatch::SelfCheckMismatch>,
+    /// What the last data check left inconsistent or unchecked, as object and description.
+    pub inconsistent_data: Vec<(String, String)>,
     /// The last panic of a task.
     pub panic: Option<shardline_meta_client::panic::ReportedPanic>,
     /// Unfinished distributed transactions.

@@ -107,6 +107,9 @@ impl Monitoring {
         facts.difference = shardline_meta_client::mismatch::SelfCheckMismatch::last(&catalog);
         facts.panic = shardline_meta_client::panic::ReportedPanic::last(&catalog);
         facts.audit_problems = self.statistics.audit_problems().await;
+        let checked = self.control.data_check().report.unwrap_or_default().objects;
+        facts.inconsistent_data =
+            checked.iter().filter_map(|it| Some((it.object.clone(), it.problem()?))).collect();
         facts.found_anew = self.inspection_news();
         facts.binlog_behind_s = self.control.binlog_behind_s().await;
         facts.archive_behind_s = self.recovery.archive_behind_s().await;

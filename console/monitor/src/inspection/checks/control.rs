@@ -72,6 +72,23 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
     Check {
+        id: "data_inconsistent",
+        level: High,
+        title: LocalizedText("Data is inconsistent across shards", "分片之间的数据不一致"),
+        impact: LocalizedText(
+            "Queries may miss rows, and unique or foreign keys may not hold.",
+            "查询可能漏行，唯一键或外键约束可能不成立。",
+        ),
+        look: |facts| {
+            let fix = || Fix::shell("shardline inspect data show");
+            facts
+                .inconsistent_data
+                .iter()
+                .map(|(object, problem)| RawFinding::new(object, problem, fix()))
+                .collect()
+        },
+    },
+    Check {
         id: "backup_old",
         level: Medium,
         title: LocalizedText("No backup in the last 7 days", "最近一周没有可用备份"),

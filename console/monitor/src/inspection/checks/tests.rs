@@ -272,6 +272,7 @@ const CLUSTER: &[Case] = &[
         place(facts);
         facts.nodes[1].zone = Some("a".to_owned());
     }),
+    ("data_inconsistent", |facts| facts.inconsistent_data.push(Default::default())),
     ("one_proxy", |facts| facts.proxies.truncate(1)),
     ("lease_late", |facts| facts.proxies[1].renewed_ms_ago = Some(9_000)),
     ("proxy_versions_differ", |facts| facts.proxies[1].version = "0.0.9".to_owned()),

@@ -1,0 +1,169 @@
+//! The data check: compares global indexes, broadcast copies and cross-shard foreign keys with the
+//! rows that they derive from, and repairs what has one right answer. The leading supervisor's
+//! process runs it, on request or when a shard is marked as having lost commits.
+
+pub mod report;
+
+mod plan;
+mod sql;
+
+mod confirm;
+mod scan;
+
+use crate::{Operations, control::ControlPlane};
+use plan::{Authority, Subject};
+use report::{DataCheckReport, DataCheckView, DataRepairRequest, ObjectReport, StoredRequest};
+use serde::{Serialize, de::DeserializeOwned};
+use shardline_admin::error::OperationError;
+use shardline_base::BackoffConfig;
+use shardline_failover::{Supervisor, lost_commits, record::GroupRecord};
+use shardline_model::{
+    catalog::Catalog,
+    id::{Epoch, ShardId},
+};
+use std::{collections::BTreeMap, time::Duration};
+
+/// The kind and the names of the catalog records.
+const KIND: &str = "data-check";
+const REQUEST: &str = "request";
+const REPORT: &str = "report";
+/// Interval between looks at the catalog.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Backoff for the objects that could not be checked after a loss of commits.
+const RETRIES: BackoffConfig = BackoffConfig { first_ms: 2_000, longest_ms: 300_000 };
+
+fn read<T: DeserializeOwned>(catalog: &Catalog, name: &str) -> Option<(Epoch, T)> {
+    let record = catalog.records.get(KIND)?.get(name)?;
+    Some((record.version, serde_json::from_str(&record.text).ok()?))
+}
+
+/// The epoch of the latest request or loss of commits.
+fn requested_at(catalog: &Catalog) -> Epoch {
+    let request = read::<StoredRequest>(catalog, REQUEST).map(|(version, _)| version);
+    lost_commits::marked(catalog).into_values().chain(request).max().unwrap_or_default()
+}
+
+/// Whether a shard's primary is the one whose data counts.
+fn serves(catalog: &Catalog, id: ShardId) -> bool {
+    let has_problem = |shard| GroupRecord::of(catalog, shard).problem().is_some();
+    !catalog.handovers.contains_key(&id)
+        && !catalog.shards.get(&id).is_some_and(|it| has_problem(it))
+}
+
+impl ControlPlane {
+    /// Returns the last data check's report, and whether another check is under way.
+    pub fn data_check(&self) -> DataCheckView {
+        let catalog = self.meta.catalog();
+        let report = read::<DataCheckReport>(&catalog, REPORT).map(|(_, report)| report);
+        let running = requested_at(&catalog).0 > report.as_ref().map_or(0, |it| it.epoch);
+        DataCheckView { running, report }
+    }
+
+    /// Starts a data check in place of any running one. It repairs if `repair` is given.
+    ///
+    /// # Errors
+    /// The named shard does not exist, or the metadata service is unavailable.
+    pub async fn start_data_check(
+        &self,
+        repair: Option<DataRepairRequest>,
+    ) -> Result<DataCheckView, OperationError> {
+        let catalog = self.catalog();
+        let from = repair.as_ref().and_then(|it| it.from.as_ref());
+        let from = from.map(|name| crate::view::named(&catalog, name)).transpose()?;
+        if let Some(shard) = from.filter(|shard| catalog.is_joining(shard.id)) {
+            let message = format!("shard {} is still joining, and may lack rows", shard.name);
+            return Err(OperationError::precondition("joining", message).hint("name another shard"));
+        }
+        let request = StoredRequest { repair: repair.is_some(), from: from.map(|shard| shard.id) };
+        self.store_data_check(REQUEST, &request).await?;
+        Ok(self.data_check())
+    }
+
+    async fn store_data_check(
+        &self,
+        name: &str,
+        value: &impl Serialize,
+    ) -> Result<(), OperationError> {
+        let records = self.meta.catalog().records.clone();
+        let from = records.get(KIND).and_then(|all| all.get(name)).map(|it| it.version);
+        self.keep(KIND, name, from, value).await
+    }
+
+    /// Does what `catalog` asks for. After a loss of commits, it retries until all is checked.
+    async fn check_data(
+        &self,
+        supervisor: &Supervisor,
+        catalog: &Catalog,
+    ) -> Result<(), OperationError> {
+        let marks = lost_commits::marked(catalog);
+        let answered = read::<DataCheckReport>(catalog, REPORT).map_or(0, |(_, it)| it.epoch);
+        let request = read::<StoredRequest>(catalog, REQUEST).filter(|(at, _)| at.0 > answered);
+        let (asked_at, request) = request.unwrap_or_default();
+        let authority = Authority {
+            repairs: request.repair || !marks.is_empty(),
+            // The operator's choice does not outlast a later loss on that shard.
+            chosen: request.from.filter(|id| marks.get(id).is_none_or(|at| *at < asked_at)),
+            outdated: marks.keys().copied().collect(),
+        };
+
+        let mut objects: BTreeMap<Subject, ObjectReport> = BTreeMap::new();
+        let mut retries = RETRIES.build();
+        loop {
+            // A reshard or DDL that delayed a check may have replaced its subject.
+            let subjects = Subject::all(&self.catalog());
+            objects.retain(|subject, _| subjects.contains_key(subject));
+            for (subject, object) in subjects {
+                let earlier = objects.get(&subject);
+                if earlier.is_none_or(|it| it.error.is_some()) {
+                    let repaired = earlier.map_or(0, |it| it.repaired);
+                    let mut report = ObjectReport { object, repaired, ..ObjectReport::default() };
+                    scan::check(self, supervisor, &subject, &authority, &mut report).await;
+                    objects.insert(subject, report);
+                }
+            }
+            let report = DataCheckReport::of(requested_at(catalog), objects.values());
+            self.store_data_check(REPORT, &report).await?;
+            if report.unchecked == 0 || marks.is_empty() {
+                break;
+            }
+            tokio::time::sleep(retries.next_delay()).await;
+        }
+        for (shard, version) in marks {
+            self.propose(lost_commits::unmark(shard, version)).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Operations {
+    /// Runs the data checks that are due, until it is dropped.
+    pub(crate) async fn run_data_checks(&self) {
+        let control = &self.control;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let Some(supervisor) = self.topology.supervisor.get().filter(|it| it.leads()) else {
+                continue;
+            };
+            if lost_commits::marked(&control.meta.catalog()).is_empty()
+                && !control.data_check().running
+            {
+                continue;
+            }
+            let catalog = control.catalog();
+            if !lost_commits::marked(&catalog).keys().all(|shard| serves(&catalog, *shard)) {
+                continue;
+            }
+            let superseded = async {
+                while supervisor.leads() && requested_at(&control.meta.catalog()) <= catalog.epoch {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                () = superseded => {}
+                checked = Box::pin(control.check_data(supervisor, &catalog)) => if let Err(error) = checked {
+                    tracing::warn!(%error, "cannot record the data check; it will run again");
+                },
+            }
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Decides about suspects under row locks, and repairs them.
+//!
+//! With a row and the place of its match both locked, no open transaction has changed either. One
+//! that has committed on only some shards has left a prepared branch, whose compensation would need
+//! these locks. So if the branches of that time all commit or end, the difference is permanent.
+
+use super::{
+    plan::{Comparison, Repair},
+    scan::Connections,
+    sql::{SourceRow, Value, describe, equal, list},
+};
+use futures_util::future::join_all;
+use shardline_admin::{error::OperationError, server::number};
+use shardline_failover::claim::Premise;
+use shardline_model::id::ShardId;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Maximum number of suspects that are locked together.
+pub(super) const BATCH_ROWS: usize = 50;
+/// Timeouts for a whole batch, and for the branches that are in doubt.
+const BATCH_MAX: Duration = Duration::from_secs(10);
+const BRANCHES_MAX: Duration = Duration::from_secs(1);
+const BRANCH_PAUSE: Duration = Duration::from_millis(10);
+/// REPEATABLE READ also locks the gap of a missing row. The server ends the locks of a stalled check.
+const LOCKING: &[&str] = &[
+    "SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, wait_timeout = 15, sql_safe_updates = 0",
+    "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+    "START TRANSACTION",
+];
+/// A transaction that writes this table is left out of the cluster binlog.
+const CREATE_MARK: &str = "CREATE TABLE IF NOT EXISTS _shardline.repair \
+     (id INT PRIMARY KEY, repaired_rows BIGINT NOT NULL) ENGINE=InnoDB";
+const MARK: &str = "INSERT INTO _shardline.repair VALUES (1, 1) \
+     ON DUPLICATE KEY UPDATE repaired_rows = repaired_rows + 1";
+
+/// What became of a suspect, with its description.
+pub(super) enum Outcome {
+    Consistent,
+    Repaired(String),
+    Inconsistent(String),
+}
+
+/// Confirms and repairs suspects of one source shard.
+pub(super) async fn run(
+    readers: &mut Connections<'_>,
+    comparison: &Comparison,
+    shard: ShardId,
+    suspects: &[SourceRow],
+) -> Result<Vec<Outcome>, OperationError> {
+    let scan = readers.scan;
+    let confirmed = async {
+        prepare_repair(readers, comparison).await?;
+        let mut batch = Batch { locks: Connections::new(scan, LOCKING), comparison, shard };
+        let mut outcomes = Vec::new();
+        for suspect in suspects {
+            outcomes.push(batch.decide(&suspect.key).await?);
+        }
+        if outcomes.iter().any(|it| !matches!(it, Outcome::Consistent)) {
+            let shards = batch.locks.open.keys().copied().collect();
+            timeout(BRANCHES_MAX, await_branches(readers, shards)).await.map_err(|_| {
+                let text = "a distributed transaction is unresolved; see shardline txn list";
+                OperationError::timed_out("data_check", text)
+            })??;
+            // This also fetches the newest catalog.
+            Premise::new(scan.shard(shard)?, None).confirm(&scan.control.meta).await?;
+            scan.require_current(comparison)?;
+        }
+        // The first shows that no lock was lost. Each repair is complete on its own shard.
+        for sql in ["DO 0", "COMMIT"] {
+            let ended = join_all(batch.locks.open.values_mut().map(|server| server.run(sql))).await;
+            ended.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(outcomes)
+    };
+    timeout(BATCH_MAX, confirmed).await.map_err(|_| {
+        let text = format!("a shard did not respond or commit within {} s", BATCH_MAX.as_secs());
+        OperationError::timed_out("data_check", text)
+    })?
+}
+
+/// Readies the shard whose broadcast copy is about to be written.
+async fn prepare_repair(
+    readers: &mut Connections<'_>,
+    comparison: &Comparison,
+) -> Result<(), OperationError> {
+    let side = match comparison.repair {
+        Some(Repair::DeleteCopy) => &comparison.source,
+        Some(Repair::ReplaceCopy(_)) => &comparison.target,
+        Some(Repair::DeleteEntry | Repair::InsertEntry { .. }) | None => return Ok(()),
+    };
+    for shard in &side.shards {
+        let definition =
+            readers.query(*shard, &format!("SHOW CREATE TABLE {}", side.table)).await?;
+        if !definition.concat().concat().contains(" ENGINE=InnoDB") {
+            let text =
+                "the copies differ, and only InnoDB tables can be repaired; change its engine";
+            return Err(OperationError::precondition("data_check", text));
+        }
+        readers.query(*shard, CREATE_MARK).await?;
+    }
+    Ok(())
+}
+
+/// Waits until each branch that is prepared now is gone, or its transaction has committed.
+async fn await_branches(
+    readers: &mut Connections<'_>,
+    shards: Vec<ShardId>,
+) -> Result<(), OperationError> {
+    const PREPARED: &str = "SELECT HEX(xid), anchor FROM _shardline.branch WHERE state = 1";
+    for shard in shards {
+        let mut pending = readers.query(shard, PREPARED).await?;
+        while let Some([_, anchor]) = pending.first().map(Vec::as_slice) {
+            let xids: Vec<_> = pending.iter().map(|row| format!("x'{}'", row[0])).collect();
+            let decided = format!(
+                "SELECT HEX(xid) FROM _shardline.gtx WHERE state = 1 AND xid IN ({})",
+                xids.join(",")
+            );
+            let committed = readers.query(ShardId(number(anchor) as u32), &decided).await?.concat();
+            let prepared = readers.query(shard, PREPARED).await?;
+            pending.retain(|row| prepared.contains(row) && !committed.contains(&row[0]));
+            if pending.len() == xids.len() {
+                tokio::time::sleep(BRANCH_PAUSE).await;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The open transactions of one batch. Dropping it rolls them back.
+struct Batch<'a> {
+    locks: Connections<'a>,
+    comparison: &'a Comparison,
+    /// The source's shard.
+    shard: ShardId,
+}
+
+impl Batch<'_> {
+    /// Returns the row of a query with a shared lock; empty if there is none.
+    async fn lock(&mut self, shard: ShardId, select: &str) -> Result<Vec<String>, OperationError> {
+        Ok(self.locks.query(shard, &format!("{select} LOCK IN SHARE MODE")).await?.concat())
+    }
+
+    async fn has_match(&mut self, row: &SourceRow) -> Result<bool, OperationError> {
+        let comparison = self.comparison;
+        // A misplaced row still needs its entry, but a misplaced entry is never found.
+        let is_entry = matches!(comparison.repair, Some(Repair::InsertEntry { .. }));
+        for shard in &comparison.target.shards {
+            if (!is_entry || row.route == Some(*shard))
+                && !self.lock(*shard, &comparison.select_match(row, 0)).await?.is_empty()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn decide(&mut self, key: &[String]) -> Result<Outcome, OperationError> {
+        let (comparison, shard) = (self.comparison, self.shard);
+        let Comparison { source, target, shown, problem, .. } = comparison;
+        let condition = equal(&comparison.key, key);
+        let row = self.lock(shard, &format!("{} LIMIT 1", comparison.select(&condition))).await?;
+        if row.is_empty() {
+            return Ok(Outcome::Consistent);
+        }
+        let row = comparison.parse(row);
+        if self.has_match(&row).await? {
+            return Ok(Outcome::Consistent);
+        }
+
+        let from = format!("FROM {} WHERE {condition} LIMIT 1", source.table);
+        let texts =
+            self.lock(shard, &format!("SELECT {} {from}", list(shown, Value::display))).await?;
+        let name = format!("{} on {}", describe(shown, &texts), self.locks.scan.shard(shard)?.name);
+        let finding = format!("{name}: {problem}");
+        let to = row.route.or(target.shards.first().copied()).unwrap_or(shard);
+        let (verb, columns, literals) = match &comparison.repair {
+            None => return Ok(Outcome::Inconsistent(finding)),
+            Some(repair @ (Repair::DeleteEntry | Repair::DeleteCopy)) => {
+                if *repair == Repair::DeleteCopy {
+                    self.locks.query(shard, MARK).await?;
+                }
+                self.locks.query(shard, &format!("DELETE {from}")).await?;
+                return Ok(Outcome::Repaired(finding));
+            }
+            Some(Repair::InsertEntry { unique }) => {
+                let locator = &target.values[comparison.required..];
+                let is_taken = equal(&target.values[..*unique], &row.values);
+                let select = format!(
+                    "SELECT {} FROM {} WHERE {is_taken}",
+                    list(locator, Value::display),
+                    target.table
+                );
+                let other = self.lock(to, &select).await?;
+                if !other.is_empty() {
+                    let other = describe(locator, &other);
+                    return Ok(Outcome::Inconsistent(format!(
+                        "{name}: duplicate of the row {other}"
+                    )));
+                }
+                ("INSERT", &target.values, row.values.clone())
+            }
+            Some(Repair::ReplaceCopy(columns)) => {
+                self.locks.query(to, MARK).await?;
+                let select = format!("SELECT {} {from}", list(columns, Value::literal));
+                ("REPLACE", columns, self.lock(shard, &select).await?)
+            }
+        };
+        if literals.iter().all(|literal| !literal.is_empty()) {
+            let (names, literals) = (list(columns, |it| it.sql.clone()), literals.join(","));
+            self.locks.query(to, "SAVEPOINT unrepaired").await?;
+            self.locks
+                .query(to, &format!("{verb} INTO {} ({names}) VALUES ({literals})", target.table))
+                .await?;
+            if self.has_match(&row).await? {
+                return Ok(Outcome::Repaired(finding));
+            }
+            self.locks.query(to, "ROLLBACK TO unrepaired").await?;
+        }
+        Ok(Outcome::Inconsistent(format!("{finding}, and cannot be copied exactly")))
+    }
+}

@@ -1,0 +1,304 @@
+//! Expresses every check as comparisons of one form: each row of a source table must have a
+//! matching row in a target table. No I/O.
+
+use super::sql::Value;
+use shardline_backup::logical::replace::STAGED_PREFIX;
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    details::ForeignKey,
+    global_index::GlobalIndex,
+    id::{ShardId, TableId},
+    predicate::owner_sql,
+    sql::{quote_identifier, quote_qualified},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What is checked. Broadcast tables come first, because their repair affects foreign keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    Broadcast(TableId),
+    /// By the index's own table.
+    GlobalIndex(TableId),
+    /// By the child table and the constraint's name.
+    ForeignKey(TableId, String),
+}
+
+/// What may be repaired, and from which copy.
+#[derive(Debug)]
+pub(super) struct Authority {
+    pub(super) repairs: bool,
+    /// The shard whose broadcast copies the operator has declared right.
+    pub(super) chosen: Option<ShardId>,
+    /// The shards that have lost commits.
+    pub(super) outdated: BTreeSet<ShardId>,
+}
+
+/// One side of a comparison.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Side {
+    /// The quoted, qualified name.
+    pub(super) table: String,
+    pub(super) shards: BTreeSet<ShardId>,
+    /// The values that must equal those of the other side, pair by pair.
+    pub(super) values: Vec<Value>,
+}
+
+/// How a source row without a match is repaired.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Repair {
+    /// The source is an index entry, and is deleted.
+    DeleteEntry,
+    /// The row's index entry is inserted, unless another row has its first `unique` values.
+    InsertEntry { unique: usize },
+    /// The source is a row of an outdated broadcast copy, and is deleted.
+    DeleteCopy,
+    /// These columns of the source replace the row of an outdated broadcast copy.
+    ReplaceCopy(Vec<Value>),
+}
+
+/// Each row of `source` must have a match in `target`.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Comparison {
+    pub(super) source: Side,
+    pub(super) target: Side,
+    /// The indexed columns by which the source is read, which are never NULL.
+    pub(super) key: Vec<Value>,
+    /// A row is exempt if one of this many leading values is NULL.
+    pub(super) required: usize,
+    /// The values that name a source row in the report.
+    pub(super) shown: Vec<Value>,
+    /// SQL for the number of the target's shard; `None` if any may have the match.
+    pub(super) route: Option<String>,
+    /// What the lack of a match means.
+    pub(super) problem: String,
+    pub(super) repair: Option<Repair>,
+}
+
+impl Subject {
+    /// Returns all subjects, each with its name in a report.
+    pub(super) fn all(catalog: &Catalog) -> BTreeMap<Self, String> {
+        let mut all = BTreeMap::new();
+        for table in
+            catalog.tables().filter(|it| !it.is_view() && !it.name.starts_with(STAGED_PREFIX))
+        {
+            let name = format!("{}.{}", table.database, table.name);
+            if table.kind == TableKind::Broadcast {
+                all.insert(Self::Broadcast(table.id), format!("broadcast table {name}"));
+            }
+            for index in catalog.global_indexes_of(table.id) {
+                all.insert(
+                    Self::GlobalIndex(index.table),
+                    format!("global index {} of {name}", index.name),
+                );
+            }
+            for key in table.foreign_keys() {
+                let Some(parent) = catalog.parent_of(key) else { continue };
+                if parent.kind == TableKind::Broadcast || !key.is_colocated(table, parent) {
+                    let subject = Self::ForeignKey(table.id, key.name.clone());
+                    all.insert(subject, format!("foreign key {} of {name}", key.name));
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns the comparisons in the order in which they must run; none if the subject is gone.
+    ///
+    /// # Errors
+    /// Why the subject cannot be checked now.
+    pub(super) fn plan(
+        &self,
+        catalog: &Catalog,
+        authority: &Authority,
+    ) -> Result<Vec<Comparison>, String> {
+        let (Self::Broadcast(id) | Self::GlobalIndex(id) | Self::ForeignKey(id, _)) = self;
+        let Some(table) = catalog.table_by_id(*id) else { return Ok(Vec::new()) };
+        let planner = Planner { catalog, authority };
+        planner.require_steady(table)?;
+        let planned = match self {
+            Self::Broadcast(_) if table.kind != TableKind::Broadcast => return Ok(Vec::new()),
+            Self::Broadcast(_) => planner.broadcast(table),
+            Self::GlobalIndex(_) => {
+                let index = catalog.global_indexes.get(id);
+                let found = index.and_then(|it| Some((it, catalog.table_by_id(it.of)?)));
+                let Some((index, base)) = found else { return Ok(Vec::new()) };
+                planner.require_steady(base)?;
+                if index.filling {
+                    return Err("the index is still being built".to_owned());
+                }
+                planner.global_index(base, table, index)
+            }
+            Self::ForeignKey(_, name) => {
+                let key = table.foreign_keys().iter().find(|key| key.name == *name);
+                let found = key.and_then(|key| Some((key, catalog.parent_of(key)?)));
+                let Some((key, parent)) = found else { return Ok(Vec::new()) };
+                planner.require_steady(parent)?;
+                planner.foreign_key(table, parent, key)
+            }
+        };
+        planned.ok_or_else(|| {
+            "the table has no primary key to compare its rows by; add one".to_owned()
+        })
+    }
+}
+
+fn columns(table: &Table, names: &[String]) -> Option<Vec<Value>> {
+    names.iter().map(|name| table.column(name).map(Value::of)).collect()
+}
+
+/// The primary key, or else a unique key without NULLs.
+fn row_key(table: &Table) -> Option<Vec<Value>> {
+    let is_required = |name: &String| table.column(name).is_some_and(|it| !it.nullable);
+    columns(
+        table,
+        &table.unique_keys.iter().find(|key| key.columns.iter().all(is_required))?.columns,
+    )
+}
+
+struct Planner<'a> {
+    catalog: &'a Catalog,
+    authority: &'a Authority,
+}
+
+impl Planner<'_> {
+    fn require_steady(&self, table: &Table) -> Result<(), String> {
+        let mut changes = self.catalog.schema_changes.values();
+        if self.catalog.is_moving(table) || changes.any(|it| it.tables.contains(&table.id)) {
+            let Table { database, name, .. } = table;
+            return Err(format!(
+                "a job is moving or altering {database}.{name}; finish or cancel it"
+            ));
+        }
+        Ok(())
+    }
+
+    fn is_trusted(&self, shard: ShardId) -> bool {
+        let Authority { chosen, outdated, .. } = self.authority;
+        chosen.map_or(!outdated.contains(&shard), |chosen| chosen == shard)
+    }
+
+    /// The shards that have broadcast copies, the trusted ones first.
+    fn copies(&self) -> Vec<ShardId> {
+        let shards = self.catalog.shards.keys().copied();
+        let mut shards: Vec<_> = shards.filter(|id| !self.catalog.is_joining(*id)).collect();
+        shards.sort_by_key(|id| !self.is_trusted(*id));
+        shards
+    }
+
+    fn side(&self, table: &Table, values: Vec<Value>) -> Option<Side> {
+        let shards = match &table.kind {
+            TableKind::Sharded(_) => table.group(self.catalog)?.placement.shards(),
+            TableKind::Single { shard } => [*shard].into(),
+            TableKind::Broadcast => [*self.copies().first()?].into(),
+        };
+        Some(Side { table: quote_qualified(&table.database, &table.name), shards, values })
+    }
+
+    /// Computes the target's shard from the source's values, if they include its shard key.
+    fn route(&self, source: &Side, target: &Side, table: &Table) -> Option<String> {
+        let placement = &table.group(self.catalog)?.placement;
+        let key = table.key_column_names().into_iter().map(|name| {
+            let at = target.values.iter().position(|it| it.sql == quote_identifier(name))?;
+            Some(source.values.get(at)?.sql.clone())
+        });
+        Some(owner_sql(placement, &table.key_types().ok()?, &key.collect::<Option<Vec<_>>>()?))
+    }
+
+    /// Stale entries go first, so that an entry in the way of a missing one proves a duplicate.
+    fn global_index(
+        &self,
+        base: &Table,
+        own: &Table,
+        index: &GlobalIndex,
+    ) -> Option<Vec<Comparison>> {
+        let (mut stored, mut derived) = (Vec::new(), Vec::new());
+        for ((column, sql), (name, _)) in index.entry(base, "")?.into_iter().zip(index.pairs()) {
+            stored.push(Value { name: name.clone(), ..Value::of(&column) });
+            derived.push(Value { name: name.clone(), sql, ..Value::of(&column) });
+        }
+        let (entries, rows) = (self.side(own, stored)?, self.side(base, derived)?);
+        let repairs = self.authority.repairs;
+        let stale = Comparison {
+            key: row_key(own)?,
+            required: 0,
+            shown: entries.values.clone(),
+            route: self.route(&entries, &rows, base),
+            problem: "the index entry has no row".to_owned(),
+            repair: repairs.then_some(Repair::DeleteEntry),
+            source: entries.clone(),
+            target: rows.clone(),
+        };
+        let missing = Comparison {
+            key: row_key(base)?,
+            required: index.columns.len(),
+            shown: [columns(base, &index.kept)?, columns(base, &index.columns)?].concat(),
+            route: Some(self.route(&rows, &entries, own)?),
+            problem: "the row has no index entry".to_owned(),
+            repair: repairs.then_some(Repair::InsertEntry { unique: index.primary_key().len() }),
+            source: rows,
+            target: entries,
+        };
+        Some(vec![stale, missing])
+    }
+
+    /// Compares each copy with the first. The trusted copies come first, since the others have one
+    /// right answer only if those agree.
+    fn broadcast(&self, table: &Table) -> Option<Vec<Comparison>> {
+        let (key, copies) = (row_key(table)?, self.copies());
+        let stored: Vec<_> =
+            table.columns.iter().filter(|it| !it.generated).map(Value::of).collect();
+        let whole = [key.clone(), vec![Value::digest(&stored)]].concat();
+        let compare = |from: ShardId, to: ShardId, values: &[Value], verb: &str, repair| {
+            let side = self.side(table, values.to_vec())?;
+            Some(Comparison {
+                source: Side { shards: [from].into(), ..side.clone() },
+                target: Side { shards: [to].into(), ..side },
+                key: key.clone(),
+                required: 0,
+                shown: key.clone(),
+                route: None,
+                problem: format!("the row {verb} on {}", self.catalog.shard_name(to)),
+                repair,
+            })
+        };
+        let (&first, others) = copies.split_first()?;
+        let mut all = Vec::new();
+        for &other in others {
+            let repairs =
+                self.authority.repairs && self.is_trusted(first) && !self.is_trusted(other);
+            all.push(compare(
+                other,
+                first,
+                &key,
+                "is missing",
+                repairs.then_some(Repair::DeleteCopy),
+            )?);
+            let replace = repairs.then(|| Repair::ReplaceCopy(stored.clone()));
+            all.push(compare(first, other, &whole, "differs or is missing", replace)?);
+        }
+        Some(all)
+    }
+
+    fn foreign_key(
+        &self,
+        child: &Table,
+        parent: &Table,
+        key: &ForeignKey,
+    ) -> Option<Vec<Comparison>> {
+        let referencing = columns(child, &key.columns)?;
+        let source =
+            self.side(child, referencing.iter().cloned().map(Value::by_member_name).collect())?;
+        let target = self.side(parent, columns(parent, &key.parent_columns)?)?;
+        let row_key = row_key(child);
+        Some(vec![Comparison {
+            required: referencing.len(),
+            shown: [row_key.clone().unwrap_or_default(), referencing.clone()].concat(),
+            key: row_key.unwrap_or(referencing),
+            route: self.route(&source, &target, parent),
+            problem: format!("the row has no parent in {}.{}", parent.database, parent.name),
+            repair: None,
+            source,
+            target,
+        }])
+    }
+}

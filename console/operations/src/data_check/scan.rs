@@ -1,0 +1,245 @@
+//! Reads a subject's tables page by page, without locks. A row without a match may only be in the
+//! middle of a transaction, so it is a suspect until [`super::confirm`] has locked it.
+
+use super::{
+    confirm::{self, BATCH_ROWS, Outcome},
+    plan::{Authority, Comparison, Subject},
+    report::ObjectReport,
+    serves,
+    sql::{PAGE_ROWS, SourceRow, equal},
+};
+use crate::control::ControlPlane;
+use shardline_admin::{
+    error::OperationError,
+    server::{Server, number},
+};
+use shardline_failover::{Supervisor, lost_commits};
+use shardline_model::{
+    catalog::{Catalog, Shard},
+    id::ShardId,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    time::{Duration, Instant},
+};
+
+/// Attempts to confirm suspects, each time with fewer of them, and the pause in between.
+const ATTEMPTS_MAX: u32 = 8;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Times that a suspect is read again before it is locked.
+const REREADS: usize = 2;
+/// Sort keys must not be cut short, or pages would skip rows.
+const READING: &[&str] = &[
+    "SET autocommit = 1, max_sort_length = 16384, sort_buffer_size = 8388608",
+    "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+];
+
+/// The check of one subject, on the catalog that it was planned with.
+pub(super) struct Scan<'a> {
+    pub(super) control: &'a ControlPlane,
+    supervisor: &'a Supervisor,
+    catalog: Catalog,
+    subject: &'a Subject,
+    authority: &'a Authority,
+    comparisons: Vec<Comparison>,
+}
+
+/// Connections to the primaries, opened on first use.
+pub(super) struct Connections<'a> {
+    pub(super) scan: &'a Scan<'a>,
+    settings: &'static [&'static str],
+    pub(super) open: BTreeMap<ShardId, Server>,
+}
+
+impl<'a> Connections<'a> {
+    pub(super) fn new(scan: &'a Scan<'a>, settings: &'static [&'static str]) -> Self {
+        Self { scan, settings, open: BTreeMap::new() }
+    }
+
+    pub(super) async fn query(
+        &mut self,
+        shard: ShardId,
+        sql: &str,
+    ) -> Result<Vec<Vec<String>>, OperationError> {
+        let server = match self.open.entry(shard) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(place) => {
+                let account = &self.scan.control.account;
+                let mut server = Server::connect_primary(self.scan.shard(shard)?, account).await?;
+                self.scan.supervisor.admit_connection(shard, Instant::now()).await?;
+                for sql in self.settings {
+                    server.run(sql).await?;
+                }
+                place.insert(server)
+            }
+        };
+        server.texts(sql).await
+    }
+}
+
+/// Checks a subject, and adds the results to `report`.
+pub(super) async fn check(
+    control: &ControlPlane,
+    supervisor: &Supervisor,
+    subject: &Subject,
+    authority: &Authority,
+    report: &mut ObjectReport,
+) {
+    let catalog = control.catalog();
+    let comparisons = match subject.plan(&catalog, authority) {
+        Ok(comparisons) => comparisons,
+        Err(reason) => return report.set_error(&reason),
+    };
+    let scan = Scan { control, supervisor, catalog, subject, authority, comparisons };
+    let mut is_disputed = false;
+    for mut comparison in scan.comparisons.iter().cloned() {
+        comparison.repair.take_if(|_| is_disputed);
+        for shard in &comparison.source.shards {
+            if let Err(error) = scan.compare(&comparison, *shard, report).await {
+                return report.set_error(&error.message);
+            }
+        }
+        is_disputed |= comparison.repair.is_none() && report.inconsistent > 0;
+    }
+}
+
+impl Scan<'_> {
+    pub(super) fn shard(&self, id: ShardId) -> Result<&Shard, OperationError> {
+        let shard = self.catalog.shards.get(&id).map(AsRef::as_ref);
+        shard.ok_or_else(|| OperationError::not_found("shard", id))
+    }
+
+    /// Fails unless the plan is still right, and the comparison's primaries still serve.
+    pub(super) fn require_current(&self, comparison: &Comparison) -> Result<(), OperationError> {
+        let changed = |reason| OperationError::precondition("changed_meanwhile", reason);
+        let now = self.control.meta.catalog();
+        if self.subject.plan(&now, self.authority).map_err(changed)? != self.comparisons {
+            return Err(changed("the table was altered or moved during the check".to_owned()));
+        }
+        let marks = lost_commits::marked(&now);
+        for id in comparison.source.shards.union(&comparison.target.shards) {
+            let shard = self.shard(*id)?;
+            if !serves(&now, *id)
+                || now.shards.get(id).is_none_or(|it| it.primary != shard.primary)
+                || (marks.contains_key(id) && !self.authority.outdated.contains(id))
+            {
+                return Err(changed(format!(
+                    "the primary of shard {} is fenced or has changed",
+                    shard.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares one shard's source rows. It rests after each page for as long as the page took.
+    async fn compare(
+        &self,
+        comparison: &Comparison,
+        shard: ShardId,
+        report: &mut ObjectReport,
+    ) -> Result<(), OperationError> {
+        let mut readers = Connections::new(self, READING);
+        let mut last = Vec::new();
+        loop {
+            let begun = Instant::now();
+            self.require_current(comparison)?;
+            let page = readers.query(shard, &comparison.select_page(&last)).await?;
+            let page: Vec<_> = page.into_iter().map(|row| comparison.parse(row)).collect();
+            let next = page.get(PAGE_ROWS - 1).map(|row| row.key.clone());
+
+            let mut suspects = unmatched(&mut readers, comparison, page).await?;
+            for _ in 0..REREADS {
+                if suspects.is_empty() {
+                    break;
+                }
+                let keys: Vec<_> =
+                    suspects.iter().map(|row| equal(&comparison.key, &row.key)).collect();
+                let select =
+                    comparison.select(&keys.join(" OR ")).replacen("SELECT", "SELECT DISTINCT", 1);
+                let rows = readers.query(shard, &select).await?;
+                let rows = rows.into_iter().map(|row| comparison.parse(row)).collect();
+                suspects = unmatched(&mut readers, comparison, rows).await?;
+            }
+            resolve(&mut readers, comparison, shard, &suspects, report).await?;
+
+            let Some(next) = next else { return Ok(()) };
+            if next == last {
+                return Err(OperationError::failed(
+                    "data_check",
+                    "cannot read the table in key order",
+                ));
+            }
+            last = next;
+            tokio::time::sleep(begun.elapsed()).await;
+        }
+    }
+}
+
+/// Returns the rows for which the target has no match.
+async fn unmatched(
+    readers: &mut Connections<'_>,
+    comparison: &Comparison,
+    rows: Vec<SourceRow>,
+) -> Result<Vec<SourceRow>, OperationError> {
+    let mut found = BTreeSet::new();
+    for shard in &comparison.target.shards {
+        let wanted = rows.iter().enumerate();
+        let wanted = wanted
+            .filter(|(at, row)| !found.contains(at) && row.route.is_none_or(|it| it == *shard));
+        let selects: Vec<_> =
+            wanted.map(|(at, row)| format!("({})", comparison.select_match(row, at))).collect();
+        if !selects.is_empty() {
+            let tags = readers.query(*shard, &selects.join(" UNION ALL ")).await?.concat();
+            found.extend(tags.iter().map(|tag| number(tag) as usize));
+        }
+    }
+    Ok(rows
+        .into_iter()
+        .enumerate()
+        .filter(|(at, _)| !found.contains(at))
+        .map(|(_, row)| row)
+        .collect())
+}
+
+/// Confirms suspects in batches, which shrink when they conflict with clients' transactions.
+async fn resolve(
+    readers: &mut Connections<'_>,
+    comparison: &Comparison,
+    shard: ShardId,
+    mut suspects: &[SourceRow],
+    report: &mut ObjectReport,
+) -> Result<(), OperationError> {
+    let mut failures = 0;
+    while !suspects.is_empty() {
+        let (batch, rest) = suspects.split_at((BATCH_ROWS >> failures).clamp(1, suspects.len()));
+        match confirm::run(readers, comparison, shard, batch).await {
+            Ok(outcomes) => {
+                for outcome in outcomes {
+                    match outcome {
+                        Outcome::Consistent => {}
+                        Outcome::Repaired(row) => {
+                            tracing::info!(
+                                object = report.object,
+                                row,
+                                "the data check repaired a row"
+                            );
+                            report.repaired += 1;
+                        }
+                        Outcome::Inconsistent(row) => report.add_inconsistent(&row),
+                    }
+                }
+                suspects = rest;
+                failures = 0;
+            }
+            Err(error) if failures + 1 == ATTEMPTS_MAX => return Err(error),
+            Err(_) => {
+                failures += 1;
+                readers.open.clear();
+                readers.scan.require_current(comparison)?;
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+    Ok(())
+}
