@@ -5,6 +5,7 @@ pub mod auto_increment;
 pub(crate) mod collations;
 pub(crate) mod context;
 pub(crate) mod definers;
+pub(crate) mod exact_definition;
 pub(crate) mod guard_waiters;
 pub mod holds;
 pub(crate) mod memos;

@@ -7,6 +7,7 @@ mod cancelled_commits;
 mod exact_moves;
 mod generated_columns;
 mod data_check;
+mod definitions;
 mod large_binlog;
 mod large_transaction;
 mod lost_primary;

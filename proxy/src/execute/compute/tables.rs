@@ -4,7 +4,7 @@
 
 use super::scratch::{ComputeConnection, unset};
 use crate::{
-    cluster::schema::full_name,
+    cluster::{exact_definition, schema::full_name},
     error::{
         SqlError,
         failure::{Failure, server_error},
@@ -307,6 +307,8 @@ impl ComputeConnection {
         why: SqlError,
     ) -> Result<(), Failure> {
         let (full, shown) = (full_name(&fetch.table), self.definition(real).await?);
+        let table = fetch.temp_table.of.as_ref().unwrap_or(&fetch.table);
+        let shown = Box::pin(exact_definition::correct(self, table, shown)).await?;
         self.run(
             &definition::temporary(&shown, &full, fetch.temp_table.has_periods, fetch.locked)
                 .ok_or(why)?,
@@ -318,12 +320,20 @@ impl ComputeConnection {
         }
     }
 
-    /// Returns the output of SHOW CREATE TABLE, or an empty string if it is not UTF-8.
+    /// Returns the output of SHOW CREATE TABLE.
     async fn definition(&mut self, table: &str) -> Result<String, Failure> {
         let show = format!("SHOW CREATE TABLE {table}");
         let rows = self.query(&show).await?.rows;
         let shown = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
-        Ok(shown.and_then(|text| String::from_utf8(text.into()).ok()).unwrap_or_default())
+        Ok(String::from_utf8_lossy(&shown.unwrap_or_default()).into_owned())
+    }
+}
+
+impl shardline_codec::Query for ComputeConnection {
+    type Error = Failure;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<shardline_codec::Row>, Failure> {
+        Ok(ComputeConnection::query(self, &String::from_utf8_lossy(sql)).await?.rows)
     }
 }
 

@@ -2,7 +2,10 @@
 
 use super::write_set::WriteSetEntry;
 use crate::{
-    cluster::schema::{TextRow, full_name, texts},
+    cluster::{
+        exact_definition,
+        schema::{TextRow, full_name, texts},
+    },
     error::{SqlError, failure::Failure},
     execute::Executor,
 };
@@ -131,6 +134,20 @@ impl TemporaryTables {
     }
 }
 
+/// Queries the pinned connection, which alone sees the temporary tables.
+struct HomeReader<'a> {
+    exec: &'a mut Executor,
+    home: ShardId,
+}
+
+impl shardline_codec::Query for HomeReader<'_> {
+    type Error = Failure;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<shardline_codec::Row>, Failure> {
+        Ok(self.exec.query_shard(self.home, &String::from_utf8_lossy(sql)).await?.rows)
+    }
+}
+
 impl Executor {
     /// Returns the catalog to plan `sql` with, overlaid with temporary tables if needed.
     pub(crate) fn catalog_of(&self, sql: &[u8]) -> Arc<Catalog> {
@@ -195,8 +212,11 @@ impl Executor {
         let full = full_name(table);
         let shown = self.ask_as_utf8(home, &format!("SHOW CREATE TABLE {full}")).await?;
         let text = shown.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
-        let columns = text.as_deref().and_then(|text| text.split_once('('));
-        match columns {
+        let mut reader = HomeReader { exec: self, home };
+        let text =
+            Box::pin(exact_definition::correct(&mut reader, table, text.unwrap_or_default()))
+                .await?;
+        match text.split_once('(') {
             Some((_, columns)) => Ok(Some(format!("CREATE TEMPORARY TABLE {full} ({columns}"))),
             None => Err(SqlError::no_such_table(&table.database, &table.table).into()),
         }

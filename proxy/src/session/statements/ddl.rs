@@ -272,7 +272,7 @@ impl Session {
             sharding: sharding.clone(),
             like: None,
         };
-        self.change_schema(&Ddl { kind, sql: create.into_bytes() }, deadline).await?;
+        self.change_schema(&Ddl { kind, sql: create }, deadline).await?;
         let insert = insert(filling, table, &names, query);
         let statement = Statement::text(&insert, position);
         let inserted = Box::pin(self.statement(statement, None, Instant::now())).await;

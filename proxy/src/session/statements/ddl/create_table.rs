@@ -31,7 +31,6 @@ pub(super) async fn prepare(
     adds_row_id: bool,
 ) -> Result<SchemaChangeSpec, Failure> {
     let (table, shard) = (wanted.table, first_shard(catalog)?);
-    let create = |text: &str| format!("CREATE TABLE {} {text}", full_name(table)).into_bytes();
     let (mut definition, keys, mut text) = dry_run::dry_run_create(exec, shard, table, sql).await?;
     let sharding =
         collations::with_weights(&exec.shared, || wanted.sharding(&definition, catalog)).await?;
@@ -40,7 +39,7 @@ pub(super) async fn prepare(
     let mut made = of_table(table, None, sql);
     let is_distributed = !matches!(sharding, TableSharding::Single { .. });
     if is_distributed && adds_row_id && catalog.has_all_details() && row_id::is_needed(&text) {
-        made.forward = create(&row_id::add(&text));
+        made.forward = dry_run::create_statement(exec, shard, table, &row_id::add(&text)).await?;
         (definition, _, text) = dry_run::dry_run_create(exec, shard, table, &made.forward).await?;
     }
     let mut global_keys = Vec::new();
@@ -87,7 +86,7 @@ pub(super) async fn prepare(
                 &key.line,
                 &unique::plain_line(&index, Some(&key.line)),
             );
-            made.forward = create(&text);
+            made.forward = dry_run::create_statement(exec, shard, table, &text).await?;
         }
         global_index::attach(&mut made, &mut after, &new, index, true)?;
     }

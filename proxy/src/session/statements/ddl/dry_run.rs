@@ -4,7 +4,7 @@
 
 use super::foreign_keys::{self, ForeignKey};
 use crate::{
-    cluster::schema::Definition,
+    cluster::{exact_definition, schema::Definition},
     error::{SqlError, failure::Failure},
     execute::Executor,
     session::statements::ddl,
@@ -158,7 +158,7 @@ pub(super) async fn dry_run_create_select(
     table: &TableName,
     head: &[u8],
     query: &[u8],
-) -> Result<String, Failure> {
+) -> Result<Vec<u8>, Failure> {
     let copy = copy(exec, "filled");
     let mut sql = retarget_create(exec, head, table, &copy)?;
     super::without_rows(&mut sql, query);
@@ -168,7 +168,34 @@ pub(super) async fn dry_run_create_select(
     };
     let made = in_own_schema(exec, "TABLE", shard, &[&copy], made).await;
     let text = made.map_err(|failure| renamed(failure, &copy, table))?;
-    Ok(format!("CREATE TABLE {} {text}", crate::cluster::schema::full_name(table)))
+    create_statement(exec, shard, table, &text).await
+}
+
+/// Builds CREATE TABLE from a [`definition_text`], in the client character set, in which it runs.
+///
+/// # Errors
+/// That character set lacks a character of the definition.
+pub(super) async fn create_statement(
+    exec: &mut Executor,
+    shard: ShardId,
+    table: &TableName,
+    text: &str,
+) -> Result<Vec<u8>, Failure> {
+    let create = format!("CREATE TABLE {} {text}", crate::cluster::schema::full_name(table));
+    let charset = exec.state.names().client().to_owned();
+    if create.is_ascii() || charset == "utf8mb4" {
+        return Ok(create.into_bytes());
+    }
+    let bytes = format!("x'{}'", data_encoding::HEXLOWER.encode(create.as_bytes()));
+    let converted = format!("CONVERT(_utf8mb4 {bytes} USING {charset})");
+    let sql = format!(
+        "SELECT CAST({converted} AS BINARY) FROM DUAL \
+         WHERE CAST(CONVERT({converted} USING utf8mb4) AS BINARY) = {bytes}"
+    );
+    let found = exec.query_shard(shard, &sql).await?.rows.into_iter().flatten().flatten().next();
+    let reason =
+        format!("the definition of table '{}' has characters that {charset} lacks", table.table);
+    Ok(found.ok_or_else(|| SqlError::not_supported(reason, "SET NAMES utf8mb4 first"))?.to_vec())
 }
 
 /// Dry-runs a CREATE VIEW. Returns the view's columns and its SHOW CREATE VIEW output.
@@ -342,6 +369,7 @@ pub(super) async fn definition_text(
     let rows = crate::cluster::schema::texts(shown?);
     let text = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
     let text = text.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+    let text = exact_definition::correct_on_shard(&exec.shared, shard, table, text).await?;
     let body = text.split_once("(\n").map_or(text.as_str(), |(_, body)| body);
     let body = body.replace(&format!(" REFERENCES `{NO_SCHEMA}`."), " REFERENCES ");
     Ok(shardline_ddl::definition::without_counter(&format!("(\n{body}")))

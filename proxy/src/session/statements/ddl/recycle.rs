@@ -2,7 +2,12 @@
 
 use super::{admin, online::has_more_rows, prepare::first_shard};
 use crate::{
-    cluster::{context::Shared, schema::full_name, schema_change::ShardDefinitions},
+    cluster::{
+        context::Shared,
+        exact_definition,
+        schema::{full_name, name_of},
+        schema_change::ShardDefinitions,
+    },
     error::{SqlError, failure::Failure},
     execute::Executor,
     session::pipeline::row_by_row::checks_foreign_keys,
@@ -65,7 +70,7 @@ pub(super) async fn keep_rows(
             attachments: Attachments::read(&mut source, catalog, table).await?,
         })
     };
-    let stored = match read.await {
+    let mut stored = match read.await {
         Err(ControlError::Refused(error)) if !TRANSIENT.contains(&error.code) => return Ok(()),
         read => read.map_err(|error| unreachable(catalog, shard, &error))?,
     };
@@ -73,6 +78,13 @@ pub(super) async fn keep_rows(
     if options.contains("ENGINE=InnoDB")
         && !["SEQUENCE=", " VERSIONING"].iter().any(|it| options.contains(it))
     {
+        stored.definition = exact_definition::correct_on_shard(
+            &exec.shared,
+            shard,
+            &name_of(table),
+            stored.definition,
+        )
+        .await?;
         recycle::keep_rows(wanted, (catalog, table), stored, shardline_base::unix_s());
     }
     Ok(())

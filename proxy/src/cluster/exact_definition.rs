@@ -1,0 +1,87 @@
+//! Corrects the defaults and ENUM members in SHOW CREATE TABLE output from which a table may be
+//! created. The other lines stay as the session's time zone and SQL mode printed them.
+
+use super::context::Shared;
+use crate::error::{
+    SqlError,
+    failure::{Failure, server_error},
+};
+use shardline_codec::{Query, ReadError, Row, definition::read_table};
+use shardline_model::id::ShardId;
+use shardline_router::plan::TableName;
+use shardline_txn_driver::control::{ControlConnection, ControlError};
+
+/// Whether the server may have replaced or rounded something in this line.
+fn is_suspect(line: &str) -> bool {
+    let Some((_, column)) = line.strip_prefix("  `").and_then(|it| it.split_once("` ")) else {
+        return false;
+    };
+    let has_default = column.contains(" DEFAULT ") && !column.ends_with(" DEFAULT NULL,");
+    let is = |types: &[&str]| types.iter().any(|name| column.starts_with(name));
+    let has_text = is(&["enum", "set"]) || (has_default && !is(&["timestamp"]));
+    let may_be_replaced = !column.is_ascii() || column.contains('?') || column.contains("x'");
+    (has_text && may_be_replaced) || (has_default && is(&["float"]))
+}
+
+/// Returns `shown` with exact column definitions. Most tables need no query for that.
+pub(crate) async fn correct(
+    server: &mut impl Query<Error = Failure>,
+    table: &TableName,
+    shown: String,
+) -> Result<String, Failure> {
+    if !shown.split('\n').any(is_suspect) {
+        return Ok(shown);
+    }
+    let inexact = |reason: &str| {
+        let reason = format!("cannot copy the definition of table '{}': {reason}", table.table);
+        Failure::from(SqlError::not_supported(reason, "retry, or change that column"))
+    };
+    let exact = match read_table(server, &table.database, &table.table).await {
+        Ok(exact) => exact.create,
+        Err(ReadError::Query(failure)) => return Err(failure),
+        Err(ReadError::Inexact { reason, .. }) => return Err(inexact(&reason)),
+    };
+    let lines = shown.split('\n').map(|line| match line.find("` ").filter(|_| is_suspect(line)) {
+        Some(name_end) => exact.split('\n').find(|it| it.starts_with(&line[..name_end + 2])),
+        None => Some(line),
+    });
+    let lines: Option<Vec<_>> = lines.collect();
+    Ok(lines.ok_or_else(|| inexact("a column changed meanwhile"))?.join("\n"))
+}
+
+/// Like [`correct`], over a control connection to a shard.
+pub(crate) async fn correct_on_shard(
+    shared: &Shared,
+    shard: ShardId,
+    table: &TableName,
+    shown: String,
+) -> Result<String, Failure> {
+    Box::pin(correct(&mut ShardReader { shared, shard, connection: None }, table, shown)).await
+}
+
+/// A control connection that is opened on first use.
+struct ShardReader<'a> {
+    shared: &'a Shared,
+    shard: ShardId,
+    connection: Option<ControlConnection>,
+}
+
+impl Query for ShardReader<'_> {
+    type Error = Failure;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, Failure> {
+        let failed = |error| match error {
+            ControlError::Refused(error) => server_error(&error),
+            error => SqlError::shard_unreachable(
+                &self.shared.meta.catalog().shard_name(self.shard),
+                &error.to_string(),
+            ),
+        };
+        let connection = match self.connection.take() {
+            Some(open) => open,
+            None => self.shared.distributed.control.connection(self.shard).await.map_err(failed)?,
+        };
+        let result = self.connection.insert(connection).query(&String::from_utf8_lossy(sql)).await;
+        Ok(result.map_err(failed)?.rows)
+    }
+}
