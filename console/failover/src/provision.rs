@@ -110,9 +110,7 @@ async fn load(
         return Err(OperationError::precondition("dialect", "cannot seed MariaDB from MySQL"));
     };
     let has = position(&mut server, &file, offset).await?.unwrap_or_default().to_string();
-    let name = place(&target.address);
-    let mut loaded = Server::connect(&name, &target.address, &target.account).await?;
-    resolve_placeholders(&mut loaded, catalog).await?;
+    resolve_placeholders(&target.address, &target.account, catalog).await?;
     // Copy accounts created during the dump. Replicas skip their statements if they recur.
     copy_accounts(&mut server, &mut target).await?;
     // The last GTID listed for a domain is its current position.

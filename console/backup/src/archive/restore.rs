@@ -143,7 +143,7 @@ impl RecoveryPlan {
             let Some(home) = homes.get(&shard) else { continue };
             let mut server = Server::connect("restored", &home.address, login).await?;
             past.check(shard, &mut server).await?;
-            resolve_placeholders(&mut server, &past.catalog).await?;
+            resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Reads and creates views and stored programs with everything that determines their behaviour:
-//! their bytes, their order, and the settings of the session that created them. Backups and new
-//! shards share it.
+//! their bytes, their order, and the settings of the session that created them. Backups, server
+//! dumps and new shards share it.
 
 mod references;
 mod stand_ins;
@@ -50,6 +50,17 @@ pub async fn read(
     server: &mut Session,
     databases: &[String],
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
+    let mut all = read_verbatim(server, databases).await?;
+    // A trigger runs as the backend account, whose host may differ between servers.
+    all.iter_mut().filter(|it| it.kind == "TRIGGER").for_each(|it| it.set_definer(""));
+    Ok(all)
+}
+
+/// Like [`read`], with the definers of triggers.
+pub(crate) async fn read_verbatim(
+    server: &mut Session,
+    databases: &[String],
+) -> Result<Vec<DefinitionEntry>, OperationError> {
     // A view's definition omits the current database.
     server.run("USE information_schema").await?;
     server.run("SET character_set_results = binary").await?;
@@ -90,10 +101,6 @@ async fn read_one(
     let (kind, database) = (kind.to_owned(), database.to_owned());
     let mut entry = DefinitionEntry { kind, database, name, settings, ..Default::default() };
     entry.set_statement(&create);
-    if entry.kind == "TRIGGER" {
-        // It runs as the backend account, whose host may differ between servers.
-        entry.set_definer("");
-    }
     Ok(entry)
 }
 
@@ -144,7 +151,7 @@ impl DefinitionEntry {
     }
 
     /// The labels of the views and functions that it uses, if it is a view.
-    pub(super) fn dependencies(&self) -> Vec<String> {
+    pub(crate) fn dependencies(&self) -> Vec<String> {
         let used =
             References::of(if self.kind == "VIEW" { &self.create } else { "" }, &self.database);
         let views = used.tables.into_keys().map(|name| ("VIEW", name));
@@ -153,7 +160,7 @@ impl DefinitionEntry {
     }
 
     /// The bytes of the `CREATE` statement.
-    fn statement(&self) -> Vec<u8> {
+    pub(crate) fn statement(&self) -> Vec<u8> {
         let exact = self.create_hex.as_ref().and_then(|hex| HEXLOWER.decode(hex.as_bytes()).ok());
         exact.unwrap_or_else(|| self.create.clone().into_bytes())
     }
@@ -164,7 +171,7 @@ impl DefinitionEntry {
     }
 
     /// Edits the statement as text. Each byte that is not UTF-8 appears as a private-use character.
-    pub(super) fn edit(&mut self, edit: impl FnOnce(&str) -> String) {
+    pub(crate) fn edit(&mut self, edit: impl FnOnce(&str) -> String) {
         const BYTE_ZERO: u32 = 0x0010_ff00;
         if self.create_hex.is_none() {
             self.create = edit(&self.create);
@@ -296,7 +303,8 @@ async fn create_in_unknown_mode(
 }
 
 impl ObjectSettings {
-    fn sql(&self) -> String {
+    /// The statement that applies them.
+    pub(crate) fn sql(&self) -> String {
         let optional = [
             ("time_zone", &self.time_zone),
             ("character_set_client", &self.character_set),

@@ -1,12 +1,17 @@
-//! Routines, triggers and events, each with the session settings under which it was created.
+//! The statements that create views and stored programs, each under its original settings.
 
 use super::{
     schema::{Table, list},
-    source::{Source, texts},
+    source::Source,
+    views,
 };
+use crate::logical::{manifest::DefinitionEntry, objects};
 use shardline_admin::error::OperationError;
-use shardline_codec::{Row, SESSION, definition::TableSchema};
-use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
+use shardline_codec::{SESSION, definition::TableSchema};
+use shardline_model::{
+    catalog::Catalog,
+    sql::{quote_identifier, quote_string},
+};
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,54 +19,42 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) async fn read(
     source: &mut Source,
     tables: &[Table],
+    catalog: &Catalog,
 ) -> Result<Vec<Vec<u8>>, OperationError> {
     let collations = list(source, "schema_name, default_collation_name", "schemata", "1").await?;
-    let collations = collations.into_iter().map(|[name, collation]| (name, collation)).collect();
+    let collations: BTreeMap<_, _> = collations.into_iter().map(Into::into).collect();
+    let databases: Vec<String> = collations.keys().cloned().collect();
+    let all = objects::read_verbatim(&mut source.session().await?, &databases).await?;
+    let triggers =
+        list(source, "trigger_schema, trigger_name, event_object_table", "triggers", "1").await?;
+    let table_of = |trigger: &DefinitionEntry| {
+        let [database, _, table] =
+            triggers.iter().find(|it| it[0] == trigger.database && it[1] == trigger.name)?;
+        tables.iter().map(|it| &it.schema).find(|it| it.database == *database && it.name == *table)
+    };
+
     let mut script = ProgramScript { collations, statements: Vec::new() };
-
-    let columns = "routine_schema, routine_type, routine_name";
-    for [database, kind, name] in list(source, columns, "routines", "1, 2, 3").await? {
-        script.create(&database, &show(source, &kind, &database, &name).await?);
+    let (views, programs): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.kind == "VIEW");
+    for program in &programs {
+        match (program.kind.as_str(), table_of(program)) {
+            ("TRIGGER", Some(table)) => script.create_trigger(program, table),
+            ("EVENT", _) => {
+                // A server drops or disables a new event whose time has passed.
+                script.push("SET timestamp = 1".to_owned());
+                script.create(program);
+                script.push("SET timestamp = DEFAULT".to_owned());
+            }
+            _ => script.create(program),
+        }
     }
-
-    let columns = "trigger_schema, event_object_table, trigger_name";
-    for [database, table, name] in
-        list(source, columns, "triggers", "1, 2, action_order, 3").await?
-    {
-        let shown = show(source, "TRIGGER", &database, &name).await?;
-        let schema =
-            tables.iter().find(|it| it.schema.database == database && it.schema.name == table);
-        let dropped = schema.map(|it| dropped_columns(&shown, &it.schema)).unwrap_or_default();
-        let alter = format!("ALTER TABLE {}", quote_qualified(&database, &table));
-        dropped.iter().for_each(|column| script.push(format!("{alter} ADD {column} INT")));
-        script.create(&database, &shown);
-        dropped.iter().for_each(|column| script.push(format!("{alter} DROP {column}")));
-    }
-
-    for [database, name] in list(source, "event_schema, event_name", "events", "1, 2").await? {
-        let mut shown = show(source, "EVENT", &database, &name).await?;
-        let [_, _, zone] = texts(&shown);
-        shown.remove(2);
-        // A server drops or disables a new event whose time has passed.
-        script.push(format!("SET time_zone = {}, timestamp = 1", quote_string(&zone)));
-        script.create(&database, &shown);
-        script.push("SET timestamp = DEFAULT".to_owned());
+    for view in views::in_dependency_order(views) {
+        if views::is_valid(source, &view).await? {
+            script.create(&view);
+        } else {
+            views::placeholder(catalog, &view).into_iter().for_each(|sql| script.push(sql));
+        }
     }
     Ok(script.statements)
-}
-
-async fn show(
-    source: &mut Source,
-    kind: &str,
-    database: &str,
-    name: &str,
-) -> Result<Row, OperationError> {
-    let object = format!("{kind} {}", quote_qualified(database, name));
-    let shown = source.row(&format!("SHOW CREATE {object}")).await?;
-    if !matches!(shown.get(2), Some(Some(_))) {
-        return Err(source.failed(format!("the account lacks the privilege to read {object}")));
-    }
-    Ok(shown)
 }
 
 struct ProgramScript {
@@ -75,22 +68,30 @@ impl ProgramScript {
         self.statements.push(sql.into_bytes());
     }
 
-    /// `shown` has the columns of `SHOW CREATE PROCEDURE`.
-    fn create(&mut self, database: &str, shown: &Row) {
-        let [_, mode, _, charset, collation, then] = texts(shown);
-        let now = self.collations.get(database).filter(|now| **now != then).cloned();
-        let database = quote_identifier(database);
+    fn create_trigger(&mut self, trigger: &DefinitionEntry, table: &TableSchema) {
+        let dropped = dropped_columns(trigger, table);
+        let alter = format!("ALTER TABLE {}", table.qualified());
+        dropped.iter().for_each(|column| self.push(format!("{alter} ADD {column} INT")));
+        self.create(trigger);
+        dropped.iter().for_each(|column| self.push(format!("{alter} DROP {column}")));
+    }
+
+    fn create(&mut self, object: &DefinitionEntry) {
+        let settings = object.settings.clone().unwrap_or_default();
+        let then = &settings.database_collation;
+        let now = self
+            .collations
+            .get(&object.database)
+            .filter(|now| !then.is_empty() && *now != then)
+            .cloned();
+        let database = quote_identifier(&object.database);
 
         self.push(format!("USE {database}"));
         if now.is_some() {
-            self.push(format!("ALTER DATABASE {database} COLLATE {}", quote_string(&then)));
+            self.push(format!("ALTER DATABASE {database} COLLATE {}", quote_string(then)));
         }
-        self.push(format!(
-            "{}, sql_mode = {}",
-            set_names(&charset, &collation),
-            quote_string(&mode)
-        ));
-        self.statements.push(shown[2].as_deref().unwrap_or_default().to_vec());
+        self.push(settings.sql());
+        self.statements.push(object.statement());
         self.push(SESSION.to_owned());
         if let Some(now) = now {
             self.push(format!("ALTER DATABASE {database} COLLATE {}", quote_string(&now)));
@@ -98,18 +99,17 @@ impl ProgramScript {
     }
 }
 
-/// Sets the character sets that a stored object records.
-pub(super) fn set_names(charset: &str, collation: &str) -> String {
-    let (charset, collation) = (quote_string(charset), quote_string(collation));
-    format!("SET character_set_client = {charset}, collation_connection = {collation}")
-}
-
 /// The quoted columns that a trigger names and its table no longer has. A server keeps such a
 /// trigger, but creates it only while they exist.
-fn dropped_columns(shown: &Row, table: &TableSchema) -> BTreeSet<String> {
-    let [_, mode, sql] = texts(shown);
-    let mode = SqlMode::parse(&mode).unwrap_or_default();
-    let Ok(tokens) = Lexer::tokenize(sql.as_bytes(), mode) else { return BTreeSet::new() };
+fn dropped_columns(trigger: &DefinitionEntry, table: &TableSchema) -> BTreeSet<String> {
+    let mode = trigger
+        .settings
+        .as_ref()
+        .and_then(|it| SqlMode::parse(&it.sql_mode).ok())
+        .unwrap_or_default();
+    let Ok(tokens) = Lexer::tokenize(trigger.create.as_bytes(), mode) else {
+        return BTreeSet::new();
+    };
     let name = |at: usize| tokens.identifier(at).map(|name| name.to_lowercase());
     let exists = |name: &String| {
         ["row_start", "row_end"].contains(&name.as_str())

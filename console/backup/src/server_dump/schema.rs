@@ -3,7 +3,6 @@
 use super::{
     programs,
     source::{Source, texts},
-    views,
 };
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
@@ -56,8 +55,7 @@ impl Schema {
             }
         }
 
-        let mut programs = programs::read(source, &tables).await?;
-        programs.extend(views::read(source, catalog).await?);
+        let programs = programs::read(source, &tables, catalog).await?;
         Ok(Self { databases, tables, programs, ids: table_ids(source).await? })
     }
 

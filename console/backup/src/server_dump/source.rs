@@ -1,6 +1,7 @@
 //! A session on the server that is dumped. Results are not converted to a character set.
 
 use super::DumpPosition;
+use crate::logical::session::Session;
 use shardline_admin::{error::OperationError, server::place};
 use shardline_binlog::{Family, Position};
 use shardline_codec::{
@@ -20,7 +21,8 @@ const STALL_MAX: Duration = Duration::from_secs(3_600);
 const IDLE_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 pub(super) struct Source {
-    name: String,
+    address: ServerAddress,
+    account: Account,
     pub(super) connection: Connection,
 }
 
@@ -29,9 +31,8 @@ impl Source {
         address: &ServerAddress,
         account: &Account,
     ) -> Result<Self, OperationError> {
-        let name = place(address);
         let opened = Connection::open(&endpoint(address, account)).await;
-        let mut connection = opened.map_err(|error| failed(&name, error))?;
+        let mut connection = opened.map_err(|error| failed(address, error))?;
         connection.timeout = STALL_MAX;
         let time_limit = match connection.family() {
             Family::Mariadb => "max_statement_time",
@@ -47,13 +48,18 @@ impl Source {
             STALL_MAX.as_secs(),
             IDLE_MAX.as_secs()
         );
-        let mut source = Self { name, connection };
+        let mut source = Self { address: address.clone(), account: account.clone(), connection };
         source.rows(&settings).await?;
         Ok(source)
     }
 
+    /// Opens another session on the same server.
+    pub(super) async fn session(&self) -> Result<Session, OperationError> {
+        Session::on_server(&self.address, &self.account).await
+    }
+
     pub(super) fn failed(&self, reason: impl Display) -> OperationError {
-        failed(&self.name, reason)
+        failed(&self.address, reason)
     }
 
     pub(super) async fn rows(&mut self, sql: &str) -> Result<Vec<Row>, OperationError> {
@@ -114,6 +120,6 @@ pub(super) fn texts<const N: usize>(row: &Row) -> [String; N] {
     std::array::from_fn(|at| text(row, at).unwrap_or_default())
 }
 
-fn failed(server: &str, reason: impl Display) -> OperationError {
-    OperationError::failed("dump", format!("cannot dump {server}: {reason}"))
+fn failed(server: &ServerAddress, reason: impl Display) -> OperationError {
+    OperationError::failed("dump", format!("cannot dump {}: {reason}", place(server)))
 }

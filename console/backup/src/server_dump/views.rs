@@ -1,62 +1,41 @@
 //! Views, in the order of their dependencies. No server would create a view that names a dropped
 //! table, column or function, so a dump has a placeholder for it, and later binlog events apply.
 
-use super::{
-    programs::set_names,
-    schema::list,
-    source::{Source, texts},
-};
-use shardline_admin::{error::OperationError, server::Server};
-use shardline_codec::SESSION;
+use super::source::Source;
+use crate::logical::{manifest::DefinitionEntry, objects, session::Session};
+use shardline_admin::error::OperationError;
 use shardline_model::{
-    catalog::Catalog,
-    sql::{quote_identifier, quote_qualified},
+    catalog::{Catalog, ServerAddress},
+    sql::{quote_identifier, quote_qualified, quote_string},
 };
-use shardline_mysql::connection::Error;
+use shardline_mysql::{account::Account, connection::Error};
+use std::collections::BTreeSet;
 
 /// The table in `_shardline` that the placeholders select from. Dropping it makes them invalid.
+/// Its rows are the views' definitions; it is empty in dumps from `mariadb-dump`.
 const MARKER: &str = "invalid_view_placeholder";
 /// Errors that say nothing about a view: a lock wait timeout, a deadlock, and a kill.
 const TRANSIENT: [u16; 3] = [1205, 1213, 1317];
 
-/// Returns the statements that create all views.
-pub(super) async fn read(
+pub(super) async fn is_valid(
     source: &mut Source,
-    catalog: &Catalog,
-) -> Result<Vec<Vec<u8>>, OperationError> {
-    let views = list(source, "table_schema, table_name, view_definition", "views", "1, 2").await?;
-    let mut statements = Vec::new();
-    for [database, name, _] in in_dependency_order(views) {
-        let view = quote_qualified(&database, &name);
-        match source.connection.one(&format!("SHOW FIELDS FROM {view}")).await {
-            Ok(_) => {}
-            Err(Error::Refused(error)) if !TRANSIENT.contains(&error.code) => {
-                tracing::warn!(view, %error, "dumping a placeholder for an invalid view");
-                statements.extend(placeholder(catalog, &database, &name).map(String::into_bytes));
-                continue;
-            }
-            Err(error) => return Err(source.failed(error)),
-        }
-        let shown = source.row(&format!("SHOW CREATE VIEW {view}")).await?;
-        let [_, _, charset, collation] = texts(&shown);
-        statements.push(format!("USE {}", quote_identifier(&database)).into_bytes());
-        statements.push(set_names(&charset, &collation).into_bytes());
-        statements.extend(shown.get(1).cloned().flatten().map(Vec::from));
-        statements.push(SESSION.into());
+    view: &DefinitionEntry,
+) -> Result<bool, OperationError> {
+    let name = quote_qualified(&view.database, &view.name);
+    match source.connection.one(&format!("SHOW FIELDS FROM {name}")).await {
+        Ok(_) => Ok(true),
+        Err(Error::Refused(error)) if !TRANSIENT.contains(&error.code) => Ok(false),
+        Err(error) => Err(source.failed(error)),
     }
-    Ok(statements)
 }
 
-/// Sorts views, each given as its database, name and query, after those that they read.
-fn in_dependency_order(mut waiting: Vec<[String; 3]>) -> Vec<[String; 3]> {
+/// Sorts views after those that they read.
+pub(super) fn in_dependency_order(mut waiting: Vec<DefinitionEntry>) -> Vec<DefinitionEntry> {
     let mut ordered = Vec::new();
     while !waiting.is_empty() {
-        let names: Vec<_> =
-            waiting.iter().map(|view| quote_qualified(&view[0], &view[1])).collect();
-        let is_ready = |[database, name, query]: &[String; 3]| {
-            let own = quote_qualified(database, name);
-            !names.iter().any(|other| *other != own && query.contains(other))
-        };
+        let labels: BTreeSet<_> = waiting.iter().map(DefinitionEntry::label).collect();
+        let is_ready =
+            |view: &DefinitionEntry| view.dependencies().iter().all(|it| !labels.contains(it));
         let mut ready: Vec<_>;
         (ready, waiting) = waiting.into_iter().partition(is_ready);
         // Views in a cycle are invalid, and their placeholders depend on nothing.
@@ -65,46 +44,73 @@ fn in_dependency_order(mut waiting: Vec<[String; 3]>) -> Vec<[String; 3]> {
     ordered
 }
 
-fn placeholder(catalog: &Catalog, database: &str, name: &str) -> [String; 3] {
-    let columns = catalog.table(database, name).map_or("NULL".to_owned(), |view| {
+/// The statements that create a placeholder with the view's columns, and store its definition.
+pub(super) fn placeholder(catalog: &Catalog, view: &DefinitionEntry) -> [String; 4] {
+    let columns = catalog.table(&view.database, &view.name).map_or("NULL".to_owned(), |view| {
         let names = view.columns.iter().map(|it| quote_identifier(&it.name));
         names.map(|name| format!("NULL AS {name}")).collect::<Vec<_>>().join(", ")
     });
-    let view = quote_qualified(database, name);
+    let name = quote_qualified(&view.database, &view.name);
+    let definition = quote_string(&serde_json::json!(view).to_string());
     [
         "CREATE DATABASE IF NOT EXISTS _shardline".to_owned(),
-        format!("CREATE TABLE IF NOT EXISTS _shardline.{MARKER} (id INT PRIMARY KEY)"),
+        format!("CREATE TABLE IF NOT EXISTS _shardline.{MARKER} (definition LONGBLOB)"),
+        format!("INSERT INTO _shardline.{MARKER} VALUES ({definition})"),
         format!(
-            "CREATE SQL SECURITY INVOKER VIEW {view} AS SELECT {columns} FROM _shardline.{MARKER}"
+            "CREATE SQL SECURITY INVOKER VIEW {name} AS SELECT {columns} FROM _shardline.{MARKER}"
         ),
     ]
 }
 
-/// Gives each placeholder the catalog's definition if that is valid by now, and makes the others
-/// invalid. The session's writes are no longer logged afterwards.
+/// Replaces each remaining placeholder by its view, without logging that.
 ///
 /// # Errors
 /// The server does not respond.
 pub async fn resolve_placeholders(
-    server: &mut Server,
+    address: &ServerAddress,
+    account: &Account,
     catalog: &Catalog,
 ) -> Result<(), OperationError> {
+    let mut server = Session::on_server(address, account).await?;
+    server.run("SET SESSION sql_log_bin = 0").await?;
     let list = format!(
         "SELECT table_schema, table_name FROM information_schema.views \
          WHERE view_definition LIKE '%`_shardline`.`{MARKER}`%'"
     );
-    server.run("SET SESSION sql_log_bin = 0").await?;
-    for row in server.texts(&list).await? {
+    let placeholders = server.texts(&list).await?;
+    // The table is missing if the dump had no invalid view.
+    let stored =
+        server.texts(&format!("SELECT * FROM _shardline.{MARKER}")).await.unwrap_or_default();
+    let stored: Vec<DefinitionEntry> =
+        stored.concat().iter().filter_map(|it| serde_json::from_str(it).ok()).collect();
+
+    let mut views = Vec::new();
+    for row in placeholders {
         let [database, name] = &row[..] else { continue };
-        let Some(select) = catalog.table(database, name).and_then(|it| it.view.as_ref()) else {
-            continue;
-        };
-        let view = quote_qualified(database, name);
-        server.run(&format!("USE {}", quote_identifier(database))).await?;
-        let create = format!("CREATE OR REPLACE SQL SECURITY INVOKER VIEW {view} AS {select}");
-        if let Err(error) = server.run(&create).await {
-            tracing::warn!(view, %select, %error, "the view is invalid; drop or replace it");
-        }
+        let own = stored.iter().find(|it| it.database == *database && it.name == *name).cloned();
+        views.extend(own.or_else(|| from_catalog(catalog, database, name)));
+    }
+    for view in &mut views {
+        view.edit(|create| create.replacen("CREATE", "CREATE OR REPLACE", 1));
+    }
+    let databases = server.texts("SHOW DATABASES").await?.concat();
+    for (view, error) in objects::create(&mut server, &views, &databases).await? {
+        tracing::warn!(view, %error, "the view is invalid; drop or replace it");
     }
     server.run(&format!("DROP TABLE IF EXISTS _shardline.{MARKER}")).await
+}
+
+/// The definition of a view that was renamed after the dump, or whose dump has none.
+fn from_catalog(catalog: &Catalog, database: &str, name: &str) -> Option<DefinitionEntry> {
+    let select = catalog.table(database, name)?.view.as_ref()?;
+    Some(DefinitionEntry {
+        kind: "VIEW".to_owned(),
+        database: database.to_owned(),
+        name: name.to_owned(),
+        create: format!(
+            "CREATE SQL SECURITY INVOKER VIEW {} AS {select}",
+            quote_qualified(database, name)
+        ),
+        ..DefinitionEntry::default()
+    })
 }

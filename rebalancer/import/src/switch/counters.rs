@@ -73,8 +73,12 @@ impl Counters {
         // A schema change of the cluster would take too long while clients wait.
         if let Some(own) = catalog.shards.get(&shard).filter(|_| !self.0.contains_key(&shard)) {
             let endpoint = endpoint(&own.primary, &tracker.importer.account);
-            let address =
-                Address { direct: endpoint.clone(), endpoint, name: format!("shard {}", own.name), side: Side::Source };
+            let address = Address {
+                direct: endpoint.clone(),
+                endpoint,
+                name: format!("shard {}", own.name),
+                side: Side::Source,
+            };
             self.0.insert(shard, address.open().await?);
         }
         match self.0.get_mut(&shard) {
