@@ -544,12 +544,7 @@ pub const RULES: &[Rule] = &[
         limit: 24,
         unit: "h",
         for_s: 0,
-        look: |facts, limit| {
-            let last = facts.difference.iter();
-            let recent =
-                last.filter(|one| facts.now_unix_s.saturating_sub(one.unix_s) / 3_600 < limit);
-            recent.map(|one| Signal::new("statements", &one.evidence)).collect()
-        },
+        look: signals::mismatches,
     },
     Rule {
         id: "task_panicked",
@@ -563,13 +558,7 @@ pub const RULES: &[Rule] = &[
         limit: 60,
         unit: "min",
         for_s: 0,
-        look: |facts, limit| {
-            let recent = facts
-                .panic
-                .iter()
-                .filter(|one| facts.now_unix_s.saturating_sub(one.unix_s) / 60 < limit);
-            recent.map(|one| Signal::new("proxies", &one.description)).collect()
-        },
+        look: signals::panics,
     },
     Rule {
         id: "job_failed",
@@ -600,12 +589,6 @@ pub const RULES: &[Rule] = &[
         limit: 14,
         unit: "d",
         for_s: 0,
-        look: |facts, limit| {
-            let ends = facts.certificates.iter().filter_map(|one| {
-                let days = one.until_unix_s?.saturating_sub(facts.now_unix_s) / 86_400;
-                (days <= limit).then(|| Signal::new(&one.name, format!("days = {days}")))
-            });
-            ends.collect()
-        },
+        look: signals::expiring_certificates,
     },
 ];

@@ -34,3 +34,26 @@ pub(super) fn transactions(facts: &Facts, state: &str, limit: u64) -> Vec<Signal
     };
     old.map(signal).collect()
 }
+
+/// A self-check mismatch within the last `limit` hours.
+pub(super) fn mismatches(facts: &Facts, limit: u64) -> Vec<Signal> {
+    let last = facts.difference.iter();
+    let recent = last.filter(|one| facts.now_unix_s.saturating_sub(one.unix_s) / 3_600 < limit);
+    recent.map(|one| Signal::new("statements", &one.evidence)).collect()
+}
+
+/// A panic within the last `limit` minutes.
+pub(super) fn panics(facts: &Facts, limit: u64) -> Vec<Signal> {
+    let recent =
+        facts.panic.iter().filter(|one| facts.now_unix_s.saturating_sub(one.unix_s) / 60 < limit);
+    recent.map(|one| Signal::new("proxies", &one.description)).collect()
+}
+
+/// The certificates that expire within `limit` days.
+pub(super) fn expiring_certificates(facts: &Facts, limit: u64) -> Vec<Signal> {
+    let ends = facts.certificates.iter().filter_map(|one| {
+        let days = one.until_unix_s?.saturating_sub(facts.now_unix_s) / 86_400;
+        (days <= limit).then(|| Signal::new(&one.name, format!("days = {days}")))
+    });
+    ends.collect()
+}
