@@ -174,7 +174,7 @@ pub(super) async fn dry_run_create_select(
 /// Builds CREATE TABLE from a [`definition_text`], in the client character set, in which it runs.
 ///
 /// # Errors
-/// That character set lacks a character of the definition.
+/// That character set, or the connection's, lacks a character of the definition.
 pub(super) async fn create_statement(
     exec: &mut Executor,
     shard: ShardId,
@@ -183,18 +183,21 @@ pub(super) async fn create_statement(
 ) -> Result<Vec<u8>, Failure> {
     let create = format!("CREATE TABLE {} {text}", crate::cluster::schema::full_name(table));
     let charset = exec.state.names().client().to_owned();
-    if create.is_ascii() || charset == "utf8mb4" {
+    // The server converts string literals to this one.
+    let connection =
+        exec.state.names().collation().split('_').next().unwrap_or_default().to_owned();
+    if create.is_ascii() || (charset == "utf8mb4" && connection == charset) {
         return Ok(create.into_bytes());
     }
     let bytes = format!("x'{}'", data_encoding::HEXLOWER.encode(create.as_bytes()));
     let converted = format!("CONVERT(_utf8mb4 {bytes} USING {charset})");
     let sql = format!(
         "SELECT CAST({converted} AS BINARY) FROM DUAL \
-         WHERE CAST(CONVERT({converted} USING utf8mb4) AS BINARY) = {bytes}"
+         WHERE CAST(CONVERT(CONVERT({converted} USING {connection}) USING utf8mb4) AS BINARY) = {bytes}"
     );
     let found = exec.query_shard(shard, &sql).await?.rows.into_iter().flatten().flatten().next();
     let reason =
-        format!("the definition of table '{}' has characters that {charset} lacks", table.table);
+        format!("the definition of table '{}' has characters that {connection} lacks", table.table);
     Ok(found.ok_or_else(|| SqlError::not_supported(reason, "SET NAMES utf8mb4 first"))?.to_vec())
 }
 
