@@ -135,3 +135,23 @@ async fn an_overwrite_reissues_no_id_and_names_what_differs() -> Result<()> {
     );
     Ok(())
 }
+
+/// `tests/formats/record/backup.sh` wrote both: format 3 with 0.10.0, which could not restore it.
+#[tokio::test(flavor = "multi_thread")]
+async fn recorded_backups_restore() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let read = "SELECT HEX(t.name), HEX(DEFAULT(mask)), day, d.f() FROM d.t";
+    let lacks = ["FUNCTION d.f", "d.t (the time zone"];
+    for (format, notes, row) in [
+        (3, &lacks[..], ["81E0", "3F01", "2019-12-31", "EFBFBD"]),
+        (4, &[], ["8790", "FF01", "2020-01-01", "E9"]),
+    ] {
+        let from = shardline_formats::fixture::path(&format!("golden/backup-{format}"));
+        let id = std::fs::read_dir(&from)?.next().context("a backup")??.file_name();
+        let [id, from] = [id.display().to_string(), from.display().to_string()];
+        restore(&cluster, &[&id, "--from", &from, "--overwrite"], notes).await?;
+        let found = sql::rows(&mut cluster.connect().await?, read).await?;
+        ensure!(found == [row], "format {format}: {found:?}");
+    }
+    Ok(())
+}

@@ -37,6 +37,10 @@ pub fn select(
     manifest
         .definitions
         .retain(|one| rename.is_none() && kept.iter().any(|it| is_trigger_of(one, it)));
+    // The database is in use, so its collation must not change even briefly.
+    for settings in manifest.definitions.iter_mut().filter_map(|it| it.settings.as_mut()) {
+        settings.database_collation.clear();
+    }
     if let Some((table, name)) = kept.first_mut().zip(rename) {
         table.create = renamed(&table.create, name);
         name.clone_into(&mut table.name);
