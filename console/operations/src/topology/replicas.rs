@@ -176,8 +176,12 @@ impl Topology {
         if let Some(source) = source
             && target.rows(CLIENT_TABLES).await?.is_empty()
         {
-            let mut from = self.control.server(&source.name, &source.primary).await?;
-            schema_copy::copy_schema(&catalog, &mut from, &mut target).await?;
+            schema_copy::copy_schema(
+                &catalog,
+                [&source.primary, &shard.primary],
+                &self.control.account,
+            )
+            .await?;
         }
         Ok(())
     }
