@@ -3,10 +3,15 @@
 
 use super::{session::Session, target::Target};
 use shardline_admin::error::OperationError;
+use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
+    change::Change,
     sql::quote_qualified,
 };
+
+/// The catalog records whose change makes proxies discard a table's reserved ids, and their number.
+const REVOCATIONS: (&str, u64) = ("id-revocations", 256);
 
 /// Raises the cluster's counter to `floor`, if given, and returns it.
 pub(super) async fn reserve(
@@ -43,6 +48,7 @@ pub(super) async fn carry_over(
         let next = next_id(target, catalog, old).await?;
         if !matches!(new.kind, TableKind::Single { .. }) {
             reserve(target, new, Some(next)).await?;
+            revoke_blocks(target, new).await?;
         } else if next > next_id(target, catalog, new).await? {
             session.run(&format!("ALTER TABLE {to} AUTO_INCREMENT = {next}")).await?;
         }
@@ -59,6 +65,19 @@ pub(super) async fn carry_over(
         }
     }
     Ok(())
+}
+
+/// The proxy that loaded the rows has reserved ids below the raised counter.
+async fn revoke_blocks(target: &Target, table: &Table) -> Result<(), OperationError> {
+    let (kind, name) = (REVOCATIONS.0.to_owned(), (table.id.0 % REVOCATIONS.1).to_string());
+    let catalog = target.catalog().await?;
+    let from = catalog.records.get(&kind).and_then(|all| all.get(&name)).map(|it| it.version);
+    match target.meta.propose(Change::PutRecord { kind, name, from, text: "{}".into() }).await {
+        // A concurrent change has the same effect.
+        Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => Ok(()),
+        Err(error) => Err(OperationError::unavailable("metadata", shardline_base::chain(&error))),
+        Ok(_) => Ok(()),
+    }
 }
 
 async fn is_sequence(session: &mut Session, table: &Table) -> Result<bool, OperationError> {

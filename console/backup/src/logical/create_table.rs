@@ -40,6 +40,26 @@ pub(super) fn shorten_damaged_defaults(create: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// MySQL prints the table's collation on each column that inherits it. A copy would take that as
+/// explicit, and print differently from the original.
+pub(super) fn without_inherited_collations(create: &str) -> String {
+    let options = create.split_once("\n)").and_then(|it| it.1.split('\'').next());
+    let mut options = options.unwrap_or_default().split_whitespace();
+    let Some(collation) = options.find_map(|it| it.strip_prefix("COLLATE=")) else {
+        return create.to_owned();
+    };
+    let clause = format!(" COLLATE {collation}");
+    let later = [" CHARACTER SET ", " DEFAULT ", " GENERATED ", " COMMENT ", " CHECK "];
+    let strip = |line: &str| {
+        let (head, rest) = line.split_once(&clause).filter(|_| line.starts_with("  `"))?;
+        let is_quoted = ['\'', '`'].iter().any(|quote| head.matches(*quote).count() % 2 == 1);
+        let follows_type = !is_quoted && !later.iter().any(|word| head.contains(word));
+        (follows_type && !rest.starts_with('_')).then(|| format!("{head}{rest}"))
+    };
+    let lines = create.split('\n').map(|line| strip(line).unwrap_or_else(|| line.to_owned()));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 fn carrier(clause: &str) -> String {
     format!("/*!999999 {clause} */")
 }

@@ -274,10 +274,14 @@ async fn create_one(
                 undo.push(collate(&current));
             }
         }
-        // A proxy's pooled connection remembers the collation of its current database.
+        // A proxy's pooled connection remembers the collation of its current database. MySQL gives
+        // parameters that collation even if the routine is in another one.
         let mut object = object.clone();
         let can_qualify = database.is_ascii() || settings.character_set.starts_with("utf8");
-        if matches!(object.kind.as_str(), "FUNCTION" | "PROCEDURE") && can_qualify {
+        if matches!(object.kind.as_str(), "FUNCTION" | "PROCEDURE")
+            && can_qualify
+            && session.is_mariadb().await?
+        {
             let head = object.head().to_owned();
             object.edit(|text| text.replacen(&head, &format!("{head}{database}."), 1));
             session.run("USE information_schema").await?;

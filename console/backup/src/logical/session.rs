@@ -1,6 +1,6 @@
 //! A session on a proxy or on a shard's server, which transfers values exactly as they are stored.
 
-use super::part::SETTINGS;
+use super::{create_table::without_inherited_collations, part::SETTINGS};
 use mysql_async::{Conn, Error, OptsBuilder, Row, Value, prelude::Queryable};
 use shardline_admin::{
     error::OperationError,
@@ -129,10 +129,11 @@ impl Session {
         database: &str,
         name: &str,
     ) -> Result<TableSchema, OperationError> {
-        read_table(self, database, name).await.map_err(|error| match error {
+        let schema = read_table(self, database, name).await.map_err(|error| match error {
             ReadError::Query(error) => error,
             ReadError::Inexact { .. } => OperationError::failed("definition", error.to_string()),
-        })
+        })?;
+        Ok(TableSchema { create: without_inherited_collations(&schema.create), ..schema })
     }
 
     /// Whether the shards run MariaDB.
