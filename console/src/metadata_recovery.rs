@@ -15,6 +15,7 @@ use shardline_admin::{
     server::{number, place},
 };
 use shardline_config::{Seed, bootstrap};
+use shardline_failover::record::{self, GroupRecord};
 use shardline_meta::recovery::{Metadata, NodeDirectory, Survivor};
 use shardline_meta_client::{
     generation::{ClusterIdentity, Generation},
@@ -29,8 +30,7 @@ use shardline_mysql::account::Account;
 use std::sync::Arc;
 
 /// The kinds of records that describe the lost processes, or that the copy does not keep current.
-const DISCARDED: [&str; 4] =
-    ["distant-replicas", "server_history", "staged-upgrade", "unsubscribed"];
+const DISCARDED: [&str; 3] = ["distant-replicas", "staged-upgrade", "unsubscribed"];
 /// The incarnations that are not swept yet, and so still have their accounts.
 const INCARNATIONS: &str = "SELECT id FROM _shardline.incarnation WHERE NOT dead OR \
      CAST(CONCAT('shardline-', id) AS BINARY) IN (SELECT CAST(user AS BINARY) FROM mysql.user)";
@@ -227,6 +227,13 @@ fn begin_generation(metadata: &mut Metadata, stored: Epoch, node_id: u64) -> Res
     catalog.barrier = None;
     catalog.table_locks.clear();
     Arc::make_mut(&mut catalog.records).retain(|kind, _| !DISCARDED.contains(&kind.as_str()));
+    // The record of a replica group may have outdated roles. That of a lone server is a lower
+    // bound of its data, however old.
+    let kept = catalog.shards.values().filter(|shard| GroupRecord::is_standalone(catalog, shard));
+    let kept: Vec<_> = kept.map(|shard| shard.id.to_string()).collect();
+    if let Some(history) = Arc::make_mut(&mut catalog.records).get_mut(record::KIND) {
+        history.retain(|shard, _| kept.contains(shard));
+    }
     let identity = ClusterIdentity::of(catalog)
         .map(|it| ClusterIdentity { recovered_from: Some(known), ..it }.put(catalog));
     for change in pause_all(catalog).into_iter().chain(identity) {

@@ -39,6 +39,10 @@ use std::{
     time::Duration,
 };
 
+/// The kind of the catalog records that stop all moves. Each is empty, and named by the number of a
+/// shard that has lost data, of which a move may have the last copy.
+pub const UNSAVED_COPIES: &str = "unsaved-copies";
+
 /// Limit on concurrent self-finishing reshard jobs: draining a shard may create hundreds.
 const TABLES_AT_ONCE: usize = 4;
 

@@ -8,7 +8,7 @@ pub mod sink;
 mod source;
 pub mod views;
 
-use schema::Schema;
+use schema::{Rows, Schema, Table};
 use shardline_admin::error::OperationError;
 use shardline_binlog::{Family, Position, gtid::executed::ExecutedGtids};
 use shardline_model::catalog::{Catalog, ServerAddress};
@@ -74,10 +74,53 @@ pub fn write_script(
     catalog: &Catalog,
     out: impl std::io::Write,
 ) -> Result<DumpPosition, OperationError> {
+    block_on(dump(address, account, catalog, &mut sink::Script(out)))
+}
+
+/// Some rows of a table.
+#[derive(Clone, Debug)]
+pub struct RowSelection {
+    /// The database name.
+    pub database: String,
+    /// The table name.
+    pub table: String,
+    /// An SQL condition.
+    pub condition: String,
+}
+
+/// Writes a script that inserts the selected rows where they are missing. Blocks the thread.
+///
+/// # Errors
+/// A statement fails, or `out` does.
+pub fn write_rows(
+    address: &ServerAddress,
+    account: &Account,
+    selections: &[RowSelection],
+    out: impl std::io::Write,
+) -> Result<(), OperationError> {
+    block_on(async {
+        let mut control = Source::open(address, account).await?;
+        let mut snapshot = Source::open(address, account).await?;
+        snapshot.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
+        let sink = &mut sink::Script(out);
+        sink.execute(shardline_codec::SESSION.as_bytes()).await?;
+        sink.execute(load_settings(control.connection.family()).as_bytes()).await?;
+        for RowSelection { database, table, condition } in selections {
+            // A server that came back blank has no rows to give.
+            let Some(schema) = control.table_if_exists(database, table).await? else { continue };
+            let table =
+                Table { schema, is_versioned: false, rows: Rows::Matching(condition.clone()) };
+            rows::dump_table(&table, &mut snapshot, &mut control, sink).await?;
+        }
+        Ok(())
+    })
+}
+
+fn block_on<T>(work: impl Future<Output = Result<T, OperationError>>) -> Result<T, OperationError> {
     // The caller's runtime may shut down meanwhile, and its timers would then panic.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| OperationError::failed("dump", error.to_string()))?;
-    runtime.block_on(dump(address, account, catalog, &mut sink::Script(out)))
+    runtime.block_on(work)
 }
 
 /// A snapshot does not cover definitions, so they must be the same before and after it is taken.

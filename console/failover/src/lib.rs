@@ -30,6 +30,7 @@ mod relay_log;
 
 mod failover;
 pub mod forced;
+mod moved_rows;
 pub mod provision;
 mod rebuild;
 mod salvage;

@@ -106,6 +106,11 @@ impl GroupRecord {
         record.and_then(|record| serde_json::from_str(&record.text).ok()).unwrap_or_default()
     }
 
+    /// Whether a shard has no replicas, and its stored record has none either.
+    pub fn is_standalone(catalog: &Catalog, shard: &Shard) -> bool {
+        shard.replicas.is_empty() && Self::stored(catalog, shard.id).servers.len() == 1
+    }
+
     /// Reads a shard's record, for its current servers.
     pub fn of(catalog: &Catalog, shard: &Shard) -> Self {
         let mut record = Self::stored(catalog, shard.id);

@@ -89,7 +89,7 @@ async fn decode_binlog(
 }
 
 /// `output` exists afterwards only if it is complete and on disk. `write` may block.
-async fn write_durably(
+pub(super) async fn write_durably(
     output: &Path,
     write: impl FnOnce(File) -> Result<(), OperationError> + Send + 'static,
 ) -> Result<(), OperationError> {

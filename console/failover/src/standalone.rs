@@ -30,7 +30,7 @@ const ADMIT_MAX: Duration = Duration::from_secs(10);
 /// How long connections, or a shutdown, wait for a verified server to be stamped and recorded.
 const RECORD_MAX: Duration = Duration::from_millis(1_500);
 /// Finds a table that a blank server does not have.
-pub const CLIENT_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
+const CLIENT_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
      ('mysql', 'sys', 'information_schema', 'performance_schema', '_shardline') LIMIT 1";
 
 /// A connection to a verified server process. While it responds, the server has not restarted.

@@ -1,5 +1,5 @@
-//! The data check: compares global indexes, broadcast copies and cross-shard foreign keys with the
-//! rows that they derive from, and repairs what has one right answer. The leading supervisor's
+//! The data check: compares the shards' definitions, global indexes, broadcast copies and
+//! cross-shard foreign keys, and repairs what has one right answer. The leading supervisor's
 //! process runs it, on request or when a shard is marked as having lost commits.
 
 pub mod report;
@@ -8,6 +8,7 @@ mod plan;
 mod sql;
 
 mod confirm;
+mod definitions;
 mod scan;
 
 use crate::{Operations, control::ControlPlane};
@@ -108,7 +109,15 @@ impl ControlPlane {
 
         let mut objects: BTreeMap<Subject, ObjectReport> = BTreeMap::new();
         let mut retries = RETRIES.build();
+        let mut repaired_definitions = 0;
         loop {
+            let object = "definitions".to_owned();
+            let mut schema =
+                ObjectReport { object, repaired: repaired_definitions, ..ObjectReport::default() };
+            definitions::check(self, &authority, &mut schema).await;
+            repaired_definitions = schema.repaired;
+            let schema = Some(schema).filter(|it| it.repaired > 0 || it.problem().is_some());
+
             // A reshard or DDL that delayed a check may have replaced its subject.
             let subjects = Subject::all(&self.catalog());
             objects.retain(|subject, _| subjects.contains_key(subject));
@@ -121,7 +130,8 @@ impl ControlPlane {
                     objects.insert(subject, report);
                 }
             }
-            let report = DataCheckReport::of(requested_at(catalog), objects.values());
+            let report =
+                DataCheckReport::of(requested_at(catalog), schema.iter().chain(objects.values()));
             self.store_data_check(REPORT, &report).await?;
             if report.unchecked == 0 || marks.is_empty() {
                 break;

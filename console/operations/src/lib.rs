@@ -16,6 +16,7 @@ mod rotation;
 mod unique_keys;
 pub mod zones;
 
+mod accepted_loss;
 pub mod access;
 pub mod configuring;
 pub mod control;
@@ -197,7 +198,8 @@ impl Operations {
         tokio::join!(
             stop.or(self.rebalancing.follow_jobs()),
             stop.or(self.localize_unique_keys()),
-            stop.or(self.run_data_checks())
+            stop.or(self.run_data_checks()),
+            stop.or(self.save_moved_rows())
         );
     }
 

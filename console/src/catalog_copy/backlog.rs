@@ -1,6 +1,7 @@
 //! The recent catalog changes of a proxy, and when each must reach the shards. No I/O.
 
 use super::{COPY_VERSION, holders};
+use shardline_failover::record::{self, GroupRecord};
 use shardline_meta_client::{
     codec::{Encoded, Message},
     generation::ClusterIdentity,
@@ -49,6 +50,13 @@ impl Urgency {
             | Change::LockTables { .. }
             | Change::UnlockTables { .. }
             | Change::NoteSupervision { .. } => Self::Deferred,
+            // A recovered catalog must not let a server that has lost data serve.
+            Change::PutRecord { kind, text, .. }
+                if kind == record::KIND
+                    && serde_json::from_str::<GroupRecord>(text).is_ok_and(|it| it.is_fenced()) =>
+            {
+                Self::Background
+            }
             Change::PutRecord { kind, .. } | Change::DropRecord { kind, .. }
                 if OBSERVATIONS.contains(&kind.as_str()) =>
             {

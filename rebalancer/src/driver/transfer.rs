@@ -97,6 +97,9 @@ impl TransferRun {
 
     async fn run(mut self) -> Result<(), String> {
         while let Some((one, wish)) = self.load_transfer() {
+            if !one.state.holds() && self.wait_for_saved_copies(one.state).await {
+                continue;
+            }
             self.follow_primaries().await?;
             let (steps, together) = match self.next_steps(&one, wish).await {
                 Ok(found) => found,
@@ -122,6 +125,24 @@ impl TransferRun {
         let catalog = self.driver.meta.catalog();
         let one = catalog.transfer(self.id)?;
         Some((one, catalog.jobs.get(&self.job)?.state.wish))
+    }
+
+    /// Stops the flows and rests if copies of lost rows are still to be saved. Returns whether it did.
+    async fn wait_for_saved_copies(&mut self, state: MoveState) -> bool {
+        let records = self.driver.meta.catalog().records.clone();
+        if records.get(super::UNSAVED_COPIES).is_none_or(|shards| shards.is_empty()) {
+            return false;
+        }
+        for pair in &mut self.pairs {
+            pair.mover.stop().await;
+        }
+        self.last_error = Some(
+            "a shard has lost data; waiting until the copies of its rows are saved".to_owned(),
+        );
+        self.publish(state, Step::Wait(WaitReason::Acknowledgement));
+        self.last_error = None;
+        self.rest(PAUSE).await;
+        true
     }
 
     /// Recreates the movers after a shard's primary changes. Each flow then finds its

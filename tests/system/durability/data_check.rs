@@ -123,7 +123,7 @@ async fn damage_is_found_by_row_and_repaired_exactly() -> Result<()> {
         "INSERT INTO b VALUES (1234567.5, x'8790', '😀', x'ff00', '{\"a\": 1}', POINT(1, 2), 257, 'a,b', 0, -1.5, '-01:00:00.5', NULL)",
     ];
     sql::run(&mut client, &setup).await?;
-    ensure!(json(&cluster, &["inspect", "data", "check"]).await?["report"]["checked"] == 4);
+    ensure!(json(&cluster, &["inspect", "data", "check"]).await?["report"]["checked"] == 8);
 
     let (mut first, mut second) =
         (cluster.connect_shard("s1").await?, cluster.connect_shard("s2").await?);
@@ -200,7 +200,7 @@ async fn concurrent_writes_cause_no_findings_and_no_repairs() -> Result<()> {
             let report =
                 json(&cluster, &["inspect", "data", "repair", "--from", "s1"]).await?["report"]
                     .take();
-            ensure!(report["checked"] == 3 && report["repaired"] == 0, "{report}");
+            ensure!(report["checked"] == 6 && report["repaired"] == 0, "{report}");
         }
         is_done.store(true, Ordering::Relaxed);
         Ok(())

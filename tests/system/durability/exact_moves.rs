@@ -67,7 +67,8 @@ async fn a_changed_copy_stops_the_cutover_and_the_rollback() -> Result<()> {
         let compute_in = |zone| {
             [
                 format!("SET sql_log_bin = 0, time_zone = '{zone}'"),
-                "UPDATE d.t SET at = at".to_owned(),
+                "UPDATE d.t SET at = at + INTERVAL 1 SECOND".to_owned(),
+                "UPDATE d.t SET at = at - INTERVAL 1 SECOND".to_owned(),
             ]
         };
         sql::run(&mut shard, &compute_in("+00:00")).await?;

@@ -1,5 +1,6 @@
 //! No acknowledged commit and no last copy is lost: see `docs/internals/durability.md`.
 
+mod accepted_loss;
 mod archive;
 mod archived_triggers;
 mod bucket;

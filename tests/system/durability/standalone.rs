@@ -7,7 +7,7 @@ use shardline_tests::{
 use std::ffi::OsString;
 
 /// Runs a command that must exit with `code`, and returns all that it printed.
-async fn run(api: &[OsString], code: i32, command: &str) -> Result<String> {
+pub(super) async fn run(api: &[OsString], code: i32, command: &str) -> Result<String> {
     let output =
         up::run_shardline(command.split(' ').map(OsString::from).chain(api.to_vec())).await?;
     let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
@@ -164,6 +164,14 @@ async fn up_fences_an_outdated_shard_and_repairs_an_outdated_compute_node() -> R
         sql::run(&mut cluster.connect().await?, &["INSERT INTO d.t VALUES (8)"]).await.is_err()
     );
     let api = ["--dir".into(), cluster.dir().into_os_string()];
+    ensure!(run(&api, 0, "shard show s1").await?.contains("is fenced"));
+
+    // The fence outlasts the loss of all metadata.
+    cluster.stop().await?;
+    std::fs::remove_dir_all(cluster.dir().join("meta"))?;
+    let server = shardline_tests::server::programs()?.server.display().to_string();
+    run(&api, 0, &format!("cluster recover-metadata --mariadbd {server} --yes")).await?;
+    cluster.restart(&["--compute", "1"]).await?;
     ensure!(run(&api, 0, "shard show s1").await?.contains("is fenced"));
     run(&api, 0, "shard switchover s1 --force --yes").await?;
     wait::until("the repair", HANG, || run(&api, 0, "inspect data show")).await?;

@@ -150,6 +150,16 @@ impl DefinitionEntry {
         (&self.name, &self.kind, &self.database) == (&other.name, &other.kind, &other.database)
     }
 
+    /// Whether it is the same object with the same text and SQL mode, whatever its definer's host.
+    pub fn has_definition_of(&self, other: &Self) -> bool {
+        let essence = |it: &Self| {
+            let mut it = it.clone();
+            it.set_definer("");
+            (it.statement(), it.settings.map(|settings| settings.sql_mode))
+        };
+        self.is_same_object(other) && essence(self) == essence(other)
+    }
+
     /// The labels of the views and functions that it uses, if it is a view.
     pub(crate) fn dependencies(&self) -> Vec<String> {
         let used =

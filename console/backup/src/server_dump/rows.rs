@@ -1,6 +1,10 @@
 //! Streams the rows of one table as INSERT statements, in bounded memory.
 
-use super::{schema::Table, sink::Sink, source::Source};
+use super::{
+    schema::{Rows, Table},
+    sink::Sink,
+    source::Source,
+};
 use shardline_admin::error::OperationError;
 use shardline_binlog::{literal, undo::Generated};
 use shardline_codec::{
@@ -24,21 +28,24 @@ pub(super) async fn dump_table(
     control: &mut Source,
     sink: &mut impl Sink,
 ) -> Result<(), OperationError> {
-    if !table.has_own_rows {
-        return Ok(());
-    }
+    let (verb, condition) = match &table.rows {
+        Rows::None => return Ok(()),
+        Rows::All => ("INSERT", String::new()),
+        Rows::Matching(condition) => ("INSERT IGNORE", format!(" WHERE {condition}")),
+    };
     let (schema, history) = with_history(table);
     if !history.is_empty() {
         sink.execute(b"SET system_versioning_insert_history = 1").await?;
     }
     let zones = ZoneFinder::open(&mut control.connection, &schema).await;
     let zones = zones.map_err(|error| control.failed(error))?;
-    let mut writer = RowWriter { schema: &schema, zones, control, sink };
+    let mut writer = RowWriter { verb, schema: &schema, zones, control, sink };
 
     let selected = schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
     // The constant is for a table that has only virtual columns.
     let selected: Vec<_> = selected.chain(["0".to_owned()]).collect();
-    let select = format!("SELECT {} FROM {}{history}", selected.join(", "), schema.qualified());
+    let select =
+        format!("SELECT {} FROM {}{history}{condition}", selected.join(", "), schema.qualified());
     let failed = |error| format!("{}: {error}", schema.qualified());
     snapshot.rows("SAVEPOINT before_table").await?;
     snapshot.connection.start_rows(select).await.map_err(|it| snapshot.failed(failed(it)))?;
@@ -94,6 +101,7 @@ fn with_history(table: &Table) -> (TableSchema, &'static str) {
 }
 
 struct RowWriter<'a, S> {
+    verb: &'static str,
     schema: &'a TableSchema,
     zones: Option<ZoneFinder>,
     /// The session of `zones`.
@@ -164,16 +172,16 @@ impl<S: Sink> RowWriter<'_, S> {
         if rows.is_empty() {
             return Ok(());
         }
-        self.sink.execute(&insert_statement(self.schema, rows)).await
+        self.sink.execute(&insert_statement(self.verb, self.schema, rows)).await
     }
 }
 
-fn insert_statement(schema: &TableSchema, rows: &[Literals]) -> Vec<u8> {
+fn insert_statement(verb: &str, schema: &TableSchema, rows: &[Literals]) -> Vec<u8> {
     let written =
         schema.stored_columns().enumerate().filter(|(_, it)| it.generated == Generated::No);
     let (indexes, names): (Vec<_>, Vec<_>) =
         written.map(|(at, column)| (at, quote_identifier(&column.name))).unzip();
-    let head = format!("INSERT INTO {} ({}) VALUES ", schema.qualified(), names.join(","));
+    let head = format!("{verb} INTO {} ({}) VALUES ", schema.qualified(), names.join(","));
     let mut sql = head.into_bytes();
     for row in rows {
         sql.push(b'(');

@@ -27,7 +27,15 @@ pub(super) struct Schema {
 pub(super) struct Table {
     pub(super) schema: TableSchema,
     pub(super) is_versioned: bool,
-    pub(super) has_own_rows: bool,
+    pub(super) rows: Rows,
+}
+
+/// Which rows of a table are dumped.
+pub(super) enum Rows {
+    None,
+    All,
+    /// Those that match a condition. They are for a table that may have some of them.
+    Matching(String),
 }
 
 impl Schema {
@@ -50,7 +58,11 @@ impl Schema {
                 tables.push(Table {
                     schema: source.table(&database, &name).await?,
                     is_versioned: kind == "SYSTEM VERSIONED",
-                    has_own_rows: !REMOTE_ENGINES.contains(&engine.as_str()),
+                    rows: if REMOTE_ENGINES.contains(&engine.as_str()) {
+                        Rows::None
+                    } else {
+                        Rows::All
+                    },
                 });
             }
         }

@@ -5,16 +5,18 @@ use crate::logical::session::Session;
 use shardline_admin::{error::OperationError, server::place};
 use shardline_binlog::{Family, Position};
 use shardline_codec::{
-    Row,
+    ReadError, Row,
     definition::{TableSchema, read_table},
 };
 use shardline_model::catalog::ServerAddress;
 use shardline_mysql::{
     account::{Account, endpoint},
-    connection::{Connection, text},
+    connection::{Connection, Error, text},
 };
 use std::{fmt::Display, time::Duration};
 
+/// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
+const NOT_FOUND: [u16; 2] = [1049, 1146];
 /// How long a statement may wait for a lock, and the server for a slow sink.
 const STALL_MAX: Duration = Duration::from_secs(3_600);
 /// How long one session may idle while the other reads.
@@ -87,6 +89,19 @@ impl Source {
         name: &str,
     ) -> Result<TableSchema, OperationError> {
         read_table(&mut self.connection, database, name).await.map_err(|error| self.failed(error))
+    }
+
+    pub(super) async fn table_if_exists(
+        &mut self,
+        database: &str,
+        name: &str,
+    ) -> Result<Option<TableSchema>, OperationError> {
+        match read_table(&mut self.connection, database, name).await {
+            Err(ReadError::Query(Error::Refused(error))) if NOT_FOUND.contains(&error.code) => {
+                Ok(None)
+            }
+            read => read.map(Some).map_err(|error| self.failed(error)),
+        }
     }
 
     /// Starts a transaction, and returns the binlog position of its snapshot.

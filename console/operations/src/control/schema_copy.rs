@@ -71,12 +71,12 @@ async fn drop_outdated(
     Ok(())
 }
 
-/// Copies a database and its tables, and returns the names of those created or dropped.
-async fn copy_tables(
+/// Creates a database, or gives it the source's options.
+pub(crate) async fn copy_database(
     database: &str,
     source: &mut Session,
     target: &mut Session,
-) -> Result<Vec<String>, OperationError> {
+) -> Result<(), OperationError> {
     let quoted = quote_identifier(database);
     let show = format!("SHOW CREATE DATABASE {quoted}");
     let create = source.texts(&show).await?.concat().pop().unwrap_or_default();
@@ -84,6 +84,35 @@ async fn copy_tables(
     if target.texts(&show).await?.concat().last() != Some(&create) {
         target.run(&create.replacen("CREATE", "ALTER", 1)).await?;
     }
+    Ok(())
+}
+
+/// Creates an empty table or a new sequence.
+pub(crate) async fn copy_table(
+    database: &str,
+    name: &str,
+    source: &mut Session,
+    target: &mut Session,
+) -> Result<(), OperationError> {
+    let table = source.read_table(database, name).await?;
+    let mut create = table.create.clone();
+    // As a table, a sequence would lose its bounds and increment.
+    if create.ends_with(" SEQUENCE=1") {
+        let show = format!("SHOW CREATE SEQUENCE {}", table.qualified());
+        create = source.texts(&show).await?.concat().pop().unwrap_or(create);
+    }
+    target.run(&format!("USE {}", quote_identifier(database))).await?;
+    target.run(&create).await
+}
+
+/// Copies a database and its tables, and returns the names of those created or dropped.
+async fn copy_tables(
+    database: &str,
+    source: &mut Session,
+    target: &mut Session,
+) -> Result<Vec<String>, OperationError> {
+    copy_database(database, source, target).await?;
+    let quoted = quote_identifier(database);
     target.run(&format!("USE {quoted}")).await?;
     source.run(&format!("USE {quoted}")).await?;
     let (list, mut wanted, mut changed) =
@@ -100,14 +129,8 @@ async fn copy_tables(
             changed.push(name);
         }
     }
-    for (name, table) in wanted {
-        // As a table, a sequence would lose its bounds and increment.
-        let show = format!("SHOW CREATE SEQUENCE {}", table.qualified());
-        let sequence = match table.create.ends_with(" SEQUENCE=1") {
-            true => source.texts(&show).await?.concat().pop(),
-            false => None,
-        };
-        target.run(&sequence.unwrap_or(table.create)).await?;
+    for name in wanted.into_keys() {
+        copy_table(database, &name, source, target).await?;
         changed.push(name);
     }
     Ok(changed)

@@ -107,8 +107,14 @@ async fn await_branches(
     readers: &mut Connections<'_>,
     shards: Vec<ShardId>,
 ) -> Result<(), OperationError> {
+    const HAS_BRANCHES: &str = "SELECT 1 FROM information_schema.tables \
+         WHERE table_schema = '_shardline' AND table_name = 'branch'";
     const PREPARED: &str = "SELECT HEX(xid), anchor FROM _shardline.branch WHERE state = 1";
     for shard in shards {
+        // A server that came back blank may not have the table yet.
+        if readers.query(shard, HAS_BRANCHES).await?.is_empty() {
+            continue;
+        }
         let mut pending = readers.query(shard, PREPARED).await?;
         while let Some([_, anchor]) = pending.first().map(Vec::as_slice) {
             let xids: Vec<_> = pending.iter().map(|row| format!("x'{}'", row[0])).collect();

@@ -1,7 +1,7 @@
 //! Expresses every check as comparisons of one form: each row of a source table must have a
 //! matching row in a target table. No I/O.
 
-use super::sql::Value;
+use super::sql::{Value, ValueKind};
 use shardline_backup::logical::replace::STAGED_PREFIX;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
@@ -13,9 +13,11 @@ use shardline_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is checked. Broadcast tables come first, because their repair affects foreign keys.
+/// What is checked. The repair of each kind affects the later ones.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
+    /// That a table has no rows on a shard that does not own them.
+    Ownership(TableId),
     Broadcast(TableId),
     /// By the index's own table.
     GlobalIndex(TableId),
@@ -31,6 +33,13 @@ pub(super) struct Authority {
     pub(super) chosen: Option<ShardId>,
     /// The shards that have lost commits.
     pub(super) outdated: BTreeSet<ShardId>,
+}
+
+impl Authority {
+    /// Whether a shard's copies count as right.
+    pub(super) fn trusts(&self, shard: ShardId) -> bool {
+        self.chosen.map_or(!self.outdated.contains(&shard), |chosen| chosen == shard)
+    }
 }
 
 /// One side of a comparison.
@@ -50,7 +59,7 @@ pub(super) enum Repair {
     DeleteEntry,
     /// The row's index entry is inserted, unless another row has its first `unique` values.
     InsertEntry { unique: usize },
-    /// The source is a row of an outdated broadcast copy, and is deleted.
+    /// The source is an outdated copy of a row, and is deleted.
     DeleteCopy,
     /// These columns of the source replace the row of an outdated broadcast copy.
     ReplaceCopy(Vec<Value>),
@@ -84,6 +93,8 @@ impl Subject {
             let name = format!("{}.{}", table.database, table.name);
             if table.kind == TableKind::Broadcast {
                 all.insert(Self::Broadcast(table.id), format!("broadcast table {name}"));
+            } else {
+                all.insert(Self::Ownership(table.id), format!("placement of {name}"));
             }
             for index in catalog.global_indexes_of(table.id) {
                 all.insert(
@@ -111,11 +122,16 @@ impl Subject {
         catalog: &Catalog,
         authority: &Authority,
     ) -> Result<Vec<Comparison>, String> {
-        let (Self::Broadcast(id) | Self::GlobalIndex(id) | Self::ForeignKey(id, _)) = self;
+        let (Self::Ownership(id)
+        | Self::Broadcast(id)
+        | Self::GlobalIndex(id)
+        | Self::ForeignKey(id, _)) = self;
         let Some(table) = catalog.table_by_id(*id) else { return Ok(Vec::new()) };
         let planner = Planner { catalog, authority };
         planner.require_steady(table)?;
         let planned = match self {
+            // A table without a key has never moved.
+            Self::Ownership(_) => Some(planner.ownership(table).unwrap_or_default()),
             Self::Broadcast(_) if table.kind != TableKind::Broadcast => return Ok(Vec::new()),
             Self::Broadcast(_) => planner.broadcast(table),
             Self::GlobalIndex(_) => {
@@ -172,16 +188,11 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn is_trusted(&self, shard: ShardId) -> bool {
-        let Authority { chosen, outdated, .. } = self.authority;
-        chosen.map_or(!outdated.contains(&shard), |chosen| chosen == shard)
-    }
-
     /// The shards that have broadcast copies, the trusted ones first.
     fn copies(&self) -> Vec<ShardId> {
         let shards = self.catalog.shards.keys().copied();
         let mut shards: Vec<_> = shards.filter(|id| !self.catalog.is_joining(*id)).collect();
-        shards.sort_by_key(|id| !self.is_trusted(*id));
+        shards.sort_by_key(|id| !self.authority.trusts(*id));
         shards
     }
 
@@ -202,6 +213,48 @@ impl Planner<'_> {
             Some(source.values.get(at)?.sql.clone())
         });
         Some(owner_sql(placement, &table.key_types().ok()?, &key.collect::<Option<Vec<_>>>()?))
+    }
+
+    /// An outdated disk may have rows that have since moved away. They are deleted if their owner
+    /// has lost nothing. After a loss of commits, only the shards that lost them are read.
+    fn ownership(&self, table: &Table) -> Option<Vec<Comparison>> {
+        let owner = match table.kind {
+            TableKind::Sharded(_) => {
+                let key: Vec<_> =
+                    table.key_column_names().into_iter().map(quote_identifier).collect();
+                owner_sql(&table.group(self.catalog)?.placement, &table.key_types().ok()?, &key)
+            }
+            TableKind::Single { shard } => shard.0.to_string(),
+            TableKind::Broadcast => return None,
+        };
+        let key = row_key(table)?;
+        // No target has a match, so each row that meets the condition is a finding.
+        let find = |shard: ShardId, condition: String, repair| {
+            let sql = format!("NULLIF({condition}, 0)");
+            let side = self
+                .side(table, vec![Value { name: String::new(), sql, kind: ValueKind::Number }])?;
+            Some(Comparison {
+                source: Side { shards: [shard].into(), ..side.clone() },
+                target: Side { shards: BTreeSet::new(), ..side },
+                key: key.clone(),
+                required: 1,
+                shown: key.clone(),
+                route: None,
+                problem: "the row belongs to another shard".to_owned(),
+                repair,
+            })
+        };
+
+        let outdated = &self.authority.outdated;
+        let doubtful: String = outdated.iter().map(|shard| format!(", {}", shard.0)).collect();
+        let read =
+            || self.copies().into_iter().filter(|it| outdated.is_empty() || outdated.contains(it));
+        let deletes = read().filter(|shard| outdated.contains(shard)).map(|shard| {
+            find(shard, format!("{owner} NOT IN (-1{doubtful})"), Some(Repair::DeleteCopy))
+        });
+        deletes
+            .chain(read().map(|shard| find(shard, format!("{owner} <> {}", shard.0), None)))
+            .collect()
     }
 
     /// Stale entries go first, so that an entry in the way of a missing one proves a duplicate.
@@ -264,8 +317,9 @@ impl Planner<'_> {
         let (&first, others) = copies.split_first()?;
         let mut all = Vec::new();
         for &other in others {
-            let repairs =
-                self.authority.repairs && self.is_trusted(first) && !self.is_trusted(other);
+            let repairs = self.authority.repairs
+                && self.authority.trusts(first)
+                && !self.authority.trusts(other);
             all.push(compare(
                 other,
                 first,

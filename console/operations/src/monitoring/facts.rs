@@ -385,7 +385,9 @@ fn table_facts(catalog: &Catalog, table: &Table) -> TableFacts {
             name: column.name.clone(),
             column_type: column.column_type.clone(),
         }),
-        primary_key: table.unique_keys.first().is_some_and(|key| key.name == "PRIMARY"),
+        // A sequence needs none.
+        primary_key: table.unique_keys.first().is_some_and(|key| key.name == "PRIMARY")
+            || table.column("next_not_cached_value").is_some(),
         // A joining shard may not have the full schema yet.
         moving: moves
             || changes

@@ -55,7 +55,7 @@ async fn tables(server: &mut Server) -> Result<Vec<ServerTable>, OperationError>
         server.texts(&sums).await?.into_iter().filter_map(sum).collect();
     let sql = format!(
         "SELECT table_schema, table_name, engine, table_rows, data_length + index_length, auto_increment \
-         FROM information_schema.tables WHERE table_type = 'BASE TABLE' AND table_schema NOT IN {NOT_OURS} \
+         FROM information_schema.tables WHERE table_type NOT IN ('VIEW', 'TEMPORARY') AND table_schema NOT IN {NOT_OURS} \
          ORDER BY 1, 2 LIMIT {TABLES_MAX}"
     );
     let table = |row: Vec<String>| {

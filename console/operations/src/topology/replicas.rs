@@ -2,7 +2,7 @@
 //! supervisor's journal.
 
 use super::Topology;
-use crate::{ShardView, control::schema_copy, view::named};
+use crate::{ShardView, view::named};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::place};
@@ -13,7 +13,6 @@ use shardline_failover::{
     probe::ServerStatus,
     provision::provision,
     record::GroupRecord,
-    standalone::CLIENT_TABLES,
     switchover::is_called,
 };
 use shardline_model::{
@@ -145,45 +144,24 @@ impl Topology {
             && shard.replicas.is_empty()
             && wanted.is_none_or(|name| is_called(&shard.primary, name))
         {
-            if request.dry_run {
-                return Ok(supervisor.preview_loss(&shard).await?);
-            }
-            let accepted = supervisor.accept_loss(&shard).await?;
-            let hint = "the loss is accepted, but the server lacks tables; create them there";
-            self.create_schema_if_blank(&shard).await.map_err(|error| error.hint(hint))?;
-            return Ok(accepted);
+            let preview = supervisor.preview_loss(&shard).await?;
+            return self
+                .control
+                .accept_loss(&shard, request, preview, supervisor.accept_loss(&shard))
+                .await;
         }
         if request.force
             && let Some(forced) = supervisor.plan_forced_switchover(&shard, wanted).await?
         {
-            return Ok(if request.dry_run { forced.preview } else { forced.run().await? });
+            return self
+                .control
+                .accept_loss(&shard, request, forced.preview.clone(), forced.run())
+                .await;
         }
         if request.dry_run {
             return Ok(supervisor.preview_switchover(&shard, wanted).await?);
         }
         Ok(supervisor.switchover(shard.id, wanted).await?)
-    }
-
-    /// Gives a server that has no tables the definitions of another shard, if there is one.
-    async fn create_schema_if_blank(&self, shard: &Shard) -> Result<(), OperationError> {
-        let catalog = self.control.catalog();
-        let mut target = self.control.server(&shard.name, &shard.primary).await?;
-        let source = catalog.shards.values().find(|it| {
-            it.id != shard.id
-                && !catalog.is_joining(it.id)
-                && !GroupRecord::of(&catalog, it).is_fenced()
-        });
-        if let Some(source) = source
-            && target.rows(CLIENT_TABLES).await?.is_empty()
-        {
-            schema_copy::copy_schema(
-                &catalog,
-                [&source.primary, &shard.primary],
-                &self.control.account,
-            )
-            .await?;
-        }
-        Ok(())
     }
 
     /// Adds a replica to a shard without interrupting the shard.

@@ -123,7 +123,12 @@ impl Table {
             let value = random.pick(&column.values);
             writes.push(format!("UPDATE {name} SET {} = {value} WHERE id = {id}", column.name));
         }
-        writes.push(format!("DELETE FROM {name} WHERE id = {}", random.below(self.next_id)));
+        // MariaDB's own replicas get other generated values than their primary for a versioned row
+        // that is deleted in another time zone. The last row has no time.
+        let any = random.below(self.next_id);
+        let id = if self.is_versioned() { self.next_id - 1 } else { any };
+        let timeless = if self.is_versioned() { " AND `at` IS NULL" } else { "" };
+        writes.push(format!("DELETE FROM {name} WHERE id = {id}{timeless}"));
         let with_settings = |(at, write)| {
             let mut settings = format!("SET time_zone = '{}'", random.of(&TIME_ZONES));
             if self.is_versioned() {

@@ -89,7 +89,10 @@ impl SubstituteTable<'_> {
             // The server's connections and events are not the cluster's.
             PROCESSLIST | "EVENTS" => " WHERE FALSE".to_owned(),
             _ => {
-                let own = format!(" WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}'");
+                let own = format!(
+                    " WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}' \
+                     AND (t.TABLE_SCHEMA, t.TABLE_NAME) <> ('mysql', 'shardline_identity')"
+                );
                 let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{PREFIX}'", PREFIX.len());
                 own + if self.catalog.global_indexes.is_empty() { "" } else { &of_index }
                     + &self.without_row_ids(table)

@@ -1,0 +1,61 @@
+//! Saves the copies of a shard's rows that open moves keep on other shards. Once the shard has lost
+//! data they may be the last ones, and ending the move deletes them.
+
+use crate::{Supervisor, salvage::write_durably};
+use shardline_admin::error::OperationError;
+use shardline_backup::server_dump::{RowSelection, write_rows};
+use shardline_local::saved::KEEP_DAYS;
+use shardline_model::{
+    catalog::{Catalog, Shard, Table, TableKind},
+    predicate::owner_sql,
+    sql::quote_identifier,
+    supervision::NoteKind,
+};
+
+impl Supervisor {
+    /// Writes the rows to `moved-rows.sql` in a new directory, which the journal names.
+    ///
+    /// # Errors
+    /// Another shard does not respond, or the file cannot be written.
+    pub async fn save_moved_rows(&self, shard: &Shard) -> Result<(), OperationError> {
+        let catalog = self.catalog();
+        let moving = catalog.tables().filter(|table| catalog.is_moving(table));
+        let selections: Vec<_> =
+            moving.filter_map(|table| owned_rows(&catalog, table, shard)).collect();
+        let others = catalog
+            .shards
+            .values()
+            .filter(|it| it.id != shard.id && !catalog.is_compute_node(it.id));
+        let servers: Vec<_> = others.map(|other| other.primary.clone()).collect();
+
+        let no_place =
+            || OperationError::precondition("disk", "this process has no directory for saved data");
+        let path =
+            self.saved.get().ok_or_else(no_place)?.create(&shard.name)?.join("moved-rows.sql");
+        let account = self.account.clone();
+        write_durably(&path, move |file| {
+            servers.iter().try_for_each(|server| write_rows(server, &account, &selections, &file))
+        })
+        .await?;
+
+        let text = format!(
+            "saved the copies of its rows from open moves, for {KEEP_DAYS} days, in {}",
+            path.display()
+        );
+        self.note(shard, NoteKind::Done, &text).await;
+        Ok(())
+    }
+}
+
+fn owned_rows(catalog: &Catalog, table: &Table, owner: &Shard) -> Option<RowSelection> {
+    let condition = match table.kind {
+        TableKind::Sharded(_) => {
+            let key: Vec<_> = table.key_column_names().into_iter().map(quote_identifier).collect();
+            let placement = &table.group(catalog)?.placement;
+            format!("{} = {}", owner_sql(placement, &table.key_types().ok()?, &key), owner.id.0)
+        }
+        TableKind::Single { shard } if shard == owner.id => "TRUE".to_owned(),
+        TableKind::Single { .. } | TableKind::Broadcast => return None,
+    };
+    Some(RowSelection { database: table.database.clone(), table: table.name.clone(), condition })
+}
