@@ -56,6 +56,10 @@ impl ServerGate for Supervisor {
             }
         })
     }
+
+    fn admit_clients(self: Arc<Self>, shard: ShardId) -> Admission {
+        Box::pin(async move { self.wait_until_readmitted(shard).await })
+    }
 }
 
 impl Supervisor {

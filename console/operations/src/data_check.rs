@@ -32,6 +32,10 @@ const REPORT: &str = "report";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Backoff for the objects that could not be checked after a loss of commits.
 const RETRIES: BackoffConfig = BackoffConfig { first_ms: 2_000, longest_ms: 300_000 };
+/// Attempts to repair a shard before clients use it, and the pause after each. A repair that needs
+/// a shard which never returns must not keep the others down.
+const QUARANTINE_ATTEMPTS: usize = 3;
+const QUARANTINE_PAUSE: Duration = Duration::from_secs(1);
 
 fn read<T: DeserializeOwned>(catalog: &Catalog, name: &str) -> Option<(Epoch, T)> {
     let record = catalog.records.get(KIND)?.get(name)?;
@@ -107,31 +111,18 @@ impl ControlPlane {
             outdated: marks.keys().copied().collect(),
         };
 
-        let mut objects: BTreeMap<Subject, ObjectReport> = BTreeMap::new();
+        let mut check = Check {
+            control: self,
+            supervisor,
+            authority,
+            definitions: ObjectReport::default(),
+            objects: BTreeMap::new(),
+        };
         let mut retries = RETRIES.build();
-        let mut repaired_definitions = 0;
         loop {
-            let object = "definitions".to_owned();
-            let mut schema =
-                ObjectReport { object, repaired: repaired_definitions, ..ObjectReport::default() };
-            definitions::check(self, &authority, &mut schema).await;
-            repaired_definitions = schema.repaired;
-            let schema = Some(schema).filter(|it| it.repaired > 0 || it.problem().is_some());
-
-            // A reshard or DDL that delayed a check may have replaced its subject.
-            let subjects = Subject::all(&self.catalog());
-            objects.retain(|subject, _| subjects.contains_key(subject));
-            for (subject, object) in subjects {
-                let earlier = objects.get(&subject);
-                if earlier.is_none_or(|it| it.error.is_some()) {
-                    let repaired = earlier.map_or(0, |it| it.repaired);
-                    let mut report = ObjectReport { object, repaired, ..ObjectReport::default() };
-                    scan::check(self, supervisor, &subject, &authority, &mut report).await;
-                    objects.insert(subject, report);
-                }
-            }
-            let report =
-                DataCheckReport::of(requested_at(catalog), schema.iter().chain(objects.values()));
+            check.end_quarantines(&marks).await?;
+            check.run(|_| true).await;
+            let report = DataCheckReport::of(requested_at(catalog), check.reports());
             self.store_data_check(REPORT, &report).await?;
             if report.unchecked == 0 || marks.is_empty() {
                 break;
@@ -140,6 +131,82 @@ impl ControlPlane {
         }
         for (shard, version) in marks {
             self.propose(lost_commits::unmark(shard, version)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// One data check, with the results so far.
+struct Check<'a> {
+    control: &'a ControlPlane,
+    supervisor: &'a Supervisor,
+    authority: Authority,
+    definitions: ObjectReport,
+    objects: BTreeMap<Subject, ObjectReport>,
+}
+
+impl Check<'_> {
+    /// Checks the definitions, and the wanted subjects that have no complete result yet.
+    async fn run(&mut self, is_wanted: impl Fn(&Subject) -> bool) {
+        let repaired = self.definitions.repaired;
+        self.definitions =
+            ObjectReport { object: "definitions".to_owned(), repaired, ..ObjectReport::default() };
+        definitions::check(self.control, &self.authority, &mut self.definitions).await;
+
+        // A reshard or DDL that delayed a check may have replaced its subject.
+        let subjects = Subject::all(&self.control.catalog());
+        self.objects.retain(|subject, _| subjects.contains_key(subject));
+        for (subject, object) in subjects {
+            let earlier = self.objects.get(&subject);
+            if is_wanted(&subject) && earlier.is_none_or(|it| it.error.is_some()) {
+                let repaired = earlier.map_or(0, |it| it.repaired);
+                let mut report = ObjectReport { object, repaired, ..ObjectReport::default() };
+                scan::check(self.control, self.supervisor, &subject, &self.authority, &mut report)
+                    .await;
+                self.objects.insert(subject, report);
+            }
+        }
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &ObjectReport> {
+        let definitions =
+            Some(&self.definitions).filter(|it| it.repaired > 0 || it.problem().is_some());
+        definitions.into_iter().chain(self.objects.values())
+    }
+
+    /// Repairs the own copies of the marked shards that serve, and lets clients use them.
+    async fn end_quarantines(
+        &mut self,
+        marks: &BTreeMap<ShardId, Epoch>,
+    ) -> Result<(), OperationError> {
+        let catalog = self.control.catalog();
+        let mut waiting = marks.clone();
+        waiting
+            .retain(|id, _| lost_commits::is_quarantined(&catalog, *id) && serves(&catalog, *id));
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        // Reading all rows would delay every promotion, and a replica is rarely older than a move.
+        let has_old_disk = catalog
+            .shards
+            .values()
+            .any(|it| waiting.contains_key(&it.id) && it.replicas.is_empty());
+        let is_urgent = |subject: &Subject| match subject {
+            Subject::Broadcast(_) => true,
+            Subject::Ownership(_) => has_old_disk,
+            Subject::GlobalIndex(_) | Subject::ForeignKey(..) => false,
+        };
+        for _ in 0..QUARANTINE_ATTEMPTS {
+            self.run(is_urgent).await;
+            if self.reports().all(|report| report.error.is_none()) {
+                break;
+            }
+            tokio::time::sleep(QUARANTINE_PAUSE).await;
+        }
+        for (shard, mark) in waiting {
+            self.control
+                .propose(lost_commits::readmit(&self.control.catalog(), shard, mark))
+                .await?;
         }
         Ok(())
     }
@@ -160,11 +227,16 @@ impl Operations {
                 continue;
             }
             let catalog = control.catalog();
-            if !lost_commits::marked(&catalog).keys().all(|shard| serves(&catalog, *shard)) {
+            let marks = lost_commits::marked(&catalog);
+            let serving = |now: &Catalog| marks.keys().filter(|shard| serves(now, **shard)).count();
+            if !marks.is_empty() && serving(&catalog) == 0 {
                 continue;
             }
             let superseded = async {
-                while supervisor.leads() && requested_at(&control.meta.catalog()) <= catalog.epoch {
+                while supervisor.leads()
+                    && requested_at(&control.meta.catalog()) <= catalog.epoch
+                    && serving(&control.meta.catalog()) <= serving(&catalog)
+                {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };

@@ -1,5 +1,5 @@
-//! The check of a new connection to a shard without replicas. Such a server starts writable, so
-//! `read_only` does not show whether it still has its data.
+//! The checks of a new connection that `read_only` cannot express. A shard without replicas starts
+//! writable whether or not it still has its data, and one that has lost data is writable for repair.
 
 use shardline_model::id::ShardId;
 use std::{fmt::Debug, future::Future, pin::Pin, sync::Arc};
@@ -7,8 +7,12 @@ use std::{fmt::Debug, future::Future, pin::Pin, sync::Arc};
 /// The result of [`ServerGate::admit`]; an error explains why the server must not be used.
 pub type Admission = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// Decides whether a shard's only server may be used.
+/// Decides whether a shard's server may be used.
 pub trait ServerGate: Debug + Send + Sync {
-    /// Admits the connections to the shard that were opened before this call. Cancel-safe.
+    /// Admits the connections to a shard without replicas that were opened before this call.
+    /// Cancel-safe.
     fn admit(self: Arc<Self>, shard: ShardId) -> Admission;
+
+    /// Waits, for a limited time, until clients may use the shard. Cancel-safe.
+    fn admit_clients(self: Arc<Self>, shard: ShardId) -> Admission;
 }

@@ -67,12 +67,21 @@ impl ShardPool {
         }
     }
 
-    /// Opens a session connection with the current login. If the server does not know the login, or
-    /// it has expired in the meantime, retries with a new one.
+    /// Opens a connection for clients' statements.
     pub(super) async fn connect_session(
         &self,
         class: ConnClass,
     ) -> Result<BackendConnection, BackendError> {
+        let connection = self.log_in(class).await?;
+        if let Some(gate) = self.config().gate.clone() {
+            gate.admit_clients(self.home()).await.map_err(|reason| self.no_login(reason))?;
+        }
+        Ok(connection)
+    }
+
+    /// Connects with the current login. If the server does not know the login, or it has expired
+    /// in the meantime, retries with a new one.
+    async fn log_in(&self, class: ConnClass) -> Result<BackendConnection, BackendError> {
         let logins = self.logins.read().as_ref().and_then(Weak::upgrade);
         let Some(logins) = logins else {
             return self.connect(class, &self.config().account).await;

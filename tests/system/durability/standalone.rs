@@ -102,10 +102,11 @@ async fn outdated_and_blank_disks_are_fenced_until_the_loss_is_accepted() -> Res
 
         run(&api, 0, "shard switchover s2 --force --yes").await?;
         wait_for_count(&cluster, count).await?;
-        wait::until("the repair", HANG, || run(&api, 0, "inspect data show")).await?;
+        // No client gets an answer from the shard before its copy is repaired.
         ensure!(
             sql::value(&mut cluster.shards[1].connect().await?, "SELECT id FROM d.b").await? == "7"
         );
+        wait::until("the repair", HANG, || run(&api, 0, "inspect data show")).await?;
         sql::run(&mut client, &["INSERT INTO d.t VALUES (12, 12)"]).await?;
         super::data_check::wait_until_forgotten(&cluster).await?;
     }
