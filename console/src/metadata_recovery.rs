@@ -113,6 +113,13 @@ pub(crate) async fn plan(
         "AUTO_INCREMENT values that were issued but never reached a shard may be issued again"
             .to_owned(),
     ]);
+    if metadata.catalog.shards.values().any(|shard| shard.replicas.is_empty()) {
+        report.losses.push(
+            "the recent positions of shards without replicas: a disk restored from an image may not \
+             be fenced, so if you restored one, run shardline inspect data check"
+                .to_owned(),
+        );
+    }
     Ok((metadata, report))
 }
 

@@ -30,10 +30,10 @@ mod relay_log;
 
 mod failover;
 pub mod forced;
-mod moved_rows;
 pub mod provision;
 mod rebuild;
 mod salvage;
+mod saved_rows;
 pub mod standalone;
 pub mod switchover;
 mod waiting_commits;
@@ -61,7 +61,7 @@ use shardline_mysql::account::Account;
 use standalone::VerifiedServer;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicU64},
     time::{Duration, Instant},
 };
 use watch::ShardWatcher;
@@ -140,6 +140,8 @@ pub struct Supervisor {
     local: OnceLock<Arc<LocalShards>>,
     /// Without a place for what only a replica has, no replica is rebuilt.
     saved: OnceLock<SavedData>,
+    /// The number of files of rows that this process has saved.
+    saved_files: AtomicU64,
     incarnation: OnceLock<Incarnations>,
     part: Mutex<SupervisorRole>,
     /// The watch tasks, by shard and by whether it is standalone.
@@ -162,6 +164,7 @@ impl Supervisor {
             account,
             local: OnceLock::new(),
             saved: OnceLock::new(),
+            saved_files: AtomicU64::new(0),
             incarnation: OnceLock::new(),
             part: Mutex::new(SupervisorRole::None),
             watched: Mutex::default(),

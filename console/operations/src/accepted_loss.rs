@@ -1,19 +1,24 @@
 //! What a forced switchover that may lose commits means for the rest of the cluster.
 
 use crate::{Operations, control::ControlPlane, topology::replicas::SwitchoverRequest};
-use shardline_admin::error::OperationError;
+use shardline_admin::{error::OperationError, time::format_utc};
 use shardline_failover::{SupervisorError, SwitchoverResult};
 use shardline_model::{
     catalog::{Catalog, Shard, TableKind},
     change::Change,
+    moves::{JobKind, JobPhase},
 };
 use shardline_rebalancer::driver::UNSAVED_COPIES;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Maximum number of sequences that a result names.
-const SEQUENCES_MAX: usize = 20;
+/// Maximum number of sequences, and of schema changes, that a result names.
+const LISTED_MAX: usize = 20;
+/// How far back schema changes are listed for a replica, whose age is unknown.
+const REPLICA_AGE: Duration = Duration::from_secs(86_400);
+/// A change that began this long before a disk's stamp may have reached the disk after it.
+const STAMP_SLACK: Duration = Duration::from_secs(60);
 
 impl ControlPlane {
     /// Runs `switchover` unless the request is a dry run, and completes its list of losses.
@@ -34,8 +39,10 @@ impl ControlPlane {
             self.keep(UNSAVED_COPIES, &name, from, &serde_json::json!({})).await?;
         }
 
+        let schema_changes = schema_changes_since(&catalog, self.last_current_unix_s(shard).await);
         let mut result = if request.dry_run { preview } else { switchover.await? };
         if !result.may_lose.is_empty() {
+            result.may_lose.extend(schema_changes);
             result.may_lose.extend(sequences(&catalog, shard));
             result.may_lose.extend(is_moving.then(|| {
                 "rows of open moves; their copies on other shards are saved to a file, which \
@@ -45,6 +52,55 @@ impl ControlPlane {
         }
         Ok(result)
     }
+
+    /// A time up to which the server that will serve the shard has all schema changes.
+    async fn last_current_unix_s(&self, shard: &Shard) -> u64 {
+        if !shard.replicas.is_empty() {
+            return shardline_base::unix_s().saturating_sub(REPLICA_AGE.as_secs());
+        }
+        let stamp = async {
+            let mut server = self.server(&shard.name, &shard.primary).await.ok()?;
+            server
+                .texts("SELECT stamp FROM mysql.shardline_identity")
+                .await
+                .ok()?
+                .concat()
+                .pop()?
+                .parse()
+                .ok()
+        };
+        // A blank server has no stamp, and gets the current definitions.
+        stamp.await.unwrap_or(u64::MAX)
+    }
+}
+
+/// Describes the schema changes that a server may lack, and that no repair can repeat. After a
+/// RENAME, TRUNCATE or DROP, it would serve other rows under a table's name.
+fn schema_changes_since(catalog: &Catalog, unix_s: u64) -> Vec<String> {
+    let applied = catalog.jobs.values().filter(|job| {
+        job.kind == JobKind::Schema
+            && matches!(job.state.phase, JobPhase::Finished | JobPhase::Watching)
+            && job.created_unix_s.saturating_add(STAMP_SLACK.as_secs()) >= unix_s
+    });
+    let applied: Vec<_> = applied.skip_while(|job| only_adds(&job.summary)).collect();
+    if applied.is_empty() {
+        return Vec::new();
+    }
+    let head = format!(
+        "{} schema changes, if the server lacks them; first repeat those there, or it serves \
+         renamed, truncated and dropped tables with their old rows (SHOW JOBS lists all)",
+        applied.len()
+    );
+    let listed = applied
+        .iter()
+        .take(LISTED_MAX)
+        .map(|job| format!("  {}: {}", format_utc(job.created_unix_s), job.summary));
+    std::iter::once(head).chain(listed).collect()
+}
+
+fn only_adds(statement: &str) -> bool {
+    let mut words = statement.split_whitespace().map(str::to_ascii_uppercase);
+    words.next().is_some_and(|it| it == "CREATE") && words.next().is_some_and(|it| it != "OR")
 }
 
 /// Describes the sequences that may repeat values which other shards have stored.
@@ -52,7 +108,7 @@ fn sequences(catalog: &Catalog, shard: &Shard) -> Option<String> {
     let own = catalog.tables().filter(|table| table.kind == TableKind::Single { shard: shard.id });
     let sequences = own.filter(|table| table.column("next_not_cached_value").is_some());
     let names: Vec<_> =
-        sequences.take(SEQUENCES_MAX).map(|it| format!("{}.{}", it.database, it.name)).collect();
+        sequences.take(LISTED_MAX).map(|it| format!("{}.{}", it.database, it.name)).collect();
     (!names.is_empty()).then(|| {
         format!(
             "the position of sequences ({}); advance them with SETVAL before clients write",

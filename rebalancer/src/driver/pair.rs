@@ -194,16 +194,18 @@ impl ShardPair {
     async fn verify(&mut self) -> Result<(), MoveError> {
         let verified = self.mover.verify().await?;
         if let Some(difference) = verified.differences.first() {
-            let remedy = match self.mover.direction() {
-                Some(Direction::Reverse) => "finish",
-                Some(Direction::Forward) | None => "cancel",
+            let rows = verified.differences.len();
+            let reason = match self.mover.direction() {
+                Some(Direction::Reverse) => format!(
+                    "the old copy differs in at least {rows} row(s), starting with {difference}; \
+                     correct it and resume the job, or finish the job and move the rows back"
+                ),
+                Some(Direction::Forward) | None => format!(
+                    "source and target differ in at least {rows} row(s), starting with {difference}; \
+                     cancel the job, find out what writes to these shards without going through a \
+                     proxy, then start it again"
+                ),
             };
-            let reason = format!(
-                "source and target differ in at least {} row(s), starting with {difference}; \
-                 {remedy} the job, find out what writes to these shards without going through a \
-                 proxy, then start it again",
-                verified.differences.len()
-            );
             return Err(self.mover.step("be verified", reason));
         }
         self.verified = true;

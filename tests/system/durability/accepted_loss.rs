@@ -18,6 +18,9 @@ async fn definitions_return_and_moved_rows_are_saved() -> Result<()> {
         "CREATE TABLE d.altered (id INT PRIMARY KEY)",
         &format!("INSERT INTO d.t VALUES {rows}"),
         "CREATE DATABASE m",
+        "CREATE TABLE m.ledger (name CHAR(9) PRIMARY KEY) SINGLE ON s2",
+        "INSERT INTO m.ledger VALUES ('last copy')",
+        "CREATE TABLE m.gone (id INT)",
         "CREATE TABLE m.left_s2 (id INT PRIMARY KEY, f FLOAT) SINGLE ON s2",
         &format!("INSERT INTO m.left_s2 VALUES {rows}"),
         "CREATE FUNCTION d.fee() RETURNS INT DETERMINISTIC RETURN 1",
@@ -28,6 +31,9 @@ async fn definitions_return_and_moved_rows_are_saved() -> Result<()> {
     let after = [
         "ALTER TABLE m.left_s2 SHARD BY RANGE (id) \
          (VALUES LESS THAN (10) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "RENAME TABLE m.ledger TO m.closed",
+        "CREATE TABLE m.ledger (name CHAR(9) PRIMARY KEY) BROADCAST",
+        "DROP TABLE m.gone",
         "DROP FUNCTION d.fee",
         "CREATE FUNCTION d.fee() RETURNS INT DETERMINISTIC RETURN 2",
         "ALTER TABLE d.altered ADD n INT",
@@ -43,7 +49,8 @@ async fn definitions_return_and_moved_rows_are_saved() -> Result<()> {
 
     cluster.shards[1].restore_image().await?;
     cluster.shards[1].restart().await?;
-    ensure!(run(&api, 0, "shard switchover s2 --force --yes").await?.contains("open moves"));
+    let losses = run(&api, 0, "shard switchover s2 --force --yes").await?;
+    ensure!(losses.contains("open moves") && losses.contains("RENAME TABLE m.ledger"), "{losses}");
     run(&api, 0, &format!("rebalance finish {job} --yes")).await?;
     let journal = run(&api, 0, "shard journal -o json").await?;
     let path = journal.split([' ', '"']).find(|word| word.ends_with("moved-rows.sql"));
@@ -57,6 +64,11 @@ async fn definitions_return_and_moved_rows_are_saved() -> Result<()> {
     let report = wait::until("the repair", HANG, || run(&api, 2, "inspect data show")).await?;
     ensure!(report.contains("TABLE d.altered on s2: its definition differs"), "{report}");
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM m.left_s2").await? == "40");
+    ensure!(report.contains("TABLE m.gone on s2: the cluster has no such table"), "{report}");
+    let journal = run(&api, 0, "shard journal -o json").await?;
+    let paths = journal.split([' ', '"']).filter(|word| word.ends_with("repaired-rows.sql"));
+    let saved: String = paths.map(std::fs::read_to_string).collect::<Result<_, _>>()?;
+    ensure!(saved.contains("'last copy'") && saved.contains("`left_s2`"), "{saved}");
     sql::run(&mut client, &[format!("INSERT INTO e.t VALUES {rows}")]).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM e.t WHERE n = 77").await? == "40");
     ensure!(sql::value(&mut cluster.shards[1].connect().await?, "SELECT d.fee()").await? == "2");

@@ -38,7 +38,9 @@ async fn a_shard_with_a_last_copy_is_not_removed() -> Result<()> {
     sql::run(&mut second, &["CREATE TABLE d.direct (id INT)", "INSERT INTO d.direct VALUES (1)"])
         .await?;
     ensure!(ends_with(&cluster, 5, &remove).await?.contains("unregistered tables: d.direct"));
-    sql::run(&mut second, &["DELETE FROM d.direct"]).await?;
+    sql::run(&mut second, &["DELETE FROM d.direct", "INSERT INTO d.t VALUES (7)"]).await?;
+    ensure!(ends_with(&cluster, 5, &remove).await?.contains("misplaced rows of these tables: d.t"));
+    sql::run(&mut second, &["DELETE FROM d.t"]).await?;
 
     sql::run(&mut first, &["INSERT INTO _shardline.branch VALUES ('x', 1, 2, '', 0, '', NOW())"])
         .await?;

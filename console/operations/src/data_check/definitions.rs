@@ -26,6 +26,8 @@ struct Definitions<'a> {
     /// The lines of each CREATE TABLE, since the order of indexes does not matter.
     tables: BTreeMap<TableName, BTreeSet<String>>,
     objects: Vec<DefinitionEntry>,
+    /// The tables that the catalog does not have, in any database.
+    unknown: Vec<String>,
 }
 
 /// Runs the check, and adds the results to `report`.
@@ -114,7 +116,19 @@ impl<'a> Definitions<'a> {
             }
         }
         let objects = objects::read(&mut session, &databases).await?;
-        Ok(Self { shard, session, databases, tables, objects })
+
+        let list = format!(
+            "SELECT table_schema, table_name FROM information_schema.tables \
+             WHERE table_type <> 'VIEW' AND table_schema NOT IN {}",
+            schema_copy::NOT_OURS
+        );
+        let unknown = session
+            .texts(&list)
+            .await?
+            .into_iter()
+            .filter(|it| catalog.table(&it[0], &it[1]).is_none());
+        let unknown = unknown.map(|name| name.join(".")).collect();
+        Ok(Self { shard, session, databases, tables, objects, unknown })
     }
 
     /// Creates the catalog's databases and tables, each as the first of `others` that has it.
@@ -196,6 +210,9 @@ impl<'a> Definitions<'a> {
             };
             found.push(format!("TABLE {}.{} on {own}: {problem}", name.0, name.1));
         }
+        found.extend(self.unknown.iter().map(|name| {
+            format!("TABLE {name} on {own}: the cluster has no such table; it may have been renamed or dropped")
+        }));
         let differing = self
             .objects
             .iter()

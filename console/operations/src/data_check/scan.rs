@@ -3,7 +3,7 @@
 
 use super::{
     confirm::{self, BATCH_ROWS, Outcome},
-    plan::{Authority, Comparison, Subject},
+    plan::{Authority, Comparison, Repair, Subject},
     report::ObjectReport,
     serves,
     sql::{PAGE_ROWS, SourceRow, equal},
@@ -13,6 +13,7 @@ use shardline_admin::{
     error::OperationError,
     server::{Server, number},
 };
+use shardline_backup::server_dump::RowSelection;
 use shardline_failover::{Supervisor, lost_commits};
 use shardline_model::{
     catalog::{Catalog, Shard},
@@ -42,6 +43,8 @@ pub(super) struct Scan<'a> {
     subject: &'a Subject,
     authority: &'a Authority,
     comparisons: Vec<Comparison>,
+    /// The shards whose rows have been saved.
+    saved: tokio::sync::Mutex<BTreeSet<ShardId>>,
 }
 
 /// Connections to the primaries, opened on first use.
@@ -90,7 +93,15 @@ pub(super) async fn check(
         Ok(comparisons) => comparisons,
         Err(reason) => return report.set_error(&reason),
     };
-    let scan = Scan { control, supervisor, catalog, subject, authority, comparisons };
+    let scan = Scan {
+        control,
+        supervisor,
+        catalog,
+        subject,
+        authority,
+        comparisons,
+        saved: Default::default(),
+    };
     let mut is_disputed = false;
     for mut comparison in scan.comparisons.iter().cloned() {
         comparison.repair.take_if(|_| is_disputed);
@@ -132,6 +143,30 @@ impl Scan<'_> {
         Ok(())
     }
 
+    /// Saves the rows that the comparison's repair may delete or overwrite, once for each shard. An
+    /// outdated disk may hold another table under this name, or the last copy of a row.
+    async fn save_rows(&self, comparison: &Comparison) -> Result<(), OperationError> {
+        let side = match comparison.repair {
+            Some(Repair::DeleteCopy) => &comparison.source,
+            Some(Repair::ReplaceCopy(_)) => &comparison.target,
+            Some(Repair::DeleteEntry | Repair::InsertEntry { .. }) | None => return Ok(()),
+        };
+        let (Subject::Ownership(id) | Subject::Broadcast(id)) = self.subject else { return Ok(()) };
+        let table = self
+            .catalog
+            .table_by_id(*id)
+            .ok_or_else(|| OperationError::not_found("table", id.0))?;
+        for shard in &side.shards {
+            if self.saved.lock().await.insert(*shard) {
+                let (database, table) = (table.database.clone(), table.name.clone());
+                let rows =
+                    RowSelection { database, table, condition: comparison.without_exempt("TRUE") };
+                self.supervisor.save_before_repair(self.shard(*shard)?, rows).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Compares one shard's source rows. It rests after each page for as long as the page took.
     async fn compare(
         &self,
@@ -160,6 +195,9 @@ impl Scan<'_> {
                 let rows = readers.query(shard, &select).await?;
                 let rows = rows.into_iter().map(|row| comparison.parse(row)).collect();
                 suspects = unmatched(&mut readers, comparison, rows).await?;
+            }
+            if !suspects.is_empty() {
+                self.save_rows(comparison).await?;
             }
             resolve(&mut readers, comparison, shard, &suspects, report).await?;
 

@@ -139,12 +139,15 @@ impl Comparison {
         let route = self.route.as_deref().unwrap_or("-1");
         let (key, values) =
             (list(&self.key, Value::literal), list(&self.source.values, Value::literal));
+        let condition = self.without_exempt(condition);
+        format!("SELECT {route},{key},{values} FROM {} WHERE {condition}", self.source.table)
+    }
+
+    /// Restricts a condition to the source rows that need a match.
+    pub(super) fn without_exempt(&self, condition: &str) -> String {
         let required = self.source.values.iter().take(self.required);
         let required: String = required.map(|it| format!(" AND {} IS NOT NULL", it.sql)).collect();
-        format!(
-            "SELECT {route},{key},{values} FROM {} WHERE ({condition}){required}",
-            self.source.table
-        )
+        format!("({condition}){required}")
     }
 
     /// Selects the page of source rows after the key `last`, or the first page if that is empty.

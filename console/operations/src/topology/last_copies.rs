@@ -1,12 +1,13 @@
 //! Refuses to remove a drained shard that has the only copy of something that a drain does not
-//! move: rows in the recycle bin, unregistered tables, or the decision of an in-doubt transaction.
+//! move: rows in the recycle bin, unregistered tables, misplaced rows, or the decision of an
+//! in-doubt transaction.
 
 use super::Topology;
 use crate::control::schema_copy::NOT_OURS;
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_backup::logical::replace::STAGED_PREFIX;
 use shardline_model::{
-    catalog::{Catalog, Shard, TableKind},
+    catalog::{Catalog, Shard, Table, TableKind},
     id::ShardId,
     recycle::RecycledTable,
     sql::quote_qualified,
@@ -58,8 +59,15 @@ impl Topology {
         if self.local.get().is_some() && shard.primary.socket.is_some() {
             let hint = "register them with CREATE DATABASE IF NOT EXISTS and drain the shard \
                         again, or drop them on its server";
-            let names = unregistered_tables(catalog, &mut server).await?;
+            let names = tables_with_rows(catalog, &mut server, |table| table.is_none()).await?;
             refuse(shard, "the rows of these unregistered tables", &names, hint)?;
+
+            let hint = "list them with `shardline inspect data check`; insert those that you need \
+                        through a proxy, then delete them on its server";
+            let is_owned =
+                |table: Option<&Table>| table.is_some_and(|it| it.kind != TableKind::Broadcast);
+            let names = tables_with_rows(catalog, &mut server, is_owned).await?;
+            refuse(shard, "some misplaced rows of these tables", &names, hint)?;
         }
         for other in catalog.shards.values() {
             if !catalog.is_joining(other.id) {
@@ -73,10 +81,11 @@ impl Topology {
     }
 }
 
-/// The server's tables that have rows and are not in the catalog.
-async fn unregistered_tables(
+/// The server's tables that have rows, and whose catalog entry `is_wanted`.
+async fn tables_with_rows(
     catalog: &Catalog,
     server: &mut Server,
+    is_wanted: fn(Option<&Table>) -> bool,
 ) -> Result<Vec<String>, OperationError> {
     let list = format!(
         "SELECT table_schema, table_name FROM information_schema.tables \
@@ -86,7 +95,9 @@ async fn unregistered_tables(
     for row in server.texts(&list).await? {
         let [database, table] = &row[..] else { continue };
         let any = format!("SELECT 1 FROM {} LIMIT 1", quote_qualified(database, table));
-        if catalog.table(database, table).is_none() && !server.rows(&any).await?.is_empty() {
+        if is_wanted(catalog.table(database, table).map(AsRef::as_ref))
+            && !server.rows(&any).await?.is_empty()
+        {
             found.push(format!("{database}.{table}"));
         }
     }

@@ -1,19 +1,20 @@
-//! Saves the copies of a shard's rows that open moves keep on other shards. Once the shard has lost
-//! data they may be the last ones, and ending the move deletes them.
+//! Saves rows that a move or a repair is about to delete. Once a shard has lost data, no copy is
+//! provably redundant.
 
 use crate::{Supervisor, salvage::write_durably};
 use shardline_admin::error::OperationError;
 use shardline_backup::server_dump::{RowSelection, write_rows};
 use shardline_local::saved::KEEP_DAYS;
 use shardline_model::{
-    catalog::{Catalog, Shard, Table, TableKind},
+    catalog::{Catalog, ServerAddress, Shard, Table, TableKind},
     predicate::owner_sql,
     sql::quote_identifier,
     supervision::NoteKind,
 };
+use std::sync::atomic::Ordering;
 
 impl Supervisor {
-    /// Writes the rows to `moved-rows.sql` in a new directory, which the journal names.
+    /// Saves the copies of a shard's rows that open moves keep on other shards.
     ///
     /// # Errors
     /// Another shard does not respond, or the file cannot be written.
@@ -27,21 +28,45 @@ impl Supervisor {
             .values()
             .filter(|it| it.id != shard.id && !catalog.is_compute_node(it.id));
         let servers: Vec<_> = others.map(|other| other.primary.clone()).collect();
+        let what = "the copies of its rows from open moves";
+        self.save_rows(shard, servers, selections, "moved-rows.sql", what).await
+    }
 
+    /// Saves rows of a shard before a repair deletes or overwrites them.
+    ///
+    /// # Errors
+    /// The shard does not respond, or the file cannot be written.
+    pub async fn save_before_repair(
+        &self,
+        shard: &Shard,
+        rows: RowSelection,
+    ) -> Result<(), OperationError> {
+        let what = format!("rows of {}.{} before their repair", rows.database, rows.table);
+        self.save_rows(shard, vec![shard.primary.clone()], vec![rows], "repaired-rows.sql", &what)
+            .await
+    }
+
+    /// Writes a script to a new directory, which the shard's journal names.
+    async fn save_rows(
+        &self,
+        shard: &Shard,
+        servers: Vec<ServerAddress>,
+        selections: Vec<RowSelection>,
+        file: &str,
+        what: &str,
+    ) -> Result<(), OperationError> {
+        // Entries are named by the second, and a repair may save many tables in one.
+        let entry = format!("{}-{}", shard.name, self.saved_files.fetch_add(1, Ordering::Relaxed));
         let no_place =
             || OperationError::precondition("disk", "this process has no directory for saved data");
-        let path =
-            self.saved.get().ok_or_else(no_place)?.create(&shard.name)?.join("moved-rows.sql");
+        let path = self.saved.get().ok_or_else(no_place)?.create(&entry)?.join(file);
         let account = self.account.clone();
         write_durably(&path, move |file| {
             servers.iter().try_for_each(|server| write_rows(server, &account, &selections, &file))
         })
         .await?;
 
-        let text = format!(
-            "saved the copies of its rows from open moves, for {KEEP_DAYS} days, in {}",
-            path.display()
-        );
+        let text = format!("saved {what}, for {KEEP_DAYS} days, in {}", path.display());
         self.note(shard, NoteKind::Done, &text).await;
         Ok(())
     }
