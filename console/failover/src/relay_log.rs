@@ -13,7 +13,10 @@ use shardline_model::sql::quote_string;
 
 impl Member {
     /// The position of a MariaDB replica's SQL thread, which counts empty transactions too.
-    pub(super) async fn passed_transactions(&mut self) -> Result<GtidHistory, MemberError> {
+    ///
+    /// # Errors
+    /// The server does not respond.
+    pub async fn passed_transactions(&mut self) -> Result<GtidHistory, MemberError> {
         if self.dialect == Dialect::Mysql {
             return Ok(GtidHistory::default());
         }

@@ -11,7 +11,8 @@ use shardline_tests::{
 async fn an_import_is_exact() -> Result<()> {
     let source = Source::start(DATABASE).await?;
     let old = source.server.options();
-    let refused = [Feature::History, Feature::Keyless, Feature::StaleViews];
+    let refused =
+        [Feature::UnloggedValues, Feature::History, Feature::Keyless, Feature::StaleViews];
     let mut hostile = Hostile::create(&old, &refused).await?;
     let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let (import, from) = (ImportCommand::of(&cluster), source.arguments(DATABASE));

@@ -22,6 +22,12 @@ async fn recovered_triggers_fire_and_keep_their_text() -> Result<()> {
     let logged = "CREATE TRIGGER d.logged BEFORE INSERT ON d.t FOR EACH ROW SET NEW.n = NEW.n * 10";
     sql::run(&mut client, &[logged]).await?;
     wait_until_archived(&archive).await?;
+    // The archive ends with a transaction that has only a savepoint.
+    let mut shard = cluster.connect_shard("s1").await?;
+    sql::run(&mut shard, &["BEGIN"]).await?;
+    ensure!(sql::error_of(&mut shard, "INSERT INTO d.t VALUES (9, 9), (9, 9)").await? == 1062);
+    sql::run(&mut shard, &["SAVEPOINT s", "COMMIT"]).await?;
+    wait_until_archived(&archive).await?;
 
     let recovered = UpCluster::start(&["--archive", &path], None).await?;
     let mut restored = recovered.connect().await?;

@@ -1,7 +1,10 @@
 //! The hostile database survives the dumps of a whole server: in the archive, and to seed a replica.
 
 use super::restarted_history::wait_until_archived;
-use crate::{copies::hostile::Hostile, operations::ends_with};
+use crate::{
+    copies::hostile::{Feature, Hostile},
+    operations::ends_with,
+};
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, folder::Folder, sql, timing::HANG, wait};
 
@@ -27,7 +30,7 @@ async fn check(hostile: &Hostile, cluster: &UpCluster, extras: &[Vec<String>]) -
 
 async fn start() -> Result<(UpCluster, Hostile, Vec<Vec<String>>)> {
     let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
-    let hostile = Hostile::create(&cluster.options(), &[]).await?;
+    let hostile = Hostile::create(&cluster.options(), &[Feature::UnloggedValues]).await?;
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &EXTRAS).await?;
     let extras = sql::rows(&mut client, READ_EXTRAS).await?;
@@ -72,6 +75,12 @@ async fn a_seeded_replica_is_exact() -> Result<()> {
     let add = ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]);
     tokio::try_join!(add, hostile.write(&options))?;
     hostile.write(&options).await?;
+    // The dump has written nothing to its source's binlog.
+    let mut source = cluster.connect_shard("s1").await?;
+    for log in sql::rows(&mut source, "SHOW BINARY LOGS").await? {
+        let events = sql::rows(&mut source, &format!("SHOW BINLOG EVENTS IN '{}'", log[0])).await?;
+        ensure!(!events.concat().concat().contains("before_table"));
+    }
     let switch = || ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]);
     wait::until("the replica is promoted", HANG, switch).await?;
 

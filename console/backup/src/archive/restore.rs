@@ -38,6 +38,10 @@ use std::{
 
 /// The largest packet size that the servers accept.
 const PACKETS: &str = "--max-allowed-packet=1G";
+/// MariaDB does not log a replayed transaction that has only savepoints. If that was the last one,
+/// this statement takes its GTID, so that the server shows the position that it has reached.
+const CONSUME_LAST_GTID: &str = "\nEXECUTE IMMEDIATE IF(@@session.gtid_seq_no > 0, \
+     'CREATE DATABASE IF NOT EXISTS _shardline', 'DO 0');\n";
 
 /// A recovery point in an archive, with the plan to restore each shard to it.
 #[derive(Clone, Debug)]
@@ -296,9 +300,14 @@ impl RecoveryPlan {
         reader.stdout(Stdio::piped()).stderr(self.place.create(&said)?);
         let mut reader = tool.start(&mut reader)?;
         let text = reader.stdout.take().map(|text| BufReader::with_capacity(1 << 20, text));
-        let applied = self.run_client(kit, login, log, &[], |stdin| match text {
-            Some(text) => without_accounts(text, BufWriter::with_capacity(1 << 20, stdin)),
-            None => Ok(()),
+        let applied = self.run_client(kit, login, log, &[], |mut stdin| {
+            if let Some(text) = text {
+                without_accounts(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
+            }
+            match kit.dialect {
+                Dialect::Mariadb => stdin.write_all(CONSUME_LAST_GTID.as_bytes()),
+                Dialect::Mysql => Ok(()),
+            }
         });
         let read = reader.wait().map_err(|error| tool.failed(&error.to_string()))?;
         applied?;

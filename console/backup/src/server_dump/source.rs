@@ -40,10 +40,12 @@ impl Source {
             Family::Mariadb => "max_statement_time",
             Family::Mysql => "max_execution_time",
         };
+        // MariaDB would log the savepoints of a snapshot that has used a temporary table.
         let settings = format!(
             "{}, character_set_results = binary, autocommit = 1, {time_limit} = 0, \
              sql_select_limit = {}, sql_big_selects = 1, sql_safe_updates = 0, \
-             sql_quote_show_create = 1, net_write_timeout = {}, wait_timeout = {}; \
+             sql_quote_show_create = 1, sql_log_bin = 0, \
+             net_write_timeout = {}, wait_timeout = {}; \
              SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
             shardline_codec::SESSION,
             u64::MAX,

@@ -261,7 +261,7 @@ impl Topology {
             {
                 return Err(OperationError::failed("replica", error));
             }
-            if status.history.contains(&all) {
+            if status.history.with(&replica.passed_transactions().await?).contains(&all) {
                 break;
             }
             if Instant::now() >= deadline {

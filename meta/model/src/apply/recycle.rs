@@ -5,7 +5,7 @@ use crate::{
     catalog::{Catalog, ColocationGroup, Table, TableKind},
     change::{Change, ChangeError, TABLES_MAX},
     id::{Epoch, GroupId, TableId},
-    recycle::{RECYCLED_MAX, RecycleChange, RecycledTable},
+    recycle::{RecycleChange, RecycledTable},
 };
 use std::sync::Arc;
 
@@ -45,14 +45,6 @@ impl Catalog {
             }
         }
         Ok(())
-    }
-
-    /// Whether DROP TABLE and TRUNCATE may use the bin.
-    pub fn can_recycle(&self) -> bool {
-        self.recycle_bin.policy.keep_hours > 0
-            && self.recycle_bin.tables.len() < RECYCLED_MAX
-            && self.shards.keys().all(|shard| !self.is_joining(*shard))
-            && self.has_all_details()
     }
 
     fn restore(&mut self, found: &RecycledTable, name: &str) -> Result<(), ChangeError> {

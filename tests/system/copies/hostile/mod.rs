@@ -32,6 +32,9 @@ pub(crate) enum Feature {
     Keyless,
     /// Views of a dropped table, column and function.
     StaleViews,
+    /// Generated values that the binlog lacks: those of rows written outside UTC, on MariaDB 11.8.
+    /// That server's own replicas compute them again in UTC.
+    UnloggedValues,
 }
 
 /// The oracle, and the state of the workload.
@@ -61,7 +64,11 @@ impl Hostile {
         sql::run(&mut own, &start).await?;
         sql::run(&mut sql::connect(subject.clone()).await?, &start).await?;
         let texts = columns::texts(&mut connect(&oracle.options()).await?, &mut random).await?;
-        let tables = tables::generate(&mut random, texts, is_mariadb, without);
+        let mut tables = tables::generate(&mut random, texts, is_mariadb, without);
+        let omits_values = sql::value(&mut own, "SELECT VERSION()").await?.starts_with("11.8.");
+        for table in &mut tables {
+            table.writes_in_utc = omits_values && without.contains(&Feature::UnloggedValues);
+        }
         let mut schema: Vec<_> = tables.iter().map(|it| it.create().into_bytes()).collect();
         schema.extend(programs::generate(&mut random, is_mariadb, without));
         for (side, options) in [("oracle", &oracle.options()), ("subject", subject)] {

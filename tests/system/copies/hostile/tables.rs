@@ -31,6 +31,7 @@ pub(super) struct Table {
     keys: String,
     options: String,
     next_id: usize,
+    pub(super) writes_in_utc: bool,
 }
 
 /// Chooses the tables. `texts` has a column for each character set.
@@ -46,6 +47,7 @@ pub(super) fn generate(
         keys: keys.to_owned(),
         options: options.to_owned(),
         next_id: 0,
+        writes_in_utc: false,
     };
     let mut types = [columns::types(random, is_mariadb), texts].concat();
     shuffle(random, &mut types);
@@ -130,7 +132,9 @@ impl Table {
         let timeless = if self.is_versioned() { " AND `at` IS NULL" } else { "" };
         writes.push(format!("DELETE FROM {name} WHERE id = {id}{timeless}"));
         let with_settings = |(at, write)| {
-            let mut settings = format!("SET time_zone = '{}'", random.of(&TIME_ZONES));
+            let any = random.of(&TIME_ZONES);
+            let zone = if self.writes_in_utc { "+00:00" } else { any };
+            let mut settings = format!("SET time_zone = '{zone}'");
             if self.is_versioned() {
                 settings += &format!(", timestamp = {}.25", 1_600_000_000 + round * 100 + at);
             }
