@@ -269,7 +269,7 @@ impl GroupState {
         let Some(primary) = look.primary.status() else { return };
         let had = self.primary_had.replace(primary.history.clone());
         let keeps_up = |replica: &&ServerProbe| {
-            replica.status().zip(had.as_ref()).is_some_and(|(it, had)| it.history.contains(had))
+            replica.status().zip(had.as_ref()).is_some_and(|(it, had)| it.has_passed(had))
         };
         self.keeping_up = look.replicas.iter().filter(keeps_up).map(ServerProbe::place).collect();
         let is_stalled = primary.has_waiting_commit && had == self.primary_had;

@@ -361,6 +361,9 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
         connected: io == "Yes",
         receiving: io != "No",
         applying: text("Slave_SQL_Running") == "Yes",
+        is_idle: dialect == Dialect::Mariadb
+            && text("Relay_Master_Log_File") == text("Master_Log_File")
+            && text("Exec_Master_Log_Pos") == text("Read_Master_Log_Pos"),
         by_gtid: match dialect {
             Dialect::Mariadb => text("Using_Gtid") == "Slave_Pos",
             Dialect::Mysql => text("Auto_Position") == "1",

@@ -100,6 +100,8 @@ pub struct Replication {
     pub receiving: bool,
     /// Whether the SQL thread is running.
     pub applying: bool,
+    /// Whether MariaDB's SQL thread is at the end of what was received.
+    pub is_idle: bool,
     /// Whether replication uses GTID positioning, as required.
     pub by_gtid: bool,
     /// The GTIDs received from the source.
@@ -144,6 +146,13 @@ impl ServerProbe {
 }
 
 impl ServerStatus {
+    /// Whether a replica's SQL thread is past these transactions. Its history may lack the last
+    /// ones, because MariaDB's replicas do not log a transaction that has only savepoints.
+    pub(crate) fn has_passed(&self, transactions: &GtidHistory) -> bool {
+        let is_idle = self.replication.as_ref().is_some_and(|one| one.applying && one.is_idle);
+        self.history.contains(transactions) || (is_idle && self.received().contains(transactions))
+    }
+
     /// Whether the server replicates from `source` by GTID, with both threads running.
     pub fn follows(&self, source: &str) -> bool {
         self.applies(source) && self.replication.as_ref().is_some_and(|one| one.receiving)

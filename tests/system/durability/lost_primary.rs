@@ -266,6 +266,23 @@ async fn switchover_and_failover_succeed_after_a_transaction_that_replicas_do_no
     group.run(&back).await?;
     group.wait_redundant().await?;
 
+    if !is_mysql() {
+        // Replicas that have passed it are made to acknowledge, as after a rebuild.
+        group.cluster.proxies[0].process.freeze()?;
+        let mut primary = group.server(0, 0).connect().await?;
+        sql::run(&mut primary, &["BEGIN"]).await?;
+        ensure!(sql::error_of(&mut primary, "INSERT INTO d.t VALUES ('x'), ('a')").await? == 1062);
+        sql::run(&mut primary, &["SAVEPOINT s", "COMMIT"]).await?;
+        let silence = ["STOP SLAVE", "SET GLOBAL rpl_semi_sync_slave_enabled = 0", "START SLAVE"];
+        for replica in [1, 2] {
+            sql::run(&mut group.server(0, replica).connect().await?, &silence).await?;
+        }
+        group.cluster.proxies[0].process.thaw()?;
+        group.wait_redundant().await?;
+        write(&group, "a").await?;
+        group.wait_redundant().await?;
+    }
+
     // The proxy's own writes must not follow it.
     group.cluster.proxies[0].process.freeze()?;
     let mut primary = group.server(0, 0).connect().await?;

@@ -86,8 +86,7 @@ pub(super) fn repeat_acknowledgement(
     primary: &ServerStatus,
 ) -> Option<Command> {
     let status = replica.status().filter(|status| status.follows(&record.primary))?;
-    let has_all =
-        status.history.contains(&primary.history) && record.server(&replica.place()).is_trusted;
+    let has_all = status.has_passed(&primary.history) && record.server(&replica.place()).is_trusted;
     let is_mariadb = matches!(primary.writer, GtidOrigin::Number(_));
     (is_mariadb && has_all && status.acknowledges && status.is_connected())
         .then(|| Command::Acknowledge(replica.address.clone(), true))
