@@ -15,7 +15,7 @@ mod log_file;
 mod replay_check;
 mod retention;
 
-mod clone;
+pub mod clone;
 mod dump;
 pub mod follow;
 mod points;

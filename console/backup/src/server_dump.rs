@@ -54,7 +54,12 @@ pub async fn dump(
     for sql in schema.create_tables() {
         sink.execute(sql.as_bytes()).await?;
     }
-    for table in &schema.tables {
+    let (locked, others): (Vec<_>, Vec<_>) = schema.tables.iter().partition(|it| it.needs_lock);
+    for table in locked {
+        rows::dump_table(table, &mut snapshot, &mut control, sink).await?;
+    }
+    snapshot.unlock_tables();
+    for table in others {
         rows::dump_table(table, &mut snapshot, &mut control, sink).await?;
     }
     schema.check_not_swapped(&mut control).await?;
@@ -108,8 +113,12 @@ pub fn write_rows(
         for RowSelection { database, table, condition } in selections {
             // A server that came back blank has no rows to give.
             let Some(schema) = control.table_if_exists(database, table).await? else { continue };
-            let table =
-                Table { schema, is_versioned: false, rows: Rows::Matching(condition.clone()) };
+            let table = Table {
+                schema,
+                is_versioned: false,
+                needs_lock: false,
+                rows: Rows::Matching(condition.clone()),
+            };
             rows::dump_table(&table, &mut snapshot, &mut control, sink).await?;
         }
         Ok(())
@@ -132,7 +141,8 @@ async fn open_snapshot(
     // Reading fails if an object is dropped meanwhile.
     let mut before = Schema::read(control, catalog).await;
     for _ in 0..SNAPSHOT_ATTEMPTS {
-        let position = snapshot.start_snapshot().await?;
+        let locked = before.as_ref().map(Schema::tables_to_lock).unwrap_or_default();
+        let position = snapshot.start_snapshot(&locked).await?;
         before = match (before, Schema::read(control, catalog).await) {
             (Ok(before), Ok(after)) if before.has_definitions_of(&after) => {
                 return Ok((after, position));

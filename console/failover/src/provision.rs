@@ -12,7 +12,7 @@ use shardline_admin::{
     server::{Server, place},
 };
 use shardline_backup::{
-    archive::follow::position,
+    archive::{clone::uncloned_table, follow::position},
     server_dump::{DumpPosition, dump, is_dumped, sink::Sink, views::resolve_placeholders},
 };
 use shardline_binlog::Position;
@@ -42,7 +42,14 @@ pub async fn provision(
 ) -> Result<(), OperationError> {
     let (from, to) = (place(source), place(&target.address));
     tracing::info!(from, to, "provisioning server from a full copy");
-    let server = Server::connect(&from, source, &target.account).await?;
+    let mut server = Server::connect(&from, source, &target.account).await?;
+    if target.dialect == Dialect::Mysql
+        && let Some(table) = uncloned_table(&mut server).await?
+    {
+        let message = format!("a clone would lack the rows of {table}, which is not InnoDB");
+        return Err(OperationError::precondition("clone", message)
+            .hint("convert it with ALTER TABLE ... ENGINE = InnoDB"));
+    }
     mark_incomplete(&mut target).await?;
     match target.dialect {
         Dialect::Mariadb => load(server, source, target, catalog).await,

@@ -88,7 +88,8 @@ fn schema_changes_since(catalog: &Catalog, unix_s: u64) -> Vec<String> {
     }
     let head = format!(
         "{} schema changes, if the server lacks them; first repeat those there, or it serves \
-         renamed, truncated and dropped tables with their old rows (SHOW JOBS lists all)",
+         renamed, truncated and dropped tables with their old rows (SHOW JOBS lists all; copy a \
+         table before you truncate or drop it there)",
         applied.len()
     );
     let listed = applied

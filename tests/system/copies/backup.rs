@@ -33,6 +33,11 @@ async fn a_restore_is_exact() -> Result<()> {
     restore(&target, &[&id, "--from", &place, "--configuration"], &["account root"]).await?;
     hostile.assert_equal(&restored).await.context("restored")?;
     hostile.write(&restored).await.context("restored")?;
+    for shard in ["s1", "s2"].into_iter().filter(|_| !is_mysql()) {
+        let show = "SHOW CREATE SEQUENCE hostile.countdown";
+        let shown = sql::rows(&mut target.connect_shard(shard).await?, show).await?;
+        ensure!(shown == sql::rows(&mut source.connect().await?, show).await?, "{shown:?}");
+    }
 
     let id = back_up(&target, &[]).await?;
     restore(&target, &[&id, "--overwrite"], &[]).await?;

@@ -13,6 +13,7 @@ mod large_binlog;
 mod large_transaction;
 mod lost_primary;
 mod metadata;
+mod nontransactional;
 mod overwrites;
 mod paused;
 mod restarted_history;

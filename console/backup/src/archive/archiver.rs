@@ -1,6 +1,7 @@
 //! The archiver: streams binlogs, records recovery points, takes dumps and applies retention.
 
 use super::{
+    clone::uncloned_table,
     directory::ArchiveDir,
     dump::{DumpSource, dump},
     follow::{Follower, position},
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::{logical::worker_pool::WorkerPool, server_dump::DumpPosition};
 use parking_lot::Mutex;
-use shardline_admin::{error::OperationError, server::Server};
+use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
 use shardline_base::Shutdown;
 use shardline_binlog::{Position, gtid::executed::ExecutedGtids};
 use shardline_meta_client::MetaClient;
@@ -254,7 +255,9 @@ impl DumpScheduler {
         let address = here.or(servers().next()).unwrap_or(&about.primary).clone();
         let mut server = Server::connect(&about.name, &address, &self.account).await?;
         let kit = Toolset::of(&mut server).await?;
-        let form = if here.is_some() { DumpFormat::Files } else { DumpFormat::Statements };
+        let is_physical = here.is_some()
+            && (kit.dialect == Dialect::Mariadb || uncloned_table(&mut server).await?.is_none());
+        let form = if is_physical { DumpFormat::Files } else { DumpFormat::Statements };
         let catalog = Catalog::clone(&self.meta.catalog());
         let (place, account) = (self.place.clone(), self.account.clone());
         let dumped = tokio::task::spawn_blocking(move || {

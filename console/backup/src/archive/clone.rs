@@ -7,10 +7,13 @@ use super::{
     record::{BaseDump, DumpFormat},
     tools::{LoginFile, Tool},
 };
-use crate::server_dump::DumpPosition;
-use shardline_admin::error::OperationError;
+use crate::server_dump::{DumpPosition, is_dumped};
+use shardline_admin::{error::OperationError, server::Server};
 use shardline_local::{Account, ServerBinaries, account::LOOPBACK, template::running_as_root};
-use shardline_model::{id::ShardId, sql::quote_string};
+use shardline_model::{
+    id::ShardId,
+    sql::{quote_qualified, quote_string},
+};
 use std::{
     fs::{self, DirBuilder, File},
     io::{self, Write},
@@ -47,6 +50,24 @@ const ALONE: [&str; 8] = [
     "--event-scheduler=OFF",
     "--performance-schema=OFF",
 ];
+
+/// Finds a table whose rows a clone would lack: the plugin copies only InnoDB.
+///
+/// # Errors
+/// The server does not respond.
+pub async fn uncloned_table(source: &mut Server) -> Result<Option<String>, OperationError> {
+    let list = "SELECT table_schema, table_name FROM information_schema.tables \
+                WHERE engine IN ('MyISAM', 'CSV', 'ARCHIVE')";
+    for row in source.texts(list).await? {
+        let table = quote_qualified(&row[0], &row[1]);
+        if is_dumped(&row[0])
+            && !source.rows(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty()
+        {
+            return Ok(Some(table));
+        }
+    }
+    Ok(None)
+}
 
 /// An owner-only scratch directory that holds a data directory. Removed on drop.
 struct CloneDir(PathBuf);

@@ -167,7 +167,12 @@ impl RecoveryPlan {
                     OperationError::failed("shard", format!("no target server for shard {shard}"))
                 };
                 let home = home.ok_or_else(missing)?;
-                let kit = kit_of(&home, &login).await?;
+                let mut server = Server::connect("restored", &home.address, &login).await?;
+                let kit = Toolset::of(&mut server).await?;
+                // The binlog will lack the dump. Without its first file, replicas get a full copy.
+                if kit.dialect == Dialect::Mariadb {
+                    server.run("RESET MASTER TO 2").await?;
+                }
                 blocking(move || past.load(shard, &route, &home, &login, &kit)).await
             }
         });
@@ -437,10 +442,6 @@ pub fn relocate_catalog(past: &Catalog, homes: &BTreeMap<ShardId, RestoreTarget>
         records: Arc::new(records),
         ..past.clone()
     }
-}
-
-async fn kit_of(home: &RestoreTarget, login: &Account) -> Result<Toolset, OperationError> {
-    Toolset::of(&mut Server::connect("restored", &home.address, login).await?).await
 }
 
 async fn blocking<T: Send + 'static>(

@@ -67,6 +67,27 @@ pub(super) async fn carry_over(
     Ok(())
 }
 
+/// Gives every shard the options of a loaded sequence. They are in its row, which only its own
+/// shard has received.
+pub(super) async fn define_sequence(
+    session: &mut Session,
+    database: &str,
+    name: &str,
+) -> Result<(), OperationError> {
+    let name = quote_qualified(database, name);
+    let row = session.texts(&format!("SELECT * FROM {name}")).await?.concat();
+    let [_, minimum, maximum, start, increment, cache, cycles, _] = &row[..] else {
+        return Err(OperationError::failed("definition", format!("sequence {name} has no state")));
+    };
+    let cycle = if cycles == "0" { "NOCYCLE" } else { "CYCLE" };
+    let alter = format!(
+        "ALTER SEQUENCE {name} INCREMENT BY {increment} MINVALUE {minimum} MAXVALUE {maximum} \
+         START WITH {start} CACHE {cache} {cycle} RESTART WITH {start}"
+    );
+    session.run(&alter).await?;
+    session.run(&format!("INSERT INTO {name} VALUES ({})", row.join(","))).await
+}
+
 /// The proxy that loaded the rows has reserved ids below the raised counter.
 async fn revoke_blocks(target: &Target, table: &Table) -> Result<(), OperationError> {
     let (kind, name) = (REVOCATIONS.0.to_owned(), (table.id.0 % REVOCATIONS.1).to_string());

@@ -152,6 +152,13 @@ async fn load_tables(
         session.run("SET system_versioning_alter_history = KEEP").await?;
         session.run(&alter).await?;
     }
+    let is_sequence = |it: &&TableEntry| {
+        it.create.contains("(\n  `next_not_cached_value`") && it.create.contains(" SEQUENCE=1")
+    };
+    for entry in entries.iter().filter(is_sequence) {
+        let mut session = Session::open(&target.login).await?;
+        counters::define_sequence(&mut session, &entry.database, &entry.name).await?;
+    }
     progress.begin("counting rows", kept.manifest.rows());
     count_and_index(&target.login, &entries).await?;
     for (entry, original) in entries.into_iter().zip(&kept.manifest.tables) {

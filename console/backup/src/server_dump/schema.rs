@@ -27,6 +27,8 @@ pub(super) struct Schema {
 pub(super) struct Table {
     pub(super) schema: TableSchema,
     pub(super) is_versioned: bool,
+    /// Whether its engine has no snapshots, so that writes must wait until it has been read.
+    pub(super) needs_lock: bool,
     pub(super) rows: Rows,
 }
 
@@ -58,6 +60,7 @@ impl Schema {
                 tables.push(Table {
                     schema: source.table(&database, &name).await?,
                     is_versioned: kind == "SYSTEM VERSIONED",
+                    needs_lock: engine != "INNODB" && !REMOTE_ENGINES.contains(&engine.as_str()),
                     rows: if REMOTE_ENGINES.contains(&engine.as_str()) {
                         Rows::None
                     } else {
@@ -77,6 +80,11 @@ impl Schema {
             && self.programs == other.programs
             && self.ids == other.ids
             && self.tables.iter().map(definition).eq(other.tables.iter().map(definition))
+    }
+
+    /// The qualified names of the tables with [`Table::needs_lock`].
+    pub(super) fn tables_to_lock(&self) -> Vec<String> {
+        self.tables.iter().filter(|it| it.needs_lock).map(|it| it.schema.qualified()).collect()
     }
 
     /// The statements that create the databases and the empty tables.

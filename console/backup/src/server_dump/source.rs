@@ -17,7 +17,9 @@ use std::{fmt::Display, time::Duration};
 
 /// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
 const NOT_FOUND: [u16; 2] = [1049, 1146];
-/// How long a statement may wait for a lock, and the server for a slow sink.
+/// How long a statement may wait for a metadata lock, in seconds.
+const LOCK_WAIT_S: u64 = 120;
+/// How long a response may take, and how long the server waits for a slow sink.
 const STALL_MAX: Duration = Duration::from_secs(3_600);
 /// How long one session may idle while the other reads.
 const IDLE_MAX: Duration = Duration::from_secs(7 * 86_400);
@@ -26,6 +28,8 @@ pub(super) struct Source {
     address: ServerAddress,
     account: Account,
     pub(super) connection: Connection,
+    /// The connection that keeps writers off the nontransactional tables.
+    table_locks: Option<Connection>,
 }
 
 impl Source {
@@ -44,7 +48,7 @@ impl Source {
         let settings = format!(
             "{}, character_set_results = binary, autocommit = 1, {time_limit} = 0, \
              sql_select_limit = {}, sql_big_selects = 1, sql_safe_updates = 0, \
-             sql_quote_show_create = 1, sql_log_bin = 0, \
+             sql_quote_show_create = 1, sql_log_bin = 0, lock_wait_timeout = {LOCK_WAIT_S}, \
              net_write_timeout = {}, wait_timeout = {}; \
              SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
             shardline_codec::SESSION,
@@ -52,7 +56,12 @@ impl Source {
             STALL_MAX.as_secs(),
             IDLE_MAX.as_secs()
         );
-        let mut source = Self { address: address.clone(), account: account.clone(), connection };
+        let mut source = Self {
+            address: address.clone(),
+            account: account.clone(),
+            connection,
+            table_locks: None,
+        };
         source.rows(&settings).await?;
         Ok(source)
     }
@@ -106,11 +115,31 @@ impl Source {
         }
     }
 
-    /// Starts a transaction, and returns the binlog position of its snapshot.
-    pub(super) async fn start_snapshot(&mut self) -> Result<DumpPosition, OperationError> {
+    /// Unlike LOCK TABLES, this lets readers pass the writers that wait.
+    async fn lock_tables(&mut self, tables: &[String]) -> Result<(), OperationError> {
+        if !tables.is_empty() {
+            let mut locker = Self::open(&self.address, &self.account).await?;
+            locker.rows(&format!("FLUSH TABLES {} WITH READ LOCK", tables.join(", "))).await?;
+            self.table_locks = Some(locker.connection);
+        }
+        Ok(())
+    }
+
+    pub(super) fn unlock_tables(&mut self) {
+        self.table_locks = None;
+    }
+
+    /// Starts a transaction, and returns the binlog position of its snapshot. The `locked` tables
+    /// stay as they are at that position until [`Source::unlock_tables`].
+    pub(super) async fn start_snapshot(
+        &mut self,
+        locked: &[String],
+    ) -> Result<DumpPosition, OperationError> {
         const START: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+        self.unlock_tables();
         let position = match self.connection.family() {
             Family::Mariadb => {
+                self.lock_tables(locked).await?;
                 let status = format!("{START}; SHOW STATUS LIKE 'binlog_snapshot_%'");
                 match &self.texts(&status).await?[..] {
                     [[_, file], [_, offset]] => (offset.parse().ok())
@@ -120,11 +149,12 @@ impl Source {
             }
             // The first FLUSH waits for long queries, without blocking all commits meanwhile.
             Family::Mysql => {
-                let locked = format!(
-                    "FLUSH LOCAL TABLES; FLUSH TABLES WITH READ LOCK; {START}; \
-                     SET @executed = @@global.gtid_executed; UNLOCK TABLES; SELECT @executed"
+                self.rows("FLUSH LOCAL TABLES; FLUSH TABLES WITH READ LOCK").await?;
+                self.lock_tables(locked).await?;
+                let start = format!(
+                    "{START}; SET @executed = @@global.gtid_executed; UNLOCK TABLES; SELECT @executed"
                 );
-                let [executed] = texts(&self.row(&locked).await?);
+                let [executed] = texts(&self.row(&start).await?);
                 executed.parse().ok().map(DumpPosition::Had)
             }
         };

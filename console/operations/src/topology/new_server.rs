@@ -118,7 +118,11 @@ pub(super) async fn prepare(catalog: &Catalog, target: &mut Server) -> Result<()
     for database in &databases {
         for (kind, name) in schema_copy::objects(database, target).await? {
             let table = catalog.table(database, &name);
-            let is_copy = table.is_some_and(|table| table.kind == TableKind::Broadcast);
+            // A sequence has a row on every shard.
+            let is_copy = table.is_some_and(|table| {
+                table.kind == TableKind::Broadcast
+                    || table.column("next_not_cached_value").is_some()
+            });
             let name = quote_qualified(database, &name);
             let first_row = format!("SELECT 1 FROM {name} LIMIT 1");
             let found = if !was_used {

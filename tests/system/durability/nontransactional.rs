@@ -1,0 +1,57 @@
+//! Dumps are exact for tables without snapshots, and a recovered shard can seed a replica.
+
+use super::restarted_history::wait_until_archived;
+use crate::operations::ends_with;
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql, timing::HANG, wait};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Inserts rows for as long as `work` runs, and returns their number.
+async fn insert_during<T>(
+    cluster: &UpCluster,
+    work: impl Future<Output = Result<T>>,
+) -> Result<usize> {
+    let is_done = AtomicBool::new(false);
+    let insert = async {
+        let mut client = cluster.connect().await?;
+        let mut rows = 0;
+        while rows < 20_000 && !is_done.load(Ordering::Relaxed) {
+            sql::run(&mut client, &["INSERT INTO d.t VALUES (SLEEP(0.005))"]).await?;
+            rows += 1;
+        }
+        Ok(rows)
+    };
+    let work = async { work.await.inspect(|_| is_done.store(true, Ordering::Relaxed)) };
+    Ok(tokio::try_join!(insert, work)?.0)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn myisam_rows_are_recovered_and_seeded_once() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let setup = ["CREATE DATABASE d", "CREATE TABLE d.t (n INT) ENGINE=MyISAM"];
+    sql::run(&mut cluster.connect().await?, &setup).await?;
+    let folder = Folder::new()?;
+    let archive = folder.path().join("archive");
+    let path = archive.display().to_string();
+    let dumped = async {
+        ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
+        wait_until_archived(&archive).await
+    };
+    let mut rows = insert_during(&cluster, dumped).await?;
+    wait_until_archived(&archive).await?;
+
+    let recovered = UpCluster::start(&["--archive", &path], None).await?;
+    let count = "SELECT COUNT(*) FROM d.t";
+    ensure!(sql::value(&mut recovered.connect().await?, count).await? == rows.to_string());
+    if is_mysql() {
+        let refused = ends_with(&recovered, 5, &["shard", "add-replica", "s1", "--local"]).await?;
+        ensure!(refused.contains("not InnoDB"), "{refused}");
+        return Ok(());
+    }
+    let add = ends_with(&recovered, 0, &["shard", "add-replica", "s1", "--local"]);
+    rows += insert_during(&recovered, add).await?;
+    let switch = || ends_with(&recovered, 0, &["shard", "switchover", "s1", "--yes"]);
+    wait::until("the replica is promoted", HANG, switch).await?;
+    ensure!(sql::value(&mut recovered.connect().await?, count).await? == rows.to_string());
+    Ok(())
+}
