@@ -1,5 +1,6 @@
 //! Backups: `logical` writes and restores consistent backups of all shards, and `archive` keeps
 //! binlogs and base copies for point-in-time recovery.
 pub mod archive;
+mod engines;
 pub mod logical;
 pub mod server_dump;

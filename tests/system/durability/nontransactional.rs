@@ -1,8 +1,8 @@
 //! Dumps are exact for tables without snapshots, and a recovered shard can seed a replica.
 
 use super::restarted_history::wait_until_archived;
-use crate::operations::ends_with;
-use anyhow::{Result, ensure};
+use crate::operations::{ends_with, json};
+use anyhow::{Context, Result, ensure};
 use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql, timing::HANG, wait};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -53,5 +53,34 @@ async fn myisam_rows_are_recovered_and_seeded_once() -> Result<()> {
     let switch = || ends_with(&recovered, 0, &["shard", "switchover", "s1", "--yes"]);
     wait::until("the replica is promoted", HANG, switch).await?;
     ensure!(sql::value(&mut recovered.connect().await?, count).await? == rows.to_string());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn merge_tables_restore_and_replicas_get_the_same_defaults() -> Result<()> {
+    let cluster =
+        UpCluster::start(&["--shards", "1", "--replicas", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let mut setup = vec![
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE part (id INT) ENGINE=MyISAM",
+        "CREATE TABLE whole (id INT) ENGINE=MERGE UNION=(part) INSERT_METHOD=LAST",
+        "INSERT INTO part VALUES (1), (2)",
+        "CREATE TABLE t (id INT PRIMARY KEY)",
+        "INSERT INTO t VALUES (1), (2)",
+    ];
+    // MySQL rejects it as unsafe for replication.
+    setup.extend((!is_mysql()).then_some("ALTER TABLE t ADD u CHAR(36) DEFAULT UUID()"));
+    sql::run(&mut client, &setup).await?;
+    let rows = sql::rows(&mut client, "SELECT * FROM d.t").await?;
+    let switch = || ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]);
+    wait::until("the replica is promoted", HANG, switch).await?;
+    ensure!(sql::rows(&mut client, "SELECT * FROM d.t").await? == rows);
+
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    let id = backup["id"].as_str().context("an id")?;
+    ends_with(&cluster, 0, &["restore", "start", id, "--overwrite", "--yes"]).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.whole").await? == "2");
     Ok(())
 }

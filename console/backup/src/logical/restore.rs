@@ -21,6 +21,7 @@ use super::{
     target::Target,
     worker_pool::WorkerPool,
 };
+use crate::engines::REMOTE_ENGINES;
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_model::{
@@ -132,7 +133,7 @@ async fn load_tables(
     let mut notes = define(target, &kept.manifest, &mut entries).await?;
     let tables = prepare_tables(target, &kept.manifest, &entries).await?;
     progress.begin("loading rows", kept.manifest.rows());
-    let parts = kept.manifest.tables.iter().enumerate();
+    let parts = kept.manifest.tables.iter().enumerate().filter(|(_, table)| has_own_rows(table));
     let parts =
         parts.flat_map(|(place, table)| table.parts.iter().map(move |part| (place, part.clone())));
     let load = Arc::new(Loader {
@@ -174,6 +175,12 @@ async fn load_tables(
         }
     }
     Ok(notes)
+}
+
+/// Loading a MERGE table, for example, would write its rows to another table a second time.
+fn has_own_rows(table: &TableEntry) -> bool {
+    let create = table.create.to_ascii_uppercase();
+    !REMOTE_ENGINES.iter().any(|engine| create.contains(&format!("\n) ENGINE={engine}")))
 }
 
 async fn define(
@@ -251,7 +258,7 @@ async fn prepare_tables(
 /// Verifies row counts, and builds the global indexes.
 async fn count_and_index(login: &Login, entries: &[TableEntry]) -> Result<(), OperationError> {
     let mut session = Session::open(login).await?;
-    for table in entries {
+    for table in entries.iter().filter(|table| has_own_rows(table)) {
         let name = quote_qualified(&table.database, &table.name);
         let versions = if table.history { " FOR SYSTEM_TIME ALL" } else { "" };
         let counted = session.texts(&format!("SELECT COUNT(*) FROM {name}{versions}")).await?;

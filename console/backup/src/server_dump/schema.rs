@@ -4,14 +4,12 @@ use super::{
     programs,
     source::{Source, texts},
 };
+use crate::engines::REMOTE_ENGINES;
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
 use shardline_model::{catalog::Catalog, sql::quote_identifier};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Engines whose rows belong to other tables or servers.
-const REMOTE_ENGINES: [&str; 4] = ["MRG_MYISAM", "FEDERATED", "SPIDER", "CONNECT"];
 
 pub(super) struct Schema {
     /// `CREATE DATABASE` statements.

@@ -71,6 +71,14 @@ impl Alteration<'_> {
             return Ok(());
         }
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
+        // Replicas would evaluate such a default themselves, but a shadow table's rows are logged.
+        if self.adds_nondeterministic_column()
+            && has_more_rows(exec, table, 0).await?
+            && !self.changes.clauses.locks("EXCLUSIVE")
+            && self.shadow(exec.mode, wanted)?.is_ok()
+        {
+            return self.add_shadow(exec, wanted);
+        }
         let is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
         let is_risky = (wanted.back.is_none() || self.changes.may_lose_values())
             && table.sharding().is_some()
@@ -92,6 +100,16 @@ impl Alteration<'_> {
                 Some(Trial { table: name_of(table), new_name: names.1.clone(), columns });
         }
         Ok(())
+    }
+
+    fn adds_nondeterministic_column(&self) -> bool {
+        let (old, new) = (self.changes.old.table, self.changes.new.table);
+        let kept: Vec<_> = old
+            .columns
+            .iter()
+            .filter_map(|it| self.changes.clauses.successor(new, &it.name))
+            .collect();
+        new.columns.iter().any(|it| super::values::is_unsteady(&it.default) && !kept.contains(&it))
     }
 
     /// Adds the shadow table. Without one, fails if the statement forbids blocking the table.

@@ -13,17 +13,19 @@ use shardline_router::plan::TableName;
 const UNSTEADY: &[&str] =
     &["uuid(", "uuid_short(", "uuid_v", "sys_guid(", "rand(", "random_bytes(", "sysdate(", "@@"];
 
+/// Whether servers compute different values for a default.
+pub(super) fn is_unsteady(default: &Option<String>) -> bool {
+    default.as_ref().is_some_and(|text| {
+        !text.starts_with('\'') && UNSTEADY.iter().any(|call| text.contains(call))
+    })
+}
+
 /// Rejects a new column that each shard would fill independently for the existing rows.
 pub(super) async fn check_new_columns(
     exec: &mut Executor,
     table: &Table,
     after: &Definition,
 ) -> Result<(), Failure> {
-    let is_unsteady = |default: &Option<String>| {
-        default.as_ref().is_some_and(|text| {
-            !text.starts_with('\'') && UNSTEADY.iter().any(|call| text.contains(call))
-        })
-    };
     let mut new =
         after.columns.iter().enumerate().filter(|(_, column)| table.column(&column.name).is_none());
     // It may be an existing column that was renamed.
