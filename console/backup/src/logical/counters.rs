@@ -70,22 +70,24 @@ pub(super) async fn carry_over(
 /// Gives every shard the options of a loaded sequence. They are in its row, which only its own
 /// shard has received.
 pub(super) async fn define_sequence(
-    session: &mut Session,
+    target: &Target,
     database: &str,
     name: &str,
 ) -> Result<(), OperationError> {
+    let catalog = target.catalog().await?;
+    let Some(table) = catalog.table(database, name) else { return Ok(()) };
     let name = quote_qualified(database, name);
-    let row = session.texts(&format!("SELECT * FROM {name}")).await?.concat();
-    let [_, minimum, maximum, start, increment, cache, cycles, _] = &row[..] else {
-        return Err(OperationError::failed("definition", format!("sequence {name} has no state")));
-    };
-    let cycle = if cycles == "0" { "NOCYCLE" } else { "CYCLE" };
-    let alter = format!(
-        "ALTER SEQUENCE {name} INCREMENT BY {increment} MINVALUE {minimum} MAXVALUE {maximum} \
-         START WITH {start} CACHE {cache} {cycle} RESTART WITH {start}"
-    );
-    session.run(&alter).await?;
-    session.run(&format!("INSERT INTO {name} VALUES ({})", row.join(","))).await
+    let mut owner = target.server(&catalog, Some(table)).await?;
+    let row = owner.texts(&format!("SELECT * FROM {name}")).await?.concat().join(",");
+    owner.close().await;
+    for shard in catalog.shards.values() {
+        if table.kind != (TableKind::Single { shard: shard.id }) {
+            let mut server = Session::on_server(&shard.primary, &target.account).await?;
+            server.run(&format!("INSERT INTO {name} VALUES ({row})")).await?;
+            server.close().await;
+        }
+    }
+    Ok(())
 }
 
 /// The proxy that loaded the rows has reserved ids below the raised counter.

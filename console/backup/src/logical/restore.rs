@@ -157,8 +157,7 @@ async fn load_tables(
         it.create.contains("(\n  `next_not_cached_value`") && it.create.contains(" SEQUENCE=1")
     };
     for entry in entries.iter().filter(is_sequence) {
-        let mut session = Session::open(&target.login).await?;
-        counters::define_sequence(&mut session, &entry.database, &entry.name).await?;
+        counters::define_sequence(target, &entry.database, &entry.name).await?;
     }
     progress.begin("counting rows", kept.manifest.rows());
     count_and_index(&target.login, &entries).await?;
