@@ -70,8 +70,9 @@ impl Rebuilds {
         reason: &str,
     ) {
         let address = replica.address.clone();
-        self.tried.insert(place(&address), Instant::now());
+        let is_repeated = self.tried.insert(place(&address), Instant::now()).is_some();
         let rebuild = Rebuild {
+            is_repeated,
             supervisor: supervisor.clone(),
             shard: shard.clone(),
             saved: saved.clone(),
@@ -92,6 +93,8 @@ struct Rebuild {
     local: Option<Arc<LocalShards>>,
     name: String,
     reason: String,
+    /// Whether the replica has been rebuilt before. A replay of the binlog may be what breaks it.
+    is_repeated: bool,
 }
 
 /// What is kept of a replica.
@@ -161,7 +164,7 @@ impl Rebuild {
         }
         supervisor.update_record(shard, |record| record.forget_data(name)).await?;
 
-        if self.local.is_some() && has_whole_log {
+        if self.local.is_some() && has_whole_log && !self.is_repeated {
             // With a new server id it accepts all events. The next probe decides who acknowledges.
             replica.follow(&shard.primary, false).await?;
             return Ok("the primary's binary log");

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// MariaDB's dump thread can hang if it ends before the ack receiver thread has seen it.
 const STREAM_TIME: Duration = Duration::from_millis(100);
+/// The offset of the first event in a binlog file.
+const FIRST_EVENT: u64 = 4;
 /// The end of MariaDB's last visible commit. `SHOW MASTER STATUS` would queue behind the others.
 const COMMITTED_END: &str = "SELECT f.variable_value, p.variable_value \
      FROM information_schema.session_status f, information_schema.session_status p \
@@ -58,10 +60,22 @@ async fn binlog_end(server: &Endpoint) -> Result<Position, Error> {
     let row = connection.one(query).await?;
     let end = row.text(0).zip(row.text(1).and_then(|offset| offset.parse().ok()));
     let (file, offset) = end.ok_or_else(|| Error::Binlog("it has no position".to_owned()))?;
-    let mut end = Position { file, offset };
+    let end = Position { file, offset };
     if is_mysql {
         return Ok(end);
     }
+    match read_to_end(connection, end.clone()).await {
+        // After a rotation, the server may pair the new file with an offset in the old one.
+        Err(Error::Purged(_) | Error::Binlog(_)) => {
+            read_to_end(Connection::open(server).await?, Position { offset: FIRST_EVENT, ..end })
+                .await
+        }
+        read => read,
+    }
+}
+
+/// Advances a position to the end of MariaDB's binary log.
+async fn read_to_end(connection: Connection, mut end: Position) -> Result<Position, Error> {
     let flags = DumpFlags { non_blocking: true, ..DumpFlags::default() };
     let mut events = BinlogStream::open(connection, flags, &end).await?;
     while let Some(event) = events.next().await? {
