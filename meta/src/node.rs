@@ -191,6 +191,7 @@ impl Config {
             .map_err(|error| BuildError::Raft { reason: error.to_string() })?;
         let lease_ttl = Duration::from_millis(self.timing.lease_ttl_ms);
         let context = Arc::new(Context {
+            restored_log: tokio::sync::OnceCell::new(),
             node_id: self.node_id,
             raft,
             machine,

@@ -38,6 +38,8 @@ pub(crate) const SNAPSHOTS_AT_ONCE: usize = 2;
 
 /// State shared by all connections of the node.
 pub(crate) struct Context {
+    /// Set once the log that this process started with is known to be applied.
+    pub(crate) restored_log: tokio::sync::OnceCell<()>,
     pub(crate) node_id: u64,
     pub(crate) raft: Raft<MetaRaft>,
     pub(crate) machine: Machine,
@@ -182,11 +184,28 @@ impl Context {
         }
     }
 
+    /// A restarted leader resumes its term with a commit index that may be outdated. Acknowledged
+    /// entries may lie beyond it, so its first read waits until its whole log is applied.
+    async fn wait_for_restored_log(&self) -> Result<(), Response> {
+        let wait = || async {
+            let last = self.raft.metrics().borrow().last_log_index;
+            self.raft
+                .wait(Some(RAFT_LIMIT))
+                .applied_index_at_least(last, "restored log")
+                .await
+                .map(drop)
+        };
+        let applied = self.restored_log.get_or_try_init(wait).await;
+        applied.copied().map_err(|_| Response::Unavailable {
+            reason: "the restarted leader has not applied its log yet".to_owned(),
+        })
+    }
+
     /// Linearizable read barrier: waits until a majority confirms this node's leadership and all
     /// previously acknowledged entries are applied. The error is the response to send.
     pub(crate) async fn confirm_leadership(&self) -> Result<(), Response> {
         match tokio::time::timeout(RAFT_LIMIT, self.raft.ensure_linearizable()).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(_)) => self.wait_for_restored_log().await,
             Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)))) => {
                 Err(not_leader(forward))
             }
