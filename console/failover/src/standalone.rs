@@ -4,7 +4,7 @@
 mod verdict;
 
 use crate::{
-    PAUSE, RECORD_ATTEMPTS, Supervisor, SupervisorError, SwitchoverResult,
+    RECORD_ATTEMPTS, Supervisor, SupervisorError, SwitchoverResult,
     claim::Premise,
     group::history::POSITION_INTERVAL,
     member::{Member, ORDER_MAX},
@@ -29,6 +29,8 @@ use tokio::time::timeout;
 const ADMIT_MAX: Duration = Duration::from_secs(10);
 /// How long connections, or a shutdown, wait for a verified server to be stamped and recorded.
 const RECORD_MAX: Duration = Duration::from_millis(1_500);
+/// The pause after a statement that a concurrent fence may have ended.
+const FENCE_PAUSE: Duration = Duration::from_millis(100);
 /// Finds a table that a blank server does not have.
 const CLIENT_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
      ('mysql', 'sys', 'information_schema', 'performance_schema', '_shardline') LIMIT 1";
@@ -205,13 +207,30 @@ impl Supervisor {
         Ok(problem)
     }
 
+    /// Reads the status of a shard's only server. A concurrent fence closes its connections.
+    ///
+    /// # Errors
+    /// The server does not respond.
+    pub async fn status_despite_fence(
+        &self,
+        shard: &Shard,
+    ) -> Result<ServerStatus, SupervisorError> {
+        for _ in 1..RECORD_ATTEMPTS {
+            if let Ok(status) = self.member(&shard.primary).standalone_status().await {
+                return Ok(status);
+            }
+            tokio::time::sleep(FENCE_PAUSE).await;
+        }
+        Ok(self.member(&shard.primary).standalone_status().await?)
+    }
+
     /// Returns what [`Self::accept_loss`] would lose.
     ///
     /// # Errors
     /// The server does not respond, or has lost nothing.
     pub async fn preview_loss(&self, shard: &Shard) -> Result<SwitchoverResult, SupervisorError> {
         let record = GroupRecord::stored(&self.catalog(), shard.id);
-        let status = self.member(&shard.primary).standalone_status().await?;
+        let status = self.status_despite_fence(shard).await?;
         if record.standalone_shortfall(&status).is_none() {
             let text =
                 format!("shard {} has no replicas, and its server is not fenced", shard.name);
@@ -250,7 +269,7 @@ impl Supervisor {
                 return Err(error);
             }
             attempts += 1;
-            tokio::time::sleep(PAUSE * 4).await;
+            tokio::time::sleep(FENCE_PAUSE).await;
         }
         let losses = result.may_lose.join("; ");
         let text = format!("accepted the data of {} by force; may be lost: {losses}", result.to);

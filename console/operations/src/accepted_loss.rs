@@ -2,7 +2,7 @@
 
 use crate::{Operations, control::ControlPlane, topology::replicas::SwitchoverRequest};
 use shardline_admin::{error::OperationError, time::format_utc};
-use shardline_failover::{SupervisorError, SwitchoverResult};
+use shardline_failover::{Supervisor, SupervisorError, SwitchoverResult};
 use shardline_model::{
     catalog::{Catalog, Shard, TableKind},
     change::Change,
@@ -24,6 +24,7 @@ impl ControlPlane {
     /// Runs `switchover` unless the request is a dry run, and completes its list of losses.
     pub(crate) async fn accept_loss(
         &self,
+        supervisor: &Supervisor,
         shard: &Shard,
         request: &SwitchoverRequest,
         preview: SwitchoverResult,
@@ -39,7 +40,8 @@ impl ControlPlane {
             self.keep(UNSAVED_COPIES, &name, from, &serde_json::json!({})).await?;
         }
 
-        let schema_changes = schema_changes_since(&catalog, self.last_current_unix_s(shard).await);
+        let schema_changes =
+            schema_changes_since(&catalog, last_current_unix_s(supervisor, shard).await?);
         let mut result = if request.dry_run { preview } else { switchover.await? };
         if !result.may_lose.is_empty() {
             result.may_lose.extend(schema_changes);
@@ -52,26 +54,19 @@ impl ControlPlane {
         }
         Ok(result)
     }
+}
 
-    /// A time up to which the server that will serve the shard has all schema changes.
-    async fn last_current_unix_s(&self, shard: &Shard) -> u64 {
-        if !shard.replicas.is_empty() {
-            return shardline_base::unix_s().saturating_sub(REPLICA_AGE.as_secs());
-        }
-        let stamp = async {
-            let mut server = self.server(&shard.name, &shard.primary).await.ok()?;
-            server
-                .texts("SELECT stamp FROM mysql.shardline_identity")
-                .await
-                .ok()?
-                .concat()
-                .pop()?
-                .parse()
-                .ok()
-        };
-        // A blank server has no stamp, and gets the current definitions.
-        stamp.await.unwrap_or(u64::MAX)
+/// A time up to which the server that will serve the shard has all schema changes.
+async fn last_current_unix_s(
+    supervisor: &Supervisor,
+    shard: &Shard,
+) -> Result<u64, SupervisorError> {
+    if !shard.replicas.is_empty() {
+        return Ok(shardline_base::unix_s().saturating_sub(REPLICA_AGE.as_secs()));
     }
+    let stamp = supervisor.status_despite_fence(shard).await?.instance.stamp_unix_s;
+    // A blank server has no stamp, and gets the current definitions.
+    Ok(if stamp == 0 { u64::MAX } else { stamp })
 }
 
 /// Describes the schema changes that a server may lack, and that no repair can repeat. After a

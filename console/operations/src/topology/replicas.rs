@@ -147,7 +147,7 @@ impl Topology {
             let preview = supervisor.preview_loss(&shard).await?;
             return self
                 .control
-                .accept_loss(&shard, request, preview, supervisor.accept_loss(&shard))
+                .accept_loss(supervisor, &shard, request, preview, supervisor.accept_loss(&shard))
                 .await;
         }
         if request.force
@@ -155,7 +155,7 @@ impl Topology {
         {
             return self
                 .control
-                .accept_loss(&shard, request, forced.preview.clone(), forced.run())
+                .accept_loss(supervisor, &shard, request, forced.preview.clone(), forced.run())
                 .await;
         }
         if request.dry_run {
