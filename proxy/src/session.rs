@@ -263,6 +263,10 @@ impl Session {
             // The client received no response.
             return;
         }
+        if self.importer.is_some() {
+            // An import is throttled by the clients' latency, so its own must not count.
+            return;
+        }
         let threshold = self.exec.settings.long_query_time;
         let is_slow = took >= threshold.unwrap_or_else(|| self.exec.governed.slow_threshold());
         let end = StatementEnd {

@@ -227,7 +227,8 @@ impl ApplyWorker {
         gathered: &mut ApplyBatch,
     ) -> Result<Option<String>, MoveError> {
         const WHAT: &str = "checking a duplicate key";
-        let (Table { sql_name, inside, .. }, key) = (&*self.tables[guard.table], &guard.key.0);
+        let Table { sql_name, rows, .. } = &*self.tables[guard.table];
+        let (inside, key) = (&rows.filter, &guard.key.0);
         let numbered = guard.values.iter().enumerate();
         let cases: String =
             numbered.map(|(at, value)| format!(" WHEN {key} = {value} THEN {at}")).collect();

@@ -5,17 +5,13 @@ use crate::parameters::parameter_type;
 use crate::table::Table;
 use crate::table::row_sql;
 use shardline_codec::generated::{UTC, set_time_zone};
+use shardline_replicate::{apply::ChangeSet, key::KEYS_MAX};
 use shardline_wire::statement::ParameterType;
 use std::ops::Range;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Target size of a statement, in bytes.
 pub(crate) const STATEMENT_BYTES: usize = 1 << 20;
-/// Maximum number of keys in one condition.
-const KEYS_MAX: usize = 400;
 
 /// A row to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +113,7 @@ impl Statement {
 /// The last change of each row.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    rows: BTreeMap<(usize, Vec<String>), RowState>,
+    tables: BTreeMap<usize, ChangeSet<Tuple>>,
     bytes: usize,
 }
 
@@ -125,7 +121,11 @@ impl Batch {
     /// Adds a change, replacing any earlier change to the same row.
     pub(crate) fn push(&mut self, op: RowOp) {
         self.bytes += op.bytes();
-        self.rows.insert((op.table, op.key), op.change);
+        let changes = self.tables.entry(op.table).or_default();
+        match op.change {
+            RowState::Upsert(tuple) => changes.write(op.key, tuple, false),
+            RowState::Delete => changes.delete(op.key),
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -133,52 +133,41 @@ impl Batch {
     }
 
     pub(crate) fn rows(&self) -> usize {
-        self.rows.len()
+        self.tables.values().map(ChangeSet::rows).sum()
     }
 
     /// Returns the primary keys of the rows to write to a table.
     pub(crate) fn upserted_keys(&self, table: usize) -> Vec<Vec<String>> {
-        let rows =
-            self.rows.iter().filter(|((of, _), state)| *of == table && **state != RowState::Delete);
-        rows.map(|((_, key), _)| key.clone()).collect()
+        let rows = self.tables.get(&table).into_iter().flat_map(ChangeSet::written);
+        rows.map(|(key, _)| key.clone()).collect()
     }
 
     /// Deletes the rows with a key value instead of writing them.
     pub(crate) fn withdraw(&mut self, guard: &Guard, value: &str) {
-        for (_, state) in self.rows.iter_mut().filter(|((table, _), _)| *table == guard.table) {
-            if matches!(state, RowState::Upsert(tuple) if guard.matches(&tuple.guards, value)) {
-                *state = RowState::Delete;
-            }
+        let changes = self.tables.entry(guard.table).or_default();
+        let rows = changes.written().filter(|(_, tuple)| guard.matches(&tuple.guards, value));
+        for key in Vec::from_iter(rows.map(|(key, _)| key.clone())) {
+            changes.delete(key);
         }
     }
 
     /// Returns the statements in execution order.
     pub(crate) fn statements(&self, tables: &[Arc<Table>], method: Method) -> Vec<Statement> {
         let mut statements = Vec::new();
-        let changed: BTreeSet<usize> = self.rows.keys().map(|(table, _)| *table).collect();
-        for table in tables.iter().filter(|table| changed.contains(&table.number)) {
-            let from = (table.number, Vec::new());
-            let rows =
-                self.rows.range(from..).take_while(|((number, _), _)| *number == table.number);
-            let rows: Vec<(&Vec<String>, &RowState)> =
-                rows.map(|((_, key), change)| (key, change)).collect();
-            let gone: Vec<&Vec<String>> = rows
-                .iter()
-                .filter(|(_, change)| matches!(change, RowState::Delete))
-                .map(|(key, _)| *key)
-                .collect();
-            for keys in gone.chunks(KEYS_MAX) {
-                let condition = table.any_key(keys.iter().copied());
+        for table in tables {
+            let Some(changes) = self.tables.get(&table.number) else { continue };
+            for keys in changes.deleted().chunks(KEYS_MAX) {
+                let condition = table.rows.key.any_of(keys.iter().copied());
                 // Keep a row with the same key that is outside the moving units.
-                let inside =
-                    if table.guarded { format!(" AND {}", table.inside) } else { String::new() };
+                let inside = if table.guarded {
+                    format!(" AND {}", table.rows.filter)
+                } else {
+                    String::new()
+                };
                 let sql = format!("DELETE FROM {} WHERE {condition}{inside}", table.sql_name);
                 statements.push(Statement::Write(sql.into_bytes()));
             }
-            let tuples = rows.iter().filter_map(|(_, change)| match change {
-                RowState::Upsert(tuple) => Some(tuple),
-                RowState::Delete => None,
-            });
+            let tuples = changes.written().map(|(_, tuple)| tuple);
             statements
                 .extend(RowGroup::of(tuples).iter().flat_map(|it| it.statements(table, method)));
         }
@@ -260,12 +249,15 @@ impl RowGroup {
             let rows =
                 format!("FROM {} WHERE {} IN ({})", table.sql_name, key.0, values.join(", "));
             statements.push(match method {
-                Method::Insert => {
-                    Statement::Write(format!("DELETE {rows} AND {}", table.inside).into_bytes())
-                }
+                Method::Insert => Statement::Write(
+                    format!("DELETE {rows} AND {}", table.rows.filter).into_bytes(),
+                ),
                 Method::CheckAndReplace => Statement::Guard(
                     Guard { table: table.number, key, values },
-                    format!("SELECT 1 {rows} AND NOT {} LIMIT 1 LOCK IN SHARE MODE", table.inside),
+                    format!(
+                        "SELECT 1 {rows} AND NOT {} LIMIT 1 LOCK IN SHARE MODE",
+                        table.rows.filter
+                    ),
                 ),
             });
         }

@@ -3,12 +3,11 @@
 //! Earlier changes are already in the chunk; later ones are applied on top of it.
 
 use crate::{
+    JobThrottle,
     batch::RowGroup,
-    chunk::{self, KeyRange},
     error::{MoveError, Side},
     fault,
-    in_flight::{ChunkRows, CopyProgress, InFlight},
-    pace::JobThrottle,
+    in_flight::{ChunkRows, InFlight},
     parameters,
     session::{READING, Session},
     state::FlowStateSql,
@@ -18,13 +17,19 @@ use crate::{
 use bytes::BytesMut;
 use shardline_binlog::literal;
 use shardline_mysql::{account::Endpoint, connection::NextRow};
+use shardline_replicate::{
+    checkpoint::CopyProgress, chunk::Chunker, copy::CHUNK_BYTES_MAX, key::KeyRange,
+};
 use shardline_wire::row::TextRow;
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{Semaphore, mpsc};
 
 const WHAT: &str = "reading rows to copy";
-/// Maximum chunk size, in bytes. The rest of the key range becomes another chunk.
-const CHUNK_BYTES_MAX: usize = 16 << 20;
+/// Target size of a chunk, in bytes.
+const CHUNK_BYTES: f64 = (2 << 20) as f64;
+/// Bounds on the number of rows that one chunk scans.
+const CHUNK_ROWS_MIN: u64 = 16;
+const CHUNK_ROWS_MAX: u64 = 100_000;
 
 /// State shared by the task that splits tables into key ranges and by the readers.
 #[derive(Clone)]
@@ -63,26 +68,19 @@ impl InitialCopy {
                 continue;
             }
             let row_bytes = row_bytes(&mut session, table).await?;
-            let share = table.units.share();
-            let rows = chunk::rows_for(row_bytes, share);
-            let mut after = copied.key;
-            loop {
-                let rows = if self.pace.is_throttling() {
-                    chunk::shrink_for_throttling(rows)
-                } else {
-                    rows
-                };
-                let sql = chunk::boundary_sql(table, &after, rows, !table.units.is_computed());
-                let until = chunk::boundary(&mut session, table, &sql).await?;
-                let number = self.run.begin_range(table.number, until.clone());
-                let range = KeyRange { after: after.clone(), until: until.clone() };
-                if pieces.send(ChunkRange { table: table.number, number, range }).await.is_err() {
-                    return Err(MoveError::Stopped);
-                }
-                match until {
-                    Some(key) => after = key,
-                    None => break,
-                }
+            let rows = (CHUNK_BYTES / row_bytes.max(16.0) / table.units.share().max(0.001)) as u64;
+            // Beside clients, a chunk must occupy a server for only milliseconds.
+            let divisor = || if self.pace.is_throttling() { 4 } else { 1 };
+            let rows = || (rows.min(CHUNK_ROWS_MAX) / divisor()).max(CHUNK_ROWS_MIN);
+            let mut chunker = if table.units.is_computed() {
+                Chunker::new(&table.rows, copied.key)
+            } else {
+                Chunker::counting_covered_rows(&table.rows, copied.key)
+            };
+            while let Some(range) = chunker.next(&mut session, rows()).await? {
+                let number = self.run.begin_range(table.number, range.until.clone());
+                let sent = pieces.send(ChunkRange { table: table.number, number, range }).await;
+                sent.map_err(|_| MoveError::Stopped)?;
             }
         }
         Ok(())
@@ -166,7 +164,7 @@ impl InitialCopy {
         range: &KeyRange,
         builder: &mut ChunkBuilder,
     ) -> Result<Option<Vec<String>>, MoveError> {
-        session.start_rows(WHAT, &range.select(table)).await?;
+        session.start_rows(WHAT, &table.rows.select(&table.select_list(), range)).await?;
         let mut rows = Vec::new();
         let mut rest = None;
         while rest.is_none() {
@@ -176,7 +174,7 @@ impl InitialCopy {
             };
             builder.bytes += row.iter().flatten().map(|value| value.len()).sum::<usize>();
             if builder.bytes > CHUNK_BYTES_MAX {
-                rest = Some(table.key_literals(&Vec::from_iter(row.iter().map(Option::as_deref))));
+                rest = Some(table.rows.key.of_row(&row));
                 *session = Session::open(self.side, &self.endpoint, READING).await?;
             }
             rows.push(row);
@@ -194,7 +192,7 @@ impl InitialCopy {
         range: &KeyRange,
         builder: &mut ChunkBuilder,
     ) -> Result<Option<Vec<String>>, MoveError> {
-        session.start_rows(WHAT, &range.select(table)).await?;
+        session.start_rows(WHAT, &table.rows.select(&table.select_list(), range)).await?;
         let (mut tuple, mut parameters) = (Vec::new(), BytesMut::new());
         loop {
             let payload = match session.next_row(WHAT).await? {
@@ -214,7 +212,7 @@ impl InitialCopy {
             };
             builder.push(encoded, table.guards_of_selected(&row));
             if builder.bytes > CHUNK_BYTES_MAX {
-                return Ok(Some(table.key_literals(&row)));
+                return Ok(Some(table.rows.key.literals(&row)));
             }
         }
     }

@@ -24,12 +24,12 @@ pub(crate) async fn estimated_rows(session: &mut Session, table: &Table) -> Resu
     let (count, share) = (format!("SELECT COUNT(*) FROM {name}"), table.units.share());
     match (table.units.is_computed(), rows <= COUNTED_ROWS_MAX) {
         (true, true) if rows > HASHED_ROWS_MAX => Ok(number(session, &count).await? * share),
-        (_, true) => number(session, &format!("{count} WHERE {}", table.inside)).await,
+        (_, true) => number(session, &format!("{count} WHERE {}", table.rows.filter)).await,
         (true, false) => Ok(rows * share),
         (false, false) => {
             // The optimizer knows how much of an index a condition covers. The column order differs
             // between MariaDB and MySQL; `rows` is the largest number.
-            let sql = format!("EXPLAIN SELECT 1 FROM {name} WHERE {}", table.inside);
+            let sql = format!("EXPLAIN SELECT 1 FROM {name} WHERE {}", table.rows.filter);
             let answer = session.one(WHAT, &sql).await?;
             let numbers = (0..answer.rows.first().map_or(0, Vec::len))
                 .filter_map(|place| answer.text(place)?.parse::<f64>().ok());

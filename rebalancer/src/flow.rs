@@ -2,6 +2,7 @@
 //! supervises it. Progress is stored on the receiver, so a flow can resume after any failure.
 
 use crate::{
+    JobThrottle,
     apply_worker::ApplyWorker,
     binlog_stream::{self, Stream},
     checkpoint::{self, Checkpoint},
@@ -10,8 +11,7 @@ use crate::{
     error::{MoveError, Side},
     estimate::estimated_rows,
     fault,
-    in_flight::{BinlogMarkers, CopyProgress, InFlight},
-    pace::JobThrottle,
+    in_flight::{BinlogMarkers, InFlight},
     progress::{Progress, ProgressCounters},
     route::ChangeRouter,
     session::{Session, WRITING},
@@ -27,6 +27,7 @@ use shardline_mysql::{
     account::Endpoint,
     connection::{QueryResult, text},
 };
+use shardline_replicate::checkpoint::CopyProgress;
 use std::{
     sync::{
         Arc,

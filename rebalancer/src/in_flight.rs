@@ -4,10 +4,10 @@
 use crate::{
     batch::{RowGroup, RowOp},
     progress::ProgressCounters,
-    tracker::Tracker,
 };
 use parking_lot::Mutex;
 use shardline_binlog::position::Position;
+use shardline_replicate::checkpoint::{CopyProgress, Tracker};
 use std::{
     collections::HashMap,
     sync::{
@@ -138,19 +138,6 @@ impl BinlogMarkers {
     pub(crate) fn forget_heartbeats(&self) {
         self.waiting.lock().retain(|_, waiter| matches!(waiter, Waiter::Drain(_)));
     }
-}
-
-/// The copy progress of one table.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CopyProgress {
-    /// The primary key up to which rows are copied, inclusive.
-    pub(crate) key: Vec<String>,
-    /// Whether the whole table is copied.
-    pub(crate) done: bool,
-    /// Rows copied so far.
-    pub(crate) rows: u64,
-    /// Bytes copied so far.
-    pub(crate) bytes: u64,
 }
 
 /// The key ranges of one table that are in flight.

@@ -13,7 +13,6 @@ mod units;
 mod table;
 
 mod batch;
-mod tracker;
 
 mod binlog_stream;
 mod logged_statement;
@@ -21,20 +20,17 @@ mod route;
 
 mod apply_worker;
 mod checkpoint;
-mod chunk;
 mod copy;
 mod dispatch;
 mod estimate;
 mod in_flight;
 mod lock_retry;
 
-pub mod pace;
 mod parameters;
 pub mod progress;
 pub mod state;
 
 pub mod flow;
-mod latency_throttle;
 pub mod preflight;
 mod purge;
 mod repair;
@@ -51,9 +47,10 @@ pub mod workflow;
 
 pub use error::{MoveError, Side};
 pub use flow::{FlowSettings, FlowState};
-pub use latency_throttle::ClientLatency;
 pub use mover::{CutoverRecords, Mover};
-pub use pace::{JobThrottle, LoadReport, Throttle, ThrottleStatus};
 pub use progress::Progress;
+pub use shardline_replicate::throttle::{
+    ClientLatency, JobThrottle, LoadReport, Throttle, ThrottleStatus,
+};
 pub use spec::{MoveSpec, MovedRows, TableSpec};
 pub use state::Direction;

@@ -3,12 +3,11 @@
 //! last one stopped. Dropping a step's future, or the whole handle, loses nothing.
 
 use crate::{
-    binlog_stream,
+    JobThrottle, binlog_stream,
     checkpoint::{self, Checkpoint},
     error::{MoveError, Side},
     flow::{self, DRAIN_PLACE, Flow, FlowRecord, FlowSettings, FlowState, endpoint, sender},
     in_flight::BinlogMarkers,
-    pace::JobThrottle,
     preflight::{self, Finding},
     progress::{Progress, ProgressCounters},
     purge,

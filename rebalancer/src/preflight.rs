@@ -130,7 +130,7 @@ async fn check_existing_rows(
 ) -> Result<Vec<Finding>, MoveError> {
     let mut findings = Vec::new();
     for table in tables {
-        let sql = format!("SELECT 1 FROM {} WHERE {} LIMIT 1", table.sql_name, table.inside);
+        let sql = format!("SELECT 1 FROM {} WHERE {} LIMIT 1", table.sql_name, table.rows.filter);
         if target.one("checking for existing rows", &sql).await?.rows.is_empty() {
             continue;
         }
@@ -140,7 +140,7 @@ async fn check_existing_rows(
             "the table already has rows with keys that are about to move here",
             format!(
                 "inspect them (SELECT ... WHERE {}), then delete them on the target",
-                table.inside
+                table.rows.filter
             ),
         ));
     }

@@ -3,7 +3,6 @@
 //! no change stream replicates them.
 
 use crate::{
-    chunk::{self, KeyRange},
     error::{MoveError, Side},
     fault,
     flow::{endpoint, read_tables},
@@ -13,6 +12,7 @@ use crate::{
     state::{self, FlowStateSql},
     table::Table,
 };
+use shardline_replicate::{chunk::Chunker, key::KeyRange};
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
@@ -37,19 +37,12 @@ pub(crate) async fn purge(
     session.one(WHAT, &names.begin_purge()).await?;
     LockRetry::begin(&mut session).await?;
     for table in read_tables(&mut session, side, spec).await? {
-        let mut after = Vec::new();
-        loop {
-            let sql = chunk::boundary_sql(&table, &after, ROWS, false);
-            let until = chunk::boundary(&mut session, &table, &sql).await?;
-            let range = KeyRange { after, until: until.clone() };
+        let mut chunker = Chunker::new(&table.rows, Vec::new());
+        while let Some(range) = chunker.next(&mut session, ROWS).await? {
             let begun = std::time::Instant::now();
             let rows = purge_chunk(&mut session, names, &table, &range).await?;
             gone.fetch_add(rows, Ordering::Relaxed);
             fault::point("purge.piece").await?;
-            match until {
-                Some(key) => after = key,
-                None => break,
-            }
             if rows > 0 {
                 tokio::time::sleep(begun.elapsed().mul_f64(PAUSE_SHARE).min(PAUSE_MAX)).await;
             }
@@ -64,7 +57,7 @@ async fn purge_chunk(
     table: &Table,
     range: &KeyRange,
 ) -> Result<u64, MoveError> {
-    let delete = format!("DELETE FROM {} WHERE {}", table.sql_name, range.inside(table));
+    let delete = format!("DELETE FROM {} WHERE {}", table.sql_name, table.rows.within(range));
     let packet = format!("BEGIN; {}; {delete}", names.step_purge());
     let mut turn = LockRetry::default();
     loop {

@@ -39,8 +39,8 @@ impl RowRepair {
         key: &Vec<String>,
     ) -> Result<(), MoveError> {
         let Self { receiver, names } = self;
-        let (name, key) = (&table.sql_name, table.any_key([key].into_iter()));
-        let row = format!("FROM {name} WHERE {key} AND {}", table.inside);
+        let (name, key) = (&table.sql_name, table.rows.key.any_of([key]));
+        let row = format!("FROM {name} WHERE {key} AND {}", table.rows.filter);
         let found = sender.one(WHAT, &format!("SELECT {} {row}", table.select_list())).await?;
         let tuples = zoned_rows::encode(sender, table, &found.rows).await?;
         // The purge row keeps other change streams from replicating this transaction.

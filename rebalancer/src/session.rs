@@ -42,7 +42,7 @@ impl Query for Session {
     type Error = MoveError;
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, MoveError> {
-        Ok(self.run("examining a table's columns", sql).await?.pop().unwrap_or_default().rows)
+        Ok(self.run("reading a table", sql).await?.pop().unwrap_or_default().rows)
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod compare;
 mod conversion;
+mod dropped_values;
 mod link;
 mod replay;
 mod sql;
@@ -11,6 +12,7 @@ mod swap;
 mod verify;
 
 pub(crate) use conversion::STAGE_NAME;
+pub(crate) use dropped_values::exchange_dropped_values;
 pub(crate) use link::ShardLink;
 
 use crate::{

@@ -9,15 +9,15 @@ use crate::{
     units::Membership,
     weights::{CanonicalValues, StoredValue},
 };
-use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_binlog::{
     Row, Value,
-    literal::{self, quote_identifier as quoted},
+    literal::quote_identifier as quoted,
     undo::{ColumnDefinition, Generated, TableDefinition, UndoError, definition, image},
 };
 use shardline_codec::{ColumnCodec, definition::TableSchema, generated::depends_on_time_zone};
 use shardline_model::{hash, key::Key};
 use shardline_mysql::connection::{Row as TextRow, text};
+use shardline_replicate::{chunk::KeyedTable, key::KeyColumns};
 use std::ops::Range;
 
 /// How rows are partitioned among apply workers. Each worker writes in binlog order, so two rows
@@ -62,8 +62,10 @@ pub(crate) struct Table {
     guards: Vec<usize>,
     /// The positions of each of those keys in `guards`.
     guard_keys: Vec<Range<usize>>,
-    /// An SQL condition that matches exactly the moving rows.
-    pub(crate) inside: String,
+    /// Those columns.
+    guard_columns: KeyColumns,
+    /// The primary key, and an SQL condition that matches exactly the moving rows.
+    pub(crate) rows: KeyedTable,
     /// Whether it has a trigger, even one that fires only for client statements.
     pub(crate) has_triggers: bool,
     /// The moving rows.
@@ -140,11 +142,14 @@ impl Table {
         };
         let columns: Vec<&str> =
             shard_key.iter().map(|place| definition.columns[*place].name.as_str()).collect();
+        let sql_name = format!("{}.{}", quoted(&spec.database), quoted(&spec.table));
+        let all = KeyedTable::by_primary_key(&sql_name, key_columns(&definition, &primary));
         Some(Self {
             number,
             name: spec.full_name(),
-            sql_name: format!("{}.{}", quoted(&spec.database), quoted(&spec.table)),
-            inside: units.sql(&columns),
+            sql_name,
+            rows: KeyedTable { filter: units.sql(&columns), ..all },
+            guard_columns: key_columns(&definition, &guards),
             units,
             primary,
             shard_key,
@@ -163,11 +168,6 @@ impl Table {
 
     fn column(&self, place: usize) -> &ColumnDefinition {
         &self.definition.columns[place]
-    }
-
-    /// Returns the quoted names of the primary key columns.
-    pub(crate) fn primary_names(&self) -> Vec<String> {
-        self.primary.iter().map(|place| quoted(&self.column(*place).name)).collect()
     }
 
     /// Returns the INSERT or REPLACE statement up to and including `VALUES`.
@@ -191,44 +191,13 @@ impl Table {
     /// Returns the copy's select list: primary key, guards, then written columns. A table with
     /// [`Table::zoned`] has its stored generated columns last.
     pub(crate) fn select_list(&self) -> String {
-        let keys = self.primary.iter().chain(&self.guards).map(|place| self.select_key(*place));
+        let keys = self.rows.key.selected().into_iter().chain(self.guard_columns.selected());
         let select = |place: usize| self.codecs[place].select(&quoted(&self.column(place).name));
         let is_stored = |place: &usize| self.column(*place).generated == Generated::Stored;
         let generated = (0..self.codecs.len()).filter(|it| self.zoned.is_some() && is_stored(it));
         keys.chain(self.written.iter().copied().chain(generated).map(select))
             .collect::<Vec<_>>()
             .join(", ")
-    }
-
-    /// Returns the select list for the primary key only.
-    pub(crate) fn primary_list(&self) -> String {
-        self.primary.iter().map(|place| self.select_key(*place)).collect::<Vec<_>>().join(", ")
-    }
-
-    fn select_key(&self, place: usize) -> String {
-        // The number that stores a negative zero in a FLOAT column does not compare equal to it.
-        let codec = match &self.codecs[place] {
-            ColumnCodec::Float => &ColumnCodec::Double,
-            codec => codec,
-        };
-        codec.select(&quoted(&self.column(place).name))
-    }
-
-    /// An ASCII literal that compares exactly with its column.
-    fn key_literal(&self, place: usize, value: Option<&[u8]>) -> String {
-        match (&self.codecs[place], value) {
-            (ColumnCodec::String(charset), Some(value)) => literal::text(charset, value),
-            (codec, _) => String::from_utf8_lossy(&codec.literal(value)).into_owned(),
-        }
-    }
-
-    /// The primary key of a row that begins with [`Table::primary_list`], as literals.
-    pub(crate) fn key_literals(&self, row: &[Option<&[u8]>]) -> Vec<String> {
-        self.primary
-            .iter()
-            .zip(row)
-            .map(|(place, value)| self.key_literal(*place, *value))
-            .collect()
     }
 
     /// Returns the columns to write.
@@ -259,8 +228,7 @@ impl Table {
 
     /// The values of the guards of a row selected by [`Table::select_list`].
     pub(crate) fn guards_of_selected(&self, row: &[Option<&[u8]>]) -> Vec<String> {
-        let values = self.guards.iter().zip(row.iter().skip(self.primary.len()));
-        values.map(|(place, value)| self.key_literal(*place, *value)).collect()
+        self.guard_columns.literals(row.get(self.primary.len()..).unwrap_or_default())
     }
 
     fn plain_text<'a>(&self, values: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
@@ -383,44 +351,12 @@ impl Table {
         out.push(b')');
         Ok(out)
     }
-
-    /// A condition for the rows with these primary keys, which are literals.
-    pub(crate) fn any_key<'a>(&self, keys: impl Iterator<Item = &'a Vec<String>>) -> String {
-        let names = self.primary_names();
-        match &names[..] {
-            [name] => {
-                let keys: Vec<&str> = keys.filter_map(|key| key.first()).map(|k| &**k).collect();
-                format!("{name} IN ({})", keys.join(", "))
-            }
-            _ => {
-                let one = |key: &Vec<String>| {
-                    let parts = names.iter().zip(key).map(|(name, key)| format!("{name} = {key}"));
-                    format!("({})", parts.collect::<Vec<_>>().join(" AND "))
-                };
-                format!("({})", keys.map(one).collect::<Vec<_>>().join(" OR "))
-            }
-        }
-    }
-
-    /// Formats a primary key for messages, such as `a=1, b='x'`.
-    pub(crate) fn key_text(&self, key: &[String]) -> String {
-        let names = self.primary.iter().map(|place| &self.column(*place).name);
-        let parts = names.zip(key).map(|(name, key)| format!("{name}={}", readable(key)));
-        parts.collect::<Vec<_>>().join(", ")
-    }
 }
 
-/// Converts a hex string literal to a quoted string if it is printable.
-fn readable(literal: &str) -> String {
-    let digits = literal.split_once(" x'").and_then(|(_, rest)| rest.strip_suffix('\''));
-    let Some(digits) = digits.filter(|_| literal.starts_with('_')) else {
-        return literal.to_owned();
-    };
-    let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok();
-    match bytes.map(String::from_utf8) {
-        Some(Ok(text)) if !text.chars().any(char::is_control) => format!("'{text}'"),
-        Some(_) | None => literal.to_owned(),
-    }
+/// The columns with these indexes.
+pub(crate) fn key_columns(table: &TableDefinition, indexes: &[usize]) -> KeyColumns {
+    let columns = indexes.iter().map(|at| &table.columns[*at]);
+    columns.map(|column| (column.name.clone(), ColumnCodec::of(&column.kind))).collect()
 }
 
 fn lane(table: usize, text: &[u8], lanes: usize) -> usize {

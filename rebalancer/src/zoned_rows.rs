@@ -19,14 +19,18 @@ pub(crate) async fn read_current(
     table: &Table,
     keys: &[Vec<String>],
 ) -> Result<Vec<Option<Tuple>>, MoveError> {
-    let select =
-        format!("SELECT {} FROM {} WHERE {}", table.select_list(), table.sql_name, table.inside);
+    let select = format!(
+        "SELECT {} FROM {} WHERE {}",
+        table.select_list(),
+        table.sql_name,
+        table.rows.filter
+    );
     let mut rows = Vec::new();
     let mut exists = Vec::new();
     for key in keys {
         // A server sends a transaction before it is visible, and the lock waits for that. Locking
         // one row at a time causes no deadlock.
-        let sql = format!("{select} AND {} LOCK IN SHARE MODE", table.any_key([key].into_iter()));
+        let sql = format!("{select} AND {} LOCK IN SHARE MODE", table.rows.key.any_of([key]));
         let row = sender.one(WHAT, &sql).await?.rows.pop();
         exists.push(row.is_some());
         rows.extend(row);
@@ -67,7 +71,7 @@ pub(crate) async fn encode(
             let reason = format!(
                 "no time zone gives the values in the stored generated columns of row {}; \
                  update the row to compute them again, then resume the job",
-                table.key_text(&table.key_literals(row))
+                table.rows.key.describe(&table.rows.key.literals(row))
             );
             return Err(MoveError::Row { table: table.name.clone(), reason });
         }

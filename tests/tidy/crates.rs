@@ -28,6 +28,7 @@ const ALLOWED: [(&str, &str); 49] = [
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
     ("codec", "model lexer binlog mysql"),
+    ("replicate", "BASE binlog mysql codec"),
     ("cdc", "BASE lexer binlog mysql"),
     ("cdc-merger", "BASE binlog mysql cdc"),
     ("backend", "base model wire router txn"),
@@ -42,15 +43,15 @@ const ALLOWED: [(&str, &str); 49] = [
     ("passthrough", "BASE router backend error"),
     (
         "proxy",
-        "BASE wire binlog mysql codec router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough policy accounts governor audit",
+        "BASE wire binlog mysql codec replicate router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough policy accounts governor audit",
     ),
-    ("rebalancer", "BASE wire binlog mysql codec lexer cdc"),
+    ("rebalancer", "BASE wire binlog mysql codec replicate lexer cdc"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
     ("config", "BASE policy wire router mysql admin monitor"),
     ("advisor", "lexer config"),
-    ("import", "BASE wire binlog mysql codec router ddl passthrough advisor"),
-    ("backup", "BASE policy binlog mysql codec ddl router txn admin local"),
+    ("import", "BASE wire binlog mysql codec replicate router ddl passthrough advisor"),
+    ("backup", "BASE policy binlog mysql codec replicate ddl router txn admin local"),
     ("failover", "BASE wire binlog mysql backend admin local backup"),
     ("monitor", "BASE wire admin local"),
     ("operations", "BASE SERVICES cdc cdc-merger passthrough import"),
@@ -61,7 +62,7 @@ const ALLOWED: [(&str, &str); 49] = [
 ];
 /// Groups of crates, which `ALLOWED` names in capitals.
 const BASE: &str = "base model meta-client";
-const SERVICES: &str = "policy accounts governor audit wire binlog router mysql codec stats proxy rebalancer admin local config backup failover monitor";
+const SERVICES: &str = "policy accounts governor audit wire binlog router mysql codec replicate stats proxy rebalancer admin local config backup failover monitor";
 
 /// Third-party crates that only the listed crates may use.
 const ROOMS: [(&str, &[&str]); 10] = [

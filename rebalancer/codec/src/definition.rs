@@ -50,6 +50,8 @@ pub struct ColumnSchema {
     pub generated: Generated,
     /// That expression, in parentheses; otherwise empty.
     pub expression: String,
+    /// Whether its default is computed for each row.
+    pub has_default_expression: bool,
     /// Whether it is the `ROW START` or `ROW END` of a system-versioned table.
     pub is_period: bool,
     /// Whether the default or the generation expression of another column reads it.
@@ -167,6 +169,7 @@ impl<Q: Query> Reader<'_, Q> {
             codec,
             generated,
             expression,
+            has_default_expression: parts.has_default_expression,
             is_period,
             is_read,
         })

@@ -20,6 +20,7 @@ use shardline_model::{
     import::{ImportRoute, ROUTES, Side},
     sql::quote_identifier,
 };
+use shardline_replicate::throttle::Throttle;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -70,7 +71,12 @@ impl Resumable for Importer {
         let Ok(catalog) = self.fresh_catalog().await else { return };
         let job = job::read::<Job>(&catalog, JOBS, &running.id.to_string());
         let Some((job, version)) = job.filter(|(job, _)| job.owner == Some(me)) else { return };
-        let mut tracker = Tracker::new(self.clone(), job, version);
+        let mut tracker = Tracker::new(self.clone(), job.clone(), version);
+        let throttle = tracker.throttle.clone();
+        let limits = || {
+            let max_mbps = job.control(&self.meta.catalog()).max_mbps.map(f64::from);
+            Throttle { max_mbps, ..Throttle::default() }
+        };
         let deposed = async {
             while self.incarnation() == Some(me) {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -79,6 +85,7 @@ impl Resumable for Importer {
         tokio::select! {
             biased;
             () = deposed => {}
+            never = throttle.follow(&self.meta, limits) => match never {},
             () = Box::pin(drive(&mut tracker)) => {}
         }
     }
@@ -207,9 +214,11 @@ async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
                 tracker.answer(serial, None).await?;
             }
             Some((_, request @ Request::Cutover { old_server, force })) if !request.ends() => {
+                link.verify_before_switch(force, tracker).await?;
                 return link.switch(old_server, force, tracker).await;
             }
             Some((_, Request::Rollback { force })) => {
+                link.verify_before_switch(force, tracker).await?;
                 return link.switch(OldServer::Unchanged, force, tracker).await;
             }
             None if tracker.job.settings.runs_to_end => {

@@ -11,18 +11,20 @@ mod statement;
 use crate::{
     dialect,
     error::{ImportError, Result},
-    job::{Name, ObjectKind, Position},
+    job::{Name, ObjectKind, Position, State},
     link::Link,
     server::Server,
     shape::Shape,
     tables,
     tracker::Tracker,
+    writer::{self, Destination},
 };
-use batch::{Batch, RowChange, Step};
+use batch::{Batch, RowChange};
 use reader::{Change, Logged};
 use shardline_base::unix_s;
 use shardline_binlog::control::Query;
 use shardline_model::id::Epoch;
+use shardline_replicate::apply::in_parallel;
 use statement::Effect;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,14 +36,10 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use reader::Reader;
 
 /// The size at which a batch is committed, at the end of an origin's transaction.
-const BATCH_BYTES: usize = 1 << 20;
-const BATCH_ROWS: usize = 2_000;
-/// The number of keys in one `DELETE`.
-const KEYS_MAX: usize = 200;
+const BATCH_BYTES: usize = 2 << 20;
+const BATCH_ROWS: usize = 5_000;
 /// How often rows that do not match a table's definition make it be copied again.
 const MISMATCHES_MAX: u32 = 3;
-/// A cascade meets rows that were copied later: a duplicate key, a child row, a missing parent.
-const FROM_LATER_COPY: [u16; 4] = [1062, 1451, 1452, 1761];
 /// A schema change that is repeated finds its object, column or key present or absent.
 const ALREADY_DONE: [u16; 7] = [1050, 1060, 1061, 1068, 1091, 1146, 1826];
 /// How long a schema change may take on the target.
@@ -51,6 +49,8 @@ const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 #[derive(Default)]
 pub(crate) struct Follower {
     reader: Option<Reader>,
+    /// The sessions that work off the first backlog.
+    writers: Vec<Server>,
     /// The shapes of the target's tables; `None` for a sequence.
     shapes: BTreeMap<Name, Option<Arc<Shape>>>,
     /// The plan epoch of the catalog that they are from.
@@ -222,10 +222,20 @@ impl Link {
         reached: Option<Position>,
         tracker: &mut Tracker,
     ) -> Result<()> {
-        if batch.rows > 0 {
+        if tracker.job.state == State::CatchingUp {
+            // The target is not consistent yet, so a batch need not be atomic.
+            if self.follower.writers.is_empty() {
+                self.follower.writers = writer::writers(&self.sides.cluster).await?;
+            }
+            let catalog = tracker.importer.catalog();
+            for sequences in batch.phases(|shape| Destination::of(shape, Some(&catalog))) {
+                in_parallel(&mut self.follower.writers, sequences).await?;
+            }
+        } else if batch.rows > 0 {
+            self.follower.writers.clear();
             self.target.run("BEGIN").await?;
-            for step in batch.steps() {
-                write(&mut self.target, step).await?;
+            for sequences in batch.phases(|_| Destination::Unknown) {
+                in_parallel(std::slice::from_mut(&mut self.target), sequences).await?;
             }
             self.target.run("COMMIT").await?;
         }
@@ -341,41 +351,4 @@ impl Link {
             done => done.map(|()| true),
         }
     }
-}
-
-/// Runs one step of a batch.
-async fn write(target: &mut Server, step: Step) -> Result<()> {
-    match step {
-        Step::Delete(shape, keys) => {
-            for keys in keys.chunks(KEYS_MAX) {
-                target.run(shape.delete(&shape.any_of(&shape.identity, keys))).await?;
-            }
-            Ok(())
-        }
-        Step::Replace(shape, rows) => target.replace(&shape, &rows).await,
-        Step::Insert(shape, rows) => target.insert(&shape, &rows).await,
-        Step::CascadingUpdate(sql) => cascade(target, &sql).await.map(drop),
-        Step::CascadingDelete(shape, keys) => {
-            let delete = |keys: &[_]| shape.delete(&shape.any_of(&shape.identity, keys));
-            for keys in keys.chunks(KEYS_MAX) {
-                if cascade(target, &delete(keys)).await? {
-                    continue;
-                }
-                // The origin's order may matter, or a child row is from a later copy.
-                for key in keys.chunks(1) {
-                    if !cascade(target, &delete(key)).await? {
-                        target.run(delete(key)).await?;
-                    }
-                }
-            }
-            Ok(())
-        }
-    }
-}
-
-/// Runs a statement with its cascades. Returns false if a constraint rejects it.
-async fn cascade(target: &mut Server, sql: &[u8]) -> Result<bool> {
-    target.run("SET foreign_key_checks = 1").await?;
-    let done = target.run_unless(sql, &FROM_LATER_COPY).await?;
-    target.run("SET foreign_key_checks = 0").await.map(|()| done)
 }

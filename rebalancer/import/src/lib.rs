@@ -18,6 +18,8 @@ mod objects;
 mod tables;
 mod zones;
 
+mod writer;
+
 mod copy;
 mod follow;
 mod link;

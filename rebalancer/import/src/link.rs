@@ -2,20 +2,21 @@
 
 use crate::{
     accounts,
-    copy::{self, TableCopy},
+    copy::{CHUNK_ROWS, TableCopy},
     dialect::Dialect,
     error::{ImportError, Result},
     follow::Follower,
     job::{Checkpoint, CopyProgress, Name, ObjectKind, Recopied, State},
     objects::{self, KINDS, Pair},
     server::{Log, Server, Sides, other},
-    shape::Key,
     tables::{self, copy_order},
     tracker::Tracker,
+    writer::{self, Destination},
 };
 use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Catalog, import::Side};
-use std::time::Instant;
+use shardline_replicate::{checkpoint, copy::Copier, key::Key};
+use std::sync::Arc;
 
 /// Sessions on the origin and the target. After an error they are dropped, which rolls back.
 pub(crate) struct Link {
@@ -124,7 +125,7 @@ impl Link {
         let names: Vec<Name> =
             self.target.tables(&databases).await?.into_iter().map(|it| it.name).collect();
         let order = copy_order(&tracker.importer.fresh_catalog().await?, &databases, &names);
-        let mut writers = copy::writers(&self.sides.cluster).await?;
+        let mut writers = writer::writers(&self.sides.cluster).await?;
         let first = order.iter().position(|name| tracker.job.copy.table.as_ref() == Some(name));
         for (done, name) in order.iter().enumerate().skip(first.unwrap_or(0)) {
             let progress = &mut tracker.job.copy;
@@ -132,8 +133,9 @@ impl Link {
                 progress.after.clear();
             }
             progress.tables_done = done as u64;
-            let after = progress.after.iter().filter_map(|it| HEXLOWER.decode(it.as_bytes()).ok());
-            self.copy_table(name, after.collect(), &mut writers, tracker).await?;
+            let decode = |it: &String| String::from_utf8(HEXLOWER.decode(it.as_bytes()).ok()?).ok();
+            let after: Option<Key> = progress.after.iter().map(decode).collect();
+            self.copy_table(name, after.unwrap_or_default(), &mut writers, tracker).await?;
         }
         let (end, job) = (self.log.end().await?, &mut tracker.job);
         let (tables, rows) = (order.len() as u64, job.copy.rows_done);
@@ -158,27 +160,32 @@ impl Link {
     ) -> Result<()> {
         let catalog = self.target_catalog(tracker).await?;
         let shape = self.target.shape(name, catalog.as_ref()).await?;
-        let mut copy = TableCopy::new(shape, catalog.as_ref(), after);
-        loop {
-            let began = Instant::now();
-            let written = match copy.step(&mut self.origin, writers).await {
-                Ok(Some(written)) => written,
-                Ok(None) => return Ok(()),
+        let start = checkpoint::CopyProgress { key: after, ..Default::default() };
+        let mut copier = Copier::new(shape.keyed(), start, CHUNK_ROWS);
+        let destination = Destination::of(&shape, catalog.as_ref());
+        let mut copy =
+            TableCopy { shape: Arc::new(shape), destination, origin: &mut self.origin, writers };
+        let rows_before = tracker.job.copy.rows_done;
+        while !copier.progress().done {
+            if let Err(error) = copier.step(&mut copy, &tracker.throttle).await {
                 // The follower will meet the schema change, and copy the table again.
-                Err(error) if error.is_rejection() && self.has_changed(name).await? => {
+                if error.is_rejection() && self.has_changed(name).await? {
                     return Ok(());
                 }
-                Err(error) => return Err(error.during(format!("copy {name}"))),
-            };
-            if tracker.job.state == State::Copying && written.rows > 0 {
-                let progress = &mut tracker.job.copy;
-                progress.after = written.last.iter().map(|it| HEXLOWER.encode(it)).collect();
-                progress.rows_done += written.rows;
+                return Err(error.during(format!("copy {name}")));
+            }
+            if tracker.job.state == State::Copying {
+                let (copied, progress) = (copier.progress(), &mut tracker.job.copy);
+                if !copied.done {
+                    progress.after =
+                        copied.key.iter().map(|it| HEXLOWER.encode(it.as_bytes())).collect();
+                }
+                progress.rows_done = rows_before + copied.rows;
                 tracker.job.problem = None;
                 tracker.save_if_due().await?;
             }
-            tracker.throttle(written.bytes, began).await;
         }
+        Ok(())
     }
 
     /// Whether a table has other columns on the origin than on the target.
@@ -210,7 +217,7 @@ impl Link {
                 let writers = match &mut writers {
                     Some(writers) => writers,
                     None => {
-                        writers.insert(copy::writers(self.sides.writer(self.target.side)).await?)
+                        writers.insert(writer::writers(self.sides.writer(self.target.side)).await?)
                     }
                 };
                 self.copy_table(name, Key::new(), writers, tracker).await?;

@@ -1,5 +1,6 @@
-//! A row as SQL literals. A selected value has one spelling on every server, so rows compare as
-//! text. No I/O.
+//! A row as SQL literals. No I/O.
+
+use shardline_replicate::key::Key;
 
 /// One row as `(value,value)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,12 +14,6 @@ impl RowText {
     pub(crate) fn clear(&mut self) {
         self.text.clear();
         self.ends.clear();
-    }
-
-    /// Becomes a copy of `other`, without allocating.
-    pub(crate) fn copy_from(&mut self, other: &Self) {
-        self.text.clone_from(&other.text);
-        self.ends.clone_from(&other.ends);
     }
 
     /// Appends the value that `write` writes.
@@ -42,9 +37,12 @@ impl RowText {
         &self.text[start..self.ends[place]]
     }
 
-    /// Copies the values at `places`.
-    pub(crate) fn values(&self, places: &[usize]) -> Vec<Vec<u8>> {
-        places.iter().map(|place| self.value(*place).to_vec()).collect()
+    /// Copies the values at `places`, which are UTF-8.
+    pub(crate) fn key(&self, places: &[usize]) -> Key {
+        places
+            .iter()
+            .map(|place| String::from_utf8_lossy(self.value(*place)).into_owned())
+            .collect()
     }
 }
 
@@ -86,7 +84,7 @@ mod tests {
         for value in values {
             row.push(|out| out.extend_from_slice(value));
         }
-        assert_eq!(row.values(&[0, 1, 2]), values);
+        assert_eq!([0, 1, 2].map(|at| row.value(at)), values);
         assert_eq!(split(&[row.text(), row.text()].join(&b',')), [values, values]);
     }
 }

@@ -261,6 +261,14 @@ impl Server {
     }
 }
 
+impl shardline_codec::Query for Server {
+    type Error = ImportError;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<connection::Row>> {
+        self.connection.query(sql).await.map_err(|error| self.failed(error))
+    }
+}
+
 impl Drop for Server {
     fn drop(&mut self) {
         self.connection.quit();

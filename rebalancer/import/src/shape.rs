@@ -13,12 +13,13 @@ use shardline_model::{
     details::ReferentialAction,
     sql::quote_identifier,
 };
+use shardline_replicate::{
+    chunk::KeyedTable,
+    key::{Key, KeyColumns},
+};
 
 /// Stands for a stored generated value that the binlog omits.
 pub(crate) const UNLOGGED: &[u8] = b"(NULL)";
-
-/// The literals of some columns of a row.
-pub(crate) type Key = Vec<Vec<u8>>;
 
 /// A table's columns and keys. Positions refer to `columns`.
 #[derive(Clone, Debug)]
@@ -56,7 +57,7 @@ pub(crate) enum ShapeError {
     Type(String, String),
 }
 
-fn definition(column: &Column) -> Result<ColumnDefinition, ShapeError> {
+pub(crate) fn definition(column: &Column) -> Result<ColumnDefinition, ShapeError> {
     let mut parts = column.column_type.split(|it: char| !it.is_ascii_alphanumeric());
     let data_type = parts.next().unwrap_or_default();
     let size = parts.next().and_then(|digits| digits.parse().ok()).unwrap_or(0);
@@ -164,6 +165,12 @@ impl Shape {
     fn push_logged(&self, out: &mut Vec<u8>, at: usize, value: &Value) -> Option<()> {
         let (column, codec) = (&self.columns[at], &self.codecs[at]);
         match (&column.kind, value) {
+            // A key must be UTF-8, which the codec's literal of a long value need not be.
+            (_, Value::Bytes(bytes))
+                if self.identity.contains(&at) && str::from_utf8(bytes).is_err() =>
+            {
+                out.extend_from_slice(image::logged(column, value)?.as_bytes());
+            }
             // JSON is a type in MySQL, and text in MariaDB.
             (SqlType::Text { .. } | SqlType::Bytes | SqlType::Json, Value::Bytes(bytes)) => {
                 codec.push_literal(out, Some(bytes));
@@ -176,14 +183,22 @@ impl Shape {
         Some(())
     }
 
-    /// The query for the rows that meet `condition`; with a limit, for the first in key order.
-    pub(crate) fn select(&self, condition: &[u8], limit: Option<usize>) -> Vec<u8> {
-        let columns: Vec<String> =
-            self.codecs.iter().enumerate().map(|(at, it)| it.select(&self.quoted(at))).collect();
-        let head = format!("SELECT {} FROM {} WHERE ", columns.join(","), self.name.quoted());
-        let key = self.list(self.key.iter().copied());
-        let tail = limit.map(|rows| format!(" ORDER BY {key} LIMIT {rows}")).unwrap_or_default();
-        [head.as_bytes(), condition, tail.as_bytes()].concat()
+    pub(crate) fn columns_at(&self, places: &[usize]) -> KeyColumns {
+        places.iter().map(|at| (self.columns[*at].name.clone(), self.codecs[*at].clone())).collect()
+    }
+
+    /// All rows, by their key.
+    pub(crate) fn keyed(&self) -> KeyedTable {
+        KeyedTable {
+            from: self.name.quoted(),
+            key: self.columns_at(&self.key),
+            filter: "TRUE".to_owned(),
+        }
+    }
+
+    pub(crate) fn select_list(&self) -> String {
+        let columns = self.codecs.iter().enumerate().map(|(at, it)| it.select(&self.quoted(at)));
+        columns.collect::<Vec<_>>().join(",")
     }
 
     /// An `INSERT` or a `REPLACE`, up to its rows.
@@ -192,53 +207,20 @@ impl Shape {
         format!("{verb} INTO {} ({columns}) VALUES ", self.name.quoted()).into_bytes()
     }
 
-    pub(crate) fn delete(&self, condition: &[u8]) -> Vec<u8> {
-        [b"DELETE FROM ", self.name.quoted().as_bytes(), b" WHERE ", condition].concat()
+    /// The `DELETE` of the rows whose columns at `places` have one of these keys.
+    pub(crate) fn delete(&self, places: &[usize], keys: &[Key]) -> String {
+        format!("DELETE FROM {} WHERE {}", self.name.quoted(), self.columns_at(places).any_of(keys))
     }
 
     /// The `UPDATE` that gives the row with identity `old` the cascading columns of `row`.
     pub(crate) fn update(&self, old: &Key, row: &RowText) -> Vec<u8> {
         let assign = |at: &usize| [self.quoted(*at).as_bytes(), b"=", row.value(*at)].concat();
         let assignments = self.cascading.iter().map(assign).collect::<Vec<_>>().join(&b',');
-        let (head, old) =
-            (format!("UPDATE {} SET ", self.name.quoted()), self.equal(&self.identity, old));
-        [head.as_bytes(), &assignments, b" WHERE ", &old].concat()
-    }
-
-    /// The condition that the columns at `places` have these values.
-    pub(crate) fn equal(&self, places: &[usize], values: &[Vec<u8>]) -> Vec<u8> {
-        let each = places.iter().zip(values).map(|(place, value)| {
-            let operator: &[u8] = if value == b"NULL" { b" IS " } else { b" = " };
-            [self.quoted(*place).as_bytes(), operator, value].concat()
-        });
-        each.collect::<Vec<_>>().join(&b" AND "[..])
-    }
-
-    /// The condition that they have the values of any of `keys`.
-    pub(crate) fn any_of(&self, places: &[usize], keys: &[Key]) -> Vec<u8> {
-        if let [place] = places {
-            let values: Vec<&[u8]> = keys.iter().map(|key| &key[0][..]).collect();
-            return [self.quoted(*place).as_bytes(), b" IN (", &values.join(&b','), b")"].concat();
-        }
-        let each = keys.iter().map(|key| [b"(", &self.equal(places, key)[..], b")"].concat());
-        each.collect::<Vec<_>>().join(&b" OR "[..])
-    }
-
-    /// The condition for the keys above `after` up to `last`; an empty key is no bound. Servers use
-    /// no index for a comparison of rows, so it is spelled out.
-    pub(crate) fn between(&self, after: &Key, last: &Key) -> Vec<u8> {
-        let bound = |key: &Key, [strict, at_end]: [&str; 2]| {
-            let each = (0..key.len()).map(|at| {
-                let operator = if at + 1 == key.len() { at_end } else { strict };
-                let and = if at == 0 { "" } else { " AND " };
-                let own = format!("{and}{} {operator} ", self.quoted(self.key[at]));
-                [&self.equal(&self.key[..at], key)[..], own.as_bytes(), &key[at]].concat()
-            });
-            let any = each.collect::<Vec<_>>().join(&b" OR "[..]);
-            (!key.is_empty()).then(|| [b"(", &any[..], b")"].concat())
-        };
-        let bounds = [bound(after, [">", ">"]), bound(last, ["<", "<="])].into_iter().flatten();
-        bounds.reduce(|one, other| [one, other].join(&b" AND "[..])).unwrap_or(b"TRUE".into())
+        let (head, old) = (
+            format!("UPDATE {} SET ", self.name.quoted()),
+            self.columns_at(&self.identity).equal(old),
+        );
+        [head.as_bytes(), &assignments, b" WHERE ", old.as_bytes()].concat()
     }
 }
 
@@ -263,16 +245,6 @@ pub(crate) mod tests {
         let columns = ["a", "b", "c"].map(column).into();
         let table = Definition { columns, unique_keys: vec![key], auto_increment: None };
         Shape::new(Name("d".into(), "t".into()), &table, None)
-    }
-
-    #[test]
-    fn a_range_of_a_composite_key_is_spelled_out() {
-        let (shape, key) = (shape(&["a", "b"]).unwrap(), vec![b"1".to_vec(), b"2".to_vec()]);
-        assert_eq!(
-            String::from_utf8(shape.between(&key, &key)).unwrap(),
-            "(`a` > 1 OR `a` = 1 AND `b` > 2) AND (`a` < 1 OR `a` = 1 AND `b` <= 2)"
-        );
-        assert_eq!(shape.between(&Vec::new(), &Vec::new()), b"TRUE");
     }
 
     #[test]

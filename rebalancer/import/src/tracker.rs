@@ -7,6 +7,7 @@ use crate::{
     job::{self, JOBS, Job, Request},
 };
 use shardline_model::{catalog::Catalog, id::Epoch, import::ImportRoute};
+use shardline_replicate::throttle::JobThrottle;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -23,6 +24,7 @@ pub(crate) struct Tracker {
     pub(crate) importer: Arc<Importer>,
     /// The state in memory. It describes only what has happened.
     pub(crate) job: Job,
+    pub(crate) throttle: Arc<JobThrottle>,
     saved: (Job, Epoch, Instant),
 }
 
@@ -44,7 +46,12 @@ impl Importer {
 
 impl Tracker {
     pub(crate) fn new(importer: Arc<Importer>, job: Job, version: Epoch) -> Self {
-        Self { importer, saved: (job.clone(), version, Instant::now()), job }
+        Self {
+            importer,
+            throttle: Arc::default(),
+            saved: (job.clone(), version, Instant::now()),
+            job,
+        }
     }
 
     pub(crate) async fn save(&mut self) -> Result<()> {
@@ -76,14 +83,5 @@ impl Tracker {
     pub(crate) async fn answer(&mut self, serial: u64, error: Option<&ImportError>) -> Result<()> {
         self.job.answered = (serial, error.map(ToString::to_string));
         self.save().await
-    }
-
-    /// Waits so that moving `bytes` since `began` stays within the operator's limit.
-    pub(crate) async fn throttle(&self, bytes: usize, began: Instant) {
-        let limit = self.job.control(&self.importer.meta.catalog()).max_mbps;
-        if let Some(mbps) = limit.filter(|mbps| *mbps > 0) {
-            let takes = Duration::from_micros(bytes as u64 / u64::from(mbps));
-            tokio::time::sleep_until((began + takes).into()).await;
-        }
     }
 }

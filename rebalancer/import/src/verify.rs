@@ -1,64 +1,85 @@
 //! Compares both sides while the origin takes writes.
 //!
-//! Each chunk's rows are compared by checksum. A row that differs is read again after the target has
-//! caught up. If it still differs, it is read with the origin's binlog position under a shared lock,
-//! and compared when the target is at that position. That settles it even for a hot row.
+//! A row that the engine's verifier cannot match is read with the origin's binlog position under a
+//! shared lock, and compared when the target is at that position. That settles it even for a hot row.
 
 use crate::{
-    copy::Cursor,
-    error::Result,
+    error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, Verification},
     link::Link,
-    row_text::RowText,
     server::Server,
-    shape::{Key, Shape},
+    shape::{self, Shape},
     tracker::Tracker,
 };
 use shardline_base::unix_s;
-use std::{
-    collections::{BTreeSet, HashMap},
-    time::Instant,
+use shardline_binlog::undo::SqlType;
+use shardline_codec::definition::TableSchema;
+use shardline_replicate::{
+    key::{Key, readable},
+    verify::{DifferenceKind, Replication, Verifier, differing_column, row_hash},
 };
-use xxhash_rust::xxh3::xxh3_128;
+use std::{collections::BTreeSet, slice};
 
-/// How often differing rows are read again before they are locked.
-const RECHECKS: usize = 2;
-/// The number of keys in one query.
-const KEYS_MAX: usize = 200;
 /// With more differing rows than this in one chunk, none is locked, and a repair copies the table.
 const LOCKED_MAX: usize = 500;
+/// The number of rows that are read under locks before the target catches up.
+const LOCKED_AT_ONCE: usize = 16;
+const LOCKING: &str = "LOCK IN SHARE MODE";
 
-/// The rows that only one side has, by checksum.
-#[derive(Default)]
-struct Unmatched {
-    /// The origin's, with their keys.
-    origin: HashMap<u128, Key>,
-    target: BTreeSet<Key>,
-}
+struct Following<'a>(&'a mut Link, &'a mut Tracker);
 
-impl Unmatched {
-    fn of_origin(&mut self, shape: &Shape, row: &RowText) {
-        self.origin.insert(xxh3_128(row.text()), row.values(&shape.key));
+impl Replication for Following<'_> {
+    type Error = ImportError;
+    type Session = Server;
+    const RECHECKS: u32 = 2;
+
+    fn sessions(&mut self) -> (&mut Server, &mut Server) {
+        (&mut self.0.origin, &mut self.0.target)
     }
 
-    fn of_target(&mut self, shape: &Shape, row: &RowText) {
-        if self.origin.remove(&xxh3_128(row.text())).is_none() {
-            self.target.insert(row.values(&shape.key));
+    async fn catch_up(&mut self) -> Result<()> {
+        Box::pin(self.0.catch_up(self.1)).await
+    }
+}
+
+impl Server {
+    /// The definition of a base table, if it exists, without the cluster's hidden key.
+    async fn visible_schema(&mut self, name: &Name) -> Result<Option<TableSchema>> {
+        if self.create_table(name).await?.is_none() {
+            return Ok(None);
         }
+        let mut schema = self.schema(name).await?;
+        schema.columns.retain(|column| column.name != shardline_model::details::ROW_ID);
+        Ok(Some(schema))
     }
 
-    fn keys(mut self) -> Vec<Key> {
-        self.target.extend(self.origin.into_values());
-        self.target.into_iter().collect()
+    /// The hash of all stored columns. JSON counts as text, which it is on MariaDB.
+    async fn row_hash(&mut self, name: &Name, schema: &TableSchema) -> Result<String> {
+        let mut hashed = Vec::new();
+        for column in self.definition(name).await?.map(|it| it.columns).unwrap_or_default() {
+            if schema.stored_columns().any(|it| it.name == column.name) {
+                let mut column = shape::definition(&column)
+                    .map_err(|why| ImportError::Blocked(why.to_string()))?;
+                if column.kind == SqlType::Json {
+                    column.kind = SqlType::Bytes;
+                }
+                hashed.push(column);
+            }
+        }
+        Ok(row_hash(&hashed))
     }
-}
-
-async fn rows_where(server: &mut Server, shape: &Shape, sql: &[u8]) -> Result<Vec<RowText>> {
-    let mut rows = Vec::new();
-    server.each_row(shape, sql, |row| rows.push(row.clone())).await.map(|()| rows)
 }
 
 impl Link {
+    /// The last verification may be days old. `force` accepts differences, and so needs none.
+    pub(crate) async fn verify_before_switch(
+        &mut self,
+        force: bool,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        if force { Ok(()) } else { Box::pin(self.verify(false, tracker)).await }
+    }
+
     /// Compares all tables, and with `repairs`, makes the target equal.
     pub(crate) async fn verify(&mut self, repairs: bool, tracker: &mut Tracker) -> Result<()> {
         let (databases, mut result) =
@@ -90,14 +111,22 @@ impl Link {
         Ok(())
     }
 
-    /// The names of a table's columns on each side, after the target has caught up.
-    async fn columns(&mut self, name: &Name, tracker: &mut Tracker) -> Result<[Vec<String>; 2]> {
-        let names = |it: Option<shardline_ddl::information_schema::Definition>| {
-            it.into_iter().flat_map(|it| it.columns).map(|column| column.name).collect()
-        };
-        let wanted = names(self.origin.definition(name).await?);
+    /// Returns a table's definition, if both sides have the same one after the target has caught up.
+    async fn compare_columns(
+        &mut self,
+        name: &Name,
+        tracker: &mut Tracker,
+    ) -> Result<std::result::Result<Option<TableSchema>, DifferenceKind>> {
+        let wanted = self.origin.visible_schema(name).await?;
         self.catch_up(tracker).await?;
-        Ok([wanted, names(self.target.definition(name).await?)])
+        Ok(match (wanted, self.target.visible_schema(name).await?) {
+            (Some(_), None) => Err(DifferenceKind::Missing),
+            (None, Some(_)) => Err(DifferenceKind::Extra),
+            (Some(wanted), Some(found)) if differing_column(&wanted, &found).is_some() => {
+                Err(DifferenceKind::Changed)
+            }
+            (_, found) => Ok(found),
+        })
     }
 
     async fn verify_table(
@@ -107,130 +136,110 @@ impl Link {
         result: &mut Verification,
         tracker: &mut Tracker,
     ) -> Result<()> {
-        let mut columns = self.columns(name, tracker).await?;
-        if columns[0] != columns[1] {
+        let mut columns = self.compare_columns(name, tracker).await?;
+        if columns.is_err() {
             // A schema change may have come between the reads.
-            columns = self.columns(name, tracker).await?;
+            columns = self.compare_columns(name, tracker).await?;
         }
-        if columns[0] != columns[1] {
-            let example = "the table's columns".to_owned();
-            result.add(name, example, difference(&columns[0], &columns[1]), repairs);
-            return if repairs {
-                self.copy_anew(std::slice::from_ref(name), tracker).await
-            } else {
-                Ok(())
-            };
+        if let Err(kind) = columns {
+            result.add(name, "the table's columns".to_owned(), kind, repairs);
+            if repairs {
+                self.copy_anew(slice::from_ref(name), tracker).await?;
+            }
         }
-        if columns[0].is_empty() {
-            return Ok(());
-        }
+        let Ok(Some(schema)) = columns else { return Ok(()) };
+
         result.tables += 1;
-        let (shape, mut cursor) = (self.target.shape(name, None).await?, Cursor::new(Key::new()));
-        while !cursor.is_done {
-            let (began, after, mut unmatched) =
-                (Instant::now(), cursor.after.clone(), Unmatched::default());
-            let bytes = cursor
-                .next(&mut self.origin, &shape, |row| unmatched.of_origin(&shape, row))
-                .await?;
-            result.rows += unmatched.origin.len() as u64;
-            let last = if cursor.is_done { &Key::new() } else { &cursor.after };
-            let sql = shape.select(&shape.between(&after, last), None);
-            self.target.each_row(&shape, &sql, |row| unmatched.of_target(&shape, row)).await?;
-            let keys = self.recheck(&shape, unmatched.keys(), tracker).await?;
-            if keys.len() > LOCKED_MAX {
-                keys.iter()
-                    .for_each(|key| result.add(name, condition(&shape, key), "changed", repairs));
-                if repairs {
-                    return self.copy_anew(std::slice::from_ref(name), tracker).await;
+        let shape = self.target.shape(name, None).await?;
+        let mut verifier = Verifier::new(shape.keyed(), self.target.row_hash(name, &schema).await?);
+        let throttle = tracker.throttle.clone();
+        while let Some(compared) = verifier.next(&mut Following(self, tracker), &throttle).await? {
+            result.rows += compared.rows;
+            let mut suspects = compared.undecided;
+            let is_damaged = compared.differences.len() > LOCKED_MAX;
+            for (key, kind) in compared.differences {
+                if is_damaged {
+                    result.add(name, condition(&shape, &key), kind, repairs);
+                } else {
+                    suspects.push(key);
                 }
             }
-            for key in keys.iter().filter(|_| keys.len() <= LOCKED_MAX) {
-                if let Some(difference) = self.compare_locked(&shape, key, repairs, tracker).await?
+            if is_damaged && repairs {
+                return self.copy_anew(slice::from_ref(name), tracker).await;
+            }
+            for keys in suspects.chunks(LOCKED_AT_ONCE) {
+                for (key, kind) in
+                    self.compare_locked(&shape, &verifier, keys, repairs, tracker).await?
                 {
-                    result.add(name, condition(&shape, key), difference, repairs);
+                    result.add(name, condition(&shape, &key), kind, repairs);
                 }
             }
             self.catch_up(tracker).await?;
-            tracker.throttle(bytes, began).await;
         }
         Ok(())
     }
 
-    /// Returns those of `keys` whose rows differ even after the target has caught up.
-    async fn recheck(
-        &mut self,
-        shape: &Shape,
-        mut keys: Vec<Key>,
-        tracker: &mut Tracker,
-    ) -> Result<Vec<Key>> {
-        for _ in 0..RECHECKS {
-            if keys.is_empty() {
-                break;
-            }
-            let queries = keys
-                .chunks(KEYS_MAX)
-                .map(|keys| shape.select(&shape.any_of(&shape.key, keys), None));
-            let (queries, mut unmatched) = (Vec::from_iter(queries), Unmatched::default());
-            for sql in &queries {
-                self.origin.each_row(shape, sql, |row| unmatched.of_origin(shape, row)).await?;
-            }
-            self.catch_up(tracker).await?;
-            for sql in &queries {
-                self.target.each_row(shape, sql, |row| unmatched.of_target(shape, row)).await?;
-            }
-            keys = unmatched.keys();
-        }
-        Ok(keys)
-    }
-
-    /// Compares one row as of one binlog position, and returns how the target differs.
+    /// Compares each row as of one binlog position, and returns how the target differs.
     async fn compare_locked(
         &mut self,
         shape: &Shape,
-        key: &Key,
+        verifier: &Verifier,
+        keys: &[Key],
         repairs: bool,
         tracker: &mut Tracker,
-    ) -> Result<Option<&'static str>> {
-        let (condition, mut locker) =
-            (shape.equal(&shape.key, key), self.sides.writer(self.origin.side).open().await?);
-        let sql = shape.select(&condition, None);
-        locker.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; BEGIN").await?;
-        let wanted =
-            rows_where(&mut locker, shape, &[&sql[..], b" LOCK IN SHARE MODE"].concat()).await?;
-        let position = self.log.end().await?;
-        // Clients must not wait for the target, which may lag by minutes.
-        locker.run("ROLLBACK").await?;
-        self.apply_until(tracker, &position).await?;
-        let present = rows_where(&mut self.target, shape, &sql).await?;
-        if wanted == present {
-            return Ok(None);
-        }
-        if repairs {
-            self.target.run("BEGIN").await?;
-            self.target.run(shape.delete(&condition)).await?;
-            for row in &wanted {
-                self.target.replace(shape, row.text()).await?;
+    ) -> Result<Vec<(Key, DifferenceKind)>> {
+        let mut locker = self.sides.writer(self.origin.side).open().await?;
+        let mut read = Vec::new();
+        // One lock at a time causes no deadlock, and no client waits for the target.
+        for key in keys.chunks(1) {
+            locker.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; BEGIN").await?;
+            let hashes = verifier.hashes_of(&mut locker, key, LOCKING).await?;
+            let mut rows = Vec::new();
+            if repairs {
+                let (columns, table) = (shape.select_list(), shape.keyed());
+                let sql = format!(
+                    "SELECT {columns} FROM {} WHERE {} {LOCKING}",
+                    table.from,
+                    table.key.any_of(key)
+                );
+                locker.each_row(shape, &sql, |row| rows.push(row.clone())).await?;
             }
-            self.target.run("COMMIT").await?;
+            read.push((key, hashes, rows, self.log.end().await?));
+            locker.run("ROLLBACK").await?;
         }
-        Ok(Some(difference(&wanted, &present)))
-    }
-}
 
-fn difference<T>(wanted: &[T], present: &[T]) -> &'static str {
-    match (wanted, present) {
-        (_, []) => "missing",
-        ([], _) => "extra",
-        _ => "changed",
+        let mut differences = Vec::new();
+        for (key, wanted, rows, position) in read {
+            self.apply_until(tracker, &position).await?;
+            let found = verifier.hashes_of(&mut self.target, key, "").await?;
+            let [wanted, found] = [wanted, found].map(|it| Some(it).filter(|it| !it.is_empty()));
+            let Some(kind) = DifferenceKind::of(wanted, found) else { continue };
+            if repairs {
+                self.target.run("BEGIN").await?;
+                self.target.run(shape.delete(&shape.key, key)).await?;
+                for row in &rows {
+                    self.target.replace(shape, row.text()).await?;
+                }
+                self.target.run("COMMIT").await?;
+            }
+            differences.push((key[0].clone(), kind));
+        }
+        Ok(differences)
     }
 }
 
 fn condition(shape: &Shape, key: &Key) -> String {
-    job::shortened(String::from_utf8_lossy(&shape.equal(&shape.key, key)).into_owned())
+    let values: Key = key.iter().map(|it| readable(it)).collect();
+    job::shortened(shape.columns_at(&shape.key).equal(&values))
 }
 
 impl Verification {
-    fn add(&mut self, table: &Name, key: String, difference: &str, is_repaired: bool) {
+    fn add(&mut self, table: &Name, key: String, kind: DifferenceKind, is_repaired: bool) {
+        let difference = match kind {
+            DifferenceKind::Missing => "missing",
+            DifferenceKind::Extra => "extra",
+            DifferenceKind::Changed => "changed",
+        };
         *if is_repaired { &mut self.repaired } else { &mut self.differing } += 1;
         if self.examples.len() < LISTED_MAX / 2 {
             let (table, difference) = (table.to_string(), difference.to_owned());

@@ -1,11 +1,11 @@
 //! Groups rows by the time zone in which the target computes the origin's stored generated columns.
 
 use crate::{
-    copy::append,
     error::{ImportError, Result},
     row_text,
     server::Server,
     shape::{Shape, UNLOGGED},
+    writer::append,
 };
 use shardline_codec::{
     definition::TableSchema,
@@ -49,11 +49,15 @@ impl Server {
             // The follower has the table verified and repaired after such a row.
             let Some(zone) = zone.or_else(|| row.contains(&UNLOGGED).then(|| UTC.to_owned()))
             else {
-                let key: Vec<_> = shape.key.iter().map(|at| row[*at].to_vec()).collect();
+                let key: Vec<_> = shape
+                    .key
+                    .iter()
+                    .map(|at| String::from_utf8_lossy(row[*at]).into_owned())
+                    .collect();
                 return Err(blocked(&format!(
                     "no time zone gives the stored generated columns of the row {}; update that row, \
                      or make them plain columns",
-                    String::from_utf8_lossy(&shape.equal(&shape.key, &key))
+                    shape.columns_at(&shape.key).equal(&key)
                 )));
             };
             places.iter().zip(probe).for_each(|(at, local)| row[*at] = local);

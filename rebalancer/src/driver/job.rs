@@ -1,7 +1,7 @@
 //! Runs one job: spawns a task for each move, and updates the job's phase in the catalog.
 
 use super::{Driver, replicas::ReplicaLagMonitor, shadow::ShadowRun, transfer::TransferRun};
-use crate::{ClientLatency, JobThrottle, LoadReport, fault::point, pace, workflow};
+use crate::{JobThrottle, fault::point, workflow};
 use shardline_base::unix_s;
 use shardline_model::{
     change::{Change, JOB_TEXT_BYTES_MAX},
@@ -10,14 +10,12 @@ use shardline_model::{
     reshard::TransferKind,
     version::ClusterVersion,
 };
+use shardline_replicate::throttle::{LOAD_POLL_INTERVAL, throttle};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 
 /// Polling interval for the moves of a job.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// Polling interval for client latency, which proxies report every second.
-const LOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Feeds client latency and replica lag to a job's throttle until the task is aborted.
 async fn monitor_load(driver: Arc<Driver>, job: JobId, pace: Arc<JobThrottle>) {
@@ -26,10 +24,7 @@ async fn monitor_load(driver: Arc<Driver>, job: JobId, pace: Arc<JobThrottle>) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        // No load reports are available while the catalog has no leader.
-        let Ok(status) = driver.meta.cluster_status().await else { continue };
-        let clients = ClientLatency::of(status.leases.iter().filter_map(|lease| lease.load));
-        pace.set_load(LoadReport { replica_lag_ms: replicas.lag_ms(&driver, job).await, clients });
+        pace.measure(&driver.meta, replicas.lag_ms(&driver, job).await).await;
     }
 }
 
@@ -92,7 +87,7 @@ impl JobRun {
                 break;
             }
             let bytes_left = self.observe();
-            self.pace.set_throttle(pace::throttle(&job.state.throttle, unix_s(), bytes_left));
+            self.pace.set_throttle(throttle(&job.state.throttle, unix_s(), bytes_left));
             self.begin_moves();
             let failed = self.reap_failed_move().await;
             if !self.update_phase(&job, failed).await {

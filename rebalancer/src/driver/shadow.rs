@@ -7,7 +7,7 @@ use super::{Driver, MoveStatus, transfer};
 use crate::{
     CutoverRecords, JobThrottle, MoveError, Progress,
     fault::point,
-    shadow::{STAGE_NAME, ShadowJob, ShardLink},
+    shadow::{STAGE_NAME, ShadowJob, ShardLink, exchange_dropped_values},
     state::{Direction, FlowStateSql},
     workflow::{self, FlowView, LagRequirement, MoveView, Step, WaitReason},
 };
@@ -208,7 +208,11 @@ impl ShadowRun {
             Step::Start(direction) => {
                 drop(all(join_all(links.map(|it| it.start(direction))).await)?)
             }
-            Step::Verify => drop(all(join_all(links.map(ShardLink::verify)).await)?),
+            Step::Verify => {
+                all(join_all(links.map(ShardLink::verify)).await)?;
+                // This leaves little for the cutover, which holds statements.
+                exchange_dropped_values(&mut self.links).await?;
+            }
             Step::Stop => links.for_each(ShardLink::stop),
             Step::CutOver(direction) => self.attempt(one, direction).await?,
             Step::Set(to) => drop(self.set(one, to).await),

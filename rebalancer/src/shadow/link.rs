@@ -5,16 +5,15 @@
 use super::{
     ShadowJob,
     conversion::Conversion,
+    dropped_values::{self, DroppedValues},
     replay::{self, CHUNK_ROWS, Replay, SIDE},
     sql::CopySql,
-    verify::Verification,
+    verify::{Verification, added_columns},
 };
 use crate::{
     MoveError, MovedRows, Progress, TableSpec,
     binlog_stream::{self, Stream},
-    copy, estimate, flow,
-    in_flight::CopyProgress,
-    preflight,
+    copy, estimate, flow, preflight,
     progress::ProgressCounters,
     session::{Session, WRITING},
     state::{self, Direction},
@@ -32,6 +31,7 @@ use shardline_model::{
     swap::INTERNAL_DATABASE,
 };
 use shardline_mysql::account::Endpoint;
+use shardline_replicate::{checkpoint::CopyProgress, copy::Copier};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
@@ -103,7 +103,7 @@ impl ShardLink {
     /// Returns the running direction, and whether its copy is complete.
     pub(crate) fn running(&self) -> Option<(Direction, bool)> {
         let replay = self.replay.as_ref().filter(|_| self.session.is_some())?;
-        Some((replay.direction, replay.copied.done))
+        Some((replay.direction, replay.copier.progress().done))
     }
 
     pub(crate) fn progress(&self) -> Progress {
@@ -214,17 +214,16 @@ impl ShardLink {
         session.one(WHAT, &copy_settings(session.family())).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
         let target = job.versions(direction).0;
-        let sql = CopySql { source, target, mapping: mapping.clone(), conversion };
-        if let Some(setup) = sql.setup() {
-            session.one(WHAT, &setup).await?;
-        }
+        let dropped =
+            DroppedValues::open(&mut session, &job, &names[1], mapping, source.primary.len())
+                .await?;
+        let sql = CopySql { source, target, mapping: mapping.clone(), conversion, dropped };
         self.replay = Some(Replay {
             direction,
+            copier: Copier::new(sql.source.rows.clone(), copied, CHUNK_ROWS),
             sql,
             stream,
-            copied,
             row_bytes,
-            chunk_rows: *CHUNK_ROWS.start(),
             pending: Default::default(),
             marks: Default::default(),
             duplicates: Default::default(),
@@ -238,25 +237,17 @@ impl ShardLink {
         let (Some(mut session), Some(replay)) = (self.session.take(), &mut self.replay) else {
             return Err(MoveError::Stopped);
         };
-        let (pace, begun) = (&self.job.pace, Instant::now());
-        while !replay.copied.done && begun.elapsed() < SLICE {
-            let Ok(_turn) = tokio::time::timeout(SLICE, pace.acquire_chunk_permit()).await else {
-                break;
-            };
-            let chunk_begun = Instant::now();
-            let (rows, bytes) = replay.copy_chunk(&mut session, &self.job).await?;
-            self.meter.copied(rows, bytes);
-            pace.pause(bytes, chunk_begun.elapsed()).await;
-            if rows == 0 {
-                break;
-            }
-        }
+        let (before, begun) = (replay.copier.progress().clone(), Instant::now());
+        while begun.elapsed() < SLICE && replay.copy_chunk(&mut session, &self.job).await? {}
+        let after = replay.copier.progress();
+        self.meter.copied(after.rows - before.rows, after.bytes - before.bytes);
+
         let begun = Instant::now();
         let changes = replay.catch_up(&mut session, &self.job).await?;
         self.meter.rows_streamed.fetch_add(changes, Ordering::Relaxed);
         self.lag = replay.pending.is_empty().then(|| begun.elapsed());
         self.session = Some(session);
-        Ok(changes > 0 || !replay.copied.done)
+        Ok(changes > 0 || !replay.copier.progress().done)
     }
 
     pub(crate) fn is_verified(&self) -> bool {
@@ -285,7 +276,11 @@ impl ShardLink {
                 let new = read_table(&mut session, &names[1], Vec::new()).await?;
                 let (mapping, mode) = (&job.shadow.forward, &job.shadow.sql_mode);
                 let forward = read_conversion(&mut session, job, &names, mapping, mode).await?;
-                none.insert(Verification::new(old, new, forward))
+                let added = match replay.direction {
+                    Direction::Forward => added_columns(&mut session, &names[1], mapping).await?,
+                    Direction::Reverse => Vec::new(),
+                };
+                none.insert(Verification::new(old, new, forward, added))
             }
         };
 
@@ -293,9 +288,7 @@ impl ShardLink {
         while !verification.is_done() && begun.elapsed() < SLICE {
             let chunk_begun = Instant::now();
             verification.advance(&mut session, replay, job).await?;
-            if job.pace.is_throttling() {
-                job.pace.pause(0, chunk_begun.elapsed()).await;
-            }
+            job.pace.yield_to_clients(chunk_begun.elapsed()).await;
         }
         self.session = Some(session);
         Ok(())
@@ -319,7 +312,8 @@ impl ShardLink {
         session.one(WHAT, replay::POSITIONS).await?;
         flow::transaction(&mut session, WHAT, &self.forget()).await?;
         let (new, old) = self.job.versions(Direction::Forward);
-        session.one(WHAT, &format!("DROP TABLE IF EXISTS {new}, {old}")).await.map(drop)
+        let dropped = dropped_values::table(&self.job);
+        session.one(WHAT, &format!("DROP TABLE IF EXISTS {new}, {old}, {dropped}")).await.map(drop)
     }
 }
 

@@ -5,24 +5,26 @@
 use super::{
     ShadowJob,
     conversion::Errors,
-    sql::{CopySql, KEYS_MAX, RowCopy, RowKey},
+    sql::{CopySql, RowCopy, RowKey},
 };
 use crate::{
     MoveError, Side,
     binlog_stream::{self, Stream, StreamItem},
-    chunk::{self, KeyRange},
     fault,
-    in_flight::{BinlogMarkers, CopyProgress},
+    in_flight::BinlogMarkers,
     route,
     session::Session,
     state::Direction,
 };
 use shardline_binlog::{RowChange, TableMap, literal, undo::image::ColumnMapping};
+use shardline_codec::Query;
 use shardline_mysql::connection::QueryResult;
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
+use shardline_replicate::{
+    checkpoint::CopyProgress,
+    copy::{ChunkCopy, Copier},
+    key::{KEYS_MAX, KeyRange},
 };
+use std::collections::BTreeSet;
 
 /// Creates the table that stores, for each direction, the GTID state up to which it is current.
 pub(super) const POSITIONS: &str = "CREATE TABLE IF NOT EXISTS _shardline.shadow_position (\
@@ -39,10 +41,8 @@ const PENDING_MAX: usize = 50_000;
 const SAME_DUPLICATES_MAX: u32 = 5;
 /// The same limit for duplicates of any value.
 const DUPLICATES_MAX: u32 = 200;
-/// The intended duration of a chunk without clients, and beside them.
-const CHUNK_TIME: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(25)];
 /// Bounds on the rows of a chunk.
-pub(super) const CHUNK_ROWS: std::ops::RangeInclusive<u64> = 16..=50_000;
+pub(super) const CHUNK_ROWS: std::ops::RangeInclusive<u64> = 16..=100_000;
 
 /// Returns the statement that saves the GTID state up to which a direction is current.
 pub(super) fn save_position(job: &ShadowJob, direction: Direction, gtids: &str) -> String {
@@ -78,10 +78,9 @@ pub(super) struct Replay {
     pub(super) direction: Direction,
     pub(super) sql: CopySql,
     pub(super) stream: Stream,
-    pub(super) copied: CopyProgress,
+    pub(super) copier: Copier,
     /// The estimated size of a row, in bytes.
     pub(super) row_bytes: u64,
-    pub(super) chunk_rows: u64,
     /// Rows whose copies are out of date.
     pub(super) pending: BTreeSet<RowKey>,
     pub(super) marks: BinlogMarkers,
@@ -126,6 +125,9 @@ impl Replay {
             written => Ok(written?.affected),
         };
         session.one(WHAT, &conversion.key_settings()).await?;
+        if written.is_ok() {
+            run_all(session, &copy.bookkeeping).await?;
+        }
         Ok(written)
     }
 
@@ -145,36 +147,17 @@ impl Replay {
         Err(MoveError::Row { table: self.sql.source.name.clone(), reason })
     }
 
-    /// Copies the next chunk, unless it collides with a stale copy. Returns its rows and bytes.
+    /// Copies the next chunk. Returns false if it collides with a stale copy, or the job is paused.
     pub(super) async fn copy_chunk(
         &mut self,
         session: &mut Session,
         job: &ShadowJob,
-    ) -> Result<(u64, u64), MoveError> {
-        let (source, begun) = (&self.sql.source, Instant::now());
-        let sql = chunk::boundary_sql(source, &self.copied.key, self.chunk_rows, false);
-        let until = chunk::boundary(session, source, &sql).await?;
-        let range = KeyRange { after: self.copied.key.clone(), until };
-        let rows = match self.write(session, self.sql.copy(vec![range.inside(source)])).await? {
-            Ok(rows) => rows,
-            Err(duplicate) => return self.duplicates[1].note(duplicate).map(|()| (0, 0)),
-        };
-        let bytes = rows * self.row_bytes;
-        let next = CopyProgress {
-            done: range.until.is_none(),
-            key: range.until.unwrap_or_default(),
-            rows: self.copied.rows + rows,
-            bytes: self.copied.bytes + bytes,
-        };
-        fault::point("shadow.chunk").await?;
-        let save = job.names.save_table(0, next.done, next.rows, next.bytes, &next.key);
-        session.run(WHAT, format!("{save}; COMMIT").as_bytes()).await?;
-        (self.copied, self.duplicates[1]) = (next, Duplicates::default());
-        let wanted = CHUNK_TIME[usize::from(job.pace.is_throttling())];
-        let factor = wanted.div_duration_f64(begun.elapsed()).min(4.0);
-        let rows_next = (self.chunk_rows as f64 * factor) as u64;
-        self.chunk_rows = rows_next.clamp(*CHUNK_ROWS.start(), *CHUNK_ROWS.end());
-        Ok((rows, bytes))
+    ) -> Result<bool, MoveError> {
+        let mut copier = self.copier.clone();
+        let has_copied =
+            copier.step(&mut ShadowCopy { replay: self, session, job }, &job.pace).await?;
+        self.copier = copier;
+        Ok(has_copied)
     }
 
     /// Applies all changes that are committed now, and returns their number. Rows that collide with
@@ -227,7 +210,7 @@ impl Replay {
 
     fn note(&mut self, change: &RowChange) -> Result<(), MoveError> {
         // Nothing is copied yet, so no copy is stale.
-        if !self.copied.done && self.copied.key.is_empty() {
+        if !self.copier.progress().done && self.copier.progress().key.is_empty() {
             return Ok(());
         }
         let source = &self.sql.source;
@@ -241,8 +224,8 @@ impl Replay {
 
     /// Copies the pending rows again. Returns the duplicate key error that keeps some pending.
     async fn apply(&mut self, session: &mut Session) -> Result<Option<MoveError>, MoveError> {
-        let until = (!self.copied.done).then(|| self.copied.key.clone());
-        let copied = KeyRange { after: Vec::new(), until }.inside(&self.sql.source);
+        let until = (!self.copier.progress().done).then(|| self.copier.progress().key.clone());
+        let copied = self.sql.source.rows.within(&KeyRange { after: Vec::new(), until });
         let keys: Vec<RowKey> = std::mem::take(&mut self.pending).into_iter().collect();
         let mut collided = Vec::new();
         for batch in keys.chunks(KEYS_MAX) {
@@ -262,6 +245,39 @@ impl Replay {
                 Ok(Some(duplicate))
             }
         }
+    }
+}
+
+struct ShadowCopy<'a> {
+    replay: &'a mut Replay,
+    session: &'a mut Session,
+    job: &'a ShadowJob,
+}
+
+impl ChunkCopy for ShadowCopy<'_> {
+    type Error = MoveError;
+
+    fn source(&mut self) -> &mut impl Query<Error = MoveError> {
+        self.session
+    }
+
+    async fn copy(
+        &mut self,
+        range: KeyRange,
+        before: &CopyProgress,
+    ) -> Result<Option<CopyProgress>, MoveError> {
+        let Self { replay, session, job } = self;
+        let copy = replay.sql.copy(vec![replay.sql.source.rows.within(&range)]);
+        let rows = match replay.write(session, copy).await? {
+            Ok(rows) => rows,
+            Err(duplicate) => return replay.duplicates[1].note(duplicate).map(|()| None),
+        };
+        let next = before.after(range.until, rows, rows * replay.row_bytes);
+        fault::point("shadow.chunk").await?;
+        let save = job.names.save_table(0, next.done, next.rows, next.bytes, &next.key);
+        session.run(WHAT, format!("{save}; COMMIT").as_bytes()).await?;
+        replay.duplicates[1] = Duplicates::default();
+        Ok(Some(next))
     }
 }
 

@@ -1,14 +1,13 @@
 //! Builds the statements that copy rows between the two versions of a table. No I/O.
 
-use super::conversion::{Conversion, STAGE};
+use super::{
+    conversion::{Conversion, STAGE},
+    dropped_values::DroppedValues,
+};
 use crate::table::Table;
 use shardline_binlog::literal::quote_identifier as quoted;
 use shardline_model::shadow::{IdentityColumn, RowMapping};
-
-/// The session's temporary table for the values of [`RowMapping::kept`].
-const KEPT: &str = "_shardline.shadow_kept";
-/// Maximum number of keys in one statement.
-pub(super) const KEYS_MAX: usize = 500;
+use shardline_replicate::key::KEYS_MAX;
 
 /// The literals of a row's [`RowMapping::identity`] columns.
 pub(super) type RowKey = Vec<String>;
@@ -20,6 +19,7 @@ pub(super) struct CopySql {
     pub(super) target: String,
     pub(super) mapping: RowMapping,
     pub(super) conversion: Conversion,
+    pub(super) dropped: Option<DroppedValues>,
 }
 
 /// The statements that copy some rows.
@@ -30,6 +30,8 @@ pub(super) struct RowCopy {
     /// The statements that remove earlier copies.
     pub(super) deletes: Vec<String>,
     pub(super) inserts: Vec<String>,
+    /// The statements that follow them in the same transaction.
+    pub(super) bookkeeping: Vec<String>,
 }
 
 fn list(items: impl Iterator<Item = String>) -> String {
@@ -51,26 +53,6 @@ impl CopySql {
     /// The identity columns that are the source's primary key.
     fn primary(&self) -> &[IdentityColumn] {
         &self.mapping.identity[..self.source.primary.len().min(self.mapping.identity.len())]
-    }
-
-    fn select_kept(&self) -> String {
-        let keys = self.primary().iter().enumerate();
-        let keys = keys.map(|(at, key)| format!("{} AS `key {at}`", quoted(&key.target)));
-        let values = self.mapping.kept.iter().enumerate();
-        let values = values.map(|(at, name)| format!("{} AS `value {at}`", quoted(name)));
-        format!("SELECT {} FROM {}", list(keys.chain(values)), self.target)
-    }
-
-    /// Returns the statement that a session runs before [`CopySql::refresh`], if it needs one.
-    pub(super) fn setup(&self) -> Option<String> {
-        let keys = list((0..self.primary().len()).map(|at| format!("`key {at}`")));
-        (!self.mapping.kept.is_empty()).then(|| {
-            format!(
-                "CREATE TEMPORARY TABLE IF NOT EXISTS {KEPT} (PRIMARY KEY ({keys})) \
-                 ENGINE=InnoDB {} LIMIT 0",
-                self.select_kept()
-            )
-        })
     }
 
     fn insert_with(&self, more: &[(String, String)], rest: &str) -> String {
@@ -100,14 +82,14 @@ impl CopySql {
             conditions = vec!["TRUE".to_owned()];
         }
         let inserts = conditions.iter().flat_map(|it| self.insert_keeping(it)).collect();
-        RowCopy { sources, deletes: Vec::new(), inserts }
+        RowCopy { sources, inserts, ..RowCopy::default() }
     }
 
     /// Inserts rows with the values of [`RowMapping::kept`] that their earlier copies had.
     fn insert_keeping(&self, condition: &str) -> Vec<String> {
-        if self.mapping.kept.is_empty() {
+        let Some(DroppedValues { table, .. }) = &self.dropped else {
             return vec![self.insert(condition)];
-        }
+        };
         let same = self.primary().iter().enumerate().map(|(at, key)| {
             is_copy(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
         });
@@ -115,8 +97,10 @@ impl CopySql {
         let kept = self.mapping.kept.iter().enumerate();
         let kept: Vec<_> = kept.map(|(at, name)| (name.clone(), format!("`value {at}`"))).collect();
         vec![
-            self.insert_with(&kept, &format!("JOIN {KEPT} ON {same} WHERE {condition}")),
-            self.insert(&format!("{condition} AND NOT EXISTS (SELECT 1 FROM {KEPT} WHERE {same})")),
+            self.insert_with(&kept, &format!("JOIN {table} ON {same} WHERE {condition}")),
+            self.insert(&format!(
+                "{condition} AND NOT EXISTS (SELECT 1 FROM {table} WHERE {same})"
+            )),
         ]
     }
 
@@ -141,19 +125,25 @@ impl CopySql {
     /// those that match `copied` belong in the target yet. `keys` must be sorted. All deletes come
     /// first, because a unique value may have gone from one of the rows to another.
     pub(super) fn refresh(&self, keys: &[RowKey], copied: &str) -> RowCopy {
-        let keeps = !self.mapping.kept.is_empty();
-        let mut statements = Vec::from_iter(keeps.then(|| format!("DELETE FROM {KEPT}")));
+        let mut statements = Vec::new();
+        let mut bookkeeping = Vec::new();
         for condition in keys.chunks(KEYS_MAX).map(|keys| self.copies_of(keys)) {
-            let keep = || format!("REPLACE INTO {KEPT} {} WHERE {condition}", self.select_kept());
-            statements.extend(keeps.then(keep));
+            if let Some(dropped) = &self.dropped {
+                statements.push(dropped.before_delete(&condition));
+                bookkeeping.push(dropped.after_insert(&condition));
+            }
             statements.push(format!("DELETE FROM {} WHERE {condition}", self.target));
         }
         let mut rows: Vec<RowKey> =
             keys.iter().map(|key| key[..self.primary().len()].to_vec()).collect();
         rows.dedup();
         let condition =
-            |rows: &[RowKey]| format!("{} AND {copied}", self.source.any_key(rows.iter()));
-        RowCopy { deletes: statements, ..self.copy(rows.chunks(KEYS_MAX).map(condition).collect()) }
+            |rows: &[RowKey]| format!("{} AND {copied}", self.source.rows.key.any_of(rows.iter()));
+        RowCopy {
+            deletes: statements,
+            bookkeeping,
+            ..self.copy(rows.chunks(KEYS_MAX).map(condition).collect())
+        }
     }
 }
 
@@ -179,6 +169,7 @@ mod tests {
             target: "new".into(),
             mapping,
             conversion: Conversion::default(),
+            dropped: None,
         }
     }
 

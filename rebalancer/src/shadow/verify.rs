@@ -8,19 +8,16 @@ use super::{
     replay::Replay,
     sql::is_copy,
 };
-use crate::{
-    MoveError,
-    chunk::{self, KeyRange},
-    session::Session,
-    state::Direction,
-    table::Table,
-};
+use crate::{MoveError, session::Session, state::Direction, table::Table};
 use shardline_binlog::literal::quote_identifier as quoted;
 use shardline_codec::definition::ColumnSchema;
+use shardline_model::shadow::RowMapping;
 use shardline_mysql::connection::{Row, text};
+use shardline_replicate::chunk::Chunker;
 use std::collections::BTreeSet;
 
 const WHAT: &str = "verifying the shadow table";
+const EXPECTED: &str = "_shardline.shadow_expected";
 /// The approximate size of a chunk, and its maximum number of rows.
 const CHUNK_BYTES: u64 = 4 << 20;
 const CHUNK_ROWS_MAX: u64 = 20_000;
@@ -43,13 +40,26 @@ pub(super) struct Verification {
     new: Table,
     forward: Conversion,
     pass: Pass,
-    /// The last key that this pass has compared.
-    after: Vec<String>,
+    chunker: Chunker,
+    /// The added columns that have one value in all rows.
+    added: Vec<ColumnSchema>,
 }
 
 impl Verification {
-    pub(super) fn new(old: Table, new: Table, forward: Conversion) -> Self {
-        Self { old, new, forward, pass: Pass::Old, after: Vec::new() }
+    pub(super) fn new(
+        old: Table,
+        new: Table,
+        forward: Conversion,
+        added: Vec<ColumnSchema>,
+    ) -> Self {
+        Self {
+            chunker: Chunker::new(&old.rows, Vec::new()),
+            old,
+            new,
+            forward,
+            pass: Pass::Old,
+            added,
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -65,13 +75,16 @@ impl Verification {
     ) -> Result<(), MoveError> {
         let table = if self.pass == Pass::Old { &self.old } else { &self.new };
         let rows = (CHUNK_BYTES / replay.row_bytes).clamp(16, CHUNK_ROWS_MAX);
-        let sql = chunk::boundary_sql(table, &self.after, rows, false);
-        let until = chunk::boundary(session, table, &sql).await?;
-        let range = KeyRange { after: self.after.clone(), until };
-        let rows =
-            format!("FROM {} FORCE INDEX (PRIMARY) WHERE {}", table.sql_name, range.inside(table));
+        // A chunk that fails is compared again.
+        let mut chunker = self.chunker.clone();
+        let Some(range) = chunker.next(session, rows).await? else {
+            self.pass = if self.pass == Pass::Old { Pass::New } else { Pass::Done };
+            self.chunker = Chunker::new(&self.new.rows, Vec::new());
+            return Ok(());
+        };
+        let rows = format!("FROM {} WHERE {}", table.rows.from, table.rows.within(&range));
         let sql =
-            if self.pass == Pass::Old { self.differing(job, rows) } else { self.extra(&rows) };
+            if self.pass == Pass::Old { self.differing(job, rows) } else { self.extra(job, &rows) };
 
         let mut suspects: Vec<Row> = session.one(WHAT, &sql).await?.rows;
         for _ in 0..RECHECKS {
@@ -87,10 +100,7 @@ impl Verification {
             return Err(self.difference(job, replay.direction, &text(row, 0).unwrap_or_default()));
         }
 
-        if range.until.is_none() {
-            self.pass = if self.pass == Pass::Old { Pass::New } else { Pass::Done };
-        }
-        self.after = range.until.unwrap_or_default();
+        self.chunker = chunker;
         Ok(())
     }
 
@@ -122,8 +132,8 @@ impl Verification {
         statements.join("; ")
     }
 
-    /// Selects the new rows without an old one.
-    fn extra(&self, rows: &str) -> String {
+    /// Selects the new rows without an old one, or with a wrong value in an added column.
+    fn extra(&self, job: &ShadowJob, rows: &str) -> String {
         let identity = &self.forward.identity;
         let joined = identity.iter().map(|pair| {
             let (old, new) = (old_value(pair), new_value(pair));
@@ -135,14 +145,42 @@ impl Verification {
                 _ => format!("{old} = {new}"),
             }
         });
+        let wrong = self.added.iter().map(|column| {
+            let name = quoted(&column.name);
+            format!(
+                " OR NOT ({})",
+                is_identical(column, &format!("n.{name}"), &format!("a.{name}"))
+            )
+        });
+        let (prepare, expected) = match self.expected_row(job) {
+            Some(statements) => (statements, format!(" JOIN {EXPECTED} AS a")),
+            None => Default::default(),
+        };
         format!(
-            "SELECT {} FROM {} AS n LEFT JOIN {} AS o ON {} WHERE {} IS NULL",
+            "{prepare}SELECT {} FROM {} AS n{expected} LEFT JOIN {} AS o ON {} WHERE {} IS NULL{}",
             key_text(identity.iter().map(|pair| &pair.target), "n"),
-            derived(identity.iter().map(|pair| &pair.target), rows),
+            derived(identity.iter().map(|pair| &pair.target).chain(&self.added), rows),
             self.old.sql_name,
             join(joined, " AND "),
-            old_value(&identity[0])
+            old_value(&identity[0]),
+            wrong.collect::<String>()
         )
+    }
+
+    /// The statements that store one row with the values of the added columns, if there are any.
+    fn expected_row(&self, job: &ShadowJob) -> Option<String> {
+        let columns = join(self.added.iter().map(|it| quoted(&it.name)), ", ");
+        let values = self.added.iter().map(|column| {
+            let constant = job.shadow.forward.constants.iter().find(|it| it.0 == column.name);
+            constant.map_or("DEFAULT".to_owned(), |it| it.1.clone())
+        });
+        (!self.added.is_empty()).then(|| format!(
+            "DROP TEMPORARY TABLE IF EXISTS {EXPECTED}; \
+             CREATE TEMPORARY TABLE {EXPECTED} SELECT 0 AS `row number`, {columns} FROM {} LIMIT 0; \
+             INSERT INTO {EXPECTED} (`row number`, {columns}) VALUES (0, {}); ",
+            self.new.sql_name,
+            join(values, ", ")
+        ))
     }
 
     fn difference(&self, job: &ShadowJob, direction: Direction, key: &str) -> MoveError {
@@ -159,6 +197,25 @@ impl Verification {
         let reason = format!("row {key} of {} differs from its copy; {remedy}", job.sql_name());
         MoveError::Step { id: job.names.id.clone(), step: "be verified", reason }
     }
+}
+
+/// Returns the columns of the table `new` that `mapping` fills with a constant, or with a default
+/// that is no expression.
+pub(super) async fn added_columns(
+    session: &mut Session,
+    new: &(String, String),
+    mapping: &RowMapping,
+) -> Result<Vec<ColumnSchema>, MoveError> {
+    let mut columns = session.read_table(&new.0, &new.1).await?.columns;
+    columns.retain(|column| {
+        let is_it = |name: &String| name.to_lowercase() == column.name.to_lowercase();
+        let is_constant =
+            !column.has_default_expression || mapping.constants.iter().any(|it| is_it(&it.0));
+        is_constant
+            && column.expression.is_empty()
+            && !mapping.columns.iter().any(|it| is_it(&it.1))
+    });
+    Ok(columns)
 }
 
 fn old_value(pair: &ColumnPair) -> String {

@@ -65,7 +65,7 @@ fn what_is_selected_and_written() {
     let tuple = table.tuple_of_image(&values).expect("a tuple");
     assert_eq!((&tuple.sql[..], tuple.guards.len()), (&b"(1,7,'a\\'b')"[..], 0));
     let literals = table.literals_of_image(&values).expect("literals");
-    assert_eq!(table.any_key([&literals].into_iter()), "((`k` = 7 AND `id` = 1))");
+    assert_eq!(table.rows.key.any_of([&literals]), "((`k` = 7 AND `id` = 1))");
 }
 
 #[test]
@@ -76,12 +76,4 @@ fn rows_that_may_swap_a_unique_value_share_a_lane() {
     assert_eq!(table(&[&["k", "id"], &["k", "note"]]).spread, WorkerPartitioning::ShardKey);
     assert_eq!(table(&[&["id"], &["k", "note"]]).spread, WorkerPartitioning::SingleWorker);
     assert!(table(&[&["id"]]).guarded && !table(&[&["k", "id"]]).guarded);
-}
-
-#[test]
-fn keys_for_people() {
-    let table = table(&[&["id"]]);
-    assert_eq!(table.key_text(&["5".into()]), "id=5");
-    assert_eq!(readable("_utf8mb4 x'6162'"), "'ab'");
-    assert_eq!(readable("_binary x'00'"), "_binary x'00'");
 }

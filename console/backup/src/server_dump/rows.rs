@@ -93,6 +93,7 @@ fn with_history(table: &Table) -> (TableSchema, &'static str) {
             codec: ColumnCodec::Printed,
             generated: Generated::No,
             expression: String::new(),
+            has_default_expression: false,
             is_period: true,
             is_read: false,
         }));

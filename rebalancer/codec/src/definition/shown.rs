@@ -20,6 +20,7 @@ pub(super) struct ShownColumn {
     pub(super) members: Vec<Range<usize>>,
     /// The default, if it is a literal other than NULL.
     pub(super) default: Option<Range<usize>>,
+    pub(super) has_default_expression: bool,
     /// The generation expression, with its parentheses.
     pub(super) expression: Option<Range<usize>>,
     /// The other columns that its expressions read, in lower case.
@@ -109,6 +110,8 @@ fn column(tokens: &Tokens<'_>, item: &[usize]) -> Option<ShownColumn> {
         }
         _ => None,
     };
+    let has_default_expression = default.is_none()
+        && after("DEFAULT").first().is_some_and(|at| !tokens.is_keyword(*at, "NULL"));
     let expression = match *after("AS") {
         [open, close, ..] if tokens[open].kind == TokenKind::LeftParen => Some(span(open, close)),
         _ => None,
@@ -119,7 +122,7 @@ fn column(tokens: &Tokens<'_>, item: &[usize]) -> Option<ShownColumn> {
         .filter_map(|at| Some(tokens.identifier(at)?.to_lowercase()))
         .filter(|other| *other != name.to_lowercase())
         .collect();
-    Some(ShownColumn { name, members, default, expression, reads })
+    Some(ShownColumn { name, members, default, has_default_expression, expression, reads })
 }
 
 /// The replacement for a string that is not UTF-8.

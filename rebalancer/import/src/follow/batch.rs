@@ -4,11 +4,13 @@
 //! run in its place, because the binlog does not have the rows that it changes.
 
 use crate::{
-    copy::{STATEMENT_BYTES, append},
     job::Name,
     row_text::RowText,
-    shape::{Key, Shape, UNLOGGED},
+    shape::{Shape, UNLOGGED},
+    writer::{Destination, RowLists, Step},
 };
+use shardline_model::id::ShardId;
+use shardline_replicate::{apply::ChangeSet, key::Key};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// A row change as literals.
@@ -28,31 +30,16 @@ impl RowChange {
     }
 }
 
-/// One thing to do on the target.
-#[derive(Debug)]
-pub(super) enum Step {
-    Delete(Arc<Shape>, Vec<Key>),
-    /// Writes a list of rows that may exist.
-    Replace(Arc<Shape>, Vec<u8>),
-    /// Writes a list of rows that are new, unless the copy has them already.
-    Insert(Arc<Shape>, Vec<u8>),
-    CascadingDelete(Arc<Shape>, Vec<Key>),
-    CascadingUpdate(Vec<u8>),
-}
-
-/// What happens to the row with one identity.
-#[derive(Default)]
-struct Outcome {
-    deletes: bool,
-    is_new: bool,
-    row: Option<RowText>,
-}
+type Tables = BTreeMap<Name, (Arc<Shape>, ChangeSet<RowText>)>;
+/// Sequences of steps that may run concurrently.
+type Phase = Vec<Vec<Step>>;
 
 /// The changes of consecutive transactions.
 #[derive(Default)]
 pub(super) struct Batch {
-    steps: Vec<Step>,
-    open: BTreeMap<Name, (Arc<Shape>, BTreeMap<Key, Outcome>)>,
+    /// Each cascade, with the changes before it.
+    cascades: Vec<(Tables, Step)>,
+    open: Tables,
     pub(super) rows: usize,
     pub(super) bytes: usize,
 }
@@ -61,15 +48,14 @@ impl Batch {
     pub(super) fn add(&mut self, RowChange { shape, before, after, cascades }: RowChange) {
         self.rows += 1;
         self.bytes += after.as_ref().map_or(0, |row| row.text().len());
-        let old = before.as_ref().map(|row| row.values(&shape.identity));
+        let old = before.as_ref().map(|row| row.key(&shape.identity));
         match (&before, &after, &old) {
             (_, None, Some(old)) if cascades && shape.deletes_cascade => {
-                self.close();
-                match self.steps.last_mut() {
-                    Some(Step::CascadingDelete(last, keys)) if last.name == shape.name => {
+                match self.cascades.last_mut().filter(|_| self.open.is_empty()) {
+                    Some((_, Step::CascadingDelete(last, keys))) if last.name == shape.name => {
                         keys.push(old.clone());
                     }
-                    _ => self.steps.push(Step::CascadingDelete(shape, vec![old.clone()])),
+                    _ => self.cascade(Step::CascadingDelete(shape, vec![old.clone()])),
                 }
                 return;
             }
@@ -77,63 +63,77 @@ impl Batch {
                 if cascades
                     && shape.cascading.iter().any(|at| before.value(*at) != after.value(*at)) =>
             {
-                self.close();
-                self.steps.push(Step::CascadingUpdate(shape.update(old, after)));
+                self.cascade(Step::CascadingUpdate(shape.update(old, after)));
                 // The update has changed only some columns, so the row may be under a third identity.
-                let moved = shape.identity.iter().map(|at| {
-                    if shape.cascading.contains(at) { after } else { before }.value(*at).to_vec()
+                let moved = shape.identity.iter().flat_map(|at| {
+                    if shape.cascading.contains(at) { after } else { before }.key(&[*at])
                 });
-                self.rows_of(&shape).entry(moved.collect()).or_default().deletes = true;
+                self.rows_of(&shape).delete(moved.collect());
             }
             _ => {}
         }
-        let new = after.as_ref().map(|row| row.values(&shape.identity));
+        let new = after.as_ref().map(|row| row.key(&shape.identity));
         let rows = self.rows_of(&shape);
         if let Some(old) = old.filter(|old| new.as_ref() != Some(old) || shape.reinserts) {
-            rows.insert(old, Outcome { deletes: true, ..Outcome::default() });
+            rows.delete(old);
         }
-        if let Some(new) = new {
-            let is_new = before.is_none();
-            rows.entry(new).or_insert(Outcome { is_new, ..Outcome::default() }).row = after;
+        if let Some((new, after)) = new.zip(after) {
+            rows.write(new, after, before.is_none());
         }
     }
 
-    fn rows_of(&mut self, shape: &Arc<Shape>) -> &mut BTreeMap<Key, Outcome> {
+    fn cascade(&mut self, step: Step) {
+        self.cascades.push((std::mem::take(&mut self.open), step));
+    }
+
+    fn rows_of(&mut self, shape: &Arc<Shape>) -> &mut ChangeSet<RowText> {
         if !self.open.contains_key(&shape.name) {
-            self.open.insert(shape.name.clone(), (shape.clone(), BTreeMap::new()));
+            self.open.insert(shape.name.clone(), (shape.clone(), ChangeSet::default()));
         }
         &mut self.open.get_mut(&shape.name).expect("it was just inserted").1
     }
 
-    /// Turns the open changes into steps. Deletes come first, as they free unique values.
-    fn close(&mut self) {
-        for (shape, rows) in std::mem::take(&mut self.open).into_values() {
-            let deleted = rows.iter().filter(|(_, it)| it.deletes).map(|(key, _)| key.clone());
-            let deleted: Vec<Key> = deleted.collect();
-            if !deleted.is_empty() {
-                self.steps.push(Step::Delete(shape.clone(), deleted));
-            }
-            for (is_new, step) in [(false, Step::Replace as fn(_, _) -> _), (true, Step::Insert)] {
-                let mut list = Vec::new();
-                for row in rows
-                    .values()
-                    .filter(|it| (it.is_new || it.deletes) == is_new)
-                    .flat_map(|it| &it.row)
-                {
-                    append(&mut list, row.text());
-                    if list.len() >= STATEMENT_BYTES {
-                        self.steps.push(step(shape.clone(), std::mem::take(&mut list)));
-                    }
-                }
-                self.steps.extend((!list.is_empty()).then(|| step(shape.clone(), list)));
+    /// Returns the phases in which to write the batch, one after the other.
+    pub(super) fn phases(self, destination: impl Fn(&Shape) -> Destination) -> Vec<Phase> {
+        let mut phases = Vec::new();
+        for (before, cascade) in self.cascades {
+            phases.extend(split(before, &destination));
+            phases.push(vec![vec![cascade]]);
+        }
+        phases.extend(split(self.open, &destination));
+        phases
+    }
+}
+
+/// Divides changes among the shards. Deletes come first, as they free unique values.
+fn split(tables: Tables, destination: impl Fn(&Shape) -> Destination) -> Vec<Phase> {
+    let [mut deletes, mut writes]: [BTreeMap<Option<ShardId>, Vec<Step>>; 2] = Default::default();
+    for (shape, changes) in tables.into_values() {
+        let destination = destination(&shape);
+        let mut deleted = BTreeMap::<_, Vec<Key>>::new();
+        for key in changes.deleted() {
+            let literal =
+                |at| Some(key[shape.identity.iter().position(|it| *it == at)?].as_bytes());
+            deleted.entry(destination.shard(literal)).or_default().push(key.clone());
+        }
+        for (shard, keys) in deleted {
+            deletes.entry(shard).or_default().push(Step::Delete(shape.clone(), keys));
+        }
+
+        for (is_new, step) in [(false, Step::Replace as fn(_, _) -> _), (true, Step::Insert)] {
+            let mut lists = RowLists::default();
+            changes.written_where(is_new).for_each(|row| lists.push(&destination, row));
+            for (shard, lists) in lists.0 {
+                writes
+                    .entry(shard)
+                    .or_default()
+                    .extend(lists.into_iter().map(|it| step(shape.clone(), it)));
             }
         }
     }
-
-    pub(super) fn steps(mut self) -> Vec<Step> {
-        self.close();
-        self.steps
-    }
+    let phases = [deletes, writes]
+        .map(|mut steps| [Vec::from_iter(steps.remove(&None)), steps.into_values().collect()]);
+    phases.into_iter().flatten().collect()
 }
 
 #[cfg(test)]
@@ -154,13 +154,14 @@ mod tests {
             batch.add(RowChange { shape, before: row(before), after: row(after), cascades: true });
         }
         let show = |step: Step| match step {
-            Step::Delete(_, keys) => ("delete", keys.concat().join(&b',')),
-            Step::CascadingDelete(_, keys) => ("cascade", keys.concat().join(&b',')),
+            Step::Delete(_, keys) => ("delete", keys.concat().join(",").into_bytes()),
+            Step::CascadingDelete(_, keys) => ("cascade", keys.concat().join(",").into_bytes()),
             Step::Replace(_, rows) => ("replace", rows),
             Step::Insert(_, rows) => ("insert", rows),
             Step::CascadingUpdate(sql) => ("cascade", sql),
         };
-        let steps = batch.steps().into_iter().map(show);
+        let steps =
+            batch.phases(|_| Destination::Unknown).into_iter().flatten().flatten().map(show);
         steps.map(|(verb, text)| format!("{verb} {}", String::from_utf8(text).unwrap())).collect()
     }
 

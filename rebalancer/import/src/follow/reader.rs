@@ -24,7 +24,7 @@ use tokio::{sync::mpsc, task::JoinSet};
 const PART_BYTES: usize = 16 << 20;
 const PART_ROWS: usize = 10_000;
 /// Maximum number of transactions that are read ahead.
-const QUEUED_MAX: usize = 1_024;
+const QUEUED_MAX: usize = 5_000;
 /// Maximum size of those, in bytes. One more part may exceed it.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 

@@ -117,6 +117,7 @@ impl ShadowRun {
         if all(join_all(drained).await)?.contains(&false) {
             return Err(Abort::Later("a distributed transaction is in doubt"));
         }
+        crate::shadow::exchange_dropped_values(&mut self.links).await?;
         point("shadow.drained").await.map_err(|error| (0, error))?;
         loop {
             if !has_same_attachments(before, &self.driver.meta.catalog(), &one) {

@@ -1,12 +1,19 @@
 //! Throttles the copy: enforces the configured rate limit, and slows down while client latency or
 //! replica lag is too high. All copies of a job share one throttle.
 
-use crate::latency_throttle::{ClientLatency, LatencyThrottle};
+mod latency;
+
+pub use latency::ClientLatency;
+
+use latency::LatencyThrottle;
 use parking_lot::Mutex;
+use shardline_meta_client::MetaClient;
 use shardline_model::moves;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
+/// Interval between two reports of the load.
+pub const LOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a pause checks whether it can end.
 const PAUSE_STEP: Duration = Duration::from_millis(100);
 /// Default limit on replica lag.
@@ -58,20 +65,53 @@ impl JobThrottle {
         self.foreground.lock().observe(now, load.clients, limit, lagging);
     }
 
+    /// Reports the proxies' client latency, and `replica_lag_ms`.
+    pub async fn measure(&self, meta: &MetaClient, replica_lag_ms: Option<u64>) {
+        // No load reports are available while the catalog has no leader.
+        let Ok(status) = meta.cluster_status().await else { return };
+        let clients = ClientLatency::of(status.leases.iter().filter_map(|lease| lease.load));
+        self.set_load(LoadReport { replica_lag_ms, clients });
+    }
+
+    /// Keeps the throttle current with client latency and with `limits`, until it is dropped.
+    pub async fn follow(
+        &self,
+        meta: &MetaClient,
+        limits: impl Fn() -> Throttle,
+    ) -> std::convert::Infallible {
+        loop {
+            self.set_throttle(limits());
+            self.measure(meta, None).await;
+            tokio::time::sleep(LOAD_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Keeps the duty cycle after work that took `took` and copied nothing, if there are clients.
+    pub async fn yield_to_clients(&self, took: Duration) {
+        if self.is_throttling() {
+            self.pause(0, took).await;
+        }
+    }
+
     /// Returns the current duty cycle and the client latency behind it.
     pub fn status(&self) -> ThrottleStatus {
         let foreground = self.foreground.lock();
         ThrottleStatus { share: foreground.share, felt_ms: foreground.felt }
     }
 
+    /// The configured rate limit.
+    pub(crate) fn bytes_per_second(&self) -> Option<f64> {
+        self.throttle.borrow().max_mbps.filter(|limit| *limit > 0.0).map(|limit| limit * 1e6)
+    }
+
     /// Whether there is client traffic to throttle for.
-    pub(crate) fn is_throttling(&self) -> bool {
+    pub fn is_throttling(&self) -> bool {
         self.foreground.lock().felt.is_some()
     }
 
     /// Waits for permission to start a chunk; drop the permit when the chunk is done. Under client
     /// load, only one chunk runs at a time.
-    pub(crate) async fn acquire_chunk_permit(&self) -> Option<SemaphorePermit<'_>> {
+    pub async fn acquire_chunk_permit(&self) -> Option<SemaphorePermit<'_>> {
         let places = if self.is_throttling() { CHUNKS_AT_ONCE } else { 1 };
         // The semaphore is never closed.
         let turn = self.turns.acquire_many(places).await.ok();
@@ -86,7 +126,7 @@ impl JobThrottle {
     }
 
     /// Sleeps after a chunk of `bytes` that took `took`. Wakes early if the limits change.
-    pub(crate) async fn pause(&self, bytes: u64, took: Duration) {
+    pub async fn pause(&self, bytes: u64, took: Duration) {
         let throttle = self.throttle.borrow().clone();
         let (now, share) = (self.begun.elapsed(), self.foreground.lock().share);
         let is_lagging = self.foreground.lock().is_lagging;
@@ -125,7 +165,7 @@ pub struct Throttle {
 }
 
 /// Evaluates a job's throttle settings at a time, when `bytes_left` remain to be copied.
-pub(crate) fn throttle(wanted: &moves::Throttle, unix_s: u64, bytes_left: u64) -> Throttle {
+pub fn throttle(wanted: &moves::Throttle, unix_s: u64, bytes_left: u64) -> Throttle {
     let minute = u16::try_from(unix_s / 60 % (24 * 60)).unwrap_or(0);
     let on_time = wanted.finish_by_unix_s.map(|deadline| {
         let seconds = deadline.saturating_sub(unix_s).max(1) as f64;
@@ -172,7 +212,7 @@ pub(crate) struct Pacer {
 
 /// Maximum burst credit, in microseconds.
 const BURST_US: f64 = 200_000.0;
-/// Maximum pause after one chunk, in microseconds.
+/// Maximum pause for the duty cycle after one chunk, in microseconds.
 const PAUSE_MAX_US: f64 = 2_000_000.0;
 
 impl Pacer {
@@ -194,7 +234,7 @@ impl Pacer {
             self.paid_us = self.paid_us.max(now_us - BURST_US) + bytes as f64 / limit;
             debt = (self.paid_us - now_us).max(0.0);
         }
-        Duration::from_micros(rest.max(debt).min(PAUSE_MAX_US) as u64)
+        Duration::from_micros(rest.min(PAUSE_MAX_US).max(debt) as u64)
     }
 }
 

@@ -1,11 +1,37 @@
-//! Tracks work items that start in order and complete in any order. An item is released only when
-//! all earlier items are complete too. No I/O.
+//! What a copy saves in order to resume. Each feature stores it with its own state. No I/O.
 
+use crate::key::Key;
 use std::collections::VecDeque;
 
-/// An in-order completion queue. `T` is the value that an item yields when it is released.
+/// The copy progress of one table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopyProgress {
+    /// The key up to which rows are copied, inclusive; empty before the first chunk.
+    pub key: Key,
+    /// Whether the whole table is copied.
+    pub done: bool,
+    /// Rows copied so far.
+    pub rows: u64,
+    /// Bytes copied so far.
+    pub bytes: u64,
+}
+
+impl CopyProgress {
+    /// The progress after one more chunk, which ends at `until` or with the table.
+    pub fn after(&self, until: Option<Key>, rows: u64, bytes: u64) -> Self {
+        Self {
+            done: until.is_none(),
+            key: until.unwrap_or_default(),
+            rows: self.rows + rows,
+            bytes: self.bytes + bytes,
+        }
+    }
+}
+
+/// Tracks work that starts in order and completes in any order. An item yields its checkpoint `T`
+/// only when all earlier items are complete too.
 #[derive(Debug)]
-pub(crate) struct Tracker<T> {
+pub struct Tracker<T> {
     /// Sequence number of the first item in `open`.
     first: u64,
     open: VecDeque<Entry<T>>,
@@ -25,13 +51,13 @@ impl<T> Default for Tracker<T> {
 
 impl<T> Tracker<T> {
     /// Adds an item with `parts` parts, and returns its sequence number.
-    pub(crate) fn begin(&mut self, parts: usize, value: T) -> u64 {
+    pub fn begin(&mut self, parts: usize, value: T) -> u64 {
         self.open.push_back(Entry { parts, value });
         self.first + self.open.len() as u64 - 1
     }
 
     /// Completes one part of an item. Does nothing if `number` is not open.
-    pub(crate) fn part_done(&mut self, number: u64) {
+    pub fn part_done(&mut self, number: u64) {
         let place = number.checked_sub(self.first).and_then(|place| usize::try_from(place).ok());
         if let Some(entry) = place.and_then(|place| self.open.get_mut(place)) {
             entry.parts = entry.parts.saturating_sub(1);
@@ -39,7 +65,7 @@ impl<T> Tracker<T> {
     }
 
     /// Removes and returns the oldest item if it is complete.
-    pub(crate) fn next_done(&mut self) -> Option<T> {
+    pub fn next_done(&mut self) -> Option<T> {
         if self.open.front().is_some_and(|entry| entry.parts == 0) {
             self.first += 1;
             return self.open.pop_front().map(|entry| entry.value);
@@ -47,7 +73,8 @@ impl<T> Tracker<T> {
         None
     }
 
-    pub(crate) fn open(&self) -> usize {
+    /// The number of items that have not been released.
+    pub fn open(&self) -> usize {
         self.open.len()
     }
 }

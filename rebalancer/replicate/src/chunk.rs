@@ -1,0 +1,114 @@
+//! Splits a table into ranges of its key, each with a given number of rows.
+
+use crate::key::{Key, KeyColumns, KeyRange};
+use shardline_binlog::literal;
+use shardline_codec::{ColumnCodec, Query};
+use shardline_model::sql::quote_qualified;
+use shardline_mysql::connection::text;
+
+/// The rows of a table that an operation covers, and a unique key without NULLs.
+#[derive(Clone, Debug)]
+pub struct KeyedTable {
+    /// The table reference of a FROM clause.
+    pub from: String,
+    /// The key.
+    pub key: KeyColumns,
+    /// The condition for the covered rows.
+    pub filter: String,
+}
+
+impl KeyedTable {
+    /// All rows of the table with the quoted name `table`, by its primary key.
+    pub fn by_primary_key(table: &str, key: KeyColumns) -> Self {
+        Self { from: format!("{table} FORCE INDEX (PRIMARY)"), key, filter: "TRUE".to_owned() }
+    }
+
+    /// Reads a table's primary key from a server. `None` if it has none.
+    ///
+    /// # Errors
+    /// A query fails.
+    pub async fn read<Q: Query>(
+        server: &mut Q,
+        database: &str,
+        table: &str,
+    ) -> Result<Option<Self>, Q::Error> {
+        let [schema, name] = [database, table].map(|it| literal::text("utf8mb4", it.as_bytes()));
+        let is_table = format!("table_schema = {schema} AND table_name = {name}");
+        let key = format!(
+            "SELECT column_name FROM information_schema.statistics WHERE {is_table} \
+             AND index_name = 'PRIMARY' ORDER BY seq_in_index"
+        );
+        let types = format!(
+            "SELECT column_name, data_type, collation_name FROM information_schema.columns WHERE {is_table}"
+        );
+        let key = server.query(key.as_bytes()).await?;
+        let types = server.query(types.as_bytes()).await?;
+
+        let columns = key.iter().map(|part| {
+            let column = types.iter().find(|column| column.first() == part.first())?;
+            let codec =
+                ColumnCodec::of_type(&text(column, 1)?, &text(column, 2).unwrap_or_default())?;
+            Some((text(column, 0)?, codec))
+        });
+        let columns = columns.collect::<Option<KeyColumns>>().filter(|_| !key.is_empty());
+        Ok(columns.map(|key| Self::by_primary_key(&quote_qualified(database, table), key)))
+    }
+
+    /// The condition for the covered rows in a range.
+    pub fn within(&self, range: &KeyRange) -> String {
+        format!("{} AND {}", self.key.within(range), self.filter)
+    }
+
+    /// The query for `columns` of the covered rows in a range, in key order.
+    pub fn select(&self, columns: &str, range: &KeyRange) -> String {
+        format!(
+            "SELECT {columns} FROM {} WHERE {} ORDER BY {}",
+            self.from,
+            self.within(range),
+            self.key.order()
+        )
+    }
+}
+
+/// Yields the consecutive ranges of one table.
+#[derive(Clone, Debug)]
+pub struct Chunker {
+    table: KeyedTable,
+    /// Where the next range starts; `None` after the last one.
+    after: Option<Key>,
+}
+
+impl Chunker {
+    /// Starts after a key, which may be empty. It counts all rows, which bounds the cost of a chunk.
+    pub fn new(table: &KeyedTable, after: Key) -> Self {
+        Self::counting_covered_rows(
+            &KeyedTable { filter: "TRUE".to_owned(), ..table.clone() },
+            after,
+        )
+    }
+
+    /// Like [`Chunker::new`], for a table whose filter an index can serve.
+    pub fn counting_covered_rows(table: &KeyedTable, after: Key) -> Self {
+        Self { table: table.clone(), after: Some(after) }
+    }
+
+    /// Returns the next range, which has at most `rows` rows now.
+    ///
+    /// # Errors
+    /// The query fails. The chunker is then unchanged.
+    pub async fn next<Q: Query>(
+        &mut self,
+        server: &mut Q,
+        rows: u64,
+    ) -> Result<Option<KeyRange>, Q::Error> {
+        let Some(after) = self.after.clone() else { return Ok(None) };
+        let mut range = KeyRange { after, until: None };
+        let keys = self.table.select(&self.table.key.selected().join(", "), &range);
+        let last = server
+            .query(format!("{keys} LIMIT 1 OFFSET {}", rows.saturating_sub(1)).as_bytes())
+            .await?;
+        range.until = last.first().map(|row| self.table.key.of_row(row));
+        self.after.clone_from(&range.until);
+        Ok(Some(range))
+    }
+}

@@ -1,0 +1,52 @@
+//! The SQL with which a server hashes a row. It does not use the codec, so it can disagree with it.
+
+use shardline_binlog::undo::{ColumnDefinition, Generated, SqlType};
+use shardline_model::sql::quote_identifier;
+
+/// Longer strings are hashed on their own: a concatenation may not exceed `max_allowed_packet`.
+const INLINE_BYTES_MAX: usize = 512;
+
+/// Returns an expression that is equal only for rows with identical stored columns, barring hash
+/// collisions. It uses SHA2 because MySQL has removed MD5.
+pub fn row_hash(columns: &[ColumnDefinition]) -> String {
+    let stored = columns.iter().filter(|column| column.generated != Generated::Virtual);
+    let values = stored.map(|column| {
+        let name = quote_identifier(&column.name);
+        format!("{name} IS NULL, {}", exact(&name, &column.kind))
+    });
+    format!("SHA2(CONCAT_WS(x'2c', {}), 256)", values.collect::<Vec<_>>().join(", "))
+}
+
+fn exact(name: &str, kind: &SqlType) -> String {
+    match kind {
+        // The text of a JSON value does not show the types of its parts, but its size does. The
+        // array drops the free space that an update in place has left.
+        SqlType::Json => {
+            format!(
+                "SHA2(CAST({name} AS CHAR), 256), JSON_STORAGE_SIZE(JSON_ARRAY({name})), JSON_TYPE({name})"
+            )
+        }
+        SqlType::Text { .. } | SqlType::Binary { .. } | SqlType::Bytes => format!(
+            "LENGTH({name}), IF(LENGTH({name}) > {INLINE_BYTES_MAX}, SHA2({name}, 256), CAST({name} AS BINARY))"
+        ),
+        SqlType::Geometry | SqlType::Vector => format!("SHA2({name}, 256)"),
+        SqlType::Float | SqlType::Double => {
+            format!("{name} * 1e0, IF({name} = 0, ATAN2({name}, -1) < 0, 0)")
+        }
+        SqlType::Bit => format!("CAST({name} AS UNSIGNED)"),
+        // The same number is another value if the members differ.
+        SqlType::Enum | SqlType::Set => {
+            format!("CAST({name} AS UNSIGNED), CAST(CONCAT({name}) AS BINARY)")
+        }
+        SqlType::Int { .. }
+        | SqlType::Decimal
+        | SqlType::Year
+        | SqlType::Date
+        | SqlType::Time { .. }
+        | SqlType::DateTime { .. }
+        | SqlType::Timestamp { .. }
+        | SqlType::Uuid
+        | SqlType::Inet4
+        | SqlType::Inet6 => format!("CAST({name} AS CHAR)"),
+    }
+}
