@@ -8,8 +8,8 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified},
 };
 
-/// Rows per backfill chunk. They are locked while they are copied.
-const PAGE: usize = 500;
+/// The LIMIT of a backfill's query. Open schema changes store it, so it may not be raised.
+pub const PAGE: usize = 500;
 
 /// Returns the definition of an index table's column.
 pub fn column_sql(column: &Column) -> String {
@@ -58,7 +58,7 @@ pub fn fill(
     let present =
         index.columns.iter().map(|name| format!("{} IS NOT NULL", quote_identifier(name)));
     let rows = format!(
-        "SELECT {owner},CONCAT('(',{},')'),CONCAT('(',{},')'),CONCAT('(',{},')') FROM {} \
+        "SELECT {owner},CONCAT('(',{},')'),CONCAT('(',{},')'),CONCAT('(',{},')') FROM {} FORCE INDEX (PRIMARY) \
          WHERE {} AND ({{after}}) ORDER BY {} LIMIT {PAGE} LOCK IN SHARE MODE",
         values.join(",',',"),
         last.join(",',',"),
@@ -90,7 +90,12 @@ fn literal_sql(column: &Column, value: &str) -> String {
             format!("'x''',HEX({value}),''''")
         }
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
-            format!("'_utf8mb4 x''',HEX(CONVERT({value} USING utf8mb4)),''''")
+            let charset = column
+                .collation
+                .as_deref()
+                .and_then(|it| it.split('_').next())
+                .unwrap_or("utf8mb4");
+            format!("'_{charset} x''',HEX(CONVERT({value} USING {charset})),''''")
         }
         "date" | "datetime" | "time" | "timestamp" | "uuid" | "inet4" | "inet6" => {
             format!("'''',{value},''''")

@@ -4,6 +4,7 @@
 
 mod settings;
 
+mod in_doubt;
 mod shards;
 
 mod swap;

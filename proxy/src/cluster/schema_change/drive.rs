@@ -5,7 +5,7 @@
 //! transaction is using the tables and new statements are held, so the locks can be released.
 
 use super::{
-    SchemaChangeResult, backfill, compare,
+    SchemaChangeResult, backfill, compare, in_doubt,
     progress::{self, has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
@@ -58,7 +58,9 @@ pub(super) struct SchemaChangeDriver {
     refusals: u32,
     /// Whether any shard may have been changed.
     touched: bool,
-    /// Whether the backfill or row relocation has started.
+    /// The owner before a takeover.
+    pub(super) predecessor: Option<Incarnation>,
+    /// Whether the row relocation has started.
     filled: bool,
     /// While held, this proxy does not acknowledge commit barriers.
     at_rest: Option<tokio::sync::OwnedRwLockReadGuard<()>>,
@@ -91,6 +93,7 @@ impl SchemaChangeDriver {
             error: None,
             refusals: 0,
             touched: false,
+            predecessor: None,
             filled: false,
             at_rest: None,
         }
@@ -114,6 +117,7 @@ impl SchemaChangeDriver {
                 DriverAction::Over => break,
             }
         }
+        backfill::checkpoint::remove_ended(&self.shared).await;
         match self.error {
             Some(error) => Err(error),
             None if self.shared.meta.catalog().schema_changes.contains_key(&self.id) => {
@@ -147,6 +151,11 @@ impl SchemaChangeDriver {
             self.at_rest = None;
             return DriverAction::Pause;
         }
+        // Holding statements would not help, and a table lock would delay the compensation.
+        if !self.is_settled(change).await {
+            self.at_rest = None;
+            return DriverAction::Pause;
+        }
         let locked = match change.tables.is_empty() || change.online {
             true => Ok((change.since, self.locked(&BTreeSet::new()).await)),
             false => self.lock(change).await,
@@ -168,6 +177,11 @@ impl SchemaChangeDriver {
             return DriverAction::Pause;
         }
         DriverAction::Look
+    }
+
+    async fn is_settled(&self, change: &SchemaChange) -> bool {
+        let shards = shards::open_shards(&self.shared.meta.catalog());
+        in_doubt::are_resolved(&self.shared, &change.tables, shards).await
     }
 
     /// Holds new statements, then locks the tables on all shards at once.
@@ -195,6 +209,10 @@ impl SchemaChangeDriver {
         since: Epoch,
         locks: Locks,
     ) -> Result<(), String> {
+        if !self.is_settled(change).await {
+            locks.release().await;
+            return Err("a distributed transaction is in doubt".to_owned());
+        }
         let control = self.shared.distributed.control.clone();
         let looked = locks.look(&control, &change.objects).await;
         let begun = match looked {
@@ -256,9 +274,9 @@ impl SchemaChangeDriver {
         match &self.asker {
             None => Some(SqlError::interrupted()),
             Some(_) if by_hand.is_some() => by_hand,
-            Some((deadline, _)) if Instant::now() >= *deadline => {
-                Some(SqlError::blocked_by("open transactions on its tables"))
-            }
+            Some((deadline, _)) if Instant::now() >= *deadline => Some(SqlError::blocked_by(
+                "open transactions on its tables, or one in doubt (see shardline txn list)",
+            )),
             Some(_) => None,
         }
     }
@@ -322,21 +340,13 @@ impl SchemaChangeDriver {
             self.done.clear();
             return relocate::run(&self.shared, correction, again).await;
         }
-        let Some(first) = &change.work.fill else { return Ok(()) };
+        if change.work.fill.is_none() {
+            return Ok(());
+        }
         // All shards have the same schema again, and the backfill may take long.
         self.at_rest = None;
-        let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
-        let wanted = || self.given_up_by_hand(change).is_none();
-        for rows in std::iter::once(first).chain(&change.work.more_fills) {
-            let (shared, work, shards) =
-                (&*self.shared, &*change.work, shards.clone().copied().collect());
-            backfill::fill(
-                backfill::BackfillRequest { shared, work, shards, again, wanted: &wanted },
-                rows,
-            )
-            .await?;
-        }
-        Ok(())
+        let is_wanted = || self.given_up_by_hand(change).is_none();
+        backfill::run(&self.shared, change, self.predecessor, &is_wanted).await
     }
 
     /// Returns an error if the session or an operator has cancelled the change.

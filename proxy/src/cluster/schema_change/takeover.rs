@@ -3,6 +3,7 @@
 
 use super::{drive::SchemaChangeDriver, spawn};
 use crate::cluster::context::Shared;
+use parking_lot::Mutex;
 use shardline_base::Shutdown;
 use shardline_meta_client::job::{
     JobSet, Resumable, RunningJob, Takeover, Unfinished, resume_orphans,
@@ -12,16 +13,17 @@ use shardline_model::{
     change::Change,
     id::{Incarnation, MoveId},
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::oneshot;
 
 /// Runs until `stop`.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     let meta = shared.meta.clone();
-    resume_orphans(Arc::new(SchemaJobs(shared)), meta, stop).await;
+    resume_orphans(Arc::new(SchemaJobs(shared, Mutex::default())), meta, stop).await;
 }
 
-struct SchemaJobs(Arc<Shared>);
+/// The second field has the last other owner of each change.
+struct SchemaJobs(Arc<Shared>, Mutex<BTreeMap<MoveId, Incarnation>>);
 
 impl Resumable for SchemaJobs {
     type Id = MoveId;
@@ -36,6 +38,12 @@ impl Resumable for SchemaJobs {
     }
 
     fn unfinished(&self, catalog: &Catalog, me: Incarnation) -> Vec<Unfinished<MoveId>> {
+        let mut owners = self.1.lock();
+        owners.retain(|id, _| catalog.schema_changes.contains_key(id));
+        owners.extend(
+            catalog.schema_changes.values().filter(|it| it.owner != me).map(|it| (it.id, it.owner)),
+        );
+
         let changes =
             catalog.schema_changes.values().filter(|one| one.copy.is_none()).map(|change| {
                 let (id, from, stage) = (change.id, change.since, change.stage.clone());
@@ -51,7 +59,8 @@ impl Resumable for SchemaJobs {
     }
 
     async fn resume(self: Arc<Self>, job: RunningJob<MoveId>, me: Incarnation) {
-        let drive = SchemaChangeDriver::new(self.0.clone(), (job.id, me), None);
+        let mut drive = SchemaChangeDriver::new(self.0.clone(), (job.id, me), None);
+        drive.predecessor = self.1.lock().get(&job.id).copied();
         spawn(&self.0, job, drive, oneshot::channel().0);
     }
 }

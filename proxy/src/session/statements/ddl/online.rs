@@ -28,6 +28,8 @@ use shardline_router::{lexer::SqlMode, plan::TableName};
 
 /// A server rebuilds this many rows in about the time of a cutover.
 const SMALL_ROWS_MAX: u64 = 10_000;
+/// ER_BINLOG_UNSAFE_SYSTEM_FUNCTION, with which MySQL itself rejects such a column.
+const UNSAFE_FOR_REPLICAS: u16 = 1674;
 /// ER_ALTER_OPERATION_NOT_SUPPORTED_REASON.
 const NOT_ONLINE: u16 = 1846;
 
@@ -72,11 +74,22 @@ impl Alteration<'_> {
         }
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         // Replicas would evaluate such a default themselves, but a shadow table's rows are logged.
-        if self.adds_nondeterministic_column()
+        if let Some(column) = self.nondeterministic_column()
             && has_more_rows(exec, table, 0).await?
-            && !self.changes.clauses.locks("EXCLUSIVE")
-            && self.shadow(exec.mode, wanted)?.is_ok()
         {
+            if let Err(reason) = self.shadow(exec.mode, wanted)? {
+                let why = format!(
+                    "replicas would compute other values of '{column}' for existing rows, and the \
+                     table cannot be copied instead, because {reason}"
+                );
+                let hint = "add a plain column, fill it with UPDATE, then MODIFY it";
+                return Err(SqlError::from_server(
+                    UNSAFE_FOR_REPLICAS,
+                    *b"HY000",
+                    format!("Statement is unsafe: {why}; {hint}").into_bytes(),
+                )
+                .into());
+            }
             return self.add_shadow(exec, wanted);
         }
         let is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
@@ -102,14 +115,15 @@ impl Alteration<'_> {
         Ok(())
     }
 
-    fn adds_nondeterministic_column(&self) -> bool {
+    fn nondeterministic_column(&self) -> Option<&str> {
         let (old, new) = (self.changes.old.table, self.changes.new.table);
         let kept: Vec<_> = old
             .columns
             .iter()
             .filter_map(|it| self.changes.clauses.successor(new, &it.name))
             .collect();
-        new.columns.iter().any(|it| super::values::is_unsteady(&it.default) && !kept.contains(&it))
+        let mut added = new.columns.iter().filter(|it| !kept.contains(it));
+        added.find(|it| super::values::is_unsteady(&it.default)).map(|it| &*it.name)
     }
 
     /// Adds the shadow table. Without one, fails if the statement forbids blocking the table.
@@ -122,7 +136,8 @@ impl Alteration<'_> {
         let reason = match self.shadow(exec.mode, wanted)? {
             Ok(shadow) => {
                 wanted.changes.push(self.constraints(self.changes.new));
-                wanted.blocks_writes = self.changes.clauses.locks("SHARED").then(|| name_of(table));
+                let locks = ["SHARED", "EXCLUSIVE"].iter().any(|it| self.changes.clauses.locks(it));
+                wanted.blocks_writes = locks.then(|| name_of(table));
                 (wanted.shadow, wanted.online) = (Some(shadow), false);
                 return Ok(());
             }

@@ -10,8 +10,20 @@ use shardline_model::catalog::{Table, TableKind};
 use shardline_router::plan::TableName;
 
 /// Expressions whose value differs between servers, as servers print them in column defaults.
-const UNSTEADY: &[&str] =
-    &["uuid(", "uuid_short(", "uuid_v", "sys_guid(", "rand(", "random_bytes(", "sysdate(", "@@"];
+const UNSTEADY: &[&str] = &[
+    "uuid(",
+    "uuid_short(",
+    "uuid_v",
+    "sys_guid(",
+    "rand(",
+    "random_bytes(",
+    "sysdate(",
+    "@@",
+    "@`",
+    "nextval(",
+    "user()",
+    "version()",
+];
 
 /// Whether servers compute different values for a default.
 pub(super) fn is_unsteady(default: &Option<String>) -> bool {

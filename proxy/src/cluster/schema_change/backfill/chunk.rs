@@ -1,0 +1,135 @@
+//! Writes the index entries of one key range, while clients keep writing.
+//!
+//! The range is locked with its gaps until the entries are written, so neither a client nor a
+//! compensation can change it. The entries commit only if no transaction on either table is still in
+//! doubt then. A committed entry is therefore always right, and a range can be copied twice.
+
+use super::{Failed, connection::Connection, is_transient};
+use crate::cluster::{
+    context::Shared,
+    schema_change::{in_doubt, shards::ShardFailure},
+};
+use futures_util::future::join_all;
+use shardline_codec::{Query, Row};
+use shardline_ddl::index_table::PAGE;
+use shardline_model::{
+    id::ShardId,
+    schema::{SchemaChange, SchemaFill},
+};
+use shardline_mysql::connection::text;
+use shardline_replicate::{
+    checkpoint::CopyProgress,
+    copy::ChunkCopy,
+    key::{KeyColumns, KeyRange},
+};
+use shardline_txn_driver::control::DUPLICATE;
+use std::collections::BTreeMap;
+
+/// The backfill of one index from one shard.
+pub(super) struct IndexCopy<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) change: &'a SchemaChange,
+    pub(super) fill: &'a SchemaFill,
+    pub(super) key: KeyColumns,
+    pub(super) source: Connection,
+    pub(super) targets: &'a mut [Connection],
+}
+
+/// The entries for one shard: their values, and the conditions that match them.
+#[derive(Default)]
+struct Entries {
+    values: Vec<String>,
+    conditions: Vec<String>,
+}
+
+fn by_owner(rows: &[Row]) -> Option<BTreeMap<ShardId, Entries>> {
+    let mut shards = BTreeMap::<_, Entries>::new();
+    for row in rows {
+        let entries = shards.entry(ShardId(text(row, 0)?.parse().ok()?)).or_default();
+        entries.values.push(text(row, 1)?);
+        entries.conditions.push(text(row, 3)?);
+    }
+    Some(shards)
+}
+
+/// Writes entries in a transaction, and leaves it open.
+async fn write(target: &mut Connection, fill: &SchemaFill, entries: Entries) -> Result<(), Failed> {
+    let insert = format!("{}{}", fill.insert, entries.values.join(","));
+    target.begin("READ COMMITTED").await?;
+    match target.execute(&insert).await {
+        Err((_, ShardFailure::ServerError(error))) if error.number == DUPLICATE => {}
+        inserted => return inserted.map(drop),
+    }
+    // Clients or an earlier attempt have added some of them.
+    target.execute(&format!("{}{}", fill.delete, entries.conditions.join(" OR "))).await?;
+    match target.execute(&insert).await {
+        Err((shard, ShardFailure::ServerError(error))) if error.number == DUPLICATE => {
+            Err((shard, ShardFailure::ServerError(error.for_key(&fill.key))))
+        }
+        inserted => inserted.map(drop),
+    }
+}
+
+impl IndexCopy<'_> {
+    /// Leaves all transactions open. `None` if they must be rolled back.
+    async fn prepare(
+        &mut self,
+        range: KeyRange,
+        before: &CopyProgress,
+    ) -> Result<Option<CopyProgress>, Failed> {
+        self.source.begin("REPEATABLE READ").await?;
+        let select = self.fill.rows.replace("{after}", &self.key.within(&range));
+        let rows = self.source.query(select.as_bytes()).await?;
+        // The range has outgrown the query's limit.
+        if rows.len() >= PAGE {
+            return Ok(None);
+        }
+        let no_owner =
+            (self.source.shard, ShardFailure::Lost("an index entry has no shard".into()));
+        let is_open = |shard: &ShardId| self.targets.iter().any(|target| target.shard == *shard);
+        let mut entries = by_owner(&rows).filter(|it| it.keys().all(is_open)).ok_or(no_owner)?;
+        let bytes: usize = entries.values().flat_map(|it| &it.values).map(String::len).sum();
+        let shards = entries.keys().copied().chain([self.source.shard]).collect();
+
+        let mut writes = Vec::new();
+        for target in self.targets.iter_mut() {
+            writes.extend(entries.remove(&target.shard).map(|it| write(target, self.fill, it)));
+        }
+        let written: Result<(), _> = join_all(writes).await.into_iter().collect();
+        // A duplicate may be of a transaction that aborts.
+        if !in_doubt::are_resolved(self.shared, &self.change.tables, shards).await {
+            return Ok(None);
+        }
+        written?;
+        // If the locks are lost after this, a client that changes a row waits for its entry.
+        self.source.execute("DO 0").await?;
+        Ok(Some(before.after(range.until, rows.len() as u64, bytes as u64)))
+    }
+}
+
+impl ChunkCopy for IndexCopy<'_> {
+    type Error = Failed;
+
+    fn source(&mut self) -> &mut impl Query<Error = Failed> {
+        &mut self.source
+    }
+
+    async fn copy(
+        &mut self,
+        range: KeyRange,
+        before: &CopyProgress,
+    ) -> Result<Option<CopyProgress>, Failed> {
+        let progress = match self.prepare(range, before).await {
+            Err(failed) if is_transient(&failed) => None,
+            prepared => prepared?,
+        };
+        let end = if progress.is_some() { "COMMIT" } else { "ROLLBACK" };
+        let mut ends = Vec::new();
+        for target in self.targets.iter_mut() {
+            ends.push(target.execute(end));
+        }
+        join_all(ends).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        self.source.execute("ROLLBACK").await?;
+        Ok(progress)
+    }
+}
