@@ -101,6 +101,8 @@ bench: deps-bench bench-build ## benchmark against peers into target/bench (abou
 	$(BENCH) moves --results target/bench
 	$(BENCH) alter --results target/bench
 	$(BENCH) growth --results target/bench
+	tests/formats/record/build-released.sh --release 91425739
+	$(BENCH) copies --results target/bench --baseline target/released/91425739-release/shardline
 
 bench-smoke budget: BENCH_PROFILE := $(QUICK)
 
@@ -120,6 +122,7 @@ bench-smoke: deps-bench bench-build ## run each benchmark briefly to check that 
 	$(BENCH) moves --smoke
 	$(BENCH) alter --smoke
 	$(BENCH) growth --smoke
+	$(BENCH) copies --smoke
 
 bench-micro: ## run the microbenchmarks
 	$(CARGO) bench --locked -p shardline-benchmarks

@@ -14,7 +14,7 @@ use std::{
 };
 use tokio::process::Command;
 
-const RULES: &str =
+pub(crate) const RULES: &str =
     "databases:\n  b:\n    create: false\n    tables:\n      t: {shard_by: hash(id)}\n";
 const CASES: [&str; 4] = [
     "`mariadb-dump \\| mariadb` into the cluster",
@@ -59,12 +59,7 @@ pub fn run(args: Args) -> Result<()> {
 async fn measure(args: &Args) -> Result<String> {
     let (tuning, rows) = (servers::tuning(), args.thousands * 1_000);
     let source = Source::start_of(server::programs()?, "b", 500, tuning.options.clone()).await?;
-    let fill = format!(
-        "INSERT INTO b.t SELECT seq, CRC32(seq) % {rows}, LEFT(SHA2(seq, 512), 119), \
-         LEFT(SHA2(seq + 1, 256), 59) FROM b.seq_1_to_{rows}"
-    );
-    let create = "CREATE TABLE b.t (id INT AUTO_INCREMENT PRIMARY KEY, k INT, c CHAR(120), pad CHAR(60), KEY (k))";
-    source.run(&["CREATE DATABASE b", create, &fill]).await?;
+    fill(&source, rows).await?;
     let mut seconds = CASES.map(|_| Vec::new());
     // Each copy gets new servers, so that none pays for the previous one's cleanup.
     let cluster = || {
@@ -101,7 +96,10 @@ async fn measure(args: &Args) -> Result<String> {
 }
 
 /// Returns the seconds that a dump takes to reach a port.
-async fn pipe(source: &Source, (port, user, password): (u16, &str, &str)) -> Result<f64> {
+pub(crate) async fn pipe(
+    source: &Source,
+    (port, user, password): (u16, &str, &str),
+) -> Result<f64> {
     let script = "set -o pipefail; \
         MYSQL_PWD=$3 mariadb-dump --no-defaults -h 127.0.0.1 -P $1 -u $2 --single-transaction --databases b | \
         MYSQL_PWD=$6 mariadb --no-defaults -h 127.0.0.1 -P $4 -u $5";
@@ -144,4 +142,14 @@ async fn import(source: &Source, mut cluster: Cluster) -> Result<(f64, f64)> {
     ensure!(sql::error_of(&mut copy, "DELETE FROM b.t WHERE id = 1").await? == 1290);
     compare(&mut source.server.connect().await?, &mut copy, "b").await?;
     Ok((copied.unwrap_or(verified), verified))
+}
+
+/// Creates sysbench's table as `b.t`.
+pub(crate) async fn fill(source: &Source, rows: u32) -> Result<()> {
+    let fill = format!(
+        "INSERT INTO b.t SELECT seq, CRC32(seq) % {rows}, LEFT(SHA2(seq, 512), 119), \
+         LEFT(SHA2(seq + 1, 256), 59) FROM b.seq_1_to_{rows}"
+    );
+    let create = "CREATE TABLE b.t (id INT AUTO_INCREMENT PRIMARY KEY, k INT, c CHAR(120), pad CHAR(60), KEY (k))";
+    source.run(&["CREATE DATABASE b", create, &fill]).await
 }

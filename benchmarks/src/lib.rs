@@ -3,6 +3,7 @@
 //! share.
 
 pub mod budget;
+pub mod copies;
 pub mod idle;
 pub mod import;
 pub mod macro_run;

@@ -3,7 +3,8 @@
 
 use clap::{Parser, Subcommand};
 use shardline_benchmarks::{
-    budget, idle, macro_run, moves, peers, scaling, scatter, statements, tpcc, tpch, transactions,
+    budget, copies, idle, macro_run, moves, peers, scaling, scatter, statements, tpcc, tpch,
+    transactions,
 };
 use std::process::ExitCode;
 
@@ -46,6 +47,8 @@ enum Verb {
     Policies(shardline_benchmarks::policies::Args),
     /// Measure an import against `mariadb-dump | mariadb`
     Import(shardline_benchmarks::import::Args),
+    /// Compare moves and ALTERs with another build, and imports and restores with one server
+    Copies(copies::Args),
     /// Run TPC-C on three shards, one server, HAProxy, Spider and three servers without a proxy
     Tpcc(tpcc::Args),
     /// Measure small statements on two table sizes, beside a single server
@@ -78,6 +81,7 @@ fn main() -> ExitCode {
             shardline_benchmarks::policies::run(args).map(|()| ExitCode::SUCCESS)
         }
         Verb::Binlog(args) => transactions::binlog::run(args).map(|()| ExitCode::SUCCESS),
+        Verb::Copies(args) => copies::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpcc(args) => tpcc::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Statements(args) => statements::run(args).map(|()| ExitCode::SUCCESS),
         Verb::Tpch(args) => tpch::run(args).map(|()| ExitCode::SUCCESS),
