@@ -283,9 +283,13 @@ async fn change_rows(mut client: Conn, number: i64, stop: Arc<AtomicBool>) -> Re
         ];
         for statement in statements {
             // A page's rows may be in the way, as another client's.
+            let begun = std::time::Instant::now();
             while let Err(error) = client.query_drop(&statement).await {
                 let passes = matches!(sql::error_number(&error), Some(1205 | 1213));
-                ensure!(passes, "{statement}: {error}");
+                ensure!(
+                    passes && begun.elapsed() < shardline_tests::timing::HANG,
+                    "{statement}: {error}"
+                );
             }
         }
         done += 1;
@@ -310,13 +314,15 @@ async fn an_index_is_filled_while_clients_write() -> Result<()> {
         writers.push(tokio::spawn(change_rows(client, number, stop.clone())));
     }
     let indexes = ["CREATE UNIQUE INDEX mail ON t (mail)", "CREATE INDEX number ON t (n) GLOBAL"];
-    let made = sql::run(&mut one, &indexes).await;
+    let made =
+        tokio::time::timeout(std::time::Duration::from_secs(240), sql::run(&mut one, &indexes))
+            .await;
     stop.store(true, Ordering::Relaxed);
     let mut changed = 0;
     for writer in writers {
         changed += writer.await??;
     }
-    made?;
+    made.with_context(|| cluster.proxies[0].process.log_tail())??;
     ensure!(changed > 20, "clients have changed {changed} rows meanwhile");
     let catalog = cluster.catalog().await?;
     ensure!(catalog.global_indexes.values().all(|index| !index.filling), "one is not full");

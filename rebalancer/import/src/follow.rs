@@ -5,6 +5,7 @@
 //! change that cannot be replayed exactly makes its tables be copied again.
 
 mod batch;
+mod orphans;
 mod reader;
 mod statement;
 

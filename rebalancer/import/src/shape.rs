@@ -9,7 +9,7 @@ use shardline_binlog::{
 use shardline_codec::{ColumnCodec, definition::TableSchema};
 use shardline_ddl::information_schema::Definition;
 use shardline_model::{
-    catalog::{Catalog, Column},
+    catalog::{Catalog, Column, Table},
     details::ReferentialAction,
     sql::quote_identifier,
 };
@@ -44,8 +44,43 @@ pub(crate) struct Shape {
     pub(crate) reinserts: bool,
     /// Whether deleting a row changes rows of other tables.
     pub(crate) deletes_cascade: bool,
+    /// The foreign keys by which it does, if they only delete rows, and those cascade no further.
+    pub(crate) leaf_cascades: Option<Vec<LeafCascade>>,
     /// The columns whose changes do.
     pub(crate) cascading: Vec<usize>,
+}
+
+/// A foreign key with ON DELETE CASCADE.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LeafCascade {
+    pub(crate) child: Name,
+    pub(crate) columns: Vec<String>,
+    /// The positions of the referenced columns in the parent's shape.
+    pub(crate) referenced: Vec<usize>,
+}
+
+fn leaf_cascades(
+    catalog: &Catalog,
+    parent: &Table,
+    place: impl Fn(&str) -> Option<usize>,
+) -> Option<Vec<LeafCascade>> {
+    let mut cascades = Vec::new();
+    for (child, key) in catalog.children_of(parent) {
+        let is_leaf = catalog
+            .children_of(child)
+            .iter()
+            .all(|(_, it)| it.on_delete == ReferentialAction::Restrict);
+        if key.on_delete == ReferentialAction::Cascade && is_leaf {
+            cascades.push(LeafCascade {
+                child: Name(child.database.clone(), child.name.clone()),
+                columns: key.columns.clone(),
+                referenced: key.parent_columns.iter().map(|it| place(it)).collect::<Option<_>>()?,
+            });
+        } else if key.on_delete != ReferentialAction::Restrict {
+            return None;
+        }
+    }
+    Some(cascades)
 }
 
 /// Why a table cannot be imported.
@@ -86,8 +121,10 @@ impl Shape {
         let key = key.ok_or(ShapeError::NoKey)?;
         let (mut identity, mut cascading) = (key.clone(), Vec::new());
         let (mut reinserts, mut deletes_cascade) = (false, false);
+        let mut leaves = None;
         if let Some((catalog, own)) = catalog.and_then(|it| Some((it, it.table(&name.0, &name.1)?)))
         {
+            leaves = leaf_cascades(catalog, own, place);
             reinserts = catalog.global_indexes_of(own.id).next().is_some();
             for place in own.key_column_names().into_iter().map(place) {
                 reinserts |= place.is_none();
@@ -116,6 +153,7 @@ impl Shape {
             identity,
             reinserts,
             deletes_cascade,
+            leaf_cascades: leaves,
             cascading,
         })
     }

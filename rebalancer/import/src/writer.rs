@@ -37,6 +37,7 @@ pub(crate) enum Step {
     Replace(Arc<Shape>, Vec<u8>),
     /// Writes a list of rows that are new, unless an earlier attempt or the copy wrote them.
     Insert(Arc<Shape>, Vec<u8>),
+    DeleteOrphans(String),
     CascadingDelete(Arc<Shape>, Vec<Key>),
     CascadingUpdate(Vec<u8>),
 }
@@ -114,6 +115,7 @@ impl Sink<Step> for Server {
             }
             Step::Replace(shape, rows) => self.replace(&shape, &rows).await,
             Step::Insert(shape, rows) => self.insert(&shape, &rows).await,
+            Step::DeleteOrphans(sql) => self.run(sql).await,
             Step::CascadingUpdate(sql) => cascade(self, &sql).await.map(drop),
             Step::CascadingDelete(shape, keys) => {
                 let delete = |keys: &[Key]| shape.delete(&shape.identity, keys).into_bytes();

@@ -169,18 +169,23 @@ impl Verification {
 
     /// The statements that store one row with the values of the added columns, if there are any.
     fn expected_row(&self, job: &ShadowJob) -> Option<String> {
-        let columns = join(self.added.iter().map(|it| quoted(&it.name)), ", ");
+        let columns = join(
+            self.added.iter().map(|it| format!("{} {} NULL", quoted(&it.name), it.declared_type)),
+            ", ",
+        );
         let values = self.added.iter().map(|column| {
             let constant = job.shadow.forward.constants.iter().find(|it| it.0 == column.name);
-            constant.map_or("DEFAULT".to_owned(), |it| it.1.clone())
+            constant.map_or(format!("DEFAULT({})", quoted(&column.name)), |it| it.1.clone())
         });
-        (!self.added.is_empty()).then(|| format!(
-            "DROP TEMPORARY TABLE IF EXISTS {EXPECTED}; \
-             CREATE TEMPORARY TABLE {EXPECTED} SELECT 0 AS `row number`, {columns} FROM {} LIMIT 0; \
-             INSERT INTO {EXPECTED} (`row number`, {columns}) VALUES (0, {}); ",
-            self.new.sql_name,
-            join(values, ", ")
-        ))
+        (!self.added.is_empty()).then(|| {
+            format!(
+                "DROP TEMPORARY TABLE IF EXISTS {EXPECTED}; \
+             CREATE TEMPORARY TABLE {EXPECTED} ({columns}) ENGINE=InnoDB; \
+             INSERT INTO {EXPECTED} SELECT {} FROM {} LIMIT 1; ",
+                join(values, ", "),
+                self.new.sql_name
+            )
+        })
     }
 
     fn difference(&self, job: &ShadowJob, direction: Direction, key: &str) -> MoveError {

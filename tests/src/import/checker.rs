@@ -21,10 +21,6 @@ use tokio::task::JoinHandle;
 const ACCOUNTS: u64 = 10;
 const CLIENTS_MAX: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(40);
-/// A client pauses this many times as long as its last transaction took, so that on a slow machine,
-/// too, the clients write less than the import's single applier can apply.
-const PAUSE_FACTOR: u32 = 10;
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Their rules in `cluster.yaml`, below `tables:`.
 pub const RULES: &str = "      checked_account: {shard_by: hash(id)}
@@ -140,9 +136,7 @@ impl Client {
     async fn run(mut self, stop: Shutdown, commits: Arc<AtomicU64>) -> Result<Outcome> {
         // After an error, the last transaction may or may not be committed.
         let (mut connection, mut perhaps, mut round) = (None, None, 0);
-        let mut pause = PAUSE;
-        while stop.or(tokio::time::sleep(pause)).await.is_some() {
-            let began = Instant::now();
+        while stop.or(tokio::task::yield_now()).await.is_some() {
             round += 1;
             let mut next = self.model.clone();
             let attempt = async {
@@ -158,7 +152,6 @@ impl Client {
                     .map(|()| None)
             };
             let attempt = attempt.await;
-            pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE, PAUSE_MAX);
             match attempt {
                 Ok(Some(found)) => {
                     let is_allowed =

@@ -26,3 +26,40 @@ async fn an_import_is_exact() -> Result<()> {
     ensure!(verified["differing"] == 0 && verified["repaired"] == 0, "{verified}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_copy_stops_the_cutover() -> Result<()> {
+    let source = Source::start("d").await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, f FLOAT, s CHAR(1) CHARSET cp932, e ENUM('a','b'), \
+         p POINT, j JSON, b BLOB, hidden INT INVISIBLE)",
+        "INSERT INTO d.t VALUES (1, 1234567.5, x'8790', 'a', POINT(1, 2), '[1]', REPEAT('x', 999))",
+    ];
+    source.run(&setup).await?;
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let import = ImportCommand::of(&cluster);
+    import.ends_with(0, &format!("start {} --yes", source.arguments("d"))).await?;
+    let changes = [
+        "f = 1234567.4",
+        "s = x'81e0'",
+        "e = 2",
+        "p = POINT(1, 3)",
+        "j = '[2]'",
+        "b = INSERT(b, 900, 1, 'y')",
+        "hidden = 0",
+    ];
+    let changes = changes.map(|it| format!("UPDATE d.t SET {it}"));
+    let cutover = "cutover 1 --yes --old-server unchanged";
+    for damage in changes
+        .iter()
+        .map(String::as_str)
+        .chain(["ALTER TABLE d.t MODIFY hidden TINYINT INVISIBLE"])
+    {
+        shardline_tests::sql::run(&mut cluster.connect_shard("s1").await?, &[damage]).await?;
+        let (code, _, message) = import.output(cutover).await?;
+        ensure!(code != Some(0) && message.contains("1 rows differ"), "{damage}: {message}");
+        import.ends_with(0, "verify 1 --repair").await?;
+    }
+    import.ends_with(0, cutover).await.map(drop)
+}

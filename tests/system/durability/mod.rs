@@ -9,6 +9,7 @@ mod data_check;
 mod definitions;
 mod exact_moves;
 mod generated_columns;
+mod in_doubt;
 mod large_binlog;
 mod large_transaction;
 mod lost_primary;

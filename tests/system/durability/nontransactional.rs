@@ -71,8 +71,14 @@ async fn merge_tables_restore_and_replicas_get_the_same_defaults() -> Result<()>
         "INSERT INTO t VALUES (1), (2)",
     ];
     // MySQL rejects it as unsafe for replication.
-    setup.extend((!is_mysql()).then_some("ALTER TABLE t ADD u CHAR(36) DEFAULT UUID()"));
+    setup.extend(
+        (!is_mysql()).then_some("ALTER TABLE t ADD u CHAR(36) DEFAULT UUID(), LOCK=EXCLUSIVE"),
+    );
     sql::run(&mut client, &setup).await?;
+    ensure!(
+        sql::error_of(&mut client, "ALTER TABLE part ADD u CHAR(36) DEFAULT (UUID())").await?
+            == 1674
+    );
     let rows = sql::rows(&mut client, "SELECT * FROM d.t").await?;
     let switch = || ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]);
     wait::until("the replica is promoted", HANG, switch).await?;

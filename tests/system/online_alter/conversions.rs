@@ -188,7 +188,7 @@ async fn a_changed_copy_or_a_lossy_revert_stops_the_cutover() -> Result<()> {
                    p POINT, j JSON, e ENUM('a','b'), hidden INT INVISIBLE";
     pair.fill(columns, "VALUES (1, 1, 'a', 1234567.5, POINT(1, 2), '[1]', 'a')").await?;
     let job =
-        start(&mut pair.proxy, "ALTER TABLE t MODIFY v DECIMAL(9,4) ASYNC UNTIL READY").await?;
+        start(&mut pair.proxy, "ALTER TABLE t MODIFY v DECIMAL(9,4), ADD a FLOAT DEFAULT 1234567.5, ADD b BINARY(2) NOT NULL ASYNC UNTIL READY").await?;
     reach(&mut pair.proxy, &job, "ready").await?;
     let copy = sql::value(&mut pair.plain, "SHOW TABLES FROM _shardline LIKE 'shadow%new'").await?;
     let update = |set: &str| format!("UPDATE _shardline.{copy} SET {set}");
@@ -200,10 +200,12 @@ async fn a_changed_copy_or_a_lossy_revert_stops_the_cutover() -> Result<()> {
         "j = '[2]'",
         "e = 2",
         "hidden = 0",
+        "a = 1234567.4",
+        "b = x'0001'",
     ];
     let others = [
         format!("DELETE FROM _shardline.{copy}"),
-        format!("INSERT INTO _shardline.{copy} (id) VALUES (2)"),
+        format!("INSERT INTO _shardline.{copy} (id, b) VALUES (2, '')"),
     ];
     let mut verb = "cutover";
     for damage in changes.map(update).into_iter().chain(others) {
@@ -213,14 +215,14 @@ async fn a_changed_copy_or_a_lossy_revert_stops_the_cutover() -> Result<()> {
         ensure!(outcome.contains("differs from its copy"), "{damage}: {outcome}");
         let repair = [
             format!("DELETE FROM _shardline.{copy}"),
-            format!("INSERT INTO _shardline.{copy} SELECT * FROM d.t"),
+            format!("INSERT INTO _shardline.{copy} SELECT *, 1234567.5, '' FROM d.t"),
         ];
         sql::run(&mut pair.plain, &repair).await?;
     }
     steer(&mut pair.proxy, "resume", &job).await?;
     reach(&mut pair.proxy, &job, "watching").await?;
 
-    sql::run(&mut pair.proxy, &["INSERT INTO t (id, v) VALUES (7, 0.0049)"]).await?;
+    sql::run(&mut pair.proxy, &["INSERT INTO t (id, v, b) VALUES (7, 0.0049, '')"]).await?;
     steer(&mut pair.proxy, "rollback", &job).await?;
     let outcome = pair.job(&job, &["rolled back", "failed"]).await?;
     ensure!(outcome.contains("column 'v' in row id=7"), "{outcome}");

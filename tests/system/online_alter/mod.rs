@@ -1,6 +1,7 @@
 //! Tests ALTER TABLE through a shadow table: no write is lost, whatever fails meanwhile.
 
 mod conversions;
+mod hostile;
 mod keys;
 mod load;
 

@@ -1,8 +1,9 @@
 //! Reduces the row changes of many transactions to a few statements. No I/O.
 //!
-//! With foreign keys unchecked, only the last state of each row matters. A change that cascades must
-//! run in its place, because the binlog does not have the rows that it changes.
+//! With foreign keys unchecked, only the last state of each row matters. The binlog does not have the rows
+//! that a cascade changes, so that runs in its place, unless [`Orphans`] can defer it.
 
+use super::orphans::Orphans;
 use crate::{
     job::Name,
     row_text::RowText,
@@ -37,9 +38,10 @@ type Phase = Vec<Vec<Step>>;
 /// The changes of consecutive transactions.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// Each cascade, with the changes before it.
-    cascades: Vec<(Tables, Step)>,
+    /// Changes, each with the cascades that follow them.
+    cascades: Vec<(Tables, Vec<Step>)>,
     open: Tables,
+    orphans: Orphans,
     pub(super) rows: usize,
     pub(super) bytes: usize,
 }
@@ -49,13 +51,19 @@ impl Batch {
         self.rows += 1;
         self.bytes += after.as_ref().map_or(0, |row| row.text().len());
         let old = before.as_ref().map(|row| row.key(&shape.identity));
+        if after.as_ref().is_some_and(|row| self.orphans.may_include(&shape, row)) {
+            self.close(None);
+        }
         match (&before, &after, &old) {
-            (_, None, Some(old)) if cascades && shape.deletes_cascade => {
-                match self.cascades.last_mut().filter(|_| self.open.is_empty()) {
-                    Some((_, Step::CascadingDelete(last, keys))) if last.name == shape.name => {
+            (Some(row), None, Some(old))
+                if cascades && shape.deletes_cascade && !self.orphans.add(&shape, row) =>
+            {
+                let last = self.cascades.last_mut().and_then(|(_, steps)| steps.last_mut());
+                match last.filter(|_| self.open.is_empty() && self.orphans.is_empty()) {
+                    Some(Step::CascadingDelete(last, keys)) if last.name == shape.name => {
                         keys.push(old.clone());
                     }
-                    _ => self.cascade(Step::CascadingDelete(shape, vec![old.clone()])),
+                    _ => self.close(Some(Step::CascadingDelete(shape, vec![old.clone()]))),
                 }
                 return;
             }
@@ -63,7 +71,7 @@ impl Batch {
                 if cascades
                     && shape.cascading.iter().any(|at| before.value(*at) != after.value(*at)) =>
             {
-                self.cascade(Step::CascadingUpdate(shape.update(old, after)));
+                self.close(Some(Step::CascadingUpdate(shape.update(old, after))));
                 // The update has changed only some columns, so the row may be under a third identity.
                 let moved = shape.identity.iter().flat_map(|at| {
                     if shape.cascading.contains(at) { after } else { before }.key(&[*at])
@@ -82,8 +90,10 @@ impl Batch {
         }
     }
 
-    fn cascade(&mut self, step: Step) {
-        self.cascades.push((std::mem::take(&mut self.open), step));
+    fn close(&mut self, cascade: Option<Step>) {
+        let mut steps = std::mem::take(&mut self.orphans).steps();
+        steps.extend(cascade);
+        self.cascades.push((std::mem::take(&mut self.open), steps));
     }
 
     fn rows_of(&mut self, shape: &Arc<Shape>) -> &mut ChangeSet<RowText> {
@@ -94,13 +104,13 @@ impl Batch {
     }
 
     /// Returns the phases in which to write the batch, one after the other.
-    pub(super) fn phases(self, destination: impl Fn(&Shape) -> Destination) -> Vec<Phase> {
+    pub(super) fn phases(mut self, destination: impl Fn(&Shape) -> Destination) -> Vec<Phase> {
+        self.close(None);
         let mut phases = Vec::new();
         for (before, cascade) in self.cascades {
             phases.extend(split(before, &destination));
-            phases.push(vec![vec![cascade]]);
+            phases.push(vec![cascade]);
         }
-        phases.extend(split(self.open, &destination));
         phases
     }
 }
@@ -156,6 +166,7 @@ mod tests {
         let show = |step: Step| match step {
             Step::Delete(_, keys) => ("delete", keys.concat().join(",").into_bytes()),
             Step::CascadingDelete(_, keys) => ("cascade", keys.concat().join(",").into_bytes()),
+            Step::DeleteOrphans(sql) => ("orphans", sql.into_bytes()),
             Step::Replace(_, rows) => ("replace", rows),
             Step::Insert(_, rows) => ("insert", rows),
             Step::CascadingUpdate(sql) => ("cascade", sql),
@@ -171,6 +182,24 @@ mod tests {
         assert_eq!(
             steps(shape(&["a"]).unwrap(), &changes),
             ["delete 2,4", "replace (3,0,0)", "insert (1,0,1),(4,0,1)"]
+        );
+    }
+
+    #[test]
+    fn orphans_are_deleted_together_until_a_parent_key_returns() {
+        let mut table = shape(&["a"]).unwrap();
+        let (child, columns) = (table.name.clone(), vec!["b".to_owned()]);
+        table.leaf_cascades =
+            Some(vec![crate::shape::LeafCascade { child, columns, referenced: vec![0] }]);
+        table.deletes_cascade = true;
+        assert_eq!(
+            steps(table, &[("100", ""), ("", "520"), ("200", ""), ("", "610")]),
+            [
+                "delete 1,2",
+                "insert (5,2,0)",
+                "orphans DELETE FROM `d`.`t` WHERE `b` IN (1, 2)",
+                "insert (6,1,0)"
+            ]
         );
     }
 

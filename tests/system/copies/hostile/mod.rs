@@ -148,6 +148,58 @@ impl Hostile {
         same(old, new, "ROLLBACK").await.map(drop)
     }
 
+    pub(crate) async fn connect_oracle(&self) -> Result<Conn> {
+        connect(&self.oracle.options()).await
+    }
+
+    /// The quoted names of the generated tables without history.
+    pub(crate) fn unversioned_tables(&self) -> Vec<&'static str> {
+        self.tables.iter().filter(|it| !it.is_versioned()).map(|it| it.name).collect()
+    }
+
+    /// Gives each of the wide sharded tables a global index on a random column, and looks up all
+    /// values of that column, before and after more writes.
+    pub(crate) async fn assert_global_indexes_find_all(
+        &mut self,
+        subject: &OptsBuilder,
+    ) -> Result<()> {
+        let (mut own, mut other) = (self.connect_oracle().await?, connect(subject).await?);
+        let mut lookups = Vec::new();
+        for table in &self.tables[..3] {
+            let mut columns = table.columns.clone();
+            shuffle(&mut self.random, &mut columns);
+            for column in columns {
+                let (table, name) = (table.name, &column.name);
+                let create = format!("CREATE INDEX found ON {table} ({name})");
+                // Not every type can be a key.
+                if let Err(error) =
+                    outcome(&mut other, format!("{create} GLOBAL").as_bytes()).await?
+                {
+                    println!("{create}: {error}");
+                    continue;
+                }
+                sql::run(&mut own, &[create]).await?;
+                lookups.extend(
+                    column
+                        .values
+                        .iter()
+                        .map(|it| format!("SELECT id FROM {table} WHERE {name} = {it}")),
+                );
+                break;
+            }
+        }
+        ensure!(!lookups.is_empty(), "no index was created");
+        for is_first in [true, false] {
+            for lookup in &lookups {
+                same(&mut own, &mut other, lookup).await?;
+            }
+            if is_first {
+                self.write_rows(subject).await?;
+            }
+        }
+        self.assert_equal(subject).await
+    }
+
     /// Creates what the stale views lack on both sides, and compares the views.
     pub(crate) async fn assert_stale_views_recover(&self, subject: &OptsBuilder) -> Result<()> {
         let (mut own, mut other) =
@@ -159,7 +211,8 @@ impl Hostile {
     }
 }
 
-async fn connect(options: &OptsBuilder) -> Result<Conn> {
+/// Connects with the settings of the workload.
+pub(crate) async fn connect(options: &OptsBuilder) -> Result<Conn> {
     let mut connection = sql::connect(options.clone().db_name(Some(DATABASE))).await?;
     sql::run(&mut connection, &[SETTINGS]).await?;
     Ok(connection)

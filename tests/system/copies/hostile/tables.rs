@@ -27,7 +27,7 @@ const PERIOD: &str = "
 /// A table whose first column is the integer `id`.
 pub(super) struct Table {
     pub(super) name: &'static str,
-    columns: Vec<Column>,
+    pub(super) columns: Vec<Column>,
     keys: String,
     options: String,
     next_id: usize,

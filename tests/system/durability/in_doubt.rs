@@ -1,0 +1,127 @@
+//! No schema change keeps a transaction from being compensated.
+
+use anyhow::{Context, Result, ensure};
+use shardline_tests::{
+    Cluster, ClusterConfig,
+    released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
+    sql,
+    timing::HANG,
+    wait,
+};
+
+const ROWS: &str = "SELECT mail, id FROM d.t ORDER BY id";
+
+async fn start(faults: &str, rows: u32) -> Result<Cluster> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let mut cluster = Cluster::start(config).await?;
+    cluster.proxies[0].process.terminate(HANG).await?;
+    cluster.proxies[0].restart_in(vec![("SHARDLINE_FAULTS".into(), faults.into())]).await?;
+    cluster.wait_proxy(0).await?;
+    let rows = Vec::from_iter((1..=rows).map(|id| format!("({id}, 'm{id}')")));
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.other (id INT PRIMARY KEY)",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, mail VARCHAR(9)) SHARD BY RANGE (id) \
+         (VALUES LESS THAN (2) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        &format!("INSERT INTO d.t VALUES {}", rows.join(",")),
+    ];
+    sql::run(&mut cluster.connect(0).await?, &setup).await?;
+    Ok(cluster)
+}
+
+/// Leaves a branch on the second shard that can only be compensated.
+async fn leave_in_doubt(cluster: &Cluster) -> Result<()> {
+    sql::run(&mut cluster.shards[0].connect().await?, &[BLOCK_DECISIONS]).await?;
+    let mut client = cluster.connect(0).await?;
+    let writes = [
+        "BEGIN",
+        "INSERT INTO d.t VALUES (0, NULL)",
+        "UPDATE d.t SET mail = 'aborted' WHERE id = 2",
+        "DELETE FROM d.t WHERE id = 3",
+    ];
+    sql::run(&mut client, &writes).await?;
+    ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+    Ok(())
+}
+
+async fn index_entries(cluster: &Cluster) -> Result<Vec<Vec<String>>> {
+    let catalog = cluster.catalog().await?;
+    let index =
+        catalog.global_indexes.values().find(|it| !it.filling).context("no complete index")?;
+    let table = &catalog.table_by_id(index.table).context("no index table")?.name;
+    sql::rows(&mut cluster.connect(0).await?, &format!("SELECT k1, p1 FROM d.{table} ORDER BY p1"))
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_waits_for_a_compensation() -> Result<()> {
+    let cluster = start("", 3).await?;
+    let mut client = cluster.connect(0).await?;
+    let before = sql::rows(&mut client, ROWS).await?;
+    leave_in_doubt(&cluster).await?;
+    sql::run(&mut client, &["ALTER TABLE d.other ADD n INT", "SET lock_wait_timeout = 1"]).await?;
+    for ddl in [
+        "ALTER TABLE d.t ADD n INT",
+        "RENAME TABLE d.t TO d.u",
+        "TRUNCATE d.t",
+        "DROP TABLE d.t",
+        "DROP DATABASE d",
+    ] {
+        ensure!(sql::error_of(&mut client, ddl).await? == 1205, "{ddl}");
+    }
+    sql::run(&mut cluster.shards[0].connect().await?, &[ALLOW_DECISIONS]).await?;
+    sql::run(&mut client, &["SET lock_wait_timeout = 50", "ALTER TABLE d.t ADD n INT"]).await?;
+    ensure!(sql::rows(&mut client, ROWS).await? == before);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backfill_indexes_no_aborted_change() -> Result<()> {
+    let cluster = start("backfill.chunk/2=pause:1500", 3).await?;
+    let mut client = cluster.connect(0).await?;
+    let before = sql::rows(&mut client, ROWS).await?;
+    let create = tokio::spawn(async move {
+        sql::run(&mut client, &["CREATE UNIQUE INDEX mail ON d.t (mail)"]).await
+    });
+    let attempts = || cluster.proxies[0].process.log_text().matches("backfill.chunk").count();
+    let attempt = async |number| {
+        wait::until("the backfill tries its chunk", HANG, async || {
+            let is_filled = cluster.catalog().await?.global_indexes.values().any(|it| !it.filling);
+            ensure!(attempts() >= number || is_filled);
+            Ok(())
+        })
+        .await
+    };
+    attempt(1).await?;
+    leave_in_doubt(&cluster).await?;
+    attempt(2).await?;
+    sql::run(&mut cluster.shards[0].connect().await?, &[ALLOW_DECISIONS]).await?;
+    create.await??;
+    ensure!(sql::rows(&mut cluster.connect(0).await?, ROWS).await? == before);
+    ensure!(index_entries(&cluster).await? == before);
+    Ok(())
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backfill_resumes_at_its_checkpoint() -> Result<()> {
+        let mut cluster = start("backfill.chunk=pause:1100,backfill.chunk=crash@4", 3_000).await?;
+        let mut client = cluster.connect(0).await?;
+        let before = sql::rows(&mut client, ROWS).await?;
+        ensure!(sql::run(&mut client, &["CREATE UNIQUE INDEX mail ON d.t (mail)"]).await.is_err());
+        cluster.proxies[0].restart().await?;
+        let entries =
+            wait::until("the index is complete", HANG, || index_entries(&cluster)).await?;
+        ensure!(entries == before);
+        // Neither emptying the index nor repeating a chunk would stay below this.
+        let status = sql::rows(
+            &mut cluster.shards[0].connect().await?,
+            "SHOW GLOBAL STATUS LIKE 'Handler_delete'",
+        )
+        .await?;
+        ensure!(status[0][1].parse::<u32>()? < 70, "{status:?}");
+        Ok(())
+    }
+}

@@ -1,0 +1,65 @@
+//! Sends the hostile database through shadow tables, their reverts and index backfills.
+
+use super::{check_no_shadow_is_left, reach, start, steer};
+use crate::copies::hostile::{Hostile, connect};
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hostile_database_is_altered_reverted_and_indexed() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let options = cluster.options();
+    let mut hostile = Hostile::create(&options, &[]).await?;
+    let (mut client, mut oracle) = (connect(&options).await?, hostile.connect_oracle().await?);
+    let (old, new) = ("extra INT DEFAULT 5", "extra VARCHAR(9) DEFAULT '5'");
+    let tables = hostile.unversioned_tables();
+    let mut jobs = Vec::new();
+    for table in &tables {
+        for side in [&mut client, &mut oracle] {
+            sql::run(side, &[format!("ALTER TABLE {table} ADD {old} AFTER id")]).await?;
+        }
+        jobs.push(
+            start(&mut client, &format!("ALTER TABLE {table} MODIFY {new} ASYNC UNTIL READY"))
+                .await?,
+        );
+    }
+    for (verb, phase, column) in [("cutover", "watching", new), ("rollback", "rolled back", old)] {
+        hostile.write(&options).await?;
+        for (job, table) in jobs.iter().zip(&tables) {
+            steer(&mut client, verb, job).await?;
+            sql::run(&mut oracle, &[format!("ALTER TABLE {table} MODIFY {column}")]).await?;
+        }
+        for job in &jobs {
+            reach(&mut client, job, phase).await?;
+        }
+        hostile.assert_equal(&options).await?;
+    }
+    hostile.assert_global_indexes_find_all(&options).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_restores_dropped_values_of_rows_that_changed_their_shard() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "3", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let rows = Vec::from_iter((1..=300).map(|id| format!("({id}, 1, {id}.1, x'8790')")));
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, owner INT NOT NULL, f FLOAT, s CHAR(1) CHARSET cp932) SHARD BY HASH (owner)",
+        &format!("INSERT INTO d.t VALUES {}", rows.join(",")),
+    ];
+    sql::run(&mut client, &setup).await?;
+    let values = "SELECT id, f * 1e0, HEX(s) FROM d.t WHERE s IS NOT NULL ORDER BY id";
+    let before = sql::rows(&mut client, values).await?;
+    let job = start(&mut client, "ALTER TABLE d.t DROP f, DROP s ASYNC").await?;
+    reach(&mut client, &job, "watching").await?;
+    let writes = [
+        "UPDATE d.t SET owner = id",
+        "INSERT INTO d.t VALUES (0, 0)",
+        "UPDATE d.t SET owner = owner + 7",
+    ];
+    sql::run(&mut client, &writes).await?;
+    steer(&mut client, "rollback", &job).await?;
+    reach(&mut client, &job, "rolled back").await?;
+    ensure!(sql::rows(&mut client, values).await? == before);
+    check_no_shadow_is_left(cluster.connect_shard("s1").await?).await
+}
