@@ -11,6 +11,7 @@ mod swap;
 
 mod backfill;
 mod compare;
+mod log;
 mod relocate;
 
 mod drive;

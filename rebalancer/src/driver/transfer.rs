@@ -21,6 +21,7 @@ use shardline_model::{
     moves::{DesiredState, MoveState},
     reshard::Transfer,
 };
+use shardline_repair::lost_commits::Stage;
 use std::{
     collections::BTreeSet,
     sync::Arc,
@@ -130,14 +131,16 @@ impl TransferRun {
     /// Stops the flows and rests if copies of lost rows are still to be saved. Returns whether it did.
     async fn wait_for_saved_copies(&mut self, state: MoveState) -> bool {
         let records = self.driver.meta.catalog().records.clone();
-        if records.get(super::UNSAVED_COPIES).is_none_or(|shards| shards.is_empty()) {
+        if records.get(super::UNSAVED_COPIES).is_none_or(|shards| shards.is_empty())
+            && Stage::Schema.pending(&self.driver.meta.catalog()).is_empty()
+        {
             return false;
         }
         for pair in &mut self.pairs {
             pair.mover.stop().await;
         }
         self.last_error = Some(
-            "a shard has lost data; waiting until the copies of its rows are saved".to_owned(),
+            "a shard has lost data; waiting until the copies of its rows are saved and its schema is repaired".to_owned(),
         );
         self.publish(state, Step::Wait(WaitReason::Acknowledgement));
         self.last_error = None;

@@ -15,6 +15,7 @@ use shardline_model::{
     swap::{Attachments, DefinitionSource, SwapStep},
 };
 use shardline_mysql::connection::text;
+use shardline_repair::schema_log;
 use std::time::Duration;
 
 const WHAT: &str = "swapping the tables";
@@ -133,11 +134,13 @@ impl ShardLink {
 
     /// Puts the table that receives rows in `direction` in place, unless it is already. With `undo`,
     /// puts the other one back.
+    /// `log` has the statements for the schema log, before and after.
     pub(crate) async fn swap(
         &mut self,
         attachments: &Attachments,
         direction: Direction,
         undo: bool,
+        log: Option<&[String; 2]>,
     ) -> Result<(), MoveError> {
         let mut session = self.take_session().await?;
         self.replay = None;
@@ -148,12 +151,22 @@ impl ShardLink {
         }
         let rename = SwapStep::rename(&[(&name, &outgoing), (&incoming, &name)]);
         let has_happened = SwapStep::new(format!("SELECT 1 FROM {outgoing} LIMIT 0"));
+        if let Some([begin, _]) = log
+            && session.one(WHAT, begin).await.is_err()
+        {
+            for sql in schema_log::CREATE.into_iter().chain([begin.as_str()]) {
+                session.one(WHAT, sql).await?;
+            }
+        }
         for step in attachments.around(vec![rename, has_happened], attachments) {
             match session.one(WHAT, &step.sql).await {
                 Err(MoveError::Refused { error, .. }) if step.tolerated.contains(&error.code) => {}
                 done => drop(done?),
             }
             fault::point("shadow.swap_step").await?;
+        }
+        if let Some([_, end]) = log {
+            session.one(WHAT, end).await?;
         }
         if direction == Direction::Forward && !undo {
             self.record_start(&mut session, Direction::Reverse).await?;

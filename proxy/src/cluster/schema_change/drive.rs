@@ -5,7 +5,7 @@
 //! transaction is using the tables and new statements are held, so the locks can be released.
 
 use super::{
-    SchemaChangeResult, backfill, compare, in_doubt,
+    SchemaChangeResult, backfill, compare, in_doubt, log,
     progress::{self, has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
@@ -60,6 +60,8 @@ pub(super) struct SchemaChangeDriver {
     touched: bool,
     /// The owner before a takeover.
     pub(super) predecessor: Option<Incarnation>,
+    /// Whether every shard has recorded that the change begins.
+    is_logged: bool,
     /// Whether the row relocation has started.
     filled: bool,
     /// While held, this proxy does not acknowledge commit barriers.
@@ -94,6 +96,7 @@ impl SchemaChangeDriver {
             refusals: 0,
             touched: false,
             predecessor: None,
+            is_logged: false,
             filled: false,
             at_rest: None,
         }
@@ -142,7 +145,9 @@ impl SchemaChangeDriver {
 
     /// Before any shard changes, waits out transactions on the tables and syncs all proxies.
     async fn wait(&mut self, change: &SchemaChange) -> DriverAction {
-        if let Some(error) = self.given_up(change) {
+        if let Some(error) =
+            log::wait_for_repair(&self.shared).await.or_else(|| self.given_up(change))
+        {
             self.error.get_or_insert(error);
             return self.end(change, SchemaEnd::Undone).await;
         }
@@ -299,6 +304,9 @@ impl SchemaChangeDriver {
         if point("schema.running", ShardId(0)).await.is_err() {
             return DriverAction::Pause;
         }
+        if let Some(next) = self.log_begin(change).await {
+            return next;
+        }
         let mut done = self.each_shard(change, before, way).await;
         if done.is_ok() && way == Direction::Forward {
             done = self.run_follow_up(change, before.keys()).await;
@@ -320,6 +328,35 @@ impl SchemaChangeDriver {
                 self.handle_rejection(change, (shard, error), (before, back)).await
             }
         }
+    }
+
+    /// Records the change on every shard. Returns what to do instead of running it, if that fails.
+    async fn log_begin(&mut self, change: &SchemaChange) -> Option<DriverAction> {
+        if log::blocked_by_repair(&self.shared).is_some() {
+            return Some(DriverAction::Pause);
+        }
+        let mut failure = None;
+        for (shard, is_new) in log::begin(&self.shared, change).await {
+            match is_new {
+                // The shard has lost the change, together with its record.
+                Ok(true) if self.is_logged => drop(self.done.remove(&shard)),
+                Ok(_) => {}
+                Err(error) => failure = Some((shard, error)),
+            }
+        }
+        let Some((shard, error)) = failure else {
+            self.is_logged = true;
+            return None;
+        };
+        tracing::warn!(schema_change = %self.id, %shard, %error, "cannot write the schema log");
+        if self.is_logged || self.asker.is_none() || error.number().is_none() {
+            return Some(DriverAction::Pause);
+        }
+        let name = self.shared.meta.catalog().shard_name(shard);
+        self.error = Some(SqlError::shard_unreachable(&name, &error.to_string()));
+        let next = self.end(change, SchemaEnd::Undone).await;
+        self.error.take_if(|_| !matches!(next, DriverAction::Over));
+        Some(next)
     }
 
     /// Runs the follow-up work: extra statements, then row relocation or a backfill.
@@ -529,6 +566,9 @@ impl SchemaChangeDriver {
         }
         let error = self.error.as_ref().map(|error| error.message_text());
         let Some(now) = self.mine() else { return DriverAction::Over };
+        if !log::end(&self.shared, &now, end).await {
+            return DriverAction::Pause;
+        }
         let ended = Change::EndSchemaChange { id: self.id, from: now.since, end, also, error };
         if end == SchemaEnd::Done && !progress::log(&self.shared, &now, &ended).await {
             return DriverAction::Pause;

@@ -14,6 +14,10 @@ use shardline_model::{
     swap::Attachments,
     version::Requires,
 };
+use shardline_repair::{
+    lost_commits::Stage,
+    schema_log::{Entry, State},
+};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -89,6 +93,9 @@ impl ShadowRun {
         direction: Direction,
     ) -> Result<(), Abort> {
         const RELEASED: Abort = Abort::Later("waiting statements released the hold");
+        if !Stage::Schema.pending(before).is_empty() {
+            return Err(Abort::Later("the schema of a shard is being repaired"));
+        }
         let deadline = Instant::now() + hold_max(one.copy.map_or(0, |copy| copy.1)) - MARGIN;
         let held = match direction {
             Direction::Forward => MoveState::Held,
@@ -187,7 +194,17 @@ impl ShadowRun {
         undo: bool,
     ) -> Result<(), ShardError> {
         let (state, direction) = (one.copy_state(), direction(one.copy_state()));
-        let swaps = self.links.iter_mut().map(|link| link.swap(attachments, direction, undo));
+        let entry = Entry::of(&self.driver.meta.catalog(), one);
+        let outcome =
+            if (direction == Direction::Forward) == undo { State::Undone } else { State::Done };
+        let log = entry.map(|it| {
+            [
+                format!("REPLACE {}", it.row(one.job, one.since, State::Begun)),
+                outcome.update(one.job),
+            ]
+        });
+        let swaps =
+            self.links.iter_mut().map(|link| link.swap(attachments, direction, undo, log.as_ref()));
         let to = match (all(join_all(swaps).await), direction) {
             (Ok(_), _) if undo => state.released(),
             (Ok(_), Direction::Forward) => MoveState::Outgoing,

@@ -91,7 +91,7 @@ impl SubstituteTable<'_> {
             _ => {
                 let own = format!(
                     " WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}' \
-                     AND (t.TABLE_SCHEMA, t.TABLE_NAME) <> ('mysql', 'shardline_identity')"
+                     AND (t.TABLE_SCHEMA, t.TABLE_NAME) NOT IN (('mysql', 'shardline_identity'), ('mysql', 'shardline_history'))"
                 );
                 let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{PREFIX}'", PREFIX.len());
                 own + if self.catalog.global_indexes.is_empty() { "" } else { &of_index }

@@ -1,0 +1,77 @@
+//! Records a schema change in every shard's [`schema_log`], before and after it runs.
+
+use crate::{cluster::context::Shared, error::SqlError};
+use futures_util::future::join_all;
+use shardline_model::{
+    id::ShardId,
+    schema::{SchemaChange, SchemaEnd, SchemaStage},
+};
+use shardline_repair::{
+    lost_commits::{REPAIR_VERSION, Stage},
+    schema_log::{self, Entry, State},
+};
+use shardline_txn_driver::control::ControlError;
+use std::time::{Duration, Instant};
+
+const DUPLICATE_KEY: u16 = 1062;
+/// How long a new change waits for a repair, and the interval between checks.
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The error for a change while a shard is being repaired: it may still lack earlier changes.
+pub(super) fn blocked_by_repair(shared: &Shared) -> Option<SqlError> {
+    let catalog = shared.meta.catalog();
+    let shard = catalog.shard_name(Stage::Rows.pending(&catalog).pop_first()?.0);
+    let by = format!("the repair of shard {shard} (see shardline inspect data show)");
+    Some(SqlError::blocked_by(&by))
+}
+
+/// Like [`blocked_by_repair`], but first waits for the repair, as other statements do.
+pub(super) async fn wait_for_repair(shared: &Shared) -> Option<SqlError> {
+    let begun = Instant::now();
+    while blocked_by_repair(shared).is_some() && begun.elapsed() < REPAIR_WAIT_MAX {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    blocked_by_repair(shared)
+}
+
+/// Records that the change may run. Returns for each shard whether it had no such record.
+pub(super) async fn begin(
+    shared: &Shared,
+    change: &SchemaChange,
+) -> Vec<(ShardId, Result<bool, ControlError>)> {
+    let Some(entry) = Entry::of(&shared.meta.catalog(), change) else { return Vec::new() };
+    let insert = &format!("INSERT {}", entry.row(change.job, change.since, State::Begun));
+    let control = &shared.distributed.control;
+    let write = |shard| async move {
+        match control.query(shard, insert).await {
+            Err(error) if error.number() == Some(DUPLICATE_KEY) => Ok(false),
+            Err(error) if error.number().is_some_and(|it| schema_log::MISSING.contains(&it)) => {
+                for sql in schema_log::CREATE {
+                    control.query(shard, sql).await?;
+                }
+                control.query(shard, insert).await.map(|_| true)
+            }
+            written => written.map(|_| true),
+        }
+    };
+    join_all(entry.shards.iter().map(|shard| async { (*shard, write(*shard).await) })).await
+}
+
+/// Records the outcome. Returns false if that must be retried. A row that a server refuses to
+/// update stays in doubt, which is safe.
+pub(super) async fn end(shared: &Shared, change: &SchemaChange, end: SchemaEnd) -> bool {
+    let SchemaStage::Running { before, .. } = &change.stage else { return true };
+    if shared.meta.catalog().version < REPAIR_VERSION {
+        return true;
+    }
+    let state = if end == SchemaEnd::Done { State::Done } else { State::Undone };
+    for sql in std::iter::once(state.update(change.job)).chain(schema_log::prune(change.job)) {
+        let control = &shared.distributed.control;
+        let written = join_all(before.keys().map(|shard| control.query(*shard, &sql))).await;
+        if written.iter().any(|it| it.as_ref().is_err_and(|error| error.number().is_none())) {
+            return false;
+        }
+    }
+    blocked_by_repair(shared).is_none()
+}
