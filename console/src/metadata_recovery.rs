@@ -15,7 +15,10 @@ use shardline_admin::{
     server::{number, place},
 };
 use shardline_config::{Seed, bootstrap};
-use shardline_failover::record::{self, GroupRecord};
+use shardline_failover::{
+    record::{self, GroupRecord},
+    standalone::witnesses,
+};
 use shardline_meta::recovery::{Metadata, NodeDirectory, Survivor};
 use shardline_meta_client::{
     generation::{ClusterIdentity, Generation},
@@ -105,6 +108,9 @@ pub(crate) async fn plan(
         }
     }
     read_counters(&mut metadata, &mut servers).await?;
+    for server in servers.reachable() {
+        witnesses::adopt_newer(&mut metadata.catalog, &mut server.connection).await?;
+    }
     let stored = id(catalog).and_then(|id| servers.newest(&id));
     begin_generation(&mut metadata, stored.unwrap_or_default(), request.node_id)?;
     report.losses.extend([
@@ -115,8 +121,8 @@ pub(crate) async fn plan(
     ]);
     if metadata.catalog.shards.values().any(|shard| shard.replicas.is_empty()) {
         report.losses.push(
-            "the recent positions of shards without replicas: a disk restored from an image may not \
-             be fenced, so if you restored one, run shardline inspect data check"
+            "the recent positions of shards without replicas, if no other shard has kept them: disks \
+             that were all restored from images of one time are not fenced"
                 .to_owned(),
         );
     }

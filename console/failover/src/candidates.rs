@@ -1,6 +1,7 @@
 //! Chooses the server to promote, and lists what a forced promotion may lose. No I/O.
 
 use crate::{
+    lost_commits::CERTAIN_LOSS,
     probe::{ServerStatus, ShardProbe},
     record::{GroupRecord, Promotion},
 };
@@ -105,10 +106,7 @@ pub(crate) fn possible_losses(
     let has = record.server(&chosen.name).shared_with(&chosen.status.received());
     let mut losses = Vec::new();
     if let Some(gtid) = record.server(&record.primary).position.missing_in(&has) {
-        losses.push(format!(
-            "transactions up to {gtid}, which the shard had and {} lacks",
-            chosen.name
-        ));
+        losses.push(format!("transactions up to {gtid}, {CERTAIN_LOSS} and {} lacks", chosen.name));
     }
     for replica in &probe.replicas {
         let name = replica.place();

@@ -375,7 +375,7 @@ impl Supervisor {
     }
 
     /// Writes an entry to the journal, and always to the log.
-    async fn note(&self, shard: &Shard, kind: NoteKind, text: &str) {
+    pub async fn note(&self, shard: &Shard, kind: NoteKind, text: &str) {
         tracing::warn!(shard = %shard.name, %kind, "{text}");
         let cut = text.floor_char_boundary(NOTE_BYTES_MAX);
         // Skip repeated attempts, which would push their cause out of the journal.

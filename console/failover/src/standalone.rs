@@ -2,6 +2,7 @@
 //! connection to it, and the leading supervisor keeps the record recent.
 
 mod verdict;
+pub mod witnesses;
 
 use crate::{
     RECORD_ATTEMPTS, Supervisor, SupervisorError, SwitchoverResult,
@@ -96,7 +97,7 @@ impl Supervisor {
 
     /// Records the server's position while this process leads, and a last time at `stop`.
     pub(crate) async fn watch_standalone(&self, id: ShardId, stop: &Shutdown) {
-        let mut connection = None;
+        let (mut connection, mut witnessed) = (None, None);
         let mut is_running = true;
         while is_running {
             is_running = stop.or(tokio::time::sleep(POSITION_INTERVAL)).await.is_some();
@@ -107,9 +108,14 @@ impl Supervisor {
                 stop.triggered().await;
                 tokio::time::sleep(RECORD_MAX).await;
             };
+            let verify = async {
+                let verified = self.verify_standalone(&shard, open).await;
+                witnessed = self.update_witnesses(id, witnessed).await;
+                verified
+            };
             tokio::select! {
                 () = overdue => return,
-                verified = self.verify_standalone(&shard, open) => match verified {
+                verified = verify => match verified {
                     Ok(member) => connection = member,
                     Err(error) => tracing::debug!(shard = %shard.name, %error, "server not verified"),
                 },

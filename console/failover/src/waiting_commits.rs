@@ -67,6 +67,10 @@ async fn binlog_end(server: &Endpoint) -> Result<Position, Error> {
     match read_to_end(connection, end.clone()).await {
         // After a rotation, the server may pair the new file with an offset in the old one.
         Err(Error::Purged(_) | Error::Binlog(_)) => {
+            tracing::info!(
+                file = end.file,
+                "the binlog position is invalid; reading the whole file"
+            );
             read_to_end(Connection::open(server).await?, Position { offset: FIRST_EVENT, ..end })
                 .await
         }

@@ -1,24 +1,48 @@
 //! What a forced switchover that may lose commits means for the rest of the cluster.
 
-use crate::{Operations, control::ControlPlane, topology::replicas::SwitchoverRequest};
+use crate::{Operations, control::ControlPlane, counters, topology::replicas::SwitchoverRequest};
+use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, time::format_utc};
-use shardline_failover::{Supervisor, SupervisorError, SwitchoverResult};
+use shardline_failover::{
+    Supervisor, SupervisorError, SwitchoverResult, lost_commits::CERTAIN_LOSS,
+};
 use shardline_model::{
-    catalog::{Catalog, Shard, TableKind},
+    catalog::{Catalog, Shard},
     change::Change,
+    id::ShardId,
     moves::{JobKind, JobPhase},
 };
 use shardline_rebalancer::driver::UNSAVED_COPIES;
+use shardline_repair::lost_commits::{self, REPAIR_VERSION};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Maximum number of sequences, and of schema changes, that a result names.
+/// Maximum number of schema changes that a result names.
 const LISTED_MAX: usize = 20;
 /// How far back schema changes are listed for a replica, whose age is unknown.
 const REPLICA_AGE: Duration = Duration::from_secs(86_400);
 /// A change that began this long before a disk's stamp may have reached the disk after it.
 const STAMP_SLACK: Duration = Duration::from_secs(60);
+/// The kind of the records with an [`AcceptedLoss`], which are named by their shard's number.
+const KIND: &str = "accepted-loss";
+
+/// The last loss of commits that was accepted for a shard.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct AcceptedLoss {
+    /// When it was accepted.
+    pub(crate) unix_s: u64,
+    /// The server has all schema changes that began before this time.
+    pub(crate) current_unix_s: u64,
+    /// Whether the server lacks more than the last seconds.
+    pub(crate) is_outdated: bool,
+}
+
+impl AcceptedLoss {
+    pub(crate) fn of(catalog: &Catalog, shard: ShardId) -> Option<Self> {
+        serde_json::from_str(&catalog.records.get(KIND)?.get(&shard.0.to_string())?.text).ok()
+    }
+}
 
 impl ControlPlane {
     /// Runs `switchover` unless the request is a dry run, and completes its list of losses.
@@ -40,12 +64,23 @@ impl ControlPlane {
             self.keep(UNSAVED_COPIES, &name, from, &serde_json::json!({})).await?;
         }
 
-        let schema_changes =
-            schema_changes_since(&catalog, last_current_unix_s(supervisor, shard).await?);
+        let current = last_current_unix_s(supervisor, shard).await?;
+        let current_unix_s = current.saturating_sub(STAMP_SLACK.as_secs());
+        if !request.dry_run && !preview.may_lose.is_empty() {
+            let is_unrepaired = lost_commits::marked(&catalog).contains_key(&shard.id);
+            let is_outdated = shard.replicas.is_empty()
+                || preview.may_lose.iter().any(|it| it.contains(CERTAIN_LOSS))
+                || AcceptedLoss::of(&catalog, shard.id)
+                    .is_some_and(|it| is_unrepaired && it.is_outdated);
+            let loss =
+                AcceptedLoss { unix_s: shardline_base::unix_s(), current_unix_s, is_outdated };
+            let text = serde_json::json!(loss).to_string();
+            self.propose(lost_commits::put(&catalog, KIND, shard.id.0.to_string(), text)).await?;
+        }
         let mut result = if request.dry_run { preview } else { switchover.await? };
         if !result.may_lose.is_empty() {
-            result.may_lose.extend(schema_changes);
-            result.may_lose.extend(sequences(&catalog, shard));
+            result.may_lose.extend(schema_changes_since(&catalog, current_unix_s));
+            result.may_lose.extend(counters::warning(&catalog, shard.id));
             result.may_lose.extend(is_moving.then(|| {
                 "rows of open moves; their copies on other shards are saved to a file, which \
                  shardline shard journal names"
@@ -69,24 +104,24 @@ async fn last_current_unix_s(
     Ok(if stamp == 0 { u64::MAX } else { stamp })
 }
 
-/// Describes the schema changes that a server may lack, and that no repair can repeat. After a
-/// RENAME, TRUNCATE or DROP, it would serve other rows under a table's name.
+/// Describes the schema changes that a server may lack.
 fn schema_changes_since(catalog: &Catalog, unix_s: u64) -> Vec<String> {
     let applied = catalog.jobs.values().filter(|job| {
         job.kind == JobKind::Schema
             && matches!(job.state.phase, JobPhase::Finished | JobPhase::Watching)
-            && job.created_unix_s.saturating_add(STAMP_SLACK.as_secs()) >= unix_s
+            && job.created_unix_s >= unix_s
     });
     let applied: Vec<_> = applied.skip_while(|job| only_adds(&job.summary)).collect();
     if applied.is_empty() {
         return Vec::new();
     }
-    let head = format!(
-        "{} schema changes, if the server lacks them; first repeat those there, or it serves \
-         renamed, truncated and dropped tables with their old rows (SHOW JOBS lists all; copy a \
-         table before you truncate or drop it there)",
-        applied.len()
-    );
+    let remedy = if catalog.version >= REPAIR_VERSION {
+        "the repair replays them before the shard serves, so do not repeat them yourself"
+    } else {
+        "first repeat those there, or it serves renamed, truncated and dropped tables with their \
+         old rows (copy a table before you truncate or drop it there)"
+    };
+    let head = format!("{} schema changes, if the server lacks them; {remedy}", applied.len());
     let listed = applied
         .iter()
         .take(LISTED_MAX)
@@ -94,23 +129,10 @@ fn schema_changes_since(catalog: &Catalog, unix_s: u64) -> Vec<String> {
     std::iter::once(head).chain(listed).collect()
 }
 
-fn only_adds(statement: &str) -> bool {
+/// Whether a statement only creates an object, which can be copied from another shard instead.
+pub(crate) fn only_adds(statement: &str) -> bool {
     let mut words = statement.split_whitespace().map(str::to_ascii_uppercase);
     words.next().is_some_and(|it| it == "CREATE") && words.next().is_some_and(|it| it != "OR")
-}
-
-/// Describes the sequences that may repeat values which other shards have stored.
-fn sequences(catalog: &Catalog, shard: &Shard) -> Option<String> {
-    let own = catalog.tables().filter(|table| table.kind == TableKind::Single { shard: shard.id });
-    let sequences = own.filter(|table| table.column("next_not_cached_value").is_some());
-    let names: Vec<_> =
-        sequences.take(LISTED_MAX).map(|it| format!("{}.{}", it.database, it.name)).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "the position of sequences ({}); advance them with SETVAL before clients write",
-            names.join(", ")
-        )
-    })
 }
 
 impl Operations {

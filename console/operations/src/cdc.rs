@@ -273,17 +273,32 @@ impl ControlPlane {
 
     /// Makes the cluster binlog independent of a shard that is about to be removed.
     pub(crate) async fn release_from_binlog(&self, shard: ShardId) -> Result<(), OperationError> {
-        let Some(settings) = self.binlog.settings() else { return Ok(()) };
-        if [Some(settings.shard), settings.moves_to].contains(&Some(shard)) {
-            let other = self.catalog().open_shards().into_iter().find(|other| *other != shard);
-            let none = || {
-                OperationError::precondition(
-                    "no_data",
-                    "no other shard can store the cluster binlog",
-                )
-            };
-            self.move_binlog(Some(other.ok_or_else(none)?)).await?;
+        if let Some(other) = self.binlog_successor(shard)? {
+            self.move_binlog(Some(other)).await?;
         }
+        self.check_release_from_binlog(shard).await
+    }
+
+    /// Returns the shard to which the binlog must move before `shard` is removed, if it must.
+    fn binlog_successor(&self, shard: ShardId) -> Result<Option<ShardId>, OperationError> {
+        if self.binlog.settings().is_none_or(|it| it.shard != shard && it.moves_to != Some(shard)) {
+            return Ok(None);
+        }
+        let other = self.catalog().open_shards().into_iter().find(|other| *other != shard);
+        other.map(Some).ok_or_else(|| {
+            OperationError::precondition("no_data", "no other shard can store the cluster binlog")
+        })
+    }
+
+    /// Fails if the cluster binlog cannot do without a shard.
+    pub(crate) async fn check_release_from_binlog(
+        &self,
+        shard: ShardId,
+    ) -> Result<(), OperationError> {
+        if self.binlog.settings().is_none() {
+            return Ok(());
+        }
+        self.binlog_successor(shard)?;
         let hint = "the binlog needs this shard's last changes; see `shardline cdc status`";
         self.binlog.caught_up(WAIT_MAX).await.map(drop).map_err(|error| failed(error).hint(hint))
     }

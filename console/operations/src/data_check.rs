@@ -4,12 +4,16 @@
 
 pub mod report;
 
+mod missed_changes;
 mod plan;
 mod sql;
 
 mod confirm;
 mod definitions;
+mod replay;
 mod scan;
+
+mod readmission;
 
 use crate::{Operations, control::ControlPlane};
 use plan::{Authority, Subject};
@@ -17,12 +21,17 @@ use report::{DataCheckReport, DataCheckView, DataRepairRequest, ObjectReport, St
 use serde::{Serialize, de::DeserializeOwned};
 use shardline_admin::error::OperationError;
 use shardline_base::BackoffConfig;
-use shardline_failover::{Supervisor, lost_commits, record::GroupRecord};
+use shardline_failover::{Supervisor, record::GroupRecord};
 use shardline_model::{
     catalog::Catalog,
-    id::{Epoch, ShardId},
+    id::{Epoch, JobId, ShardId},
 };
-use std::{collections::BTreeMap, time::Duration};
+use shardline_repair::lost_commits::{self, IndexState, Stage};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 /// The kind and the names of the catalog records.
 const KIND: &str = "data-check";
@@ -31,11 +40,10 @@ const REPORT: &str = "report";
 /// Interval between looks at the catalog.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Backoff for the objects that could not be checked after a loss of commits.
-const RETRIES: BackoffConfig = BackoffConfig { first_ms: 2_000, longest_ms: 300_000 };
-/// Attempts to repair a shard before clients use it, and the pause after each. A repair that needs
-/// a shard which never returns must not keep the others down.
-const QUARANTINE_ATTEMPTS: usize = 3;
-const QUARANTINE_PAUSE: Duration = Duration::from_secs(1);
+const RETRIES: BackoffConfig = BackoffConfig { first_ms: 2_000, longest_ms: 30_000 };
+/// Attempts to repair a shard before the report says why that fails, and the pause after each.
+const QUIET_ATTEMPTS: usize = 3;
+const QUIET_PAUSE: Duration = Duration::from_secs(1);
 
 fn read<T: DeserializeOwned>(catalog: &Catalog, name: &str) -> Option<(Epoch, T)> {
     let record = catalog.records.get(KIND)?.get(name)?;
@@ -61,7 +69,13 @@ impl ControlPlane {
         let catalog = self.meta.catalog();
         let report = read::<DataCheckReport>(&catalog, REPORT).map(|(_, report)| report);
         let running = requested_at(&catalog).0 > report.as_ref().map_or(0, |it| it.epoch);
-        DataCheckView { running, report }
+        let blocked = Stage::Rows.pending(&catalog).into_keys();
+        let blocked_shards = blocked.map(|id| catalog.shard_name(id)).collect();
+        let indexes = IndexState::of(&catalog).blocks_writes;
+        let tables =
+            indexes.iter().filter_map(|id| catalog.table_by_id(catalog.global_indexes.get(id)?.of));
+        let tables: BTreeSet<_> = tables.map(|it| format!("{}.{}", it.database, it.name)).collect();
+        DataCheckView { running, blocked_shards, blocked_tables: Vec::from_iter(tables), report }
     }
 
     /// Starts a data check in place of any running one. It repairs if `repair` is given.
@@ -94,11 +108,29 @@ impl ControlPlane {
         self.keep(KIND, name, from, value).await
     }
 
+    /// Changes the state of the global indexes, unless a shard was marked after `mark`.
+    async fn update_indexes(
+        &self,
+        mark: Epoch,
+        update: impl FnOnce(&mut IndexState),
+    ) -> Result<(), OperationError> {
+        let catalog = self.catalog();
+        let old = IndexState::of(&catalog);
+        let mut new = old.clone();
+        update(&mut new);
+        new.incomplete.retain(|id| catalog.global_indexes.contains_key(id));
+        if old.mark <= mark && new != old {
+            self.propose(new.change(&catalog)).await?;
+        }
+        Ok(())
+    }
+
     /// Does what `catalog` asks for. After a loss of commits, it retries until all is checked.
     async fn check_data(
         &self,
         supervisor: &Supervisor,
         catalog: &Catalog,
+        is_replaying: &AtomicBool,
     ) -> Result<(), OperationError> {
         let marks = lost_commits::marked(catalog);
         let answered = read::<DataCheckReport>(catalog, REPORT).map_or(0, |(_, it)| it.epoch);
@@ -115,16 +147,27 @@ impl ControlPlane {
             control: self,
             supervisor,
             authority,
+            epoch: catalog.epoch,
+            marks: marks.clone(),
+            is_replaying,
+            saved: Default::default(),
+            replay: ObjectReport::default(),
             definitions: ObjectReport::default(),
             objects: BTreeMap::new(),
         };
         let mut retries = RETRIES.build();
-        loop {
-            check.end_quarantines(&marks).await?;
-            check.run(|_| true).await;
+        for attempt in 1.. {
+            let is_readmitted = check.readmit().await;
+            if is_readmitted {
+                check.check_definitions().await;
+                check.check_subjects(|_| true).await?;
+            } else if attempt < QUIET_ATTEMPTS {
+                tokio::time::sleep(QUIET_PAUSE).await;
+                continue;
+            }
             let report = DataCheckReport::of(requested_at(catalog), check.reports());
             self.store_data_check(REPORT, &report).await?;
-            if report.unchecked == 0 || marks.is_empty() {
+            if (is_readmitted && report.unchecked == 0) || marks.is_empty() {
                 break;
             }
             tokio::time::sleep(retries.next_delay()).await;
@@ -141,20 +184,33 @@ struct Check<'a> {
     control: &'a ControlPlane,
     supervisor: &'a Supervisor,
     authority: Authority,
+    /// The epoch at which it began, and the marks of that time.
+    epoch: Epoch,
+    marks: BTreeMap<ShardId, Epoch>,
+    /// Set while an interruption would leave a schema change in doubt.
+    is_replaying: &'a AtomicBool,
+    saved: replay::SavedTables,
+    replay: ObjectReport,
     definitions: ObjectReport,
     objects: BTreeMap<Subject, ObjectReport>,
 }
 
 impl Check<'_> {
-    /// Checks the definitions, and the wanted subjects that have no complete result yet.
-    async fn run(&mut self, is_wanted: impl Fn(&Subject) -> bool) {
+    /// Checks the definitions. Returns the shards that must not serve with theirs.
+    async fn check_definitions(&mut self) -> BTreeSet<ShardId> {
         let repaired = self.definitions.repaired;
         self.definitions =
             ObjectReport { object: "definitions".to_owned(), repaired, ..ObjectReport::default() };
-        definitions::check(self.control, &self.authority, &mut self.definitions).await;
+        definitions::check(self.control, &self.authority, &mut self.definitions).await
+    }
 
+    /// Checks the wanted subjects that have no complete result yet.
+    async fn check_subjects(
+        &mut self,
+        is_wanted: impl Fn(&Subject) -> bool,
+    ) -> Result<(), OperationError> {
         // A reshard or DDL that delayed a check may have replaced its subject.
-        let subjects = Subject::all(&self.control.catalog());
+        let subjects = Subject::all(&self.control.catalog(), &self.authority);
         self.objects.retain(|subject, _| subjects.contains_key(subject));
         for (subject, object) in subjects {
             let earlier = self.objects.get(&subject);
@@ -163,56 +219,52 @@ impl Check<'_> {
                 let mut report = ObjectReport { object, repaired, ..ObjectReport::default() };
                 scan::check(self.control, self.supervisor, &subject, &self.authority, &mut report)
                     .await;
+                if let (Subject::GlobalIndex(id), None) = (&subject, &report.error) {
+                    let update = |state: &mut IndexState| {
+                        // Only a write can remove a duplicate.
+                        state.blocks_writes.remove(id);
+                        state.incomplete.remove(id);
+                        state.incomplete.extend((report.inconsistent > 0).then_some(*id));
+                    };
+                    self.control.update_indexes(self.epoch, update).await?;
+                }
                 self.objects.insert(subject, report);
             }
         }
+        Ok(())
     }
 
     fn reports(&self) -> impl Iterator<Item = &ObjectReport> {
-        let definitions =
-            Some(&self.definitions).filter(|it| it.repaired > 0 || it.problem().is_some());
-        definitions.into_iter().chain(self.objects.values())
-    }
-
-    /// Repairs the own copies of the marked shards that serve, and lets clients use them.
-    async fn end_quarantines(
-        &mut self,
-        marks: &BTreeMap<ShardId, Epoch>,
-    ) -> Result<(), OperationError> {
-        let catalog = self.control.catalog();
-        let mut waiting = marks.clone();
-        waiting
-            .retain(|id, _| lost_commits::is_quarantined(&catalog, *id) && serves(&catalog, *id));
-        if waiting.is_empty() {
-            return Ok(());
-        }
-        // Reading all rows would delay every promotion, and a replica is rarely older than a move.
-        let has_old_disk = catalog
-            .shards
-            .values()
-            .any(|it| waiting.contains_key(&it.id) && it.replicas.is_empty());
-        let is_urgent = |subject: &Subject| match subject {
-            Subject::Broadcast(_) => true,
-            Subject::Ownership(_) => has_old_disk,
-            Subject::GlobalIndex(_) | Subject::ForeignKey(..) => false,
-        };
-        for _ in 0..QUARANTINE_ATTEMPTS {
-            self.run(is_urgent).await;
-            if self.reports().all(|report| report.error.is_none()) {
-                break;
-            }
-            tokio::time::sleep(QUARANTINE_PAUSE).await;
-        }
-        for (shard, mark) in waiting {
-            self.control
-                .propose(lost_commits::readmit(&self.control.catalog(), shard, mark))
-                .await?;
-        }
-        Ok(())
+        let schema = [&self.replay, &self.definitions].into_iter();
+        schema.filter(|it| it.repaired > 0 || it.problem().is_some()).chain(self.objects.values())
     }
 }
 
 impl Operations {
+    /// Carries out the request's decision about a stopped repair, if any, and starts a repair.
+    ///
+    /// # Errors
+    /// The request is inconsistent, or the shard's repair has not stopped as it says.
+    pub async fn repair_data(
+        &self,
+        request: DataRepairRequest,
+    ) -> Result<DataCheckView, OperationError> {
+        match (&request.shard, request.skip_job, request.serve_unrepaired) {
+            (None, None, false) => {}
+            (Some(name), skip @ Some(_), false) | (Some(name), skip @ None, true)
+                if request.from.is_none() =>
+            {
+                let shard = crate::view::named(&self.control.catalog(), name)?.clone();
+                Box::pin(self.overrule_repair(&shard, skip.map(JobId))).await?;
+            }
+            _ => {
+                let message = "--shard goes with either --skip-job or --serve-unrepaired, and not with --from";
+                return Err(OperationError::usage(message));
+            }
+        }
+        self.control.start_data_check(Some(request)).await
+    }
+
     /// Runs the data checks that are due, until it is dropped.
     pub(crate) async fn run_data_checks(&self) {
         let control = &self.control;
@@ -232,17 +284,24 @@ impl Operations {
             if !marks.is_empty() && serving(&catalog) == 0 {
                 continue;
             }
+            let is_replaying = AtomicBool::new(false);
+            let is_current = |now: &Catalog| {
+                let is_wanted = supervisor.leads()
+                    && requested_at(now) <= catalog.epoch
+                    && serving(now) <= serving(&catalog);
+                is_wanted
+                    || (is_replaying.load(Ordering::Relaxed)
+                        && lost_commits::marked(now) == marks
+                        && now.shards == catalog.shards)
+            };
             let superseded = async {
-                while supervisor.leads()
-                    && requested_at(&control.meta.catalog()) <= catalog.epoch
-                    && serving(&control.meta.catalog()) <= serving(&catalog)
-                {
+                while is_current(&control.meta.catalog()) {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
             tokio::select! {
                 () = superseded => {}
-                checked = Box::pin(control.check_data(supervisor, &catalog)) => if let Err(error) = checked {
+                checked = Box::pin(control.check_data(supervisor, &catalog, &is_replaying)) => if let Err(error) = checked {
                     tracing::warn!(%error, "cannot record the data check; it will run again");
                 },
             }

@@ -16,10 +16,11 @@ mod rotation;
 mod unique_keys;
 pub mod zones;
 
-mod accepted_loss;
+pub mod accepted_loss;
 pub mod access;
 pub mod configuring;
 pub mod control;
+pub mod counters;
 pub mod data_check;
 pub mod imports;
 pub mod monitoring;
@@ -199,6 +200,7 @@ impl Operations {
             stop.or(self.rebalancing.follow_jobs()),
             stop.or(self.localize_unique_keys()),
             stop.or(self.run_data_checks()),
+            stop.or(self.watch_counters()),
             stop.or(self.save_moved_rows())
         );
     }

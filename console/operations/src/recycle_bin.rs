@@ -1,18 +1,20 @@
 //! Lists, restores and purges the tables that DROP TABLE and TRUNCATE put in the recycle bin.
 
-use crate::{Operations, monitoring::facts::FactDepth};
+use crate::{Operations, accepted_loss::AcceptedLoss, monitoring::facts::FactDepth};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::number};
 use shardline_backup::logical::replace::STAGED_PREFIX;
 use shardline_base::unix_s;
 use shardline_model::{
+    catalog::TableKind,
     change::Change,
     id::ShardId,
     recycle::{RECYCLED_MAX, RecycleBin, RecycleChange, RecyclePolicy, RecycledTable},
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
+use shardline_repair::lost_commits;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The recycle bin.
@@ -70,6 +72,9 @@ pub struct Undropped {
     pub database: String,
     /// Its name.
     pub name: String,
+    /// Why it may lack rows.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 fn expiry(bin: &RecycleBin, table: &RecycledTable) -> u64 {
@@ -126,6 +131,35 @@ impl Operations {
         })
     }
 
+    /// Names the shards that have lost commits since a table was recycled. Fails until their rows
+    /// of it are repaired.
+    fn loss_notes(&self, entry: &RecycledTable) -> Result<Vec<String>, OperationError> {
+        let (catalog, check) = (self.control.catalog(), self.control.data_check());
+        let is_marked = lost_commits::marked(&catalog).keys().any(|it| entry.shards.contains(it));
+        let object = format!("recycled table {}.{}", entry.table.database, entry.table.name);
+        let mut findings = check.report.iter().flat_map(|it| &it.objects);
+        if is_marked
+            && (check.running || findings.any(|it| it.object == object && it.error.is_some()))
+        {
+            let message = format!("{object} is being repaired after a loss of commits");
+            return Err(
+                OperationError::precondition("undrop", message).hint("shardline inspect data show")
+            );
+        }
+        let has_lost_rows = |id: &&ShardId| {
+            let is_owner = match entry.table.kind {
+                TableKind::Single { shard } => shard == **id,
+                TableKind::Sharded(_) => true,
+                TableKind::Broadcast => entry.shards.len() == 1,
+            };
+            is_owner
+                && AcceptedLoss::of(&catalog, **id)
+                    .is_some_and(|it| it.unix_s >= entry.since_unix_s)
+        };
+        let names = entry.shards.iter().filter(has_lost_rows).map(|id| catalog.shard_name(*id));
+        Ok(names.map(|it| format!("shard {it} has lost commits, so its rows of this table may be missing or outdated")).collect())
+    }
+
     /// Restores a table from the bin.
     ///
     /// # Errors
@@ -135,7 +169,9 @@ impl Operations {
         id: u64,
         request: UndropRequest,
     ) -> Result<Undropped, OperationError> {
-        let table = self.recycled(id)?.table;
+        let entry = self.recycled(id)?;
+        let notes = self.loss_notes(&entry)?;
+        let table = entry.table;
         let (database, name) =
             (table.database.clone(), request.name.unwrap_or_else(|| table.name.clone()));
         if self.control.catalog().table(&database, &name).is_some() {
@@ -148,7 +184,7 @@ impl Operations {
         }
         let restored = self.statistics.inside()?.undrop(id, &name).await;
         restored.map_err(|error| OperationError::precondition("undrop", error.message_text()))?;
-        Ok(Undropped { database, name })
+        Ok(Undropped { database, name, notes })
     }
 
     /// Deletes a table in the bin from all shards.

@@ -517,7 +517,8 @@ impl Operations {
                 self.shown(self.topology.add_replica(shard, &request).await).await
             }
             ("shard_remove_replica", [shard, replica]) => {
-                let request = RemoveReplicaRequest { replica: replica.clone(), force: false };
+                let request =
+                    RemoveReplicaRequest { replica: replica.clone(), ..Default::default() };
                 self.shown(self.topology.remove_replica(shard, &request).await).await
             }
             ("failover_policy", [policy]) => {

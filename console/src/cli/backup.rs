@@ -296,6 +296,7 @@ async fn start(arguments: &RestoreStartArguments) -> Result<(), Failure> {
         configuration: arguments.configuration,
         tables: arguments.tables.clone(),
         rename: arguments.rename.clone(),
+        dry_run: arguments.consent.dry_run,
     };
     let plan: RestorePlan = api.post("/api/v1/restores:plan", &request).await?;
     if arguments.consent.dry_run {

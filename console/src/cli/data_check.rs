@@ -22,8 +22,11 @@ pub(super) async fn run(verb: &DataCheckVerb) -> Result<(), Failure> {
     let api = client(&arguments.api)?;
     let mut view: DataCheckView = match verb {
         DataCheckVerb::Check(_) => api.post(PATH, &()).await?,
-        DataCheckVerb::Repair(DataRepairArguments { from, .. }) => {
-            api.post(&format!("{PATH}:repair"), &DataRepairRequest { from: from.clone() }).await?
+        DataCheckVerb::Repair(repair) => {
+            let DataRepairArguments { from, shard, skip_job, serve_unrepaired, .. } =
+                repair.clone();
+            let request = DataRepairRequest { from, shard, skip_job, serve_unrepaired };
+            api.post(&format!("{PATH}:repair"), &request).await?
         }
         DataCheckVerb::Show(_) => api.get(PATH).await?,
     };
@@ -44,7 +47,17 @@ pub(super) async fn run(verb: &DataCheckVerb) -> Result<(), Failure> {
         None if view.running => "The data check is running: shardline inspect data show".to_owned(),
         None => "No data check has run. To start one: shardline inspect data check".to_owned(),
     })?;
+    let shards = view.blocked_shards.iter().map(|it| format!("shard {it} does not serve"));
+    let tables = view.blocked_tables.iter().map(|it| format!("table {it} takes no writes"));
+    let blocked = Vec::from_iter(shards.chain(tables)).join(", ");
     match report {
+        Some(_) if !blocked.is_empty() => {
+            Err(Failure::new(ExitReason::Failed, format!("the repair is incomplete: {blocked}"))
+                .hint(
+                    "remove the cause, then run `shardline inspect data repair`; to accept wrong \
+                 results instead, add --shard SHARD --serve-unrepaired",
+                ))
+        }
         Some(DataCheckReport { inconsistent: rows @ 1.., .. }) => {
             Err(Failure::new(ExitReason::Findings, format!("{rows} rows are inconsistent")).hint(
                 "correct any duplicates and orphans in SQL, then run `shardline inspect data \

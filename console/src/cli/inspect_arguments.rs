@@ -53,6 +53,15 @@ pub struct DataRepairArguments {
     /// Overwrite the other copies of all broadcast tables with this shard's
     #[arg(long, env = "SHARDLINE_REPAIR_FROM", value_name = "SHARD")]
     pub from: Option<String>,
+    /// The shard that --skip-job or --serve-unrepaired is for
+    #[arg(long, env = "SHARDLINE_REPAIR_SHARD", value_name = "SHARD")]
+    pub shard: Option<String>,
+    /// Do not replay this schema change, because the shard now has its outcome
+    #[arg(long, env = "SHARDLINE_REPAIR_SKIP_JOB", value_name = "JOB", requires = "shard")]
+    pub skip_job: Option<u64>,
+    /// Serve before the repair is complete, at the risk of wrong results and duplicate keys
+    #[arg(long, env = "SHARDLINE_SERVE_UNREPAIRED", requires = "shard")]
+    pub serve_unrepaired: bool,
     /// Waiting, connection and output options.
     #[command(flatten)]
     pub check: DataCheckArguments,

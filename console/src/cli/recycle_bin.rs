@@ -76,7 +76,8 @@ pub(super) async fn undrop(arguments: &UndropArguments) -> Result<(), Failure> {
     let path = format!("{PATH}/{}:undrop", find(&api, &arguments.entry).await?);
     let done: Undropped = api.post(&path, &UndropRequest { name: arguments.name.clone() }).await?;
     print_output(&done, arguments.entry.api.output, || {
-        format!("✓ restored {}.{}", done.database, done.name)
+        let notes: String = done.notes.iter().map(|it| format!("\nNote: {it}")).collect();
+        format!("✓ restored {}.{}{notes}", done.database, done.name)
     })
 }
 

@@ -56,7 +56,7 @@ pub(super) async fn switch_over(arguments: &ReplicaArguments) -> Result<(), Fail
     }
     if !consent.dry_run && !done.may_lose.is_empty() {
         println!(
-            "Global indexes and broadcast tables are now being repaired, and foreign keys checked.\n  \
+            "The shard serves, and tables with global indexes take writes, once they are repaired.\n  \
              next: shardline inspect data show"
         );
     }
@@ -79,13 +79,15 @@ pub(super) async fn add(arguments: &AddReplicaArguments) -> Result<(), Failure> 
 
 pub(super) async fn remove(arguments: &RemoveReplicaArguments) -> Result<(), Failure> {
     let (api, name, replica) = (client(&arguments.api)?, &arguments.name, &arguments.replica);
-    if arguments.consent.dry_run {
+    let (force, dry_run) = (arguments.force, arguments.consent.dry_run);
+    let request = RemoveReplicaRequest { replica: replica.clone(), force, dry_run };
+    let path = format!("/api/v1/shards/{name}:remove-replica");
+    if dry_run {
+        let _: ShardView = api.post(&path, &request).await?;
         println!("would remove {replica} from shard {name} and stop it if it is a local server");
         return Ok(());
     }
     confirm::ask(&format!("remove replica {replica} from shard {name}"), name, arguments.consent)?;
-    let request = RemoveReplicaRequest { replica: replica.clone(), force: arguments.force };
-    let path = format!("/api/v1/shards/{name}:remove-replica");
     let shard: ShardView = api.post(&path, &request).await?;
     print_shard(&shard, arguments.api.output)
 }

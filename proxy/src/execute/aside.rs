@@ -7,12 +7,20 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::{PooledConnection, TextLimits, TextResult};
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_identifier};
+use shardline_repair::lost_commits::IndexState;
 use shardline_router::plan::ShardStatement;
 use shardline_txn::sql;
 use shardline_wire::OkPacket;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
+
+/// Whether a lookup names an index that may lack entries.
+fn reads_incomplete_index(catalog: &Catalog, lookup: &ShardStatement) -> bool {
+    let incomplete = IndexState::of(catalog).incomplete;
+    let mut tables = incomplete.iter().filter_map(|id| catalog.table_by_id(*id));
+    tables.any(|it| String::from_utf8_lossy(&lookup.sql).contains(&quote_identifier(&it.name)))
+}
 
 impl Executor {
     pub(crate) async fn on_shard(
@@ -75,6 +83,9 @@ impl Executor {
         &mut self,
         lookup: &[ShardStatement],
     ) -> Result<Option<BTreeSet<ShardId>>, Failure> {
+        if lookup.first().is_some_and(|it| reads_incomplete_index(&self.catalog(), it)) {
+            return Ok(None);
+        }
         self.step(|it| format!("read the global index on {}", it.shard_names(lookup)));
         let mut owners = Vec::new();
         for part in lookup {

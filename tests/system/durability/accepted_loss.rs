@@ -52,6 +52,7 @@ async fn definitions_return_and_moved_rows_are_saved() -> Result<()> {
     let losses = run(&api, 0, "shard switchover s2 --force --yes").await?;
     ensure!(losses.contains("open moves") && losses.contains("RENAME TABLE m.ledger"), "{losses}");
     run(&api, 0, &format!("rebalance finish {job} --yes")).await?;
+    run(&api, 0, "inspect data repair").await?;
     let journal = run(&api, 0, "shard journal -o json").await?;
     let path = journal.split([' ', '"']).find(|word| word.ends_with("moved-rows.sql"));
     let script = std::fs::read(path.context(journal.clone())?)?;
@@ -61,14 +62,14 @@ async fn definitions_return_and_moved_rows_are_saved() -> Result<()> {
     let mut client = cluster.connect(0).await?;
     ensure!(sql::value(&mut client, count).await? == "40");
 
-    let report = wait::until("the repair", HANG, || run(&api, 2, "inspect data show")).await?;
-    ensure!(report.contains("TABLE d.altered on s2: its definition differs"), "{report}");
+    wait::until("the repair", HANG, || run(&api, 0, "inspect data show")).await?;
+    ensure!(sql::rows(&mut client, "SELECT n FROM d.altered").await?.is_empty());
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM m.left_s2").await? == "40");
-    ensure!(report.contains("TABLE m.gone on s2: the cluster has no such table"), "{report}");
+    ensure!(sql::value(&mut client, "SELECT name FROM m.closed").await? == "last copy");
     let journal = run(&api, 0, "shard journal -o json").await?;
     let paths = journal.split([' ', '"']).filter(|word| word.ends_with("repaired-rows.sql"));
     let saved: String = paths.map(std::fs::read_to_string).collect::<Result<_, _>>()?;
-    ensure!(saved.contains("'last copy'") && saved.contains("`left_s2`"), "{saved}");
+    ensure!(saved.contains("`left_s2`"), "{saved}");
     sql::run(&mut client, &[format!("INSERT INTO e.t VALUES {rows}")]).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM e.t WHERE n = 77").await? == "40");
     ensure!(sql::value(&mut cluster.shards[1].connect().await?, "SELECT d.fee()").await? == "2");

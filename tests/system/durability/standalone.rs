@@ -184,3 +184,37 @@ async fn up_fences_an_outdated_shard_and_repairs_an_outdated_compute_node() -> R
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outdated_disk_is_fenced_after_the_loss_of_all_metadata() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let setup = ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) SINGLE ON s2"];
+    sql::run(&mut cluster.connect().await?, &setup).await?;
+    let mut server = cluster.connect_shard("s2").await?;
+    let stamp = "SELECT stamp FROM mysql.shardline_identity";
+    let old = sql::value(&mut server, stamp).await?;
+    sql::run(&mut cluster.connect().await?, &["INSERT INTO d.t VALUES (7)"]).await?;
+    wait::until("s1 has the new record of s2", HANG, || async {
+        let new = sql::value(&mut cluster.connect_shard("s2").await?, stamp).await?;
+        let kept = "SELECT record FROM mysql.shardline_history WHERE shard = 2";
+        let kept = sql::value(&mut cluster.connect_shard("s1").await?, kept).await?;
+        ensure!(new != old && kept.contains(&new));
+        Ok(())
+    })
+    .await?;
+    // The disk goes back to a time after the last catalog change, unseen by the supervisor.
+    cluster.process().freeze()?;
+    let rewind = format!("UPDATE mysql.shardline_identity SET stamp = {old}");
+    sql::run(&mut server, &["SET sql_log_bin = 0", "DELETE FROM d.t", &rewind]).await?;
+    cluster.process().kill().await?;
+    std::fs::remove_dir_all(cluster.dir().join("meta"))?;
+
+    let api = ["--dir".into(), cluster.dir().into_os_string()];
+    let server = shardline_tests::server::programs()?.server.display().to_string();
+    run(&api, 0, &format!("cluster recover-metadata --mariadbd {server} --yes")).await?;
+    cluster.restart(&["--compute", "0"]).await?;
+    ensure!(sql::rows(&mut cluster.connect().await?, "SELECT id FROM d.t").await.is_err());
+    ensure!(run(&api, 0, "shard show s2").await?.contains("is fenced"));
+    ensure!(!run(&api, 0, "shard show s1").await?.contains("is fenced"));
+    Ok(())
+}

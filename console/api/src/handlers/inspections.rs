@@ -159,7 +159,7 @@ async fn check_data(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn repair_data(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().control.start_data_check(Some(call.body()?)).await?)
+    Reply::of(&call.operations().repair_data(call.body()?).await?)
 }
 
 async fn data_check(call: Arc<Call>) -> Result<Reply, OperationError> {

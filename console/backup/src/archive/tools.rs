@@ -12,8 +12,8 @@ use std::{
     process::{Child, Command, ExitStatus},
 };
 
-/// Number of trailing stderr bytes included in a tool's error.
-const SAID_BYTES_MAX: usize = 600;
+/// Maximum number of bytes that an error quotes from a log.
+const SAID_BYTES_MAX: usize = 1_500;
 
 /// An external MariaDB or MySQL binary.
 #[derive(Clone, Copy, Debug)]
@@ -91,15 +91,29 @@ impl Tool {
         OperationError::failed("program", format!("{} failed: {}", self.name(), why.trim()))
     }
 
-    /// Turns a failed exit status into an error that includes the end of `log`.
+    /// Turns a failed exit status into an error that names `log` and quotes its errors.
     pub fn ended(self, status: ExitStatus, log: &Path) -> Result<(), OperationError> {
         if status.success() {
             return Ok(());
         }
         let said = fs::read(log).unwrap_or_default();
-        let last = &said[said.len().saturating_sub(SAID_BYTES_MAX)..];
-        Err(self.failed(&format!("{status}: {}", String::from_utf8_lossy(last))))
+        let cause = error_lines(&String::from_utf8_lossy(&said));
+        Err(self.failed(&format!("{status}: {cause} (log: {})", log.display())))
     }
+}
+
+/// Returns a log's lines from its first error on, as one line; without an error, its end. A server's
+/// last line says only "Aborting".
+pub(crate) fn error_lines(log: &str) -> String {
+    let is_error = |line: &&str| line.contains("ERROR") || line.starts_with("error");
+    let start = log.lines().find(is_error).and_then(|line| log.find(line));
+    let start =
+        start.unwrap_or_else(|| log.floor_char_boundary(log.len().saturating_sub(SAID_BYTES_MAX)));
+    let lines =
+        log[start..].lines().map(str::trim).filter(|it| is_error(it) || !it.contains("[Note]"));
+    let mut text = Vec::from_iter(lines.filter(|it| !it.is_empty())).join("; ");
+    text.truncate(text.floor_char_boundary(SAID_BYTES_MAX));
+    text
 }
 
 /// The tools that match one server's dialect.

@@ -249,8 +249,11 @@ async fn ready(
         let ended = child.try_wait().ok().flatten();
         if ended.is_some() || begun.elapsed() > patience {
             let said = fs::read_to_string(log).unwrap_or_default();
-            let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("(none)");
-            let message = format!("the temporary cluster did not start; last log line: {last}");
+            // The directory is about to be removed.
+            let kept = dir.with_file_name("failed-start.log");
+            let path = if fs::write(&kept, &said).is_ok() { &kept } else { log }.display();
+            let cause = crate::archive::tools::error_lines(&said);
+            let message = format!("the temporary cluster did not start (log: {path}): {cause}");
             return Err(OperationError::failed("sandbox", message)
                 .hint("it needs disk space next to the backup and a database server binary"));
         }

@@ -11,8 +11,12 @@ use shardline_backup::logical::{
 };
 use shardline_model::{
     catalog::{Catalog, Shard},
+    id::ShardId,
+    schema::SchemaObject,
     sql::quote_qualified,
+    swap::INTERNAL_DATABASE,
 };
+use shardline_repair::lost_commits::Stage;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A database, and a table in it.
@@ -30,22 +34,28 @@ struct Definitions<'a> {
     unknown: Vec<String>,
 }
 
-/// Runs the check, and adds the results to `report`.
+/// Runs the check, and adds the results to `report`. Returns the shards on which a table, trigger
+/// or routine is missing or differs.
 pub(super) async fn check(
     control: &ControlPlane,
     authority: &Authority,
     report: &mut ObjectReport,
-) {
-    if let Err(error) = repair_and_compare(control, authority, report).await {
-        report.set_error(&error.message);
-    }
+) -> BTreeSet<ShardId> {
+    let compared = repair_and_compare(control, authority, report).await;
+    compared.inspect_err(|error| report.set_error(&error.message)).unwrap_or_default()
+}
+
+/// Whether a schema change that has reached only some shards may have changed a table.
+fn is_changing(catalog: &Catalog, (database, name): &TableName) -> bool {
+    let table = SchemaObject::Table(database.clone(), name.clone());
+    catalog.schema_change_of(&table).is_some_and(|it| it.stage.is_running())
 }
 
 async fn repair_and_compare(
     control: &ControlPlane,
     authority: &Authority,
     report: &mut ObjectReport,
-) -> Result<(), OperationError> {
+) -> Result<BTreeSet<ShardId>, OperationError> {
     let catalog = control.catalog();
     let mut all = read_all(control, &catalog, authority).await?;
     if authority.repairs {
@@ -60,14 +70,22 @@ async fn repair_and_compare(
         all = read_all(control, &catalog, authority).await?;
     }
 
+    let mut differing = BTreeSet::new();
     for own in &all {
-        own.differences(&catalog, &all[0]).iter().for_each(|it| report.add_inconsistent(it));
+        for difference in own.table_differences(&catalog, &all[0]) {
+            report.add_inconsistent(&difference);
+            differing.insert(own.shard.id);
+        }
+        if !own.has_programs_of(&all[0]) || !all[0].has_programs_of(own) {
+            differing.insert(own.shard.id);
+        }
+        own.other_differences(&all[0]).iter().for_each(|it| report.add_inconsistent(it));
     }
     match catalog.shards.values().find(|shard| !serves(&catalog, shard.id)) {
         Some(shard) => {
             Err(OperationError::precondition("fenced", format!("shard {} is fenced", shard.name)))
         }
-        None => Ok(()),
+        None => Ok(differing),
     }
 }
 
@@ -83,9 +101,15 @@ async fn read_all<'a>(
             all.push(Definitions::read(control, catalog, shard).await?);
         }
     }
-    all.sort_by_key(|it| (!authority.trusts(it.shard.id), std::cmp::Reverse(it.tables.len())));
+    all.sort_by_key(|it| {
+        (!authority.trusts(it.shard.id), std::cmp::Reverse((it.tables.len(), it.objects.len())))
+    });
 
     let now = control.catalog();
+    // Schema changes wait for a shard's repair, so this must not wait for them.
+    if !Stage::Rows.pending(&now).is_empty() && now.databases == catalog.databases {
+        return Ok(all);
+    }
     let runs_ddl = |it: &Catalog| {
         it.schema_changes.values().any(|one| one.work.shadow.is_none() || one.holds())
     };
@@ -147,7 +171,10 @@ impl<'a> Definitions<'a> {
                 }
             }
             for (name, lines) in &other.tables {
-                if !self.tables.contains_key(name) && catalog.table(&name.0, &name.1).is_some() {
+                if !self.tables.contains_key(name)
+                    && catalog.table(&name.0, &name.1).is_some()
+                    && !is_changing(catalog, name)
+                {
                     schema_copy::copy_table(
                         &name.0,
                         &name.1,
@@ -158,6 +185,17 @@ impl<'a> Definitions<'a> {
                     self.tables.insert(name.clone(), lines.clone());
                     report.repaired += 1;
                 }
+            }
+        }
+        let recycled = self.session.texts(&list_sql("TABLE", INTERNAL_DATABASE)).await?.concat();
+        for entry in &catalog.recycle_bin.tables {
+            let is_missing =
+                entry.shards.contains(&self.shard.id) && !recycled.contains(&entry.stored_as);
+            // An open change may be restoring it.
+            if is_missing && !entry.is_purging && catalog.schema_changes.is_empty() {
+                self.session
+                    .run(&format!("CREATE TABLE {} {}", entry.sql_name(), entry.definition))
+                    .await?;
             }
         }
         Ok(())
@@ -196,12 +234,17 @@ impl<'a> Definitions<'a> {
         self.objects.iter().any(|own| own.has_definition_of(object))
     }
 
-    fn differences(&self, catalog: &Catalog, first: &Self) -> Vec<String> {
+    fn has_programs_of(&self, other: &Self) -> bool {
+        other.objects.iter().all(|it| ["VIEW", "EVENT"].contains(&it.kind.as_str()) || self.has(it))
+    }
+
+    fn table_differences(&self, catalog: &Catalog, first: &Self) -> Vec<String> {
         let (own, other) = (&self.shard.name, &first.shard.name);
         let mut found = Vec::new();
         for table in catalog.tables().filter(|table| !table.is_view()) {
             let name = (table.database.clone(), table.name.clone());
             let problem = match (self.tables.get(&name), first.tables.get(&name)) {
+                _ if is_changing(catalog, &name) => continue,
                 (None, _) => "it is missing".to_owned(),
                 (Some(lines), Some(expected)) if lines != expected => {
                     format!("its definition differs from that on {other}")
@@ -210,7 +253,12 @@ impl<'a> Definitions<'a> {
             };
             found.push(format!("TABLE {}.{} on {own}: {problem}", name.0, name.1));
         }
-        found.extend(self.unknown.iter().map(|name| {
+        found
+    }
+
+    fn other_differences(&self, first: &Self) -> Vec<String> {
+        let (own, other) = (&self.shard.name, &first.shard.name);
+        let mut found = Vec::from_iter(self.unknown.iter().map(|name| {
             format!("TABLE {name} on {own}: the cluster has no such table; it may have been renamed or dropped")
         }));
         let differing = self

@@ -10,8 +10,12 @@ use shardline_model::{
     id::{ShardId, TableId},
     predicate::owner_sql,
     sql::{quote_identifier, quote_qualified},
+    swap::INTERNAL_DATABASE,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// What is checked. The repair of each kind affects the later ones.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +25,8 @@ pub(super) enum Subject {
     Broadcast(TableId),
     /// By the index's own table.
     GlobalIndex(TableId),
+    /// The placement or the copies of a table in the recycle bin, by its entry.
+    Recycled(u64),
     /// By the child table and the constraint's name.
     ForeignKey(TableId, String),
 }
@@ -85,7 +91,7 @@ pub(super) struct Comparison {
 
 impl Subject {
     /// Returns all subjects, each with its name in a report.
-    pub(super) fn all(catalog: &Catalog) -> BTreeMap<Self, String> {
+    pub(super) fn all(catalog: &Catalog, authority: &Authority) -> BTreeMap<Self, String> {
         let mut all = BTreeMap::new();
         for table in
             catalog.tables().filter(|it| !it.is_view() && !it.name.starts_with(STAGED_PREFIX))
@@ -110,7 +116,27 @@ impl Subject {
                 }
             }
         }
+        for entry in &catalog.recycle_bin.tables {
+            if !entry.is_purging && !entry.shards.is_disjoint(&authority.outdated) {
+                let name = format!("recycled table {}.{}", entry.table.database, entry.table.name);
+                all.insert(Self::Recycled(entry.id), name);
+            }
+        }
         all
+    }
+
+    /// Returns the subject's table, under the name that it has on the shards.
+    pub(super) fn table(&self, catalog: &Catalog) -> Option<Arc<Table>> {
+        match self {
+            Self::Ownership(id)
+            | Self::Broadcast(id)
+            | Self::GlobalIndex(id)
+            | Self::ForeignKey(id, _) => catalog.table_by_id(*id).cloned(),
+            Self::Recycled(id) => catalog.recycled(*id).map(|entry| {
+                let (database, name) = (INTERNAL_DATABASE.to_owned(), entry.stored_as.clone());
+                Arc::new(Table { database, name, ..Table::clone(&entry.table) })
+            }),
+        }
     }
 
     /// Returns the comparisons in the order in which they must run; none if the subject is gone.
@@ -122,11 +148,7 @@ impl Subject {
         catalog: &Catalog,
         authority: &Authority,
     ) -> Result<Vec<Comparison>, String> {
-        let (Self::Ownership(id)
-        | Self::Broadcast(id)
-        | Self::GlobalIndex(id)
-        | Self::ForeignKey(id, _)) = self;
-        let Some(table) = catalog.table_by_id(*id) else { return Ok(Vec::new()) };
+        let Some(table) = &self.table(catalog) else { return Ok(Vec::new()) };
         let planner = Planner { catalog, authority };
         planner.require_steady(table)?;
         let planned = match self {
@@ -134,7 +156,16 @@ impl Subject {
             Self::Ownership(_) => Some(planner.ownership(table).unwrap_or_default()),
             Self::Broadcast(_) if table.kind != TableKind::Broadcast => return Ok(Vec::new()),
             Self::Broadcast(_) => planner.broadcast(table),
-            Self::GlobalIndex(_) => {
+            Self::Recycled(id) => catalog.recycled(*id).map(|entry| {
+                let mut then = catalog.clone();
+                then.shards.retain(|id, _| entry.shards.contains(id));
+                then.groups.extend(entry.group.iter().map(|it| (it.id, it.clone())));
+                let planner = Planner { catalog: &then, authority };
+                let is_broadcast = table.kind == TableKind::Broadcast;
+                if is_broadcast { planner.broadcast(table) } else { planner.ownership(table) }
+                    .unwrap_or_default()
+            }),
+            Self::GlobalIndex(id) => {
                 let index = catalog.global_indexes.get(id);
                 let found = index.and_then(|it| Some((it, catalog.table_by_id(it.of)?)));
                 let Some((index, base)) = found else { return Ok(Vec::new()) };
@@ -178,7 +209,12 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     fn require_steady(&self, table: &Table) -> Result<(), String> {
-        let mut changes = self.catalog.schema_changes.values();
+        // A change that has not begun may be waiting for this repair.
+        let mut changes = self
+            .catalog
+            .schema_changes
+            .values()
+            .filter(|it| it.stage.holds() || it.work.shadow.is_some());
         if self.catalog.is_moving(table) || changes.any(|it| it.tables.contains(&table.id)) {
             let Table { database, name, .. } = table;
             return Err(format!(

@@ -16,6 +16,15 @@ const TEXT_BYTES_MAX: usize = 280;
 pub struct DataRepairRequest {
     /// The shard whose copies of broadcast tables are right. The other copies are overwritten.
     pub from: Option<String>,
+    /// The shard that `skip_job` or `serve_unrepaired` is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<String>,
+    /// The schema change at which the shard's repair has stopped, and whose outcome it now has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skip_job: Option<u64>,
+    /// Let the shard serve, and tables with global indexes take writes, before they are repaired.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub serve_unrepaired: bool,
 }
 
 /// The operator's latest request.
@@ -30,6 +39,12 @@ pub struct StoredRequest {
 pub struct DataCheckView {
     /// Whether a check has been started since the report.
     pub running: bool,
+    /// The shards that serve no statement until they are repaired.
+    #[serde(default)]
+    pub blocked_shards: Vec<String>,
+    /// The tables that take no writes until their global indexes are repaired.
+    #[serde(default)]
+    pub blocked_tables: Vec<String>,
     /// The latest report, if any.
     pub report: Option<DataCheckReport>,
 }

@@ -14,11 +14,12 @@ use shardline_admin::{
     server::{Server, number},
 };
 use shardline_backup::server_dump::RowSelection;
-use shardline_failover::{Supervisor, lost_commits};
+use shardline_failover::Supervisor;
 use shardline_model::{
     catalog::{Catalog, Shard},
     id::ShardId,
 };
+use shardline_repair::lost_commits::{self, Stage};
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     time::{Duration, Instant},
@@ -131,6 +132,7 @@ impl Scan<'_> {
         for id in comparison.source.shards.union(&comparison.target.shards) {
             let shard = self.shard(*id)?;
             if !serves(&now, *id)
+                || Stage::Schema.is_pending(&now, *id)
                 || now.shards.get(id).is_none_or(|it| it.primary != shard.primary)
                 || (marks.contains_key(id) && !self.authority.outdated.contains(id))
             {
@@ -151,11 +153,8 @@ impl Scan<'_> {
             Some(Repair::ReplaceCopy(_)) => &comparison.target,
             Some(Repair::DeleteEntry | Repair::InsertEntry { .. }) | None => return Ok(()),
         };
-        let (Subject::Ownership(id) | Subject::Broadcast(id)) = self.subject else { return Ok(()) };
-        let table = self
-            .catalog
-            .table_by_id(*id)
-            .ok_or_else(|| OperationError::not_found("table", id.0))?;
+        let table = self.subject.table(&self.catalog);
+        let table = table.ok_or_else(|| OperationError::not_found("table", &side.table))?;
         for shard in &side.shards {
             if self.saved.lock().await.insert(*shard) {
                 let (database, table) = (table.database.clone(), table.name.clone());

@@ -45,6 +45,9 @@ pub struct RestoreRequest {
     pub identity: Option<String>,
     /// Also restore any missing SQL accounts, console users, rules and settings.
     pub configuration: bool,
+    /// In a plan, also make all checks of a start, except for `confirm`. A start refuses this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// Restore only these tables (`database.table`) and their triggers. They must not exist.
     pub tables: Vec<String>,
     /// Another name for the one table in `tables`. It then has no foreign keys or triggers.
@@ -182,7 +185,30 @@ impl Recovery {
         request: &RestoreRequest,
     ) -> Result<RestorePlan, OperationError> {
         let kept = self.source(request).await?;
-        Ok(self.build_restore_plan(&kept, request).await)
+        let plan = self.build_restore_plan(&kept, request).await;
+        if request.dry_run {
+            self.check_restore(&kept, request, &plan)?;
+        }
+        Ok(plan)
+    }
+
+    fn check_restore(
+        &self,
+        kept: &store::StoredBackup,
+        request: &RestoreRequest,
+        plan: &RestorePlan,
+    ) -> Result<(), OperationError> {
+        workers(request.workers)?;
+        if !kept.is_readable() {
+            return Err(encrypted_error());
+        }
+        if request.configuration && kept.manifest.configuration.is_none() {
+            return Err(no_configuration(kept));
+        }
+        if !plan.occupied.is_empty() {
+            check_consent(request, plan)?;
+        }
+        check_replaceable(&self.control.catalog(), &plan.databases)
     }
 
     async fn build_restore_plan(
@@ -232,18 +258,12 @@ impl Recovery {
         request: RestoreRequest,
     ) -> Result<RestoreView, OperationError> {
         let (workers, login) = (workers(request.workers)?, self.own_login()?);
+        if request.dry_run {
+            return Err(OperationError::usage("send a dry run to /restores:plan"));
+        }
         let kept = Arc::new(self.source(&request).await?);
-        if !kept.is_readable() {
-            return Err(encrypted_error());
-        }
-        if request.configuration && kept.manifest.configuration.is_none() {
-            return Err(no_configuration(&kept));
-        }
         let plan = self.build_restore_plan(&kept, &request).await;
-        if !plan.occupied.is_empty() {
-            check_consent(&request, &plan)?;
-        }
-        check_replaceable(&self.control.catalog(), &plan.databases)?;
+        self.check_restore(&kept, &request, &plan)?;
         let began_unix_s = unix_s();
         let id = self.fresh_name::<RestoreView>(began_unix_s);
         let running = self.begin_work(&work_name(&id))?;
@@ -348,7 +368,7 @@ fn check_consent(request: &RestoreRequest, plan: &RestorePlan) -> Result<(), Ope
             "restore into a new cluster (shardline up --dir NEW), or replace them with --overwrite",
         ));
     }
-    if request.confirm.as_ref() != Some(&plan.cluster) {
+    if !request.dry_run && request.confirm.as_ref() != Some(&plan.cluster) {
         let message = format!("confirmation required: the data in {names} would be lost");
         return Err(OperationError::precondition("not_confirmed", message)
             .hint(format!("confirm with the cluster name: {}", plan.cluster)));

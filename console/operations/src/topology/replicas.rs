@@ -53,6 +53,9 @@ pub struct RemoveReplicaRequest {
     pub replica: String,
     /// Remove the replica even if it or the primary is unreachable.
     pub force: bool,
+    /// Make all checks, and change nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 /// A request to promote a replica to primary.
@@ -297,7 +300,15 @@ impl Topology {
         let from = shard.replicas.clone();
         let to: Vec<_> = from.iter().filter(|one| **one != address).cloned().collect();
         let after = Shard { replicas: to.clone(), ..Shard::clone(&shard) };
-        self.control.propose(Change::SetReplicas { shard: shard.id, from, to }).await?;
+        let change = Change::SetReplicas { shard: shard.id, from, to };
+        if request.dry_run {
+            self.control
+                .catalog()
+                .check(&change)
+                .map_err(|it| OperationError::rejected(&(&it).into()))?;
+            return self.shard(name).await;
+        }
+        self.control.propose(change).await?;
         if after.replicas.is_empty() {
             self.claim(&after, &shard.primary).await?.lead_alone().await?;
         }
@@ -372,7 +383,7 @@ impl Topology {
         Ok(address)
     }
 
-    fn supervisor(&self) -> Result<&Arc<Supervisor>, OperationError> {
+    pub(crate) fn supervisor(&self) -> Result<&Arc<Supervisor>, OperationError> {
         let supervisor = self.supervisor.get();
         supervisor.ok_or_else(|| {
             OperationError::precondition("no_supervisor", "this process runs no supervisor")

@@ -6,6 +6,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use shardline_admin::{error::OperationError, server::number};
+use shardline_failover::lost_commits::UNDER_REPAIR;
 use shardline_model::{
     catalog::{Catalog, Shard, ShardStatus, TableKind},
     change::Change,
@@ -13,6 +14,7 @@ use shardline_model::{
     moves::Throttle,
     placement::Placement,
 };
+use shardline_repair::lost_commits::Stage;
 
 /// Estimates the rows and bytes of all user tables.
 const SIZES: &str = "SELECT COALESCE(SUM(table_rows), 0), COALESCE(SUM(data_length + index_length), 0) \
@@ -52,6 +54,9 @@ impl Topology {
                 view.problem =
                     shardline_failover::record::GroupRecord::of(catalog, shard).problem();
                 view.up = view.problem.is_none();
+                if Stage::Rows.is_pending(catalog, shard.id) {
+                    view.problem.get_or_insert_with(|| UNDER_REPAIR.to_owned());
+                }
                 let of = |place: usize| {
                     rows.first().and_then(|row| row.get(place)).map(|text| number(text))
                 };
@@ -138,6 +143,7 @@ impl Topology {
         }
         if !catalog.is_joining(shard.id) {
             self.refuse_last_copies(&catalog, shard).await?;
+            self.control.check_release_from_binlog(shard.id).await?;
         }
         self.shard(name).await
     }

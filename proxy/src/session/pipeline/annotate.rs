@@ -1,7 +1,7 @@
 //! Annotates a plan with what its execution needs, while the template and values are available.
 
 use super::{
-    import, large_statement,
+    import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle},
     self_check,
 };
@@ -160,6 +160,7 @@ impl Session {
         {
             return None;
         }
+        index_lookup::require_repaired(&template, catalog).ok()?;
         let is_privileged = self.check_template(&template, sql, catalog).ok()?;
         let (literals, session) = (scratch.literals(), &self.exec.values);
         let input = BindInput { sql, literals, params: None, session, catalog, ids: None };

@@ -424,6 +424,7 @@ impl Session {
             self.exec.state.set_privileged(privileged.map_err(PlanObstacle::Refused)?);
         }
         if template.traits().writes {
+            index_lookup::require_repaired(template, catalog).map_err(PlanObstacle::Refused)?;
             self.check_effects((template, statement.sql, catalog), None)?;
             self.exec.values.id_series = self.exec.id_series();
         }

@@ -1,0 +1,99 @@
+//! Keeps the record of a shard without replicas on other shards too, so that its disk can be
+//! verified after the loss of all metadata. The catalog's copy cannot do that: it is replicated, so
+//! each write would change the position that it records. This table is not logged.
+
+use crate::{
+    Supervisor,
+    member::{MemberError, ORDER_MAX},
+    record,
+};
+use futures_util::future::join_all;
+use shardline_admin::{
+    error::OperationError,
+    secret::hex,
+    server::{Server, number},
+};
+use shardline_meta_client::generation::ClusterIdentity;
+use shardline_model::{
+    catalog::{Catalog, ServerAddress},
+    id::{Epoch, ShardId},
+    record::Record,
+};
+use std::{sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// Creates the table.
+pub const CREATE: &str = "CREATE TABLE IF NOT EXISTS mysql.shardline_history (\
+     cluster VARBINARY(64) NOT NULL, shard INT UNSIGNED NOT NULL, epoch BIGINT UNSIGNED NOT NULL, \
+     record MEDIUMBLOB NOT NULL, PRIMARY KEY (cluster, shard)) ENGINE=InnoDB";
+/// Number of other shards that keep a record, and the timeout for writing to one.
+const WITNESSES_MAX: usize = 3;
+const WRITE_MAX: Duration = Duration::from_secs(1);
+
+impl Supervisor {
+    /// Writes a shard's record to its witnesses, unless they have it. `written` is the version
+    /// that all of them have, and so is the result.
+    pub(super) async fn update_witnesses(
+        &self,
+        id: ShardId,
+        written: Option<Epoch>,
+    ) -> Option<Epoch> {
+        let catalog = self.catalog();
+        let Record { version, text } = catalog.records.get(record::KIND)?.get(&id.to_string())?;
+        if written == Some(*version) {
+            return written;
+        }
+        let sql = format!(
+            "REPLACE INTO mysql.shardline_history VALUES (x'{}', {}, {}, x'{}')",
+            hex(ClusterIdentity::of(&catalog)?.id.as_bytes()),
+            id.0,
+            version.0,
+            hex(text.as_bytes())
+        );
+        let mut writes = Vec::new();
+        for shard in catalog.shards.values() {
+            if shard.id != id && !catalog.is_joining(shard.id) && writes.len() < WITNESSES_MAX {
+                writes.push(timeout(WRITE_MAX, self.write_witness(&shard.primary, &sql)));
+            }
+        }
+        join_all(writes).await.iter().all(|it| matches!(it, Ok(Ok(())))).then_some(*version)
+    }
+
+    async fn write_witness(&self, server: &ServerAddress, sql: &str) -> Result<(), MemberError> {
+        let mut member = self.member(server);
+        member.connect().await?;
+        member.pin();
+        member.ask("SET sql_log_bin = 0, lock_wait_timeout = 1, autocommit = 1", ORDER_MAX).await?;
+        if !member.is_busy(EXISTS).await? {
+            member.ask(CREATE, ORDER_MAX).await?;
+        }
+        member.ask(sql, ORDER_MAX).await.map(drop)
+    }
+}
+
+const EXISTS: &str = "SELECT 1 FROM information_schema.tables \
+     WHERE table_schema = 'mysql' AND table_name = 'shardline_history'";
+
+/// Gives a recovered catalog the records that a server has in a newer version.
+///
+/// # Errors
+/// A query fails.
+pub async fn adopt_newer(catalog: &mut Catalog, server: &mut Server) -> Result<(), OperationError> {
+    let Some(cluster) = ClusterIdentity::of(catalog) else { return Ok(()) };
+    if server.rows(EXISTS).await?.is_empty() {
+        return Ok(());
+    }
+    let sql = format!(
+        "SELECT shard, epoch, record FROM mysql.shardline_history WHERE cluster = x'{}'",
+        hex(cluster.id.as_bytes())
+    );
+    for row in server.texts(&sql).await? {
+        let [shard, epoch, text] = &row[..] else { continue };
+        let (name, version) = (ShardId(number(shard) as u32).to_string(), Epoch(number(epoch)));
+        let all = Arc::make_mut(&mut catalog.records).entry(record::KIND.to_owned()).or_default();
+        if all.get(&name).is_none_or(|known| known.version < version) {
+            all.insert(name, Record { version, text: text.as_str().into() });
+        }
+    }
+    Ok(())
+}
