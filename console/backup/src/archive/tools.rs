@@ -223,3 +223,15 @@ fn secret(path: &Path, text: &[u8]) -> Result<(), OperationError> {
         OperationError::failed("files", format!("cannot write {}: {error}", path.display()))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_is_quoted_from_its_first_error() {
+        let log = "[Note] start\n[ERROR] No space\n[Note] shutdown\n[ERROR] Aborting\n";
+        assert_eq!(error_lines(log), "[ERROR] No space; [ERROR] Aborting");
+        assert_eq!(error_lines("killed\n"), "killed");
+    }
+}

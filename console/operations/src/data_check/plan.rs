@@ -12,6 +12,7 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified},
     swap::INTERNAL_DATABASE,
 };
+use shardline_repair::lost_commits::Stage;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -150,7 +151,9 @@ impl Subject {
     ) -> Result<Vec<Comparison>, String> {
         let Some(table) = &self.table(catalog) else { return Ok(Vec::new()) };
         let planner = Planner { catalog, authority };
-        planner.require_steady(table)?;
+        if !matches!(self, Self::Recycled(_)) {
+            planner.require_steady(table)?;
+        }
         let planned = match self {
             // A table without a key has never moved.
             Self::Ownership(_) => Some(planner.ownership(table).unwrap_or_default()),
@@ -209,6 +212,16 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     fn require_steady(&self, table: &Table) -> Result<(), String> {
+        let is_half_applied = self.catalog.schema_changes.values().any(|it| {
+            it.stage.is_running() && it.work.shadow.is_none() && it.tables.contains(&table.id)
+        });
+        if is_half_applied && !Stage::Rows.pending(self.catalog).is_empty() {
+            return Err(
+                "its schema change can end only once the shard serves; keep clients away, \
+                        use --serve-unrepaired, and repair again"
+                    .to_owned(),
+            );
+        }
         // A change that has not begun may be waiting for this repair.
         let mut changes = self
             .catalog
