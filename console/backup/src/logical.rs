@@ -29,6 +29,7 @@ pub mod check;
 pub mod configuration;
 pub mod take;
 
+mod checkpoint;
 mod create_table;
 mod load;
 mod orphans;

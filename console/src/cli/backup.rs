@@ -12,7 +12,7 @@ use super::{
     client::ApiClient,
     confirm,
     job::print_json,
-    operator_arguments::WaitArguments,
+    operator_arguments::{ApiArguments, WaitArguments},
     shard::client,
     show::{self, table},
 };
@@ -64,6 +64,9 @@ pub(super) async fn backup(verb: &BackupVerb) -> Result<(), Failure> {
             print(&client(&arguments.api)?.get(&path).await?, arguments.api.output)
         }
         BackupVerb::Verify(arguments) => verify(arguments).await,
+        BackupVerb::Cancel(arguments) => {
+            cancel(&arguments.api, &backup_path(&arguments.id), backup_now).await
+        }
         BackupVerb::Delete(arguments) => delete(arguments).await,
         BackupVerb::Schedule(verb) => backup_schedule::run(verb).await,
         BackupVerb::Archive(verb) => backup_archive::run(verb).await,
@@ -75,6 +78,9 @@ pub(super) async fn restore(verb: &RestoreVerb) -> Result<(), Failure> {
     match verb {
         RestoreVerb::Plan(arguments) => plan(arguments).await,
         RestoreVerb::Start(arguments) => start(arguments).await,
+        RestoreVerb::Cancel(arguments) => {
+            cancel(&arguments.api, &format!("/api/v1/restores/{}", arguments.id), restore_now).await
+        }
         RestoreVerb::Status(arguments) => status(arguments).await,
     }
 }
@@ -135,6 +141,25 @@ async fn watch<T: DeserializeOwned>(
             }
         }
     }
+}
+
+/// Cancels the backup or restore at `path`, and waits for its end.
+async fn cancel<T: DeserializeOwned + serde::Serialize>(
+    arguments: &ApiArguments,
+    path: &str,
+    look: fn(&T) -> ProgressStatus<'_>,
+) -> Result<(), Failure> {
+    let api = client(arguments)?;
+    let _: T = api.post(&format!("{path}:cancel"), &()).await?;
+    let ended = watch(&api, path, WaitArguments { no_wait: false, timeout_s: None }, look).await?;
+    if look(&ended).0 == shardline_operations::recovery::backups::COMPLETE {
+        return Err(Failure::new(ExitReason::Failed, "it completed before it could be cancelled"));
+    }
+    match arguments.output {
+        Output::Json => print_json(&ended)?,
+        Output::Table => println!("✓ cancelled"),
+    }
+    Ok(())
 }
 
 fn print_progress(progress: &ProgressView, terminal: bool) {

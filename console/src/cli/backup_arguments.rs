@@ -15,6 +15,8 @@ pub enum BackupVerb {
     Show(BackupArguments),
     /// Check a backup's files, or test a restore into a temporary cluster; exit 2 on findings
     Verify(BackupVerifyArguments),
+    /// Cancel a running backup
+    Cancel(BackupArguments),
     /// Delete a backup and its files
     Delete(BackupDeleteArguments),
     /// Manage backup schedules
@@ -230,6 +232,8 @@ pub enum RestoreVerb {
     Start(RestoreStartArguments),
     /// Show the progress of restores
     Status(RestoreStatusArguments),
+    /// Cancel a running restore
+    Cancel(RestoreCancelArguments),
 }
 
 /// Identifies the backup to restore.
@@ -295,6 +299,17 @@ pub struct RestoreStatusArguments {
     /// Restore id [default: all restores]
     #[arg(env = "SHARDLINE_RESTORE_ID", value_name = "RESTORE")]
     pub id: Option<String>,
+    /// Connection and output options.
+    #[command(flatten)]
+    pub api: ApiArguments,
+}
+
+/// Arguments of `shardline restore cancel`.
+#[derive(Args, Clone, Debug)]
+pub struct RestoreCancelArguments {
+    /// Restore id
+    #[arg(env = "SHARDLINE_RESTORE_ID", value_name = "RESTORE")]
+    pub id: String,
     /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,

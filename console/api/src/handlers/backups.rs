@@ -51,6 +51,14 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .cli("backup delete")
         .does("Delete a backup and its files"),
+        Endpoint::post::<Empty, BackupView, _>(
+            "cancelBackup",
+            "/backups/{id}:cancel",
+            OPERATE,
+            cancel_backup,
+        )
+        .cli("backup cancel")
+        .does("Cancel a running backup"),
         Endpoint::get::<Listing<ScheduleView>, _>(
             "listBackupSchedules",
             "/backup-schedules",
@@ -118,6 +126,14 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::get::<RestoreView, _>("getRestore", "/restores/{id}", READ, restore)
             .cli("restore status")
             .does("Show a restore"),
+        Endpoint::post::<Empty, RestoreView, _>(
+            "cancelRestore",
+            "/restores/{id}:cancel",
+            CHANGE,
+            cancel_restore,
+        )
+        .cli("restore cancel")
+        .does("Cancel a running restore"),
     ]
 }
 
@@ -203,4 +219,12 @@ async fn restores(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn restore(call: Arc<Call>) -> Result<Reply, OperationError> {
     Reply::of(&call.operations().recovery.restore(call.part("id")?).await?)
+}
+
+async fn cancel_backup(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().recovery.cancel_backup(call.part("id")?).await?)
+}
+
+async fn cancel_restore(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().recovery.cancel_restore(call.part("id")?).await?)
 }

@@ -1,6 +1,7 @@
 //! Loads a backup's rows through a proxy, using several sessions that each load one file at a time.
 
 use super::{
+    checkpoint::CheckpointWriter,
     manifest::{PartEntry, TableEntry},
     progress::Progress,
     row_values::{push_compact, split_generated, values, without_introducer},
@@ -8,7 +9,6 @@ use super::{
     slice::INSERT_HISTORY,
     store::StoredBackup,
     target::Target,
-    worker_pool::given_up,
     zones::RowZones,
 };
 use parking_lot::Mutex;
@@ -42,8 +42,10 @@ pub(super) struct Loader {
     pub(super) target: Target,
     /// The tables, in manifest order.
     pub(super) tables: Vec<TableLoad>,
-    /// The remaining files, each with its index into `tables`.
-    pub(super) parts: Mutex<VecDeque<(usize, PartEntry)>>,
+    /// The remaining files, each with its number and its index into `tables`.
+    pub(super) parts: Mutex<VecDeque<(usize, (usize, PartEntry))>>,
+    /// `None` if the restore could not be resumed.
+    pub(super) checkpoint: Option<CheckpointWriter>,
     /// Progress counters and the abort flag.
     pub(super) progress: Arc<Progress>,
 }
@@ -74,10 +76,14 @@ impl Loader {
         if session.is_mariadb().await? {
             session.run("SET check_constraint_checks = 0").await?;
         }
-        while !self.progress.is_given_up() {
+        loop {
+            self.progress.check()?;
             let next = self.parts.lock().pop_front();
-            let Some((table, part)) = next else { break };
+            let Some((number, (table, part))) = next else { break };
             self.part(session, &self.tables[table], &part).await?;
+            if let Some(checkpoint) = &self.checkpoint {
+                checkpoint.save(&self.target, &self.kept.manifest.id, Some(number)).await;
+            }
         }
         Ok(())
     }
@@ -178,9 +184,7 @@ impl Loader {
     }
 
     async fn insert(&self, session: &mut Session, batch: Batch) -> Result<(), OperationError> {
-        if self.progress.is_given_up() {
-            return Err(given_up());
-        }
+        self.progress.check()?;
         let (rows, bytes) = (batch.rows, batch.sql.len() as u64);
         session.run_with_retries(&batch.sql).await?;
         self.progress.count(rows, bytes);

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use shardline_admin::error::OperationError;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// Live progress counters, shared by the workers.
@@ -13,6 +14,7 @@ pub struct Progress {
     rows_expected: AtomicU64,
     bytes: AtomicU64,
     given_up: AtomicBool,
+    cancelled: AtomicBool,
 }
 
 /// Progress of a running backup, verification or restore.
@@ -48,9 +50,20 @@ impl Progress {
         self.given_up.store(true, Relaxed);
     }
 
-    /// Whether a worker has failed.
-    pub fn is_given_up(&self) -> bool {
-        self.given_up.load(Relaxed)
+    /// Makes the work fail at its next check.
+    pub fn cancel(&self) {
+        self.cancelled.store(true, Relaxed);
+    }
+
+    /// Checks that the work should go on.
+    ///
+    /// # Errors
+    /// It was cancelled, or a worker has failed.
+    pub fn check(&self) -> Result<(), OperationError> {
+        if self.cancelled.load(Relaxed) {
+            return Err(OperationError::failed("cancelled", "cancelled by an operator"));
+        }
+        if self.given_up.load(Relaxed) { Err(super::worker_pool::given_up()) } else { Ok(()) }
     }
 
     /// Takes a snapshot of the counters.

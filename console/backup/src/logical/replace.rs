@@ -82,18 +82,24 @@ pub(super) struct Displaced {
 }
 
 impl<'a> Replacement<'a> {
-    /// Chooses the temporary names, and drops what an interrupted restore has loaded.
+    /// Chooses the temporary names, and drops what an interrupted restore has loaded, unless it
+    /// resumes with the tables named `resumed`.
     pub(super) async fn begin(
         target: &'a Target,
         manifest: &'a Manifest,
         databases: &'a [String],
+        resumed: Vec<String>,
     ) -> Result<Self, OperationError> {
         let catalog = Catalog::clone(&target.meta.catalog());
         check_replaceable(&catalog, databases)?;
         let is_mariadb = Session::open(&target.login).await?.is_mariadb().await?;
         let mut new = Self { target, manifest, databases, is_mariadb, staged: Vec::new() };
-        new.drop_tables(|table| table.name.starts_with(STAGED_PREFIX)).await?;
+        new.drop_tables(|table| {
+            table.name.starts_with(STAGED_PREFIX) && !resumed.contains(&table.name)
+        })
+        .await?;
         new.staged = new.stage(&catalog);
+        new.staged.iter_mut().zip(resumed).for_each(|(table, name)| table.name = name);
         Ok(new)
     }
 

@@ -2,6 +2,7 @@
 //! through the proxy's routing, verifies row counts, and builds the global indexes.
 
 use super::{
+    checkpoint::{Checkpoint, CheckpointWriter},
     compare::compare,
     counters,
     create_table::{
@@ -34,6 +35,9 @@ use std::sync::Arc;
 /// The distribution clause of an unsharded table.
 pub(super) const SINGLE: &str = "SINGLE";
 
+/// The code of the error after which a resumed restore starts again from its beginning.
+const NOT_RESUMABLE: &str = "not_resumable";
+
 /// The backup's databases that already contain tables in `catalog`.
 pub fn nonempty_databases(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
     let has_tables = |name: &&String| {
@@ -55,11 +59,31 @@ pub async fn restore(
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
     let manifest = &kept.manifest;
-    let mut notes = if replaced.is_empty() {
-        let notes = load_tables(kept, manifest.tables.clone(), target, workers, progress).await?;
-        [notes, definitions::create(target, manifest).await?].concat()
-    } else {
-        overwrite(kept, target, replaced, workers, progress).await?
+    let catalog = target.catalog().await?;
+    let mut saved = Checkpoint::find(&catalog, manifest);
+    let mut notes = loop {
+        progress.check()?;
+        let is_staged = match &saved {
+            Some(saved) => {
+                saved.table_names(&catalog).iter().any(|it| it.starts_with(replace::STAGED_PREFIX))
+            }
+            None => !replaced.is_empty(),
+        };
+        let restored = async {
+            if is_staged {
+                return overwrite(kept, target, replaced, saved.take(), workers, progress).await;
+            }
+            let notes =
+                load_tables(kept, manifest.tables.clone(), target, saved.take(), workers, progress)
+                    .await?;
+            Ok([notes, definitions::create(target, manifest).await?].concat())
+        };
+        match restored.await {
+            Err(error) if error.code == NOT_RESUMABLE => {
+                tracing::warn!(%error, "restarting the restore")
+            }
+            restored => break restored?,
+        }
     };
     progress.begin("checking foreign keys", 0);
     notes.extend(orphans::find(target, manifest, replaced).await?);
@@ -71,14 +95,18 @@ async fn overwrite(
     kept: &Arc<StoredBackup>,
     target: &Target,
     replaced: &[String],
+    saved: Option<Checkpoint>,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
     let manifest = &kept.manifest;
-    let replacement = Replacement::begin(target, manifest, replaced).await?;
+    let resumed =
+        saved.as_ref().map(|it| it.table_names(&target.meta.catalog())).unwrap_or_default();
+    let replacement = Replacement::begin(target, manifest, replaced, resumed).await?;
     let swapped = async {
         let notes =
-            load_tables(kept, replacement.staged.clone(), target, workers, progress).await?;
+            load_tables(kept, replacement.staged.clone(), target, saved, workers, progress).await?;
+        progress.check()?;
         progress.begin("replacing the old tables", 0);
         Ok::<_, OperationError>((notes, replacement.swap().await?))
     };
@@ -115,10 +143,10 @@ async fn load_tables(
     kept: &Arc<StoredBackup>,
     mut entries: Vec<TableEntry>,
     target: &Target,
+    saved: Option<Checkpoint>,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
-    let crew = WorkerPool::start("restore", workers)?;
     progress.begin("creating tables", 0);
     let (catalog, mut alters) = (target.catalog().await?, Vec::new());
     for entry in &mut entries {
@@ -130,24 +158,26 @@ async fn load_tables(
             entry.create = shorten_damaged_defaults(&entry.create);
         }
     }
-    let mut notes = define(target, &kept.manifest, &mut entries).await?;
-    let tables = prepare_tables(target, &kept.manifest, &entries).await?;
-    progress.begin("loading rows", kept.manifest.rows());
-    let parts = kept.manifest.tables.iter().enumerate().filter(|(_, table)| has_own_rows(table));
-    let parts =
-        parts.flat_map(|(place, table)| table.parts.iter().map(move |part| (place, part.clone())));
-    let load = Arc::new(Loader {
-        kept: kept.clone(),
-        target: target.clone(),
-        tables,
-        parts: Mutex::new(parts.collect()),
-        progress: progress.clone(),
-    });
+    let is_resumed = saved.is_some();
+    let mut notes = Vec::new();
+    let mut checkpoint = saved;
+    if !is_resumed {
+        notes = define(target, &kept.manifest, &mut entries).await?;
+        // A resumed restore would not know which tables got another placement.
+        checkpoint = Checkpoint::new(&target.catalog().await?, &kept.manifest, &entries)
+            .filter(|_| notes.is_empty());
+    }
+    let load = Arc::new(loader(kept, &entries, target, checkpoint, is_resumed, progress).await?);
     let all = (0..workers.max(1)).map(|_| {
         let (load, login) = (load.clone(), target.login.clone());
         async move { load.run(Session::open(&login).await?).await }
     });
-    crew.all(all).await?;
+    let loaded = WorkerPool::start("restore", workers)?.all(all).await;
+    // Rows of the earlier attempt may be why a statement failed, so the next one starts anew.
+    if loaded.as_ref().err().is_none_or(|error| is_resumed && error.code == "statement") {
+        Checkpoint::remove(target, &kept.manifest.id).await;
+    }
+    loaded?;
     for alter in alters {
         let mut session = Session::open(&target.login).await?;
         session.run("SET system_versioning_alter_history = KEEP").await?;
@@ -158,6 +188,13 @@ async fn load_tables(
     };
     for entry in entries.iter().filter(is_sequence) {
         counters::define_sequence(target, &entry.database, &entry.name).await?;
+    }
+    if is_resumed {
+        let tables = entries.iter().filter(|it| has_own_rows(it)).cloned().collect();
+        let loaded = Manifest { format: kept.manifest.format, tables, ..Manifest::default() };
+        if let Some(difference) = compare(&loaded, target, workers, progress).await?.pop() {
+            return Err(OperationError::failed(NOT_RESUMABLE, difference));
+        }
     }
     progress.begin("counting rows", kept.manifest.rows());
     count_and_index(&target.login, &entries).await?;
@@ -174,6 +211,59 @@ async fn load_tables(
         }
     }
     Ok(notes)
+}
+
+/// Queues the files that are not loaded yet. If it `is_resumed`, some of their rows may be.
+async fn loader(
+    kept: &Arc<StoredBackup>,
+    entries: &[TableEntry],
+    target: &Target,
+    checkpoint: Option<Checkpoint>,
+    is_resumed: bool,
+    progress: &Arc<Progress>,
+) -> Result<Loader, OperationError> {
+    let mut tables = prepare_tables(target, &kept.manifest, entries).await?;
+    let files_loaded = checkpoint.as_ref().map_or(0, |it| it.files);
+    progress.begin(
+        if is_resumed { "loading the remaining rows" } else { "loading rows" },
+        kept.manifest.rows(),
+    );
+    let (mut parts, mut is_loaded) = (Vec::new(), Vec::new());
+    for (place, table) in tables.iter_mut().enumerate() {
+        let entry = &table.entry;
+        if !has_own_rows(entry) {
+            continue;
+        }
+        let mut loaded = files_loaded.saturating_sub(is_loaded.len());
+        if is_resumed && loaded < entry.parts.len() {
+            if entry.create.contains("\n  PRIMARY KEY (") {
+                table.insert = table.insert.replacen("INSERT", "INSERT IGNORE", 1);
+            } else if !entry.history && !entry.create.contains(" SEQUENCE=1") {
+                let truncate =
+                    format!("TRUNCATE {}", quote_qualified(&entry.database, &entry.name));
+                let emptied = Session::open(&target.login).await?.run(&truncate).await;
+                emptied.map_err(|error| OperationError::failed(NOT_RESUMABLE, error.message))?;
+                loaded = 0;
+            }
+        }
+        for (at, part) in entry.parts.iter().enumerate() {
+            if at < loaded {
+                progress.count(part.content.rows, 0);
+            } else {
+                parts.push((is_loaded.len(), (place, part.clone())));
+            }
+            is_loaded.push(at < loaded);
+        }
+    }
+    if is_resumed {
+        tracing::info!(files = is_loaded.len(), remaining = parts.len(), "resuming the restore");
+    }
+    let checkpoint = checkpoint.map(|it| CheckpointWriter::new(it, &is_loaded));
+    if let Some(checkpoint) = &checkpoint {
+        checkpoint.save(target, &kept.manifest.id, None).await;
+    }
+    let (kept, target, progress) = (kept.clone(), target.clone(), progress.clone());
+    Ok(Loader { kept, target, tables, parts: Mutex::new(parts.into()), checkpoint, progress })
 }
 
 /// Loading a MERGE table, for example, would write its rows to another table a second time.

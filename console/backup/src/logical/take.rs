@@ -12,7 +12,7 @@ use super::{
     store::{DraftBackup, Store},
     tables,
     target::Target,
-    worker_pool::{WORKERS_MAX, WorkerPool, given_up},
+    worker_pool::{WORKERS_MAX, WorkerPool},
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
@@ -217,7 +217,8 @@ impl DumpState {
     }
 
     async fn read(&self, session: &mut Session) -> Result<(), OperationError> {
-        while !self.progress.is_given_up() {
+        loop {
+            self.progress.check()?;
             let next = self.slices.lock().pop_front();
             let Some((table, slice)) = next else { break };
             self.copy(session, table, slice).await?;
@@ -235,9 +236,7 @@ impl DumpState {
         let mut open: Option<PartWriter> = None;
         reading
             .rows(session, slice, |row| {
-                if self.progress.is_given_up() {
-                    return Err(given_up());
-                }
+                self.progress.check()?;
                 if let Some(full) = open.take_if(|part| part.text_bytes() >= PART_BYTES) {
                     self.keep(table, full)?;
                 }

@@ -19,6 +19,10 @@ const WORKERS_MAX: u32 = 32;
 const ATTEMPTS_MAX: u32 = 30;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 
+/// The kind of the empty records that ask for a task to be cancelled. They have its name.
+const CANCELLATION: &str = "task-cancellation";
+const CANCELLATION_POLL: Duration = Duration::from_millis(100);
+
 /// State of a task in progress.
 pub(super) const RUNNING: &str = "running";
 /// State of a task whose process stopped before it finished.
@@ -57,6 +61,41 @@ impl Recovery {
             let message = format!("another task is running in this process: {other}");
             OperationError::precondition("busy", message).hint("retry when it ends")
         })
+    }
+
+    /// Asks the process that runs a task to cancel it.
+    pub(super) async fn request_cancellation(
+        &self,
+        name: &str,
+        state: &str,
+    ) -> Result<(), OperationError> {
+        if state != RUNNING {
+            let message = format!("cannot cancel {name}: its state is {state}");
+            return Err(OperationError::precondition("not_running", message));
+        }
+        self.control.keep(CANCELLATION, name, self.version_of(CANCELLATION, name), &()).await
+    }
+
+    /// Runs a task's work, and passes a cancellation on to it.
+    pub(super) async fn cancellable<T>(
+        &self,
+        task: &TaskGuard,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let mut work = Box::pin(work);
+        let ended = loop {
+            if self.version_of(CANCELLATION, &task.id).is_some() {
+                task.control.progress.cancel();
+            }
+            if let Ok(ended) = tokio::time::timeout(CANCELLATION_POLL, &mut work).await {
+                break ended;
+            }
+        };
+        if let Some(from) = self.version_of(CANCELLATION, &task.id) {
+            // A record that stays has the name of no later task.
+            let _ = self.control.forget(CANCELLATION, &task.id, from).await;
+        }
+        ended
     }
 
     /// Returns the credentials with which tasks log in to this process's proxy.

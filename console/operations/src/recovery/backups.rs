@@ -306,6 +306,15 @@ impl Recovery {
         Ok(backup)
     }
 
+    /// Cancels a running backup, which then fails and leaves no files.
+    ///
+    /// # Errors
+    /// The backup does not exist, or has ended.
+    pub async fn cancel_backup(&self, id: &str) -> Result<BackupView, OperationError> {
+        let backup = self.backup(id).await?;
+        self.request_cancellation(id, &backup.state).await.map(|()| backup)
+    }
+
     async fn take_backup(
         self: Arc<Self>,
         mut backup: BackupView,
@@ -314,11 +323,13 @@ impl Recovery {
         running: TaskGuard,
     ) {
         let begun = Instant::now();
-        let taken = match past {
-            Some(past) => past.take(wanted, &running.control.progress).await,
-            None => take(&wanted, &running.control.progress).await,
+        let taken = async {
+            match past {
+                Some(past) => past.take(wanted, &running.control.progress).await,
+                None => take(&wanted, &running.control.progress).await,
+            }
         };
-        match taken {
+        match self.cancellable(&running, taken).await {
             Ok(manifest) => {
                 backup.holds(&manifest);
                 COMPLETE.clone_into(&mut backup.state);

@@ -151,6 +151,15 @@ impl Recovery {
         })
     }
 
+    /// Cancels a running restore, unless it has begun to replace tables.
+    ///
+    /// # Errors
+    /// The restore does not exist, or has ended.
+    pub async fn cancel_restore(&self, id: &str) -> Result<RestoreView, OperationError> {
+        let restore = self.restore(id).await?;
+        self.request_cancellation(&work_name(id), &restore.state).await.map(|()| restore)
+    }
+
     async fn source(
         &self,
         request: &RestoreRequest,
@@ -317,7 +326,7 @@ impl Recovery {
             notes.extend(missing_definers(&kept.manifest, &self.control.catalog()));
             Ok::<_, OperationError>(bounded(notes))
         };
-        match restored.await {
+        match self.cancellable(&running, restored).await {
             Ok(notes) => {
                 (view.notes, view.databases) = (notes, plan.databases);
                 COMPLETE.clone_into(&mut view.state);

@@ -1,0 +1,69 @@
+//! Backups and restores can be cancelled, and a restore resumes.
+
+use crate::operations::{ends_with, json};
+use anyhow::{Context, Result, ensure};
+use shardline_tests::{UpCluster, import::checksums, sql, timing::HANG, wait};
+
+/// Starts a task, and cancels it once it has processed `rows` rows.
+async fn cancel(
+    cluster: &UpCluster,
+    start: &[&str],
+    show: &str,
+    step: &str,
+    rows: u64,
+) -> Result<()> {
+    let task = json(cluster, &[start, &["--workers", "1", "--no-wait"]].concat()).await?;
+    let id = task["id"].as_str().context("no id")?;
+    wait::until("the task has made progress", HANG, async || {
+        let view = json(cluster, &[start[0], show, id]).await?;
+        let progress = &view.pointer("/items/0").unwrap_or(&view)["progress"];
+        ensure!(progress["step"] == step && progress["rows"].as_u64() >= Some(rows), "{view}");
+        Ok(())
+    })
+    .await?;
+    ends_with(cluster, 0, &[start[0], "cancel", id]).await.map(drop)
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cancelled_restore_resumes_unless_its_rows_were_changed() -> Result<()> {
+        let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d"]).await?;
+        for (table, key, batches) in
+            [("a", "PRIMARY KEY", 1), ("b", "PRIMARY KEY", 150), ("c", "", 1)]
+        {
+            let create = format!("CREATE TABLE d.{table} (id INT {key}, v INT) SHARD BY HASH (id)");
+            sql::run(&mut client, &[create]).await?;
+            for batch in 0..batches {
+                let rows =
+                    Vec::from_iter((0..5_000).map(|id| format!("({},1)", batch * 5_000 + id)));
+                sql::run(
+                    &mut client,
+                    &[format!("INSERT INTO d.{table} VALUES {}", rows.join(","))],
+                )
+                .await?;
+            }
+        }
+        let before = checksums(&mut client, "d").await?;
+        cancel(&cluster, &["backup", "create"], "show", "reading tables", 1).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let restore = ["restore", "start", backup["id"].as_str().context("no id")?];
+
+        for (change, restarts) in [("DO 0", false), ("UPDATE d.a SET v = 2 WHERE id = 1", true)] {
+            sql::run(&mut client, &["DROP DATABASE d"]).await?;
+            cancel(&cluster, &restore, "status", "loading rows", 5_001).await?;
+            sql::run(&mut client, &[change]).await?;
+            ends_with(&cluster, 0, &restore).await?;
+            ensure!(checksums(&mut client, "d").await? == before);
+            let log = cluster.process().log_text();
+            ensure!(
+                log.contains("resuming the restore")
+                    && log.contains("restarting the restore") == restarts
+            );
+        }
+        Ok(())
+    }
+}
