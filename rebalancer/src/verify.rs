@@ -10,7 +10,8 @@ use crate::{
     session::{READING, Session},
     table::Table,
 };
-use shardline_replicate::verify::{Replication, Verifier, row_hash};
+use shardline_codec::definition::TableSchema;
+use shardline_replicate::verify::{Replication, Verifier, differing_column, row_hash};
 use std::sync::Arc;
 
 /// How often a differing row is copied again.
@@ -98,8 +99,8 @@ where
     };
     let mut servers = Servers { sender, receiver, drained };
     for table in tables {
-        compare_columns(&mut servers.sender, &mut servers.receiver, table).await?;
-        let mut verifier = Verifier::new(table.rows.clone(), row_hash(&table.definition.columns));
+        let schema = compare_columns(&mut servers.sender, &mut servers.receiver, table).await?;
+        let mut verifier = Verifier::new(table.rows.clone(), row_hash(&schema));
         while let Some(mut compared) = verifier.next(&mut servers, &flow.pace).await? {
             verified.pieces += 1;
             verified.rows += compared.rows;
@@ -128,17 +129,18 @@ where
     Ok(verified)
 }
 
-/// Fails if a column has changed on one server since the checks before the move.
+/// Returns the definition. Fails if it has changed on one server since the checks before the move.
 async fn compare_columns(
     sender: &mut Session,
     receiver: &mut Session,
     table: &Table,
-) -> Result<(), MoveError> {
+) -> Result<TableSchema, MoveError> {
     let (database, name) = (&table.definition.database, &table.definition.table);
     let (wanted, found) =
         tokio::join!(sender.read_table(database, name), receiver.read_table(database, name));
-    let Some(column) = shardline_replicate::verify::differing_column(&wanted?, &found?) else {
-        return Ok(());
+    let wanted = wanted?;
+    let Some(column) = differing_column(&wanted, &found?) else {
+        return Ok(wanted);
     };
     let reason = format!(
         "column '{column}' is defined differently on the two servers; correct it, then resume the job"

@@ -49,7 +49,7 @@ impl Proxy {
     }
 
     async fn not_ready(&self) -> Result<String> {
-        match self.setup.readiness(SHARD, false).await {
+        match self.setup.readiness(SHARD, None).await {
             Readiness::NotReady(reason) => Ok(reason.to_string()),
             Readiness::Ready => anyhow::bail!("the shard is ready"),
         }
@@ -112,7 +112,7 @@ async fn proxies_set_one_shard_up_at_once_and_again() -> Result<()> {
             ensure!(user(&mut session).await? == account_name(Incarnation(number)));
         }
         for proxy in &proxies {
-            ensure!(proxy.setup.readiness(SHARD, false).await == Readiness::Ready);
+            ensure!(proxy.setup.readiness(SHARD, None).await == Readiness::Ready);
         }
     }
     let registered = "SELECT GROUP_CONCAT(id ORDER BY id) FROM _shardline.incarnation";
@@ -296,13 +296,13 @@ async fn what_a_server_lacks_is_named() -> Result<()> {
         direct.query_drop(format!("SET GLOBAL {name} = '{right}'")).await?;
     }
     wait::until("the shard is ready", SOON, || async {
-        let readiness = proxy.setup.readiness(SHARD, false).await;
+        let readiness = proxy.setup.readiness(SHARD, None).await;
         ensure!(readiness == Readiness::Ready, "{readiness:?}");
         Ok(())
     })
     .await?;
     proxy.setup.begin(Incarnation(1))?;
-    let with_replicas = proxy.setup.readiness(SHARD, true).await;
+    let with_replicas = proxy.setup.readiness(SHARD, Some(true)).await;
     ensure!(format!("{with_replicas:?}").contains("semi"), "{with_replicas:?}");
 
     direct.query_drop("INSERT INTO _shardline.schema_version VALUES (99)").await?;

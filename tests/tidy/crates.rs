@@ -34,7 +34,7 @@ const ALLOWED: [(&str, &str); 49] = [
     ("cdc-merger", "BASE binlog mysql cdc"),
     ("backend", "base model wire router txn"),
     ("stats", "BASE router backend"),
-    ("txn-driver", "BASE wire binlog mysql router txn backend"),
+    ("txn-driver", "BASE repair wire binlog mysql router txn backend"),
     ("error", "model wire router txn-driver"),
     ("policy", "model"),
     ("accounts", "model policy wire router mysql error"),

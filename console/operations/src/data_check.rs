@@ -11,6 +11,7 @@ mod sql;
 mod confirm;
 mod definitions;
 mod replay;
+mod replicas;
 mod scan;
 
 mod readmission;
@@ -165,7 +166,14 @@ impl ControlPlane {
                 tokio::time::sleep(QUIET_PAUSE).await;
                 continue;
             }
-            let report = DataCheckReport::of(requested_at(catalog), check.reports());
+            // A repair is urgent, and changes no replica directly.
+            let replicas = if check.authority.repairs {
+                Vec::new()
+            } else {
+                Box::pin(replicas::check(self)).await
+            };
+            let report =
+                DataCheckReport::of(requested_at(catalog), check.reports().chain(&replicas));
             self.store_data_check(REPORT, &report).await?;
             if (is_readmitted && report.unchecked == 0) || marks.is_empty() {
                 break;

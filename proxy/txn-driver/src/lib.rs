@@ -211,7 +211,9 @@ impl Distributed {
     pub async fn readiness(&self, shard: ShardId) -> Readiness {
         let catalog = self.meta.catalog();
         let replicas = catalog.shards.get(&shard).is_some_and(|found| !found.replicas.is_empty());
-        self.setup.readiness(shard, replicas).await
+        let is_joining =
+            shardline_repair::joining_replica::marked_at(&self.meta.catalog(), shard).is_some();
+        self.setup.readiness(shard, (replicas || is_joining).then_some(replicas)).await
     }
 
     /// Checks that a branch's changes to `tables` can be undone. Returns the extra spaces to lock.

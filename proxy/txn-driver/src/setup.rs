@@ -246,8 +246,8 @@ impl Setup {
     }
 
     /// Checks whether a shard may take part in distributed transactions. `has_replicas` says
-    /// whether the catalog lists replicas, connected or not.
-    pub async fn readiness(&self, shard: ShardId, has_replicas: bool) -> Readiness {
+    /// whether a replica could be promoted; with `None`, any connected one could.
+    pub async fn readiness(&self, shard: ShardId, has_replicas: Option<bool>) -> Readiness {
         let prepared = match self.ensure(shard).await {
             Ok(prepared) => prepared,
             Err(error) => return Readiness::NotReady(error.to_string().into()),
@@ -286,7 +286,7 @@ impl Setup {
     async fn inspect(
         &self,
         shard: ShardId,
-        has_replicas: bool,
+        has_replicas: Option<bool>,
     ) -> Result<ServerTxnSettings, ControlError> {
         let mut connection = self.control.connection(shard).await?;
         let variables = connection.query(ready::VARIABLES).await?;
@@ -301,7 +301,7 @@ impl Setup {
         let binlog_filter = [filter(2), filter(3)];
         let replicas = one_of(&mut connection, &ready::REPLICAS).await?;
         connection.release();
-        let has_replicas = has_replicas || !replicas.is_empty();
+        let has_replicas = has_replicas.unwrap_or(!replicas.is_empty());
         Ok(ServerTxnSettings { variables, binlog_filter, has_replicas })
     }
 }

@@ -92,7 +92,7 @@ pub(crate) enum ShapeError {
     Type(String, String),
 }
 
-pub(crate) fn definition(column: &Column) -> Result<ColumnDefinition, ShapeError> {
+fn definition(column: &Column) -> Result<ColumnDefinition, ShapeError> {
     let mut parts = column.column_type.split(|it: char| !it.is_ascii_alphanumeric());
     let data_type = parts.next().unwrap_or_default();
     let size = parts.next().and_then(|digits| digits.parse().ok()).unwrap_or(0);

@@ -8,11 +8,10 @@ use crate::{
     job::{self, DifferingRow, LISTED_MAX, Name, Verification},
     link::Link,
     server::Server,
-    shape::{self, Shape},
+    shape::Shape,
     tracker::Tracker,
 };
 use shardline_base::unix_s;
-use shardline_binlog::undo::SqlType;
 use shardline_codec::definition::TableSchema;
 use shardline_replicate::{
     key::{Key, readable},
@@ -51,22 +50,6 @@ impl Server {
         let mut schema = self.schema(name).await?;
         schema.columns.retain(|column| column.name != shardline_model::details::ROW_ID);
         Ok(Some(schema))
-    }
-
-    /// The hash of all stored columns. JSON counts as text, which it is on MariaDB.
-    async fn row_hash(&mut self, name: &Name, schema: &TableSchema) -> Result<String> {
-        let mut hashed = Vec::new();
-        for column in self.definition(name).await?.map(|it| it.columns).unwrap_or_default() {
-            if schema.stored_columns().any(|it| it.name == column.name) {
-                let mut column = shape::definition(&column)
-                    .map_err(|why| ImportError::Blocked(why.to_string()))?;
-                if column.kind == SqlType::Json {
-                    column.kind = SqlType::Bytes;
-                }
-                hashed.push(column);
-            }
-        }
-        Ok(row_hash(&hashed))
     }
 }
 
@@ -147,11 +130,15 @@ impl Link {
                 self.copy_anew(slice::from_ref(name), tracker).await?;
             }
         }
-        let Ok(Some(schema)) = columns else { return Ok(()) };
+        let Ok(Some(mut schema)) = columns else { return Ok(()) };
+        // JSON counts as text, which it is on MariaDB.
+        for column in schema.columns.iter_mut().filter(|it| it.data_type == "json") {
+            column.data_type = "longtext".to_owned();
+        }
 
         result.tables += 1;
         let shape = self.target.shape(name, None).await?;
-        let mut verifier = Verifier::new(shape.keyed(), self.target.row_hash(name, &schema).await?);
+        let mut verifier = Verifier::new(shape.keyed(), row_hash(&schema));
         let throttle = tracker.throttle.clone();
         while let Some(compared) = verifier.next(&mut Following(self, tracker), &throttle).await? {
             result.rows += compared.rows;

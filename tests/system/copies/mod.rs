@@ -6,4 +6,6 @@ pub(crate) mod hostile;
 mod backup;
 mod import;
 mod new_shard;
+mod replicas;
+mod resumed_restore;
 mod statements;

@@ -20,6 +20,7 @@ use shardline_model::{
     change::Change,
     supervision::FailoverPolicy,
 };
+use shardline_repair::joining_replica;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -228,6 +229,9 @@ impl Topology {
         if let Some(problem) = GroupRecord::of(&self.control.catalog(), shard).problem() {
             return Err(OperationError::precondition("refused", problem).hint(PROMOTE_FIRST));
         }
+        if shard.replicas.is_empty() {
+            self.control.propose(joining_replica::mark(&self.control.catalog(), shard.id)).await?;
+        }
         let new = status_with_retry(&mut replica).await?;
         if new.history.is_empty() {
             // Both a copy and a replay of the binary log would overwrite its tables.
@@ -278,7 +282,12 @@ impl Topology {
         let mut to = shard.replicas.clone();
         to.push(address.clone());
         let from = shard.replicas.clone();
-        self.control.propose(Change::SetReplicas { shard: shard.id, from, to }).await.map(|_| ())
+        self.control.propose(Change::SetReplicas { shard: shard.id, from, to }).await?;
+        if let Some(unmark) = joining_replica::unmark(&self.control.catalog(), shard.id) {
+            // The replica is added, and the mark has no effect while a shard has one.
+            let _ = self.control.propose(unmark).await;
+        }
+        Ok(())
     }
 
     /// Removes a replica. Removing the last one disables semi-synchronous replication.

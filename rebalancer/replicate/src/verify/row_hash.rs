@@ -1,6 +1,7 @@
 //! The SQL with which a server hashes a row. It does not use the codec, so it can disagree with it.
 
-use shardline_binlog::undo::{ColumnDefinition, Generated, SqlType};
+use shardline_binlog::undo::SqlType;
+use shardline_codec::definition::TableSchema;
 use shardline_model::sql::quote_identifier;
 
 /// Longer strings are hashed on their own: a concatenation may not exceed `max_allowed_packet`.
@@ -8,11 +9,11 @@ const INLINE_BYTES_MAX: usize = 512;
 
 /// Returns an expression that is equal only for rows with identical stored columns, barring hash
 /// collisions. It uses SHA2 because MySQL has removed MD5.
-pub fn row_hash(columns: &[ColumnDefinition]) -> String {
-    let stored = columns.iter().filter(|column| column.generated != Generated::Virtual);
-    let values = stored.map(|column| {
+pub fn row_hash(table: &TableSchema) -> String {
+    let values = table.stored_columns().map(|column| {
+        let kind = SqlType::from_text(&column.data_type, &column.data_type, "binary", 0, 0);
         let name = quote_identifier(&column.name);
-        format!("{name} IS NULL, {}", exact(&name, &column.kind))
+        format!("{name} IS NULL, {}", exact(&name, &kind.unwrap_or(SqlType::Bytes)))
     });
     format!("SHA2(CONCAT_WS(x'2c', {}), 256)", values.collect::<Vec<_>>().join(", "))
 }

@@ -1,0 +1,163 @@
+//! Compares each replica's tables with its primary's, without locks.
+
+use super::report::ObjectReport;
+use crate::control::ControlPlane;
+use shardline_admin::{error::OperationError, server::place};
+use shardline_backup::logical::session::Session;
+use shardline_model::{
+    catalog::{Shard, Table},
+    sql::quote_string,
+};
+use shardline_replicate::{
+    chunk::KeyedTable,
+    throttle::JobThrottle,
+    verify::{DifferenceKind, Replication, Verifier, differing_column, row_hash},
+};
+use std::time::Instant;
+
+/// How long a replica may lag, in seconds.
+const LAG_MAX_S: u32 = 60;
+/// A hot row can change and change back between two reads, so a difference must recur this often.
+const CONFIRMATIONS: usize = 8;
+
+struct Servers {
+    primary: Session,
+    replica: Session,
+}
+
+impl Replication for Servers {
+    type Error = OperationError;
+    type Session = Session;
+    const RECHECKS: u32 = 6;
+
+    fn sessions(&mut self) -> (&mut Session, &mut Session) {
+        (&mut self.primary, &mut self.replica)
+    }
+
+    async fn catch_up(&mut self) -> Result<(), OperationError> {
+        let is_mariadb = value(&mut self.primary, "SELECT VERSION()").await?.contains("MariaDB");
+        let (variable, wait) = if is_mariadb {
+            ("gtid_binlog_pos", "MASTER_GTID_WAIT")
+        } else {
+            ("gtid_executed", "WAIT_FOR_EXECUTED_GTID_SET")
+        };
+        let gtids =
+            quote_string(&value(&mut self.primary, &format!("SELECT @@global.{variable}")).await?);
+        let sql =
+            format!("SELECT IF(@@global.{variable} = {gtids}, 0, {wait}({gtids}, {LAG_MAX_S}))");
+        if value(&mut self.replica, &sql).await? != "0" {
+            return Err(OperationError::timed_out("replica", "the replica did not catch up"));
+        }
+        Ok(())
+    }
+}
+
+async fn value(session: &mut Session, sql: &str) -> Result<String, OperationError> {
+    Ok(session.texts(sql).await?.concat().join(","))
+}
+
+/// Returns a report for each replica that responds.
+pub(super) async fn check(control: &ControlPlane) -> Vec<ObjectReport> {
+    let mut reports = Vec::new();
+    for shard in control.catalog().shards.values() {
+        for address in &shard.replicas {
+            // A server that is down has an alarm of its own.
+            let Ok(replica) = Session::on_server(address, &control.account).await else { continue };
+            let object = format!("replica {} of {}", place(address), shard.name);
+            let mut report = ObjectReport { object, ..ObjectReport::default() };
+            if let Err(error) = check_replica(control, shard, replica, &mut report).await {
+                report.set_error(&error.message);
+            }
+            reports.push(report);
+        }
+    }
+    reports
+}
+
+async fn check_replica(
+    control: &ControlPlane,
+    shard: &Shard,
+    replica: Session,
+    report: &mut ObjectReport,
+) -> Result<(), OperationError> {
+    let primary = Session::on_server(&shard.primary, &control.account).await?;
+    let mut servers = Servers { primary, replica };
+    let tables: Vec<_> = control.catalog().tables().filter(|it| !it.is_view()).cloned().collect();
+    for table in tables {
+        servers.catch_up().await?;
+        let name = format!("{}.{}", table.database, table.name);
+        let mut add = |finding: String| report.add_inconsistent(&format!("{name}: {finding}"));
+        if let Err(error) = check_table(&mut servers, &table, &mut add).await {
+            report.set_error(&format!("{name}: {}", error.message));
+        }
+    }
+    Ok(())
+}
+
+async fn check_table(
+    servers: &mut Servers,
+    table: &Table,
+    add: &mut (dyn FnMut(String) + Send),
+) -> Result<(), OperationError> {
+    let (database, name) = (&table.database, &table.name);
+    let schema = servers.primary.read_table(database, name).await?;
+    servers.catch_up().await?;
+    if let Some(column) =
+        differing_column(&schema, &servers.replica.read_table(database, name).await?)
+    {
+        add(format!("column '{column}' is defined differently"));
+        return Ok(());
+    }
+    let Some(keyed) = KeyedTable::read(&mut servers.primary, database, name).await? else {
+        if has_other_checksum(servers, &schema.qualified(), &row_hash(&schema)).await? {
+            add("the rows differ".to_owned());
+        }
+        return Ok(());
+    };
+
+    let mut verifier = Verifier::new(keyed.clone(), row_hash(&schema));
+    loop {
+        let begun = Instant::now();
+        let Some(mut compared) = verifier.next(servers, &JobThrottle::default()).await? else {
+            return Ok(());
+        };
+        for _ in 0..CONFIRMATIONS {
+            let keys = compared.differences.into_iter().map(|(key, _)| key).collect();
+            compared = verifier.recheck(servers, keys).await?;
+        }
+        for (key, kind) in compared.differences {
+            let problem = match kind {
+                DifferenceKind::Missing => "is missing",
+                DifferenceKind::Extra => "is not on the primary",
+                DifferenceKind::Changed => "has other values",
+            };
+            add(format!("row {} {problem}", keyed.key.describe(&key)));
+        }
+        tokio::time::sleep(begun.elapsed()).await;
+    }
+}
+
+/// Compares a table without a primary key as a whole.
+async fn has_other_checksum(
+    servers: &mut Servers,
+    table: &str,
+    hash: &str,
+) -> Result<bool, OperationError> {
+    let sql = format!("SELECT COUNT(*), SUM(CRC32({hash})) FROM {table}");
+    let first = value(&mut servers.primary, &sql).await?;
+    let mut wanted = first.clone();
+    for _ in 0..CONFIRMATIONS {
+        servers.catch_up().await?;
+        if value(&mut servers.replica, &sql).await? == wanted {
+            return Ok(false);
+        }
+        wanted = value(&mut servers.primary, &sql).await?;
+    }
+    if wanted != first {
+        return Err(OperationError::precondition(
+            "busy",
+            "it has no primary key, and keeps changing",
+        ));
+    }
+    Ok(true)
+}

@@ -1,0 +1,54 @@
+//! A new replica does not disturb clients, and the data check finds one that differs.
+
+use crate::operations::ends_with;
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.hot (id INT PRIMARY KEY, n INT) BROADCAST",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, f FLOAT) SINGLE ON s1",
+        "CREATE TABLE d.keyless (n INT) SINGLE ON s1",
+        "INSERT INTO d.hot VALUES (1, 0)",
+        "INSERT INTO d.t VALUES (1, 1234567.5), (2, 0)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let check = |code| ends_with(&cluster, code, &["inspect", "data", "check"]);
+    let add = async {
+        ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+        check(0).await
+    };
+    let write = async {
+        loop {
+            if let Err(error) = sql::run(&mut client, &["UPDATE d.hot SET n = n + 1"]).await {
+                return error;
+            }
+        }
+    };
+    tokio::select! {
+        added = add => drop(added?),
+        error = write => return Err(error),
+    }
+
+    let damage = [
+        "SET sql_log_bin = 0",
+        "UPDATE d.t SET f = 1234567.4 WHERE id = 1",
+        "UPDATE d.t SET id = 3 WHERE id = 2",
+        "INSERT INTO d.keyless VALUES (1)",
+    ];
+    sql::run(&mut cluster.connect_shard("s1").await?, &damage).await?;
+    let report = check(2).await?;
+    for finding in [
+        "id=1 has other values",
+        "id=2 is not on the primary",
+        "id=3 is missing",
+        "keyless: the rows differ",
+    ] {
+        ensure!(report.contains(finding), "{report}");
+    }
+    Ok(())
+}
