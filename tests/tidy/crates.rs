@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 49] = [
+const ALLOWED: [(&str, &str); 51] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),

@@ -67,23 +67,24 @@ mod slow {
             sql::run(&mut replica, &["STOP REPLICA"]).await
         })
         .await?;
-        let mut renaming = cluster.connect_shard("s1").await?;
-        let renamed = tokio::spawn(async move {
-            sql::run(&mut renaming, &["RENAME TABLE d.t TO d.x, d.x TO d.t"]).await
-        });
-        wait_for_row(&cluster, "s1", "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync%'").await?;
-        // Once the RENAME ends, MariaDB reports its offset with the name of the new file.
-        let mut altering = cluster.connect_shard("s1").await?;
-        let altered =
-            tokio::spawn(
-                async move { sql::run(&mut altering, &["ALTER TABLE d.t COMMENT 'x'"]).await },
-            );
-        let flushed =
-            tokio::spawn(async move { sql::run(&mut primary, &["FLUSH BINARY LOGS"]).await });
+        // Each statement fills a file. MariaDB then reports its offset with the next file's name.
+        sql::run(&mut primary, &["SET GLOBAL max_binlog_size = 4096"]).await?;
+        let mut statements = Vec::new();
+        for number in 0..4 {
+            let padding = "x".repeat(20_000 + number * 100);
+            let alter = format!("ALTER TABLE d.t /* {padding} */ COMMENT '{number}'");
+            let mut server = cluster.connect_shard("s1").await?;
+            statements.push(tokio::spawn(async move { sql::run(&mut server, &[alter]).await }));
+        }
 
         wait_for_journal(&cluster, "was rebuilt from a copy of the primary").await?;
-        ensure!(renamed.await?.is_err(), "a statement was acknowledged without a replica");
-        drop((altered.await?, flushed.await?));
+        let ended = futures_util::future::try_join_all(statements).await?;
+        ensure!(ended.iter().any(Result::is_err), "no statement waited for the replica");
+        let log = std::fs::read_to_string(cluster.dir().join("logs/shardline.log"))?;
+        let is_affected = sql::value(&mut cluster.connect_shard("s1").await?, "SELECT VERSION()")
+            .await?
+            .starts_with("10.11");
+        ensure!(!is_affected || log.contains("the binlog position is invalid"), "{log}");
         sql::run(&mut cluster.connect().await?, &["UPDATE d.t SET v = v + 1"]).await?;
         wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t WHERE v = 6").await
     }

@@ -33,6 +33,10 @@ const CREATE_MARK: &str = "CREATE TABLE IF NOT EXISTS _shardline.repair \
      (id INT PRIMARY KEY, repaired_rows BIGINT NOT NULL) ENGINE=InnoDB";
 const MARK: &str = "INSERT INTO _shardline.repair VALUES (1, 1) \
      ON DUPLICATE KEY UPDATE repaired_rows = repaired_rows + 1";
+/// Find the table of branches, and those that are in doubt.
+pub(super) const HAS_BRANCHES: &str = "SELECT 1 FROM information_schema.tables \
+     WHERE table_schema = '_shardline' AND table_name = 'branch'";
+pub(super) const PREPARED: &str = "SELECT HEX(xid), anchor FROM _shardline.branch WHERE state = 1";
 
 /// What became of a suspect, with its description.
 pub(super) enum Outcome {
@@ -107,9 +111,6 @@ async fn await_branches(
     readers: &mut Connections<'_>,
     shards: Vec<ShardId>,
 ) -> Result<(), OperationError> {
-    const HAS_BRANCHES: &str = "SELECT 1 FROM information_schema.tables \
-         WHERE table_schema = '_shardline' AND table_name = 'branch'";
-    const PREPARED: &str = "SELECT HEX(xid), anchor FROM _shardline.branch WHERE state = 1";
     for shard in shards {
         // A server that came back blank may not have the table yet.
         if readers.query(shard, HAS_BRANCHES).await?.is_empty() {

@@ -1,7 +1,10 @@
 //! Repeats on an outdated shard the schema changes that it lacks, from the other shards' logs. It
 //! saves the rows that a change may erase, and stops at the first change that it cannot prove.
 
-use super::missed_changes::{self, Evidence, Log, MissedChange};
+use super::{
+    confirm::{HAS_BRANCHES, PREPARED},
+    missed_changes::{self, Evidence, Log, MissedChange},
+};
 use crate::{
     accepted_loss::AcceptedLoss,
     control::{ControlPlane, schema_copy::NOT_OURS},
@@ -32,6 +35,9 @@ use std::{
 
 /// Timeout of one statement, which may copy a large table.
 const STATEMENT_MAX: Duration = Duration::from_secs(86_400);
+/// How long the disk's in-doubt transactions may take to resolve, and the interval between checks.
+const BRANCHES_MAX: Duration = Duration::from_secs(30);
+const BRANCH_PAUSE: Duration = Duration::from_millis(100);
 /// In an ALTER TABLE, these would give each replica other values.
 const NONDETERMINISTIC: [&str; 7] =
     ["uuid(", "uuid_short(", "uuid_v", "sys_guid(", "rand(", "random_bytes(", "sysdate("];
@@ -218,6 +224,7 @@ impl<'a> Replay<'a> {
         let job = change.job;
         // This waits for a replica. Ending that wait must not leave the change in doubt.
         self.store("INSERT IGNORE", &entry.row(job, change.epoch, State::Pending)).await?;
+        self.await_branches().await?;
         for table in &entry.tables {
             let key = (self.shard.name.clone(), job, table.clone());
             if !entry.keeps_rows && !saved.contains(&key) {
@@ -264,6 +271,21 @@ impl<'a> Replay<'a> {
             "replayed a schema change"
         );
         self.server.run(&State::Done.update(job)).await.map(|()| None)
+    }
+
+    /// A branch can be compensated only while its tables have their old names and definitions.
+    async fn await_branches(&mut self) -> Result<(), OperationError> {
+        let begun = Instant::now();
+        while !self.server.rows(HAS_BRANCHES).await?.is_empty()
+            && !self.server.rows(PREPARED).await?.is_empty()
+        {
+            if begun.elapsed() > BRANCHES_MAX {
+                let text = "a distributed transaction is unresolved; see shardline txn list";
+                return Err(OperationError::timed_out("data_check", text));
+            }
+            tokio::time::sleep(BRANCH_PAUSE).await;
+        }
+        Ok(())
     }
 
     async fn save(&mut self, (database, table): &(String, String)) -> Result<(), OperationError> {

@@ -349,7 +349,7 @@ impl SchemaChangeDriver {
             return None;
         };
         tracing::warn!(schema_change = %self.id, %shard, %error, "cannot write the schema log");
-        if self.is_logged || self.asker.is_none() || error.number().is_none() {
+        if self.is_logged || self.asker.is_none() || log::is_transient(&error) {
             return Some(DriverAction::Pause);
         }
         let name = self.shared.meta.catalog().shard_name(shard);

@@ -18,6 +18,12 @@ const DUPLICATE_KEY: u16 = 1062;
 const REPAIR_WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Whether a write may succeed later: after a lost connection, too many connections, a shutdown, a
+/// lock conflict, a read-only server or a kill.
+pub(super) fn is_transient(error: &ControlError) -> bool {
+    error.number().is_none_or(|it| [1040, 1053, 1205, 1213, 1290, 1317, 1927].contains(&it))
+}
+
 /// The error for a change while a shard is being repaired: it may still lack earlier changes.
 pub(super) fn blocked_by_repair(shared: &Shared) -> Option<SqlError> {
     let catalog = shared.meta.catalog();
@@ -69,7 +75,7 @@ pub(super) async fn end(shared: &Shared, change: &SchemaChange, end: SchemaEnd) 
     for sql in std::iter::once(state.update(change.job)).chain(schema_log::prune(change.job)) {
         let control = &shared.distributed.control;
         let written = join_all(before.keys().map(|shard| control.query(*shard, &sql))).await;
-        if written.iter().any(|it| it.as_ref().is_err_and(|error| error.number().is_none())) {
+        if written.iter().any(|it| it.as_ref().is_err_and(is_transient)) {
             return false;
         }
     }
