@@ -12,24 +12,23 @@ async fn the_hostile_database_is_altered_reverted_and_indexed() -> Result<()> {
     let mut hostile = Hostile::create(&options, &[]).await?;
     let (mut client, mut oracle) = (connect(&options).await?, hostile.connect_oracle().await?);
     let (old, new) = ("extra INT DEFAULT 5", "extra VARCHAR(9) DEFAULT '5'");
-    let tables = hostile.unversioned_tables();
     let mut jobs = Vec::new();
-    for table in &tables {
+    for table in hostile.unversioned_tables() {
         for side in [&mut client, &mut oracle] {
             sql::run(side, &[format!("ALTER TABLE {table} ADD {old} AFTER id")]).await?;
         }
-        jobs.push(
-            start(&mut client, &format!("ALTER TABLE {table} MODIFY {new} ASYNC UNTIL READY"))
-                .await?,
-        );
+        let alter = format!("ALTER TABLE {table} MODIFY {new} ASYNC UNTIL READY");
+        jobs.push((start(&mut client, &alter).await?, table));
     }
     for (verb, phase, column) in [("cutover", "watching", new), ("rollback", "rolled back", old)] {
         hostile.write(&options).await?;
-        for (job, table) in jobs.iter().zip(&tables) {
+        // The oracle has no revert. Its opposite ALTER would compute all local days again.
+        jobs.retain(|(_, table)| verb == "cutover" || !["days", "broadcast"].contains(table));
+        for (job, table) in &jobs {
             steer(&mut client, verb, job).await?;
             sql::run(&mut oracle, &[format!("ALTER TABLE {table} MODIFY {column}")]).await?;
         }
-        for job in &jobs {
+        for (job, _) in &jobs {
             reach(&mut client, job, phase).await?;
         }
         hostile.assert_equal(&options).await?;
