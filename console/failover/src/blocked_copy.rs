@@ -10,12 +10,12 @@ use std::{convert::Infallible, time::Duration};
 
 /// Short, because each poll ends only one of the statements that may be queued for a lock.
 const POLL: Duration = Duration::from_millis(100);
-/// Finds a read by the backend account, which the dump uses, that has waited for a metadata lock
+/// Finds a read or read lock by the backend account, which the dump uses, that has waited
 /// for 5 seconds.
 const BLOCKED_DUMP: &str = "SELECT 1 FROM information_schema.processlist \
      WHERE state LIKE 'Waiting for %lock' AND time >= 5 \
      AND user = SUBSTRING_INDEX(USER(), '@', 1) \
-     AND (info LIKE 'SHOW %' OR info LIKE 'SELECT %' OR info LIKE 'USE %')";
+     AND (info LIKE 'SHOW %' OR info LIKE 'SELECT %' OR info LIKE 'USE %' OR info LIKE 'FLUSH TABLES %')";
 /// A clone does not show what it waits for, so any commit that has waited for 5 seconds counts.
 const BLOCKED_CLONE: &str = "SELECT 1 FROM information_schema.processlist \
      WHERE state LIKE 'Waiting for semi-sync ACK%' AND time >= 5 \

@@ -18,7 +18,7 @@ mod slow {
             "SET sql_log_bin = 0",
             "INSERT INTO d.t VALUES (1, 1)",
             "SET sql_log_bin = 1",
-            "UPDATE d.t SET v = 5",
+            "UPDATE d.t SET v = 5 WHERE id = 1",
         ];
         sql::run(&mut cluster.connect_shard("s1").await?, &writes).await
     }
@@ -51,40 +51,45 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn waiting_ddl_in_a_new_binlog_file_does_not_block_the_copy() -> Result<()> {
+        // MySQL reports a valid position, and its clone waits in another way.
+        if shardline_tests::server::is_mysql() {
+            return Ok(());
+        }
         let cluster = start().await?;
-        diverge(&cluster).await?;
-        wait_for_journal(&cluster, "was rebuilt from the primary's binary log").await?;
-        // The next rebuild is 10 s away. Until then, the stopped replica acknowledges nothing.
-        let mut primary = cluster.connect_shard("s1").await?;
-        wait::until("replication fails", HANG, || async {
-            let mut replica = cluster.connect_shard("s1-r1").await?;
-            ensure!(
-                sql::rows(&mut replica, "SHOW REPLICA STATUS")
-                    .await?
-                    .concat()
-                    .contains(&"1032".to_owned())
-            );
-            sql::run(&mut replica, &["STOP REPLICA"]).await
+        sql::run(
+            &mut cluster.connect().await?,
+            &["CREATE TABLE d.u (id INT PRIMARY KEY) ENGINE=MyISAM"],
+        )
+        .await?;
+        // Any other commit, or a flush of the redo log, would give the server a valid position again.
+        let _statistics = wait::until("the statistics tables exist", HANG, || async {
+            let mut server = cluster.connect_shard("s1").await?;
+            let lock = "LOCK TABLES _shardline.history READ, _shardline.server_history READ";
+            sql::run(&mut server, &[lock]).await.map(|()| server)
         })
         .await?;
-        // Each statement fills a file. MariaDB then reports its offset with the next file's name.
-        sql::run(&mut primary, &["SET GLOBAL max_binlog_size = 4096"]).await?;
-        let mut statements = Vec::new();
-        for number in 0..4 {
-            let padding = "x".repeat(20_000 + number * 100);
-            let alter = format!("ALTER TABLE d.t /* {padding} */ COMMENT '{number}'");
-            let mut server = cluster.connect_shard("s1").await?;
-            statements.push(tokio::spawn(async move { sql::run(&mut server, &[alter]).await }));
-        }
+        let spawn = |mut server, statement: &'static str| {
+            tokio::spawn(async move { sql::run(&mut server, &[statement]).await })
+        };
+        let mut writer = cluster.connect_shard("s1").await?;
+        sql::run(&mut writer, &["BEGIN", "INSERT INTO d.t VALUES (9, 9)", "SELECT * FROM d.u"])
+            .await?;
+        let renamed =
+            spawn(cluster.connect_shard("s1").await?, "RENAME TABLE d.u TO d.x, d.x TO d.u");
+        diverge(&cluster).await?;
+        let copying = "SELECT 1 FROM information_schema.processlist \
+                       WHERE state LIKE 'Waiting for %lock' AND info REGEXP '^(SELECT|SHOW|FLUSH)'";
+        wait_for_journal(&cluster, "was rebuilt from the primary's binary log").await?;
+        wait_for_row(&cluster, "s1", copying).await?;
+        // When this commit ends, MariaDB reports its offset with the name of the next file.
+        let committed = spawn(writer, "COMMIT");
+        let waiting = "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync%'";
+        wait_for_row(&cluster, "s1", waiting).await?;
+        let flushed = spawn(cluster.connect_shard("s1").await?, "FLUSH BINARY LOGS");
 
         wait_for_journal(&cluster, "was rebuilt from a copy of the primary").await?;
-        let ended = futures_util::future::try_join_all(statements).await?;
-        ensure!(ended.iter().any(Result::is_err), "no statement waited for the replica");
-        let log = std::fs::read_to_string(cluster.dir().join("logs/shardline.log"))?;
-        let is_affected = sql::value(&mut cluster.connect_shard("s1").await?, "SELECT VERSION()")
-            .await?
-            .starts_with("10.11");
-        ensure!(!is_affected || log.contains("the binlog position is invalid"), "{log}");
+        ensure!(committed.await?.is_err(), "a commit was acknowledged without a replica");
+        drop((renamed.await?, flushed.await?));
         sql::run(&mut cluster.connect().await?, &["UPDATE d.t SET v = v + 1"]).await?;
         wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t WHERE v = 6").await
     }
