@@ -31,7 +31,9 @@ use std::{sync::Arc, time::Duration};
 const KEEPALIVE_PERIOD: Duration = Duration::from_millis(500);
 /// Lifts the server's limits, and keeps the undo's SQL text out of the binlog. Each server family
 /// rejects the other's variables.
-const OPTIONAL_SETTINGS: [&str; 3] = [
+/// An old row may violate a CHECK constraint, for example in this time zone.
+const OPTIONAL_SETTINGS: [&str; 4] = [
+    "SET SESSION check_constraint_checks = 0",
     "SET SESSION max_statement_time = 0, sql_big_selects = 1",
     "SET SESSION max_execution_time = 0, sql_big_selects = 1",
     "SET SESSION binlog_annotate_row_events = 0",

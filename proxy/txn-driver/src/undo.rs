@@ -4,6 +4,8 @@
 //! Nothing here commits. A transaction that locks a row to be undone has written on top of aborted
 //! data, so its connection is killed if it belongs to a proxy.
 
+mod default_zone;
+
 use crate::{
     anchor::number,
     control::{Control, ControlConnection, ControlError},
@@ -16,8 +18,8 @@ use shardline_backend::PacketResponse;
 use shardline_binlog::{
     ChangeKind, RowChange,
     undo::{
-        self, ColumnDefinition, Generated, RowReport, SqlType, TableDefinition, UndoError,
-        UndoStatement, UtcOffset,
+        self, ColumnDefinition, Generated, RowReport, TableDefinition, UndoError, UndoStatement,
+        UtcOffset,
     },
 };
 use shardline_model::id::ShardId;
@@ -31,6 +33,8 @@ use std::{
 
 /// Maximum bytes of a long value that one statement sends.
 const PIECE_BYTES: usize = 4 << 20;
+/// The number of ER_CHECK_CONSTRAINT_VIOLATED. MySQL cannot turn those checks off.
+const CHECK_VIOLATED: &str = "3819";
 /// Interval between checks that the server is still running a packet.
 const PROBE_PERIOD: Duration = Duration::from_secs(2);
 /// A connection is lost when this many checks in a row fail.
@@ -162,16 +166,28 @@ impl Undo<'_> {
         Ok(survey)
     }
 
-    /// Undoes one change, or returns why its row does not match. For a table with stored generated
-    /// columns it tries `zones` in turn, and moves the one that restores the row to the front.
+    /// Undoes one change, or returns why its row does not match. Generated columns and CHECK constraints
+    /// may depend on the time zone, so it tries `zones` in turn,
+    /// and moves the one that restores the row to the front.
     async fn undo_row(
         &self,
         connection: &mut ControlConnection,
         change: &RowChange,
         zones: &mut [UtcOffset],
     ) -> Result<Option<String>, CompensationError> {
-        if self.columns(change).iter().all(|column| column.generated != Generated::Stored) {
-            return self.try_undo(connection, change).await;
+        if self.columns(change).iter().all(|column| column.generated == Generated::No) {
+            let mismatch = self.try_undo(connection, change).await?;
+            if !mismatch.as_ref().is_some_and(|reason| reason.contains(CHECK_VIOLATED)) {
+                return Ok(mismatch);
+            }
+        }
+
+        if self.needs_default_zone(change) {
+            let local = default_zone::enter(connection, change).await?;
+            if self.try_undo(connection, &local).await?.is_none() {
+                send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+                return Ok(None);
+            }
         }
 
         let mut mismatch = None;
@@ -195,10 +211,8 @@ impl Undo<'_> {
     /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
     /// 11.8 omits generated columns from before images.
     fn needs_default_zone(&self, change: &RowChange) -> bool {
-        let columns = || self.columns(change).iter();
         change.before.iter().flatten().any(Option::is_none)
-            && columns().any(|column| column.generated == Generated::Stored)
-            && columns().any(|column| matches!(column.kind, SqlType::Timestamp { .. }))
+            && self.columns(change).iter().any(|column| column.generated == Generated::Stored)
     }
 
     /// Undoes one change, or changes nothing and returns why.
