@@ -18,7 +18,7 @@ use std::{
 };
 use tokio::process::Command;
 
-const SHARDS: [&str; 4] = ["--shards", "3", "--compute", "0"];
+const UP_FLAGS: [&str; 2] = ["--compute", "0"];
 const STEP_MAX: Duration = Duration::from_secs(3_600);
 /// Each case, its reference, and the target for its relative speed.
 const CASES: [(&str, &str, f64); 5] = [
@@ -112,7 +112,7 @@ async fn round(baseline: &Path, rows: u32) -> Result<Round> {
     let mut peak_kib = cluster.process().resident_max_kib()?;
     drop(cluster);
 
-    let mut cluster = UpCluster::start(&SHARDS, Some(RULES)).await?;
+    let mut cluster = UpCluster::start(&UP_FLAGS, Some(&rules())).await?;
     let backup: serde_json::Value = serde_json::from_str(&backup)?;
     let restore = format!(
         "restore start {} --from {backups} --yes",
@@ -124,9 +124,13 @@ async fn round(baseline: &Path, rows: u32) -> Result<Round> {
     let replica = Server::start().await?;
     let loaded = load_dump(&source, &replica).await?;
 
-    let mut cluster = UpCluster::start(&SHARDS, Some(RULES)).await?;
+    let mut cluster = UpCluster::start(&UP_FLAGS, Some(&rules())).await?;
     seconds.extend([backlog(&source, &cluster, &replica, rows).await?, [restored, loaded]]);
     Ok(Round { seconds, peak_kib: peak_kib.max(cluster.process().resident_max_kib()?) })
+}
+
+fn rules() -> String {
+    format!("apiVersion: shardline/v1\nshards: 3\n{RULES}")
 }
 
 async fn timed<T>(work: impl Future<Output = Result<T>>) -> Result<f64> {
@@ -149,7 +153,7 @@ async fn command(program: &Path, cluster: &UpCluster, words: &str) -> Result<Str
 }
 
 async fn loaded(program: &Path, source: &Source) -> Result<UpCluster> {
-    let cluster = UpCluster::start_program(program, &SHARDS, Some(RULES), &[]).await?;
+    let cluster = UpCluster::start_program(program, &UP_FLAGS, Some(&rules()), &[]).await?;
     pipe(source, (cluster.sql_port(), "root", "")).await?;
     Ok(cluster)
 }

@@ -116,7 +116,7 @@ pub(crate) async fn plan(
     report.losses.extend([
         "the latest alarms, inspection reports, and entries of the audit log and failover journal"
             .to_owned(),
-        "AUTO_INCREMENT values that were issued but never reached a shard may be issued again"
+        "AUTO_INCREMENT values that were issued but are on no surviving disk may be issued again"
             .to_owned(),
     ]);
     if metadata.catalog.shards.values().any(|shard| shard.replicas.is_empty()) {

@@ -2,5 +2,6 @@
 //! binlogs and base copies for point-in-time recovery.
 pub mod archive;
 mod engines;
+mod error_log;
 pub mod logical;
 pub mod server_dump;

@@ -9,10 +9,12 @@ use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     id::{ShardId, TableId},
     sql::{quote_qualified, quote_string},
+    swap::INTERNAL_DATABASE,
 };
 use shardline_repair::lost_commits::{self, Stage};
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -74,11 +76,18 @@ impl Counter<'_> {
     }
 }
 
-/// The tables whose counters only this shard has.
-fn tables(catalog: &Catalog, shard: ShardId) -> Vec<&Table> {
-    let own = catalog.tables().filter(|it| it.kind == TableKind::Single { shard } && !it.is_view());
+/// The tables whose counters only this shard has. Those in the recycle bin have their names there.
+fn tables(catalog: &Catalog, shard: ShardId) -> Vec<Arc<Table>> {
+    let recycled = catalog.recycle_bin.tables.iter().filter(|it| !it.is_purging).map(|it| {
+        Arc::new(Table {
+            database: INTERNAL_DATABASE.to_owned(),
+            name: it.stored_as.clone(),
+            ..Table::clone(&it.table)
+        })
+    });
+    let all = catalog.tables().cloned().chain(recycled);
+    let own = all.filter(|it| it.kind == TableKind::Single { shard } && !it.is_view());
     own.filter(|it| it.auto_increment.is_some() || it.column("next_not_cached_value").is_some())
-        .map(AsRef::as_ref)
         .collect()
 }
 
@@ -151,7 +160,7 @@ pub(crate) fn warning(catalog: &Catalog, shard: ShardId) -> Option<String> {
     })
 }
 
-fn list(tables: &[&Table]) -> String {
+fn list(tables: &[Arc<Table>]) -> String {
     let names = tables.iter().take(NAMED_MAX).map(|it| format!("{}.{}", it.database, it.name));
     let more = (tables.len() > NAMED_MAX).then(|| format!("{} more", tables.len() - NAMED_MAX));
     Vec::from_iter(names.chain(more)).join(", ")
@@ -189,6 +198,19 @@ impl ControlPlane {
         self.propose(lost_commits::put(&catalog, KIND, shard.0.to_string(), text)).await.map(drop)
     }
 
+    /// Reads all counters now. A restored table has no mark until then.
+    pub(crate) async fn record_all_counters(&self) {
+        let (catalog, mut readings) = (self.catalog(), Vec::new());
+        for shard in catalog.shards.values() {
+            readings.push(tokio::time::timeout(READING_MAX, self.record_counters(&catalog, shard)));
+        }
+        for result in join_all(readings).await {
+            if !matches!(result, Ok(Ok(()))) {
+                tracing::debug!(?result, "cannot record a shard's counters");
+            }
+        }
+    }
+
     async fn record_counters(
         &self,
         catalog: &Catalog,
@@ -200,7 +222,7 @@ impl ControlPlane {
         }
         let (mut server, mut counters) = (self.counter_connection(shard).await?, Vec::new());
         let mut failure = Ok(());
-        for table in tables {
+        for table in &tables {
             // One locked or damaged table must not keep the others from being recorded.
             match read(&mut server, table).await {
                 Ok(counter) => counters.extend(counter),
@@ -219,17 +241,18 @@ impl ControlPlane {
         let catalog = self.catalog();
         let (marks, mut server) = (marks(&catalog), self.counter_connection(shard).await?);
         let (mut counters, mut narrow) = (Vec::new(), Vec::new());
-        for table in tables(&catalog, shard.id) {
+        let tables = tables(&catalog, shard.id);
+        for table in &tables {
             // After a restart, MySQL reports an old counter until the table is opened.
             let name = quote_qualified(&table.database, &table.name);
             drop(server.rows(&format!("SELECT 1 FROM {name} LIMIT 1")).await);
             let Some(mut counter) = read(&mut server, table).await? else {
-                narrow.push(table);
+                narrow.push(table.clone());
                 continue;
             };
             server.run(&counter.advance(&marks)).await?;
             if counter.cycles || counter.margin(counter.issued()) < MARGIN {
-                narrow.push(table);
+                narrow.push(table.clone());
             }
             counters.push(counter);
         }
@@ -254,18 +277,7 @@ impl Operations {
             if !self.topology.supervisor.get().is_some_and(|it| it.leads()) {
                 continue;
             }
-            let (catalog, mut readings) = (self.control.catalog(), Vec::new());
-            for shard in catalog.shards.values() {
-                readings.push(tokio::time::timeout(
-                    READING_MAX,
-                    self.control.record_counters(&catalog, shard),
-                ));
-            }
-            for result in join_all(readings).await {
-                if !matches!(result, Ok(Ok(()))) {
-                    tracing::debug!(?result, "cannot record a shard's counters");
-                }
-            }
+            self.control.record_all_counters().await;
         }
     }
 }

@@ -37,6 +37,9 @@ async fn a_changed_copy_stops_the_cutover() -> Result<()> {
         "INSERT INTO d.t VALUES (1, 1234567.5, x'8790', 'a', POINT(1, 2), '[1]', REPEAT('x', 999))",
     ];
     source.run(&setup).await?;
+    if !shardline_tests::server::is_mysql() {
+        source.run(&["SET check_constraint_checks = 0", "UPDATE d.t SET j = '{invalid'"]).await?;
+    }
     let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
     let import = ImportCommand::of(&cluster);
     import.ends_with(0, &format!("start {} --yes", source.arguments("d"))).await?;
@@ -56,7 +59,11 @@ async fn a_changed_copy_stops_the_cutover() -> Result<()> {
         .map(String::as_str)
         .chain(["ALTER TABLE d.t MODIFY hidden TINYINT INVISIBLE"])
     {
-        shardline_tests::sql::run(&mut cluster.connect_shard("s1").await?, &[damage]).await?;
+        shardline_tests::sql::run(
+            &mut cluster.connect_shard("s1").await?,
+            &["/*M! SET check_constraint_checks = 0 */", damage],
+        )
+        .await?;
         let (code, _, message) = import.output(cutover).await?;
         ensure!(code != Some(0) && message.contains("1 rows differ"), "{damage}: {message}");
         import.ends_with(0, "verify 1 --repair").await?;

@@ -39,6 +39,7 @@ async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
         "UPDATE d.t SET f = 1234567.4 WHERE id = 1",
         "UPDATE d.t SET id = 3 WHERE id = 2",
         "INSERT INTO d.keyless VALUES (1)",
+        "CREATE TRIGGER d.only BEFORE INSERT ON d.t FOR EACH ROW SET NEW.f = 0",
     ];
     sql::run(&mut cluster.connect_shard("s1").await?, &damage).await?;
     let report = check(2).await?;
@@ -46,6 +47,7 @@ async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
         "id=1 has other values",
         "id=2 is not on the primary",
         "id=3 is missing",
+        "trigger only differs",
         "keyless: the rows differ",
     ] {
         ensure!(report.contains(finding), "{report}");

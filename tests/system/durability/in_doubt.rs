@@ -111,17 +111,21 @@ mod slow {
         let mut client = cluster.connect(0).await?;
         let before = sql::rows(&mut client, ROWS).await?;
         ensure!(sql::run(&mut client, &["CREATE UNIQUE INDEX mail ON d.t (mail)"]).await.is_err());
+        let deleted = async |cluster: &Cluster| {
+            let status = sql::rows(
+                &mut cluster.shards[0].connect().await?,
+                "SHOW GLOBAL STATUS LIKE 'Handler_delete'",
+            )
+            .await?;
+            anyhow::Ok(status[0][1].parse::<u32>()?)
+        };
+        let deleted_before = deleted(&cluster).await?;
         cluster.proxies[0].restart().await?;
         let entries =
             wait::until("the index is complete", HANG, || index_entries(&cluster)).await?;
         ensure!(entries == before);
         // Neither emptying the index nor repeating a chunk would stay below this.
-        let status = sql::rows(
-            &mut cluster.shards[0].connect().await?,
-            "SHOW GLOBAL STATUS LIKE 'Handler_delete'",
-        )
-        .await?;
-        ensure!(status[0][1].parse::<u32>()? < 70, "{status:?}");
+        ensure!(deleted(&cluster).await? - deleted_before < 70);
         Ok(())
     }
 }

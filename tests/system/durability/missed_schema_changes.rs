@@ -69,6 +69,7 @@ async fn changes_are_replayed_and_no_counter_repeats() -> Result<()> {
     let before = [
         "CREATE TABLE copied (id INT PRIMARY KEY) BROADCAST",
         "CREATE TABLE ids (id INT AUTO_INCREMENT PRIMARY KEY) SINGLE ON s1",
+        "CREATE TABLE binned LIKE ids",
         "CREATE TABLE tiny (id TINYINT AUTO_INCREMENT PRIMARY KEY) SINGLE ON s1",
         "CREATE TRIGGER dropped BEFORE INSERT ON emptied FOR EACH ROW SET NEW.v = 'dropped'",
         "CREATE TRIGGER kept BEFORE INSERT ON emptied FOR EACH ROW SET NEW.v = 'kept'",
@@ -91,6 +92,8 @@ async fn changes_are_replayed_and_no_counter_repeats() -> Result<()> {
         "ALTER TABLE a ADD UNIQUE (v)",
         "INSERT INTO copied VALUES (7)",
         "DROP TABLE copied",
+        "INSERT INTO binned VALUES (NULL)",
+        "DROP TABLE binned",
         "ALTER TABLE b MODIFY v TEXT ASYNC",
     ];
     execute(&cluster, &lost).await?;
@@ -120,6 +123,9 @@ async fn changes_are_replayed_and_no_counter_repeats() -> Result<()> {
     let note = run(&api, 0, "table undrop d.emptied --as old").await?;
     ensure!(note.contains("shard s1 has lost commits"), "{note}");
     run(&api, 0, "table undrop d.copied").await?;
+    run(&api, 0, "table undrop d.binned").await?;
+    execute(&cluster, &["INSERT INTO binned VALUES (NULL)"]).await?;
+    expect(&cluster, "SELECT id > 1 FROM d.binned", "1").await?;
     for (table, rows) in [
         ("a", "b1 b11"),
         ("b", "a1 a11"),

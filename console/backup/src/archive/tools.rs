@@ -1,5 +1,6 @@
 //! Runs the MariaDB and MySQL tools that dump a server, decode binlogs and load the output.
 
+use crate::error_log::error_lines;
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
 use shardline_local::ServerBinaries;
 use shardline_model::catalog::ServerAddress;
@@ -11,9 +12,6 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus},
 };
-
-/// Maximum number of bytes that an error quotes from a log.
-const SAID_BYTES_MAX: usize = 1_500;
 
 /// An external MariaDB or MySQL binary.
 #[derive(Clone, Copy, Debug)]
@@ -100,20 +98,6 @@ impl Tool {
         let cause = error_lines(&String::from_utf8_lossy(&said));
         Err(self.failed(&format!("{status}: {cause} (log: {})", log.display())))
     }
-}
-
-/// Returns a log's lines from its first error on, as one line; without an error, its end. A server's
-/// last line says only "Aborting".
-pub(crate) fn error_lines(log: &str) -> String {
-    let is_error = |line: &&str| line.contains("ERROR") || line.starts_with("error");
-    let start = log.lines().find(is_error).and_then(|line| log.find(line));
-    let start =
-        start.unwrap_or_else(|| log.floor_char_boundary(log.len().saturating_sub(SAID_BYTES_MAX)));
-    let lines =
-        log[start..].lines().map(str::trim).filter(|it| is_error(it) || !it.contains("[Note]"));
-    let mut text = Vec::from_iter(lines.filter(|it| !it.is_empty())).join("; ");
-    text.truncate(text.floor_char_boundary(SAID_BYTES_MAX));
-    text
 }
 
 /// The tools that match one server's dialect.
@@ -222,16 +206,4 @@ fn secret(path: &Path, text: &[u8]) -> Result<(), OperationError> {
     open.and_then(|mut file| file.write_all(text)).map_err(|error| {
         OperationError::failed("files", format!("cannot write {}: {error}", path.display()))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_log_is_quoted_from_its_first_error() {
-        let log = "[Note] start\n[ERROR] No space\n[Note] shutdown\n[ERROR] Aborting\n";
-        assert_eq!(error_lines(log), "[ERROR] No space; [ERROR] Aborting");
-        assert_eq!(error_lines("killed\n"), "killed");
-    }
 }

@@ -19,6 +19,19 @@ pub(super) async fn reserve(
     table: &Table,
     floor: Option<u64>,
 ) -> Result<u64, OperationError> {
+    if let Some(floor) = floor.filter(|_| !matches!(table.kind, TableKind::Single { .. })) {
+        // A recovery of the metadata finds the counter only on the servers.
+        let mut server = target.server(&target.catalog().await?, None).await?;
+        let name = quote_qualified(&table.database, &table.name);
+        let create = server.texts(&format!("SHOW CREATE TABLE {name}")).await?.concat().concat();
+        if floor > shardline_ddl::definition::next_id(&create).unwrap_or(1) {
+            server
+                .run("SET lock_wait_timeout = 30 /*M! , system_versioning_alter_history = KEEP */")
+                .await?;
+            server.run(&format!("ALTER TABLE {name} AUTO_INCREMENT = {floor}")).await?;
+        }
+        server.close().await;
+    }
     let range = target.meta.reserve(table.id, 0, floor).await;
     let failed = |error| OperationError::unavailable("metadata", shardline_base::chain(&error));
     range.map(|range| range.start).map_err(failed)

@@ -252,7 +252,7 @@ async fn ready(
             // The directory is about to be removed.
             let kept = dir.with_file_name("failed-start.log");
             let path = if fs::write(&kept, &said).is_ok() { &kept } else { log }.display();
-            let cause = crate::archive::tools::error_lines(&said);
+            let cause = crate::error_log::error_lines(&said);
             let message = format!("the temporary cluster did not start (log: {path}): {cause}");
             return Err(OperationError::failed("sandbox", message)
                 .hint("it needs disk space next to the backup and a database server binary"));

@@ -25,6 +25,7 @@ const BRANCH_PAUSE: Duration = Duration::from_millis(10);
 /// REPEATABLE READ also locks the gap of a missing row. The server ends the locks of a stalled check.
 const LOCKING: &[&str] = &[
     "SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, wait_timeout = 15, sql_safe_updates = 0",
+    "SET unique_checks = 1 /*M! , check_constraint_checks = 0 */",
     "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
     "START TRANSACTION",
 ];

@@ -13,12 +13,24 @@ use shardline_replicate::{
     throttle::JobThrottle,
     verify::{DifferenceKind, Replication, Verifier, differing_column, row_hash},
 };
-use std::time::Instant;
+use std::{collections::BTreeSet, time::Instant};
 
 /// How long a replica may lag, in seconds.
 const LAG_MAX_S: u32 = 60;
 /// A hot row can change and change back between two reads, so a difference must recur this often.
 const CONFIRMATIONS: usize = 8;
+/// Each query lists the name and a hash of the objects in `{database}`. An event's status is omitted,
+/// because replicas disable events.
+const OBJECTS: [&str; 4] = [
+    "SELECT CONCAT(IF(table_type = 'VIEW', 'view ', 'table '), table_name), '' \
+     FROM information_schema.tables WHERE table_schema = {database}",
+    "SELECT CONCAT('trigger ', trigger_name), SHA2(CONCAT(action_order, sql_mode, action_statement), 256) \
+     FROM information_schema.triggers WHERE event_object_schema = {database}",
+    "SELECT CONCAT('routine ', routine_name), SHA2(CONCAT(sql_mode, routine_definition), 256) \
+     FROM information_schema.routines WHERE routine_schema = {database}",
+    "SELECT CONCAT('event ', event_name), SHA2(CONCAT(sql_mode, event_definition), 256) \
+     FROM information_schema.events WHERE event_schema = {database}",
+];
 
 struct Servers {
     primary: Session,
@@ -82,6 +94,13 @@ async fn check_replica(
 ) -> Result<(), OperationError> {
     let primary = Session::on_server(&shard.primary, &control.account).await?;
     let mut servers = Servers { primary, replica };
+    for database in control.catalog().databases.keys() {
+        for object in differing_objects(&mut servers, database).await? {
+            report.add_inconsistent(&format!(
+                "{database}: {object} differs, or is on one server only"
+            ));
+        }
+    }
     let tables: Vec<_> = control.catalog().tables().filter(|it| !it.is_view()).cloned().collect();
     for table in tables {
         servers.catch_up().await?;
@@ -92,6 +111,24 @@ async fn check_replica(
         }
     }
     Ok(())
+}
+
+async fn differing_objects(
+    servers: &mut Servers,
+    database: &str,
+) -> Result<BTreeSet<String>, OperationError> {
+    let mut names = BTreeSet::new();
+    for sql in OBJECTS {
+        let sql = sql.replace("{database}", &quote_string(database));
+        let before = BTreeSet::from_iter(servers.primary.texts(&sql).await?);
+        servers.catch_up().await?;
+        let found = BTreeSet::from_iter(servers.replica.texts(&sql).await?);
+        let after = BTreeSet::from_iter(servers.primary.texts(&sql).await?);
+        names.extend(
+            (&(&before ^ &found) & &(&after ^ &found)).into_iter().map(|row| row[0].clone()),
+        );
+    }
+    Ok(names)
 }
 
 async fn check_table(
@@ -107,6 +144,12 @@ async fn check_table(
     {
         add(format!("column '{column}' is defined differently"));
         return Ok(());
+    }
+    let history = format!("{} FOR SYSTEM_TIME ALL", schema.qualified());
+    if schema.create.rsplit("\n)").next().is_some_and(|it| it.contains(" WITH SYSTEM VERSIONING"))
+        && has_other_checksum(servers, &history, &row_hash(&schema)).await?
+    {
+        add("the row history differs".to_owned());
     }
     let Some(keyed) = KeyedTable::read(&mut servers.primary, database, name).await? else {
         if has_other_checksum(servers, &schema.qualified(), &row_hash(&schema)).await? {
@@ -137,7 +180,7 @@ async fn check_table(
     }
 }
 
-/// Compares a table without a primary key as a whole.
+/// Compares rows that have no key as a whole.
 async fn has_other_checksum(
     servers: &mut Servers,
     table: &str,
@@ -156,7 +199,7 @@ async fn has_other_checksum(
     if wanted != first {
         return Err(OperationError::precondition(
             "busy",
-            "it has no primary key, and keeps changing",
+            "it must be compared as a whole, but keeps changing",
         ));
     }
     Ok(true)

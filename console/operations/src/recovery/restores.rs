@@ -320,6 +320,7 @@ impl Recovery {
             let replaced = [&plan.occupied[..], &plan.leftover].concat();
             let mut notes =
                 restore(&kept, &target, &replaced, workers, &running.control.progress).await?;
+            Box::pin(self.control.record_all_counters()).await;
             if configuration {
                 notes.extend(bring(&kept, &target.meta).await?);
             }

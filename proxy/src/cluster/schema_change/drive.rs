@@ -1,20 +1,16 @@
 //! Drives one schema change to completion. Each step is recorded in the catalog before it runs, and
 //! only the owning proxy runs it, under a valid lease.
-//!
-//! Table locks wait out open transactions. Once all shards hold the locks at the same time, no
-//! transaction is using the tables and new statements are held, so the locks can be released.
+
+mod waiting;
 
 use super::{
-    SchemaChangeResult, backfill, compare, in_doubt, log,
+    SchemaChangeResult, backfill, compare, log,
     progress::{self, has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
     swap,
 };
-use crate::{
-    cluster::context::Shared,
-    error::{SqlError, number},
-};
+use crate::{cluster::context::Shared, error::SqlError};
 use shardline_backend::TextResult;
 use shardline_base::{Backoff, BackoffConfig};
 use shardline_meta_client::{ProposeError, RejectionKind, job::JobControl};
@@ -23,11 +19,11 @@ use shardline_model::{
     change::{Change, ChangeResult},
     id::{Epoch, Incarnation, MoveId, ShardId},
     moves::DesiredState,
-    schema::{ApplyDetection, SchemaChange, SchemaEnd, SchemaObject, SchemaStage},
+    schema::{ApplyDetection, SchemaChange, SchemaEnd, SchemaStage},
 };
 use shardline_txn_driver::fault::point;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -141,149 +137,6 @@ impl SchemaChangeDriver {
         let serving = self.shared.lease.load().as_ref().is_some_and(serves);
         let found = self.shared.meta.catalog().schema_changes.get(&self.id).cloned()?;
         (serving && found.owner == self.me).then_some(found)
-    }
-
-    /// Before any shard changes, waits out transactions on the tables and syncs all proxies.
-    async fn wait(&mut self, change: &SchemaChange) -> DriverAction {
-        if let Some(error) =
-            log::wait_for_repair(&self.shared).await.or_else(|| self.given_up(change))
-        {
-            self.error.get_or_insert(error);
-            return self.end(change, SchemaEnd::Undone).await;
-        }
-        self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
-        if self.shared.meta.catalog().barrier.is_some() {
-            self.at_rest = None;
-            return DriverAction::Pause;
-        }
-        // Holding statements would not help, and a table lock would delay the compensation.
-        if !self.is_settled(change).await {
-            self.at_rest = None;
-            return DriverAction::Pause;
-        }
-        let locked = match change.tables.is_empty() || change.online {
-            true => Ok((change.since, self.locked(&BTreeSet::new()).await)),
-            false => self.lock(change).await,
-        };
-        let (since, locks) = match locked {
-            Ok((since, Ok(locks))) => (since, locks),
-            Ok((_, Err(why))) | Err(why) => {
-                tracing::debug!(schema_change = %self.id, why, "cannot lock the tables yet");
-                self.at_rest = None;
-                self.back_to_waiting().await;
-                return DriverAction::Pause;
-            }
-        };
-        let running = self.begin_running(change, since, locks).await;
-        if let Err(why) = running {
-            tracing::debug!(schema_change = %self.id, why, "cannot start the schema change yet");
-            self.at_rest = None;
-            self.back_to_waiting().await;
-            return DriverAction::Pause;
-        }
-        DriverAction::Look
-    }
-
-    async fn is_settled(&self, change: &SchemaChange) -> bool {
-        let shards = shards::open_shards(&self.shared.meta.catalog());
-        in_doubt::are_resolved(&self.shared, &change.tables, shards).await
-    }
-
-    /// Holds new statements, then locks the tables on all shards at once.
-    async fn lock(
-        &mut self,
-        change: &SchemaChange,
-    ) -> Result<(Epoch, Result<Locks, String>), String> {
-        let since = self.change(change.since, SchemaStage::Locking).await?;
-        self.await_acknowledgments(since).await?;
-        Ok((since, self.locked(&change.tables).await))
-    }
-
-    async fn locked(
-        &self,
-        tables: &BTreeSet<shardline_model::id::TableId>,
-    ) -> Result<Locks, String> {
-        let catalog = Catalog::clone(&self.shared.meta.catalog());
-        Locks::take(&self.shared.distributed.control, &catalog, tables).await
-    }
-
-    /// Enters the `Running` stage. No shard changes until all proxies have acknowledged it.
-    async fn begin_running(
-        &mut self,
-        change: &SchemaChange,
-        since: Epoch,
-        locks: Locks,
-    ) -> Result<(), String> {
-        if !self.is_settled(change).await {
-            locks.release().await;
-            return Err("a distributed transaction is in doubt".to_owned());
-        }
-        let control = self.shared.distributed.control.clone();
-        let looked = locks.look(&control, &change.objects).await;
-        let begun = match looked {
-            Ok(before) => match self.is_in_the_way(change, &before) {
-                Some(shard) => Err(format!("shard {shard} already has an object with this name")),
-                None => {
-                    let stage = SchemaStage::Running { before, back: false };
-                    self.change(since, stage).await
-                }
-            },
-            Err(error) => Err(error.to_string()),
-        };
-        let followed = match begun {
-            Ok(since) if !change.tables.is_empty() && !change.online => {
-                self.await_acknowledgments(since).await
-            }
-            Ok(_) => Ok(()),
-            Err(why) => Err(why),
-        };
-        locks.release().await;
-        followed
-    }
-
-    /// Returns a shard on which the table to be created already exists.
-    fn is_in_the_way(
-        &mut self,
-        change: &SchemaChange,
-        before: &BTreeMap<ShardId, u64>,
-    ) -> Option<ShardId> {
-        let made = |change: &Change| {
-            let Change::CreateTable { table, .. } = change else { return None };
-            Some(SchemaObject::Table(table.database.clone(), table.name.clone()))
-        };
-        let makes = change.work.changes.iter().find_map(made)?;
-        let replaces =
-            change.work.changes.iter().any(|one| matches!(one, Change::DropTable { .. }));
-        let registers = change.work.told == ApplyDetection::Again(vec![number::TABLE_EXISTS]);
-        if change.objects.len() != 1 || replaces || registers {
-            return None;
-        }
-        let absent = shards::absent(&change.objects);
-        let (shard, _) = before.iter().find(|(_, number)| **number != absent)?;
-        if let SchemaObject::Table(_, name) = &makes {
-            self.error = Some(SqlError::table_exists(name).on_shard(
-                &self.shared.meta.catalog().shard_name(*shard),
-                "that server has a table with this name that Shardline did not create; nothing \
-                 was changed. Choose another name, or rename the table on that server",
-            ));
-        }
-        Some(*shard)
-    }
-
-    /// Returns the reason to stop waiting, if any.
-    fn given_up(&self, change: &SchemaChange) -> Option<SqlError> {
-        if let Some(error) = &self.error {
-            return Some(error.clone());
-        }
-        let by_hand = self.given_up_by_hand(change);
-        match &self.asker {
-            None => Some(SqlError::interrupted()),
-            Some(_) if by_hand.is_some() => by_hand,
-            Some((deadline, _)) if Instant::now() >= *deadline => Some(SqlError::blocked_by(
-                "open transactions on its tables, or one in doubt (see shardline txn list)",
-            )),
-            Some(_) => None,
-        }
     }
 
     /// Applies or undoes the change on every shard; none is left in a different state.

@@ -14,11 +14,11 @@ use crate::{
     },
     error::{SqlError, failure::BackendFailure},
 };
-use data_encoding::HEXLOWER;
 use shardline_backend::{
     ConnClass, ConnRequest, PooledConnection, TextLimits,
     state::{Names, SessionState, SqlLiteral},
 };
+use shardline_codec::ColumnCodec;
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     change::Change,
@@ -29,7 +29,7 @@ use shardline_model::{
 };
 use shardline_router::utf8_literal;
 use shardline_txn_driver::{control::DUPLICATE, fault::point};
-use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// A failure and the shard on which it occurred.
 type Failed = (ShardId, ShardFailure);
@@ -119,7 +119,8 @@ impl<'a> Servers<'a> {
     /// copies of an earlier attempt.
     async fn duplicates(&mut self, table: &Table, again: bool) -> Result<Vec<String>, Failed> {
         let mut found = Vec::new();
-        let digests = stored(table).map(|column| format!("IFNULL(MD5({}),'')", value(column)));
+        let digests = stored(table)
+            .map(|column| format!("IFNULL(MD5({}),'')", codec(column).select(&collated(column))));
         let digest = format!("MD5(CONCAT_WS(',',{}))", digests.collect::<Vec<_>>().join(","));
         let digest_column = Column {
             name: "digest".into(),
@@ -195,8 +196,8 @@ impl<'a> Servers<'a> {
             let [Some(key), Some(name), length] = row.as_slice() else { continue };
             let Some(column) = table.column(name) else { continue };
             let part = match length {
-                Some(length) => format!("LEFT({},{length})", value(column)),
-                None => value(column),
+                Some(length) => format!("LEFT({},{length})", collated(column)),
+                None => collated(column),
             };
             keys.entry(key.clone()).or_default().push((column, part));
         }
@@ -213,7 +214,7 @@ impl<'a> Servers<'a> {
             self.on_all(&format!("ALTER TABLE {name} {}", changes.join(","))).await?;
         }
         let values: Vec<(&Column, String)> =
-            stored(table).map(|column| (column, value(column))).collect();
+            stored(table).map(|column| (column, collated(column))).collect();
         let names: Vec<String> =
             stored(table).map(|column| quote_identifier(&column.name)).collect();
         let owner = self.owner_sql(table);
@@ -251,7 +252,8 @@ impl<'a> Servers<'a> {
         condition: impl Fn(ShardId) -> String,
         insert: &str,
     ) -> Result<(), Failed> {
-        let list: Vec<&str> = values.iter().map(|(_, sql)| sql.as_str()).collect();
+        let list: Vec<_> = values.iter().map(|(column, sql)| codec(column).select(sql)).collect();
+        let codecs: Vec<_> = values.iter().map(|(column, _)| codec(column)).collect();
         let head = format!(
             "SELECT {},{} FROM {}",
             self.owner_sql(table),
@@ -263,7 +265,7 @@ impl<'a> Servers<'a> {
             open_rows(reader, &format!("{head} WHERE {}", condition(*source)))
                 .await
                 .map_err(failed)?;
-            let mut batches: BTreeMap<ShardId, String> = BTreeMap::new();
+            let mut batches: BTreeMap<ShardId, Vec<u8>> = BTreeMap::new();
             while let Some(row) = next_row(reader).await.map_err(failed)? {
                 let mut row = shardline_wire::row::TextRow::new(&row).map_while(Result::ok);
                 let owner = row
@@ -275,12 +277,12 @@ impl<'a> Servers<'a> {
                     (*source, ShardFailure::ServerError(SqlError::no_owner(&table.name)))
                 })?;
                 let batch = batches.entry(owner).or_default();
-                batch.push_str(if batch.is_empty() { insert } else { "," });
-                let literals =
-                    values.iter().zip(row).map(|((column, _), value)| literal(column, value));
-                let _ = write!(batch, "({})", literals.collect::<Vec<_>>().join(","));
+                let head = if batch.is_empty() { insert } else { "," };
+                let literals: Vec<_> =
+                    codecs.iter().zip(row).map(|(codec, value)| codec.literal(value)).collect();
+                batch.extend([head.as_bytes(), b"(", &literals.join(&b','), b")"].concat());
                 if batch.len() >= BATCH_BYTES {
-                    execute(&mut self.writers, owner, &std::mem::take(batch)).await?;
+                    execute(&mut self.writers, owner, std::mem::take(batch)).await?;
                 }
             }
             for (owner, batch) in batches.into_iter().filter(|(_, batch)| !batch.is_empty()) {
@@ -325,6 +327,11 @@ async fn connect(
     }
     let connection = shared.pools.checkout(shard, ConnRequest::from(ConnClass::default())).await;
     let mut connection = connection.map_err(|error| lost(&error))?;
+    if connection.server_version().contains("MariaDB") {
+        state
+            .set_variable("check_constraint_checks", SqlLiteral::integer(0))
+            .map_err(|error| lost(&error))?;
+    }
     connection.apply(&state).await.map_err(|error| lost(&error))?;
     Ok(connection)
 }
@@ -340,9 +347,9 @@ fn writer(
 async fn execute(
     writers: &mut BTreeMap<ShardId, PooledConnection>,
     shard: ShardId,
-    sql: &str,
+    sql: impl AsRef<[u8]>,
 ) -> Result<u64, Failed> {
-    let done = writer(writers, shard)?.query_ok(sql.as_bytes()).await;
+    let done = writer(writers, shard)?.query_ok(sql.as_ref()).await;
     done.map(|ok| ok.affected_rows).map_err(|error| (shard, failure(error)))
 }
 
@@ -383,19 +390,8 @@ fn collated(column: &Column) -> String {
     }
 }
 
-/// Returns the select expression for a column. A FLOAT keeps all its digits only as a DOUBLE.
-fn value(column: &Column) -> String {
-    match column.column_type.starts_with("float") {
-        true => format!("{} + 0e0", quote_identifier(&column.name)),
-        false => collated(column),
-    }
-}
-
-/// Formats a selected value as an SQL literal.
-fn literal(column: &Column, value: Option<&[u8]>) -> String {
-    const BYTES: [&str; 7] = ["binary", "blob", "bit", "geom", "point", "linestring", "polygon"];
-    let kind = column.column_type.split('(').next().unwrap_or_default();
-    let is_bytes = column.collation.is_some() || BYTES.iter().any(|one| kind.contains(one));
-    let charset = if is_bytes { "binary" } else { "utf8mb4" };
-    value.map_or("NULL".to_owned(), |value| format!("_{charset} x'{}'", HEXLOWER.encode(value)))
+fn codec(column: &Column) -> ColumnCodec {
+    let known =
+        ColumnCodec::of_type(&column.column_type, column.collation.as_deref().unwrap_or(""));
+    known.unwrap_or(ColumnCodec::Printed)
 }

@@ -178,7 +178,6 @@ impl Hostile {
                     println!("{create}: {error}");
                     continue;
                 }
-                sql::run(&mut own, &[create]).await?;
                 lookups.extend(
                     column
                         .values
