@@ -6,6 +6,7 @@ use crate::{
 };
 use anyhow::{Context, Result, ensure};
 use mysql_async::OptsBuilder;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{
     Server, UpCluster,
     import::{ImportCommand, Source},
@@ -121,7 +122,10 @@ async fn round(baseline: &Path, rows: u32) -> Result<Round> {
     let restored = timed(command(&program, &cluster, &restore)).await?;
     peak_kib = peak_kib.max(cluster.process().resident_max_kib()?);
     drop(cluster);
-    let replica = Server::start().await?;
+    // It has as much memory as the three shards.
+    let buffer_pool_mib = 3 * ServerTuning::default().buffer_pool_mib;
+    let replica =
+        Server::start_with(ServerTuning { buffer_pool_mib, ..ServerTuning::default() }, 1).await?;
     let loaded = load_dump(&source, &replica).await?;
 
     let mut cluster = UpCluster::start(&UP_FLAGS, Some(&rules())).await?;
@@ -197,7 +201,7 @@ async fn load_dump(source: &Source, target: &Server) -> Result<f64> {
         account.user,
         account.password
     );
-    sql::run(&mut target.connect().await?, &[follow]).await?;
+    sql::run(&mut target.connect().await?, &[&follow, "SET GLOBAL gtid_strict_mode = 0"]).await?;
     let mut dump = client("mariadb-dump", &source.server);
     ensure!(
         dump.args(["--master-data", "--databases", "b"])

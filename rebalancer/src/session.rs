@@ -67,7 +67,8 @@ impl Session {
     async fn begin_writing(&mut self) -> Result<(), MoveError> {
         if self.family() == Family::Mariadb {
             // An existing row may violate a CHECK constraint that was added later.
-            self.one(SETTINGS, "SET SESSION check_constraint_checks = 0").await?;
+            // Nor need its table pass the strict checks of a new one.
+            self.one(SETTINGS, "SET check_constraint_checks = 0, innodb_strict_mode = 0").await?;
         }
         let read_only = self.one(SETTINGS, "SELECT @@global.read_only").await?.text(0);
         match read_only.as_deref() {

@@ -174,7 +174,7 @@ impl BranchResolver {
             Ok(survey) if survey.differing == 0 => self.end(names.xid, shard, held).await,
             Ok(survey) => {
                 self.roll_back(shard, held).await;
-                let reason = "another writer has since changed the branch's rows".to_owned();
+                let reason = "another writer has since changed the branch's rows, or the server rejects their old values".to_owned();
                 self.found_stuck(names, shard, reason, survey);
                 Ok(BranchResolution::Stuck)
             }

@@ -18,8 +18,8 @@ use shardline_backend::PacketResponse;
 use shardline_binlog::{
     ChangeKind, RowChange,
     undo::{
-        self, ColumnDefinition, Generated, RowReport, TableDefinition, UndoError, UndoStatement,
-        UtcOffset,
+        self, ColumnDefinition, Generated, RowReport, SqlType, TableDefinition, UndoError,
+        UndoStatement, UtcOffset,
     },
 };
 use shardline_model::id::ShardId;
@@ -221,7 +221,22 @@ impl Undo<'_> {
         connection: &mut ControlConnection,
         change: &RowChange,
     ) -> Result<Option<String>, CompensationError> {
-        let statements = self.plan(std::slice::from_ref(change))?;
+        // No UPDATE can restore an empty geometry.
+        let is_spatial = self.columns(change).iter().any(|column| column.kind == SqlType::Geometry);
+        let is_complete = change
+            .after
+            .iter()
+            .flatten()
+            .zip(change.before.iter().flatten())
+            .all(|(after, before)| after.is_some() || before.is_none());
+        let statements = if is_spatial && is_complete && change.kind == ChangeKind::Update {
+            self.plan(&[
+                RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() },
+                RowChange { kind: ChangeKind::Insert, before: None, ..change.clone() },
+            ])?
+        } else {
+            self.plan(std::slice::from_ref(change))?
+        };
         send(connection, "SAVEPOINT shardline_undo").await?;
         let (is_undone, reason) = self.run(connection, &statements).await?;
         if is_undone {

@@ -9,9 +9,14 @@ pub(super) fn is_identical(column: &ColumnSchema, left: &str, right: &str) -> St
     let both =
         |before: &str, after: &str| format!("{before}{left}{after} <=> {before}{right}{after}");
     match column.data_type.as_str() {
+        // A member may be the empty string.
+        "enum" | "set" => {
+            format!("{} AND {}", both("", " + 0"), both("CONVERT(", " USING binary)"))
+        }
         "float" | "double" => both("", " * 1e0"),
-        "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" | "enum" | "set"
-        | "json" => both("CONVERT(", " USING binary)"),
+        "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" | "json" => {
+            both("CONVERT(", " USING binary)")
+        }
         _ => both("", ""),
     }
 }

@@ -134,6 +134,19 @@ impl Conversion {
         })
     }
 
+    /// The expression that copies a source column. INSERT would copy a SET as text, which loses an
+    /// empty member.
+    pub(super) fn select(&self, name: &str) -> String {
+        let is_set = |it: &ColumnPair| {
+            it.source.name == name && it.source.data_type == "set" && it.is_unchanged()
+        };
+        if self.pairs.iter().any(is_set) {
+            format!("CAST({} AS UNSIGNED)", quoted(name))
+        } else {
+            quoted(name)
+        }
+    }
+
     /// Literals of keys are in UTC.
     fn key_zone(&self) -> &str {
         let has_timestamp = self.identity.iter().any(|it| it.source.data_type == "timestamp");
@@ -185,7 +198,7 @@ impl Conversion {
         let columns = self
             .pairs
             .iter()
-            .map(|it| (declare(&it.source.name, &it.source), quoted(&it.source.name)));
+            .map(|it| (declare(&it.source.name, &it.source), self.select(&it.source.name)));
         let mut statements = fill_stage(columns, sources);
         statements.push(match errors {
             Errors::Reported => self.client_settings(),

@@ -57,7 +57,8 @@ impl CopySql {
 
     fn insert_with(&self, more: &[(String, String)], rest: &str) -> String {
         let columns = self.mapping.columns.iter();
-        let columns: Vec<_> = columns.map(|(from, to)| (to, quoted(from))).collect();
+        let columns: Vec<_> =
+            columns.map(|(from, to)| (to, self.conversion.select(from))).collect();
         let all =
             || columns.iter().map(|it| (it.0, &it.1)).chain(more.iter().map(|it| (&it.0, &it.1)));
         let from =

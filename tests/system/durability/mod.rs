@@ -13,6 +13,7 @@ mod generated_columns;
 mod in_doubt;
 mod large_binlog;
 mod large_transaction;
+mod lenient_tables;
 mod lost_primary;
 mod metadata;
 mod missed_schema_changes;

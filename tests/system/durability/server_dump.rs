@@ -33,6 +33,9 @@ async fn start() -> Result<(UpCluster, Hostile, Vec<Vec<String>>)> {
     let hostile = Hostile::create(&cluster.options(), &[Feature::UnloggedValues]).await?;
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &EXTRAS).await?;
+    if !shardline_tests::server::is_mysql() {
+        sql::run(&mut client, &["ALTER TABLE d.t ADD p POINT NOT NULL"]).await?;
+    }
     let extras = sql::rows(&mut client, READ_EXTRAS).await?;
     Ok((cluster, hostile, extras))
 }

@@ -17,6 +17,7 @@ use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_model::id::ShardId;
 use shardline_router::row_owner::RowOwners;
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
@@ -32,6 +33,30 @@ pub(super) struct TableLoad {
     pub(super) insert: String,
     /// Predicts each row's shard; `None` if all rows go to the same servers.
     pub(super) spread: Option<RowOwners>,
+    /// The indexes of the columns that may have an [`crate::empty_geometry`].
+    pub(super) spatial: Vec<usize>,
+}
+
+impl TableLoad {
+    /// The count of the rows afterwards shows whether one was skipped.
+    pub(super) fn ignore_errors(&mut self) {
+        if self.insert.starts_with("INSERT INTO ") {
+            self.insert.insert_str("INSERT".len(), " IGNORE");
+        }
+    }
+
+    fn writable<'r>(&self, row: &'r [u8]) -> Cow<'r, [u8]> {
+        if self.spatial.is_empty() {
+            return Cow::Borrowed(row);
+        }
+        let mut values = values(row);
+        for (at, value) in values.iter_mut().enumerate() {
+            if self.spatial.contains(&at) && matches!(without_introducer(value), b"x''" | b"''") {
+                *value = b"NULL";
+            }
+        }
+        Cow::Owned([b"(", &values.join(&b',')[..], b")"].concat())
+    }
 }
 
 /// State shared by the workers.
@@ -151,6 +176,7 @@ impl Loader {
         batches: &mut Batches,
         row: &[u8],
     ) -> Result<(), OperationError> {
+        let row = &*table.writable(row);
         let owner = table.spread.as_ref().and_then(|spread| {
             let values = values(row);
             spread.owner(|place| values.get(place).copied().map(without_introducer))

@@ -22,7 +22,7 @@ use super::{
     target::Target,
     worker_pool::WorkerPool,
 };
-use crate::engines::REMOTE_ENGINES;
+use crate::{empty_geometry, engines::REMOTE_ENGINES};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_model::{
@@ -230,14 +230,14 @@ async fn loader(
     );
     let (mut parts, mut is_loaded) = (Vec::new(), Vec::new());
     for (place, table) in tables.iter_mut().enumerate() {
-        let entry = &table.entry;
+        let entry = &entries[place];
         if !has_own_rows(entry) {
             continue;
         }
         let mut loaded = files_loaded.saturating_sub(is_loaded.len());
         if is_resumed && loaded < entry.parts.len() {
             if entry.create.contains("\n  PRIMARY KEY (") {
-                table.insert = table.insert.replacen("INSERT", "INSERT IGNORE", 1);
+                table.ignore_errors();
             } else if !entry.history && !entry.create.contains(" SEQUENCE=1") {
                 let truncate =
                     format!("TRUNCATE {}", quote_qualified(&entry.database, &entry.name));
@@ -269,7 +269,9 @@ async fn loader(
 /// Loading a MERGE table, for example, would write its rows to another table a second time.
 fn has_own_rows(table: &TableEntry) -> bool {
     let create = table.create.to_ascii_uppercase();
-    !REMOTE_ENGINES.iter().any(|engine| create.contains(&format!("\n) ENGINE={engine}")))
+    // A distribution clause may precede the engine.
+    let engine = create.split_once("\n)").and_then(|(_, options)| options.split_once(" ENGINE="));
+    !engine.is_some_and(|(_, engine)| REMOTE_ENGINES.iter().any(|it| engine.starts_with(it)))
 }
 
 async fn define(
@@ -295,6 +297,15 @@ async fn define(
         let (before, mut failed) = (left.len(), Vec::new());
         for (table, original) in left {
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
+            if table.create.contains(" ENGINE=MEMORY") {
+                // The table keeps the limit that it is created with, and its rows have a fixed length.
+                let bytes = table.content.rows.saturating_mul(1 << 16);
+                session
+                    .run(&format!(
+                        "SET max_heap_table_size = GREATEST(@@global.max_heap_table_size, {bytes})"
+                    ))
+                    .await?;
+            }
             let create = adapt_create_table(table, &manifest.shards, &shards);
             if let Err(error) = session.run(&create).await {
                 failed.push((table, original, error));
@@ -339,7 +350,23 @@ async fn prepare_tables(
         }
         let insert = TableReader::of(entry, manifest, &catalog)?.insert();
         let spread = RowOwners::of(&catalog, table, &entry.columns);
-        all.push(TableLoad { entry: entry.clone(), insert, spread });
+        let columns = entry
+            .columns
+            .iter()
+            .enumerate()
+            .filter_map(|(at, name)| Some((at, table.column(name)?)));
+        let spatial =
+            columns.filter(|(_, it)| empty_geometry::may_occur(it.type_name(), it.nullable));
+        let mut load = TableLoad {
+            entry: entry.clone(),
+            insert,
+            spread,
+            spatial: spatial.map(|(at, _)| at).collect(),
+        };
+        if !load.spatial.is_empty() {
+            load.ignore_errors();
+        }
+        all.push(load);
     }
     Ok(all)
 }

@@ -120,6 +120,8 @@ impl Session {
             .map_err(|error| refused(chain(&error)))?;
         let mut session = Self { connection };
         session.run(SETTINGS).await?;
+        // An existing table need not pass these checks. On MySQL, the account may lack the privilege.
+        let _ = session.run("SET innodb_strict_mode = 0").await;
         Ok(session)
     }
 

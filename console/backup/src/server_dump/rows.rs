@@ -5,6 +5,7 @@ use super::{
     sink::Sink,
     source::Source,
 };
+use crate::empty_geometry;
 use shardline_admin::error::OperationError;
 use shardline_binlog::{literal, undo::Generated};
 use shardline_codec::{
@@ -30,6 +31,9 @@ pub(super) async fn dump_table(
 ) -> Result<(), OperationError> {
     let (verb, condition) = match &table.rows {
         Rows::None => return Ok(()),
+        Rows::All if table.schema.columns.iter().any(may_be_empty) => {
+            ("INSERT IGNORE", String::new())
+        }
         Rows::All => ("INSERT", String::new()),
         Rows::Matching(condition) => ("INSERT IGNORE", format!(" WHERE {condition}")),
     };
@@ -71,6 +75,10 @@ pub(super) async fn dump_table(
     }
     // This releases the table's metadata lock.
     snapshot.rows("ROLLBACK TO SAVEPOINT before_table").await.map(drop)
+}
+
+fn may_be_empty(column: &ColumnSchema) -> bool {
+    empty_geometry::may_occur(&column.data_type, column.is_nullable)
 }
 
 /// Returns the columns to copy, and the clause that selects the table's history, if any.
@@ -118,7 +126,9 @@ impl<S: Sink> RowWriter<'_, S> {
         for (at, (column, value)) in columns.into_iter().zip(row).enumerate() {
             let long = value.as_ref().filter(|value| value.len() > PIECE_BYTES);
             let (Some(value), ColumnCodec::String(_)) = (long, &column.codec) else {
-                literals.push(column.codec.literal(value.as_deref()));
+                literals.push(column.codec.literal(
+                    value.as_deref().filter(|it| !it.is_empty() || !may_be_empty(column)),
+                ));
                 continue;
             };
             let variable = format!("@value_{at}");

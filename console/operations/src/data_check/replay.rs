@@ -239,6 +239,8 @@ impl<'a> Replay<'a> {
         let mut connection = Connection::open(&server).await.map_err(lost)?;
         connection.timeout = STATEMENT_MAX;
         connection.one("SET NAMES utf8mb4, autocommit = 1").await.map_err(lost)?;
+        // An existing table need not pass these checks. On MySQL, the account may lack the privilege.
+        let _ = connection.one("SET innodb_strict_mode = 0").await;
         self.confirm().await?;
         let begin = format!(
             "{} AND state IN ({}, {})",

@@ -1,7 +1,7 @@
 //! Translates one row change into its undo statement.
 
 use super::{
-    RowReport, UndoError, UndoStatement,
+    RowReport, SqlType, UndoError, UndoStatement,
     definition::{ColumnDefinition, Generated, TableDefinition},
     expression::{self, ExpressionError},
     long_values::{LONG_BYTES, LongValues},
@@ -199,13 +199,21 @@ impl<'a> MappedTable<'a> {
     }
 
     fn insert(&self, row: &NormalizedRow<'_>) -> Result<String, UndoError> {
-        let (mut names, mut values) = (Vec::new(), Vec::new());
+        let (mut names, mut values, mut verb) = (Vec::new(), Vec::new(), "INSERT");
         for (column, value) in row.iter().filter(|(column, _)| is_written(column)) {
             names.push(literal::quote_identifier(&column.name));
-            values.push(self.to_sql(column, value)?);
+            // Only this stores the value that ALTER TABLE gives a new spatial NOT NULL column.
+            if column.kind == SqlType::Geometry
+                && matches!(value, Value::Bytes(it) if it.is_empty())
+            {
+                verb = "INSERT IGNORE";
+                values.push("NULL".to_owned());
+            } else {
+                values.push(self.to_sql(column, value)?);
+            }
         }
         let (names, values) = (names.join(", "), values.join(", "));
-        Ok(format!("INSERT INTO {} ({names}) VALUES ({values})", self.table()))
+        Ok(format!("{verb} INTO {} ({names}) VALUES ({values})", self.table()))
     }
 
     /// Builds an UPDATE that restores the changed columns and any `ON UPDATE` columns.

@@ -24,6 +24,8 @@ impl ShardDefinitions {
     pub(crate) async fn open(shared: &Shared, shard: ShardId) -> Result<Self, ControlError> {
         let mut connection = shared.distributed.control.new_connection(shard).await?;
         connection.query(&SwapStep::settings().sql).await?;
+        // An existing table need not pass these checks. On MySQL, the account may lack the privilege.
+        let _ = connection.query("SET innodb_strict_mode = 0").await;
         Ok(Self(connection))
     }
 

@@ -68,6 +68,11 @@ impl LocalTxnAssembler {
                 self.open = None;
                 None
             }
+            EventBody::Query(query) if query.starts_with("ROLLBACK") => {
+                let reason = "it has logged rows that it rolled back to a savepoint";
+                self.open.as_mut()?.unread.get_or_insert(reason.to_owned());
+                None
+            }
             EventBody::Query(query) if query.is("COMMIT") => self.end(),
             EventBody::Xid(_) => self.end(),
             EventBody::Rows(rows) => {

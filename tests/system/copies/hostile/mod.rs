@@ -178,6 +178,8 @@ impl Hostile {
                     println!("{create}: {error}");
                     continue;
                 }
+                // A server compares some values differently with an index. MySQL indexes no TEXT.
+                drop(outcome(&mut own, create.as_bytes()).await?);
                 lookups.extend(
                     column
                         .values

@@ -1,0 +1,51 @@
+//! Tables and rows that a MariaDB server keeps, but would not accept as new ones.
+
+use crate::{
+    operations::{ends_with, json},
+    txn_compensation::bench::Bench,
+};
+use anyhow::{Context, Result, ensure};
+use shardline_tests::{UpCluster, sql};
+
+const EMPTY_POINTS: [&str; 3] = [
+    "CREATE TABLE d.t (id INT PRIMARY KEY)",
+    "INSERT INTO d.t VALUES (1), (2)",
+    "ALTER TABLE d.t ADD p POINT NOT NULL",
+];
+const LENGTHS: &str = "SELECT LENGTH(p) FROM d.t";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_geometries_are_compensated() -> Result<()> {
+    let mut bench = Bench::mariadb().await?;
+    sql::run(&mut bench.writer, &EMPTY_POINTS).await?;
+    bench.branch(1, &["DELETE FROM d.t WHERE id = 1", "UPDATE d.t SET p = POINT(1, 2)"]).await?;
+    bench.abort(1).await?;
+    bench.settle_whole(1).await?;
+    ensure!(sql::rows(&mut bench.writer, LENGTHS).await?.concat() == ["0", "0"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn they_are_restored_and_copied_to_new_servers() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "SET innodb_strict_mode = 0, max_heap_table_size = 64000000",
+        "CREATE TABLE d.fixed (id INT PRIMARY KEY, s SET('', 'a')) ROW_FORMAT=FIXED",
+        "INSERT INTO d.fixed VALUES (1, 3)",
+        "CREATE TABLE d.heap (c VARBINARY(60000)) ENGINE=MEMORY",
+        &format!("INSERT INTO d.heap VALUES {}", ["('')"; 400].join(",")),
+    ];
+    sql::run(&mut client, &[&setup[..], &EMPTY_POINTS].concat()).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    let id = backup["id"].as_str().context("no id")?;
+    ends_with(&cluster, 0, &["restore", "start", id, "--overwrite", "--yes"]).await?;
+    ensure!(sql::rows(&mut client, LENGTHS).await?.concat() == ["0", "0"]);
+
+    // This default needs a shadow table.
+    sql::run(&mut client, &["ALTER TABLE d.fixed ADD u CHAR(36) DEFAULT UUID()"]).await?;
+    ensure!(sql::value(&mut client, "SELECT s + 0 FROM d.fixed").await? == "3");
+    sql::run(&mut client, &["TRUNCATE d.fixed"]).await?;
+    ends_with(&cluster, 0, &["shard", "add", "s2", "--local"]).await.map(drop)
+}
