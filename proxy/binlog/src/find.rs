@@ -155,10 +155,7 @@ impl<'a> TransactionFinder<'a> {
 
 fn entry_of(query: &Query) -> Result<LogEntry, CollectError> {
     let sql = String::from_utf8_lossy(query.sql.trim_ascii());
-    let name_after = |prefix: &str| {
-        let name = sql.get(prefix.len()..).filter(|_| query.starts_with(prefix))?;
-        Some(name.trim().trim_matches(['`', '"']).to_lowercase().into())
-    };
+    let name_after = |verb| crate::transaction::savepoint_after(query, verb).map(Into::into);
     let entry = name_after("SAVEPOINT").map(LogEntry::Savepoint);
     let entry = entry.or_else(|| name_after("ROLLBACK TO").map(LogEntry::RollbackTo));
     entry.ok_or_else(|| CollectError::Statement { sql: sql.chars().take(200).collect() })

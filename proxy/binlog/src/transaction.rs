@@ -127,7 +127,15 @@ struct OpenTransaction {
     standalone: bool,
     changes: Vec<RowChange>,
     statements: Vec<Query>,
+    /// Each savepoint, with the number of changes before it.
+    savepoints: Vec<(String, usize)>,
     bytes: usize,
+}
+
+/// The name that follows `verb`, in lower case and without the quotes of the session's SQL mode.
+pub(crate) fn savepoint_after(query: &Query, verb: &str) -> Option<String> {
+    let name = query.sql.trim_ascii().get(verb.len()..).filter(|_| query.starts_with(verb))?;
+    Some(String::from_utf8_lossy(name).trim().trim_matches(['`', '"']).to_lowercase())
 }
 
 impl TransactionCollector {
@@ -212,14 +220,23 @@ impl TransactionCollector {
         if query.is("COMMIT") {
             return self.commit(None, end, "COMMIT");
         }
-        if query.is("ROLLBACK") {
-            return Err(CollectError::RolledBack { statement: "ROLLBACK" });
-        }
-        if query.starts_with("ROLLBACK TO") {
-            return Err(CollectError::RolledBack { statement: "ROLLBACK TO" });
-        }
-        if query.starts_with("SAVEPOINT") && self.open.is_some() {
-            return Ok(CollectProgress::None);
+        if let Some(open) = &mut self.open {
+            // Rows of nontransactional tables are logged apart, so a rollback undoes all of these.
+            if query.is("ROLLBACK") {
+                open.changes.clear();
+                return self.commit(None, end, "ROLLBACK");
+            }
+            if let Some(name) = savepoint_after(&query, "SAVEPOINT") {
+                open.savepoints.push((name, open.changes.len()));
+                return Ok(CollectProgress::None);
+            }
+            if let Some(name) = savepoint_after(&query, "ROLLBACK TO") {
+                let kept = open.savepoints.iter().rfind(|(known, _)| *known == name).map(|it| it.1);
+                let kept = kept.or(open.changes.is_empty().then_some(0));
+                open.changes
+                    .truncate(kept.ok_or(CollectError::RolledBack { statement: "ROLLBACK TO" })?);
+                return Ok(CollectProgress::None);
+            }
         }
         let open = self.open.get_or_insert_with(|| OpenTransaction {
             standalone: true,

@@ -61,6 +61,20 @@ async fn a_changed_copy_stops_the_cutover_and_the_rollback() -> Result<()> {
     let (job, _) = newest_job(&cluster, "ready").await?;
     sql::run(&mut client, &["CREATE TABLE d.other (t INT)", "ALTER TABLE d.other ADD KEY (t)"])
         .await?;
+    // A nontransactional write makes the server log the rows that it rolls back.
+    if !shardline_tests::server::is_mysql() {
+        let partial = [
+            "CREATE TABLE d.plain (id INT) ENGINE=MyISAM",
+            "BEGIN",
+            "INSERT INTO d.other VALUES (1)",
+            "SAVEPOINT Here",
+            "DELETE FROM d.t",
+            "INSERT INTO d.plain VALUES (1)",
+            "ROLLBACK TO here",
+            "COMMIT",
+        ];
+        sql::run(&mut cluster.connect_shard("s1").await?, &partial).await?;
+    }
 
     for (copy, verb, phase) in [("s2", "cutover", "watching"), ("s1", "rollback", "rolled back")] {
         let mut shard = cluster.connect_shard(copy).await?;
