@@ -3,6 +3,7 @@
 //! Sessions submit changes and wait for them. Modules are listed in reading order.
 
 mod settings;
+pub(crate) mod unlogged_settings;
 
 mod in_doubt;
 mod shards;

@@ -38,6 +38,8 @@ use std::{
 };
 
 const WHAT: &str = "preparing the shadow table";
+/// Lets replicas, too, create a table that fails the strict checks. The dry run has made them.
+const LENIENT: &str = "/*M! SET STATEMENT innodb_strict_mode = 0 FOR */ ";
 /// How long a step copies before the driver looks at the catalog again.
 const SLICE: Duration = Duration::from_millis(300);
 
@@ -127,7 +129,7 @@ impl ShardLink {
         let (job, name) = (self.job.clone(), self.job.shadow.sql_name(Version::New));
         flow::transaction(&mut session, WHAT, &self.forget()).await?;
         session.one(WHAT, &format!("DROP TABLE IF EXISTS {name}")).await?;
-        session.one(WHAT, &format!("CREATE TABLE {name} LIKE {}", job.sql_name())).await?;
+        session.one(WHAT, &format!("{LENIENT}CREATE TABLE {name} LIKE {}", job.sql_name())).await?;
         let settings = &job.settings;
         let database = settings.database.as_ref().unwrap_or(&job.table.database);
         session.one(WHAT, &format!("USE {}", quote_identifier(database))).await?;
@@ -141,7 +143,7 @@ impl ShardLink {
             variables.collect::<String>()
         );
         session.one(WHAT, &set).await?;
-        session.run(WHAT, &job.shadow.alter).await?;
+        session.run(WHAT, &[LENIENT.as_bytes(), &job.shadow.alter].concat()).await?;
         // The client's settings end with this connection.
         drop(session);
         let mut session = self.take_session().await?;

@@ -18,6 +18,15 @@ const EXTRAS: [&str; 6] = [
     "CREATE TRIGGER d.stale BEFORE UPDATE ON d.t FOR EACH ROW SET NEW.gone = 1",
     "ALTER TABLE d.t DROP gone",
 ];
+/// DDL that depends on session variables which the binary log lacks.
+const UNLOGGED_SETTINGS: [&str; 6] = [
+    "SET innodb_strict_mode = 0, system_versioning_alter_history = KEEP, default_week_format = 3",
+    "CREATE TABLE d.weeks (day DATE) ROW_FORMAT=FIXED WITH SYSTEM VERSIONING",
+    "INSERT INTO d.weeks VALUES ('2021-01-01')",
+    "ALTER TABLE d.weeks ADD w INT DEFAULT (WEEK(day))",
+    "SET default_storage_engine = MyISAM, old_mode = ''",
+    "CREATE TABLE d.grouped (a INT, b INT AUTO_INCREMENT, PRIMARY KEY (a, b))",
+];
 const READ_EXTRAS: &str = "SELECT SHA2(b, 0), SHA2(t, 0), j FROM d.t ORDER BY id";
 
 async fn check(hostile: &Hostile, cluster: &UpCluster, extras: &[Vec<String>]) -> Result<()> {
@@ -52,7 +61,22 @@ async fn point_in_time_recovery_is_exact() -> Result<()> {
         wait_until_archived(&archive).await?;
     }
 
+    let is_mariadb = !shardline_tests::server::is_mysql();
+    if is_mariadb {
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &UNLOGGED_SETTINGS).await?;
+        ensure!(
+            sql::error_of(&mut client, "CREATE TABLE d.alias (v TEXT) CHARSET utf8").await? == 1235
+        );
+        wait_until_archived(&archive).await?;
+    }
+
     let recovered = UpCluster::start(&["--archive", &path], None).await?;
+    if is_mariadb {
+        ensure!(
+            sql::value(&mut recovered.connect().await?, "SELECT w FROM d.weeks").await? == "53"
+        );
+    }
     check(&hostile, &recovered, &extras).await?;
     hostile.write(&recovered.options()).await?;
     check(&hostile, &recovered, &extras).await?;

@@ -306,6 +306,10 @@ impl RecoveryPlan {
         let mut reader = tool.start(&mut reader)?;
         let text = reader.stdout.take().map(|text| BufReader::with_capacity(1 << 20, text));
         let applied = self.run_client(kit, login, log, &[], |mut stdin| {
+            // The binary log does not record that a session had lifted these checks.
+            stdin.write_all(
+                b"SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */;\n",
+            )?;
             if let Some(text) = text {
                 without_accounts(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
             }

@@ -1,7 +1,7 @@
 //! The per-shard work of a schema change: table locks that prove no transaction is using its
 //! tables, fingerprints of the definitions, and the statement itself.
 
-use super::settings;
+use super::{settings, unlogged_settings::with_settings};
 use crate::{
     cluster::{context::Shared, schema::WARNINGS_SQL},
     error::{SqlError, failure::BackendFailure},
@@ -306,7 +306,12 @@ async fn run_on(
         BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
     };
     connection.apply(state).await.map_err(failure)?;
-    let ok = connection.query_ok(sql).await.map_err(failure)?;
+    let sql = if connection.server_version().contains("MariaDB") {
+        with_settings(state, sql)
+    } else {
+        sql.to_vec()
+    };
+    let ok = connection.query_ok(&sql).await.map_err(failure)?;
     if ok.warnings == 0 {
         return Ok(TextResult::default());
     }

@@ -72,7 +72,13 @@ pub(super) async fn run(
         if !is_owner() {
             return Err(ShardFailure::Lost("this proxy has lost its lease".into()));
         }
-        match connection.query(&step.sql).await {
+        // Replicas need that setting too.
+        let lenient = if step.sql.starts_with("CREATE TABLE ") {
+            "/*M! SET STATEMENT innodb_strict_mode = 0 FOR */ "
+        } else {
+            ""
+        };
+        match connection.query(&format!("{lenient}{}", step.sql)).await {
             Err(error) if error.number().is_some_and(|it| step.tolerated.contains(&it)) => {}
             done => drop(done.map_err(failure)?),
         }

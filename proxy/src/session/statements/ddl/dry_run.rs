@@ -3,6 +3,7 @@
 //! changes.
 
 use super::foreign_keys::{self, ForeignKey};
+use crate::cluster::schema_change::unlogged_settings::{check_utf8_alias, with_settings};
 use crate::{
     cluster::{exact_definition, schema::Definition},
     error::{SqlError, failure::Failure},
@@ -45,7 +46,7 @@ pub(super) async fn dry_run_create(
     let copy = copy(exec, "new");
     let retargeted = retarget_create(exec, sql, table, &copy)?;
     let made = async |exec: &mut Executor| {
-        exec.on_shard(shard, &retargeted).await?;
+        run_ddl(exec, shard, &retargeted).await?;
         read_copy(exec, shard, &copy).await
     };
     let made = in_own_schema(exec, "TABLE", shard, &[&copy], made).await;
@@ -85,7 +86,7 @@ pub(super) async fn dry_run_alter(
     let afterwards = if renames { &moved } else { &copy };
     let made = async |exec: &mut Executor| {
         let before = make_copy(exec, shard, table, &copy).await?;
-        exec.on_shard(shard, &retargeted).await?;
+        run_ddl(exec, shard, &retargeted).await?;
         let (definition, keys, after) = read_copy(exec, shard, afterwards).await?;
         Ok((definition, keys, before, after))
     };
@@ -138,7 +139,7 @@ pub(super) async fn reads_all_rows(
         let keys = |text: String| text.matches(" FOREIGN KEY (").count();
         let (keys_before, before) =
             (keys(make_copy(exec, shard, table, &copy).await?), index_ids(exec).await?.rows);
-        exec.on_shard(shard, &retargeted).await?;
+        run_ddl(exec, shard, &retargeted).await?;
         let text = definition_text(exec, shard, if table == now { &copy } else { &moved }).await?;
         let after = index_ids(exec).await?.rows;
         Ok(keys(text) > keys_before
@@ -163,7 +164,7 @@ pub(super) async fn dry_run_create_select(
     let mut sql = retarget_create(exec, head, table, &copy)?;
     super::without_rows(&mut sql, query);
     let made = async |exec: &mut Executor| {
-        exec.on_shard(shard, &sql).await?;
+        run_ddl(exec, shard, &sql).await?;
         definition_text(exec, shard, &copy).await
     };
     let made = in_own_schema(exec, "TABLE", shard, &[&copy], made).await;
@@ -294,6 +295,17 @@ pub(super) async fn in_own_schema<T>(
     done
 }
 
+/// Runs DDL on a copy. It is logged, so replicas must be able to run it too.
+pub(super) async fn run_ddl(
+    exec: &mut Executor,
+    shard: ShardId,
+    sql: &[u8],
+) -> Result<(), Failure> {
+    check_utf8_alias(&exec.state, sql)?;
+    let sql = if exec.mode.is_mariadb() { with_settings(&exec.state, sql) } else { sql.to_vec() };
+    exec.on_shard(shard, &sql).await.map(drop)
+}
+
 /// Creates an empty copy of the table and returns its definition text.
 pub(super) async fn make_copy(
     exec: &mut Executor,
@@ -308,7 +320,7 @@ pub(super) async fn make_copy(
             crate::cluster::schema::full_name(copy),
             crate::cluster::schema::full_name(table)
         );
-        exec.on_shard(shard, like.as_bytes()).await?;
+        run_ddl(exec, shard, like.as_bytes()).await?;
         return definition_text(exec, shard, copy).await;
     }
     // CREATE TABLE .. LIKE omits foreign keys.
@@ -321,7 +333,7 @@ pub(super) async fn make_copy(
     unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
     exec.state.set_names(shardline_backend::state::Names::utf8mb4());
     let made =
-        exec.on_shard(shard, &with_parents_apart(create.as_bytes(), SqlMode::default())).await;
+        run_ddl(exec, shard, &with_parents_apart(create.as_bytes(), SqlMode::default())).await;
     exec.state = own;
     made?;
     definition_text(exec, shard, copy).await

@@ -1,7 +1,7 @@
 //! Tries an ALTER TABLE that cannot be undone on a copy of the rows. A shard that would reject it
 //! then does so before any shard has changed.
 
-use super::dry_run::{copy, in_own_schema, make_copy, not_found, renamed};
+use super::dry_run::{copy, in_own_schema, make_copy, not_found, renamed, run_ddl};
 use crate::{
     cluster::schema::full_name,
     error::{SqlError, failure::Failure},
@@ -38,7 +38,7 @@ pub(super) async fn run(exec: &mut Executor, trial: &Trial, sql: &[u8]) -> Resul
             let filled = exec.query_shard(shard, &fill).await;
             exec.state = own;
             filled?;
-            exec.on_shard(shard, &alter).await.map(drop)
+            run_ddl(exec, shard, &alter).await
         };
         let tried = in_own_schema(exec, "TABLE", shard, &[&copy, &moved], tried).await;
         tried.map_err(|failure| renamed(renamed(failure, &copy, table), &moved, now))?;

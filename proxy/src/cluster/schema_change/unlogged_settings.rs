@@ -1,0 +1,46 @@
+//! The binary log omits some session variables that decide what DDL does. Replicas and a recovery
+//! from the archive would fail, or build another table, so the statement itself must have them.
+//! No I/O.
+
+use crate::error::SqlError;
+use shardline_backend::state::SessionState;
+
+const UNLOGGED: [&str; 8] = [
+    "block_encryption_mode",
+    "default_storage_engine",
+    "default_week_format",
+    "div_precision_increment",
+    "innodb_compression_default",
+    "innodb_strict_mode",
+    "max_heap_table_size",
+    "system_versioning_alter_history",
+];
+
+/// Returns a statement for MariaDB with those that the session has changed.
+pub(crate) fn with_settings(state: &SessionState, sql: &[u8]) -> Vec<u8> {
+    let changed = state.variables().filter(|(name, _)| UNLOGGED.contains(name));
+    let changed: Vec<_> =
+        changed.map(|(name, value)| format!("{name} = {}", value.as_str())).collect();
+    if changed.is_empty() {
+        return sql.to_vec();
+    }
+    [format!("SET STATEMENT {} FOR ", changed.join(", ")).as_bytes(), sql].concat()
+}
+
+/// Rejects the name `utf8` if the session has changed its meaning. A server resolves it before it
+/// applies a statement's own settings.
+pub(crate) fn check_utf8_alias(state: &SessionState, sql: &[u8]) -> Result<(), SqlError> {
+    let flag = data_encoding::HEXUPPER.encode(b"UTF8_IS_UTF8MB3");
+    let has_flag = |value: String| value.contains(&flag) || value.contains("UTF8_IS_UTF8MB3");
+    let is_changed =
+        state.variable("old_mode").is_some_and(|it| !has_flag(it.as_str().to_uppercase()));
+    if is_changed
+        && sql
+            .split(|byte| !byte.is_ascii_alphanumeric())
+            .any(|word| word.eq_ignore_ascii_case(b"utf8"))
+    {
+        let reason = "replicas would not read 'utf8' as this session's old_mode does";
+        return Err(SqlError::not_supported(reason, "write utf8mb4 or utf8mb3"));
+    }
+    Ok(())
+}
