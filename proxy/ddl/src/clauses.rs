@@ -38,6 +38,17 @@ pub struct AlterClauses {
     pub is_storage_only: bool,
     /// Whether it may remove rows: by IGNORE, or by an operation on partitions.
     pub may_remove_rows: bool,
+    /// The rows that it deletes. No statement undoes that, and global indexes must follow.
+    pub deleted_rows: Option<DeletedRows>,
+}
+
+/// Which rows an ALTER TABLE deletes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeletedRows {
+    /// Those that violate a constraint, by IGNORE.
+    Violating,
+    /// Those of dropped or truncated partitions.
+    OfPartitions,
 }
 
 /// Returns the token after the table name that follows the keyword at `head`, and after its `WAIT`.
@@ -59,6 +70,7 @@ impl AlterClauses {
         };
         found.lock = (1..head).any(|at| is_alter && is_any(at, &["ONLINE"])).then(|| "NONE".into());
         found.may_remove_rows = (1..head).any(|at| is_any(at, &["IGNORE"]));
+        found.deleted_rows = found.may_remove_rows.then_some(DeletedRows::Violating);
         found.is_storage_only = is_alter;
         let first = first_clause(&tokens, head);
         let mut depth = 0_usize;
@@ -75,6 +87,9 @@ impl AlterClauses {
             }
             found.is_storage_only &= is_any(at, &STORAGE);
             found.may_remove_rows |= is_any(at + 1, &["PARTITION"]);
+            if is_any(at, &["DROP", "TRUNCATE"]) && is_any(at + 1, &["PARTITION"]) {
+                found.deleted_rows = Some(DeletedRows::OfPartitions);
+            }
             found.read_clause(&tokens, at);
         }
         found

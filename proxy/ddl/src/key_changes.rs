@@ -123,6 +123,9 @@ impl KeyChanges<'_> {
     /// Returns what the table of `index` needs if it can serve `key` after the statement: nothing,
     /// or a widening. `None` if the index must be rebuilt.
     pub fn keep(&self, index: &GlobalIndex, key: &Key) -> Option<Option<Widening>> {
+        if self.clauses.deleted_rows.is_some() {
+            return None;
+        }
         let may_change = self.catalog.version >= KEY_CHANGES_VERSION;
         for (at, (name, _)) in index.pairs().enumerate() {
             let ((from, to), prefix) = (self.pair(name)?, index.part(at).prefix());

@@ -7,6 +7,7 @@ mod bucket;
 mod cancelled_commits;
 mod data_check;
 mod definitions;
+mod destructive_alters;
 mod dry_runs;
 mod exact_moves;
 mod generated_columns;

@@ -84,6 +84,8 @@ pub(super) async fn prepare(
     let AlterDryRun { mut definition, difference, texts: (before, after) } =
         dry_run::dry_run_alter(exec, catalog, first_shard(catalog)?, (table, now), sql).await?;
     let clauses = AlterClauses::of(sql, exec.mode);
+    // The definitions do not show a column that is dropped and added again.
+    let drops_values = clauses.drops.iter().any(|name| old.column(name).is_some());
     let columns = definition.columns.clone();
     let (database, name) = (now.database.clone(), now.table.clone());
     let auto_increment = definition.auto_increment;
@@ -99,6 +101,7 @@ pub(super) async fn prepare(
     let added: Vec<Key> = keys.iter().filter(|key| key.name != "PRIMARY").cloned().collect();
     if now == table
         && until.is_none()
+        && !drops_values
         && !added.is_empty()
         && unique::adds_alone(&before, &after, &added)
     {
@@ -118,7 +121,8 @@ pub(super) async fn prepare(
         clauses: &clauses,
         is_strict: sql_mode.contains("STRICT_") && !clauses.may_remove_rows,
     };
-    let wanted = SchemaChangeSpec { back: difference.back, ..of_table(table, Some(old.id), sql) };
+    let back = difference.back.filter(|_| !drops_values && clauses.deleted_rows.is_none());
+    let wanted = SchemaChangeSpec { back, ..of_table(table, Some(old.id), sql) };
     let alteration = Alteration { changes, sql_mode, until };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
         Err(Failure::Sql(refusal)) if refusal.number == NOT_SUPPORTED && until.is_none() => {
@@ -276,7 +280,7 @@ impl Altered<'_> {
                         "unique key '{}' must be checked across shards, and this statement could not be undone if it found duplicates",
                         key.name
                     ),
-                    "drop, rename or convert columns in a separate statement, and use a strict SQL mode",
+                    "drop, rename or convert columns in a separate statement, and use a strict SQL mode without IGNORE",
                 ))?);
             }
             let index = global_index::described(self.new, &key, &self.new.key_column_names())?;

@@ -9,6 +9,7 @@ use crate::{
     session::statements::{maintain, table_status::counts},
 };
 use shardline_ddl::{
+    clauses::DeletedRows,
     definition,
     key_changes::{KeyChanges, renaming_back},
     mapping::{self, Shape},
@@ -93,7 +94,9 @@ impl Alteration<'_> {
             return self.add_shadow(exec, wanted);
         }
         let is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
+        // No row can make a shard reject the removal of a partition.
         let is_risky = (wanted.back.is_none() || self.changes.may_lose_values())
+            && self.changes.clauses.deleted_rows != Some(DeletedRows::OfPartitions)
             && table.sharding().is_some()
             && catalog.shards.len() > 1;
         if !(is_large || (is_risky && has_more_rows(exec, table, 0).await?)) {

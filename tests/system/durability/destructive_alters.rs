@@ -1,0 +1,46 @@
+//! ALTER TABLE statements that delete rows or values, although the definition does not show it.
+
+use anyhow::{Result, ensure};
+use mysql_async::Conn;
+use shardline_tests::{UpCluster, server::is_mysql, sql};
+
+async fn read(client: &mut Conn, column: &str) -> Result<String> {
+    Ok(sql::rows(client, &format!("SELECT {column} FROM t ORDER BY id")).await?.concat().join(","))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn they_delete_nothing_if_they_fail_and_keep_global_indexes_exact() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE t (id INT PRIMARY KEY, same INT, v INT, w INT) SHARD BY HASH (id)",
+        "INSERT INTO t VALUES (1, 0, 1, 1), (2, 0, 2, 2), (3, 0, 3, 3), (4, 0, 4, 4)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let mut failing = vec!["ALTER TABLE t DROP w, ADD w INT, ADD x INT, ADD UNIQUE (same)"];
+    // MySQL has no ALTER IGNORE.
+    failing.extend((!is_mysql()).then_some("ALTER IGNORE TABLE t ADD UNIQUE (same), ADD x INT"));
+    for alter in failing {
+        ensure!(sql::error_of(&mut client, alter).await? == 1062, "{alter}");
+        ensure!(read(&mut client, "w").await? == "1,2,3,4", "{alter}");
+    }
+
+    sql::run(&mut client, &["ALTER TABLE t DROP w, ADD w INT, ADD UNIQUE (v)"]).await?;
+    ensure!(read(&mut client, "w IS NULL").await? == "1,1,1,1");
+
+    let partition = "ALTER TABLE t PARTITION BY RANGE (id) \
+        (PARTITION a VALUES LESS THAN (2), PARTITION b VALUES LESS THAN (3), \
+        PARTITION c VALUES LESS THAN MAXVALUE)";
+    sql::run(&mut client, &[partition]).await?;
+    let mut deleting = vec!["ALTER TABLE t DROP PARTITION a", "ALTER TABLE t TRUNCATE PARTITION b"];
+    deleting.extend((!is_mysql()).then_some("ALTER IGNORE TABLE t ADD CHECK (id <> 3)"));
+    for (freed, alter) in (1..).zip(deleting) {
+        let reuse = format!("INSERT INTO t (id, v) VALUES (1{freed}, {freed})");
+        ensure!(sql::error_of(&mut client, &reuse).await? == 1062, "{alter}");
+        sql::run(&mut client, &[alter, &reuse]).await?;
+        ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM t").await? == "4", "{alter}");
+    }
+    Ok(())
+}
