@@ -126,6 +126,16 @@ impl AlterClauses {
         new.column(renamed.map_or(name, |(_, to)| to)).filter(|_| !is_dropped)
     }
 
+    /// Whether the two definitions alone tell where each column's values are. They do not if a
+    /// column is dropped, or if another column takes over its name.
+    pub fn is_traceable_by_name(&self, old: &Table, new: &Table) -> bool {
+        old.columns.iter().all(|column| {
+            self.successor(new, &column.name).is_some_and(|successor| {
+                new.column(&column.name).is_none_or(|namesake| namesake.name == successor.name)
+            })
+        })
+    }
+
     /// Whether the statement has `LOCK=kind`.
     pub fn locks(&self, kind: &str) -> bool {
         self.lock.as_deref() == Some(kind)

@@ -1,6 +1,7 @@
 //! Derives the statement that reverts an ALTER from the SHOW CREATE TABLE output before and after
 //! it (one line per column and key). An ALTER that discards data has no inverse. No I/O.
 
+use crate::definition::{self, Key};
 use std::fmt::Write as _;
 
 /// The parts of a table definition, as text.
@@ -78,11 +79,51 @@ pub fn difference(table: &str, before: &str, after: &str) -> AlterDiff {
     AlterDiff { back: back(table, &before, &after), only_speed }
 }
 
+/// Returns `after` with the names that a server generates for new foreign keys in `table`, instead
+/// of those that it generated in `copy`. They follow the highest number that the table has.
+pub fn with_generated_names(table: &str, copy: &str, before: &str, after: &str) -> String {
+    let prefix = |name: &str| format!("CONSTRAINT `{}_ibfk_", name.replace('`', "``"));
+    let numbers = |text: &str, prefix: &str| -> Vec<u64> {
+        let number = |line: &str| line.strip_prefix(prefix)?.split('`').next()?.parse().ok();
+        definition::lines(text).filter_map(number).collect()
+    };
+    let (own, copied) = (prefix(table), prefix(copy));
+    let highest = numbers(before, &own).into_iter().max().unwrap_or(0);
+    // Otherwise, the numbers depend on the server and its algorithm.
+    if numbers(after, &own).into_iter().max().unwrap_or(0) != highest {
+        return after.to_owned();
+    }
+    numbers(after, &copied).into_iter().fold(after.to_owned(), |text, number| {
+        text.replace(
+            &format!("{copied}{number}`"),
+            &format!("{own}{}`", highest.saturating_add(number)),
+        )
+    })
+}
+
+/// Returns the lines of the indexes that a server may have created for foreign keys, and drops
+/// silently if a new index can serve instead. A definition does not tell them from declared ones.
+pub fn replaceable_indexes(before: &str, after: &str) -> Vec<String> {
+    let (old, new) = (definition::keys(before), definition::keys(after));
+    let foreign_keys = definition::constraints(before, "").foreign_keys;
+    let is_replaceable = |key: &&Key| {
+        let columns = || key.parts.iter().map(|(name, _)| name);
+        !key.is_unique
+            && new.contains(key)
+            && foreign_keys.iter().any(|it| columns().eq(&it.columns))
+            && new.iter().any(|it| !old.contains(it) && it.parts.starts_with(&key.parts))
+    };
+    old.iter().filter(is_replaceable).map(|key| key.line.clone()).collect()
+}
+
 fn back(table: &str, before: &DefinitionParts<'_>, after: &DefinitionParts<'_>) -> Option<String> {
     if before == after {
         return Some("DO 0".to_owned());
     }
-    if before.partitions != after.partitions {
+    // The old options would restore neither a row history nor rows that an engine discards.
+    let differs = |option: &str| before.options.contains(option) != after.options.contains(option);
+    let is_lossy = ["WITH SYSTEM VERSIONING", "ENGINE=BLACKHOLE"].into_iter().any(differs);
+    if before.partitions != after.partitions || is_lossy {
         return None;
     }
     let mut clauses = Vec::new();
@@ -95,6 +136,11 @@ fn back(table: &str, before: &DefinitionParts<'_>, after: &DefinitionParts<'_>) 
     }
     if before.options != after.options {
         clauses.push(before.options.trim().to_owned());
+        for (option, default) in [("COMMENT=", "''"), ("ROW_FORMAT=", "DEFAULT")] {
+            if after.options.contains(option) && !before.options.contains(option) {
+                clauses.push(format!("{option}{default}"));
+            }
+        }
     }
     (!clauses.is_empty()).then(|| format!("ALTER TABLE {table} {}", clauses.join(", ")))
 }
@@ -134,7 +180,9 @@ fn columns_back(
         }
         // A pure rename.
         ([(now, one)], [(was, other)])
-            if one == other && before.columns.len() == after.columns.len() =>
+            if one == other
+                && before.columns.iter().position(|it| it.0 == *was)
+                    == after.columns.iter().position(|it| it.0 == *now) =>
         {
             clauses.push(format!("CHANGE COLUMN {now} {was}{other}"));
         }

@@ -199,9 +199,11 @@ impl KeyChanges<'_> {
     /// Whether undoing the statement could leave other values than the rows had.
     pub fn may_lose_values(&self) -> bool {
         let mut pairs = self.old.table.columns.iter().filter_map(|it| self.pair(&it.name));
-        pairs.any(|(from, to)| {
-            !(from.generated
-                || (keeps_values(from, to, self.is_strict) && self.keeps_nulls(from, to)))
+        // A rebuild computes generated columns again, in the session's time zone.
+        let has_timestamp = self.old.table.columns.iter().any(|it| it.type_name() == "timestamp");
+        pairs.any(|(from, to)| match from.generated {
+            true => has_timestamp,
+            false => !(keeps_values(from, to, self.is_strict) && self.keeps_nulls(from, to)),
         })
     }
 }

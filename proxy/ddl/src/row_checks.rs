@@ -12,7 +12,7 @@ use shardline_model::{catalog::Column, sql::quote_identifier};
 
 impl KeyChanges<'_> {
     /// Returns the column whose values the new column `name` gets.
-    fn predecessor(&self, name: &str) -> Option<(&Column, &Column)> {
+    pub fn predecessor(&self, name: &str) -> Option<(&Column, &Column)> {
         let mut pairs = self.old.table.columns.iter().filter_map(|it| self.pair(&it.name));
         pairs.find(|(_, to)| to.name.eq_ignore_ascii_case(name))
     }

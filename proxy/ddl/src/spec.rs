@@ -125,6 +125,8 @@ pub struct Trial {
     pub new_name: TableName,
     /// The columns to copy.
     pub columns: Vec<String>,
+    /// Whether the statement reads the rows. If not, one row is copied.
+    pub reads_rows: bool,
 }
 
 /// A condition on the existing rows that no single shard can check.

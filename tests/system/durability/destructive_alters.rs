@@ -44,3 +44,62 @@ async fn they_delete_nothing_if_they_fail_and_keep_global_indexes_exact() -> Res
     }
     Ok(())
 }
+
+/// The definition and the rows of `t` on each shard.
+async fn stored(cluster: &UpCluster) -> Result<Vec<Vec<String>>> {
+    let mut all = Vec::new();
+    for shard in ["s1", "s2"] {
+        let mut server = cluster.connect_shard(shard).await?;
+        for query in ["SHOW CREATE TABLE d.t", "SELECT * FROM d.t ORDER BY id"] {
+            all.extend(sql::rows(&mut server, query).await?);
+        }
+    }
+    Ok(all)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alter_that_the_last_shard_rejects_changes_no_shard() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE p (id INT PRIMARY KEY) BROADCAST",
+        "INSERT INTO p VALUES (3), (5)",
+        "CREATE TABLE t (id INT PRIMARY KEY, k INT, v INT, w INT, FOREIGN KEY (k) REFERENCES p (id)) \
+         SHARD BY HASH (id)",
+        "INSERT INTO t VALUES (1, 5, 6, 7), (3, 5, 8, 9)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    ensure!(
+        sql::value(&mut cluster.connect_shard("s2").await?, "SELECT id FROM d.t").await? == "1"
+    );
+    let before = stored(&cluster).await?;
+    let changes = [
+        "ADD z INT, COMMENT 'new'",
+        "RENAME COLUMN w TO w_old, ADD w INT",
+        "CHANGE v w INT, CHANGE w v INT",
+        "CHANGE w z INT FIRST",
+        "DROP w, ADD z INT",
+        "DROP w, RENAME COLUMN v TO w",
+    ];
+    let violations = [
+        ("ADD UNIQUE u (k)", 1062),
+        ("ADD FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE", 1452),
+        ("ADD CHECK (id <> 1)", if is_mysql() { 3819 } else { 4025 }),
+    ];
+    for change in changes {
+        for (violation, expected) in violations {
+            let alter = format!("ALTER TABLE t {change}, {violation}");
+            let error = sql::error_of(&mut client, &alter).await?;
+            let after = stored(&cluster).await?;
+            ensure!(error == expected && after == before, "{alter}: {error}, {after:?}");
+        }
+    }
+
+    sql::run(&mut client, &["DELETE FROM t WHERE id = 3", "SET sql_mode = TRADITIONAL"]).await?;
+    let before = stored(&cluster).await?;
+    ensure!(sql::error_of(&mut client, "ALTER TABLE t DROP w, ADD z DATE NOT NULL").await? == 1292);
+    ensure!(stored(&cluster).await? == before);
+    Ok(())
+}

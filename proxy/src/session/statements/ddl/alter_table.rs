@@ -84,12 +84,11 @@ pub(super) async fn prepare(
     let AlterDryRun { mut definition, difference, texts: (before, after) } =
         dry_run::dry_run_alter(exec, catalog, first_shard(catalog)?, (table, now), sql).await?;
     let clauses = AlterClauses::of(sql, exec.mode);
-    // The definitions do not show a column that is dropped and added again.
-    let drops_values = clauses.drops.iter().any(|name| old.column(name).is_some());
     let columns = definition.columns.clone();
     let (database, name) = (now.database.clone(), now.table.clone());
     let auto_increment = definition.auto_increment;
     let mut new = Table { columns, database, name, auto_increment, ..Table::clone(old) };
+    let is_traceable = clauses.is_traceable_by_name(old, &new);
     let key_columns = old.key_column_names().into_iter();
     let key_columns = key_columns.filter_map(|name| clauses.successor(&new, name));
     let key_columns: Vec<usize> = key_columns.filter_map(|it| new.column_index(&it.name)).collect();
@@ -101,7 +100,7 @@ pub(super) async fn prepare(
     let added: Vec<Key> = keys.iter().filter(|key| key.name != "PRIMARY").cloned().collect();
     if now == table
         && until.is_none()
-        && !drops_values
+        && is_traceable
         && !added.is_empty()
         && unique::adds_alone(&before, &after, &added)
     {
@@ -121,7 +120,7 @@ pub(super) async fn prepare(
         clauses: &clauses,
         is_strict: sql_mode.contains("STRICT_") && !clauses.may_remove_rows,
     };
-    let back = difference.back.filter(|_| !drops_values && clauses.deleted_rows.is_none());
+    let back = difference.back.filter(|_| is_traceable && clauses.deleted_rows.is_none());
     let wanted = SchemaChangeSpec { back, ..of_table(table, Some(old.id), sql) };
     let alteration = Alteration { changes, sql_mode, until };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
@@ -150,7 +149,7 @@ async fn complete(
     changes.check_shard_key()?;
     let keeps_zero = alteration.sql_mode.contains("NO_AUTO_VALUE_ON_ZERO");
     wanted.checks.extend(changes.unnumbered_rows(keeps_zero));
-    values::check_new_columns(exec, old, &definition).await?;
+    values::check_new_columns(exec, changes).await?;
     let mut restart = asked_number(now, definition.auto_increment, &wanted.forward, exec.mode);
     if old.auto_increment.is_none() && definition.auto_increment.is_some() {
         // AUTO_INCREMENT continues after the highest existing value.
@@ -168,16 +167,17 @@ async fn complete(
     wanted.changes.push(replacement(now, definition));
     let key_types = altered.build_indexes(&mut wanted, changes, built)?;
     collations::prepare(&exec.shared, &key_types).await?;
-    altered.add_foreign_keys(&mut wanted, checks_foreign_keys(exec), only_speed)?;
+    altered.add_foreign_keys(&mut wanted, changes, checks_foreign_keys(exec), only_speed)?;
     let is_innodb = |text: &str| text.contains("\n) ENGINE=InnoDB");
     let only_adds_keys = old.columns == altered.new.columns
         && old.unique_keys.iter().all(|key| altered.new.unique_keys.contains(key));
-    let changes_no_result = (only_speed && clauses.drops.is_empty() && !clauses.may_remove_rows)
-        || (clauses.is_storage_only && is_innodb(before) && is_innodb(after))
-        || (clauses.algorithm.as_deref() == Some("NOCOPY")
-            && only_adds_keys
-            && wanted.back.is_some()
-            && now == table);
+    let changes_no_result =
+        (only_speed && clauses.is_traceable_by_name(old, new) && !clauses.may_remove_rows)
+            || (clauses.is_storage_only && is_innodb(before) && is_innodb(after))
+            || (clauses.algorithm.as_deref() == Some("NOCOPY")
+                && only_adds_keys
+                && wanted.back.is_some()
+                && now == table);
     wanted.online = changes_no_result
         && restart.is_none()
         && wanted.behind.is_empty()
@@ -273,7 +273,7 @@ impl Altered<'_> {
             if (wanted.back.is_none() || changes.may_lose_values())
                 && key.is_unique
                 && !before.is_some_and(|before| self.stays_unique(changes, before, &key))
-                && !self.is_empty_key(&key)
+                && !self.is_empty_key(changes, &key)
             {
                 wanted.checks.push(changes.duplicates(&key).ok_or_else(|| SqlError::not_supported(
                     format!(
@@ -301,13 +301,13 @@ impl Altered<'_> {
     /// Whether every value of a unique index stays as it is, so that no duplicate can arise.
     fn stays_unique(&self, changes: &KeyChanges<'_>, before: &GlobalIndex, key: &Key) -> bool {
         let fits = |(at, (name, prefix)): (usize, &(String, u32))| {
-            let Some((old, new)) = self.old.column(&before.columns[at]).zip(self.new.column(name))
-            else {
+            let Some((old, new)) = changes.predecessor(name) else {
                 return false;
             };
             let types = KeyType::of_column(old).ok().zip(KeyType::of_column(new).ok());
             let is_same = (&old.column_type, &old.collation) == (&new.column_type, &new.collation);
             *prefix == before.part(at).prefix()
+                && old.name.eq_ignore_ascii_case(&before.columns[at])
                 && changes.keeps_nulls(old, new)
                 && (is_same || types.is_some_and(|(old, new)| old.fits_into(&new)))
         };
@@ -315,16 +315,13 @@ impl Altered<'_> {
     }
 
     /// Whether a key has a column that the statement adds, and that is NULL in all existing rows.
-    fn is_empty_key(&self, key: &Key) -> bool {
-        let is_renamed = |at: usize| {
-            self.old.columns.get(at).is_some_and(|old| self.new.column(&old.name).is_none())
-        };
+    fn is_empty_key(&self, changes: &KeyChanges<'_>, key: &Key) -> bool {
         key.parts.iter().filter_map(|(name, _)| self.new.column_index(name)).any(|at| {
             let column = &self.new.columns[at];
             let is_null = column.nullable
                 && !column.generated
                 && column.default.as_deref().is_none_or(|it| it == "NULL");
-            is_null && self.old.column(&column.name).is_none() && !is_renamed(at)
+            is_null && changes.predecessor(&column.name).is_none()
         })
     }
 
@@ -332,6 +329,7 @@ impl Altered<'_> {
     fn add_foreign_keys(
         &self,
         wanted: &mut SchemaChangeSpec,
+        changes: &KeyChanges<'_>,
         checks: bool,
         only_speed: bool,
     ) -> Result<(), SqlError> {
@@ -353,7 +351,8 @@ impl Altered<'_> {
             })
         };
         // One shard must not find an orphan after the others have changed for good.
-        let is_irreversible = wanted.back.is_none() && self.old.sharding().is_some();
+        let is_irreversible =
+            (wanted.back.is_none() || changes.may_lose_values()) && self.old.sharding().is_some();
         let checks_first = wanted.is_unchecked || (checks && is_irreversible);
         for key in keys.iter().filter(|key| checks_first && !existed(key)) {
             let parent = self.catalog.parent_of(key);
@@ -363,10 +362,12 @@ impl Altered<'_> {
                     SqlError::no_such_table(&key.parent_database, &key.parent_table)
                 })?;
                 let error = shardline_rowwise::no_parent(key, self.new);
-                wanted.checks.extend(self.orphans_sql(key, parent).map(|query| RowCheck {
-                    tables: vec![name_of(self.old), name_of(parent)],
-                    query,
-                    error: Box::new(move |_| error.clone()),
+                wanted.checks.extend(self.orphans_sql(changes, key, parent).map(|query| {
+                    RowCheck {
+                        tables: vec![name_of(self.old), name_of(parent)],
+                        query,
+                        error: Box::new(move |_| error.clone()),
+                    }
                 }));
             }
         }
@@ -374,13 +375,16 @@ impl Altered<'_> {
     }
 
     /// Builds the query for existing rows without a parent; `None` if the key is NULL in all rows.
-    fn orphans_sql(&self, key: &ForeignKey, parent: &Table) -> Option<String> {
+    fn orphans_sql(
+        &self,
+        changes: &KeyChanges<'_>,
+        key: &ForeignKey,
+        parent: &Table,
+    ) -> Option<String> {
         let value = |name: &String| {
             let at = self.new.column_index(name)?;
-            let is_renamed = self.old.columns.len() == self.new.columns.len();
-            match self.old.column(name).or_else(|| self.old.columns.get(at).filter(|_| is_renamed))
-            {
-                Some(old) => Some(quote_identifier(&old.name)),
+            match changes.predecessor(name) {
+                Some((old, _)) => Some(quote_identifier(&old.name)),
                 None if self.new.columns[at].nullable => {
                     self.new.columns[at].default.clone().filter(|it| it != "NULL")
                 }

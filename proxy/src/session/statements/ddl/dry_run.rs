@@ -96,8 +96,16 @@ pub(super) async fn dry_run_alter(
     if !catalog.has_all_details() {
         foreign_keys::check(&keys, catalog, afterwards, table)?;
     }
+    let named = inverse::with_generated_names(&table.table, &copy.table, &before, &after);
     let mut difference =
-        inverse::difference(&crate::cluster::schema::full_name(table), &before, &after);
+        inverse::difference(&crate::cluster::schema::full_name(table), &before, &named);
+    // The table has no constraint that is named after the copy.
+    difference.back.take_if(|back| back.contains(&copy.table));
+    for line in inverse::replaceable_indexes(&before, &after) {
+        // MySQL has no IF NOT EXISTS for an index.
+        let clause = line.replacen("KEY", ", ADD KEY IF NOT EXISTS", 1);
+        difference.back = difference.back.filter(|_| exec.mode.is_mariadb()).map(|it| it + &clause);
+    }
     if renames {
         let only = before == after;
         let back = format!(

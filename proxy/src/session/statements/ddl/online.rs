@@ -17,7 +17,7 @@ use shardline_ddl::{
     spec::{SchemaChangeSpec, Trial},
 };
 use shardline_model::{
-    catalog::Table,
+    catalog::{Column, Table},
     change::Change,
     details::{Constraints, DetailsChange},
     moves::DesiredState,
@@ -108,25 +108,32 @@ impl Alteration<'_> {
         if is_slow && !self.changes.clauses.locks("EXCLUSIVE") {
             self.add_shadow(exec, wanted)?;
         }
-        if is_risky && reads_rows && wanted.shadow.is_none() {
+        if is_risky && (reads_rows || self.needs_implicit_default()) && wanted.shadow.is_none() {
             let columns = table.columns.iter().filter(|column| !column.generated);
             let columns = columns.map(|column| column.name.clone()).collect();
-            wanted.blocks_writes = Some(name_of(table));
-            wanted.trial =
-                Some(Trial { table: name_of(table), new_name: names.1.clone(), columns });
+            wanted.blocks_writes = reads_rows.then(|| name_of(table));
+            wanted.trial = Some(Trial {
+                table: name_of(table),
+                new_name: names.1.clone(),
+                columns,
+                reads_rows,
+            });
         }
         Ok(())
     }
 
+    fn added_columns(&self) -> impl Iterator<Item = &Column> {
+        let columns = self.changes.new.table.columns.iter();
+        columns.filter(|column| self.changes.predecessor(&column.name).is_none())
+    }
+
+    /// A server may reject an implicit default, such as a zero date, only if the table has a row.
+    fn needs_implicit_default(&self) -> bool {
+        self.added_columns().any(|column| !column.nullable && column.default.is_none())
+    }
+
     fn nondeterministic_column(&self) -> Option<&str> {
-        let (old, new) = (self.changes.old.table, self.changes.new.table);
-        let kept: Vec<_> = old
-            .columns
-            .iter()
-            .filter_map(|it| self.changes.clauses.successor(new, &it.name))
-            .collect();
-        let mut added = new.columns.iter().filter(|it| !kept.contains(it));
-        added.find(|it| super::values::is_unsteady(&it.default)).map(|it| &*it.name)
+        self.added_columns().find(|it| super::values::is_unsteady(&it.default)).map(|it| &*it.name)
     }
 
     /// Adds the shadow table. Without one, fails if the statement forbids blocking the table.

@@ -26,7 +26,8 @@ pub(super) async fn run(exec: &mut Executor, trial: &Trial, sql: &[u8]) -> Resul
     let alter = alter.ok_or_else(|| not_found("ALTER TABLE"))?;
     let columns = Vec::from_iter(trial.columns.iter().map(|it| quote_identifier(it))).join(",");
     let (from, to) = (full_name(table), full_name(&copy));
-    let fill = format!("INSERT INTO {to} ({columns}) SELECT {columns} FROM {from}");
+    let limit = if trial.reads_rows { "" } else { " LIMIT 1" };
+    let fill = format!("INSERT INTO {to} ({columns}) SELECT {columns} FROM {from}{limit}");
     let internal = |error: &dyn std::error::Error| SqlError::internal(error.to_string());
     let exact = SqlLiteral::text(EXACT_MODE, None).map_err(|error| internal(&error))?;
     let notes = std::mem::take(&mut exec.diagnostics);

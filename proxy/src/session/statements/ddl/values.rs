@@ -1,12 +1,13 @@
 //! Rejects server-generated column values that would differ between shards or change a shard key.
 
 use crate::{
-    cluster::schema::{Definition, full_name},
+    cluster::schema::full_name,
     error::{SqlError, failure::Failure},
     execute::Executor,
     session::statements::maintain,
 };
-use shardline_model::catalog::{Table, TableKind};
+use shardline_ddl::key_changes::KeyChanges;
+use shardline_model::catalog::TableKind;
 use shardline_router::plan::TableName;
 
 /// Expressions whose value differs between servers, as servers print them in column defaults.
@@ -35,18 +36,11 @@ pub(super) fn is_unsteady(default: &Option<String>) -> bool {
 /// Rejects a new column that each shard would fill independently for the existing rows.
 pub(super) async fn check_new_columns(
     exec: &mut Executor,
-    table: &Table,
-    after: &Definition,
+    changes: &KeyChanges<'_>,
 ) -> Result<(), Failure> {
-    let mut new =
-        after.columns.iter().enumerate().filter(|(_, column)| table.column(&column.name).is_none());
-    // It may be an existing column that was renamed.
-    let is_renamed = |place: usize| {
-        after.columns.len() == table.columns.len()
-            && (table.auto_increment == Some(place) || is_unsteady(&table.columns[place].default))
-    };
-    let differing = new.find(|(place, column)| {
-        !is_renamed(*place)
+    let (table, after) = (changes.old.table, changes.new.table);
+    let differing = after.columns.iter().enumerate().find(|(place, column)| {
+        changes.predecessor(&column.name).is_none()
             && match table.kind {
                 TableKind::Sharded(_) => after.auto_increment == Some(*place),
                 TableKind::Broadcast => is_unsteady(&column.default),
