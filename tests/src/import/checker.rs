@@ -234,10 +234,14 @@ impl Client {
 
     /// Reads the client's rows with prepared statements, once its last transaction has ended.
     async fn read(&mut self, connection: &mut Conn) -> Result<Model> {
-        let range = (self.number * ACCOUNTS, (self.number + 1) * ACCOUNTS - 1);
-        let sql =
-            "SELECT id, balance, entries FROM checked_account WHERE id BETWEEN ? AND ? FOR UPDATE";
-        let accounts: Vec<(u64, i64, i64)> = self.timed(sql, connection.exec(sql, range)).await?;
+        // A range would also lock the next row on each shard, which belongs to another client.
+        let ids: Vec<u64> = self.model.accounts.keys().copied().collect();
+        let sql = format!(
+            "SELECT id, balance, entries FROM checked_account FORCE INDEX (PRIMARY) \
+             WHERE id IN ({}) FOR UPDATE",
+            vec!["?"; ids.len()].join(",")
+        );
+        let accounts: Vec<(u64, i64, i64)> = self.timed(&sql, connection.exec(&sql, ids)).await?;
         // A note without its entry, or with another one, shows as a wrong account.
         let sql = "SELECT n.id, IF(e.tag = n.id, e.account, 9999) FROM checked_note n \
                    LEFT JOIN checked_entry e ON e.id = n.entry WHERE n.id % ? = ?";
