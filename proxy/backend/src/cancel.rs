@@ -62,6 +62,8 @@ async fn cancel(
             control.query_ok(kill_connection(thread).as_bytes()).await?;
             break;
         }
+        // A server forgets a kill that arrives before the statement has started.
+        control.query_ok(kill_query(thread).as_bytes()).await?;
     }
     control.close();
     Ok(())
