@@ -173,7 +173,7 @@ async fn load_tables(
         async move { load.run(Session::open(&login).await?).await }
     });
     let loaded = WorkerPool::start("restore", workers)?.all(all).await;
-    // Rows of the earlier attempt may be why a statement failed, so the next one starts anew.
+    // Rows of the earlier attempt may have caused the error, so a retry restarts the load.
     if loaded.as_ref().err().is_none_or(|error| is_resumed && error.code == "statement") {
         Checkpoint::remove(target, &kept.manifest.id).await;
     }
