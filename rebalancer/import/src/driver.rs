@@ -96,7 +96,8 @@ async fn drive(tracker: &mut Tracker) {
     let mut retries = RETRIES.build();
     while !tracker.job.state.has_ended() {
         let began = Instant::now();
-        let done = match tracker.pending().filter(|(_, request)| request.ends()) {
+        let ending = tracker.pending().filter(|(_, request)| request.ends());
+        let done = match ending {
             Some((serial, request)) => Box::pin(end(request, serial, tracker)).await,
             None => {
                 let (importer, job) = (tracker.importer.clone(), tracker.job.clone());
@@ -113,23 +114,26 @@ async fn drive(tracker: &mut Tracker) {
         };
         let Err(error) = done else { continue };
         tracing::warn!(import = tracker.job.id, %error, "an import failed a step; retrying");
-        if matches!(error, ImportError::Superseded) || report(&error, tracker).await.is_err() {
+        if matches!(error, ImportError::Superseded)
+            || report(&error, ending.is_some(), tracker).await.is_err()
+        {
             return;
         }
         if began.elapsed() > HEALTHY_AFTER {
             retries = RETRIES.build();
         }
-        let (resume_at, pending) = (Instant::now() + retries.next_delay(), tracker.pending());
-        while Instant::now() < resume_at && tracker.pending() == pending {
+        let resume_at = Instant::now() + retries.next_delay();
+        while Instant::now() < resume_at && tracker.pending().is_none() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Records an error, as the answer to the pending request if there is one.
-async fn report(error: &ImportError, tracker: &mut Tracker) -> Result<()> {
+/// Records an error, as the answer to the pending request if there is one. A request that ends the
+/// import needs no source, so it fails only if the step `was_ending` it.
+async fn report(error: &ImportError, was_ending: bool, tracker: &mut Tracker) -> Result<()> {
     adopt_route(tracker).await?;
-    match tracker.pending() {
+    match tracker.pending().filter(|(_, request)| was_ending || !request.ends()) {
         Some((serial, request)) => {
             tracker.answer(serial, Some(error).filter(|_| !is_done(request, tracker))).await
         }
