@@ -101,6 +101,9 @@ pub(crate) fn recognise(
         b"PREPARE" | b"EXECUTE" | b"DEALLOCATE" => session(prepared::recognise(&mut cursor)?),
         b"DROP" if cursor.are("DROP PREPARE") => session(prepared::recognise(&mut cursor)?),
         b"CREATE" | b"ALTER" | b"DROP" | b"TRUNCATE" | b"RENAME" => {
+            if let Some(statement) = maintain::of_partitions(cursor, database) {
+                return session(statement);
+            }
             refused::statement(&cursor)?;
             return Ok(Recognised::Ddl);
         }

@@ -31,6 +31,7 @@ pub mod take;
 
 mod checkpoint;
 mod create_table;
+mod foreign_keys;
 mod load;
 mod orphans;
 pub mod replace;

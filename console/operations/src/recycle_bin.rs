@@ -4,8 +4,8 @@ use crate::{Operations, accepted_loss::AcceptedLoss, monitoring::facts::FactDept
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::number};
-use shardline_backup::logical::replace::STAGED_PREFIX;
 use shardline_base::unix_s;
+use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::TableKind,
     change::Change,
@@ -87,7 +87,7 @@ fn due(bin: &RecycleBin, now_unix_s: u64, is_short: bool) -> Vec<u64> {
     let surplus = bin.tables.len().saturating_sub(RECYCLED_MAX / 2).max(usize::from(is_short));
     let tables = bin.tables.iter().enumerate();
     // The rows of a failed restore are in its backup.
-    let is_useless = |it: &RecycledTable| it.is_purging || it.table.name.starts_with(STAGED_PREFIX);
+    let is_useless = |it: &RecycledTable| it.is_purging || is_staged(&it.table.name);
     let due =
         tables.filter(|(at, it)| *at < surplus || is_useless(it) || expiry(bin, it) <= now_unix_s);
     due.map(|(_, table)| table.id).collect()

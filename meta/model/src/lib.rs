@@ -37,6 +37,7 @@ pub mod privileges;
 pub mod record;
 pub mod recycle;
 pub mod renames;
+pub mod reserved_names;
 pub mod reshard;
 pub mod roles;
 pub mod rule;

@@ -14,6 +14,11 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
+/// Session variables that affect the values of defaults and generated columns, and that the binary
+/// log omits.
+pub const UNLOGGED_EXPRESSION_VARIABLES: [&str; 3] =
+    ["block_encryption_mode", "default_week_format", "div_precision_increment"];
+
 /// How to build a shadow table and keep it current.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shadow {

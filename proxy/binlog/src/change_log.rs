@@ -35,6 +35,7 @@ pub struct ChangeLog {
     tables: Vec<Arc<TableMap>>,
     tail: Vec<u8>,
     chunks: usize,
+    last_savepoint: Bytes,
 }
 
 impl ChangeLog {
@@ -46,7 +47,10 @@ impl ChangeLog {
                 self.tail.extend(table.to_le_bytes());
                 return rows.store(&mut self.tail);
             }
-            LogEntry::Savepoint(name) => (SAVEPOINT, name),
+            LogEntry::Savepoint(name) => {
+                self.last_savepoint = name.clone();
+                (SAVEPOINT, name)
+            }
             LogEntry::RollbackTo(name) => (ROLLBACK_TO, name),
         };
         self.tail.push(tag);
@@ -75,9 +79,14 @@ impl ChangeLog {
         &self.tables
     }
 
+    /// The name of the last savepoint, in lower case; empty if there is none.
+    pub fn last_savepoint(&self) -> &[u8] {
+        &self.last_savepoint
+    }
+
     /// Starts reading at the last change.
     pub fn reverse(self) -> Result<ReverseReader, CollectError> {
-        let Self { tables, tail, chunks } = self;
+        let Self { tables, tail, chunks, .. } = self;
         let mut reader = ReverseReader { tables, chunks, ..ReverseReader::default() };
         reader.load(tail)?;
         Ok(reader)

@@ -15,8 +15,6 @@ use std::sync::Arc;
 /// Maximum size of one transaction's events on a shard, in bytes.
 const TRANSACTION_BYTES_MAX: usize = 1 << 30;
 const SYSTEM_DATABASES: [&str; 3] = ["mysql", "performance_schema", "sys"];
-/// The names of the tables of global indexes begin with this.
-const INDEX_PREFIX: &str = "_shardline_index_";
 /// Size of the table id in a table map event.
 const TABLE_ID_LENGTH: usize = 6;
 /// Values of `branch.state` and `gtx.state`.
@@ -219,7 +217,7 @@ impl Parser {
 fn is_clients(table: &TableMap) -> bool {
     &*table.database != INTERNAL_DATABASE
         && !SYSTEM_DATABASES.contains(&&*table.database)
-        && !table.table.starts_with(INDEX_PREFIX)
+        && !shardline_model::reserved_names::is_index_table(&table.table)
 }
 
 fn number(row: &Row, column: usize) -> u64 {

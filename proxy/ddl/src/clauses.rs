@@ -47,7 +47,7 @@ pub struct AlterClauses {
 pub enum DeletedRows {
     /// Those that violate a constraint, by IGNORE.
     Violating,
-    /// Those of dropped or truncated partitions.
+    /// Those of dropped, truncated or reorganized partitions.
     OfPartitions,
 }
 
@@ -87,7 +87,11 @@ impl AlterClauses {
             }
             found.is_storage_only &= is_any(at, &STORAGE);
             found.may_remove_rows |= is_any(at + 1, &["PARTITION"]);
-            if is_any(at, &["DROP", "TRUNCATE"]) && is_any(at + 1, &["PARTITION"]) {
+            // A new list may lack values that rows have.
+            let is_relisted = is_any(at, &["REORGANIZE"])
+                && (at..tokens.len()).any(|at| is_any(at, &["VALUES"]) && is_any(at + 1, &["IN"]));
+            if (is_relisted || is_any(at, &["DROP", "TRUNCATE"])) && is_any(at + 1, &["PARTITION"])
+            {
                 found.deleted_rows = Some(DeletedRows::OfPartitions);
             }
             found.read_clause(&tokens, at);

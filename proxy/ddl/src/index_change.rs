@@ -14,6 +14,7 @@ use shardline_model::{
     details::ReferentialAction,
     global_index::GlobalIndex,
     id::TableId,
+    reserved_names::INDEX_PREFIX,
     schema::{ApplyDetection, SchemaFill},
     table_definition::{ShardingFunction, TableSharding},
 };
@@ -21,8 +22,6 @@ use shardline_router::plan::TableName;
 use std::sync::Arc;
 
 const NO_TABLE_TO_DROP: u16 = 1051;
-/// Name prefix of global index tables.
-pub const PREFIX: &str = "_shardline_index_";
 
 /// Placeholder for the id of the table that the same schema change creates.
 pub const LAST_MADE: TableId = TableId(0);
@@ -38,7 +37,7 @@ struct IndexTable {
 impl IndexTable {
     /// Builds the index table for `index`, and applies its changes to the scratch catalog `trial`.
     fn of(trial: &mut Catalog, table: &Table, index: GlobalIndex) -> Result<Self, SqlError> {
-        let mut names = (1..).map(|number| format!("{PREFIX}{number}"));
+        let mut names = (1..).map(|number| format!("{INDEX_PREFIX}{number}"));
         let name =
             names.find(|name| trial.table(&table.database, name).is_none()).unwrap_or_default();
         let (entry, sql) = index

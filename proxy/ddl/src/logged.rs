@@ -1,7 +1,8 @@
 //! Derives the statement that the cluster binlog gets for a client's schema change.
 
-use crate::{clauses::without_async, index_change::PREFIX, row_id};
+use crate::{clauses::without_async, row_id};
 use shardline_lexer::{Lexer, SqlMode, TokenKind};
+use shardline_model::reserved_names::is_index_table;
 use shardline_model::{binlog::Logged, details::ROW_ID};
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 
@@ -9,7 +10,7 @@ use shardline_router::plan::{Ddl, DdlKind, TableName};
 pub fn of_statement(ddl: &Ddl, mode: SqlMode, user: &str) -> Option<Logged> {
     let sql = match &ddl.kind {
         DdlKind::CreateTable { table, .. } | DdlKind::AlterTable { table, .. }
-            if table.table.starts_with(PREFIX) =>
+            if is_index_table(&table.table) =>
         {
             return None;
         }
@@ -29,7 +30,7 @@ pub fn of_statement(ddl: &Ddl, mode: SqlMode, user: &str) -> Option<Logged> {
 /// Returns a statement on one table that Shardline has built; `None` if the table is internal.
 pub fn of_table(table: &TableName, sql: &str) -> Option<Logged> {
     let statement = Logged::Statement { sql: sql.as_bytes().to_vec(), user: String::new() };
-    (!table.table.starts_with(PREFIX)).then_some(statement)
+    (!is_index_table(&table.table)).then_some(statement)
 }
 
 /// Names `user` as the definer of a new view or stored program that has none, or has CURRENT_USER.

@@ -6,8 +6,9 @@ use shardline_model::{
     shadow::{IdentityColumn, RowMapping},
 };
 
-/// The modes that affect how a value is converted to a column's type.
-const CONVERSION_MODES: [&str; 5] = ["STRICT_", "NO_ZERO_", "ALLOW_INVALID", "ERROR_FOR_", "TIME_"];
+/// The modes that affect how a value is computed, or converted to a column's type.
+const CONVERSION_MODES: [&str; 7] =
+    ["NO_UNSIGNED_", "PAD_CHAR_", "STRICT_", "NO_ZERO_", "ALLOW_INVALID", "ERROR_FOR_", "TIME_"];
 
 /// Returns the part of a session's `sql_mode` under which rows are copied.
 pub fn conversion_mode(sql_mode: &str) -> String {

@@ -51,14 +51,8 @@ pub(crate) type SchemaChangeResult = Result<TextResult, SqlError>;
 pub(crate) struct SchemaChangeHandle {
     /// Receives the result.
     pub(crate) ended: oneshot::Receiver<SchemaChangeResult>,
-    control: Arc<JobControl>,
-}
-
-impl SchemaChangeHandle {
     /// Cancels the change if that is still possible.
-    pub(crate) fn give_up(&self) {
-        self.control.cancel();
-    }
+    pub(crate) control: Arc<JobControl>,
 }
 
 impl SchemaChanges {

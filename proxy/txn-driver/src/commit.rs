@@ -378,8 +378,11 @@ impl CommitDriver {
         let freed = self.freed.get(&shard).cloned().unwrap_or_default();
         let check = self.own_check(shard);
         let connection = self.own.get(&shard).and_then(|own| own.0.as_ref());
-        let packet = sql::prepare(self.names(), self.anchor_thread, check, &locks, &freed)
-            .for_server(connection.map_or("", |connection| connection.server_version()));
+        let mut packet = sql::prepare(self.names(), self.anchor_thread, check, &locks, &freed);
+        if let Some(connection) = connection {
+            packet = packet.for_server(connection.server_version());
+            packet = self.distributed.zone_logger.add_to(packet, connection, &self.catalog);
+        }
         let refusal = self.refusal.clone();
         self.on_own(shard, move |mut own| async move {
             if fault::point("commit.before_prepare", shard).await.is_err() {

@@ -4,7 +4,7 @@
 //! Nothing here commits. A transaction that locks a row to be undone has written on top of aborted
 //! data, so its connection is killed if it belongs to a proxy.
 
-mod default_zone;
+pub(crate) mod session_zone;
 
 use crate::{
     anchor::number,
@@ -109,7 +109,7 @@ impl Undo<'_> {
         let mut undone = 0;
         while let Some(changes) = changes.next().await? {
             fault::point("settle.undo_batch", self.shard).await.map_err(ControlError::from)?;
-            if changes.iter().any(|change| self.needs_default_zone(change)) {
+            if changes.iter().any(|change| self.needs_session_zone(change)) {
                 return Ok(None);
             }
             let statements = self.plan(&changes)?;
@@ -137,6 +137,7 @@ impl Undo<'_> {
         let mut survey = PartialUndo::default();
         let mut left: HashSet<u128> = HashSet::new();
         let mut zones = time_zones(connection).await?;
+        let logged_zone = changes.time_zone.take();
         while let Some(changes) = changes.next().await? {
             for change in changes.iter().rev() {
                 let subject = undo::report_row(change, &self.lookup())?;
@@ -144,7 +145,10 @@ impl Undo<'_> {
                 let reason = if left.contains(&key) {
                     "a later change to the same row cannot be undone".to_owned()
                 } else {
-                    let Some(reason) = self.undo_row(connection, change, &mut zones).await? else {
+                    let Some(reason) = self
+                        .undo_row(connection, change, logged_zone.as_deref(), &mut zones)
+                        .await?
+                    else {
                         survey.undone += 1;
                         continue;
                     };
@@ -173,6 +177,7 @@ impl Undo<'_> {
         &self,
         connection: &mut ControlConnection,
         change: &RowChange,
+        logged_zone: Option<&str>,
         zones: &mut [UtcOffset],
     ) -> Result<Option<String>, CompensationError> {
         if self.columns(change).iter().all(|column| column.generated == Generated::No) {
@@ -182,8 +187,8 @@ impl Undo<'_> {
             }
         }
 
-        if self.needs_default_zone(change) {
-            let local = default_zone::enter(connection, change).await?;
+        if self.needs_session_zone(change) {
+            let local = session_zone::enter(connection, logged_zone, change).await?;
             if self.try_undo(connection, &local).await?.is_none() {
                 send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
                 return Ok(None);
@@ -210,7 +215,7 @@ impl Undo<'_> {
 
     /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
     /// 11.8 omits generated columns from before images.
-    fn needs_default_zone(&self, change: &RowChange) -> bool {
+    fn needs_session_zone(&self, change: &RowChange) -> bool {
         change.before.iter().flatten().any(Option::is_none)
             && self.columns(change).iter().any(|column| column.generated == Generated::Stored)
     }

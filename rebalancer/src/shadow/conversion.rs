@@ -12,6 +12,7 @@ pub(crate) const STAGE_NAME: &str = "shadow_stage";
 pub(super) const STAGE: &str = "_shardline.shadow_stage";
 /// The modes under which every stored value can be written again.
 const LENIENT: &str = "ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO";
+const PAD_CHAR: &str = "PAD_CHAR_TO_FULL_LENGTH";
 const UTC: &str = "'+00:00'";
 
 /// A column in both versions of the table.
@@ -160,7 +161,8 @@ impl Conversion {
 
     /// Whether rows go through the stage.
     pub(super) fn is_staged(&self) -> bool {
-        self.changes_values() || (self.computes && self.key_zone() != self.zone)
+        let affects_keys = self.key_zone() != self.zone || self.mode.contains(PAD_CHAR);
+        self.changes_values() || (self.computes && affects_keys)
     }
 
     fn settings(&self, keeps: impl Fn(&str) -> bool, added: &str, zone: &str) -> String {
@@ -180,7 +182,9 @@ impl Conversion {
             return self.client_settings();
         }
         let zone = if self.is_staged() { &self.zone } else { self.key_zone() };
-        self.settings(|mode| !mode.starts_with("NO_ZERO_"), LENIENT, zone)
+        let keeps =
+            |mode: &str| !mode.starts_with("NO_ZERO_") && (mode != PAD_CHAR || self.is_staged());
+        self.settings(keeps, LENIENT, zone)
     }
 
     /// The settings under which a conversion fails as the client's statement would.
@@ -202,9 +206,11 @@ impl Conversion {
         let mut statements = fill_stage(columns, sources);
         statements.push(match errors {
             Errors::Reported => self.client_settings(),
-            Errors::Ignored if self.mode.contains("STRICT_") => {
-                self.settings(|mode| mode.starts_with("TIME_"), LENIENT, &self.zone)
-            }
+            Errors::Ignored if self.mode.contains("STRICT_") => self.settings(
+                |mode| mode.starts_with("TIME_") || mode == PAD_CHAR,
+                LENIENT,
+                &self.zone,
+            ),
             Errors::Ignored => self.client_settings(),
         });
         statements.push(alter_stage(self.changed().map(|it| declare(&it.source.name, &it.target))));

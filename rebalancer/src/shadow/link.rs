@@ -26,7 +26,7 @@ use shardline_binlog::{
 };
 use shardline_model::{
     id::ShardId,
-    shadow::{RowMapping, Version},
+    shadow::{RowMapping, UNLOGGED_EXPRESSION_VARIABLES, Version},
     sql::quote_string,
     swap::INTERNAL_DATABASE,
 };
@@ -213,7 +213,7 @@ impl ShardLink {
             Direction::Reverse => "STRICT_ALL_TABLES,ALLOW_INVALID_DATES",
         };
         let conversion = read_conversion(&mut session, &job, &names, mapping, mode).await?;
-        session.one(WHAT, &copy_settings(session.family())).await?;
+        session.one(WHAT, &copy_settings(&job, session.family())).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
         let target = job.versions(direction).0;
         let dropped =
@@ -367,10 +367,17 @@ async fn read_conversion(
 }
 
 /// The settings that the copy needs beyond [`WRITING`].
-fn copy_settings(family: Family) -> String {
+fn copy_settings(job: &ShadowJob, family: Family) -> String {
     let own = match family {
         Family::Mariadb => "check_constraint_checks = 1",
         Family::Mysql => "sql_require_primary_key = 0",
     };
-    format!("SET explicit_defaults_for_timestamp = 1, {own}")
+    let variables = job.settings.variables.iter();
+    let client: String = variables
+        .filter(|(name, _)| {
+            name == "lc_time_names" || UNLOGGED_EXPRESSION_VARIABLES.contains(&name.as_str())
+        })
+        .map(|(name, value)| format!(", {name} = {value}"))
+        .collect();
+    format!("SET explicit_defaults_for_timestamp = 1, {own}{client}")
 }

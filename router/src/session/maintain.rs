@@ -39,3 +39,13 @@ pub(super) fn recognise(
         SessionStatement::MaintainTables { tables }
     })
 }
+
+/// Parses `ALTER TABLE name ANALYZE PARTITION` and its like, which return rows as for a table.
+pub(super) fn of_partitions(
+    mut cursor: Cursor<'_, '_>,
+    database: Option<&str>,
+) -> Option<SessionStatement> {
+    let table = cursor.accept("ALTER TABLE").then(|| cursor.table(database))?.ok()?;
+    (cursor.accept_any(&["ANALYZE", "CHECK", "OPTIMIZE", "REPAIR"]) && cursor.is("PARTITION"))
+        .then(|| SessionStatement::MaintainTables { tables: vec![table] })
+}

@@ -42,6 +42,25 @@ async fn they_delete_nothing_if_they_fail_and_keep_global_indexes_exact() -> Res
         sql::run(&mut client, &[alter, &reuse]).await?;
         ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM t").await? == "4", "{alter}");
     }
+
+    let relisted = [
+        "DROP TABLE t",
+        "CREATE TABLE t (id INT PRIMARY KEY, u INT, v INT, w INT) SHARD BY HASH (id)",
+        "INSERT INTO t VALUES (1, 1, 2, 3), (3, 4, 5, 6)",
+        // The definition stays the same.
+        "ALTER TABLE t DROP v, CHANGE w v INT, ADD w INT",
+        "ALTER TABLE t ADD UNIQUE (u)",
+        "ALTER TABLE t PARTITION BY LIST (id) (PARTITION p VALUES IN (1, 3))",
+        "ALTER TABLE t REORGANIZE PARTITION p INTO (PARTITION p VALUES IN (2, 3))",
+        "INSERT INTO t VALUES (2, 1, 7, 8)",
+    ];
+    sql::run(&mut client, &relisted).await?;
+    ensure!(read(&mut client, "v").await? == "7,6");
+    let analyzed = sql::rows(&mut client, "ALTER TABLE t ANALYZE PARTITION p").await?;
+    ensure!(
+        analyzed.last().is_some_and(|row| row == &["d.t", "analyze", "status", "OK"]),
+        "{analyzed:?}"
+    );
     Ok(())
 }
 

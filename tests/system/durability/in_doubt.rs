@@ -34,8 +34,9 @@ async fn leave_in_doubt(cluster: &Cluster) -> Result<()> {
     sql::run(&mut cluster.shards[0].connect().await?, &[BLOCK_DECISIONS]).await?;
     let mut client = cluster.connect(0).await?;
     let writes = [
+        "SET time_zone = '+08:00'",
         "BEGIN",
-        "INSERT INTO d.t VALUES (0, NULL)",
+        "INSERT INTO d.t (id) VALUES (0)",
         "UPDATE d.t SET mail = 'aborted' WHERE id = 2",
         "DELETE FROM d.t WHERE id = 3",
     ];
@@ -99,6 +100,41 @@ async fn a_backfill_indexes_no_aborted_change() -> Result<()> {
     create.await??;
     ensure!(sql::rows(&mut cluster.connect(0).await?, ROWS).await? == before);
     ensure!(index_entries(&cluster).await? == before);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compensation_computes_columns_in_the_zone_of_the_session() -> Result<()> {
+    let cluster = start("", 3).await?;
+    let mut client = cluster.connect(0).await?;
+    let setup = [
+        "SET time_zone = '+08:00'",
+        "ALTER TABLE d.t ADD at TIMESTAMP NULL, ADD day DATE AS (DATE(at)) STORED",
+        "UPDATE d.t SET at = '2020-01-01 02:00'",
+    ];
+    sql::run(&mut client, &setup).await?;
+    leave_in_doubt(&cluster).await?;
+    sql::run(&mut cluster.shards[0].connect().await?, &[ALLOW_DECISIONS]).await?;
+    wait::until("the branch is compensated", HANG, async || {
+        let days =
+            sql::rows(&mut cluster.shards[1].connect().await?, "SELECT day FROM d.t").await?;
+        ensure!(days.concat() == ["2020-01-01"; 2], "{days:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_alter_reports_its_outcome() -> Result<()> {
+    let cluster = start("schema.shard_done=pause:1500@4", 3).await?;
+    let mut client = cluster.connect(0).await?;
+    let kill = format!("KILL QUERY {}", client.id());
+    let kill = wait::until("the first shard has the column", HANG, async || {
+        sql::rows(&mut cluster.shards[0].connect().await?, "SELECT n FROM d.t").await?;
+        sql::run(&mut cluster.connect(0).await?, &[&kill]).await
+    });
+    tokio::try_join!(sql::run(&mut client, &["ALTER TABLE d.t ADD n INT"]), kill)?;
+    ensure!(sql::rows(&mut client, "SELECT n FROM d.t").await?.len() == 3);
     Ok(())
 }
 

@@ -34,14 +34,28 @@ async fn they_are_restored_and_copied_to_new_servers() -> Result<()> {
         "SET innodb_strict_mode = 0, max_heap_table_size = 64000000",
         "CREATE TABLE d.fixed (id INT PRIMARY KEY, s SET('', 'a')) ROW_FORMAT=FIXED",
         "INSERT INTO d.fixed VALUES (1, 3)",
+        "CREATE TABLE d._shardline_restore_1 (id INT PRIMARY KEY)",
+        "INSERT INTO d._shardline_restore_1 VALUES (1)",
+        "ALTER TABLE d._shardline_restore_1 ADD p POINT NOT NULL",
+        "ALTER TABLE d._shardline_restore_1 MODIFY p POINT NULL",
+        "CREATE TABLE d.a (k INT, KEY k (k))",
+        "CREATE TABLE d.b (k INT, CONSTRAINT unindexed FOREIGN KEY (k) REFERENCES d.a (k))",
+        "SET foreign_key_checks = 0",
+        "ALTER TABLE d.a DROP KEY k",
         "CREATE TABLE d.heap (c VARBINARY(60000)) ENGINE=MEMORY",
         &format!("INSERT INTO d.heap VALUES {}", ["('')"; 400].join(",")),
     ];
     sql::run(&mut client, &[&setup[..], &EMPTY_POINTS].concat()).await?;
     let backup = json(&cluster, &["backup", "create"]).await?;
     let id = backup["id"].as_str().context("no id")?;
-    ends_with(&cluster, 0, &["restore", "start", id, "--overwrite", "--yes"]).await?;
-    ensure!(sql::rows(&mut client, LENGTHS).await?.concat() == ["0", "0"]);
+    for before in ["DO 0", "DROP DATABASE d"] {
+        sql::run(&mut client, &[before]).await?;
+        let notes =
+            json(&cluster, &["restore", "start", id, "--overwrite", "--yes"]).await?.to_string();
+        ensure!(notes.contains("`unindexed`") && notes.contains("now NULL"), "{notes}");
+        ensure!(sql::rows(&mut client, LENGTHS).await?.concat() == ["0", "0"]);
+        ensure!(sql::value(&mut client, "SELECT id FROM d._shardline_restore_1").await? == "1");
+    }
 
     // This default needs a shadow table.
     sql::run(&mut client, &["ALTER TABLE d.fixed ADD u CHAR(36) DEFAULT UUID()"]).await?;

@@ -27,6 +27,15 @@ const UNLOGGED_SETTINGS: [&str; 6] = [
     "SET default_storage_engine = MyISAM, old_mode = ''",
     "CREATE TABLE d.grouped (a INT, b INT AUTO_INCREMENT, PRIMARY KEY (a, b))",
 ];
+/// What MariaDB keeps, but would reject as new.
+const KEPT_BUT_REJECTED: [&str; 6] = [
+    "ALTER TABLE d.t ADD p POINT NOT NULL, ADD q POINT NOT NULL",
+    "ALTER TABLE d.t MODIFY q POINT NULL",
+    "CREATE TABLE d.a (k INT, KEY k (k))",
+    "CREATE TABLE d.b (k INT, FOREIGN KEY (k) REFERENCES d.a (k))",
+    "SET foreign_key_checks = 0",
+    "ALTER TABLE d.a DROP KEY k",
+];
 const READ_EXTRAS: &str = "SELECT SHA2(b, 0), SHA2(t, 0), j FROM d.t ORDER BY id";
 
 async fn check(hostile: &Hostile, cluster: &UpCluster, extras: &[Vec<String>]) -> Result<()> {
@@ -43,7 +52,7 @@ async fn start() -> Result<(UpCluster, Hostile, Vec<Vec<String>>)> {
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &EXTRAS).await?;
     if !shardline_tests::server::is_mysql() {
-        sql::run(&mut client, &["ALTER TABLE d.t ADD p POINT NOT NULL"]).await?;
+        sql::run(&mut client, &KEPT_BUT_REJECTED).await?;
     }
     let extras = sql::rows(&mut client, READ_EXTRAS).await?;
     Ok((cluster, hostile, extras))

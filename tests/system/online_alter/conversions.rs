@@ -157,6 +157,19 @@ async fn conversions_equal_those_of_one_server() -> Result<()> {
         ensure!(difference.is_none(), "{change}: {difference:?}");
     }
 
+    for side in [&mut pair.proxy, &mut pair.plain] {
+        sql::run(side, &["SET div_precision_increment = 12"]).await?;
+    }
+    for (column, change) in [
+        ("v CHAR(4)", "MODIFY v VARCHAR(9)"),
+        ("n INT", "ADD v VARCHAR(30) DEFAULT (CONCAT(n / 3))"),
+        ("c CHAR(4)", "ADD v VARCHAR(9) DEFAULT (CONCAT(c, '.'))"),
+    ] {
+        pair.fill(&format!("id INT PRIMARY KEY, {column}"), "VALUES (1, 1)").await?;
+        let difference = pair.compare("PAD_CHAR_TO_FULL_LENGTH", change).await?;
+        ensure!(difference.is_none(), "{change}: {difference:?}");
+    }
+
     let mut random = Random::new(random::number("SHARDLINE_SEED", 1));
     let mut differences = Vec::new();
     for _ in 0..random::number("SHARDLINE_TYPE_PAIRS", 4) {

@@ -19,7 +19,10 @@ use shardline_router::row_owner::RowOwners;
 use std::{
     borrow::Cow,
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 /// Target size of an INSERT. The row that reaches it is the statement's last.
@@ -33,8 +36,11 @@ pub(super) struct TableLoad {
     pub(super) insert: String,
     /// Predicts each row's shard; `None` if all rows go to the same servers.
     pub(super) spread: Option<RowOwners>,
-    /// The indexes of the columns that may have an [`crate::empty_geometry`].
-    pub(super) spatial: Vec<usize>,
+    /// The indexes of the columns that may have an [`crate::empty_geometry`], and whether each is
+    /// nullable.
+    pub(super) spatial: BTreeMap<usize, bool>,
+    /// Whether such a value has become NULL.
+    pub(super) has_lost_empty_geometry: AtomicBool,
 }
 
 impl TableLoad {
@@ -51,8 +57,11 @@ impl TableLoad {
         }
         let mut values = values(row);
         for (at, value) in values.iter_mut().enumerate() {
-            if self.spatial.contains(&at) && matches!(without_introducer(value), b"x''" | b"''") {
+            if let Some(is_nullable) = self.spatial.get(&at)
+                && matches!(without_introducer(value), b"x''" | b"''")
+            {
                 *value = b"NULL";
+                self.has_lost_empty_geometry.fetch_or(*is_nullable, Ordering::Relaxed);
             }
         }
         Cow::Owned([b"(", &values.join(&b',')[..], b")"].concat())

@@ -4,6 +4,7 @@
 use super::{
     counters,
     create_table::{colocation, elements, set_clause, unnamed_checks, without},
+    foreign_keys,
     losses::may_depend_on_time_zone,
     manifest::{Manifest, TableEntry},
     restore::SINGLE,
@@ -14,13 +15,12 @@ use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::{Catalog, Table},
     id::TableId,
+    reserved_names::{STAGED_PREFIX, is_staged},
     schema::SchemaObject,
     sql::{quote_identifier, quote_qualified, quote_string},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Name prefix of a table that a restore is loading. Its rows are in the backup.
-pub const STAGED_PREFIX: &str = "_shardline_restore_";
 /// Name prefix of a table that a restore has replaced.
 pub(super) const DISPLACED_PREFIX: &str = "_shardline_old_";
 /// Maximum characters in such a name. Servers derive constraint names of up to 64 from it.
@@ -94,10 +94,7 @@ impl<'a> Replacement<'a> {
         check_replaceable(&catalog, databases)?;
         let is_mariadb = Session::open(&target.login).await?.is_mariadb().await?;
         let mut new = Self { target, manifest, databases, is_mariadb, staged: Vec::new() };
-        new.drop_tables(|table| {
-            table.name.starts_with(STAGED_PREFIX) && !resumed.contains(&table.name)
-        })
-        .await?;
+        new.drop_tables(|table| is_staged(&table.name) && !resumed.contains(&table.name)).await?;
         new.staged = new.stage(&catalog);
         new.staged.iter_mut().zip(resumed).for_each(|(table, name)| table.name = name);
         Ok(new)
@@ -207,7 +204,7 @@ impl<'a> Replacement<'a> {
         check_replaceable(&catalog, self.databases)?;
         let (mut session, mut displaced) = (self.session().await?, Displaced::default());
         let old = self.databases.iter().flat_map(|name| tables_of(&catalog, name));
-        let old: Vec<_> = old.filter(|table| !table.name.starts_with(STAGED_PREFIX)).collect();
+        let old: Vec<_> = old.filter(|table| !is_staged(&table.name)).collect();
         let mut renames = Vec::new();
         for (at, table) in old.into_iter().enumerate() {
             let mut name = quote_qualified(&table.database, &table.name);
@@ -262,8 +259,11 @@ impl<'a> Replacement<'a> {
     }
 
     /// Frees the names of the old foreign keys, views and stored programs, and gives the new tables
-    /// their foreign keys. Those from other databases have followed the old tables.
-    pub(super) async fn hand_over(&self, displaced: &Displaced) -> Result<(), OperationError> {
+    /// their foreign keys. Those from other databases have followed the old tables. Returns notes.
+    pub(super) async fn hand_over(
+        &self,
+        displaced: &Displaced,
+    ) -> Result<Vec<String>, OperationError> {
         let mut session = self.session().await?;
         // Again, for the writes that the exchange waited for.
         self.carry_counters(&mut session, displaced).await?;
@@ -309,16 +309,15 @@ impl<'a> Replacement<'a> {
         &self,
         session: &mut Session,
         is_added: impl Fn(&TableEntry, &str) -> bool,
-    ) -> Result<(), OperationError> {
+    ) -> Result<Vec<String>, OperationError> {
+        let mut notes = Vec::new();
         for table in &self.manifest.tables {
-            let added: Vec<_> = elements(&table.create)
-                .filter(|it| is_added(table, it))
-                .map(str::to_owned)
-                .collect();
+            let added: Vec<_> = elements(&table.create).filter(|it| is_added(table, it)).collect();
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
-            alter(session, &quote_identifier(&table.name), &added, adding).await?;
+            let name = quote_qualified(&table.database, &table.name);
+            notes.extend(foreign_keys::add(session, &name, &added).await?);
         }
-        Ok(())
+        Ok(notes)
     }
 
     /// Drops the old tables into the recycle bin, which frees the names of their CHECK constraints.
@@ -331,6 +330,7 @@ impl<'a> Replacement<'a> {
             self.is_deferred_check(it) && !self.keeps_checks(table)
         })
         .await
+        .map(drop)
     }
 }
 
@@ -344,7 +344,7 @@ fn dropping(element: &str) -> Option<String> {
     rest.starts_with("FOREIGN KEY (").then(|| format!("DROP FOREIGN KEY {name}`"))
 }
 
-fn is_foreign_key(element: &str) -> bool {
+pub(super) fn is_foreign_key(element: &str) -> bool {
     dropping(element).is_some()
 }
 

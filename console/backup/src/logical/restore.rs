@@ -6,10 +6,10 @@ use super::{
     compare::compare,
     counters,
     create_table::{
-        adapt_create_table, colocation, declare_period, global_indexes, set_clause,
-        shorten_damaged_defaults,
+        adapt_create_table, colocation, declare_period, elements, global_indexes, set_clause,
+        shorten_damaged_defaults, without,
     },
-    definitions,
+    definitions, foreign_keys,
     load::{Loader, TableLoad},
     losses::losses,
     manifest::{Manifest, TableEntry},
@@ -27,10 +27,11 @@ use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::Catalog,
+    reserved_names,
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::row_owner::RowOwners;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 /// The distribution clause of an unsharded table.
 pub(super) const SINGLE: &str = "SINGLE";
@@ -65,7 +66,7 @@ pub async fn restore(
         progress.check()?;
         let is_staged = match &saved {
             Some(saved) => {
-                saved.table_names(&catalog).iter().any(|it| it.starts_with(replace::STAGED_PREFIX))
+                saved.table_names(&catalog).iter().any(|it| reserved_names::is_staged(it))
             }
             None => !replaced.is_empty(),
         };
@@ -121,7 +122,7 @@ async fn overwrite(
         }
     };
     let finished = async {
-        replacement.hand_over(&displaced).await?;
+        notes.extend(replacement.hand_over(&displaced).await?);
         notes.extend(definitions::create(target, manifest).await?);
         notes.extend(replacement.renamed_checks());
         replacement.drop_displaced(&displaced).await
@@ -178,6 +179,9 @@ async fn load_tables(
         Checkpoint::remove(target, &kept.manifest.id).await;
     }
     loaded?;
+    notes.extend(load.tables.iter().zip(&kept.manifest.tables).filter(|(it, _)| it.has_lost_empty_geometry.load(Ordering::Relaxed)).map(|(_, it)| {
+        format!("{} had empty geometry values in a nullable column, which no statement can write; they are now NULL", it.full_name())
+    }));
     for alter in alters {
         let mut session = Session::open(&target.login).await?;
         session.run("SET system_versioning_alter_history = KEEP").await?;
@@ -307,8 +311,9 @@ async fn define(
                     .await?;
             }
             let create = adapt_create_table(table, &manifest.shards, &shards);
-            if let Err(error) = session.run(&create).await {
-                failed.push((table, original, error));
+            match create_table(&mut session, table, &create).await {
+                Ok(omitted) => notes.extend(omitted),
+                Err(error) => failed.push((table, original, error)),
             }
         }
         if failed.len() == before {
@@ -323,6 +328,21 @@ async fn define(
     }
     session.close().await;
     Ok(notes)
+}
+
+/// Returns notes on the foreign keys that the table cannot have.
+async fn create_table(
+    session: &mut Session,
+    table: &TableEntry,
+    create: &str,
+) -> Result<Vec<String>, OperationError> {
+    match session.run(create).await {
+        Err(error) if foreign_keys::is_malformed(&error) => {}
+        created => return created.map(|()| Vec::new()),
+    }
+    session.run(&without(create, replace::is_foreign_key)).await?;
+    let keys: Vec<_> = elements(create).filter(|it| replace::is_foreign_key(it)).collect();
+    foreign_keys::add(session, &quote_qualified(&table.database, &table.name), &keys).await
 }
 
 /// Whether the backup alone determines a table's placement. If not, a rule of the cluster or a
@@ -355,15 +375,15 @@ async fn prepare_tables(
             .iter()
             .enumerate()
             .filter_map(|(at, name)| Some((at, table.column(name)?)));
-        let spatial =
-            columns.filter(|(_, it)| empty_geometry::may_occur(it.type_name(), it.nullable));
+        let spatial = columns.filter(|(_, it)| empty_geometry::may_occur(it.type_name()));
         let mut load = TableLoad {
             entry: entry.clone(),
             insert,
             spread,
-            spatial: spatial.map(|(at, _)| at).collect(),
+            spatial: spatial.map(|(at, it)| (at, it.nullable)).collect(),
+            has_lost_empty_geometry: false.into(),
         };
-        if !load.spatial.is_empty() {
+        if load.spatial.values().any(|is_nullable| !is_nullable) {
             load.ignore_errors();
         }
         all.push(load);

@@ -5,7 +5,6 @@ use super::{
     counters,
     create_table::{IMPLICIT_PERIOD, is_versioned, set_clause},
     manifest::{GlobalIndexEntry, Manifest, TableEntry},
-    replace::STAGED_PREFIX,
     session::Session,
     target::Target,
 };
@@ -15,6 +14,7 @@ use shardline_codec::definition::TableSchema;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     global_index::GlobalIndex,
+    reserved_names::{is_index_table, is_staged},
 };
 use shardline_router::clause::of_table::clause_text;
 use std::sync::Arc;
@@ -89,8 +89,7 @@ fn tables_of(catalog: &Catalog, manifest: &Manifest) -> Vec<Arc<Table>> {
     let chosen = |table: &&Arc<Table>| {
         let database = manifest.databases.iter().any(|one| one.name == table.database);
         // An index table outlives its index for a moment.
-        let is_internal =
-            [STAGED_PREFIX, "_shardline_index_"].iter().any(|it| table.name.starts_with(it));
+        let is_internal = is_staged(&table.name) || is_index_table(&table.name);
         database && !is_internal && !table.is_view() && !catalog.is_global_index(table.id)
     };
     let mut tables: Vec<Arc<Table>> = catalog.tables().filter(chosen).cloned().collect();

@@ -31,7 +31,7 @@ pub(super) async fn dump_table(
 ) -> Result<(), OperationError> {
     let (verb, condition) = match &table.rows {
         Rows::None => return Ok(()),
-        Rows::All if table.schema.columns.iter().any(may_be_empty) => {
+        Rows::All if table.schema.columns.iter().any(|it| may_be_empty(it) && !it.is_nullable) => {
             ("INSERT IGNORE", String::new())
         }
         Rows::All => ("INSERT", String::new()),
@@ -43,7 +43,7 @@ pub(super) async fn dump_table(
     }
     let zones = ZoneFinder::open(&mut control.connection, &schema).await;
     let zones = zones.map_err(|error| control.failed(error))?;
-    let mut writer = RowWriter { verb, schema: &schema, zones, control, sink };
+    let mut writer = RowWriter { verb, schema: &schema, zones, control, sink, lost_geometries: 0 };
 
     let selected = schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
     // The constant is for a table that has only virtual columns.
@@ -67,6 +67,13 @@ pub(super) async fn dump_table(
         }
     }
     writer.write(batch).await?;
+    if let values @ 1.. = writer.lost_geometries {
+        tracing::warn!(
+            table = schema.qualified(),
+            values,
+            "the copy has NULL for empty geometries"
+        );
+    }
 
     // An instant ALTER can give a column's name to another, without an error for the snapshot.
     let current = snapshot.table(&schema.database, &schema.name).await?;
@@ -78,7 +85,7 @@ pub(super) async fn dump_table(
 }
 
 fn may_be_empty(column: &ColumnSchema) -> bool {
-    empty_geometry::may_occur(&column.data_type, column.is_nullable)
+    empty_geometry::may_occur(&column.data_type)
 }
 
 /// Returns the columns to copy, and the clause that selects the table's history, if any.
@@ -116,6 +123,8 @@ struct RowWriter<'a, S> {
     /// The session of `zones`.
     control: &'a mut Source,
     sink: &'a mut S,
+    /// The number of empty geometries that became NULL.
+    lost_geometries: u64,
 }
 
 impl<S: Sink> RowWriter<'_, S> {
@@ -126,9 +135,11 @@ impl<S: Sink> RowWriter<'_, S> {
         for (at, (column, value)) in columns.into_iter().zip(row).enumerate() {
             let long = value.as_ref().filter(|value| value.len() > PIECE_BYTES);
             let (Some(value), ColumnCodec::String(_)) = (long, &column.codec) else {
-                literals.push(column.codec.literal(
-                    value.as_deref().filter(|it| !it.is_empty() || !may_be_empty(column)),
-                ));
+                let is_empty_geometry =
+                    value.as_ref().is_some_and(|it| it.is_empty()) && may_be_empty(column);
+                self.lost_geometries += u64::from(is_empty_geometry && column.is_nullable);
+                literals
+                    .push(column.codec.literal(value.as_deref().filter(|_| !is_empty_geometry)));
                 continue;
             };
             let variable = format!("@value_{at}");

@@ -8,7 +8,10 @@ use crate::engines::REMOTE_ENGINES;
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
-use shardline_model::{catalog::Catalog, sql::quote_identifier};
+use shardline_model::{
+    catalog::Catalog,
+    sql::{quote_identifier, quote_qualified},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Schema {
@@ -87,10 +90,26 @@ impl Schema {
 
     /// The statements that create the databases and the empty tables.
     pub(super) fn create_tables(&self) -> Vec<String> {
-        let tables = self.tables.iter().flat_map(|Table { schema, .. }| {
+        let tables = self.children_first().into_iter().flat_map(|schema| {
             [format!("USE {}", quote_identifier(&schema.database)), schema.create.clone()]
         });
         self.databases.iter().cloned().chain(tables).collect()
+    }
+
+    /// Orders each table before those that it references, as far as cycles allow. MariaDB keeps a
+    /// foreign key that no longer fits its parent, but creates one only while the parent is missing.
+    fn children_first(&self) -> Vec<&TableSchema> {
+        let mut remaining: Vec<_> = self.tables.iter().map(|it| &it.schema).collect();
+        let mut ordered = Vec::new();
+        while !remaining.is_empty() {
+            let parents: BTreeSet<_> = remaining.iter().flat_map(|it| parents_of(it)).collect();
+            let before = ordered.len();
+            ordered.extend(remaining.extract_if(.., |it| !parents.contains(&it.qualified())));
+            if ordered.len() == before {
+                ordered.append(&mut remaining);
+            }
+        }
+        ordered
     }
 
     /// Fails if a table has taken the name of another since the definitions were read. The snapshot
@@ -107,6 +126,14 @@ impl Schema {
         }
         Ok(())
     }
+}
+
+/// The qualified names of the other tables that a table's foreign keys reference.
+fn parents_of(table: &TableSchema) -> impl Iterator<Item = String> {
+    let keys = shardline_ddl::definition::constraints(&table.create, &table.database).foreign_keys;
+    let parents =
+        keys.into_iter().map(|key| quote_qualified(&key.parent_database, &key.parent_table));
+    parents.filter(|parent| *parent != table.qualified())
 }
 
 /// Selects from a table of `information_schema`, for the dumped databases. The first of `columns`

@@ -2,7 +2,7 @@
 //! matching row in a target table. No I/O.
 
 use super::sql::{Value, ValueKind};
-use shardline_backup::logical::replace::STAGED_PREFIX;
+use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     details::ForeignKey,
@@ -94,9 +94,7 @@ impl Subject {
     /// Returns all subjects, each with its name in a report.
     pub(super) fn all(catalog: &Catalog, authority: &Authority) -> BTreeMap<Self, String> {
         let mut all = BTreeMap::new();
-        for table in
-            catalog.tables().filter(|it| !it.is_view() && !it.name.starts_with(STAGED_PREFIX))
-        {
+        for table in catalog.tables().filter(|it| !it.is_view() && !is_staged(&it.name)) {
             let name = format!("{}.{}", table.database, table.name);
             if table.kind == TableKind::Broadcast {
                 all.insert(Self::Broadcast(table.id), format!("broadcast table {name}"));

@@ -5,7 +5,7 @@
 use super::Topology;
 use crate::control::schema_copy::NOT_OURS;
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_backup::logical::replace::STAGED_PREFIX;
+use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     id::ShardId,
@@ -36,7 +36,7 @@ fn needs(entry: &RecycledTable, shard: ShardId, catalog: &Catalog) -> bool {
         (_, Some(group)) => group.placement.shards().contains(&shard),
         (_, None) => entry.shards.iter().filter(|it| catalog.shards.contains_key(it)).eq([&shard]),
     };
-    is_there && !entry.is_purging && !entry.table.name.starts_with(STAGED_PREFIX)
+    is_there && !entry.is_purging && !is_staged(&entry.table.name)
 }
 
 impl Topology {

@@ -4,12 +4,11 @@
 
 use crate::error::SqlError;
 use shardline_backend::state::SessionState;
+use shardline_model::shadow::UNLOGGED_EXPRESSION_VARIABLES;
 
-const UNLOGGED: [&str; 8] = [
-    "block_encryption_mode",
+/// Those that affect the table itself.
+const UNLOGGED: [&str; 5] = [
     "default_storage_engine",
-    "default_week_format",
-    "div_precision_increment",
     "innodb_compression_default",
     "innodb_strict_mode",
     "max_heap_table_size",
@@ -18,7 +17,9 @@ const UNLOGGED: [&str; 8] = [
 
 /// Returns a statement for MariaDB with those that the session has changed.
 pub(crate) fn with_settings(state: &SessionState, sql: &[u8]) -> Vec<u8> {
-    let changed = state.variables().filter(|(name, _)| UNLOGGED.contains(name));
+    let changed = state.variables().filter(|(name, _)| {
+        UNLOGGED.contains(name) || UNLOGGED_EXPRESSION_VARIABLES.contains(name)
+    });
     let changed: Vec<_> =
         changed.map(|(name, value)| format!("{name} = {}", value.as_str())).collect();
     if changed.is_empty() {

@@ -1,6 +1,6 @@
 //! SHOW statements for schema objects: one shard's result, adjusted to describe the cluster.
 
-use super::{ddl::global_index::PREFIX, trigger};
+use super::trigger;
 use crate::cluster::peers::PEER_USER;
 use crate::{
     error::failure::Failure,
@@ -13,6 +13,7 @@ use crate::{
 use bytes::Bytes;
 use shardline_accounts::visibility::{sees_column, sees_table};
 use shardline_model::definer::Definer;
+use shardline_model::reserved_names::INDEX_PREFIX;
 use shardline_model::{account::AccountName, catalog, details::ROW_ID};
 use shardline_router::lexer::Lexer;
 use shardline_router::plan::{ShowTarget, TableName};
@@ -210,5 +211,7 @@ fn place(table: &Table, name: &[u8]) -> Option<usize> {
 
 /// Whether a row whose first column is a table name describes a global index table.
 pub(super) fn is_of_index(row: &[Option<Vec<u8>>]) -> bool {
-    row.first().and_then(Option::as_ref).is_some_and(|name| name.starts_with(PREFIX.as_bytes()))
+    row.first()
+        .and_then(Option::as_ref)
+        .is_some_and(|name| name.starts_with(INDEX_PREFIX.as_bytes()))
 }

@@ -2,8 +2,9 @@
 //! Empty stand-ins take the place of what it lacks, for the time of its `CREATE VIEW`.
 
 use super::{list_sql, references::References};
-use crate::logical::{manifest::DefinitionEntry, replace::STAGED_PREFIX, session::Session};
+use crate::logical::{manifest::DefinitionEntry, session::Session};
 use shardline_admin::error::OperationError;
+use shardline_model::reserved_names::STAGED_PREFIX;
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use std::collections::{BTreeMap, BTreeSet};
 

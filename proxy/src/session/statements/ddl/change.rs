@@ -9,7 +9,7 @@ use super::{
 use crate::{
     cluster::{
         schema::{full_name, name_of},
-        schema_change::{self, of_state},
+        schema_change::{self, SchemaChangeHandle, of_state},
     },
     error::{SqlError, failure::Failure},
     execute::{Executor, diagnostics::Level},
@@ -406,26 +406,12 @@ pub(super) async fn apply(
     let id = id.ok_or_else(|| SqlError::internal("the schema change was not assigned an id"))?;
     let shared = exec.shared.clone();
     let deadline = deadline.min(Instant::now() + HOLD_MAX);
-    let mut asked = schema_change::begin(&shared, id, me, deadline);
+    let SchemaChangeHandle { ended, control } = schema_change::begin(&shared, id, me, deadline);
     drop(proposing);
-    exec.registration.set_state(crate::cluster::registry::CHANGING_SCHEMA);
-    let ended = exec.await_interruptibly(&mut asked.ended).await;
-    exec.registration.set_state("");
-    match ended {
-        Ok(Ok(Ok(warnings))) => {
-            exec.diagnostics.extend(warnings);
-            Ok(true)
-        }
-        Ok(Ok(Err(error))) => Err(error.into()),
-        Ok(Err(_)) => Err(SqlError::blocked_by(
-            "the shutdown of this proxy (check the progress with SHOW JOBS)",
-        )
-        .into()),
-        Err(failure) => {
-            asked.give_up();
-            Err(failure)
-        }
-    }
+    let ended = job_wait::await_outcome(exec, ended, async { control.cancel() }).await?;
+    let shutdown = "the shutdown of this proxy (check the progress with SHOW JOBS)";
+    exec.diagnostics.extend(ended.map_err(|_| SqlError::blocked_by(shutdown))??);
+    Ok(true)
 }
 
 /// Server error numbers for a table that a foreign key references.

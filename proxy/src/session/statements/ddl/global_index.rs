@@ -9,7 +9,7 @@ use crate::{
 };
 use shardline_backend::state::{Names, SessionState};
 pub(crate) use shardline_ddl::index_change::{
-    PREFIX, added, attach, check_cascades, described, dropped, filled, is_one,
+    added, attach, check_cascades, described, dropped, filled, is_one,
 };
 use shardline_ddl::{
     definition::{self, Key},

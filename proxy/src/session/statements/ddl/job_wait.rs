@@ -6,6 +6,7 @@ use crate::{
     error::{SqlError, failure::Failure},
     execute::Executor,
 };
+use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::Catalog,
     id::JobId,
@@ -47,6 +48,37 @@ pub(super) async fn wait_behind(
     waited
 }
 
+/// Waits for the outcome of the statement's own change. KILL QUERY or a disconnect runs `cancel`.
+/// That may be too late, so a killed statement keeps waiting, and reports what really happened.
+pub(super) async fn await_outcome<T>(
+    exec: &mut Executor,
+    outcome: impl Future<Output = T>,
+    cancel: impl Future<Output = ()>,
+) -> Result<T, Failure> {
+    let mut outcome = std::pin::pin!(outcome);
+    exec.registration.set_state(CHANGING_SCHEMA);
+    let mut waited = exec.await_interruptibly(&mut outcome).await;
+    if waited.is_err() {
+        cancel.await;
+    }
+    if let Err(Failure::Sql(_)) = waited {
+        exec.registration.kill.rearm();
+        waited = exec.await_interruptibly(outcome).await.map_err(|failure| match failure {
+            Failure::Sql(_) => SqlError::schema_change_unfinished().into(),
+            lost => lost,
+        });
+    }
+    exec.registration.set_state("");
+    waited
+}
+
+/// Cancels a job that is still copying.
+pub(super) async fn cancel_before_cutover(meta: &MetaClient, id: JobId) {
+    if meta.catalog().transfers_of(id).any(|one| one.state == MoveState::Incoming) {
+        let _ = reshard::set(meta, id, |state| state.wish = DesiredState::Cancel).await;
+    }
+}
+
 /// Waits for the job that copies the table of an ALTER TABLE. Interrupting the statement before the
 /// cutover cancels the job.
 pub(super) async fn wait_for_copy(exec: &mut Executor, id: JobId) -> Result<(), Failure> {
@@ -65,14 +97,7 @@ pub(super) async fn wait_for_copy(exec: &mut Executor, id: JobId) -> Result<(), 
             let _ = tokio::time::timeout(POLL_INTERVAL, epochs.changed()).await;
         }
     };
-    exec.registration.set_state(CHANGING_SCHEMA);
-    let ended = exec.await_interruptibly(ended).await;
-    exec.registration.set_state("");
-    let is_copying = meta.catalog().transfers_of(id).any(|one| one.state == MoveState::Incoming);
-    if ended.is_err() && is_copying {
-        let _ = reshard::set(&meta, id, |state| state.wish = DesiredState::Cancel).await;
-    }
-    match ended? {
+    match await_outcome(exec, ended, cancel_before_cutover(&meta, id)).await? {
         Some(state) if state.phase == JobPhase::Finished => Ok(()),
         Some(state) => Err(match state.last_error {
             Some(text) => shardline_ddl::alter::error_of_job(&text, exec.mode).into(),

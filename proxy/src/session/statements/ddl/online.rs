@@ -21,7 +21,7 @@ use shardline_model::{
     change::Change,
     details::{Constraints, DetailsChange},
     moves::DesiredState,
-    shadow::{Shadow, Version},
+    shadow::{Shadow, UNLOGGED_EXPRESSION_VARIABLES, Version},
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
@@ -75,7 +75,7 @@ impl Alteration<'_> {
         }
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         // Replicas would evaluate such a default themselves, but a shadow table's rows are logged.
-        if let Some(column) = self.nondeterministic_column()
+        if let Some(column) = self.nondeterministic_column(exec)
             && has_more_rows(exec, table, 0).await?
         {
             if let Err(reason) = self.shadow(exec.mode, wanted)? {
@@ -88,6 +88,20 @@ impl Alteration<'_> {
                     UNSAFE_FOR_REPLICAS,
                     *b"HY000",
                     format!("Statement is unsafe: {why}; {hint}").into_bytes(),
+                )
+                .into());
+            }
+            return self.add_shadow(exec, wanted);
+        }
+        if self.is_undetectable() && has_more_rows(exec, table, 0).await? {
+            if let Err(reason) = self.shadow(exec.mode, wanted)? {
+                let why = format!(
+                    "a statement that moves values between columns and leaves the definition as it \
+                     is cannot be retried safely, and the table cannot be copied instead, because {reason}"
+                );
+                return Err(SqlError::not_supported(
+                    why,
+                    "change the table's COMMENT in the same statement",
                 )
                 .into());
             }
@@ -132,8 +146,31 @@ impl Alteration<'_> {
         self.added_columns().any(|column| !column.nullable && column.default.is_none())
     }
 
-    fn nondeterministic_column(&self) -> Option<&str> {
-        self.added_columns().find(|it| super::values::is_unsteady(&it.default)).map(|it| &*it.name)
+    /// Returns a column for which a replica would compute other values. On MySQL, a statement cannot
+    /// carry the session's variables.
+    fn nondeterministic_column(&self, exec: &Executor) -> Option<&str> {
+        let has_unlogged = !exec.mode.is_mariadb()
+            && UNLOGGED_EXPRESSION_VARIABLES.iter().any(|it| exec.state.variable(it).is_some());
+        let is_computed = |column: &&Column| {
+            let line = definition::column_line(self.changes.new.text, &column.name);
+            line.is_some_and(|line| line.contains(") STORED") || line.contains(" DEFAULT ("))
+        };
+        let computed =
+            self.changes.new.table.columns.iter().filter(|_| has_unlogged).find(is_computed);
+        let unsteady = self.added_columns().find(|it| super::values::is_unsteady(&it.default));
+        unsteady.or(computed).map(|it| &*it.name)
+    }
+
+    /// Whether values move between columns while the definition stays the same. After a lost
+    /// connection, nothing would tell whether a shard has run the statement.
+    fn is_undetectable(&self) -> bool {
+        let KeyChanges { old, new, clauses, .. } = self.changes;
+        let is_moved = |it: &Column| {
+            clauses.successor(new.table, &it.name).is_some_and(|to| to.name != it.name)
+        };
+        old.text == new.text
+            && name_of(old.table) == name_of(new.table)
+            && old.table.columns.iter().any(is_moved)
     }
 
     /// Adds the shadow table. Without one, fails if the statement forbids blocking the table.

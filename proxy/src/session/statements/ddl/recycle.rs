@@ -45,7 +45,7 @@ pub(super) async fn keep_rows(
     let is_parent = catalog.children_of(table).iter().any(|(child, _)| child.id != table.id);
     // The servers reject the statement for a parent table.
     if !recycle::is_available(catalog)
-        || table.name.starts_with(shardline_ddl::index_change::PREFIX)
+        || shardline_model::reserved_names::is_index_table(&table.name)
         || (is_parent && checks_foreign_keys(exec))
     {
         return Ok(());

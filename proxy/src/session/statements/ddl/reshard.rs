@@ -129,8 +129,9 @@ async fn check_small(
 /// Waits until the job ends. The caller must hold no catalog snapshot.
 pub(super) async fn wait_for_reshard(exec: &mut Executor, job: JobId) -> Result<(), Failure> {
     let meta = exec.shared.meta.clone();
-    let ended = exec.await_interruptibly(ended(&meta, job)).await?;
-    match ended {
+    let cancel = super::job_wait::cancel_before_cutover(&meta, job);
+    match super::job_wait::await_outcome(exec, ended(&meta, job), cancel).await? {
+        Some((JobPhase::Cancelled, _)) => Err(SqlError::interrupted().into()),
         Some((JobPhase::Finished, _)) => Ok(()),
         Some((JobPhase::Failed, reason)) => {
             // Roll the job back.

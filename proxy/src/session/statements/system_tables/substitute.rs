@@ -1,12 +1,13 @@
 //! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
 
-use crate::{cluster::registry::SessionView, session::statements::ddl::global_index::PREFIX};
+use crate::cluster::registry::SessionView;
 use shardline_accounts::{
     user_table::{self, Cell},
     visibility,
 };
 use shardline_ddl::system_query::{FILTERED, Query, USERS, qualified};
 use shardline_model::details::ROW_ID;
+use shardline_model::reserved_names::INDEX_PREFIX;
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
@@ -93,7 +94,7 @@ impl SubstituteTable<'_> {
                     " WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}' \
                      AND (t.TABLE_SCHEMA, t.TABLE_NAME) NOT IN (('mysql', 'shardline_identity'), ('mysql', 'shardline_history'))"
                 );
-                let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{PREFIX}'", PREFIX.len());
+                let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{INDEX_PREFIX}'", INDEX_PREFIX.len());
                 own + if self.catalog.global_indexes.is_empty() { "" } else { &of_index }
                     + &self.without_row_ids(table)
             }

@@ -1,16 +1,58 @@
-//! Writes a row in the server's default time zone, whose offset may differ for each of its
-//! `TIMESTAMP` values because of daylight saving time.
+//! Restores generated columns that the binary log omits, by computing them in the time zone of the
+//! branch's session. Row events lack that zone too, so a branch logs it as the name of a savepoint.
 
 use crate::control::{ControlConnection, ControlError};
+use parking_lot::Mutex;
+use shardline_backend::PooledConnection;
 use shardline_binlog::{RowChange, Value};
+use shardline_model::{catalog::Catalog, id::Epoch, sql::quote_string};
 use shardline_mysql::connection::text;
+use shardline_txn::sql::Packet;
 
-/// Switches the session to that zone, and returns the change with its timestamps in local time.
+/// Decides which branches log their time zone.
+#[derive(Debug, Default)]
+pub(crate) struct ZoneLogger {
+    /// Whether any table has a generated column, in the catalog of this epoch.
+    is_needed: Mutex<(Epoch, bool)>,
+}
+
+impl ZoneLogger {
+    /// Adds the zone to a prepare packet, if a compensation may need it.
+    pub(crate) fn add_to(
+        &self,
+        packet: Packet,
+        connection: &PooledConnection,
+        catalog: &Catalog,
+    ) -> Packet {
+        match connection.applied().variable("time_zone") {
+            Some(zone)
+                if connection.server_version().contains("MariaDB") && self.is_needed(catalog) =>
+            {
+                packet.logging_time_zone(&zone.plain_text())
+            }
+            _ => packet,
+        }
+    }
+
+    fn is_needed(&self, catalog: &Catalog) -> bool {
+        let mut cached = self.is_needed.lock();
+        if cached.0 != catalog.epoch {
+            let mut columns = catalog.tables().flat_map(|table| &table.columns);
+            *cached = (catalog.epoch, columns.any(|column| column.generated));
+        }
+        cached.1
+    }
+}
+
+/// Switches the session to `zone` or else the default one, and returns the change with its
+/// timestamps in local time. Daylight saving time may give each another offset.
 pub(super) async fn enter(
     connection: &mut ControlConnection,
+    zone: Option<&str>,
     change: &RowChange,
 ) -> Result<RowChange, ControlError> {
-    connection.query("SET time_zone = @@global.time_zone").await?;
+    let zone = zone.map_or("@@global.time_zone".to_owned(), quote_string);
+    connection.query(&format!("SET time_zone = {zone}")).await?;
     let mut local = change.clone();
     let mut times = Vec::new();
     for value in local.before.iter_mut().chain(&mut local.after).flatten().flatten() {
