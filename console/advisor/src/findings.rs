@@ -122,7 +122,11 @@ impl Review<'_> {
                 IndexKind::Primary | IndexKind::Unique if !other.contains(&key.name) => {
                     self.add(FindingKind::GlobalIndex, index, &object, &key.name);
                 }
-                IndexKind::Primary | IndexKind::Unique | IndexKind::Plain => {}
+                IndexKind::Primary
+                | IndexKind::Unique
+                | IndexKind::Plain
+                | IndexKind::Spatial
+                | IndexKind::Vector => {}
             }
         }
         if !key.is_not_null && !table.primary_key().is_some_and(|it| it.contains(&key.name)) {

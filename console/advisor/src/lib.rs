@@ -9,7 +9,6 @@
 
 mod error;
 mod table_name;
-mod tokens;
 
 mod statement;
 mod workload;

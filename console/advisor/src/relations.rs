@@ -5,9 +5,9 @@ use crate::{
     schema::{Column, ForeignKey, Schema, Table, TypeFamily},
     statement::{Access, ColumnName, Verb},
     table_name::TableName,
-    tokens::Sql,
     workload::Workload,
 };
+use shardline_syntax::cursor::Sql;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A column, as positions in [`Relations::tables`] and in the table.

@@ -5,6 +5,7 @@ mod ddl;
 mod definition;
 
 pub(crate) use column::{Column, TypeFamily};
+pub(crate) use shardline_syntax::ddl::IndexKind;
 
 use crate::{error::AdviseError, statement::Access, table_name::TableName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,14 +56,6 @@ pub(crate) struct Index {
     pub(crate) columns: Vec<String>,
     /// The columns of which only a prefix is indexed.
     pub(crate) prefixed: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IndexKind {
-    Primary,
-    Unique,
-    Plain,
-    FullText,
 }
 
 #[derive(Clone, Debug)]

@@ -2,8 +2,9 @@
 //! This is an estimate from tokens: it also reads digests, which are not valid SQL and may be cut
 //! short. `EXPLAIN SHARDING` gives the real plan.
 
-use crate::{table_name::TableName, tokens::Cursor};
+use crate::table_name::TableName;
 use shardline_lexer::TokenKind;
+use shardline_syntax::cursor::Cursor;
 
 /// Maximum nesting of parentheses that is examined.
 const DEPTH_MAX: usize = 32;

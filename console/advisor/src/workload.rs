@@ -1,7 +1,7 @@
 //! The statements that an application runs, counted by their text without its values.
 
-use crate::tokens::Sql;
 use shardline_lexer::TokenKind;
+use shardline_syntax::cursor::Sql;
 use std::collections::BTreeMap;
 
 /// Maximum number of distinct statements. Later ones are only counted.

@@ -12,6 +12,7 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_mysql::account::Account;
+use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeSet, time::Duration};
 
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
@@ -66,10 +67,10 @@ impl Operations {
         let mut proxy = self.connect_to_proxy().await?;
         let (table, name) =
             (quote_qualified(&table.database, &table.name), quote_identifier(&index.name));
-        let shown = proxy.texts(&format!("SHOW CREATE TABLE {table}")).await?.concat().concat();
-        let start = format!("  UNIQUE KEY {name} (");
-        let Some(key) = shown.lines().find(|line| line.starts_with(&start)) else { return Ok(()) };
-        let key = key.trim().trim_end_matches(',');
+        let shown = proxy.texts(&format!("SHOW CREATE TABLE {table}")).await?.concat().pop();
+        let mut keys = ShownTable::parse(&shown.unwrap_or_default()).keys().into_iter();
+        let key = keys.find(|key| key.is_unique && key.name == index.name && !index.is_primary());
+        let Some(key) = key.map(|key| key.line) else { return Ok(()) };
         proxy.run("SET lock_wait_timeout = 5").await?;
         proxy.run(&format!("ALTER TABLE {table} DROP INDEX {name}, ADD {key}")).await
     }

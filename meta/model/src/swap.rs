@@ -101,6 +101,9 @@ pub trait DefinitionSource {
     /// Whether CHECK constraint names are unique in their database, as on MySQL.
     fn has_global_check_names(&self) -> bool;
 
+    /// Parses the foreign keys and CHECK constraints in the SHOW CREATE TABLE output of `table`.
+    fn constraints(table: &str, definition: &str) -> Vec<Constraint>;
+
     /// Runs a query, and returns its rows with NULL as an empty string.
     fn texts(
         &mut self,
@@ -193,23 +196,7 @@ async fn constraints<S: DefinitionSource>(
     let name = quote_qualified(&table.database, &table.name);
     let rows = source.texts(&format!("SHOW CREATE TABLE {name}")).await?;
     let definition = rows.first().and_then(|row| row.get(1)).map_or("", String::as_str);
-    Ok(definition.lines().filter_map(|line| constraint(&name, definition, line)).collect())
-}
-
-fn constraint(table: &str, definition: &str, line: &str) -> Option<Constraint> {
-    let line = line.trim().trim_end_matches(',');
-    let named = line.strip_prefix("CONSTRAINT ")?;
-    // The name ends after an even number of backticks.
-    let is_end = |at: &usize| named[..*at].matches('`').count() % 2 == 0;
-    let (name, rest) = named.split_at(named.match_indices(' ').map(|it| it.0).find(is_end)?);
-    let kind = ["FOREIGN KEY", "CHECK"].into_iter().find(|kind| rest[1..].starts_with(kind))?;
-    let drop = format!("DROP {kind} {name}");
-    let columns = rest.strip_prefix(" FOREIGN KEY").and_then(|it| it.split_once(" REFERENCES "));
-    let columns = columns.map(|(columns, _)| columns.replace("`, `", "`,`"));
-    let mut keys =
-        definition.lines().filter_map(|it| it.trim().trim_end_matches(',').strip_prefix("KEY "));
-    let index = keys.find_map(|key| key.strip_suffix(columns.as_deref()?)).map(str::to_owned);
-    Some(Constraint { table: table.to_owned(), drop, line: line.to_owned(), index })
+    Ok(S::constraints(&name, definition))
 }
 
 #[cfg(test)]
@@ -218,9 +205,14 @@ mod tests {
 
     #[test]
     fn a_constraint_is_dropped_before_the_rename_and_added_after_it() {
-        let line = "  CONSTRAINT `a`` b` FOREIGN KEY (`p`) REFERENCES `p` (`id`),";
+        let line = "CONSTRAINT `a`` b` FOREIGN KEY (`p`) REFERENCES `p` (`id`)".into();
         let own = Attachments {
-            own: vec![constraint("t", "  KEY `i` (`p`),", line).unwrap()],
+            own: vec![Constraint {
+                table: "t".into(),
+                drop: "DROP FOREIGN KEY `a`` b`".into(),
+                line,
+                index: Some("`i`".into()),
+            }],
             ..Default::default()
         };
         let steps = own.around(vec![SwapStep::rename(&[("t", "u"), ("v", "t")])], &own);
@@ -234,6 +226,5 @@ mod tests {
                 "ALTER TABLE t ADD CONSTRAINT `a`` b` FOREIGN KEY (`p`) REFERENCES `p` (`id`)",
             ]
         );
-        assert_eq!(constraint("t", "", "  `CONSTRAINT` int,"), None);
     }
 }

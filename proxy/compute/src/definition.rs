@@ -1,55 +1,53 @@
 //! Rewrites a table definition without the features that temporary tables do not support:
 //! partitions, FULLTEXT keys, foreign keys and system versioning. No I/O.
 
-/// The prefix of the line that holds the table options.
-const OPTIONS: &str = ") ";
-const VERSIONING: &str = " WITH SYSTEM VERSIONING";
-const PERIOD: &str = "PERIOD FOR SYSTEM_TIME ";
-const MOMENT: &str = " NOT NULL DEFAULT 0";
-/// Column clauses of system-versioned tables, and their replacements.
-const OF_VERSIONS: [(&str, &str); 3] = [
-    (" GENERATED ALWAYS AS ROW START", MOMENT),
-    (" GENERATED ALWAYS AS ROW END", MOMENT),
-    (" WITHOUT SYSTEM VERSIONING", ""),
-];
+use shardline_syntax::ddl::{
+    AttributeKind, Element, ElementKind, IndexKind, SYSTEM_VERSIONING, ShownTable,
+};
 
-/// Converts SHOW CREATE TABLE output (`shown`, one column or key per line) into CREATE TEMPORARY
-/// TABLE `full_name`. Returns `None` if it is not a table. With `has_periods` the table accepts all
-/// row versions; without `checks` it accepts rows that lack some columns.
+/// Replaces the generation clause of a period column.
+const MOMENT: &str = "NOT NULL DEFAULT 0";
+
+/// Converts SHOW CREATE TABLE output into CREATE TEMPORARY TABLE `full_name`. Returns `None` if it
+/// is not a table. With `has_periods` the table accepts all row versions; without `checks` it
+/// accepts rows that lack some columns.
 pub fn temporary(shown: &str, full_name: &str, has_periods: bool, checks: bool) -> Option<String> {
-    let mut lines = shown.lines();
-    let first = lines.next()?;
-    if !first.starts_with("CREATE TABLE ") || !first.ends_with(" (") {
-        return None;
-    }
-    let adds_period = has_periods && shown.contains(VERSIONING) && !shown.contains(PERIOD);
-    let mut parts: Vec<String> = Vec::new();
-    let options = loop {
-        let line = lines.next()?;
-        if line.starts_with(OPTIONS) {
-            break line;
-        }
-        let part = line.trim_start().trim_end_matches(',');
-        let foreign = part.starts_with("CONSTRAINT ") && part.contains(" FOREIGN KEY (");
-        let unchecked = !checks && part.starts_with("CONSTRAINT ");
-        if part.starts_with("FULLTEXT KEY ") || part.starts_with(PERIOD) || foreign || unchecked {
-            continue;
-        }
-        let mut part =
-            OF_VERSIONS.iter().fold(part.to_owned(), |part, (old, new)| part.replace(old, new));
-        if adds_period && (part.starts_with("PRIMARY KEY ") || part.starts_with("UNIQUE KEY ")) {
-            let columns = part.split(" COMMENT '").next()?;
-            part.insert_str(columns.rfind(')')?, ",row_end");
-        }
-        parts.push(part);
+    let table = Some(ShownTable::parse(shown)).filter(|table| !table.options.is_empty())?;
+    let declares_period = table.elements.iter().any(|it| it.kind == ElementKind::SystemPeriod);
+    let adds_period = has_periods && table.is_versioned() && !declares_period;
+    let is_kept = |element: &&Element| match &element.kind {
+        ElementKind::Index(index) => index.kind != IndexKind::FullText,
+        ElementKind::Check { .. } => checks,
+        ElementKind::ForeignKey(_) | ElementKind::SystemPeriod => false,
+        ElementKind::Column(_) | ElementKind::ApplicationPeriod | ElementKind::Malformed => true,
     };
+    let kept = table.elements.iter().filter(is_kept);
+    let mut lines: Vec<_> = kept.map(|it| unversioned(&table, it, adds_period)).collect();
     if adds_period {
-        parts.extend(
-            ["row_start", "row_end"].map(|name| format!("{name} timestamp(6){MOMENT} INVISIBLE")),
+        lines.extend(
+            ["row_start", "row_end"].map(|name| format!("{name} timestamp(6) {MOMENT} INVISIBLE")),
         );
     }
-    let options = options.replace(VERSIONING, "");
-    Some(format!("CREATE TEMPORARY TABLE {full_name} ({}{options}", parts.join(",")))
+    let options =
+        table.options.iter().filter(|it| it.name != SYSTEM_VERSIONING && it.name != "TABLESPACE");
+    let options: Vec<_> = options.map(|option| &shown[option.span.clone()]).collect();
+    Some(format!("CREATE TEMPORARY TABLE {full_name} ({}) {}", lines.join(","), options.join(" ")))
+}
+
+fn unversioned(table: &ShownTable<'_>, element: &Element, adds_period: bool) -> String {
+    let (mut line, start) = (table.line(element).to_owned(), element.span.start);
+    if let Some(index) = element.index().filter(|index| adds_period && index.kind.is_unique()) {
+        line.insert_str(index.parts_end - start, ",row_end");
+    }
+    for attribute in element.column().iter().flat_map(|column| &column.attributes).rev() {
+        let replacement = match attribute.kind {
+            AttributeKind::RowStart | AttributeKind::RowEnd => MOMENT,
+            AttributeKind::Unversioned => "",
+            _ => continue,
+        };
+        line.replace_range(attribute.span.start - start..attribute.span.end - start, replacement);
+    }
+    line
 }
 
 #[cfg(test)]

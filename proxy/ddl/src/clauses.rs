@@ -1,10 +1,11 @@
 //! The clauses of an ALTER TABLE, CREATE INDEX or DROP INDEX that decide how it can run online.
 
-use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use shardline_lexer::{Lexer, SqlMode, TokenKind};
 use shardline_model::{
     catalog::{Column, Table},
     moves::{DesiredState, StopPoint},
 };
+use shardline_syntax::ddl::{AlterSpec, AlterTable, DropKind, PartitionOperation};
 
 /// Clauses that change how rows are stored, but no result.
 const STORAGE: [&str; 10] = [
@@ -19,9 +20,6 @@ const STORAGE: [&str; 10] = [
     "STATS_PERSISTENT",
     "STATS_SAMPLE_PAGES",
 ];
-/// What DROP may name other than a column.
-const NOT_COLUMNS: [&str; 9] =
-    ["CHECK", "CONSTRAINT", "FOREIGN", "INDEX", "KEY", "PARTITION", "PERIOD", "PRIMARY", "SYSTEM"];
 
 /// What a statement says beyond the definition that it leads to.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -34,6 +32,8 @@ pub struct AlterClauses {
     pub renames: Vec<(String, String)>,
     /// The dropped columns.
     pub drops: Vec<String>,
+    /// The renamed and dropped indexes, each with its new name.
+    indexes: Vec<(String, Option<String>)>,
     /// Whether it has only clauses such as FORCE and ROW_FORMAT.
     pub is_storage_only: bool,
     /// Whether it may remove rows: by IGNORE, or by an operation on partitions.
@@ -51,82 +51,59 @@ pub enum DeletedRows {
     OfPartitions,
 }
 
-/// Returns the token after the table name that follows the keyword at `head`, and after its `WAIT`.
-pub(crate) fn first_clause(tokens: &Tokens<'_>, head: usize) -> usize {
-    let name = skip(tokens, head + 1, &["IF", "EXISTS"]);
-    let next = name + if tokens.kind(name + 1) == Some(TokenKind::Dot) { 3 } else { 1 };
-    if tokens.is_keyword(next, "WAIT") { next + 2 } else { skip(tokens, next, &["NOWAIT"]) }
-}
-
 impl AlterClauses {
-    /// Reads the clauses of a statement that a server has accepted.
-    pub fn of(sql: &[u8], mode: SqlMode) -> Self {
-        let mut found = Self::default();
-        let Ok(tokens) = Lexer::tokenize(sql, mode) else { return found };
-        let is_any = |at: usize, words: &[&str]| words.iter().any(|it| tokens.is_keyword(at, it));
-        let is_alter = tokens.is_keyword(0, "ALTER");
-        let Some(head) = (1..tokens.len()).find(|at| is_any(*at, &["TABLE", "ON"])) else {
-            return found;
+    /// Summarizes a statement.
+    pub fn of(alter: &AlterTable) -> Self {
+        let value = |name: &str| {
+            alter
+                .options()
+                .filter(|it| it.name == name)
+                .last()
+                .map(|it| it.value.to_ascii_uppercase())
         };
-        found.lock = (1..head).any(|at| is_alter && is_any(at, &["ONLINE"])).then(|| "NONE".into());
-        found.may_remove_rows = (1..head).any(|at| is_any(at, &["IGNORE"]));
-        found.deleted_rows = found.may_remove_rows.then_some(DeletedRows::Violating);
-        found.is_storage_only = is_alter;
-        let first = first_clause(&tokens, head);
-        let mut depth = 0_usize;
-        for at in first..tokens.len() {
-            match tokens.kind(at) {
-                Some(TokenKind::LeftParen) => depth += 1,
-                Some(TokenKind::RightParen) => depth = depth.saturating_sub(1),
+        let storage = alter.options().filter(|option| STORAGE.contains(&option.name.as_str()));
+        let mut found = Self {
+            algorithm: value("ALGORITHM"),
+            lock: value("LOCK").or_else(|| alter.online.is_some().then(|| "NONE".to_owned())),
+            is_storage_only: storage.count() == alter.specs.len(),
+            may_remove_rows: alter.ignores,
+            deleted_rows: alter.ignores.then_some(DeletedRows::Violating),
+            ..Self::default()
+        };
+        for spec in alter.specs.iter().cloned() {
+            match spec {
+                AlterSpec::Change { from, to } => {
+                    found.renames.extend(to.column().map(|to| (from, to.name.clone())));
+                }
+                AlterSpec::RenameColumn(from, to) => found.renames.push((from, to)),
+                AlterSpec::RenameIndex(from, to) => found.indexes.push((from, Some(to))),
+                AlterSpec::Drop { kind: DropKind::Column, name, .. } => found.drops.push(name),
+                AlterSpec::Drop { kind: DropKind::Index, name, .. } => {
+                    found.indexes.push((name, None))
+                }
+                AlterSpec::Partitions(operation) => {
+                    found.may_remove_rows = true;
+                    if operation == PartitionOperation::Deletes {
+                        found.deleted_rows = Some(DeletedRows::OfPartitions);
+                    }
+                }
                 _ => {}
             }
-            let starts = at == first || tokens.kind(at - 1) == Some(TokenKind::Comma);
-            let is_option = tokens.kind(at + 1) == Some(TokenKind::Equal);
-            if depth > 0 || !(starts || is_option || !is_alter) {
-                continue;
-            }
-            found.is_storage_only &= is_any(at, &STORAGE);
-            found.may_remove_rows |= is_any(at + 1, &["PARTITION"]);
-            // A new list may lack values that rows have.
-            let is_relisted = is_any(at, &["REORGANIZE"])
-                && (at..tokens.len()).any(|at| is_any(at, &["VALUES"]) && is_any(at + 1, &["IN"]));
-            if (is_relisted || is_any(at, &["DROP", "TRUNCATE"])) && is_any(at + 1, &["PARTITION"])
-            {
-                found.deleted_rows = Some(DeletedRows::OfPartitions);
-            }
-            found.read_clause(&tokens, at);
         }
+        found.renames.retain(|(from, to)| from != to);
         found
     }
 
-    fn read_clause(&mut self, tokens: &Tokens<'_>, at: usize) {
-        let is = |at: usize, word: &str| tokens.is_keyword(at, word);
-        let name = |at: usize| tokens.identifier(at).map(String::from);
-        let value =
-            tokens.text(at + 1 + usize::from(tokens.kind(at + 1) == Some(TokenKind::Equal)));
-        let value = Some(String::from_utf8_lossy(value).to_ascii_uppercase());
-        let column = skip(tokens, at + 1, &["COLUMN", "IF", "EXISTS"]);
-        if is(at, "ALGORITHM") {
-            self.algorithm = value;
-        } else if is(at, "LOCK") {
-            self.lock = value;
-        } else if is(at, "CHANGE") {
-            self.renames.extend(name(column).zip(name(column + 1)));
-        } else if is(at, "RENAME") && is(at + 1, "COLUMN") {
-            self.renames.extend(name(column).zip(name(column + 2)));
-        } else if is(at, "DROP") {
-            let is_named = !matches!(tokens.kind(at + 2), None | Some(TokenKind::Comma));
-            // PERIOD and SYSTEM are not reserved words.
-            if !NOT_COLUMNS.iter().any(|word| is(at + 1, word)) || !is_named {
-                self.drops.extend(name(column));
-            }
-        }
+    /// Returns an index's name after the statement; `None` if the statement drops it.
+    pub fn index_name<'n>(&'n self, name: &'n str) -> Option<&'n str> {
+        let changed = self.indexes.iter().find(|(from, _)| is_same_name(from, name));
+        changed.map_or(Some(name), |(_, to)| to.as_deref())
     }
 
     /// Returns the column of the altered table `new` that has the values of the column `name`.
     pub fn successor<'t>(&self, new: &'t Table, name: &str) -> Option<&'t Column> {
-        let renamed = self.renames.iter().find(|(from, _)| from.eq_ignore_ascii_case(name));
-        let is_dropped = self.drops.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let renamed = self.renames.iter().find(|(from, _)| is_same_name(from, name));
+        let is_dropped = self.drops.iter().any(|it| is_same_name(it, name));
         new.column(renamed.map_or(name, |(_, to)| to)).filter(|_| !is_dropped)
     }
 
@@ -146,9 +123,9 @@ impl AlterClauses {
     }
 }
 
-/// Returns the first token from `at` on that is none of these keywords.
-fn skip(tokens: &Tokens<'_>, at: usize, words: &[&str]) -> usize {
-    (at..).find(|at| !words.iter().any(|word| tokens.is_keyword(*at, word))).unwrap_or(at)
+/// Servers ignore the case of all letters in the names of columns and indexes.
+fn is_same_name(one: &str, other: &str) -> bool {
+    one.to_lowercase() == other.to_lowercase()
 }
 
 /// Splits a final `ASYNC [UNTIL READY]` off a statement.
@@ -199,7 +176,7 @@ mod tests {
     use super::*;
 
     fn of(sql: &str) -> AlterClauses {
-        AlterClauses::of(sql.as_bytes(), SqlMode::default())
+        AlterClauses::of(&AlterTable::parse(sql.as_bytes(), SqlMode::default()).unwrap())
     }
 
     #[test]
@@ -223,6 +200,14 @@ mod tests {
         assert!(!of("ALTER TABLE t DROP a, ADD a INT").is_storage_only);
         assert!(of("ALTER TABLE t TRUNCATE PARTITION p").may_remove_rows);
         assert!(of("ALTER IGNORE TABLE t ADD UNIQUE (a)").may_remove_rows);
+    }
+
+    #[test]
+    fn an_index_is_followed_through_the_statement() {
+        assert_eq!(of("ALTER TABLE t DROP KEY IF EXISTS `U`, ADD KEY u (a)").index_name("u"), None);
+        assert_eq!(of("DROP INDEX u ON t").index_name("u"), None);
+        assert_eq!(of("ALTER TABLE t RENAME INDEX u TO v").index_name("u"), Some("v"));
+        assert_eq!(of("ALTER TABLE t DROP u, DROP FOREIGN KEY u").index_name("u"), Some("u"));
     }
 
     #[test]

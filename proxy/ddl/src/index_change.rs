@@ -1,7 +1,6 @@
 //! Builds the schema changes that add, backfill and drop a global index.
 
 use crate::{
-    definition::{self, Key},
     index_table,
     information_schema::Definition,
     spec::{SchemaChangeSpec, full_name, name_of, object, of_table},
@@ -19,6 +18,7 @@ use shardline_model::{
     table_definition::{ShardingFunction, TableSharding},
 };
 use shardline_router::plan::TableName;
+use shardline_syntax::ddl::{Key, ShownTable};
 use std::sync::Arc;
 
 const NO_TABLE_TO_DROP: u16 = 1051;
@@ -104,7 +104,7 @@ pub fn is_one(name: &str, instead: &str) -> SqlError {
 
 /// Before cluster version 4, rejects cascading foreign keys: they would bypass a global index.
 pub fn check_cascades(catalog: &Catalog, table: &TableName, text: &str) -> Result<(), SqlError> {
-    let keys = definition::constraints(text, &table.database).foreign_keys;
+    let keys = ShownTable::parse(text).foreign_keys(&table.database);
     let mut actions = keys.iter().flat_map(|key| [key.on_delete, key.on_update]);
     if catalog.has_all_details() || actions.all(|action| action == ReferentialAction::Restrict) {
         return Ok(());

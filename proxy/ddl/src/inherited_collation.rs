@@ -1,46 +1,18 @@
 //! Writes the collation that a new table inherits from its database into its CREATE TABLE, so that
 //! a dry run in another database gives the same columns. No I/O.
 
-use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use shardline_lexer::SqlMode;
+use shardline_syntax::ddl::{Statement, splice};
 
-/// Returns the statement with a COLLATE option, or None if it inherits nothing. The table's name
-/// must be qualified.
+/// Returns the statement with a COLLATE option, or None if it inherits nothing.
 pub fn with_collation(sql: &[u8], mode: SqlMode, collation: &str) -> Option<Vec<u8>> {
-    let tokens = Lexer::tokenize(sql, mode).ok()?;
-    let name = (0..tokens.len()).find(|at| tokens.kind(*at) == Some(TokenKind::Dot))? + 1;
-    let is_table = (0..name).any(|at| tokens.is_keyword(at, "TABLE"));
-    let has_columns = tokens.kind(name + 1) == Some(TokenKind::LeftParen);
-    if !is_table || tokens.is_keyword(name + 1 + usize::from(has_columns), "LIKE") {
+    let Statement::Create(table) = Statement::parse(sql, mode)? else { return None };
+    let has_own = table.option("CHARSET").or(table.option("COLLATE")).is_some();
+    if has_own || table.like.is_some() || table.is_sequence {
         return None;
     }
-    let outer = outside_parentheses(&tokens, name + 1);
-    let last = if has_columns { *outer.first()? } else { name };
-    let options = outer.into_iter().take_while(|at| !tokens.is_keyword(*at, "PARTITION"));
-    let is_charset = |at: &usize| {
-        tokens.is_keyword(*at, "CHARSET")
-            || tokens.is_keyword(*at, "COLLATE")
-            || (tokens.is_keyword(*at, "SET")
-                && ["CHARACTER", "CHAR"].iter().any(|word| tokens.is_keyword(at - 1, word)))
-    };
-    if options.into_iter().any(|at| is_charset(&at)) {
-        return None;
-    }
-    let (head, tail) = sql.split_at(tokens.get(last)?.span.range().end);
-    Some([head, format!(" COLLATE {collation} ").as_bytes(), tail].concat())
-}
-
-/// The tokens from `first` on that are in no parentheses, and the closing parentheses among them.
-fn outside_parentheses(tokens: &Tokens<'_>, first: usize) -> Vec<usize> {
-    let mut depth = 0_usize;
-    let is_outside = |at: &usize| {
-        match tokens.kind(*at) {
-            Some(TokenKind::LeftParen) => depth += 1,
-            Some(TokenKind::RightParen) => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        depth == 0
-    };
-    (first..tokens.len()).filter(is_outside).collect()
+    let end = table.body.unwrap_or(table.name.span).end;
+    Some(splice(sql, [(end..end, format!(" COLLATE {collation} "))]))
 }
 
 #[cfg(test)]

@@ -1,54 +1,37 @@
 //! Derives the statement that reverts an ALTER from the SHOW CREATE TABLE output before and after
-//! it (one line per column and key). An ALTER that discards data has no inverse. No I/O.
+//! it. An ALTER that discards data has no inverse. No I/O.
 
-use crate::definition::{self, Key};
+use shardline_model::sql::quote_identifier;
+use shardline_syntax::ddl::{Element, ElementKind, IndexKind, Key, ShownTable, splice};
 use std::fmt::Write as _;
 
-/// The parts of a table definition, as text.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct DefinitionParts<'a> {
-    /// A column's quoted name, and the rest of its line.
-    columns: Vec<(&'a str, &'a str)>,
-    /// Lines of keys and constraints.
-    keys: Vec<&'a str>,
-    /// The table options: the text between the closing parenthesis and the partitioning.
-    options: &'a str,
-    /// PARTITION BY and what follows.
-    partitions: &'a str,
+/// The values with which ALTER TABLE removes a table option.
+const UNSET_OPTIONS: [(&str, &str); 9] = [
+    ("AVG_ROW_LENGTH", "0"),
+    ("COMMENT", "''"),
+    ("KEY_BLOCK_SIZE", "0"),
+    ("MAX_ROWS", "0"),
+    ("MIN_ROWS", "0"),
+    ("ROW_FORMAT", "DEFAULT"),
+    ("STATS_AUTO_RECALC", "DEFAULT"),
+    ("STATS_PERSISTENT", "DEFAULT"),
+    ("STATS_SAMPLE_PAGES", "DEFAULT"),
+];
+
+/// Each column's quoted name, and the rest of its definition.
+fn columns<'a>(table: &ShownTable<'a>) -> Vec<(&'a str, &'a str)> {
+    let split = |it: &Element| Some(table.line(it).split_at(it.column()?.name_end - it.span.start));
+    table.elements.iter().filter_map(split).collect()
 }
 
-impl<'a> DefinitionParts<'a> {
-    /// Parses a table definition; `None` if its format is not recognized.
-    fn of(text: &'a str) -> Option<Self> {
-        let (_, body) = text.split_once("(\n")?;
-        let (lines, rest) = body.split_once("\n)")?;
-        let mut parts = DefinitionParts::default();
-        for line in lines.lines() {
-            let line = line.trim_start();
-            let line = line.strip_suffix(',').unwrap_or(line);
-            if line.starts_with('`') {
-                let end = name_end(line)?;
-                parts.columns.push(line.split_at(end));
-            } else {
-                parts.keys.push(line);
-            }
-        }
-        let at = rest.find("\n PARTITION BY").or_else(|| rest.find("\n/*!50100 PARTITION BY"));
-        (parts.options, parts.partitions) = rest.split_at(at.unwrap_or(rest.len()));
-        Some(parts)
-    }
-}
-
-/// Returns the end offset of the quoted identifier that `text` starts with.
-fn name_end(text: &str) -> Option<usize> {
-    let mut at = 1;
-    loop {
-        at += text.get(at..)?.find('`')? + 1;
-        if !text[at..].starts_with('`') {
-            return Some(at);
-        }
-        at += 1;
-    }
+/// The keys and constraints of `table` that `other` lacks.
+fn only_in<'t>(table: &'t ShownTable<'_>, other: &ShownTable<'_>) -> Vec<&'t Element> {
+    let others = other.lines(|_| true);
+    table
+        .elements
+        .iter()
+        .filter(|it| it.column().is_none() && !others.contains(&table.line(it)))
+        .collect()
 }
 
 /// The effect of an ALTER on a table.
@@ -61,51 +44,49 @@ pub struct AlterDiff {
 }
 
 /// Compares two table definitions. `table` is the name to use in the reverting statement.
-pub fn difference(table: &str, before: &str, after: &str) -> AlterDiff {
-    let (Some(before), Some(after)) = (DefinitionParts::of(before), DefinitionParts::of(after))
-    else {
-        return AlterDiff { back: None, only_speed: false };
-    };
-    let same = before.columns == after.columns
-        && before.options == after.options
-        && before.partitions == after.partitions;
-    let mut differing = before.keys.iter().filter(|key| !after.keys.contains(key));
-    let mut new = after.keys.iter().filter(|key| !before.keys.contains(key));
-    let plain = |key: &&&str| key.starts_with("KEY ");
-    let only_speed = same
-        && before.keys != after.keys
-        && differing.by_ref().all(|key| plain(&key))
-        && new.by_ref().all(|key| plain(&key));
-    AlterDiff { back: back(table, &before, &after), only_speed }
+pub fn difference(
+    table: &str,
+    before: &ShownTable<'_>,
+    after: &ShownTable<'_>,
+    is_mariadb: bool,
+) -> AlterDiff {
+    let is_plain = |it: &Element| it.index().is_some_and(|index| index.kind == IndexKind::Plain);
+    let only_speed =
+        before.text != after.text && before.without(is_plain) == after.without(is_plain);
+    AlterDiff { back: back(table, before, after, is_mariadb), only_speed }
 }
 
 /// Returns `after` with the names that a server generates for new foreign keys in `table`, instead
 /// of those that it generated in `copy`. They follow the highest number that the table has.
-pub fn with_generated_names(table: &str, copy: &str, before: &str, after: &str) -> String {
-    let prefix = |name: &str| format!("CONSTRAINT `{}_ibfk_", name.replace('`', "``"));
-    let numbers = |text: &str, prefix: &str| -> Vec<u64> {
-        let number = |line: &str| line.strip_prefix(prefix)?.split('`').next()?.parse().ok();
-        definition::lines(text).filter_map(number).collect()
+pub fn with_generated_names(
+    table: &str,
+    copy: &str,
+    before: &ShownTable<'_>,
+    after: &ShownTable<'_>,
+) -> String {
+    let number = |element: &Element, table: &str| -> Option<u64> {
+        element.foreign_key()?.name.strip_prefix(table)?.strip_prefix("_ibfk_")?.parse().ok()
     };
-    let (own, copied) = (prefix(table), prefix(copy));
-    let highest = numbers(before, &own).into_iter().max().unwrap_or(0);
+    let highest = |shown: &ShownTable<'_>| {
+        shown.elements.iter().filter_map(|it| number(it, table)).max().unwrap_or(0)
+    };
     // Otherwise, the numbers depend on the server and its algorithm.
-    if numbers(after, &own).into_iter().max().unwrap_or(0) != highest {
-        return after.to_owned();
+    if highest(before) != highest(after) {
+        return after.text.to_owned();
     }
-    numbers(after, &copied).into_iter().fold(after.to_owned(), |text, number| {
-        text.replace(
-            &format!("{copied}{number}`"),
-            &format!("{own}{}`", highest.saturating_add(number)),
-        )
+    after.with_replaced(|element| {
+        let name =
+            format!("{table}_ibfk_{}", highest(before).saturating_add(number(element, copy)?));
+        let generated = quote_identifier(&element.foreign_key()?.name);
+        Some(after.line(element).replacen(&generated, &quote_identifier(&name), 1))
     })
 }
 
 /// Returns the lines of the indexes that a server may have created for foreign keys, and drops
 /// silently if a new index can serve instead. A definition does not tell them from declared ones.
-pub fn replaceable_indexes(before: &str, after: &str) -> Vec<String> {
-    let (old, new) = (definition::keys(before), definition::keys(after));
-    let foreign_keys = definition::constraints(before, "").foreign_keys;
+fn replaceable_indexes(before: &ShownTable<'_>, after: &ShownTable<'_>) -> Vec<String> {
+    let (old, new) = (before.keys(), after.keys());
+    let foreign_keys = before.foreign_keys("");
     let is_replaceable = |key: &&Key| {
         let columns = || key.parts.iter().map(|(name, _)| name);
         !key.is_unique
@@ -116,62 +97,104 @@ pub fn replaceable_indexes(before: &str, after: &str) -> Vec<String> {
     old.iter().filter(is_replaceable).map(|key| key.line.clone()).collect()
 }
 
-fn back(table: &str, before: &DefinitionParts<'_>, after: &DefinitionParts<'_>) -> Option<String> {
-    if before == after {
+fn back(
+    table: &str,
+    before: &ShownTable<'_>,
+    after: &ShownTable<'_>,
+    is_mariadb: bool,
+) -> Option<String> {
+    if before.text == after.text {
         return Some("DO 0".to_owned());
     }
-    // The old options would restore neither a row history nor rows that an engine discards.
-    let differs = |option: &str| before.options.contains(option) != after.options.contains(option);
-    let is_lossy = ["WITH SYSTEM VERSIONING", "ENGINE=BLACKHOLE"].into_iter().any(differs);
-    if before.partitions != after.partitions || is_lossy {
-        return None;
-    }
-    let mut clauses = Vec::new();
-    for key in after.keys.iter().filter(|key| !before.keys.contains(key)) {
-        clauses.push(dropped(key)?);
-    }
-    columns_back(before, after, &mut clauses)?;
-    for key in before.keys.iter().filter(|key| !after.keys.contains(key)) {
-        clauses.push(format!("ADD {key}"));
-    }
-    if before.options != after.options {
-        clauses.push(before.options.trim().to_owned());
-        for (option, default) in [("COMMENT=", "''"), ("ROW_FORMAT=", "DEFAULT")] {
-            if after.options.contains(option) && !before.options.contains(option) {
-                clauses.push(format!("{option}{default}"));
+    let mut clauses: Vec<String> =
+        only_in(after, before).into_iter().map(dropped).collect::<Option<_>>()?;
+    columns_back(&columns(before), &columns(after), &mut clauses)?;
+
+    // A server appends an index to those of its kind, so all later ones are added again too.
+    let (missing, replaceable) = (only_in(before, after), replaceable_indexes(before, after));
+    let mut disordered = Vec::new();
+    for element in &before.elements {
+        let (line, index) = (before.line(element), element.index());
+        if replaceable.iter().any(|it| it == line) {
+            // MySQL has no IF EXISTS for an index.
+            clauses.push(format!(
+                "DROP INDEX IF EXISTS {}",
+                quote_identifier(&index.filter(|_| is_mariadb)?.name)
+            ));
+        } else if !missing.contains(&element) {
+            if !index.is_some_and(|index| disordered.contains(&index.kind)) {
+                continue;
             }
+            clauses.push(dropped(element)?);
         }
+        disordered.extend(index.map(|index| index.kind));
+        clauses.push(format!("ADD {line}"));
     }
+
+    clauses.extend(options_back(before, after)?);
     (!clauses.is_empty()).then(|| format!("ALTER TABLE {table} {}", clauses.join(", ")))
 }
 
-/// Returns the clause that drops the key defined by this line.
-fn dropped(key: &str) -> Option<String> {
-    if key.starts_with("PRIMARY KEY") {
-        return Some("DROP PRIMARY KEY".to_owned());
+/// Returns the clauses that restore the table options; `None` if none can.
+fn options_back(before: &ShownTable<'_>, after: &ShownTable<'_>) -> Option<Vec<String>> {
+    // The partitioning, and options in version comments.
+    let unparsed = |table: &ShownTable<'_>| {
+        let spans =
+            table.options.iter().map(|option| option.span.clone()).chain(table.body.clone());
+        let mut rest = splice(table.text.as_bytes(), spans.map(|span| (span, "")));
+        rest.retain(|byte| *byte != b' ');
+        rest
+    };
+    // The old options would restore neither a row history nor rows that an engine discards.
+    if before.is_versioned() != after.is_versioned()
+        || after.has_engine("BLACKHOLE")
+        || unparsed(before) != unparsed(after)
+    {
+        return None;
     }
-    let at = key.find('`')?;
-    let (before, rest) = key.split_at(at);
-    let (name, rest) = rest.split_at(name_end(rest)?);
-    let word = match before.trim_end() {
-        "CONSTRAINT" if rest.starts_with(" FOREIGN KEY") => "FOREIGN KEY",
-        "CONSTRAINT" => "CONSTRAINT",
-        "KEY" | "UNIQUE KEY" | "FULLTEXT KEY" | "SPATIAL KEY" => "INDEX",
+
+    let text = |table: &ShownTable<'_>, name: &str| {
+        Some(table.text[table.option(name)?.span.clone()].to_owned())
+    };
+    let differs = |name: &str| text(before, name) != text(after, name);
+    let is_collation = |name: &str| name == "CHARSET" || name == "COLLATE";
+    let is_recoded = differs("CHARSET") || differs("COLLATE");
+    let names = before.options.iter().map(|option| option.name.as_str());
+    let changed = names.filter(|name| differs(name) || (is_recoded && is_collation(name)));
+    let mut clauses: Vec<_> = changed.filter_map(|name| text(before, name)).collect();
+    for added in after
+        .options
+        .iter()
+        .filter(|it| before.option(&it.name).is_none() && !is_collation(&it.name))
+    {
+        let (name, value) = UNSET_OPTIONS.iter().find(|(name, _)| *name == added.name)?;
+        clauses.push(format!("{name}={value}"));
+    }
+    Some(clauses)
+}
+
+/// Returns the clause that drops a key or constraint.
+fn dropped(element: &Element) -> Option<String> {
+    let (kind, name) = match &element.kind {
+        _ if element.is_primary_key() => return Some("DROP PRIMARY KEY".to_owned()),
+        ElementKind::Index(index) => ("INDEX", &index.name),
+        ElementKind::ForeignKey(key) => ("FOREIGN KEY", &key.name),
+        ElementKind::Check { name, .. } => ("CONSTRAINT", name),
         _ => return None,
     };
-    Some(format!("DROP {word} {name}"))
+    Some(format!("DROP {kind} {}", quote_identifier(name)))
 }
 
 /// Adds the clauses that restore the columns; `None` if a column's data is lost.
 fn columns_back(
-    before: &DefinitionParts<'_>,
-    after: &DefinitionParts<'_>,
+    before: &[(&str, &str)],
+    after: &[(&str, &str)],
     clauses: &mut Vec<String>,
 ) -> Option<()> {
-    let in_after = |name: &str| after.columns.iter().find(|(other, _)| *other == name);
-    let in_before = |name: &str| before.columns.iter().find(|(other, _)| *other == name);
-    let new: Vec<_> = after.columns.iter().filter(|(name, _)| in_before(name).is_none()).collect();
-    let gone: Vec<_> = before.columns.iter().filter(|(name, _)| in_after(name).is_none()).collect();
+    let in_after = |name: &str| after.iter().find(|(other, _)| *other == name);
+    let in_before = |name: &str| before.iter().find(|(other, _)| *other == name);
+    let new: Vec<_> = after.iter().filter(|(name, _)| in_before(name).is_none()).collect();
+    let gone: Vec<_> = before.iter().filter(|(name, _)| in_after(name).is_none()).collect();
     match (new.as_slice(), gone.as_slice()) {
         (_, []) => {
             for (name, _) in &new {
@@ -181,8 +204,8 @@ fn columns_back(
         // A pure rename.
         ([(now, one)], [(was, other)])
             if one == other
-                && before.columns.iter().position(|it| it.0 == *was)
-                    == after.columns.iter().position(|it| it.0 == *now) =>
+                && before.iter().position(|it| it.0 == *was)
+                    == after.iter().position(|it| it.0 == *now) =>
         {
             clauses.push(format!("CHANGE COLUMN {now} {was}{other}"));
         }
@@ -192,10 +215,10 @@ fn columns_back(
         let names = columns.iter().map(|(name, _)| (*name).to_owned());
         names.filter(|name| other(name)).collect()
     };
-    let moved = kept(&before.columns, &|name| in_after(name).is_some())
-        != kept(&after.columns, &|name| in_before(name).is_some());
+    let moved = kept(before, &|name| in_after(name).is_some())
+        != kept(after, &|name| in_before(name).is_some());
     let mut place = "FIRST".to_owned();
-    for (name, definition) in &before.columns {
+    for (name, definition) in before {
         let now = in_after(name);
         let differs = now.is_some_and(|(_, now)| now != definition);
         if differs || (moved && now.is_some()) {
@@ -221,7 +244,7 @@ mod tests {
     fn check(from: &str, to: &str) -> AlterDiff {
         let after = BEFORE.replace(from, to);
         assert_ne!(after, BEFORE);
-        difference("`d`.`t`", BEFORE, &after)
+        difference("`d`.`t`", &ShownTable::parse(BEFORE), &ShownTable::parse(&after), true)
     }
 
     #[test]
@@ -242,7 +265,7 @@ mod tests {
         let back = "ALTER TABLE `d`.`t` CHANGE COLUMN `x` `b` varchar(9) DEFAULT NULL";
         assert_eq!(done.back.as_deref(), Some(back));
         let done = check("utf8mb4", "latin1");
-        let back = "ALTER TABLE `d`.`t` ENGINE=InnoDB DEFAULT CHARSET=utf8mb4";
+        let back = "ALTER TABLE `d`.`t` DEFAULT CHARSET=utf8mb4";
         assert_eq!(done.back.as_deref(), Some(back));
     }
 
@@ -259,6 +282,7 @@ mod tests {
         let done = check(",\n  KEY `i` (`b`)", "");
         assert!(done.only_speed);
         assert_eq!(done.back.as_deref(), Some("ALTER TABLE `d`.`t` ADD KEY `i` (`b`)"));
-        assert!(!difference("t", BEFORE, BEFORE).only_speed);
+        let same = ShownTable::parse(BEFORE);
+        assert!(!difference("t", &same, &same, true).only_speed);
     }
 }

@@ -3,9 +3,8 @@
 
 use crate::{
     clauses::AlterClauses,
-    definition::{self, Key},
     index_table,
-    mapping::{Shape, keeps_values},
+    mapping::{Shape, is_shortened, keeps_values},
     spec::name_of,
 };
 use shardline_error::SqlError;
@@ -19,6 +18,7 @@ use shardline_model::{
     version::Requires,
 };
 use shardline_router::plan::{ShardingClause, TableName};
+use shardline_syntax::ddl::Key;
 
 /// A table before and after an ALTER TABLE.
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +45,7 @@ impl KeyChanges<'_> {
 
     pub(crate) fn is_regenerated(&self, from: &Column, to: &Column) -> bool {
         (from.generated || to.generated)
-            && definition::column_line(self.old.text, &from.name)
-                != definition::column_line(self.new.text, &to.name)
+            && self.old.shown.column_line(&from.name) != self.new.shown.column_line(&to.name)
     }
 
     /// Whether the catalog can follow the statement's new names.
@@ -196,6 +195,12 @@ impl KeyChanges<'_> {
         (matches!(group.placement, Placement::Hash(_)) && may_stay).then(|| [old, new].map(clause))
     }
 
+    /// Whether the statement only adds to the definition, so that its undo only drops.
+    pub fn is_additive(&self) -> bool {
+        let new = self.new.shown.lines(|_| true);
+        self.old.shown.lines(|_| true).iter().all(|line| new.contains(line))
+    }
+
     /// Whether undoing the statement could leave other values than the rows had.
     pub fn may_lose_values(&self) -> bool {
         let mut pairs = self.old.table.columns.iter().filter_map(|it| self.pair(&it.name));
@@ -203,7 +208,10 @@ impl KeyChanges<'_> {
         let has_timestamp = self.old.table.columns.iter().any(|it| it.type_name() == "timestamp");
         pairs.any(|(from, to)| match from.generated {
             true => has_timestamp,
-            false => !(keeps_values(from, to, self.is_strict) && self.keeps_nulls(from, to)),
+            false => {
+                is_shortened(from, to)
+                    || !(keeps_values(from, to, self.is_strict) && self.keeps_nulls(from, to))
+            }
         })
     }
 }

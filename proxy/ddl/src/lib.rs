@@ -3,7 +3,6 @@
 
 pub mod alter;
 pub mod clauses;
-pub mod definition;
 pub mod foreign_keys;
 pub mod held_names;
 pub mod index_change;

@@ -5,6 +5,7 @@ use shardline_lexer::{Lexer, SqlMode, TokenKind};
 use shardline_model::reserved_names::is_index_table;
 use shardline_model::{binlog::Logged, details::ROW_ID};
 use shardline_router::plan::{Ddl, DdlKind, TableName};
+use shardline_syntax::ddl::{AlterTable, splice};
 
 /// Returns the statement as a plain server accepts it; `None` if it changes an internal table.
 pub fn of_statement(ddl: &Ddl, mode: SqlMode, user: &str) -> Option<Logged> {
@@ -64,31 +65,10 @@ pub fn with_definer(sql: &[u8], mode: SqlMode, user: &str) -> Vec<u8> {
 /// Sets ALGORITHM and LOCK to DEFAULT, and removes ONLINE. A server may be unable to run a change
 /// without the lock that a shadow table avoids.
 fn without_method(sql: &[u8], mode: SqlMode) -> Vec<u8> {
-    const VALUES: [&str; 7] =
-        ["COPY", "INPLACE", "INSTANT", "NOCOPY", "NONE", "SHARED", "EXCLUSIVE"];
-    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return sql.to_vec() };
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|it| tokens.is_keyword(at, it));
-    let (mut text, mut done, mut depth) = (Vec::new(), 0, 0_usize);
-    for at in 1..tokens.len() {
-        match tokens.kind(at) {
-            Some(TokenKind::LeftParen) => depth += 1,
-            Some(TokenKind::RightParen) => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        let name =
-            at.saturating_sub(1 + usize::from(tokens.kind(at - 1) == Some(TokenKind::Equal)));
-        // ALGORITHM is not reserved: `CHANGE algorithm copy INT` renames a column.
-        let is_column = is_any(name.saturating_sub(1), &["CHANGE", "COLUMN", "EXISTS"]);
-        let is_value = is_any(at, &VALUES) && is_any(name, &["ALGORITHM", "LOCK"]) && !is_column;
-        let is_online = at == 1 && is_any(at, &["ONLINE"]);
-        if is_online || (is_value && depth == 0) {
-            let span = tokens.tokens[at].span.range();
-            text.extend_from_slice(&sql[done..span.start]);
-            text.extend_from_slice(if is_online { b"" } else { b"DEFAULT" });
-            done = span.end;
-        }
-    }
-    [&text, &sql[done..]].concat()
+    let Some(alter) = AlterTable::parse(sql, mode) else { return sql.to_vec() };
+    let methods = alter.options().filter(|it| it.name == "ALGORITHM" || it.name == "LOCK");
+    let edits = methods.map(|option| (option.value_span.clone(), "DEFAULT"));
+    splice(sql, edits.chain(alter.online.clone().map(|span| (span, ""))))
 }
 
 #[cfg(test)]

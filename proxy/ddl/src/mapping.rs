@@ -1,10 +1,11 @@
 //! Decides whether a shadow table can replace an ALTER TABLE, and how its rows are filled.
 
-use crate::{clauses::AlterClauses, definition};
+use crate::clauses::AlterClauses;
 use shardline_model::{
     catalog::{Catalog, Column, Table, TableKind},
     shadow::{IdentityColumn, RowMapping},
 };
+use shardline_syntax::ddl::{Key, ShownTable};
 
 /// The modes that affect how a value is computed, or converted to a column's type.
 const CONVERSION_MODES: [&str; 7] =
@@ -22,13 +23,13 @@ pub struct Shape<'a> {
     /// Its catalog entry.
     pub table: &'a Table,
     /// Its SHOW CREATE TABLE output.
-    pub text: &'a str,
+    pub shown: &'a ShownTable<'a>,
 }
 
 impl Shape<'_> {
     /// Whether an index finds the rows with given values of these columns.
     fn has_index_on(&self, columns: &[&str]) -> bool {
-        definition::keys(self.text).iter().any(|key| {
+        self.shown.keys().iter().any(|key| {
             let first = key.parts.iter().take(columns.len());
             let is_wanted = |name: &str| columns.iter().any(|it| it.eq_ignore_ascii_case(name));
             first.filter(|(name, prefix)| *prefix == 0 && is_wanted(name)).count() == columns.len()
@@ -67,9 +68,7 @@ pub fn mappings(
     if clauses.may_remove_rows {
         return Err("it has IGNORE or a partition operation".into());
     }
-    let is_plain =
-        |text: &str| text.contains("\n) ENGINE=InnoDB") && !text.contains(" SYSTEM VERSIONING");
-    if !is_plain(old.text) || !is_plain(new.text) {
+    if !old.shown.is_plain_innodb() || !new.shown.is_plain_innodb() {
         return Err("the table is system-versioned, or does not use InnoDB".into());
     }
     check_attachments(catalog, (old, new), &pairs)?;
@@ -107,7 +106,7 @@ fn check_attachments(
     (old, new): (Shape<'_>, Shape<'_>),
     pairs: &[(&Column, &Column)],
 ) -> Result<(), String> {
-    let keys = |shape: Shape<'_>| definition::constraints(shape.text, "").foreign_keys;
+    let keys = |shape: Shape<'_>| shape.shown.foreign_keys("");
     if keys(old) != keys(new) {
         return Err("it changes a foreign key".into());
     }
@@ -123,10 +122,8 @@ fn check_attachments(
             };
             successor(name).is_some_and(|(from, to)| shape(from) == shape(to))
         };
-        let leads = |key: &definition::Key| {
-            key.parts.iter().map(|it| &it.0).take(columns.len()).eq(columns)
-        };
-        if !columns.iter().all(stays) || !definition::keys(new.text).iter().any(leads) {
+        let leads = |key: &Key| key.parts.iter().map(|it| &it.0).take(columns.len()).eq(columns);
+        if !columns.iter().all(stays) || !new.shown.keys().iter().any(leads) {
             return Err(format!("it changes a column or index of foreign key '{name}'"));
         }
     }
@@ -147,7 +144,7 @@ fn mapping(
     is_strict: bool,
 ) -> Result<RowMapping, String> {
     let has_prefix = |shape: Shape<'_>| {
-        let keys = definition::keys(shape.text);
+        let keys = shape.shown.keys();
         keys.iter().any(|key| key.name == "PRIMARY" && key.parts.iter().any(|part| part.1 > 0))
     };
     if [source, target].iter().any(|it| it.table.primary_key().is_empty() || has_prefix(*it)) {
@@ -192,20 +189,35 @@ fn mapping(
     })
 }
 
+/// Whether a string may be too long for its new type. Even a strict mode then cuts off trailing
+/// whitespace without an error.
+pub(crate) fn is_shortened(from: &Column, to: &Column) -> bool {
+    const CHARACTER_BYTES_MAX: u64 = 4;
+    let capacity = |column: &Column| match column.type_name() {
+        "char" | "varchar" => column.column_type.split(['(', ')']).nth(1)?.parse().ok(),
+        "tinytext" => Some(0xff),
+        "text" => Some(0xffff),
+        "mediumtext" => Some(0xff_ffff),
+        "longtext" => Some(u64::MAX),
+        _ => None,
+    };
+    // The capacity of a TEXT type is in bytes.
+    let is_text = |column: &Column| column.type_name().ends_with("text");
+    let may_grow = is_text(to) && !(is_text(from) && from.collation == to.collation);
+    let growth = if may_grow { CHARACTER_BYTES_MAX } else { 1 };
+    capacity(from).zip(capacity(to)).is_some_and(|(from, to)| from.saturating_mul(growth) > to)
+}
+
 /// Whether each value either arrives unchanged or is rejected.
 pub(crate) fn keeps_values(from: &Column, to: &Column, is_strict: bool) -> bool {
     let is_integer = |column: &Column| column.type_name().ends_with("int");
     let is_varying = |it: &Column| it.type_name() == "varchar" || it.type_name().ends_with("text");
     let is_text =
         [from, to].map(Column::type_name) == ["char"; 2] || (is_varying(from) && is_varying(to));
-    // Even a strict mode cuts off trailing spaces, which a NO PAD collation does not ignore.
+    // A VARCHAR loses only spaces, which all but NO PAD collations ignore.
     let pads = |name: &String| !name.contains("nopad") && !name.contains("_0900_");
-    let length = |column: &Column| {
-        let digits = column.column_type.trim_matches(|it: char| !it.is_ascii_digit());
-        digits.parse::<u32>().ok()
-    };
-    let is_uncut = length(from).zip(length(to)).is_some_and(|(from, to)| from <= to)
-        || to.collation.iter().all(pads);
+    let is_uncut = !is_shortened(from, to)
+        || ([from, to].map(Column::type_name) == ["varchar"; 2] && to.collation.iter().all(pads));
     let is_checked = (is_integer(from) && is_integer(to)) || (is_text && is_uncut);
     !from.generated && !to.generated && (to.covers(from) || (is_strict && is_checked))
 }

@@ -17,6 +17,7 @@ use shardline_model::{
     version::Requires,
 };
 use shardline_router::plan::TableName;
+use shardline_syntax::ddl::ShownTable;
 use std::sync::Arc;
 
 /// What the servers have of a table.
@@ -41,6 +42,9 @@ pub fn keep_rows(
     StoredTable { definition, attachments }: StoredTable,
     unix_s: u64,
 ) {
+    let shown = ShownTable::parse(&definition);
+    let definition =
+        shown.without(|element| attachments.own.iter().any(|it| it.line == shown.line(element)));
     let was_truncated = !wanted.changes.iter().any(|it| matches!(it, Change::DropTable { .. }));
     let stored_as = format!("recycled_{}_{}", table.id.0, catalog.epoch.0);
     let [bin, empty] = [stored_as.clone(), format!("{stored_as}_empty")]
@@ -49,7 +53,11 @@ pub fn keep_rows(
     let schema = SwapStep::new(format!("CREATE DATABASE IF NOT EXISTS {INTERNAL_DATABASE}"));
     let drop_empty = SwapStep::new(format!("DROP TABLE IF EXISTS {empty}"));
     let (forward, back, left) = if was_truncated {
-        let create = SwapStep::new(format!("CREATE TABLE IF NOT EXISTS {empty} LIKE {name}"));
+        // With LIKE, MariaDB rounds such a default to 6 digits.
+        let has_float =
+            shown.columns().any(|it| it.type_name == "float" && it.default_literal().is_some());
+        let model = if has_float { definition.clone() } else { format!("LIKE {name}") };
+        let create = SwapStep::new(format!("CREATE TABLE IF NOT EXISTS {empty} {model}"));
         let (swap, swap_back) =
             ([(&*name, &*bin), (&empty, &name)], [(&*name, &*empty), (&bin, &name)]);
         (
@@ -71,20 +79,13 @@ pub fn keep_rows(
     wanted.swap = Some(Swap { forward, back });
     wanted.back = Some("DO 0".to_owned());
     wanted.tables.extend(catalog.children_of(table).iter().map(|(child, _)| child.id));
-    let is_own =
-        |line: &&str| attachments.own.iter().all(|it| it.line != line.trim().trim_end_matches(','));
     let entry = RecycledTable {
         id: 0,
         stored_as,
         table: table.clone(),
         group: table.group(catalog).cloned(),
         indexes: catalog.global_indexes_of(table.id).cloned().collect(),
-        definition: definition
-            .lines()
-            .filter(is_own)
-            .collect::<Vec<_>>()
-            .join("\n")
-            .replace(",\n)", "\n)"),
+        definition,
         attachments: Attachments { referencing: Vec::new(), ..attachments },
         shards: catalog.shards.keys().copied().filter(|it| !catalog.is_joining(*it)).collect(),
         was_truncated,

@@ -2,13 +2,13 @@
 //! shard changes, while other sessions cannot write the table.
 
 use crate::{
-    definition::Key,
     key_changes::KeyChanges,
     mapping::keeps_values,
     spec::{RowCheck, full_name, name_of},
 };
 use shardline_error::SqlError;
 use shardline_model::{catalog::Column, sql::quote_identifier};
+use shardline_syntax::ddl::Key;
 
 impl KeyChanges<'_> {
     /// Returns the column whose values the new column `name` gets.

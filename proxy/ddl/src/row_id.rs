@@ -1,8 +1,8 @@
 //! The invisible primary key of a distributed table that was declared without one. Staged writes,
 //! global indexes and moves identify rows by it. Clients do not see it.
 
-use crate::definition;
 use shardline_model::details::{ROW_ID, ROW_ID_DEFAULT};
+use shardline_syntax::ddl::{Element, ShownTable};
 
 /// Returns the column's definition.
 pub fn column() -> String {
@@ -11,28 +11,23 @@ pub fn column() -> String {
 
 /// Whether a table needs the key and can have it. Partitioning columns would have to be part of it.
 pub fn is_needed(definition: &str) -> bool {
-    let options = definition.split_once("\n)").map_or("", |(_, options)| options);
-    !definition::lines(definition).any(|line| line.starts_with("PRIMARY KEY "))
-        && options.starts_with(" ENGINE=InnoDB")
-        && !options.contains("PARTITION BY ")
-        && !options.contains(" WITH SYSTEM VERSIONING")
+    let table = ShownTable::parse(definition);
+    !table.has_primary_key() && table.is_plain_innodb() && !table.is_partitioned
 }
 
 /// Adds the key to a definition.
 pub fn add(definition: &str) -> String {
-    definition.replacen("\n)", &format!(",\n  {},\n  PRIMARY KEY (`{ROW_ID}`)\n)", column()), 1)
+    ShownTable::parse(definition).with_added(&[&column(), &format!("PRIMARY KEY (`{ROW_ID}`)")])
 }
 
 /// Removes the key from SHOW CREATE TABLE output.
 pub fn hide(definition: &str) -> String {
-    let (Some((head, _)), Some(end)) = (definition.split_once('\n'), definition.find("\n)")) else {
-        return definition.to_owned();
+    let is_own = |element: &Element| {
+        element.column().is_some_and(|column| column.name == ROW_ID)
+            || element.index().is_some_and(|index| index.columns().eq([ROW_ID]))
     };
-    let is_own = |line: &&str| {
-        line.trim_start_matches("PRIMARY KEY (").trim_start_matches(['`', '"']).starts_with(ROW_ID)
-    };
-    let lines: Vec<&str> = definition::lines(definition).filter(|line| !is_own(line)).collect();
-    format!("{head}\n  {}{}", lines.join(",\n  "), &definition[end..])
+    let table = ShownTable::parse(definition);
+    if table.elements.iter().any(is_own) { table.without(is_own) } else { definition.to_owned() }
 }
 
 #[cfg(test)]

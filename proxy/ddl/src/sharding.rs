@@ -6,13 +6,13 @@ use shardline_model::{
     id::ShardId,
     key::{Key, KeyPart, KeyType},
     placement::{Placement, RangeUnit},
-    sql::quote_identifier,
     table_definition::{ColocateWith, ListUnit, ShardingFunction, TableSharding},
 };
 use shardline_router::{
     clause::literal_value,
     plan::{ListClauseUnit, RangeClauseUnit, ShardingClause},
 };
+use shardline_syntax::ddl::{AttributeKind, ShownTable};
 
 /// Converts a clause to a table's sharding declaration.
 ///
@@ -57,10 +57,9 @@ pub fn sharding_from_clause(
 /// # Errors
 /// A column of `key` has ON UPDATE in the table's definition `text`.
 pub fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
+    let table = ShownTable::parse(text);
     let changes = |name: &&str| {
-        let mut lines =
-            text.lines().filter(|line| line.trim_start().starts_with(&quote_identifier(name)));
-        lines.any(|line| line.to_lowercase().contains(" on update current_timestamp"))
+        table.columns().any(|it| it.name == *name && it.has(&AttributeKind::OnUpdate))
     };
     let Some(name) = key.iter().map(AsRef::as_ref).find(changes) else { return Ok(()) };
     let reason = format!(

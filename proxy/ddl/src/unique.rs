@@ -1,7 +1,6 @@
 //! Unique keys that do not include the shard key. A global index enforces each of them. The shards
 //! have it as a plain index for lookups, except for the primary key, which stays.
 
-use crate::definition::{self, Key};
 use shardline_model::{
     catalog::Table,
     details::ROW_ID,
@@ -9,6 +8,7 @@ use shardline_model::{
     id::TableId,
     sql::quote_identifier,
 };
+use shardline_syntax::ddl::{Key, ShownTable};
 
 /// The prefix length of the plain index on a column that is too long to be indexed whole.
 const LOOKUP_PREFIX: u32 = 32;
@@ -17,7 +17,7 @@ const LOOKUP_PREFIX: u32 = 32;
 /// and the invisible row id are unique without one.
 pub fn global_keys(definition: &str, auto_increment: Option<&str>, shard_key: &[&str]) -> Vec<Key> {
     let is_generated = |key: &Key| matches!(&key.parts[..], [(name, _)] if name == ROW_ID || Some(name.as_str()) == auto_increment);
-    let keys = definition::keys(definition).into_iter();
+    let keys = ShownTable::parse(definition).keys().into_iter();
     keys.filter(|key| key.is_unique && !key.covers(shard_key) && !is_generated(key)).collect()
 }
 
@@ -96,14 +96,15 @@ pub fn shown_line(index: &GlobalIndex, plain: Option<&str>) -> String {
     }
 }
 
-/// Replaces a line of a definition.
-pub fn replace_line(definition: &str, old: &str, new: &str) -> String {
-    definition.replacen(&format!("\n  {old}"), &format!("\n  {new}"), 1)
+/// Gives a key of a definition another line.
+pub fn replace_key(definition: &str, key: &Key, line: &str) -> String {
+    ShownTable::parse(definition)
+        .with_replaced(|it| (it.index()?.name == key.name).then(|| line.to_owned()))
 }
 
 /// Returns a table's definition as clients see it, with its unique global indexes marked UNIQUE.
 pub fn shown<'i>(definition: &str, indexes: impl Iterator<Item = &'i GlobalIndex>) -> String {
-    let (keys, mut text) = (definition::keys(definition), definition.to_owned());
+    let (keys, mut text) = (ShownTable::parse(definition).keys(), definition.to_owned());
     let is_ansi = definition.starts_with("CREATE TABLE \"");
     for index in indexes {
         let plain = keys.iter().find(|key| key.name.eq_ignore_ascii_case(&index.name));
@@ -111,19 +112,16 @@ pub fn shown<'i>(definition: &str, indexes: impl Iterator<Item = &'i GlobalIndex
         if is_ansi {
             line = line.replace('`', "\"");
         }
-        match (plain, text.find("\n)")) {
-            (Some(key), _) if key.is_unique => {}
-            (Some(key), _) => text = replace_line(&text, &key.line, &line),
-            (None, Some(end)) => text.insert_str(end, &format!(",\n  {line}")),
-            (None, None) => {}
+        match plain {
+            Some(key) if key.is_unique => {}
+            Some(key) => text = replace_key(&text, key, &line),
+            None => text = ShownTable::parse(&text).with_added(&[&line]),
         }
     }
     text
 }
 
 /// Whether an ALTER adds these keys and does nothing else.
-pub fn adds_alone(before: &str, after: &str, keys: &[Key]) -> bool {
-    let options = |text: &str| text.split_once("\n)").map(|(_, options)| options.to_owned());
-    let others = definition::lines(after).filter(|line| keys.iter().all(|key| key.line != *line));
-    others.eq(definition::lines(before)) && options(before) == options(after)
+pub fn adds_alone(before: &ShownTable<'_>, after: &ShownTable<'_>, keys: &[Key]) -> bool {
+    after.without(|it| keys.iter().any(|key| key.line == after.line(it))) == before.text
 }

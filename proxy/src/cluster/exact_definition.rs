@@ -9,18 +9,17 @@ use crate::error::{
 use shardline_codec::{Query, ReadError, Row, definition::read_table};
 use shardline_model::id::ShardId;
 use shardline_router::plan::TableName;
+use shardline_syntax::ddl::{Element, ShownTable};
 use shardline_txn_driver::control::{ControlConnection, ControlError};
 
-/// Whether the server may have replaced or rounded something in this line.
-fn is_suspect(line: &str) -> bool {
-    let Some((_, column)) = line.strip_prefix("  `").and_then(|it| it.split_once("` ")) else {
-        return false;
-    };
-    let has_default = column.contains(" DEFAULT ") && !column.ends_with(" DEFAULT NULL,");
-    let is = |types: &[&str]| types.iter().any(|name| column.starts_with(name));
-    let has_text = is(&["enum", "set"]) || (has_default && !is(&["timestamp"]));
-    let may_be_replaced = !column.is_ascii() || column.contains('?') || column.contains("x'");
-    (has_text && may_be_replaced) || (has_default && is(&["float"]))
+/// Whether the server may have replaced or rounded something in this element.
+fn is_suspect(table: &ShownTable<'_>, element: &Element) -> bool {
+    let Some(column) = element.column() else { return false };
+    let has_default = column.default_literal().is_some() || column.has_default_expression();
+    let has_text = !column.members().is_empty() || (has_default && column.type_name != "timestamp");
+    let text = &table.text[column.name_end..element.span.end];
+    let may_be_replaced = !text.is_ascii() || text.contains('?') || text.contains("x'");
+    (has_text && may_be_replaced) || (has_default && column.type_name == "float")
 }
 
 /// Returns `shown` with exact column definitions. Most tables need no query for that.
@@ -29,7 +28,8 @@ pub(crate) async fn correct(
     table: &TableName,
     shown: String,
 ) -> Result<String, Failure> {
-    if !shown.split('\n').any(is_suspect) {
+    let parsed = ShownTable::parse(&shown);
+    if !parsed.elements.iter().any(|element| is_suspect(&parsed, element)) {
         return Ok(shown);
     }
     let inexact = |reason: &str| {
@@ -41,12 +41,16 @@ pub(crate) async fn correct(
         Err(ReadError::Query(failure)) => return Err(failure),
         Err(ReadError::Inexact { reason, .. }) => return Err(inexact(&reason)),
     };
-    let lines = shown.split('\n').map(|line| match line.find("` ").filter(|_| is_suspect(line)) {
-        Some(name_end) => exact.split('\n').find(|it| it.starts_with(&line[..name_end + 2])),
-        None => Some(line),
-    });
-    let lines: Option<Vec<_>> = lines.collect();
-    Ok(lines.ok_or_else(|| inexact("a column changed meanwhile"))?.join("\n"))
+    let exact = ShownTable::parse(&exact);
+    let line = |it: &Element| {
+        if is_suspect(&parsed, it) {
+            exact.column_line(&it.column()?.name)
+        } else {
+            Some(parsed.line(it))
+        }
+    };
+    let lines: Option<Vec<_>> = parsed.elements.iter().map(line).collect();
+    Ok(parsed.with_lines(&lines.ok_or_else(|| inexact("a column changed meanwhile"))?))
 }
 
 /// Like [`correct`], over a control connection to a shard.

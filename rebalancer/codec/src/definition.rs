@@ -11,7 +11,8 @@ use crate::{
 use data_encoding::HEXLOWER;
 use shardline_binlog::undo::Generated;
 use shardline_model::sql::{quote_identifier, quote_qualified};
-use shown::{ShownColumn, ShownTable};
+use shardline_syntax::ddl::{Column, ShownTable};
+use shown::PrintedTable;
 use std::ops::Range;
 
 const ENTER: &str = "SET @shardline_mode = @@sql_mode, @shardline_zone = @@time_zone, \
@@ -71,15 +72,7 @@ impl TableSchema {
 
     /// The statement without the table's next AUTO_INCREMENT value, which every INSERT changes.
     pub fn create_without_counter(&self) -> String {
-        let options = self.create.rfind("\n) ENGINE=").unwrap_or(self.create.len());
-        let (columns, options) = self.create.split_at(options);
-        match options.split_once(" AUTO_INCREMENT=") {
-            Some((before, after)) => {
-                let after = after.trim_start_matches(|digit: char| digit.is_ascii_digit());
-                [columns, before, after].concat()
-            }
-            None => self.create.clone(),
-        }
+        ShownTable::parse(&self.create).without_counter()
     }
 }
 
@@ -114,7 +107,7 @@ impl<Q: Query> Reader<'_, Q> {
     async fn read(mut self) -> Result<TableSchema, ReadError<Q::Error>> {
         let rows = self.query(format!("SHOW CREATE TABLE {}", self.table)).await?;
         let sql = rows.first().map(|row| bytes(row, 1).to_vec()).unwrap_or_default();
-        let mut shown = ShownTable::parse(sql).map_err(|error| self.inexact(error))?;
+        let mut shown = PrintedTable::parse(sql).map_err(|error| self.inexact(error))?;
         let described = self.query(format!("SHOW FULL COLUMNS FROM {}", self.table)).await?;
         let names = shown.columns.iter().map(|column| column.name.as_bytes());
         if !names.eq(described.iter().map(|row| bytes(row, 0))) {
@@ -125,7 +118,7 @@ impl<Q: Query> Reader<'_, Q> {
         for (parts, row) in shown.columns.clone().iter().zip(&described) {
             let mut column = self.describe(&shown, parts, row)?;
             self.correct(&mut shown, parts, &column, &text(row, 2)).await?;
-            if let Some((first, last)) = parts.members.first().zip(parts.members.last()) {
+            if let Some((first, last)) = parts.members().first().zip(parts.members().last()) {
                 let members = shown.text(first.start..last.end).unwrap_or_default();
                 column.declared_type = format!("{}({members})", column.data_type);
             }
@@ -142,8 +135,8 @@ impl<Q: Query> Reader<'_, Q> {
     /// `row` is from `SHOW FULL COLUMNS`.
     fn describe(
         &self,
-        shown: &ShownTable,
-        parts: &ShownColumn,
+        shown: &PrintedTable,
+        parts: &Column,
         row: &Row,
     ) -> Result<ColumnSchema, ReadError<Q::Error>> {
         let name = parts.name.clone();
@@ -151,7 +144,7 @@ impl<Q: Query> Reader<'_, Q> {
             text(row, 1).chars().take_while(char::is_ascii_alphanumeric).collect();
         let codec = ColumnCodec::of_type(&data_type, &text(row, 2))
             .ok_or_else(|| self.inexact(format!("column {name} has unknown type {data_type}")))?;
-        let expression = parts.expression.clone().and_then(|range| shown.text(range));
+        let expression = parts.expression().and_then(|range| shown.text(range));
         let is_stored = text(row, 6).contains("STORED GENERATED");
         let generated = match expression {
             None => Generated::No,
@@ -169,7 +162,7 @@ impl<Q: Query> Reader<'_, Q> {
             codec,
             generated,
             expression,
-            has_default_expression: parts.has_default_expression,
+            has_default_expression: parts.has_default_expression(),
             is_period,
             is_read,
         })
@@ -178,20 +171,20 @@ impl<Q: Query> Reader<'_, Q> {
     /// Replaces the members and the default of a column where they may be inexact.
     async fn correct(
         &mut self,
-        shown: &mut ShownTable,
-        parts: &ShownColumn,
+        shown: &mut PrintedTable,
+        parts: &Column,
         column: &ColumnSchema,
         collation: &str,
     ) -> Result<(), ReadError<Q::Error>> {
         let charset = collation.split('_').next().unwrap_or_default();
         let is_suspect = |range: &Range<usize>| may_be_inexact(&shown.sql[range.clone()], charset);
-        if parts.members.iter().any(is_suspect) {
-            let members = self.members(shown, column, parts.members.len()).await?;
+        if parts.members().iter().any(is_suspect) {
+            let members = self.members(shown, column, parts.members().len()).await?;
             let members = members.iter().map(|member| string_literal(member, charset));
-            shown.edits.extend(parts.members.iter().cloned().zip(members));
+            shown.edits.extend(parts.members().iter().cloned().zip(members));
         }
 
-        let Some(range) = &parts.default else { return Ok(()) };
+        let Some(range) = parts.default_literal() else { return Ok(()) };
         let default = format!("DEFAULT({})", quote_identifier(&column.name));
         let exact = match column.data_type.as_str() {
             "float" => {
@@ -205,7 +198,7 @@ impl<Q: Query> Reader<'_, Q> {
                 }
                 exact
             }
-            "char" | "varchar" | "binary" | "varbinary" | "enum" | "set" if is_suspect(range) => {
+            "char" | "varchar" | "binary" | "varbinary" | "enum" | "set" if is_suspect(&range) => {
                 let value = self.evaluate(&format!("CONVERT({default} USING binary)")).await?;
                 string_literal(&value, charset)
             }
@@ -229,7 +222,7 @@ impl<Q: Query> Reader<'_, Q> {
     /// Reads the bytes of each member, by storing its number in a temporary copy of the column.
     async fn members(
         &mut self,
-        shown: &ShownTable,
+        shown: &PrintedTable,
         column: &ColumnSchema,
         count: usize,
     ) -> Result<Vec<Vec<u8>>, ReadError<Q::Error>> {

@@ -26,6 +26,7 @@ use shardline_base::unix_s;
 use shardline_binlog::control::Query;
 use shardline_model::id::Epoch;
 use shardline_replicate::apply::in_parallel;
+use shardline_syntax::ddl::ShownTable;
 use statement::Effect;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -323,7 +324,7 @@ impl Link {
         let mut definitions = String::new();
         for table in tables {
             let create = self.target.create_table(table).await?.unwrap_or_default();
-            definitions.extend([shardline_ddl::definition::without_counter(&create), ";".into()]);
+            definitions.extend([ShownTable::parse(&create).without_counter(), ";".into()]);
         }
         let now = xxh3_64(definitions.as_bytes());
         let is_repeated = match tracker.job.checkpoint.schema_before.replace(now) {

@@ -13,15 +13,12 @@ use shardline_codec::{
     definition::{TableSchema, read_table},
     generated::depends_on_time_zone,
 };
-use shardline_ddl::{
-    definition::column_line,
-    information_schema::{self, Definition},
-    unique::replace_line,
-};
+use shardline_ddl::information_schema::{self, Definition};
 use shardline_model::{
     catalog::Catalog, details::ReferentialAction, import::Side, sql::quote_identifier,
 };
 use shardline_router::utf8_literal;
+use shardline_syntax::ddl::ShownTable;
 use std::collections::BTreeSet;
 
 /// The database or the table does not exist, or the name is a view's.
@@ -87,8 +84,9 @@ impl Server {
     pub(crate) async fn create_table(&mut self, name: &Name) -> Result<Option<String>> {
         match self.texts(&format!("SHOW CREATE TABLE {}", name.quoted())).await {
             Ok(mut rows) => {
-                let is_table =
-                    |sql: &String| sql.starts_with("CREATE TABLE") && !sql.ends_with("SEQUENCE=1");
+                let is_table = |sql: &String| {
+                    sql.starts_with("CREATE TABLE") && !ShownTable::parse(sql).is_sequence
+                };
                 Ok(rows.pop().map(|[_, sql]| sql).filter(is_table))
             }
             Err(error) if error.code().is_some_and(|code| MISSING.contains(&code)) => Ok(None),
@@ -115,14 +113,13 @@ impl Server {
     /// Makes the result of [`Self::create_table`] exact. A shard's keys differ from the cluster's, so
     /// only its columns are taken.
     async fn exact(&mut self, name: &Name, shown: &str) -> Result<String> {
-        let TableSchema { create, columns, .. } = self.schema(name).await?;
+        let create = self.schema(name).await?.create;
         if self.side == Side::Source {
             return Ok(create);
         }
-        let lines = columns
-            .iter()
-            .filter_map(|it| column_line(shown, &it.name).zip(column_line(&create, &it.name)));
-        Ok(lines.fold(shown.to_owned(), |text, (old, new)| replace_line(&text, old, new)))
+        let exact = ShownTable::parse(&create);
+        Ok(ShownTable::parse(shown)
+            .with_replaced(|it| exact.column_line(&it.column()?.name).map(str::to_owned)))
     }
 
     pub(crate) async fn definition(&mut self, name: &Name) -> Result<Option<Definition>> {

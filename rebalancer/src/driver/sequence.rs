@@ -12,6 +12,7 @@ use shardline_model::{
     catalog::{Catalog, TableKind},
     id::MoveId,
 };
+use shardline_syntax::ddl::ShownTable;
 
 /// Advances the cluster's sequence for a resharded table past every id that its server has
 /// generated, including those of deleted rows.
@@ -49,7 +50,10 @@ pub(super) async fn advance(
         let sql = format!("SHOW CREATE TABLE {name}");
         let definition =
             session.one("reading the table's AUTO_INCREMENT value", &sql).await?.text(1);
-        Ok::<_, crate::MoveError>((highest, definition.as_deref().and_then(counter)))
+        Ok::<_, crate::MoveError>((
+            highest,
+            definition.and_then(|it| ShownTable::parse(&it).next_id()),
+        ))
     };
     let (highest, counter) = asked.await.map_err(|error| error.to_string())?;
     let highest = match highest {
@@ -68,16 +72,4 @@ pub(super) async fn advance(
     }
     let reserved = driver.meta.reserve(one.table, 1, Some(last)).await;
     reserved.map(|_| ()).map_err(|error| error.to_string())
-}
-
-/// The AUTO_INCREMENT option in the result of SHOW CREATE TABLE; absent while it is 1.
-pub(crate) fn counter(definition: &str) -> Option<u64> {
-    // Line breaks in comments are escaped, so this is the line of the table options.
-    let (_, options) = definition.rsplit_once("\n) ")?;
-    let before_comment = options.split('\'').next()?;
-    before_comment
-        .split_whitespace()
-        .find_map(|word| word.strip_prefix("AUTO_INCREMENT="))?
-        .parse()
-        .ok()
 }

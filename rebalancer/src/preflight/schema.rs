@@ -9,6 +9,7 @@ use crate::{
 };
 use shardline_binlog::{literal, undo::Generated};
 use shardline_mysql::connection::text;
+use shardline_syntax::ddl::ShownTable;
 use std::sync::Arc;
 
 /// Checks that a table's definition allows its rows to be moved.
@@ -129,19 +130,10 @@ async fn definition(session: &mut Session, spec: &TableSpec) -> Result<Option<St
         (literal::quote_identifier(&spec.database), literal::quote_identifier(&spec.table));
     let sql = format!("SHOW CREATE TABLE {database}.{table}");
     match session.one("reading a table definition", &sql).await {
-        Ok(answer) => Ok(answer.text(1).map(|text| strip_auto_increment(&text))),
+        Ok(answer) => Ok(answer.text(1).map(|text| ShownTable::parse(&text).without_counter())),
         Err(MoveError::Refused { error, .. }) if matches!(error.code, 1146 | 1049) => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// Strips the AUTO_INCREMENT counter, which may differ between servers.
-fn strip_auto_increment(create: &str) -> String {
-    let Some((before, after)) = create.rsplit_once(" AUTO_INCREMENT=") else {
-        return create.to_owned();
-    };
-    let rest = after.trim_start_matches(|c: char| c.is_ascii_digit());
-    format!("{before}{rest}")
 }
 
 /// Reports foreign keys that cross the boundary of `group`, and cascading foreign keys.
@@ -199,21 +191,6 @@ pub(super) async fn check_foreign_keys(
 mod tests {
     use super::*;
     use crate::table::tests::table_of;
-
-    #[test]
-    fn counters_may_differ() {
-        let create = |rest: &str| {
-            format!("CREATE TABLE `t` (\n  `a` int\n) ENGINE=InnoDB{rest} DEFAULT CHARSET=utf8mb4")
-        };
-        assert_eq!(
-            strip_auto_increment(&create(" AUTO_INCREMENT=17")),
-            strip_auto_increment(&create(""))
-        );
-        assert_ne!(
-            strip_auto_increment(&create("")),
-            strip_auto_increment("CREATE TABLE `t` (\n  `b` int\n)")
-        );
-    }
 
     #[test]
     fn unique_keys_without_the_shard_key() {

@@ -4,7 +4,6 @@ use super::{ShardLink, replay::SIDE};
 use crate::{
     MoveError,
     cutover_preparation::Anchors,
-    driver::sequence::counter,
     fault,
     session::{READING, Session},
     state::Direction,
@@ -12,10 +11,11 @@ use crate::{
 use shardline_binlog::Family;
 use shardline_model::{
     catalog::Catalog,
-    swap::{Attachments, DefinitionSource, SwapStep},
+    swap::{Attachments, Constraint, DefinitionSource, SwapStep},
 };
 use shardline_mysql::connection::text;
 use shardline_repair::schema_log;
+use shardline_syntax::ddl::ShownTable;
 use std::time::Duration;
 
 const WHAT: &str = "swapping the tables";
@@ -29,6 +29,10 @@ impl DefinitionSource for Session {
 
     fn has_global_check_names(&self) -> bool {
         self.family() == Family::Mysql
+    }
+
+    fn constraints(table: &str, definition: &str) -> Vec<Constraint> {
+        ShownTable::parse(definition).detachable_constraints(table)
     }
 
     async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, MoveError> {
@@ -121,8 +125,11 @@ impl ShardLink {
         while replay.catch_up(&mut session, &self.job).await.map(|_| !replay.pending.is_empty())? {}
         if self.job.table.auto_increment.is_some() {
             let shown = format!("SHOW CREATE TABLE {}", self.job.sql_name());
-            if let Some(next) =
-                session.one(WHAT, &shown).await?.text(1).as_deref().and_then(counter)
+            if let Some(next) = session
+                .one(WHAT, &shown)
+                .await?
+                .text(1)
+                .and_then(|it| ShownTable::parse(&it).next_id())
             {
                 let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", replay.sql.target);
                 session.one(WHAT, &sql).await?;

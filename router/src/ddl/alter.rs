@@ -11,6 +11,10 @@ use shardline_model::{
     catalog::{Catalog, Sharding, Table, TableKind},
     placement::Placement,
 };
+use shardline_syntax::{
+    cursor::Sql,
+    ddl::{AlterSpec, AlterTable},
+};
 
 pub(super) fn alter_table(
     cursor: &mut Cursor<'_, '_>,
@@ -44,48 +48,32 @@ pub(super) fn alter_table(
         check_sharding(&name, table.map(AsRef::as_ref), clause, catalog)?;
         cuts.extend(&found.cuts);
     }
-    let mut renamed = None;
-    while !cursor.at_end() {
-        refuse_change(cursor)?;
-        if let Some(new) = renaming(cursor, &name.database)? {
-            renamed = Some(new);
-        }
-        cursor.skip_to_comma();
-        cursor.accept_kind(TokenKind::Comma);
-    }
+    let alter = AlterTable::read(Sql::of_tokens(cursor.tokens.clone()).cursor());
+    let alter = alter.ok_or_else(|| cursor.unexpected("an alteration"))?;
+    alter.specs.iter().try_for_each(|spec| check_spec(spec, cursor.tokens.sql))?;
+    let renamed = alter.new_names().last().cloned().map(|new| TableName {
+        database: new.database.unwrap_or_else(|| name.database.clone()),
+        table: new.table,
+    });
     Ok(DdlKind::AlterTable { table: name, renamed })
 }
 
-/// `RENAME [TO | AS | =] name`, but not RENAME COLUMN, INDEX or KEY.
-fn renaming(cursor: &mut Cursor<'_, '_>, database: &str) -> Result<Option<TableName>, Refusal> {
-    let of_part = ["COLUMN", "INDEX", "KEY"]
-        .iter()
-        .any(|word| cursor.tokens.is_keyword(cursor.index + 1, word));
-    if of_part || !cursor.accept("RENAME") {
-        return Ok(None);
-    }
-    if !cursor.accept_any(&["TO", "AS"]) {
-        cursor.accept_kind(TokenKind::Equal);
-    }
-    cursor.table(Some(database)).map(Some)
-}
-
-fn refuse_change(cursor: &Cursor<'_, '_>) -> Result<(), Refusal> {
-    let changes = [
-        "EXCHANGE PARTITION",
-        "CONVERT TABLE",
-        "CONVERT PARTITION",
-        "DISCARD TABLESPACE",
-        "IMPORT TABLESPACE",
-    ];
-    match changes.iter().find(|words| cursor.are(words)) {
-        None => Ok(()),
-        Some(words) => Err(Refusal::not_supported(
+fn check_spec(spec: &AlterSpec, sql: &[u8]) -> Result<(), Refusal> {
+    match spec {
+        AlterSpec::Tablespace(words) => Err(Refusal::not_supported(
             format!(
                 "ALTER TABLE .. {words} is not supported: it operates on one server's tablespaces"
             ),
             "move the rows with INSERT and DELETE",
         )),
+        AlterSpec::Malformed(span) => Err(Refusal::syntax(
+            format!(
+                "cannot parse the alteration '{:.80}'",
+                String::from_utf8_lossy(&sql[span.clone()])
+            ),
+            "see the server's manual for the syntax of ALTER TABLE",
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -1,4 +1,6 @@
-//! Adapts sqlparser: the servers' dialect, and a traversal of its syntax trees.
+//! Syntax trees: sqlparser's for queries, in the servers' dialect, and our own for table definitions.
 
+pub mod cursor;
+pub mod ddl;
 pub mod dialect;
 pub mod walk;

@@ -120,5 +120,45 @@ async fn an_alter_that_the_last_shard_rejects_changes_no_shard() -> Result<()> {
     let before = stored(&cluster).await?;
     ensure!(sql::error_of(&mut client, "ALTER TABLE t DROP w, ADD z DATE NOT NULL").await? == 1292);
     ensure!(stored(&cluster).await? == before);
+    rollbacks_ignore_session_settings(&cluster).await
+}
+
+async fn rollbacks_ignore_session_settings(cluster: &UpCluster) -> Result<()> {
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "USE d",
+        "DROP TABLE t",
+        "SET sql_mode = 'STRICT_ALL_TABLES,NO_BACKSLASH_ESCAPES' /*M! , check_constraint_checks = 0 */",
+        "CREATE TABLE t (id INT PRIMARY KEY, k INT, `a\n) b` TEXT, e ENUM('a\\b'), at TIMESTAMP NOT NULL, \
+         u INT UNIQUE, KEY one (k), KEY two (e) /*M! , CONSTRAINT old CHECK (k > 5) */) \
+         COMMENT ' SEQUENCE=1 WITH SYSTEM VERSIONING' SHARD BY HASH (id)",
+        "INSERT INTO t VALUES (1, 5, 'too long', 'a\\b', NOW(), 1), (3, 5, 'abc \r\n', 'a\\b', NOW(), 3)",
+        "SET explicit_defaults_for_timestamp = 0 /*M! , check_constraint_checks = 1, sql_if_exists = 1 */",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let before = stored(cluster).await?;
+    for (change, expected) in [
+        ("MODIFY `a\n) b` VARCHAR(3)", 1406),
+        ("DROP KEY one, MAX_ROWS = 9, MODIFY at TIMESTAMP NULL, ADD UNIQUE (k)", 1062),
+        ("MODIFY e ENUM('a\\b') COMMENT 'new', MODIFY at TIMESTAMP NULL, ADD UNIQUE (k)", 1062),
+    ] {
+        let alter = format!("ALTER TABLE t {change} /*M! , DROP CONSTRAINT old */");
+        let error = sql::error_of(&mut client, &alter).await?;
+        let after = stored(cluster).await?;
+        ensure!(error == expected && after == before, "{alter}: {error}, {after:?}");
+    }
+
+    let mut client = cluster.connect().await?;
+    let truncated = [
+        "DROP TABLE d.t",
+        "CREATE TABLE d.f (f FLOAT DEFAULT 1234567.5)",
+        "INSERT INTO d.f VALUES ()",
+        "TRUNCATE d.f",
+        "INSERT INTO d.f VALUES ()",
+    ];
+    sql::run(&mut client, &truncated).await?;
+    ensure!(sql::value(&mut client, "SELECT f * 1e0 FROM d.f").await? == "1234567.5");
+    crate::operations::ends_with(cluster, 0, &["table", "undrop", "d.t"]).await?;
+    ensure!(sql::value(&mut client, "SELECT e FROM d.t WHERE u = 3").await? == "a\\b");
     Ok(())
 }

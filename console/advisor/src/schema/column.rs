@@ -1,8 +1,7 @@
 //! A column definition: its type, as far as it decides whether the column can be a shard key, and
 //! the attributes that sharding depends on.
 
-use crate::tokens::Cursor;
-use shardline_lexer::TokenKind;
+use shardline_syntax::ddl::{self, AttributeKind};
 
 /// Longest string column that can be a shard key, in characters.
 const KEY_CHARS_MAX: u32 = 1_024;
@@ -57,28 +56,25 @@ pub(crate) enum TypeFamily {
 }
 
 impl Column {
-    /// Reads a name, a type and attributes. Keys among the attributes are left to the caller.
-    pub(super) fn parse(mut cursor: Cursor<'_>) -> Option<Self> {
-        let mut column = Self { name: cursor.name()?, ..Self::default() };
-        let is_national = cursor.eat_any("NATIONAL") || cursor.is_any("NCHAR NVARCHAR");
-        let mut type_name = cursor.name()?.to_lowercase();
-        if cursor.eat_any("VARYING") {
-            type_name = "varchar".to_owned();
-        }
-        let arguments = cursor.group().map(Cursor::items).unwrap_or_default();
-        let number = |at: usize| std::str::from_utf8(arguments.get(at)?.text()).ok()?.parse().ok();
-        column.set_type(&type_name, number(0), number(1));
-        if is_national {
+    /// Describes a column of the statement `sql`. Keys among the attributes are left to the caller.
+    pub(super) fn of(declared: &ddl::Column, sql: &[u8]) -> Self {
+        let mut column = Self { name: declared.name.clone(), ..Self::default() };
+        let type_name = &*declared.type_name;
+        let number = |at: usize| {
+            str::from_utf8(&sql[declared.arguments.get(at)?.clone()]).ok()?.parse().ok()
+        };
+        column.set_type(type_name, number(0), number(1));
+        if matches!(type_name, "nchar" | "nvarchar") {
             column.collation = "utf8mb3".to_owned();
         }
-        while !cursor.is_empty() && !cursor.is_any("REFERENCES") {
-            column.read_attribute(&mut cursor);
+        for attribute in &declared.attributes {
+            column.apply(&attribute.kind);
         }
         if column.family == TypeFamily::Characters && column.collation == "binary" {
             let is_fixed = !type_name.contains("varchar");
             column.family = TypeFamily::Bytes(is_fixed.then_some(number(0).unwrap_or(1)));
         }
-        Some(column)
+        column
     }
 
     fn set_type(&mut self, name: &str, length: Option<u32>, scale: Option<u32>) {
@@ -112,28 +108,24 @@ impl Column {
         }
     }
 
-    fn read_attribute(&mut self, cursor: &mut Cursor<'_>) {
-        if cursor.eat("NOT NULL") {
-            self.is_not_null = true;
-        } else if cursor.eat("AUTO_INCREMENT") {
-            self.is_auto_increment = true;
-        } else if cursor.eat("ON UPDATE") {
-            self.has_on_update = true;
-        } else if cursor.eat("CHARACTER SET") || cursor.eat_any("CHARSET COLLATE") {
-            self.collation = cursor.option_value();
-        } else if cursor.eat("BINARY") {
-            self.collation.push_str("_bin");
-        } else if cursor.eat("DEFAULT") {
-            let calls = |names: &str| match { *cursor }.group() {
-                Some(expression) => expression.positions().any(|at| at.is_any(names)),
-                None => cursor.is_any(names),
-            };
-            self.has_random_default = calls("UUID UUID_SHORT SYS_GUID RAND SYSDATE");
-            if calls(SESSION_FUNCTIONS) {
-                self.unsupported = Some("DEFAULT");
+    fn apply(&mut self, attribute: &AttributeKind) {
+        match attribute {
+            AttributeKind::NotNull => self.is_not_null = true,
+            AttributeKind::AutoIncrement => self.is_auto_increment = true,
+            AttributeKind::OnUpdate => self.has_on_update = true,
+            AttributeKind::Charset(name) | AttributeKind::Collate(name) => {
+                self.collation.clone_from(name)
             }
-        } else if !cursor.eat_kind(TokenKind::String) {
-            cursor.skip();
+            AttributeKind::Binary => self.collation.push_str("_bin"),
+            AttributeKind::DefaultExpression(words) => {
+                let calls =
+                    |names: &str| names.split(' ').any(|name| words.iter().any(|it| it == name));
+                self.has_random_default = calls("UUID UUID_SHORT SYS_GUID RAND SYSDATE");
+                if calls(SESSION_FUNCTIONS) {
+                    self.unsupported = Some("DEFAULT");
+                }
+            }
+            _ => {}
         }
     }
 

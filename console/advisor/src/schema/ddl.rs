@@ -3,19 +3,22 @@
 //! mislead.
 
 use super::{
-    DEFINITION_BYTES_MAX, Schema, TABLES_MAX, Table, TableName, Trigger,
-    definition::{index_kind, table_name},
-    same_name,
+    DEFINITION_BYTES_MAX, Schema, TABLES_MAX, Table, TableName, Trigger, definition::qualify,
 };
-use crate::{
-    statement::{self, Access},
-    tokens::{Cursor, Sql},
-};
+use crate::statement::{self, Access};
 use shardline_lexer::{CommentKind, TokenKind};
+use shardline_syntax::{
+    cursor::{Cursor, Sql},
+    ddl::{AlterSpec, AlterTable, CreateTable, Name},
+};
 
 /// The keywords that say what a `CREATE` statement creates.
 const OBJECTS: &str = "TABLE INDEX UNIQUE FULLTEXT SPATIAL TRIGGER VIEW TEMPORARY DATABASE SCHEMA \
      PROCEDURE FUNCTION EVENT SEQUENCE PACKAGE USER ROLE SERVER";
+
+fn table_name(cursor: &mut Cursor<'_>, database: &str) -> Option<TableName> {
+    Name::parse(cursor).map(|name| qualify(&name, database))
+}
 
 impl Schema {
     /// Applies one statement.
@@ -46,7 +49,7 @@ impl Schema {
             let words = String::from_utf8_lossy(&text[..text.len().min(60)]).into_owned();
             words.split_whitespace().collect::<Vec<_>>().join(" ")
         };
-        self.define(&prefix).ok_or_else(|| match Sql::new(text) {
+        self.define(&prefix).ok_or_else(|| match Sql::of_dump(text) {
             Ok(_) => format!("cannot read the statement: {} ...", start()),
             Err(error) => format!("{error} of the statement: {} ...", start()),
         })?;
@@ -71,26 +74,19 @@ impl Schema {
 
     fn define(&mut self, sql: &Sql<'_>) -> Option<()> {
         let mut cursor = sql.cursor();
+        if let Some(alter) = AlterTable::read(cursor) {
+            return self.alter_table(&alter, sql.tokens().sql);
+        }
         if cursor.eat("CREATE") {
             cursor.until(|at| at.is_any(OBJECTS));
             if cursor.eat("TABLE") {
-                return self.create_table(sql, cursor);
+                return self.create_table(sql);
             } else if cursor.eat("TRIGGER") {
                 return self.create_trigger(cursor);
             } else if cursor.eat("VIEW") {
                 return self.create_view(cursor);
             }
-            let Some(kind) = index_kind(&mut cursor) else { return Some(()) };
-            cursor.eat("IF NOT EXISTS");
-            let name = cursor.name()?;
-            let table = self.table_after_on(&mut cursor);
-            return table.map_or(Some(()), |table| table.add_index(name, kind, cursor));
-        }
-        if cursor.eat("ALTER") {
-            while cursor.eat_any("ONLINE IGNORE") {}
-            return if cursor.eat("TABLE") { self.alter_table(cursor) } else { Some(()) };
-        }
-        if cursor.eat("RENAME TABLE") {
+        } else if cursor.eat("RENAME TABLE") {
             for mut pair in cursor.items() {
                 pair.eat("IF EXISTS");
                 let old = table_name(&mut pair, &self.current)?;
@@ -103,12 +99,6 @@ impl Schema {
             for mut item in cursor.items() {
                 self.tables.remove(&table_name(&mut item, &self.current)?);
             }
-        } else if cursor.eat("DROP INDEX") {
-            cursor.eat("IF EXISTS");
-            let name = cursor.name()?;
-            if let Some(table) = self.table_after_on(&mut cursor) {
-                table.indexes.retain(|index| !same_name(&index.name, &name));
-            }
         }
         Some(())
     }
@@ -119,21 +109,22 @@ impl Schema {
         self.tables.get_mut(&table_name(cursor, &self.current)?)
     }
 
-    fn create_table(&mut self, sql: &Sql<'_>, mut cursor: Cursor<'_>) -> Option<()> {
-        sql.is_balanced.then_some(())?;
-        let keeps_existing = cursor.eat("IF NOT EXISTS");
-        let name = table_name(&mut cursor, &self.current)?;
+    fn create_table(&mut self, sql: &Sql<'_>) -> Option<()> {
+        let create = CreateTable::read(sql.cursor()).filter(|_| sql.is_balanced)?;
+        let name = qualify(&create.name, &self.current);
         let mut table = Table::default();
-        let mut body = { cursor }.group().unwrap_or(cursor);
-        if body.eat("LIKE") {
-            let model = self.tables.get(&table_name(&mut body, &self.current)?)?;
+        if let Some(like) = &create.like {
+            let model = self.tables.get(&qualify(like, &self.current))?;
             self.definition_bytes += model.columns.len() * size_of::<super::Column>();
             let (foreign_keys, triggers) = (Vec::new(), Vec::new());
             table =
                 Table { foreign_keys, triggers, next_id: None, rows: 0, bytes: 0, ..model.clone() };
-        } else if let Some(parts) = cursor.group().filter(|parts| !parts.is_any("SELECT")) {
-            parts.items().into_iter().try_for_each(|part| table.add(part, &name.database))?;
-            table.read_options(cursor);
+        } else if create.body.is_some() {
+            create
+                .elements
+                .iter()
+                .try_for_each(|it| table.add(it, sql.tokens().sql, &name.database))?;
+            create.options.iter().for_each(|option| table.set_option(option));
         } else {
             // The columns of CREATE TABLE ... SELECT are unknown, so the table stays single.
             sql.cursor().positions().any(|at| at.is_any("SELECT")).then_some(())?;
@@ -141,24 +132,21 @@ impl Schema {
         let mut comments = sql.tokens().comments.iter();
         table.has_sharding_clause |= comments
             .any(|comment| matches!(comment.kind, CommentKind::Skipped { version: 999_999, .. }));
-        if !(keeps_existing && self.tables.contains_key(&name)) {
+        if !(create.if_not_exists && self.tables.contains_key(&name)) {
             self.tables.insert(name, table);
         }
         Some(())
     }
 
-    fn alter_table(&mut self, mut cursor: Cursor<'_>) -> Option<()> {
-        cursor.eat("IF EXISTS");
-        let mut name = table_name(&mut cursor, &self.current)?;
-        for operation in cursor.items() {
-            let mut rest = operation;
-            if rest.eat("RENAME") && !rest.is_any("COLUMN INDEX KEY") {
-                rest.eat_any("TO AS");
-                let new = table_name(&mut rest, &self.current)?;
+    fn alter_table(&mut self, alter: &AlterTable, sql: &[u8]) -> Option<()> {
+        let mut name = qualify(&alter.name, &self.current);
+        for spec in &alter.specs {
+            if let AlterSpec::RenameTable(new) = spec {
+                let new = qualify(new, &self.current);
                 self.rename(&name, &new);
                 name = new;
             } else if let Some(table) = self.tables.get_mut(&name) {
-                table.alter(operation, &name.database)?;
+                table.alter(spec, sql, &name.database)?;
             }
         }
         Some(())

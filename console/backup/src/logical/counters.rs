@@ -9,6 +9,7 @@ use shardline_model::{
     change::Change,
     sql::quote_qualified,
 };
+use shardline_syntax::ddl::ShownTable;
 
 /// The catalog records whose change makes proxies discard a table's reserved ids, and their number.
 const REVOCATIONS: (&str, u64) = ("id-revocations", 256);
@@ -23,8 +24,8 @@ pub(super) async fn reserve(
         // A recovery of the metadata finds the counter only on the servers.
         let mut server = target.server(&target.catalog().await?, None).await?;
         let name = quote_qualified(&table.database, &table.name);
-        let create = server.texts(&format!("SHOW CREATE TABLE {name}")).await?.concat().concat();
-        if floor > shardline_ddl::definition::next_id(&create).unwrap_or(1) {
+        let create = server.show_create(&name).await?;
+        if floor > ShownTable::parse(&create).next_id().unwrap_or(1) {
             server
                 .run("SET lock_wait_timeout = 30 /*M! , system_versioning_alter_history = KEEP */")
                 .await?;
@@ -43,10 +44,10 @@ async fn next_id(target: &Target, catalog: &Catalog, table: &Table) -> Result<u6
         return reserve(target, table, None).await;
     }
     let mut server = target.server(catalog, Some(table)).await?;
-    let show = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
-    let create = server.texts(&show).await?.concat().concat();
+    let name = quote_qualified(&table.database, &table.name);
+    let create = server.show_create(&name).await?;
     server.close().await;
-    Ok(shardline_ddl::definition::next_id(&create).unwrap_or(1))
+    Ok(ShownTable::parse(&create).next_id().unwrap_or(1))
 }
 
 /// Makes the table or sequence `new` continue after the values that `old` has handed out.
@@ -117,7 +118,7 @@ async fn revoke_blocks(target: &Target, table: &Table) -> Result<(), OperationEr
 }
 
 async fn is_sequence(session: &mut Session, table: &Table) -> Result<bool, OperationError> {
-    let show = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
+    let name = quote_qualified(&table.database, &table.name);
     Ok(table.column("next_not_cached_value").is_some()
-        && session.texts(&show).await?.concat().concat().contains(" SEQUENCE=1"))
+        && ShownTable::parse(&session.show_create(&name).await?).is_sequence)
 }

@@ -1,9 +1,7 @@
 //! Names what a backup lacks of its tables, from its manifest alone. No I/O.
 
-use super::{
-    create_table::{elements, is_versioned},
-    manifest::{Manifest, TableEntry},
-};
+use super::manifest::{Manifest, TableEntry};
+use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
 
 /// Character sets whose text survives a conversion to UTF-8 and back, by prefix.
 const CONVERTIBLE: [&str; 5] = ["utf", "ucs2", "latin1", "ascii", "binary"];
@@ -11,17 +9,21 @@ const CONVERTIBLE: [&str; 5] = ["utf", "ucs2", "latin1", "ascii", "binary"];
 /// One entry for each table with a loss, as `database.table (what is missing)`.
 pub fn losses(manifest: &Manifest) -> Vec<String> {
     let of_table = |table: &TableEntry| {
-        let (create, is_old) = (&table.create, !manifest.is_exact());
-        let mut sets =
-            ["CHARACTER SET ", "CHARSET="].iter().flat_map(|it| create.split(it).skip(1));
-        let is_replaced = |line: &str| {
-            let literals = line.split(" COMMENT '").next().and_then(|it| it.split_once('\''));
-            literals.is_some_and(|it| it.1.contains(['?', char::REPLACEMENT_CHARACTER]))
+        let (shown, is_old) = (table.definition(), !manifest.is_exact());
+        let attributes = shown.columns().flat_map(|column| &column.attributes);
+        let mut sets = attributes
+            .filter_map(
+                |it| if let AttributeKind::Charset(name) = &it.kind { Some(name) } else { None },
+            )
+            .chain(shown.option("CHARSET").map(|option| &option.value));
+        let is_replaced = |column: &Column| {
+            let mut literals = column.members().iter().cloned().chain(column.default_literal());
+            literals.any(|span| shown.text[span].contains(['?', char::REPLACEMENT_CHARACTER]))
         };
         let checks = [
-            (is_versioned(create) && !table.history, "row history"),
+            (shown.is_versioned() && !table.history, "row history"),
             (
-                is_old && may_depend_on_time_zone(create),
+                is_old && may_depend_on_time_zone(&shown),
                 "the time zone of stored generated columns",
             ),
             (
@@ -29,7 +31,7 @@ pub fn losses(manifest: &Manifest) -> Vec<String> {
                 "any characters that do not convert to Unicode and back",
             ),
             (
-                is_old && elements(create).any(is_replaced),
+                is_old && shown.columns().any(is_replaced),
                 "any characters of defaults and members that show as ?",
             ),
         ];
@@ -40,6 +42,7 @@ pub fn losses(manifest: &Manifest) -> Vec<String> {
 }
 
 /// Whether rebuilding a table may change its stored generated columns.
-pub(super) fn may_depend_on_time_zone(create: &str) -> bool {
-    create.contains(") STORED") && ["timestamp", "unixtime"].iter().any(|it| create.contains(it))
+pub(super) fn may_depend_on_time_zone(table: &ShownTable<'_>) -> bool {
+    table.columns().any(|column| column.has(&AttributeKind::Stored))
+        && ["timestamp", "unixtime"].iter().any(|it| table.text.contains(it))
 }

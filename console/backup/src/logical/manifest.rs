@@ -2,6 +2,7 @@
 
 use super::checksum::RowChecksum;
 use serde::{Deserialize, Serialize};
+use shardline_syntax::ddl::ShownTable;
 
 /// The current backup format version. Version 2 added encryption, and version 3 the accounts and
 /// policies of cluster version 10. Version 4 has text in its own character set, stored generated
@@ -82,6 +83,11 @@ pub struct TableEntry {
 }
 
 impl TableEntry {
+    /// Parses its `CREATE TABLE`.
+    pub(super) fn definition(&self) -> ShownTable<'_> {
+        ShownTable::parse(&self.create)
+    }
+
     /// The number of `columns` before those of the period.
     pub(super) fn period_at(&self) -> usize {
         self.columns.len().saturating_sub(if self.history { 2 } else { 0 })

@@ -3,7 +3,7 @@
 
 use super::{
     counters,
-    create_table::{colocation, elements, set_clause, unnamed_checks, without},
+    create_table::{colocation, set_clause, unnamed_checks},
     foreign_keys,
     losses::may_depend_on_time_zone,
     manifest::{Manifest, TableEntry},
@@ -18,7 +18,9 @@ use shardline_model::{
     reserved_names::{STAGED_PREFIX, is_staged},
     schema::SchemaObject,
     sql::{quote_identifier, quote_qualified, quote_string},
+    swap::Constraint,
 };
+use shardline_syntax::ddl::{Element, ShownTable};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Name prefix of a table that a restore has replaced.
@@ -78,7 +80,7 @@ pub(super) struct Displaced {
     /// Each old table, with the one that takes its name.
     successors: Vec<(TableId, TableId)>,
     /// The foreign keys by which tables in other databases referenced the old tables.
-    references: BTreeMap<String, Vec<String>>,
+    references: Vec<Constraint>,
 }
 
 impl<'a> Replacement<'a> {
@@ -106,10 +108,10 @@ impl<'a> Replacement<'a> {
             let name = temporary_name(STAGED_PREFIX, catalog, at, &table.name);
             let [old, new] = [&table.name, &name].map(|name| quote_identifier(name));
             let create = match self.keeps_checks(table) {
-                true => unnamed_checks(&table.create),
-                false => {
-                    without(&table.create, |it| is_foreign_key(it) || self.is_deferred_check(it))
-                }
+                true => unnamed_checks(&table.definition()),
+                false => table
+                    .definition()
+                    .without(|it| it.is_foreign_key() || self.is_deferred_check(it)),
             };
             table.create = create.replacen(&old, &new, 1);
             if table.clause.is_none() {
@@ -133,15 +135,16 @@ impl<'a> Replacement<'a> {
     }
 
     /// In MySQL the name of a CHECK constraint is unique in its database, like a foreign key's.
-    fn is_deferred_check(&self, element: &str) -> bool {
-        !self.is_mariadb && element.starts_with("CONSTRAINT ") && !is_foreign_key(element)
+    fn is_deferred_check(&self, element: &Element) -> bool {
+        !self.is_mariadb && element.is_check()
     }
 
     /// Adding a CHECK constraint rebuilds a table, which may change its generated columns. Such a
     /// table has its constraints from the start, under names that the server chooses.
     fn keeps_checks(&self, table: &TableEntry) -> bool {
-        may_depend_on_time_zone(&table.create)
-            && elements(&table.create).any(|it| self.is_deferred_check(it))
+        let shown = table.definition();
+        may_depend_on_time_zone(&shown)
+            && shown.elements.iter().any(|it| self.is_deferred_check(it))
     }
 
     /// Returns a note for each table that [`Self::keeps_checks`].
@@ -225,14 +228,14 @@ impl<'a> Replacement<'a> {
             for (child, key) in catalog.children_of(table) {
                 if !self.databases.contains(&child.database) {
                     let child = quote_qualified(&child.database, &child.name);
-                    let start = format!("CONSTRAINT {} FOREIGN KEY", quote_identifier(&key.name));
+                    let drop = format!("DROP FOREIGN KEY {}", quote_identifier(&key.name));
                     let mut keys = read_foreign_keys(&mut session, &child).await?;
-                    keys.retain(|key| key.starts_with(&start));
+                    keys.retain(|key| key.drop == drop);
                     if let Some(former) = former {
                         let [from, to] = [&table.name, former].map(|name| quote_identifier(name));
-                        keys.iter_mut().for_each(|key| *key = key.replace(&from, &to));
+                        keys.iter_mut().for_each(|key| key.line = key.line.replace(&from, &to));
                     }
-                    displaced.references.entry(child).or_default().extend(keys);
+                    displaced.references.extend(keys);
                 }
             }
         }
@@ -267,10 +270,8 @@ impl<'a> Replacement<'a> {
         let mut session = self.session().await?;
         // Again, for the writes that the exchange waited for.
         self.carry_counters(&mut session, displaced).await?;
-        for (child, keys) in &displaced.references {
-            for key in keys {
-                self.repoint(&mut session, child, key).await?;
-            }
+        for key in &displaced.references {
+            self.repoint(&mut session, key).await?;
         }
         for database in &self.manifest.databases {
             if self.databases.contains(&database.name) {
@@ -283,36 +284,34 @@ impl<'a> Replacement<'a> {
         }
         for table in &displaced.tables {
             let constraints = read_foreign_keys(&mut session, table).await?;
-            alter(&mut session, table, &constraints, dropping).await?;
+            let drops = Vec::from_iter(constraints.into_iter().map(|it| it.drop));
+            if !drops.is_empty() {
+                session.run(&format!("ALTER TABLE {table} {}", drops.join(", "))).await?;
+            }
         }
-        self.add_constraints(&mut session, |_, it| is_foreign_key(it)).await
+        self.add_constraints(&mut session, |_, it| it.is_foreign_key()).await
     }
 
     /// Recreates a foreign key. It is in no backup, so a copy stands in while it is dropped.
-    async fn repoint(
-        &self,
-        session: &mut Session,
-        child: &str,
-        key: &str,
-    ) -> Result<(), OperationError> {
-        let Some((_, definition)) = key.split_once("` FOREIGN KEY ") else { return Ok(()) };
-        let epoch = self.target.meta.catalog().epoch.0;
-        let copy = [format!("CONSTRAINT `{STAGED_PREFIX}{epoch}` FOREIGN KEY {definition}")];
-        let key = [key.to_owned()];
-        alter(session, child, &copy, adding).await?;
-        alter(session, child, &key, dropping).await?;
-        alter(session, child, &key, adding).await?;
-        alter(session, child, &copy, dropping).await
+    async fn repoint(&self, session: &mut Session, key: &Constraint) -> Result<(), OperationError> {
+        let Constraint { table, drop, line, .. } = key;
+        let name = drop.trim_start_matches("DROP FOREIGN KEY ");
+        let copy = format!("`{STAGED_PREFIX}{}`", self.target.meta.catalog().epoch.0);
+        let add = format!("ADD {line}");
+        for clause in [&add.replacen(name, &copy, 1), drop, &add, &drop.replacen(name, &copy, 1)] {
+            session.run(&format!("ALTER TABLE {table} {clause}")).await?;
+        }
+        Ok(())
     }
 
     async fn add_constraints(
         &self,
         session: &mut Session,
-        is_added: impl Fn(&TableEntry, &str) -> bool,
+        is_added: impl Fn(&TableEntry, &Element) -> bool,
     ) -> Result<Vec<String>, OperationError> {
         let mut notes = Vec::new();
         for table in &self.manifest.tables {
-            let added: Vec<_> = elements(&table.create).filter(|it| is_added(table, it)).collect();
+            let added = table.definition().lines(|it| is_added(table, it));
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
             let name = quote_qualified(&table.database, &table.name);
             notes.extend(foreign_keys::add(session, &name, &added).await?);
@@ -334,44 +333,19 @@ impl<'a> Replacement<'a> {
     }
 }
 
-fn adding(constraint: &str) -> Option<String> {
-    Some(format!("ADD {constraint}"))
-}
-
-/// The clause that drops a foreign key; `None` for any other element of a table definition.
-fn dropping(element: &str) -> Option<String> {
-    let (name, rest) = element.strip_prefix("CONSTRAINT ")?.split_once("` ")?;
-    rest.starts_with("FOREIGN KEY (").then(|| format!("DROP FOREIGN KEY {name}`"))
-}
-
-pub(super) fn is_foreign_key(element: &str) -> bool {
-    dropping(element).is_some()
-}
-
 async fn read_foreign_keys(
     session: &mut Session,
     table: &str,
-) -> Result<Vec<String>, OperationError> {
-    let create = session.texts(&format!("SHOW CREATE TABLE {table}")).await?.concat().concat();
-    Ok(elements(&create).filter(|it| is_foreign_key(it)).map(str::to_owned).collect())
+) -> Result<Vec<Constraint>, OperationError> {
+    let mut constraints =
+        ShownTable::parse(&session.show_create(table).await?).detachable_constraints(table);
+    constraints.retain(|it| it.drop.starts_with("DROP FOREIGN"));
+    Ok(constraints)
 }
 
 fn temporary_name(prefix: &str, catalog: &Catalog, at: usize, name: &str) -> String {
     let name = format!("{prefix}{}_{at}_{name}", catalog.epoch.0);
     name.chars().take(NAME_CHARS_MAX).collect::<String>().trim_end().to_owned()
-}
-
-async fn alter(
-    session: &mut Session,
-    table: &str,
-    constraints: &[String],
-    clause: impl Fn(&str) -> Option<String>,
-) -> Result<(), OperationError> {
-    let clauses: Vec<String> = constraints.iter().filter_map(|it| clause(it)).collect();
-    if clauses.is_empty() {
-        return Ok(());
-    }
-    session.run(&format!("ALTER TABLE {table} {}", clauses.join(", "))).await
 }
 
 async fn drop_programs(session: &mut Session, database: &str) -> Result<(), OperationError> {

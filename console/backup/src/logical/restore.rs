@@ -6,8 +6,8 @@ use super::{
     compare::compare,
     counters,
     create_table::{
-        adapt_create_table, colocation, declare_period, elements, global_indexes, set_clause,
-        shorten_damaged_defaults, without,
+        adapt_create_table, colocation, declare_period, global_indexes, set_clause,
+        shorten_damaged_defaults,
     },
     definitions, foreign_keys,
     load::{Loader, TableLoad},
@@ -31,6 +31,7 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::row_owner::RowOwners;
+use shardline_syntax::ddl::{Element, ShownTable};
 use std::sync::{Arc, atomic::Ordering};
 
 /// The distribution clause of an unsharded table.
@@ -187,10 +188,7 @@ async fn load_tables(
         session.run("SET system_versioning_alter_history = KEEP").await?;
         session.run(&alter).await?;
     }
-    let is_sequence = |it: &&TableEntry| {
-        it.create.contains("(\n  `next_not_cached_value`") && it.create.contains(" SEQUENCE=1")
-    };
-    for entry in entries.iter().filter(is_sequence) {
+    for entry in entries.iter().filter(|it| it.definition().is_sequence) {
         counters::define_sequence(target, &entry.database, &entry.name).await?;
     }
     if is_resumed {
@@ -240,9 +238,9 @@ async fn loader(
         }
         let mut loaded = files_loaded.saturating_sub(is_loaded.len());
         if is_resumed && loaded < entry.parts.len() {
-            if entry.create.contains("\n  PRIMARY KEY (") {
+            if entry.definition().has_primary_key() {
                 table.ignore_errors();
-            } else if !entry.history && !entry.create.contains(" SEQUENCE=1") {
+            } else if !entry.history && !entry.definition().is_sequence {
                 let truncate =
                     format!("TRUNCATE {}", quote_qualified(&entry.database, &entry.name));
                 let emptied = Session::open(&target.login).await?.run(&truncate).await;
@@ -272,10 +270,8 @@ async fn loader(
 
 /// Loading a MERGE table, for example, would write its rows to another table a second time.
 fn has_own_rows(table: &TableEntry) -> bool {
-    let create = table.create.to_ascii_uppercase();
-    // A distribution clause may precede the engine.
-    let engine = create.split_once("\n)").and_then(|(_, options)| options.split_once(" ENGINE="));
-    !engine.is_some_and(|(_, engine)| REMOTE_ENGINES.iter().any(|it| engine.starts_with(it)))
+    let definition = table.definition();
+    !REMOTE_ENGINES.iter().any(|engine| definition.has_engine(engine))
 }
 
 async fn define(
@@ -301,7 +297,7 @@ async fn define(
         let (before, mut failed) = (left.len(), Vec::new());
         for (table, original) in left {
             session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
-            if table.create.contains(" ENGINE=MEMORY") {
+            if table.definition().has_engine("MEMORY") {
                 // The table keeps the limit that it is created with, and its rows have a fixed length.
                 let bytes = table.content.rows.saturating_mul(1 << 16);
                 session
@@ -340,8 +336,9 @@ async fn create_table(
         Err(error) if foreign_keys::is_malformed(&error) => {}
         created => return created.map(|()| Vec::new()),
     }
-    session.run(&without(create, replace::is_foreign_key)).await?;
-    let keys: Vec<_> = elements(create).filter(|it| replace::is_foreign_key(it)).collect();
+    let shown = ShownTable::parse(create);
+    session.run(&shown.without(Element::is_foreign_key)).await?;
+    let keys = shown.lines(Element::is_foreign_key);
     foreign_keys::add(session, &quote_qualified(&table.database, &table.name), &keys).await
 }
 

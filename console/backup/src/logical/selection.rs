@@ -6,6 +6,7 @@ use super::{
 };
 use shardline_admin::error::OperationError;
 use shardline_model::sql::quote_identifier;
+use shardline_syntax::ddl::ShownTable;
 
 /// Keeps only `tables`, which are `database.table` names, and their triggers. With `rename`, the one
 /// table gets that name in its database, and has no foreign keys or triggers.
@@ -67,7 +68,8 @@ fn is_trigger_of(definition: &DefinitionEntry, table: &TableEntry) -> bool {
 
 /// Renames a CREATE TABLE, and removes what must have a unique name in its database.
 fn renamed(create: &str, name: &str) -> String {
-    let create = unnamed_checks(create);
-    let body = create.split_once('\n').map_or("", |it| it.1);
-    format!("CREATE TABLE {} (\n{body}", quote_identifier(name))
+    let shown = ShownTable::parse(create);
+    let mut create = unnamed_checks(&shown);
+    create.replace_range(shown.name.span.clone(), &quote_identifier(name));
+    create
 }

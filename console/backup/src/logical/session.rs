@@ -153,6 +153,12 @@ impl Session {
         self.run_with_timeout(sql.as_bytes()).await.map_err(|error| failed(sql, &chain(&error)))
     }
 
+    /// Returns the SHOW CREATE TABLE output for a quoted name.
+    pub(super) async fn show_create(&mut self, table: &str) -> Result<String, OperationError> {
+        let rows = self.texts(&format!("SHOW CREATE TABLE {table}")).await?;
+        Ok(rows.into_iter().flatten().nth(1).unwrap_or_default())
+    }
+
     /// Runs a statement. Returns false on a lock wait timeout or deadlock.
     pub(super) async fn run_unless_locked(
         &mut self,

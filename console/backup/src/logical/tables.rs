@@ -3,7 +3,7 @@
 
 use super::{
     counters,
-    create_table::{IMPLICIT_PERIOD, is_versioned, set_clause},
+    create_table::{IMPLICIT_PERIOD, set_clause},
     manifest::{GlobalIndexEntry, Manifest, TableEntry},
     session::Session,
     target::Target,
@@ -17,6 +17,7 @@ use shardline_model::{
     reserved_names::{is_index_table, is_staged},
 };
 use shardline_router::clause::of_table::clause_text;
+use shardline_syntax::ddl::{AttributeKind, ShownTable};
 use std::sync::Arc;
 
 /// Describes the tables of the manifest's databases. `server` is any shard's.
@@ -75,13 +76,13 @@ pub(super) async fn read(
 /// The `ROW START` and `ROW END` columns of a table that is versioned by time. Transaction ids would
 /// mean nothing on another server.
 fn period(schema: &TableSchema) -> Option<[String; 2]> {
-    let declared: Vec<_> = schema.columns.iter().filter(|column| column.is_period).collect();
-    let [first, second] = declared[..] else {
-        return is_versioned(&schema.create).then(|| IMPLICIT_PERIOD.map(str::to_owned));
+    let table = ShownTable::parse(&schema.create);
+    let declared = [AttributeKind::RowStart, AttributeKind::RowEnd]
+        .map(|kind| table.columns().find(|it| it.has(&kind)));
+    let [Some(start), Some(end)] = declared else {
+        return table.is_versioned().then(|| IMPLICIT_PERIOD.map(str::to_owned));
     };
-    let is_in_order = schema.create.find(" AS ROW START") < schema.create.find(" AS ROW END");
-    let period = if is_in_order { [first, second] } else { [second, first] };
-    (first.data_type == "timestamp").then(|| period.map(|column| column.name.clone()))
+    (start.type_name == "timestamp").then(|| [start.name.clone(), end.name.clone()])
 }
 
 /// The tables to dump, in creation order. Excludes views, global indexes and unfinished restores.

@@ -12,6 +12,7 @@ use shardline_model::{
     catalog::Catalog,
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_syntax::ddl::ShownTable;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Schema {
@@ -130,7 +131,7 @@ impl Schema {
 
 /// The qualified names of the other tables that a table's foreign keys reference.
 fn parents_of(table: &TableSchema) -> impl Iterator<Item = String> {
-    let keys = shardline_ddl::definition::constraints(&table.create, &table.database).foreign_keys;
+    let keys = ShownTable::parse(&table.create).foreign_keys(&table.database);
     let parents =
         keys.into_iter().map(|key| quote_qualified(&key.parent_database, &key.parent_table));
     parents.filter(|parent| *parent != table.qualified())

@@ -12,6 +12,7 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_mysql::account::Account;
+use shardline_syntax::ddl::ShownTable;
 use std::collections::BTreeMap;
 
 /// Makes the schema of the target, which owns no rows, match the source. Returns `true` if a
@@ -97,7 +98,7 @@ pub(crate) async fn copy_table(
     let table = source.read_table(database, name).await?;
     let mut create = table.create.clone();
     // As a table, a sequence would lose its bounds and increment.
-    if create.ends_with(" SEQUENCE=1") {
+    if ShownTable::parse(&create).is_sequence {
         let show = format!("SHOW CREATE SEQUENCE {}", table.qualified());
         create = source.texts(&show).await?.concat().pop().unwrap_or(create);
     }

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use shardline_admin::{error::OperationError, server::number};
 use shardline_failover::claim::Premise;
 use shardline_model::id::ShardId;
+use shardline_syntax::ddl::ShownTable;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -97,7 +98,7 @@ async fn prepare_repair(
     for shard in &side.shards {
         let definition =
             readers.query(*shard, &format!("SHOW CREATE TABLE {}", side.table)).await?;
-        if !definition.concat().concat().contains(" ENGINE=InnoDB") {
+        if !ShownTable::parse(&definition.concat().pop().unwrap_or_default()).has_engine("InnoDB") {
             let text =
                 "the copies differ, and only InnoDB tables can be repaired; change its engine";
             return Err(OperationError::precondition("data_check", text));

@@ -13,6 +13,7 @@ use shardline_replicate::{
     throttle::JobThrottle,
     verify::{DifferenceKind, Replication, Verifier, differing_column, row_hash},
 };
+use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeSet, time::Instant};
 
 /// How long a replica may lag, in seconds.
@@ -146,7 +147,7 @@ async fn check_table(
         return Ok(());
     }
     let history = format!("{} FOR SYSTEM_TIME ALL", schema.qualified());
-    if schema.create.rsplit("\n)").next().is_some_and(|it| it.contains(" WITH SYSTEM VERSIONING"))
+    if ShownTable::parse(&schema.create).is_versioned()
         && has_other_checksum(servers, &history, &row_hash(&schema)).await?
     {
         add("the row history differs".to_owned());

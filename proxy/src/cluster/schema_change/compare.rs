@@ -6,7 +6,6 @@ use crate::cluster::{
     context::Shared,
     schema::{self, texts},
 };
-use shardline_ddl::definition;
 use shardline_model::{
     catalog::{Catalog, Column},
     change::Change,
@@ -17,6 +16,7 @@ use shardline_model::{
     id::ShardId,
     version::Requires,
 };
+use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::Control;
 use shardline_txn_driver::control::ControlError;
 use std::collections::BTreeSet;
@@ -98,10 +98,8 @@ async fn constraints(
     }
     let mut changes = Vec::new();
     for table in after.tables().filter(|table| tables.contains(&table.id) && !table.is_view()) {
-        let found = definition::constraints(
-            &schema::show_create(control, shard, table).await?,
-            &table.database,
-        );
+        let text = schema::show_create(control, shard, table).await?;
+        let found = ShownTable::parse(&text).constraints(&table.database);
         let (database, name) = (table.database.clone(), table.name.clone());
         changes.push(Change::ChangeDetails(
             Requires,

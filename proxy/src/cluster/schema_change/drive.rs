@@ -256,6 +256,8 @@ impl SchemaChangeDriver {
         (before, back): (&BTreeMap<ShardId, u64>, bool),
     ) -> DriverAction {
         if back {
+            let name = self.shared.meta.catalog().shard_name(shard);
+            self.record_error(change, &error.on_shard(&name, "retrying the rollback")).await;
             return DriverAction::Pause;
         }
         let unknown = match change.work.told {

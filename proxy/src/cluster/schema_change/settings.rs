@@ -26,7 +26,17 @@ pub(super) fn state(settings: &SchemaSettings) -> SessionState {
     with_names(settings, names)
 }
 
-/// Returns the state for the undo statement, which is in UTF-8.
+/// Returns the state for a statement that repeats parts of SHOW CREATE TABLE. The session's settings
+/// could give them another meaning, or reject them.
+pub(super) fn state_for_definitions(settings: &SchemaSettings) -> SessionState {
+    let mut state = state_for_undo(settings);
+    let mode = SqlLiteral::from_trusted("'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'");
+    let _ = state.set_variable("sql_mode", mode);
+    let _ = state.set_variable("explicit_defaults_for_timestamp", SqlLiteral::integer(1));
+    state
+}
+
+/// Returns the state for Shardline's own statements, which are in UTF-8.
 pub(super) fn state_for_undo(settings: &SchemaSettings) -> SessionState {
     let mut state = with_names(settings, Names::utf8mb4());
     // The undo only restores earlier definitions, so foreign keys need no recheck.

@@ -6,8 +6,10 @@ use crate::{
     cluster::{context::Shared, schema::WARNINGS_SQL},
     error::{SqlError, failure::BackendFailure},
 };
-use shardline_backend::{ConnClass, ConnRequest, TextLimits, TextResult, state::SessionState};
-use shardline_ddl::definition::{next_id, without_counter};
+use shardline_backend::{
+    ConnClass, ConnRequest, TextLimits, TextResult,
+    state::{SessionState, SqlLiteral},
+};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -16,6 +18,7 @@ use shardline_model::{
     sql::quote_identifier,
 };
 use shardline_router::utf8_literal;
+use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::{Control, ControlConnection, ControlError};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -186,7 +189,9 @@ async fn look(
                     quote_identifier(name)
                 );
                 match connection.query(&sql).await {
-                    Ok(rows) => first_text(&rows, 1).map(|text| without_counter(&text)),
+                    Ok(rows) => {
+                        first_text(&rows, 1).map(|text| ShownTable::parse(&text).without_counter())
+                    }
                     Err(error) if error.number().is_some_and(|one| ABSENT.contains(&one)) => None,
                     Err(error) => return Err(error),
                 }
@@ -228,7 +233,7 @@ pub(super) async fn sequence_restarts(
         for shard in open_shards(&catalog) {
             let rows = shared.distributed.control.query(shard, &sql).await?;
             let text = first_text(&rows, 1).unwrap_or_default();
-            let own = next_id(&text);
+            let own = ShownTable::parse(&text).next_id();
             highest = highest.max(own.unwrap_or(1));
         }
         if highest > next {
@@ -254,8 +259,8 @@ pub(super) async fn run_own(
     work: &SchemaWork,
     sql: &str,
 ) -> Result<(), ShardFailure> {
-    let state = settings::state_for_undo(&work.settings);
-    send(shared, shard, &state, sql.as_bytes()).await.map(|_| ())
+    let state = settings::state_for_definitions(&work.settings);
+    send(shared, shard, state, sql.as_bytes(), Direction::Forward).await.map(|_| ())
 }
 
 /// Runs the forward or undo statement on a shard, with the session's settings and over a pooled
@@ -269,18 +274,19 @@ pub(super) async fn run(
     let (state, sql) = match (way, &work.back) {
         (Direction::Forward, _) => (settings::state(&work.settings), work.forward.as_slice()),
         (Direction::Back, Some(back)) => {
-            (settings::state_for_undo(&work.settings), back.as_bytes())
+            (settings::state_for_definitions(&work.settings), back.as_bytes())
         }
         (Direction::Back, None) => return Ok(TextResult::default()),
     };
-    send(shared, shard, &state, sql).await
+    send(shared, shard, state, sql, way).await
 }
 
 async fn send(
     shared: &Shared,
     shard: ShardId,
-    state: &SessionState,
+    mut state: SessionState,
     sql: &[u8],
+    way: Direction,
 ) -> Result<TextResult, ShardFailure> {
     let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };
     let wanted = ConnRequest::from(class);
@@ -290,7 +296,13 @@ async fn send(
         BackendFailure::Told(error) => ShardFailure::Lost(error.message_text()),
         BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
     })?;
-    let done = run_on(&mut connection, state, sql).await;
+    if way == Direction::Back && connection.server_version().contains("MariaDB") {
+        // The old definition and its rows need not pass these checks.
+        for name in ["check_constraint_checks", "innodb_strict_mode"] {
+            let _ = state.set_variable(name, SqlLiteral::integer(0));
+        }
+    }
+    let done = run_on(&mut connection, &state, sql).await;
     // This thread serves no sessions, so no session may reuse the connection.
     connection.poison();
     done

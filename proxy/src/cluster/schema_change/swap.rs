@@ -6,13 +6,13 @@ use crate::{
     cluster::{context::Shared, schema::texts},
     error::SqlError,
 };
-use shardline_ddl::definition::without_counter;
 use shardline_model::{
     catalog::Table,
     id::ShardId,
     sql::quote_qualified,
-    swap::{DefinitionSource, SwapStep},
+    swap::{Constraint, DefinitionSource, SwapStep},
 };
+use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::{ControlConnection, ControlError};
 
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
@@ -33,7 +33,7 @@ impl ShardDefinitions {
     pub(crate) async fn definition(&mut self, table: &Table) -> Result<String, ControlError> {
         let sql = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
         let text = self.texts(&sql).await?.into_iter().flatten().nth(1).unwrap_or_default();
-        Ok(without_counter(&text[text.find("(\n").unwrap_or(0)..]))
+        Ok(ShownTable::parse(&text).without_name_and_counter())
     }
 }
 
@@ -42,6 +42,10 @@ impl DefinitionSource for ShardDefinitions {
 
     fn has_global_check_names(&self) -> bool {
         !self.0.server_version().contains("MariaDB")
+    }
+
+    fn constraints(table: &str, definition: &str) -> Vec<Constraint> {
+        ShownTable::parse(definition).detachable_constraints(table)
     }
 
     async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, ControlError> {

@@ -40,7 +40,7 @@ use crate::{
 };
 use prepare::first_shard;
 use shardline_backend::BackendStatement;
-use shardline_ddl::{definition::Key, foreign_keys, sharding};
+use shardline_ddl::{foreign_keys, sharding};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, ChangeError},
@@ -52,6 +52,7 @@ use shardline_router::{
     plan::{Ddl, DdlKind, DuplicateHandling, ShardingClause, TableName},
     rule,
 };
+use shardline_syntax::ddl::Key;
 use shardline_wire::{OkPacket, Status};
 use std::time::Instant;
 

@@ -28,6 +28,7 @@ use shardline_router::{
     template::{BindError, BindInput, LiteralSpan, SessionValues, Template},
     view::SessionView,
 };
+use shardline_syntax::ddl::CreateTable;
 use shardline_wire::value::ColumnType;
 use std::sync::{
     Arc,
@@ -471,10 +472,7 @@ fn fetch_statements(compute: &Compute) -> Vec<ShardStatement> {
 
 /// Puts the clause at the end of the `) ENGINE=` line, before what follows (PARTITION BY).
 fn with_carrier(create: &[u8], carrier: &str) -> Vec<u8> {
-    const LINE: &[u8] = b"\n) ";
-    let start = memchr::memmem::rfind(create, b"\n) ENGINE=")
-        .or_else(|| memchr::memmem::rfind(create, LINE))
-        .map_or(create.len(), |at| at + 1);
+    let start = CreateTable::of_printed(create).body.map_or(create.len(), |body| body.end);
     let end = memchr::memchr(b'\n', &create[start..]).map_or(create.len(), |at| start + at);
     let mut text = create[..end].to_vec();
     text.push(b' ');

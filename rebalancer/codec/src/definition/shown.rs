@@ -2,32 +2,18 @@
 
 use data_encoding::HEXLOWER;
 use shardline_lexer::{LexError, Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
+use shardline_syntax::ddl::{Column, CreateTable};
 use std::ops::Range;
 
 /// A statement as the server printed it.
-pub(super) struct ShownTable {
+pub(super) struct PrintedTable {
     pub(super) sql: Vec<u8>,
-    pub(super) columns: Vec<ShownColumn>,
+    pub(super) columns: Vec<Column>,
     /// Replacements of byte ranges. The later of two for one range counts.
     pub(super) edits: Vec<(Range<usize>, String)>,
 }
 
-/// A column, as byte ranges of the statement.
-#[derive(Clone)]
-pub(super) struct ShownColumn {
-    pub(super) name: String,
-    /// The members of an `ENUM` or `SET`.
-    pub(super) members: Vec<Range<usize>>,
-    /// The default, if it is a literal other than NULL.
-    pub(super) default: Option<Range<usize>>,
-    pub(super) has_default_expression: bool,
-    /// The generation expression, with its parentheses.
-    pub(super) expression: Option<Range<usize>>,
-    /// The other columns that its expressions read, in lower case.
-    reads: Vec<String>,
-}
-
-impl ShownTable {
+impl PrintedTable {
     pub(super) fn parse(mut sql: Vec<u8>) -> Result<Self, LexError> {
         // MySQL omits leading zeros in the bytes of binary ENUM members.
         let mut padded = 0;
@@ -40,10 +26,7 @@ impl ShownTable {
         }
 
         let tokens = Lexer::tokenize(&sql, SqlMode::default())?;
-        let open = tokens.iter().position(|token| token.kind == TokenKind::LeftParen).unwrap_or(0);
-        let items = children(&tokens, open);
-        let items = items.split(|at| tokens[*at].kind == TokenKind::Comma);
-        let columns = items.filter_map(|item| column(&tokens, item)).collect();
+        let columns = CreateTable::of_printed(&sql).columns().cloned().collect();
         let edits = (1..tokens.len()).filter_map(|at| as_hexadecimal(&tokens, at)).collect();
         Ok(Self { sql, columns, edits })
     }
@@ -51,7 +34,7 @@ impl ShownTable {
     /// Whether the expression of another column reads this one.
     pub(super) fn is_read(&self, name: &str) -> bool {
         let name = name.to_lowercase();
-        self.columns.iter().any(|column| column.reads.contains(&name))
+        self.columns.iter().any(|it| it.name.to_lowercase() != name && it.reads.contains(&name))
     }
 
     /// The edited text of `range`; `None` if it is not UTF-8.
@@ -72,59 +55,6 @@ impl ShownTable {
     }
 }
 
-/// The tokens directly inside the parenthesis at `open`. A nested pair counts as its two ends.
-fn children(tokens: &Tokens<'_>, open: usize) -> Vec<usize> {
-    let mut children = Vec::new();
-    let mut depth = 0;
-    for (at, token) in tokens.iter().enumerate().skip(open + 1) {
-        depth -= i32::from(token.kind == TokenKind::RightParen);
-        match depth {
-            ..0 => break,
-            0 => children.push(at),
-            _ => {}
-        }
-        depth += i32::from(token.kind == TokenKind::LeftParen);
-    }
-    children
-}
-
-/// `None` for a key or a constraint, which starts with a keyword.
-fn column(tokens: &Tokens<'_>, item: &[usize]) -> Option<ShownColumn> {
-    let first = *item.first().filter(|at| tokens[**at].kind == TokenKind::QuotedIdentifier)?;
-    let span =
-        |from: usize, to: usize| tokens[from].span.range().start..tokens[to].span.range().end;
-    let after = |keyword: &str| {
-        let found = item.iter().position(|at| tokens.is_keyword(*at, keyword));
-        found.map_or(&[][..], |found| &item[found + 1..])
-    };
-
-    let mut members = Vec::new();
-    if tokens.is_keyword(first + 1, "enum") || tokens.is_keyword(first + 1, "set") {
-        let list = children(tokens, first + 2).into_iter();
-        members.extend(list.filter(|at| tokens[*at].kind.is_literal()).map(|at| span(at, at)));
-    }
-    let default = match *after("DEFAULT") {
-        [at, ..] if tokens[at].kind.is_literal() => Some(span(at, at)),
-        [sign, at, ..] if tokens[sign].kind == TokenKind::Minus && tokens[at].kind.is_literal() => {
-            Some(span(sign, at))
-        }
-        _ => None,
-    };
-    let has_default_expression = default.is_none()
-        && after("DEFAULT").first().is_some_and(|at| !tokens.is_keyword(*at, "NULL"));
-    let expression = match *after("AS") {
-        [open, close, ..] if tokens[open].kind == TokenKind::LeftParen => Some(span(open, close)),
-        _ => None,
-    };
-    let name = tokens.identifier(first)?.into_owned();
-    let reads = (first..=*item.last()?)
-        .filter(|at| tokens[*at].kind == TokenKind::QuotedIdentifier)
-        .filter_map(|at| Some(tokens.identifier(at)?.to_lowercase()))
-        .filter(|other| *other != name.to_lowercase())
-        .collect();
-    Some(ShownColumn { name, members, default, has_default_expression, expression, reads })
-}
-
 /// The replacement for a string that is not UTF-8.
 fn as_hexadecimal(tokens: &Tokens<'_>, at: usize) -> Option<(Range<usize>, String)> {
     let text = tokens.text(at);
@@ -142,12 +72,12 @@ mod tests {
         let sql = b"CREATE TABLE `t(` (\n`e` enum(x'ff1','b,') DEFAULT 'b,' COMMENT 'AS (',\n\
             `f` float(9,2) DEFAULT -1.5,\n`g` blob GENERATED ALWAYS AS (concat(`e`,_binary'\xff')) STORED,\n\
             KEY `k` (`e`,`f`)) DEFAULT CHARSET=latin1";
-        let shown = ShownTable::parse(sql.to_vec()).expect("tokens");
+        let shown = PrintedTable::parse(sql.to_vec()).expect("tokens");
         let text = |range: &Option<Range<usize>>| shown.text(range.clone()?);
         let [e, f, g] = &shown.columns[..] else { panic!("three columns") };
-        assert_eq!(e.members.len(), 2);
-        assert_eq!((text(&e.default).as_deref(), &e.expression), (Some("'b,'"), &None));
-        assert_eq!(text(&f.default).as_deref(), Some("-1.5"));
-        assert_eq!(text(&g.expression).as_deref(), Some("(concat(`e`,_binary x'ff'))"));
+        assert_eq!(e.members().len(), 2);
+        assert_eq!((text(&e.default_literal()).as_deref(), &e.expression()), (Some("'b,'"), &None));
+        assert_eq!(text(&f.default_literal()).as_deref(), Some("-1.5"));
+        assert_eq!(text(&g.expression()).as_deref(), Some("(concat(`e`,_binary x'ff'))"));
     }
 }

@@ -15,7 +15,6 @@ use crate::{
 };
 use shardline_advisor::{Placement, Schema, TableName, Workload};
 use shardline_ddl::{
-    definition,
     information_schema::{self, Definition},
     sharding, unique,
 };
@@ -32,6 +31,7 @@ use shardline_router::{
     rule, utf8_literal,
     view::SessionView,
 };
+use shardline_syntax::ddl::ShownTable;
 use std::sync::Arc;
 
 /// A shard needs this much more space than its rows and indexes take, for its binlog.
@@ -231,7 +231,7 @@ fn check_table(
             format!("ALTER TABLE {} ENGINE=InnoDB", name.quoted()),
         );
     }
-    for key in definition::constraints(&table.create, &name.0).foreign_keys {
+    for key in ShownTable::parse(&table.create).foreign_keys(&name.0) {
         if !databases.contains(&key.parent_database) {
             let message =
                 format!("{name} has a foreign key to the database {}.", key.parent_database);

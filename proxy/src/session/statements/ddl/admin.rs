@@ -18,7 +18,6 @@ use crate::{
     error::SqlError,
 };
 use shardline_backend::state::{Names, SessionState};
-use shardline_ddl::definition::constraints;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     binlog::Logged, catalog::Catalog, change::Change, id::JobId, sql::quote_identifier,
@@ -34,6 +33,7 @@ use shardline_router::{
     plan::{ShardingClause, TableName},
     rule,
 };
+use shardline_syntax::ddl::ShownTable;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -207,7 +207,8 @@ pub(crate) async fn record_details(shared: &Arc<Shared>) -> Result<(), SqlError>
     wanted.back = Some("DO 0".to_owned());
     for table in catalog.tables_without_details() {
         let (_, text) = definition_text(shared, &name_of(table)).await?;
-        let change = DetailsChange::FirstConstraints(constraints(&text, &table.database));
+        let change =
+            DetailsChange::FirstConstraints(ShownTable::parse(&text).constraints(&table.database));
         wanted.changes.push(Change::ChangeDetails(
             Requires,
             table.database.clone(),

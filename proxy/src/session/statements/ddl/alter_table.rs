@@ -24,7 +24,6 @@ use crate::{
 use shardline_ddl::{
     alter,
     clauses::{self, AlterClauses},
-    definition::{self, Key},
     key_changes::{KeyChanges, Widening, renaming_back},
     mapping::Shape,
     spec::RowCheck,
@@ -33,12 +32,13 @@ use shardline_ddl::{
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     change::Change,
-    details::{ForeignKey, ROW_ID},
+    details::ForeignKey,
     global_index::GlobalIndex,
     key::KeyType,
     sql::quote_identifier,
 };
 use shardline_router::{lexer::SqlMode, plan::TableName};
+use shardline_syntax::ddl::{AlterTable, Key, ShownTable};
 
 /// A key that needs a new global index, and the index that it had.
 type NewIndex<'a> = (Key, Option<&'a GlobalIndex>);
@@ -49,8 +49,8 @@ struct Altered<'a> {
     old: &'a Table,
     new: &'a Table,
     /// The SHOW CREATE TABLE output.
-    before: &'a str,
-    after: &'a str,
+    before: &'a ShownTable<'a>,
+    after: &'a ShownTable<'a>,
 }
 
 pub(super) async fn prepare(
@@ -69,21 +69,14 @@ pub(super) async fn prepare(
         return Err(SqlError::table_exists(&now.table).into());
     }
     let (sql, until) = clauses::without_async(sql, exec.mode);
-    let unnamed = alter::without_ignored_index_names(sql, exec.mode);
-    let sql = unnamed.as_deref().filter(|_| checks_foreign_keys(exec)).unwrap_or(sql);
-    let dropping = alter::with_indexes_dropped(sql, exec.mode, |name| {
-        catalog.global_index(old, name).is_some_and(|index| index.unique && !index.is_primary())
-            && old.foreign_keys().iter().all(|key| !key.name.eq_ignore_ascii_case(name))
-    });
-    let sql = dropping.as_deref().unwrap_or(sql);
-    let own_key = old
-        .has_row_id()
-        .then(|| alter::before_primary_key(sql, exec.mode, &format!("DROP {ROW_ID}")))
-        .flatten();
-    let sql = own_key.as_deref().unwrap_or(sql);
+    let mode = exec.mode;
+    let parse =
+        |sql: &[u8]| AlterTable::parse(sql, mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"));
+    let sql = &alter::for_shards(&parse(sql)?, sql, catalog, old, checks_foreign_keys(exec));
     let AlterDryRun { mut definition, difference, texts: (before, after) } =
         dry_run::dry_run_alter(exec, catalog, first_shard(catalog)?, (table, now), sql).await?;
-    let clauses = AlterClauses::of(sql, exec.mode);
+    let clauses = AlterClauses::of(&parse(sql)?);
+    let (before, after) = (ShownTable::parse(&before), ShownTable::parse(&after));
     let columns = definition.columns.clone();
     let (database, name) = (now.database.clone(), now.table.clone());
     let auto_increment = definition.auto_increment;
@@ -94,9 +87,9 @@ pub(super) async fn prepare(
     let key_columns: Vec<usize> = key_columns.filter_map(|it| new.column_index(&it.name)).collect();
     let shard_key: Vec<&str> =
         key_columns.iter().map(|at| &*definition.columns[*at].name).collect();
-    shardline_ddl::sharding::check_key(&shard_key, &after)?;
+    shardline_ddl::sharding::check_key(&shard_key, after.text)?;
     let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
-    let keys = unique::global_keys(&after, id, &shard_key);
+    let keys = unique::global_keys(after.text, id, &shard_key);
     let added: Vec<Key> = keys.iter().filter(|key| key.name != "PRIMARY").cloned().collect();
     if now == table
         && until.is_none()
@@ -115,8 +108,8 @@ pub(super) async fn prepare(
     let sql_mode = mode.into_iter().flatten().flatten().collect::<String>();
     let changes = KeyChanges {
         catalog,
-        old: Shape { table: old, text: &before },
-        new: Shape { table: &new, text: &after },
+        old: Shape { table: old, shown: &before },
+        new: Shape { table: &new, shown: &after },
         clauses: &clauses,
         is_strict: sql_mode.contains("STRICT_") && !clauses.may_remove_rows,
     };
@@ -145,7 +138,7 @@ async fn complete(
     let (catalog, clauses, old, new) =
         (changes.catalog, changes.clauses, changes.old.table, changes.new.table);
     let (before, after, table, now) =
-        (changes.old.text, changes.new.text, &name_of(old), &name_of(new));
+        (changes.old.shown, changes.new.shown, &name_of(old), &name_of(new));
     changes.check_shard_key()?;
     let keeps_zero = alteration.sql_mode.contains("NO_AUTO_VALUE_ON_ZERO");
     wanted.checks.extend(changes.unnumbered_rows(keeps_zero));
@@ -168,16 +161,16 @@ async fn complete(
     let key_types = altered.build_indexes(&mut wanted, changes, built)?;
     collations::prepare(&exec.shared, &key_types).await?;
     altered.add_foreign_keys(&mut wanted, changes, checks_foreign_keys(exec), only_speed)?;
-    let is_innodb = |text: &str| text.contains("\n) ENGINE=InnoDB");
     let only_adds_keys = old.columns == altered.new.columns
         && old.unique_keys.iter().all(|key| altered.new.unique_keys.contains(key));
-    let changes_no_result =
-        (only_speed && clauses.is_traceable_by_name(old, new) && !clauses.may_remove_rows)
-            || (clauses.is_storage_only && is_innodb(before) && is_innodb(after))
-            || (clauses.algorithm.as_deref() == Some("NOCOPY")
-                && only_adds_keys
-                && wanted.back.is_some()
-                && now == table);
+    let changes_no_result = (only_speed
+        && clauses.is_traceable_by_name(old, new)
+        && !clauses.may_remove_rows)
+        || (clauses.is_storage_only && before.has_engine("InnoDB") && after.has_engine("InnoDB"))
+        || (clauses.algorithm.as_deref() == Some("NOCOPY")
+            && only_adds_keys
+            && wanted.back.is_some()
+            && now == table);
     wanted.online = changes_no_result
         && restart.is_none()
         && wanted.behind.is_empty()
@@ -206,12 +199,12 @@ impl Altered<'_> {
         mut keys: Vec<Key>,
         mode: SqlMode,
     ) -> Result<(Vec<NewIndex<'_>>, Vec<Widening>), SqlError> {
-        let find = |text: &str, name: &str| {
-            definition::keys(text).into_iter().find(|key| key.name.eq_ignore_ascii_case(name))
+        let find = |table: &ShownTable<'_>, name: &str| {
+            table.keys().into_iter().find(|key| key.name.eq_ignore_ascii_case(name))
         };
         let (mut built, mut widened, mut renamed) = (Vec::new(), Vec::new(), Vec::new());
         for index in self.catalog.global_indexes_of(self.old.id) {
-            global_index::check_cascades(self.catalog, &name_of(self.old), self.after)?;
+            global_index::check_cascades(self.catalog, &name_of(self.old), self.after.text)?;
             let key = match find(self.before, &index.name) {
                 // The shards get their index after the backfill.
                 None => continue,
@@ -220,8 +213,10 @@ impl Altered<'_> {
                     at.map(|at| keys.remove(at))
                 }
                 Some(_) => {
-                    let key = alter::index_name(&wanted.forward, mode, &index.name)
-                        .and_then(|name| find(self.after, &name));
+                    let key = changes
+                        .clauses
+                        .index_name(&index.name)
+                        .and_then(|name| find(self.after, name));
                     key.filter(|key| !key.is_unique).map(|key| unique::declared(index, key))
                 }
             };
@@ -333,7 +328,7 @@ impl Altered<'_> {
         checks: bool,
         only_speed: bool,
     ) -> Result<(), SqlError> {
-        let keys = definition::constraints(self.after, &self.old.database).foreign_keys;
+        let keys = self.after.foreign_keys(&self.old.database);
         let is_apart = |key: &ForeignKey| {
             let parent = self
                 .catalog

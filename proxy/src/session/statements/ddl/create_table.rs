@@ -12,7 +12,7 @@ use crate::{
     error::{SqlError, failure::Failure},
     execute::{Executor, diagnostics::Level},
 };
-use shardline_ddl::{definition, row_id, unique};
+use shardline_ddl::{row_id, unique};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -22,6 +22,7 @@ use shardline_model::{
     version::Requires,
 };
 use shardline_router::refusal::NO_SUCH_TABLE;
+use shardline_syntax::ddl::ShownTable;
 
 pub(super) async fn prepare(
     exec: &mut Executor,
@@ -72,7 +73,8 @@ pub(super) async fn prepare(
     let new = new.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
     let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
     for index in like.into_iter().flat_map(|like| catalog.unique_global_indexes(like.id)) {
-        let plain = definition::keys(&text)
+        let plain = ShownTable::parse(&text)
+            .keys()
             .into_iter()
             .find(|key| key.name == index.name && !key.is_unique);
         global_keys.extend(plain.map(|plain| unique::declared(index, plain)));
@@ -81,17 +83,13 @@ pub(super) async fn prepare(
         global_index::check_cascades(catalog, table, &text)?;
         let index = global_index::described(&new, key, &new.key_column_names())?;
         if key.line.starts_with("UNIQUE ") {
-            text = unique::replace_line(
-                &text,
-                &key.line,
-                &unique::plain_line(&index, Some(&key.line)),
-            );
+            text = unique::replace_key(&text, key, &unique::plain_line(&index, Some(&key.line)));
             made.forward = dry_run::create_statement(exec, shard, table, &text).await?;
         }
         global_index::attach(&mut made, &mut after, &new, index, true)?;
     }
     // Statements on a parent table must know of its new child before that has rows.
-    for key in definition::constraints(&text, &table.database).foreign_keys {
+    for key in ShownTable::parse(&text).foreign_keys(&table.database) {
         made.tables.extend(
             catalog
                 .parent_of(&key)

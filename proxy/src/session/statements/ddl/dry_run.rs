@@ -14,7 +14,7 @@ use shardline_backend::state::SqlLiteral;
 use shardline_ddl::{
     inherited_collation,
     inverse::{self, AlterDiff},
-    retarget::{NO_SCHEMA, retarget, with_parents_apart},
+    retarget::{NO_SCHEMA, retarget},
 };
 use shardline_model::{
     catalog::{Catalog, Column},
@@ -22,6 +22,7 @@ use shardline_model::{
     sql::quote_identifier,
 };
 use shardline_router::{lexer::SqlMode, plan::TableName, reserved::OWN_SCHEMA};
+use shardline_syntax::ddl::ShownTable;
 
 /// The result of an ALTER TABLE dry run.
 pub(super) struct AlterDryRun {
@@ -96,16 +97,13 @@ pub(super) async fn dry_run_alter(
     if !catalog.has_all_details() {
         foreign_keys::check(&keys, catalog, afterwards, table)?;
     }
-    let named = inverse::with_generated_names(&table.table, &copy.table, &before, &after);
+    let (old, new) = (ShownTable::parse(&before), ShownTable::parse(&after));
+    let named = inverse::with_generated_names(&table.table, &copy.table, &old, &new);
+    let name = crate::cluster::schema::full_name(table);
     let mut difference =
-        inverse::difference(&crate::cluster::schema::full_name(table), &before, &named);
+        inverse::difference(&name, &old, &ShownTable::parse(&named), exec.mode.is_mariadb());
     // The table has no constraint that is named after the copy.
     difference.back.take_if(|back| back.contains(&copy.table));
-    for line in inverse::replaceable_indexes(&before, &after) {
-        // MySQL has no IF NOT EXISTS for an index.
-        let clause = line.replacen("KEY", ", ADD KEY IF NOT EXISTS", 1);
-        difference.back = difference.back.filter(|_| exec.mode.is_mariadb()).map(|it| it + &clause);
-    }
     if renames {
         let only = before == after;
         let back = format!(
@@ -144,7 +142,7 @@ pub(super) async fn reads_all_rows(
         })
     };
     let made = async |exec: &mut Executor| {
-        let keys = |text: String| text.matches(" FOREIGN KEY (").count();
+        let keys = |text: String| ShownTable::parse(&text).foreign_keys("").len();
         let (keys_before, before) =
             (keys(make_copy(exec, shard, table, &copy).await?), index_ids(exec).await?.rows);
         run_ddl(exec, shard, &retargeted).await?;
@@ -190,7 +188,10 @@ pub(super) async fn create_statement(
     table: &TableName,
     text: &str,
 ) -> Result<Vec<u8>, Failure> {
-    let create = format!("CREATE TABLE {} {text}", crate::cluster::schema::full_name(table));
+    let mut create = format!("CREATE TABLE {} {text}", crate::cluster::schema::full_name(table));
+    if exec.mode.no_backslash_escapes {
+        create = ShownTable::parse(&create).without_backslash_escapes();
+    }
     let charset = exec.state.names().client().to_owned();
     // The server converts string literals to this one.
     let connection =
@@ -286,6 +287,8 @@ pub(super) async fn in_own_schema<T>(
     let own = exec.state.clone();
     let unchecked = exec.state.set_variable("foreign_key_checks", SqlLiteral::integer(0));
     unchecked.map_err(|error| SqlError::internal(error.to_string()))?;
+    // MariaDB fails CREATE TABLE .. LIKE with this setting.
+    exec.state.set_variable_default("sql_if_exists");
     let names: Vec<String> =
         copies.iter().map(|copy| crate::cluster::schema::full_name(copy)).collect();
     let drop = format!("DROP {kind} IF EXISTS {}", names.join(", "));
@@ -322,7 +325,7 @@ pub(super) async fn make_copy(
     copy: &TableName,
 ) -> Result<String, Failure> {
     let text = definition_text(exec, shard, table).await?;
-    if !text.contains(" FOREIGN KEY (") {
+    if ShownTable::parse(&text).foreign_keys("").is_empty() {
         let like = format!(
             "CREATE TABLE {} LIKE {}",
             crate::cluster::schema::full_name(copy),
@@ -332,16 +335,16 @@ pub(super) async fn make_copy(
         return definition_text(exec, shard, copy).await;
     }
     // CREATE TABLE .. LIKE omits foreign keys.
-    let body = text.split_once("(\n").map(|(_, body)| body).unwrap_or_default();
-    let create = format!("CREATE TABLE {} (\n{body}", crate::cluster::schema::full_name(copy));
+    let create =
+        retarget(format!("CREATE TABLE copy {text}").as_bytes(), SqlMode::default(), copy, None);
+    let create = create.ok_or_else(|| not_found("CREATE TABLE"))?;
     let own = exec.state.clone();
     let no_mode = SqlLiteral::text(b"", None);
     let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
     let unmoded = exec.state.set_variable("sql_mode", no_mode);
     unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
     exec.state.set_names(shardline_backend::state::Names::utf8mb4());
-    let made =
-        run_ddl(exec, shard, &with_parents_apart(create.as_bytes(), SqlMode::default())).await;
+    let made = run_ddl(exec, shard, &create).await;
     exec.state = own;
     made?;
     definition_text(exec, shard, copy).await
@@ -380,10 +383,9 @@ pub(super) async fn definition_text(
     table: &TableName,
 ) -> Result<String, Failure> {
     let sql = format!("SHOW CREATE TABLE {}", crate::cluster::schema::full_name(table));
-    // Use an sql_mode that gives the quoting that the parsers expect.
+    // The session's mode may change the quotes, or omit options.
     let own = exec.state.clone();
-    let mode = if exec.mode.no_backslash_escapes { "NO_BACKSLASH_ESCAPES" } else { "" };
-    let mode = SqlLiteral::text(mode.as_bytes(), None);
+    let mode = SqlLiteral::text(b"", None);
     let mode = mode.map_err(|error| SqlError::internal(error.to_string()))?;
     let set = exec.state.set_variable("sql_mode", mode);
     set.map_err(|error| SqlError::internal(error.to_string()))?;
@@ -393,9 +395,8 @@ pub(super) async fn definition_text(
     let text = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
     let text = text.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
     let text = exact_definition::correct_on_shard(&exec.shared, shard, table, text).await?;
-    let body = text.split_once("(\n").map_or(text.as_str(), |(_, body)| body);
-    let body = body.replace(&format!(" REFERENCES `{NO_SCHEMA}`."), " REFERENCES ");
-    Ok(shardline_ddl::definition::without_counter(&format!("(\n{body}")))
+    let text = ShownTable::parse(&text).without_name_and_counter();
+    Ok(text.replace(&format!(" REFERENCES `{NO_SCHEMA}`."), " REFERENCES "))
 }
 
 pub(super) fn not_found(what: &str) -> SqlError {

@@ -11,12 +11,12 @@ use crate::{
     error::{SqlError, number},
 };
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
-use shardline_ddl::definition::without_counter;
 use shardline_model::{
     binlog::Logged, catalog::Catalog, change::Change, id::ShardId, schema::ApplyDetection,
     sql::quote_identifier, table_definition::TableSharding, version::ClusterVersion,
 };
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
+use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// A no-op rollback statement.
@@ -114,7 +114,9 @@ async fn register_one(
     let create = shown.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
     let (sql, change) = match is_view {
         true => view_change(&shared.meta.catalog(), name, definition, &create)?,
-        false => (without_counter(&create), table_change(name, definition, shard)),
+        false => {
+            (ShownTable::parse(&create).without_counter(), table_change(name, definition, shard))
+        }
     };
     let wanted = SchemaChangeSpec {
         back: Some(NOTHING.into()),

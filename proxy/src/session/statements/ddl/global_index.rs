@@ -11,17 +11,13 @@ use shardline_backend::state::{Names, SessionState};
 pub(crate) use shardline_ddl::index_change::{
     added, attach, check_cascades, described, dropped, filled, is_one,
 };
-use shardline_ddl::{
-    definition::{self, Key},
-    logged,
-    spec::SchemaChangeSpec,
-    unique,
-};
+use shardline_ddl::{logged, spec::SchemaChangeSpec, unique};
 use shardline_model::{
     binlog::Logged, catalog::Catalog, global_index::GlobalIndex, id::Incarnation,
     schema::NewSchemaChange, sql::quote_identifier,
 };
 use shardline_router::plan::{Ddl, DdlKind, TableName};
+use shardline_syntax::ddl::{Key, ShownTable};
 use std::time::Instant;
 
 impl Session {
@@ -118,7 +114,9 @@ impl Session {
         index: &GlobalIndex,
     ) -> Result<Option<Key>, Failure> {
         let shard = prepare::first_shard(&self.exec.catalog())?;
-        let keys = definition::keys(&dry_run::definition_text(&mut self.exec, shard, table).await?);
+        let keys =
+            ShownTable::parse(&dry_run::definition_text(&mut self.exec, shard, table).await?)
+                .keys();
         Ok(keys.into_iter().find(|key| key.name.eq_ignore_ascii_case(&index.name)))
     }
 

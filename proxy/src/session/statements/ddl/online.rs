@@ -10,7 +10,6 @@ use crate::{
 };
 use shardline_ddl::{
     clauses::DeletedRows,
-    definition,
     key_changes::{KeyChanges, renaming_back},
     mapping::{self, Shape},
     retarget::retarget,
@@ -26,6 +25,7 @@ use shardline_model::{
     version::Requires,
 };
 use shardline_router::{lexer::SqlMode, plan::TableName};
+use shardline_syntax::ddl::{AttributeKind, Element};
 
 /// A server rebuilds this many rows in about the time of a cutover.
 const SMALL_ROWS_MAX: u64 = 10_000;
@@ -108,8 +108,10 @@ impl Alteration<'_> {
             return self.add_shadow(exec, wanted);
         }
         let is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
+        let has_exact_undo =
+            wanted.back.is_some() && self.changes.is_additive() && !self.changes.may_lose_values();
         // No row can make a shard reject the removal of a partition.
-        let is_risky = (wanted.back.is_none() || self.changes.may_lose_values())
+        let is_risky = !has_exact_undo
             && self.changes.clauses.deleted_rows != Some(DeletedRows::OfPartitions)
             && table.sharding().is_some()
             && catalog.shards.len() > 1;
@@ -151,14 +153,12 @@ impl Alteration<'_> {
     fn nondeterministic_column(&self, exec: &Executor) -> Option<&str> {
         let has_unlogged = !exec.mode.is_mariadb()
             && UNLOGGED_EXPRESSION_VARIABLES.iter().any(|it| exec.state.variable(it).is_some());
-        let is_computed = |column: &&Column| {
-            let line = definition::column_line(self.changes.new.text, &column.name);
-            line.is_some_and(|line| line.contains(") STORED") || line.contains(" DEFAULT ("))
-        };
-        let computed =
-            self.changes.new.table.columns.iter().filter(|_| has_unlogged).find(is_computed);
+        let is_added = |name: &str| self.changes.predecessor(name).is_none();
+        let computed = self.changes.new.shown.columns().filter(|_| has_unlogged).find(|it| {
+            it.has(&AttributeKind::Stored) || (it.has_default_expression() && is_added(&it.name))
+        });
         let unsteady = self.added_columns().find(|it| super::values::is_unsteady(&it.default));
-        unsteady.or(computed).map(|it| &*it.name)
+        unsteady.map(|it| &*it.name).or(computed.map(|it| &*it.name))
     }
 
     /// Whether values move between columns while the definition stays the same. After a lost
@@ -168,7 +168,7 @@ impl Alteration<'_> {
         let is_moved = |it: &Column| {
             clauses.successor(new.table, &it.name).is_some_and(|to| to.name != it.name)
         };
-        old.text == new.text
+        old.shown.text == new.shown.text
             && name_of(old.table) == name_of(new.table)
             && old.table.columns.iter().any(is_moved)
     }
@@ -219,7 +219,7 @@ impl Alteration<'_> {
         wanted: &SchemaChangeSpec,
     ) -> Result<Result<Shadow, String>, Failure> {
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
-        let has_checks = |text: &str| text.contains("` CHECK (");
+        let has_checks = |shape: Shape<'_>| shape.shown.elements.iter().any(Element::is_check);
         let blocks =
             self.changes.clauses.locks("SHARED") || self.changes.clauses.locks("EXCLUSIVE");
         let renamings = Vec::from_iter(wanted.changes.iter().filter_map(renaming_back));
@@ -241,7 +241,7 @@ impl Alteration<'_> {
             ),
             (
                 !mode.is_mariadb()
-                    && (has_checks(self.changes.old.text) || has_checks(self.changes.new.text)),
+                    && (has_checks(self.changes.old) || has_checks(self.changes.new)),
                 "MySQL lets no two tables have CHECK constraints of the same name",
             ),
         ];
@@ -285,7 +285,7 @@ impl Alteration<'_> {
     fn constraints(&self, shape: Shape<'_>) -> Change {
         let Table { database, name, .. } = self.changes.old.table;
         let foreign_keys = self.changes.old.table.foreign_keys().to_vec();
-        let all = Constraints { foreign_keys, ..definition::constraints(shape.text, database) };
+        let all = Constraints { foreign_keys, ..shape.shown.constraints(database) };
         Change::ChangeDetails(
             Requires,
             database.clone(),

@@ -10,11 +10,8 @@ use crate::{
     error::{SqlError, failure::Failure},
     session::Session,
 };
+use shardline_ddl::key_changes::Widening;
 pub(super) use shardline_ddl::spec::{of_objects, of_table, restarted};
-use shardline_ddl::{
-    definition::{self, Key},
-    key_changes::Widening,
-};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -24,6 +21,7 @@ use shardline_model::{
 };
 use shardline_router::lexer::SqlMode;
 use shardline_router::plan::{Ddl, DdlKind, TableName};
+use shardline_syntax::ddl::{Key, ShownTable};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of preparing a DDL statement.
@@ -131,7 +129,8 @@ pub(super) async fn prepared(
         DdlKind::DropGlobalIndex { table, name } => {
             let text =
                 dry_run::definition_text(&mut session.exec, first_shard(catalog)?, table).await?;
-            if definition::keys(&text).iter().any(|key| key.name.eq_ignore_ascii_case(name)) {
+            if ShownTable::parse(&text).keys().iter().any(|key| key.name.eq_ignore_ascii_case(name))
+            {
                 return alter_table::prepare(&mut session.exec, catalog, table, None, sql).await;
             }
             global_index::dropped(catalog, table, name)?

@@ -25,6 +25,7 @@ use shardline_model::{
     swap::Attachments,
 };
 use shardline_router::utf8_literal;
+use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::ControlError;
 use std::sync::Arc;
 
@@ -74,10 +75,7 @@ pub(super) async fn keep_rows(
         Err(ControlError::Refused(error)) if !TRANSIENT.contains(&error.code) => return Ok(()),
         read => read.map_err(|error| unreachable(catalog, shard, &error))?,
     };
-    let options = stored.definition.rsplit("\n)").next().unwrap_or_default();
-    if options.contains("ENGINE=InnoDB")
-        && !["SEQUENCE=", " VERSIONING"].iter().any(|it| options.contains(it))
-    {
+    if ShownTable::parse(&stored.definition).is_plain_innodb() {
         stored.definition = exact_definition::correct_on_shard(
             &exec.shared,
             shard,

@@ -15,7 +15,7 @@ use crate::{
     session::statements::trigger,
 };
 use shardline_backend::state::{Names, SessionState};
-use shardline_ddl::{definition::Key, row_id, unique};
+use shardline_ddl::{row_id, unique};
 use shardline_model::{
     catalog::{Catalog, Column, Table, TableKind, UniqueKey},
     change::Change,
@@ -27,6 +27,7 @@ use shardline_model::{
     table_definition::TableSharding,
 };
 use shardline_router::plan::TableName;
+use shardline_syntax::ddl::Key;
 use std::sync::Arc;
 
 /// Changes a scratch catalog so that a reshard is validated as it will be after [`prepare`].

@@ -36,6 +36,11 @@ pub(super) async fn run(exec: &mut Executor, trial: &Trial, sql: &[u8]) -> Resul
             make_copy(exec, shard, table, &copy).await?;
             let own = exec.state.clone();
             exec.state.set_variable("sql_mode", exact.clone()).map_err(|it| internal(&it))?;
+            if exec.mode.is_mariadb() {
+                let unchecked =
+                    exec.state.set_variable("check_constraint_checks", SqlLiteral::integer(0));
+                unchecked.map_err(|it| internal(&it))?;
+            }
             let filled = exec.query_shard(shard, &fill).await;
             exec.state = own;
             filled?;

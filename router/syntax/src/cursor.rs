@@ -1,25 +1,35 @@
-//! A statement's tokens with their parentheses matched, and a cursor over a range of them. The
-//! parsers of this crate pick out what they need and step over the rest.
+//! A statement's tokens with their parentheses matched, and a cursor over a range of them. Its
+//! users pick out what they need and step over the rest.
 
 use shardline_lexer::{LexError, Lexer, SqlMode, TokenKind, Tokens};
+use std::ops::Range;
 
 /// The server version whose executable comments are read: any MariaDB, but not `/*!999999`.
-const SERVER_VERSION: u32 = 900_000;
+pub(crate) const ANY_SERVER: u32 = 900_000;
 
 /// One tokenized statement.
-pub(crate) struct Sql<'a> {
+#[derive(Debug)]
+pub struct Sql<'a> {
     tokens: Tokens<'a>,
     /// For each token the index of the next one, which for `(` is the one after its `)`.
     next: Vec<usize>,
     /// Whether every parenthesis is matched.
-    pub(crate) is_balanced: bool,
+    pub is_balanced: bool,
 }
 
 impl<'a> Sql<'a> {
     /// Tokenizes a whole statement.
-    pub(crate) fn new(text: &'a [u8]) -> Result<Self, LexError> {
-        let mode = SqlMode { server_version: SERVER_VERSION, ..SqlMode::default() };
-        let tokens = Lexer::tokenize(text, mode)?;
+    pub fn new(text: &'a [u8], mode: SqlMode) -> Result<Self, LexError> {
+        Lexer::tokenize(text, mode).map(Self::of_tokens)
+    }
+
+    /// Tokenizes a statement from a file, whose server is unknown.
+    pub fn of_dump(text: &'a [u8]) -> Result<Self, LexError> {
+        Self::new(text, SqlMode { server_version: ANY_SERVER, ..SqlMode::default() })
+    }
+
+    /// Matches the parentheses of a statement.
+    pub fn of_tokens(tokens: Tokens<'a>) -> Self {
         let mut next: Vec<usize> = (1..=tokens.len()).collect();
         let (mut open, mut is_balanced) = (Vec::new(), true);
         for (index, token) in tokens.iter().enumerate() {
@@ -33,14 +43,14 @@ impl<'a> Sql<'a> {
                 }
             }
         }
-        Ok(Self { tokens, next, is_balanced: is_balanced && open.is_empty() })
+        Self { tokens, next, is_balanced: is_balanced && open.is_empty() }
     }
 
     /// Tokenizes a statement that may be cut short, up to its first error.
-    pub(crate) fn of_prefix(mut text: &'a [u8]) -> Option<Self> {
+    pub fn of_prefix(mut text: &'a [u8]) -> Option<Self> {
         // A cut can leave a string open inside an executable comment, hence 3 attempts.
         for _ in 0..3 {
-            match Self::new(text) {
+            match Self::of_dump(text) {
                 Ok(sql) => return Some(sql),
                 Err(
                     LexError::Unterminated { at, .. }
@@ -54,63 +64,110 @@ impl<'a> Sql<'a> {
     }
 
     /// Returns the tokens themselves.
-    pub(crate) fn tokens(&self) -> &Tokens<'a> {
+    pub fn tokens(&self) -> &Tokens<'a> {
         &self.tokens
     }
 
     /// Returns a cursor over all tokens.
-    pub(crate) fn cursor(&self) -> Cursor<'_> {
+    pub fn cursor(&self) -> Cursor<'_> {
         Cursor { sql: self, at: 0, end: self.tokens.len() }
     }
 }
 
 /// A position in a range of tokens.
-#[derive(Clone, Copy)]
-pub(crate) struct Cursor<'a> {
+#[derive(Clone, Copy, Debug)]
+pub struct Cursor<'a> {
     sql: &'a Sql<'a>,
     at: usize,
     end: usize,
 }
 
 impl<'a> Cursor<'a> {
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether no token is left.
+    pub fn is_empty(&self) -> bool {
         self.at >= self.end
     }
 
-    pub(crate) fn kind(&self) -> Option<TokenKind> {
+    /// Returns the kind of the current token.
+    pub fn kind(&self) -> Option<TokenKind> {
         self.sql.tokens.kind(self.at).filter(|_| !self.is_empty())
     }
 
     /// Returns the bytes of the current token; empty at the end.
-    pub(crate) fn text(&self) -> &'a [u8] {
+    pub fn text(&self) -> &'a [u8] {
         if self.is_empty() { &[] } else { self.sql.tokens.text(self.at) }
     }
 
+    /// Returns the current token in upper case, without backticks.
+    pub fn upper_case(&self) -> String {
+        String::from_utf8_lossy(self.text()).trim_matches('`').to_ascii_uppercase()
+    }
+
+    /// The first byte of a token, or the end of the text.
+    fn start_of(&self, index: usize) -> usize {
+        let tokens = &self.sql.tokens;
+        tokens.get(index).map_or(tokens.sql.len(), |token| token.span.range().start)
+    }
+
+    /// The byte after the token that precedes this one.
+    fn end_before(&self, index: usize) -> usize {
+        index.checked_sub(1).map_or(0, |before| self.sql.tokens[before].span.range().end)
+    }
+
+    /// Returns the byte range of the remaining tokens.
+    pub fn span(&self) -> Range<usize> {
+        let start = self.start_of(self.at);
+        start..self.end_before(self.end).max(start)
+    }
+
+    /// Like [`Cursor::span`], with the comments before and after them.
+    pub fn padded_span(&self) -> Range<usize> {
+        let end = self.start_of(self.end);
+        let text = self.sql.tokens.sql[self.end_before(self.at)..end].trim_ascii_start();
+        end - text.len()..end - text.len() + text.trim_ascii_end().len()
+    }
+
+    /// Returns the byte range of the current token.
+    pub fn token_span(&self) -> Range<usize> {
+        Self { end: self.end.min(self.at + 1), ..*self }.span()
+    }
+
+    /// Returns the tokens that were taken since `start`.
+    #[must_use]
+    pub fn since(&self, start: Self) -> Self {
+        Self { end: self.at, ..start }
+    }
+
+    /// Returns the byte range of the tokens that were taken since `start`.
+    pub fn span_since(&self, start: Self) -> Range<usize> {
+        self.since(start).span()
+    }
+
     /// Steps over one token, or over a whole group in parentheses.
-    pub(crate) fn skip(&mut self) {
+    pub fn skip(&mut self) {
         self.at = self.sql.next.get(self.at).map_or(self.end, |next| self.end.min(*next));
     }
 
     /// Steps over one token, and thereby into a group.
-    pub(crate) fn step(&mut self) {
+    pub fn step(&mut self) {
         self.at = self.end.min(self.at + 1);
     }
 
     /// Whether the current token is one of these keywords, which spaces separate.
-    pub(crate) fn is_any(&self, keywords: &str) -> bool {
+    pub fn is_any(&self, keywords: &str) -> bool {
         let is_it = |word: &str| self.text().eq_ignore_ascii_case(word.as_bytes());
         self.kind() == Some(TokenKind::Word) && keywords.split(' ').any(is_it)
     }
 
     /// Takes the current token if it is one of these keywords.
-    pub(crate) fn eat_any(&mut self, keywords: &str) -> bool {
+    pub fn eat_any(&mut self, keywords: &str) -> bool {
         let found = self.is_any(keywords);
         self.at += usize::from(found);
         found
     }
 
     /// Takes all of these keywords in order, or none.
-    pub(crate) fn eat(&mut self, keywords: &str) -> bool {
+    pub fn eat(&mut self, keywords: &str) -> bool {
         let mut ahead = *self;
         let found = keywords.split(' ').all(|word| ahead.eat_any(word));
         if found {
@@ -119,18 +176,22 @@ impl<'a> Cursor<'a> {
         found
     }
 
-    pub(crate) fn eat_kind(&mut self, kind: TokenKind) -> bool {
+    /// Takes the current token if it has this kind.
+    pub fn eat_kind(&mut self, kind: TokenKind) -> bool {
         let found = self.kind() == Some(kind);
         self.at += usize::from(found);
         found
     }
 
     /// Takes an identifier. Double quotes count, because a dump may be written with ANSI_QUOTES.
-    pub(crate) fn name(&mut self) -> Option<String> {
+    pub fn name(&mut self) -> Option<String> {
         let text = self.text();
         let name = match self.kind()? {
             TokenKind::String if text.starts_with(b"\"") => {
                 std::str::from_utf8(text.get(1..text.len() - 1)?).ok()?.replace("\"\"", "\"")
+            }
+            TokenKind::Word | TokenKind::QuotedIdentifier if str::from_utf8(text).is_err() => {
+                String::from_utf8_lossy(text).trim_matches(['`', '"']).to_owned()
             }
             _ => self.sql.tokens.identifier(self.at)?.into_owned(),
         };
@@ -139,7 +200,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes `a`, `a.b` or `a.b.c`, and returns the last name and the one before it.
-    pub(crate) fn qualified_name(&mut self) -> Option<(Option<String>, String)> {
+    pub fn qualified_name(&mut self) -> Option<(Option<String>, String)> {
         let (mut qualifier, mut name) = (None, self.name()?);
         while self.eat_kind(TokenKind::Dot) {
             qualifier = Some(std::mem::replace(&mut name, self.name()?));
@@ -148,7 +209,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes the value of an option, after an optional `=`, in lower case and without quotes.
-    pub(crate) fn option_value(&mut self) -> String {
+    pub fn option_value(&mut self) -> String {
         self.eat_kind(TokenKind::Equal);
         let value = String::from_utf8_lossy(self.text()).to_lowercase();
         self.skip();
@@ -156,7 +217,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes a group in parentheses and returns its content.
-    pub(crate) fn group(&mut self) -> Option<Self> {
+    pub fn group(&mut self) -> Option<Self> {
         if self.kind() != Some(TokenKind::LeftParen) {
             return None;
         }
@@ -167,7 +228,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes everything before the first token outside parentheses for which `stop` holds.
-    pub(crate) fn until(&mut self, stop: impl Fn(&Self) -> bool) -> Self {
+    pub fn until(&mut self, stop: impl Fn(&Self) -> bool) -> Self {
         let start = *self;
         while !self.is_empty() && !stop(self) {
             self.skip();
@@ -176,7 +237,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Splits the range at the separators outside parentheses.
-    pub(crate) fn split(mut self, is_separator: impl Fn(&Self) -> bool) -> Vec<Self> {
+    pub fn split(mut self, is_separator: impl Fn(&Self) -> bool) -> Vec<Self> {
         let mut parts = Vec::new();
         while !self.is_empty() {
             parts.push(self.until(&is_separator));
@@ -186,12 +247,12 @@ impl<'a> Cursor<'a> {
     }
 
     /// Splits the range at the commas outside parentheses.
-    pub(crate) fn items(self) -> Vec<Self> {
+    pub fn items(self) -> Vec<Self> {
         self.split(|cursor| cursor.kind() == Some(TokenKind::Comma))
     }
 
     /// Returns a cursor at each token of the range, inside parentheses too.
-    pub(crate) fn positions(self) -> impl Iterator<Item = Self> {
+    pub fn positions(self) -> impl Iterator<Item = Self> {
         (self.at..self.end).map(move |at| Self { at, ..self })
     }
 }

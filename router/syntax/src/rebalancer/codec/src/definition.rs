@@ -1,0 +1,260 @@
+//! Reads a table's exact definition. `SHOW CREATE TABLE` prints defaults and `ENUM` members in
+//! utf8mb3, and rounds `FLOAT`, so those that may have changed are read from the column itself.
+
+mod shown;
+
+use crate::{
+    ColumnCodec, Query, ReadError,
+    query::{Row, bytes, text},
+    value::{NOT_ASCII, is_utf8},
+};
+use data_encoding::HEXLOWER;
+use shardline_binlog::undo::Generated;
+use shardline_model::sql::{quote_identifier, quote_qualified};
+use shown::{ShownColumn, ShownTable};
+use std::ops::Range;
+
+const ENTER: &str = "SET @shardline_mode = @@sql_mode, @shardline_zone = @@time_zone, \
+     @shardline_results = @@character_set_results, @shardline_quote = @@sql_quote_show_create, \
+     sql_mode = '', time_zone = '+00:00', character_set_results = binary, sql_quote_show_create = 1";
+const LEAVE: &str = "SET sql_mode = @shardline_mode, time_zone = @shardline_zone, \
+     character_set_results = @shardline_results, sql_quote_show_create = @shardline_quote";
+
+/// A base table or a sequence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TableSchema {
+    /// The database name.
+    pub database: String,
+    /// The table name.
+    pub name: String,
+    /// `CREATE TABLE` with an unqualified name, for a session with the [`crate::SESSION`] settings.
+    pub create: String,
+    /// The declared columns, in order.
+    pub columns: Vec<ColumnSchema>,
+}
+
+/// A declared column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ColumnSchema {
+    /// The column name.
+    pub name: String,
+    /// The type's name in lower case, without its length.
+    pub data_type: String,
+    /// How to copy its values.
+    pub codec: ColumnCodec,
+    /// Whether an expression computes it. `ROW START` and `ROW END` are not expressions.
+    pub generated: Generated,
+    /// That expression, in parentheses; otherwise empty.
+    pub expression: String,
+    /// Whether it is the `ROW START` or `ROW END` of a system-versioned table.
+    pub is_period: bool,
+}
+
+impl TableSchema {
+    /// The quoted name, with its database.
+    pub fn qualified(&self) -> String {
+        quote_qualified(&self.database, &self.name)
+    }
+
+    /// All columns but the virtual ones.
+    pub fn stored_columns(&self) -> impl Iterator<Item = &ColumnSchema> {
+        self.columns.iter().filter(|column| column.generated != Generated::Virtual)
+    }
+
+    /// The statement without the table's next AUTO_INCREMENT value, which every INSERT changes.
+    pub fn create_without_counter(&self) -> String {
+        let options = self.create.rfind("\n) ENGINE=").unwrap_or(self.create.len());
+        let (columns, options) = self.create.split_at(options);
+        match options.split_once(" AUTO_INCREMENT=") {
+            Some((before, after)) => {
+                let after = after.trim_start_matches(|digit: char| digit.is_ascii_digit());
+                [columns, before, after].concat()
+            }
+            None => self.create.clone(),
+        }
+    }
+}
+
+/// Reads a table's definition, and leaves the session's settings as they were. Members that may be
+/// inexact need the CREATE TEMPORARY TABLES privilege.
+///
+/// # Errors
+/// A statement fails, a column has an unknown type, or the table is altered meanwhile.
+pub async fn read_table<Q: Query>(
+    server: &mut Q,
+    database: &str,
+    name: &str,
+) -> Result<TableSchema, ReadError<Q::Error>> {
+    server.query(ENTER.as_bytes()).await?;
+    let table = quote_qualified(database, name);
+    let read = Reader { server: &mut *server, database, name, table }.read().await;
+    let left = server.query(LEAVE.as_bytes()).await;
+    let schema = read?;
+    left?;
+    Ok(schema)
+}
+
+struct Reader<'a, Q> {
+    server: &'a mut Q,
+    database: &'a str,
+    name: &'a str,
+    /// The quoted and qualified name.
+    table: String,
+}
+
+impl<Q: Query> Reader<'_, Q> {
+    async fn read(mut self) -> Result<TableSchema, ReadError<Q::Error>> {
+        let rows = self.query(format!("SHOW CREATE TABLE {}", self.table)).await?;
+        let sql = rows.first().map(|row| bytes(row, 1).to_vec()).unwrap_or_default();
+        let mut shown = ShownTable::parse(sql).map_err(|error| self.inexact(error))?;
+        let described = self.query(format!("SHOW FULL COLUMNS FROM {}", self.table)).await?;
+        let names = shown.columns.iter().map(|column| column.name.as_bytes());
+        if !names.eq(described.iter().map(|row| bytes(row, 0))) {
+            return Err(self.inexact("its columns changed meanwhile, or lack privileges"));
+        }
+
+        let mut columns = Vec::new();
+        for (parts, row) in std::mem::take(&mut shown.columns).iter().zip(&described) {
+            let column = self.describe(&shown, parts, row)?;
+            self.correct(&mut shown, parts, &column, &text(row, 2)).await?;
+            columns.push(column);
+        }
+        let create = shown.text(0..shown.sql.len()).ok_or_else(|| self.inexact("not UTF-8"))?;
+        let (database, name) = (self.database.to_owned(), self.name.to_owned());
+        Ok(TableSchema { database, name, create, columns })
+    }
+
+    /// `row` is from `SHOW FULL COLUMNS`.
+    fn describe(
+        &self,
+        shown: &ShownTable,
+        parts: &ShownColumn,
+        row: &Row,
+    ) -> Result<ColumnSchema, ReadError<Q::Error>> {
+        let name = parts.name.clone();
+        let data_type: String =
+            text(row, 1).chars().take_while(char::is_ascii_alphanumeric).collect();
+        let codec = ColumnCodec::of_type(&data_type, &text(row, 2))
+            .ok_or_else(|| self.inexact(format!("column {name} has unknown type {data_type}")))?;
+        let expression = parts.expression.clone().and_then(|range| shown.text(range));
+        let is_stored = text(row, 6).contains("STORED GENERATED");
+        let generated = match expression {
+            None => Generated::No,
+            Some(_) if is_stored => Generated::Stored,
+            Some(_) => Generated::Virtual,
+        };
+        let is_period = is_stored && expression.is_none();
+        let expression = expression.unwrap_or_default();
+        Ok(ColumnSchema { name, data_type, codec, generated, expression, is_period })
+    }
+
+    /// Replaces the members and the default of a column where they may be inexact.
+    async fn correct(
+        &mut self,
+        shown: &mut ShownTable,
+        parts: &ShownColumn,
+        column: &ColumnSchema,
+        collation: &str,
+    ) -> Result<(), ReadError<Q::Error>> {
+        let charset = collation.split('_').next().unwrap_or_default();
+        let is_suspect = |range: &Range<usize>| may_be_inexact(&shown.sql[range.clone()], charset);
+        if parts.members.iter().any(is_suspect) {
+            let members = self.members(column, parts.members.len()).await?;
+            let members = members.iter().map(|member| string_literal(member, charset));
+            shown.edits.extend(parts.members.iter().cloned().zip(members));
+        }
+
+        let Some(range) = &parts.default else { return Ok(()) };
+        let default = format!("DEFAULT({})", quote_identifier(&column.name));
+        let exact = match column.data_type.as_str() {
+            "float" => {
+                let value = self.evaluate(&column.codec.select(&default)).await?;
+                let exact = String::from_utf8_lossy(&column.codec.literal(Some(&value))).into_owned();
+                let printed = String::from_utf8_lossy(&shown.sql[range.clone()]);
+                let bits = |text: &str| text.parse::<f64>().map(|it| (it as f32).to_bits());
+                if bits(printed.trim_matches('\'')) == bits(&exact) {
+                    return Ok(());
+                }
+                exact
+            }
+            "char" | "varchar" | "binary" | "varbinary" | "enum" | "set" if is_suspect(range) => {
+                let value = self.evaluate(&format!("CONVERT({default} USING binary)")).await?;
+                string_literal(&value, charset)
+            }
+            // The defaults of TEXT and BLOB columns are stored as the expression that is shown.
+            _ => return Ok(()),
+        };
+        shown.edits.push((range.clone(), exact));
+        Ok(())
+    }
+
+    /// Evaluates a constant over the table. In WHERE, that happens even if it has no rows.
+    async fn evaluate(&mut self, constant: &str) -> Result<Vec<u8>, ReadError<Q::Error>> {
+        self.query("SET @shardline_default = NULL".to_owned()).await?;
+        let condition = format!("LENGTH(@shardline_default := {constant}) >= 0");
+        self.query(format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", self.table)).await?;
+        let rows = self.query("SELECT @shardline_default".to_owned()).await?;
+        let value = rows.first().and_then(|row| Some(row.first()?.as_ref()?.to_vec()));
+        value.ok_or_else(|| self.inexact(format!("{constant} has no value")))
+    }
+
+    /// Reads the bytes of each member, by storing its number in a temporary copy of the column.
+    async fn members(
+        &mut self,
+        column: &ColumnSchema,
+        count: usize,
+    ) -> Result<Vec<Vec<u8>>, ReadError<Q::Error>> {
+        let probe = quote_qualified(self.database, "_shardline_members");
+        let name = quote_identifier(&column.name);
+        let number = |at: usize| if column.data_type == "set" { 1 << at } else { at as u64 + 1 };
+        let values: Vec<_> = (0..count).map(|at| format!("({at}, {})", number(at))).collect();
+
+        self.query(format!("DROP TEMPORARY TABLE IF EXISTS {probe}")).await?;
+        self.query(create_probe(&probe, &format!("{name} AS value"), &self.table)).await?;
+        self.query(format!("INSERT INTO {probe} ({PROBE_KEY}, value) VALUES {}", values.join(",")))
+            .await?;
+        let rows = self.query(format!("SELECT value FROM {probe} ORDER BY {PROBE_KEY} LIMIT {count}")).await?;
+        self.query(format!("DROP TEMPORARY TABLE {probe}")).await?;
+        Ok(rows.iter().map(|row| bytes(row, 0).to_vec()).collect())
+    }
+
+    async fn query(&mut self, sql: String) -> Result<Vec<Row>, Q::Error> {
+        self.server.query(sql.as_bytes()).await
+    }
+
+    fn inexact(&self, reason: impl ToString) -> ReadError<Q::Error> {
+        ReadError::Inexact { table: self.table.clone(), reason: reason.to_string() }
+    }
+}
+
+/// The primary key of a table from [`create_probe`].
+pub(crate) const PROBE_KEY: &str = "_shardline_row";
+
+/// Creates an empty temporary table with the types of `columns`. The derived table strips their
+/// constraints and expressions.
+pub(crate) fn create_probe(probe: &str, columns: &str, table: &str) -> String {
+    format!(
+        "CREATE TEMPORARY TABLE {probe} ({PROBE_KEY} INT DEFAULT 0 PRIMARY KEY) \
+         SELECT * FROM (SELECT {columns} FROM {table} LIMIT 0) AS types"
+    )
+}
+
+/// Whether the conversion of a string to utf8mb3 may have changed it.
+fn may_be_inexact(shown: &[u8], charset: &str) -> bool {
+    let survives = if is_utf8(charset) {
+        str::from_utf8(shown).is_ok()
+    } else {
+        charset == "latin1" || (shown.is_ascii() && !NOT_ASCII.contains(&charset))
+    };
+    !survives || shown.contains(&b'?') || !shown.starts_with(b"'")
+}
+
+/// A member or default. The server takes a hexadecimal one as bytes in the column's character set.
+fn string_literal(value: &[u8], charset: &str) -> String {
+    match str::from_utf8(value) {
+        Ok(text) if is_utf8(charset) && !text.contains(|it: char| it == '\\' || it < ' ') => {
+            format!("'{}'", text.replace('\'', "''"))
+        }
+        _ => format!("x'{}'", HEXLOWER.encode(value)),
+    }
+}

@@ -1,0 +1,204 @@
+//! Reproduces stored generated columns that depend on the time zone, such as `DATE(timestamp)`.
+//! No statement can write such a column, and the server does not record the zone of the session
+//! that computed it. So a copy searches for a zone that gives the stored value, and writes in that.
+
+use crate::{
+    ColumnCodec, Query,
+    definition::{ColumnSchema, PROBE_KEY, TableSchema, create_probe},
+    query::text,
+};
+use shardline_binlog::undo::Generated;
+use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
+
+/// The zone of [`crate::SESSION`].
+pub const UTC: &str = "+00:00";
+/// Functions that read the session's time zone without a `TIMESTAMP` column.
+const ZONE_FUNCTIONS: [&str; 2] = ["from_unixtime(", "unix_timestamp("];
+
+/// The UTC offsets that both servers accept, in steps of 15 minutes, whole hours first.
+pub fn utc_offsets() -> Vec<String> {
+    let mut minutes: Vec<i32> = (-51..=52).map(|quarters| quarters * 15).collect();
+    minutes.sort_by_key(|it| (it % 60 != 0, it.abs()));
+    let sign = |it: i32| if it < 0 { '-' } else { '+' };
+    let offset = |it: i32| format!("{}{:02}:{:02}", sign(it), it.abs() / 60, it.abs() % 60);
+    minutes.into_iter().map(offset).collect()
+}
+
+/// Whether a copy of the table's rows needs a [`ZoneFinder`].
+pub fn depends_on_time_zone(table: &TableSchema) -> bool {
+    let reads_zone = |column: &ColumnSchema| {
+        ZONE_FUNCTIONS.iter().any(|name| column.expression.contains(name))
+            || (is_timestamp(column) && is_computed_or_read(table, column))
+    };
+    table.columns.iter().any(|column| column.generated == Generated::Stored)
+        && table.columns.iter().any(reads_zone)
+}
+
+fn is_timestamp(column: &ColumnSchema) -> bool {
+    column.data_type == "timestamp"
+}
+
+fn is_computed_or_read(table: &TableSchema, column: &ColumnSchema) -> bool {
+    let name = quote_identifier(&column.name).to_lowercase();
+    column.generated != Generated::No
+        || table.columns.iter().any(|other| other.expression.to_lowercase().contains(&name))
+}
+
+/// Finds the time zones of one table's rows, in a temporary table of one session.
+#[derive(Debug)]
+pub struct ZoneFinder {
+    probe: String,
+    /// The start of the INSERT, and the indexes in a row of the values that follow.
+    insert: String,
+    inserted: Vec<usize>,
+    /// The UPDATE that computes the generated columns.
+    compute: String,
+    /// The condition that the computed values equal the stored ones.
+    matches: String,
+    /// The index in a row and the quoted name of each writable `TIMESTAMP` column.
+    timestamps: Vec<(usize, String)>,
+    /// The zones to try. Those that have matched come first.
+    zones: Vec<String>,
+}
+
+impl ZoneFinder {
+    /// Prepares the search in a session with the [`crate::SESSION`] settings, on any server that
+    /// has the table. It replaces the session's previous finder. `None` if the table needs none.
+    ///
+    /// # Errors
+    /// A statement fails.
+    pub async fn open<Q: Query>(
+        server: &mut Q,
+        table: &TableSchema,
+    ) -> Result<Option<Self>, Q::Error> {
+        if !depends_on_time_zone(table) {
+            return Ok(None);
+        }
+        let (mut finder, create) = Self::plan(table);
+        server.query(format!("DROP TEMPORARY TABLE IF EXISTS {}", finder.probe).as_bytes()).await?;
+        server.query(create.as_bytes()).await?;
+        // No offset reproduces an interval that spans a change to daylight saving time.
+        let default = server.query(b"SELECT @@global.time_zone").await?;
+        finder.zones.extend(default.first().map(|row| text(row, 0)));
+        Ok(Some(finder))
+    }
+
+    /// Returns the finder, and the statement that creates its temporary table.
+    fn plan(table: &TableSchema) -> (Self, String) {
+        let probe = quote_qualified(&table.database, "_shardline_zones");
+        let is_needed = |it: &ColumnSchema| is_timestamp(it) || is_computed_or_read(table, it);
+        let needed = || table.columns.iter().filter(|column| is_needed(column));
+        let mut columns: Vec<String> = needed().map(|it| quote_identifier(&it.name)).collect();
+        // Assigning a column to itself suppresses ON UPDATE CURRENT_TIMESTAMP.
+        let assignments: Vec<String> = needed()
+            .zip(&columns)
+            .map(|(column, name)| match column.generated {
+                Generated::No => format!("{name} = {name}"),
+                Generated::Virtual | Generated::Stored => format!("{name} = {}", column.expression),
+            })
+            .collect();
+
+        let mut names = vec![PROBE_KEY.to_owned()];
+        let mut inserted = Vec::new();
+        let mut conditions = Vec::new();
+        let mut timestamps = Vec::new();
+        for (at, column) in table.stored_columns().enumerate().filter(|(_, it)| is_needed(it)) {
+            let name = quote_identifier(&column.name);
+            inserted.push(at);
+            if column.generated == Generated::Stored {
+                let stored = format!("_shardline_stored_{at}");
+                columns.push(format!("{name} AS {stored}"));
+                conditions.push(format!("{name} <=> {stored}"));
+                names.push(stored);
+                continue;
+            }
+            if is_timestamp(column) {
+                // A local time may denote two instants, or lie outside the type's range.
+                conditions.push(format!(
+                    "IFNULL(UNIX_TIMESTAMP({name}), 0) = IFNULL(UNIX_TIMESTAMP(CONCAT({name})), 0)"
+                ));
+                timestamps.push((at, name.clone()));
+            }
+            names.push(name);
+        }
+
+        let create = create_probe(&probe, &columns.join(", "), &table.qualified());
+        let finder = Self {
+            insert: format!("INSERT INTO {probe} ({}) VALUES ", names.join(", ")),
+            inserted,
+            compute: format!("UPDATE IGNORE {probe} SET {}", assignments.join(", ")),
+            matches: conditions.join(" AND "),
+            timestamps,
+            zones: utc_offsets(),
+            probe,
+        };
+        (finder, create)
+    }
+
+    /// Returns the `time_zone` in which to write each row, and converts the row's `TIMESTAMP`
+    /// literals from UTC to it. A row has a literal for each of [`TableSchema::stored_columns`].
+    /// If no zone gives a row's stored values, its entry is `None` and the row is unchanged.
+    ///
+    /// # Errors
+    /// A statement fails. The session's time zone is then unknown.
+    pub async fn localize<Q: Query>(
+        &mut self,
+        server: &mut Q,
+        rows: &mut [Vec<Vec<u8>>],
+    ) -> Result<Vec<Option<String>>, Q::Error> {
+        let mut found = vec![None; rows.len()];
+        if rows.is_empty() {
+            return Ok(found);
+        }
+        server.query(format!("DELETE FROM {}", self.probe).as_bytes()).await?;
+        server.query(&self.insert_statement(rows)).await?;
+
+        let matching = format!("FROM {} WHERE {}", self.probe, self.matches);
+        let timestamps: String = self.timestamps.iter().map(|(_, it)| format!(", {it}")).collect();
+        let select = format!("SELECT {PROBE_KEY}{timestamps} {matching}");
+        let mut zones_matched = 0;
+        for tried in 0..self.zones.len() {
+            server.query(set_time_zone(&self.zones[tried]).as_bytes()).await?;
+            server.query(self.compute.as_bytes()).await?;
+            let matched = server.query(select.as_bytes()).await?;
+            if matched.is_empty() {
+                continue;
+            }
+            for local in &matched {
+                let number = text(local, 0).parse::<usize>().ok();
+                let Some(number) = number.filter(|it| *it < rows.len()) else { continue };
+                found[number] = Some(self.zones[tried].clone());
+                for ((at, _), value) in self.timestamps.iter().zip(&local[1..]) {
+                    rows[number][*at] = ColumnCodec::Printed.literal(value.as_deref());
+                }
+            }
+            self.zones[zones_matched..=tried].rotate_right(1);
+            zones_matched += 1;
+            if found.iter().all(Option::is_some) {
+                break;
+            }
+            server.query(format!("DELETE {matching}").as_bytes()).await?;
+        }
+        server.query(set_time_zone(UTC).as_bytes()).await?;
+        Ok(found)
+    }
+
+    fn insert_statement(&self, rows: &[Vec<Vec<u8>>]) -> Vec<u8> {
+        let mut sql = self.insert.clone().into_bytes();
+        for (number, row) in rows.iter().enumerate() {
+            sql.extend_from_slice(format!("({number}").as_bytes());
+            for at in &self.inserted {
+                sql.push(b',');
+                sql.extend_from_slice(&row[*at]);
+            }
+            sql.extend_from_slice(b"),");
+        }
+        sql.pop();
+        sql
+    }
+}
+
+/// The statement that switches a session to `zone`.
+pub fn set_time_zone(zone: &str) -> String {
+    format!("SET time_zone = {}", quote_string(zone))
+}

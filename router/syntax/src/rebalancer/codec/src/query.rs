@@ -1,0 +1,47 @@
+//! The connection that this crate needs from its caller.
+
+pub use shardline_mysql::connection::Row;
+use shardline_mysql::connection::{self, Connection};
+
+/// One session on a database server, not on a proxy, with the client character set utf8mb4.
+pub trait Query: Send {
+    /// Why a statement failed.
+    type Error: Send;
+
+    /// Runs one statement and returns its rows, if any.
+    fn query(&mut self, sql: &[u8]) -> impl Future<Output = Result<Vec<Row>, Self::Error>> + Send;
+}
+
+impl Query for Connection {
+    type Error = connection::Error;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, Self::Error> {
+        Ok(self.run(sql).await?.pop().unwrap_or_default().rows)
+    }
+}
+
+/// Why a definition could not be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError<E> {
+    /// A statement failed.
+    #[error(transparent)]
+    Query(#[from] E),
+    /// The server's responses do not give an exact definition.
+    #[error("cannot read the exact definition of {table}: {reason}")]
+    Inexact {
+        /// The quoted and qualified table name.
+        table: String,
+        /// What is missing.
+        reason: String,
+    },
+}
+
+/// The bytes of a column; empty for NULL.
+pub(crate) fn bytes(row: &Row, index: usize) -> &[u8] {
+    row.get(index).and_then(Option::as_deref).unwrap_or_default()
+}
+
+/// The text of a column; empty for NULL.
+pub(crate) fn text(row: &Row, index: usize) -> String {
+    String::from_utf8_lossy(bytes(row, index)).into_owned()
+}

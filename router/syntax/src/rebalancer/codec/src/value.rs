@@ -1,0 +1,173 @@
+//! The expression that selects a column, and the literal that stores the same bytes again. Both
+//! need the [`crate::SESSION`] settings. A literal never contains a line break. No I/O.
+
+use data_encoding::HEXLOWER;
+use shardline_binlog::undo::SqlType;
+
+/// Longer strings are escaped, because hexadecimal doubles their size.
+const HEX_BYTES_MAX: usize = 4_096;
+/// The character sets in which a byte below 128 need not be that ASCII character.
+pub(crate) const NOT_ASCII: [&str; 6] = ["ucs2", "utf16", "utf16le", "utf32", "swe7", "sjis"];
+
+/// How the values of one column are selected and written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ColumnCodec {
+    /// An integer or `DECIMAL`.
+    Number,
+    /// `FLOAT`.
+    Float,
+    /// `DOUBLE`.
+    Double,
+    /// `BIT`, `ENUM` or `SET`, as its number.
+    Ordinal,
+    /// A date, time, year, UUID or IP address, as the server prints it.
+    Printed,
+    /// A string in this character set, which is `binary` for BLOB, spatial and vector types.
+    String(String),
+    /// MySQL's binary JSON. Dates and times in it become strings with the same text.
+    Json,
+}
+
+impl ColumnCodec {
+    /// The codec of a parsed type.
+    pub fn of(kind: &SqlType) -> Self {
+        match kind {
+            SqlType::Int { .. } | SqlType::Decimal => Self::Number,
+            SqlType::Float => Self::Float,
+            SqlType::Double => Self::Double,
+            SqlType::Bit | SqlType::Enum | SqlType::Set => Self::Ordinal,
+            SqlType::Year
+            | SqlType::Date
+            | SqlType::Time { .. }
+            | SqlType::DateTime { .. }
+            | SqlType::Timestamp { .. }
+            | SqlType::Uuid
+            | SqlType::Inet4
+            | SqlType::Inet6 => Self::Printed,
+            SqlType::Text { charset } => Self::String(charset.clone()),
+            SqlType::Binary { .. } | SqlType::Bytes | SqlType::Geometry | SqlType::Vector => {
+                Self::String("binary".to_owned())
+            }
+            SqlType::Json => Self::Json,
+        }
+    }
+
+    /// The codec of a type such as `varchar(8)`. `collation` may also be a character set, and is
+    /// empty for a type without one. `None` for an unknown type.
+    pub fn of_type(column_type: &str, collation: &str) -> Option<Self> {
+        let name = column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next()?;
+        let charset = collation.split('_').next()?;
+        SqlType::from_text(name, name, charset, 0, 0).as_ref().map(Self::of)
+    }
+
+    /// The expression that selects the quoted `column`, with results in utf8mb4 or binary.
+    pub fn select(&self, column: &str) -> String {
+        match self {
+            // MariaDB neither prints nor parses a negative zero, but rounds this number to one.
+            Self::Float => {
+                format!("IF({column} = 0e0 AND ATAN2({column}, -1) < 0, -1e-300, {column} * 1e0)")
+            }
+            // A server rounds a column when it prints it, but not a product.
+            Self::Double => format!("{column} * 1e0"),
+            Self::Ordinal => format!("CAST({column} AS UNSIGNED)"),
+            // CAST would return NULL for a value above max_allowed_packet.
+            Self::String(charset) if charset != "binary" && !is_utf8(charset) => {
+                format!("CONVERT({column} USING binary)")
+            }
+            Self::Number | Self::Printed | Self::String(_) | Self::Json => column.to_owned(),
+        }
+    }
+
+    /// Appends the literal of a selected value; `None` is NULL. For JSON with a number that the
+    /// server's parser would change, it is a function call.
+    pub fn push_literal(&self, out: &mut Vec<u8>, value: Option<&[u8]>) {
+        let Some(value) = value else { return out.extend_from_slice(b"NULL") };
+        match self {
+            Self::Number | Self::Ordinal => out.extend_from_slice(value),
+            Self::Float | Self::Double => {
+                out.extend_from_slice(value);
+                if !value.contains(&b'e') {
+                    out.extend_from_slice(b"e0");
+                }
+            }
+            Self::Printed => push_quoted(out, value),
+            Self::String(charset) => push_string(out, charset, value),
+            Self::Json => crate::json::push_json(out, value),
+        }
+    }
+
+    /// Like [`ColumnCodec::push_literal`], into a new buffer.
+    pub fn literal(&self, value: Option<&[u8]>) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.push_literal(&mut out, value);
+        out
+    }
+}
+
+pub(crate) fn is_utf8(charset: &str) -> bool {
+    charset.starts_with("utf8")
+}
+
+fn push_string(out: &mut Vec<u8>, charset: &str, bytes: &[u8]) {
+    let is_plain = match charset {
+        "binary" => false,
+        _ if is_utf8(charset) => str::from_utf8(bytes).is_ok(),
+        _ => bytes.is_ascii() && !NOT_ASCII.contains(&charset),
+    };
+    if is_plain {
+        return push_quoted(out, bytes);
+    }
+
+    out.push(b'_');
+    out.extend_from_slice(charset.as_bytes());
+    if bytes.len() > HEX_BYTES_MAX {
+        return push_quoted(out, bytes);
+    }
+    out.extend_from_slice(b" x'");
+    let start = out.len();
+    out.resize(start + bytes.len() * 2, 0);
+    HEXLOWER.encode_mut(bytes, &mut out[start..]);
+    out.push(b'\'');
+}
+
+/// Bytewise escaping is safe, because no byte of a multibyte UTF-8 character looks like ASCII.
+pub(crate) fn push_quoted(out: &mut Vec<u8>, mut text: &[u8]) {
+    let is_special = |byte: &u8| matches!(byte, b'\'' | b'\\' | b'\n' | b'\r' | 0 | 0x1a);
+    out.push(b'\'');
+    while let Some(at) = text.iter().position(is_special) {
+        let escaped = match text[at] {
+            b'\n' => b'n',
+            b'\r' => b'r',
+            0 => b'0',
+            0x1a => b'Z',
+            other => other,
+        };
+        out.extend_from_slice(&text[..at]);
+        out.extend_from_slice(&[b'\\', escaped]);
+        text = &text[at + 1..];
+    }
+    out.extend_from_slice(text);
+    out.push(b'\'');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn literals_keep_bytes_on_one_line() {
+        for (kind, collation, value, expected) in [
+            ("text", "utf8mb4_bin", &b"a'\\\n\r\0\x1a"[..], r"'a\'\\\n\r\0\Z'"),
+            ("char(2)", "cp932_bin", b"\x87\x90", "_cp932 x'8790'"),
+            ("char(2)", "sjis", b"\\", "_sjis x'5c'"),
+            ("char(2)", "latin1_bin", b"ab", "'ab'"),
+            ("varbinary(4)", "", b"\n\xff", "_binary x'0aff'"),
+            ("float", "", b"1234567.5", "1234567.5e0"),
+            ("double(10,2)", "", b"1e300", "1e300"),
+            ("enum('a','b')", "latin1_bin", b"2", "2"),
+        ] {
+            let codec = ColumnCodec::of_type(kind, collation).expect("a known type");
+            assert_eq!(String::from_utf8_lossy(&codec.literal(Some(value))), expected);
+        }
+    }
+}
