@@ -20,7 +20,7 @@ const ALLOWED: [(&str, &str); 51] = [
     ("repair", "model"),
     ("sim", "model txn"),
     ("merge", "router wire"),
-    ("compute", "model router syntax"),
+    ("compute", "model codec router syntax"),
     ("ddl", "model lexer router error syntax"),
     ("results", "model wire router backend error"),
     ("programs", "model wire router backend error results"),

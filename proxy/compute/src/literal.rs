@@ -2,6 +2,7 @@
 //! target connection must treat backslashes as escapes and use the time zone `+00:00`.
 
 use jiff::Timestamp;
+use shardline_codec::{push_json, push_quoted};
 use shardline_router::plan::ValueEncoding;
 
 /// A value that is invalid for its column's type.
@@ -27,18 +28,19 @@ pub fn write(
             }
             out.extend_from_slice(value);
         }
-        ValueEncoding::Text => quoted(value, out),
+        ValueEncoding::Text => push_quoted(out, value),
         ValueEncoding::Bytes => {
             out.extend_from_slice(b"_binary");
-            quoted(value, out);
+            push_quoted(out, value);
         }
         ValueEncoding::Utf8 => {
             out.extend_from_slice(b"_utf8mb4");
-            quoted(value, out);
+            push_quoted(out, value);
         }
+        ValueEncoding::Json => push_json(out, value, b"_utf8mb4"),
         ValueEncoding::Timestamp => {
             let text = date_and_time(value).ok_or(InvalidValue)?;
-            quoted(text.as_bytes(), out);
+            push_quoted(out, text.as_bytes());
         }
     }
     Ok(())
@@ -52,7 +54,7 @@ pub fn write_field(
 ) -> Result<(), InvalidValue> {
     match (carried, value) {
         (_, None) => out.extend_from_slice(b"\\N"),
-        (ValueEncoding::Code, Some(_)) => return Err(InvalidValue),
+        (ValueEncoding::Code | ValueEncoding::Json, Some(_)) => return Err(InvalidValue),
         (ValueEncoding::Timestamp, Some(value)) => {
             out.extend_from_slice(date_and_time(value).ok_or(InvalidValue)?.as_bytes());
         }
@@ -78,22 +80,6 @@ pub fn write_field(
         }
     }
     Ok(())
-}
-
-fn quoted(value: &[u8], out: &mut Vec<u8>) {
-    out.push(b'\'');
-    let mut rest = value;
-    while let Some(at) = memchr::memchr3(b'\'', b'\\', 0, rest) {
-        out.extend_from_slice(&rest[..at]);
-        out.extend_from_slice(match rest[at] {
-            0 => b"\\0",
-            b'\'' => b"\\'",
-            _ => b"\\\\",
-        });
-        rest = &rest[at + 1..];
-    }
-    out.extend_from_slice(rest);
-    out.push(b'\'');
 }
 
 /// Converts the `UNIX_TIMESTAMP()` of a TIMESTAMP column to its value in `+00:00`. The TIMESTAMP

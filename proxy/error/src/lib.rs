@@ -272,13 +272,6 @@ impl SqlError {
         )
     }
 
-    /// A schema change was killed twice, and has neither finished nor rolled back yet.
-    pub fn schema_change_unfinished() -> Self {
-        let message = "Query execution was interrupted, but the schema change may still be applied; \
-                       see SHOW JOBS for its outcome";
-        Self { message: message.into(), ..Self::interrupted() }
-    }
-
     /// The connection was killed.
     pub fn connection_killed() -> Self {
         Self::new(

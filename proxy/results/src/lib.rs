@@ -2,5 +2,6 @@
 //! result checksums. No I/O.
 
 pub mod answer;
+pub mod binary_row;
 pub mod checksum;
 pub mod diagnostics;

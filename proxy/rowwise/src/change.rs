@@ -199,7 +199,7 @@ impl<H: Host> Run<'_, H> {
         let mut seen = BTreeSet::new();
         let templates: Vec<_> =
             change.targets.iter().map(|it| (self.info(&it.table), assignments(it))).collect();
-        for values in self.host.query(&sql.concat()).await? {
+        for values in self.query_exactly(&sql.concat()).await? {
             let mut values = values.into_iter();
             for ((info, template), found) in templates.iter().zip(&mut found) {
                 let (row, mut assignments) = (info.row(&mut values), template.clone());

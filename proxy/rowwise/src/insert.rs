@@ -54,7 +54,7 @@ impl<H: Host> Run<'_, H> {
             .iter()
             .any(|end| query.to_ascii_uppercase().ends_with(end));
         let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
-        let mut rows = self.host.query(&[query, lock].concat()).await?;
+        let mut rows = self.query_exactly(&[query, lock].concat()).await?;
         if rows.is_empty() {
             self.return_row(&info, None).await?;
         }

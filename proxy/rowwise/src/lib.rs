@@ -58,6 +58,9 @@ pub trait Host {
     /// Runs a query.
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure>;
 
+    /// Runs a query without rounding its FLOAT values, which costs more.
+    async fn query_floats(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure>;
+
     /// Runs a statement with foreign key checks and triggers off. Its warnings and rows are added
     /// to the client's response.
     async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure>;

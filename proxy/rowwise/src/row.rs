@@ -1,5 +1,6 @@
 //! Reading and identifying the rows of a table.
 
+use crate::source_columns::may_read_float;
 use crate::sql::after_assignments;
 use crate::{Host, Run, Settings, Value, trigger::TriggerProgram};
 use shardline_error::SqlError;
@@ -235,6 +236,18 @@ impl TableInfo {
 }
 
 impl<H: Host> Run<'_, H> {
+    /// Runs a query with expressions of the client, whose values may be stored.
+    pub(crate) async fn query_exactly(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<Vec<Vec<Value>>, H::Failure> {
+        if may_read_float(sql, self.catalog, self.settings.mode) {
+            Box::pin(self.host.query_floats(sql)).await
+        } else {
+            self.host.query(sql).await
+        }
+    }
+
     /// Reads the rows that match a condition. `end` follows it.
     pub(crate) async fn read(
         &mut self,
@@ -335,7 +348,7 @@ impl<H: Host> Run<'_, H> {
         let mut values = Vec::with_capacity(expressions.len());
         for chunk in expressions.chunks(EXPRESSIONS_MAX) {
             let sql = [b"SELECT ", &chunk.join(&b',')[..], from.as_bytes()].concat();
-            let row = self.host.query(&sql).await?.pop().filter(|row| row.len() == chunk.len());
+            let row = self.query_exactly(&sql).await?.pop().filter(|row| row.len() == chunk.len());
             values
                 .extend(row.ok_or_else(|| SqlError::internal("an expression returned no value"))?);
         }

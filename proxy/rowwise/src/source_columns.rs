@@ -97,6 +97,16 @@ pub(crate) fn follows_value(tokens: &Tokens<'_>, at: usize) -> bool {
     matches!(tokens.kind(at.wrapping_sub(1)), Some(Decimal | Integer | RightParen | String))
 }
 
+/// Whether a query names the type FLOAT, or a table with such a column.
+pub(crate) fn may_read_float(sql: &[u8], catalog: &Catalog, mode: SqlMode) -> bool {
+    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
+    (0..tokens.len()).filter_map(|at| tokens.identifier(at)).any(|name| {
+        let tables = catalog.databases.keys().filter_map(|database| catalog.table(database, &name));
+        name.eq_ignore_ascii_case("FLOAT")
+            || tables.flat_map(|table| &table.columns).any(|it| it.type_name() == "float")
+    })
+}
+
 pub(crate) fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (at, name) in (1..tokens.len()).filter_map(|at| Some((at, tokens.identifier(at)?))) {

@@ -14,6 +14,8 @@ pub enum Value {
     Null,
     /// A numeric literal. A floating-point number has an exponent.
     Number(String),
+    /// A FLOAT, as the literal of a double.
+    Float(String),
     /// A character string, or a date or time as servers print it.
     Text(String),
     /// A binary string.
@@ -57,6 +59,7 @@ impl Value {
         match self {
             Self::Null => "NULL".to_owned(),
             Self::Number(literal) | Self::Encoded { literal, .. } => literal.clone(),
+            Self::Float(literal) => format!("CAST({literal} AS FLOAT)"),
             Self::Text(text) if text.bytes().all(is_plain) => format!("'{text}'"),
             Self::Text(text) => format!("_utf8mb4 x'{}'", HEXLOWER.encode(text.as_bytes())),
             Self::Binary(bytes) => format!("x'{}'", HEXLOWER.encode(bytes)),
@@ -67,7 +70,7 @@ impl Value {
     pub fn integer(&self) -> Option<i128> {
         match self {
             Self::Number(text) | Self::Text(text) => text.parse().ok(),
-            Self::Null | Self::Binary(_) | Self::Encoded { .. } => None,
+            Self::Null | Self::Float(_) | Self::Binary(_) | Self::Encoded { .. } => None,
         }
     }
 
@@ -77,6 +80,7 @@ impl Value {
             Self::Null => return column.nullable.then_some(Self::Null),
             Self::Number(text) | Self::Text(text) => Some(text),
             Self::Binary(_) => None,
+            Self::Float(_) => return None,
             Self::Encoded { .. } => return Some(self.clone()),
         };
         let key_type = KeyType::of_column(column).ok()?;

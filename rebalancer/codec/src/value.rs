@@ -92,7 +92,7 @@ impl ColumnCodec {
             }
             Self::Printed => push_quoted(out, value),
             Self::String(charset) => push_string(out, charset, value),
-            Self::Json => crate::json::push_json(out, value),
+            Self::Json => crate::json::push_json(out, value, b""),
         }
     }
 
@@ -130,8 +130,9 @@ fn push_string(out: &mut Vec<u8>, charset: &str, bytes: &[u8]) {
     out.push(b'\'');
 }
 
-/// Bytewise escaping is safe, because no byte of a multibyte UTF-8 character looks like ASCII.
-pub(crate) fn push_quoted(out: &mut Vec<u8>, mut text: &[u8]) {
+/// Appends a string literal. Bytewise escaping is safe, because no byte of a multibyte UTF-8
+/// character looks like ASCII.
+pub fn push_quoted(out: &mut Vec<u8>, mut text: &[u8]) {
     let is_special = |byte: &u8| matches!(byte, b'\'' | b'\\' | b'\n' | b'\r' | 0 | 0x1a);
     out.push(b'\'');
     while let Some(at) = text.iter().position(is_special) {

@@ -309,6 +309,8 @@ pub enum ValueEncoding {
     Bytes,
     /// UTF-8 text.
     Utf8,
+    /// MySQL's JSON, as UTF-8 text. Only an SQL literal keeps all digits of its numbers.
+    Json,
     /// Unix time in seconds, with a fraction; 0 is the zero date.
     Timestamp,
 }

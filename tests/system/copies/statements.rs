@@ -1,6 +1,7 @@
 //! Statements for which the proxy itself reads values or definitions.
 
 use anyhow::{Result, ensure};
+use mysql_async::Conn;
 use shardline_tests::{UpCluster, server::is_mysql, sql};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,5 +36,33 @@ async fn cascades_find_legacy_keys_and_alter_accepts_wait() -> Result<()> {
     ];
     sql::run(&mut client, &script).await?;
     ensure!(sql::error_of(&mut client, "INSERT INTO reading VALUES (1)").await? == 1062);
+    writes_keep_digits_and_bytes(&mut client).await
+}
+
+async fn writes_keep_digits_and_bytes(client: &mut Conn) -> Result<()> {
+    let script = [
+        "CREATE TABLE source (id INT PRIMARY KEY, f FLOAT, at TIME(3), j JSON) SHARD BY HASH (id)",
+        "INSERT INTO source VALUES (1, 1234567.5, '-1:02:03.4', JSON_ARRAY(12345678901234567.80))",
+        "UPDATE source SET id = 3",
+        "CREATE TABLE target (id INT PRIMARY KEY, f FLOAT, g FLOAT, printed TEXT, at TEXT, \
+         s CHAR(1) CHARSET cp932 DEFAULT x'ED40') SHARD BY HASH (id)",
+        "CREATE TABLE audit (g FLOAT, s CHAR(1) CHARSET cp932)",
+        "CREATE TRIGGER added BEFORE INSERT ON target FOR EACH ROW DELETE FROM audit",
+        "CREATE TRIGGER changed BEFORE UPDATE ON target FOR EACH ROW INSERT INTO audit VALUES (NEW.g, OLD.s)",
+        "INSERT INTO target (id, f, printed, at) SELECT 1, f, f, at FROM source",
+        "UPDATE target SET g = f",
+    ];
+    sql::run(client, &script).await?;
+    for (query, expected) in [
+        ("SELECT j FROM source", "[12345678901234567.80]"),
+        (
+            "SELECT f * 1e0, g * 1e0, printed, at FROM target",
+            "1234567.5 1234567.5 1234570 -01:02:03.400",
+        ),
+        ("SELECT g * 1e0, HEX(s) FROM audit", "1234567.5 ED40"),
+    ] {
+        let found = sql::rows(client, query).await?.concat().join(" ");
+        ensure!(found == expected, "{query}: {found}");
+    }
     Ok(())
 }

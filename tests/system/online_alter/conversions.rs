@@ -158,17 +158,20 @@ async fn conversions_equal_those_of_one_server() -> Result<()> {
     }
 
     for side in [&mut pair.proxy, &mut pair.plain] {
-        sql::run(side, &["SET div_precision_increment = 12"]).await?;
+        sql::run(side, &["SET div_precision_increment = 12, default_week_format = 3"]).await?;
     }
     for (column, change) in [
         ("v CHAR(4)", "MODIFY v VARCHAR(9)"),
-        ("n INT", "ADD v VARCHAR(30) DEFAULT (CONCAT(n / 3))"),
+        ("n INT", "ADD v VARCHAR(30) DEFAULT (WEEK(20210100 + n))"),
         ("c CHAR(4)", "ADD v VARCHAR(9) DEFAULT (CONCAT(c, '.'))"),
     ] {
         pair.fill(&format!("id INT PRIMARY KEY, {column}"), "VALUES (1, 1)").await?;
         let difference = pair.compare("PAD_CHAR_TO_FULL_LENGTH", change).await?;
         ensure!(difference.is_none(), "{change}: {difference:?}");
     }
+
+    let divides = "ALTER TABLE t ADD third TEXT DEFAULT (CONCAT(id / 3)) ASYNC";
+    ensure!(sql::error_of(&mut pair.proxy, divides).await? == 1846);
 
     let mut random = Random::new(random::number("SHARDLINE_SEED", 1));
     let mut differences = Vec::new();

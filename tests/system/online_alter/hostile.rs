@@ -15,7 +15,7 @@ async fn the_hostile_database_is_altered_reverted_and_indexed() -> Result<()> {
     let mut jobs = Vec::new();
     for table in hostile.unversioned_tables() {
         for side in [&mut client, &mut oracle] {
-            sql::run(side, &[format!("ALTER TABLE {table} ADD {old} AFTER id")]).await?;
+            sql::run(side, &[format!("ALTER TABLE {table} ADD {old}")]).await?;
         }
         let alter = format!("ALTER TABLE {table} MODIFY {new} ASYNC UNTIL READY");
         jobs.push((start(&mut client, &alter).await?, table));

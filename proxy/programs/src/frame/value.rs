@@ -23,6 +23,11 @@ impl Value {
         Value { bare: "NULL".into(), typed: None, integer: Some(None) }
     }
 
+    /// Wraps a literal that has its own type.
+    pub fn of_literal(literal: String) -> Self {
+        Value { bare: literal, typed: None, integer: None }
+    }
+
     /// Converts a text-protocol value, in UTF-8 unless binary. `collation` applies to strings.
     ///
     /// # Errors

@@ -270,7 +270,9 @@ impl ComputeConnection {
     /// Starts loading a table, choosing LOAD DATA or INSERT from the estimated `rows`. With
     /// `may_repeat`, rows that the table already has are skipped.
     pub(super) fn begin(&mut self, fetch: &Fetch, rows: f64, may_repeat: bool) {
-        let fits = |column: &FetchColumn| column.carried != ValueEncoding::Code;
+        let fits = |column: &FetchColumn| {
+            !matches!(column.carried, ValueEncoding::Code | ValueEncoding::Json)
+        };
         let as_file = self.takes_files && rows >= MANY_ROWS && fetch.columns.iter().all(fits);
         self.load = as_file.then(|| load_sql(fetch));
         self.lines = (!may_repeat).then_some(0);

@@ -137,7 +137,7 @@ fn value_encoding(column: &Column) -> Option<ValueEncoding> {
             ValueEncoding::Text
         }
         "timestamp" => ValueEncoding::Timestamp,
-        "json" => ValueEncoding::Utf8,
+        "json" => ValueEncoding::Json,
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" | "binary"
         | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" | "geometry" | "point"
         | "linestring" | "polygon" | "multipoint" | "multilinestring" | "multipolygon"

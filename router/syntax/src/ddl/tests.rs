@@ -1,3 +1,5 @@
+//! Tests of the parser, on definitions whose names and comments look like syntax.
+
 use super::*;
 use proptest::prelude::*;
 use shardline_model::details::ReferentialAction;

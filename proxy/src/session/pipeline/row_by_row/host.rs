@@ -5,7 +5,7 @@ use crate::{
     error::{SqlError, failure::Failure},
     execute::{
         Executor,
-        answer::Table as ResultTable,
+        answer::{Protocol, Table as ResultTable},
         diagnostics::{Diagnostics, Level},
         statement::Statement,
     },
@@ -25,6 +25,7 @@ use shardline_rowwise::{
     trigger::{Argument, TriggerProgram},
 };
 use shardline_wire::OkPacket;
+use shardline_wire::value::ColumnType;
 use std::mem::{replace, take};
 
 /// A session that runs the steps of one write.
@@ -77,6 +78,30 @@ impl<'s> SessionHost<'s> {
         restore_checks(&mut session.exec, checks?);
         done
     }
+
+    async fn read(
+        &mut self,
+        sql: &[u8],
+        protocol: Protocol,
+    ) -> Result<Vec<Vec<Value>>, ProcedureStepError> {
+        // The privileges of the client's statement are checked, and constraints need none.
+        let is_checked = replace(&mut self.session.views_inlined, true);
+        let result = self.session.rows_in(sql, protocol).await;
+        self.session.views_inlined = is_checked;
+        let result = result?;
+        let rows = result.rows.iter().map(|row| {
+            let values = result.columns.iter().zip(row);
+            values
+                .map(|(column, value)| match Cell::value_of(column, value.as_deref()) {
+                    Value::Number(digits) if column.kind == ColumnType::Float => {
+                        Value::Float(digits)
+                    }
+                    value => value,
+                })
+                .collect()
+        });
+        Ok(rows.collect())
+    }
 }
 
 impl Host for SessionHost<'_> {
@@ -90,20 +115,11 @@ impl Host for SessionHost<'_> {
     }
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
-        // The privileges of the client's statement are checked, and constraints need none.
-        let is_checked = replace(&mut self.session.views_inlined, true);
-        let result = self.session.rows(sql).await;
-        self.session.views_inlined = is_checked;
-        let result = result?;
-        let rows = result.rows.iter().map(|row| {
-            result
-                .columns
-                .iter()
-                .zip(row)
-                .map(|(column, value)| Cell::value_of(column, value.as_deref()))
-                .collect()
-        });
-        Ok(rows.collect())
+        self.read(sql, Protocol::Text).await
+    }
+
+    async fn query_floats(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
+        self.read(sql, Protocol::Binary).await
     }
 
     async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure> {

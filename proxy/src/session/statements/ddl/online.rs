@@ -24,7 +24,7 @@ use shardline_model::{
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
-use shardline_router::{lexer::SqlMode, plan::TableName};
+use shardline_router::plan::TableName;
 use shardline_syntax::ddl::{AttributeKind, Element};
 
 /// A server rebuilds this many rows in about the time of a cutover.
@@ -78,7 +78,7 @@ impl Alteration<'_> {
         if let Some(column) = self.nondeterministic_column(exec)
             && has_more_rows(exec, table, 0).await?
         {
-            if let Err(reason) = self.shadow(exec.mode, wanted)? {
+            if let Err(reason) = self.shadow(exec, wanted)? {
                 let why = format!(
                     "replicas would compute other values of '{column}' for existing rows, and the \
                      table cannot be copied instead, because {reason}"
@@ -94,7 +94,7 @@ impl Alteration<'_> {
             return self.add_shadow(exec, wanted);
         }
         if self.is_undetectable() && has_more_rows(exec, table, 0).await? {
-            if let Err(reason) = self.shadow(exec.mode, wanted)? {
+            if let Err(reason) = self.shadow(exec, wanted)? {
                 let why = format!(
                     "a statement that moves values between columns and leaves the definition as it \
                      is cannot be retried safely, and the table cannot be copied instead, because {reason}"
@@ -153,12 +153,17 @@ impl Alteration<'_> {
     fn nondeterministic_column(&self, exec: &Executor) -> Option<&str> {
         let has_unlogged = !exec.mode.is_mariadb()
             && UNLOGGED_EXPRESSION_VARIABLES.iter().any(|it| exec.state.variable(it).is_some());
-        let is_added = |name: &str| self.changes.predecessor(name).is_none();
-        let computed = self.changes.new.shown.columns().filter(|_| has_unlogged).find(|it| {
-            it.has(&AttributeKind::Stored) || (it.has_default_expression() && is_added(&it.name))
-        });
         let unsteady = self.added_columns().find(|it| super::values::is_unsteady(&it.default));
-        unsteady.map(|it| &*it.name).or(computed.map(|it| &*it.name))
+        unsteady.map(|it| &*it.name).or(self.computed_columns().next().filter(|_| has_unlogged))
+    }
+
+    /// The columns whose values a rebuild computes.
+    fn computed_columns(&self) -> impl Iterator<Item = &str> {
+        let computed = self.changes.new.shown.columns().filter(|column| {
+            let is_added = || self.changes.predecessor(&column.name).is_none();
+            column.has(&AttributeKind::Stored) || (column.has_default_expression() && is_added())
+        });
+        computed.map(|column| &*column.name)
     }
 
     /// Whether values move between columns while the definition stays the same. After a lost
@@ -180,7 +185,7 @@ impl Alteration<'_> {
         wanted: &mut SchemaChangeSpec,
     ) -> Result<(), Failure> {
         let table = self.changes.old.table;
-        let reason = match self.shadow(exec.mode, wanted)? {
+        let reason = match self.shadow(exec, wanted)? {
             Ok(shadow) => {
                 wanted.changes.push(self.constraints(self.changes.new));
                 let locks = ["SHARED", "EXCLUSIVE"].iter().any(|it| self.changes.clauses.locks(it));
@@ -215,16 +220,26 @@ impl Alteration<'_> {
     /// Describes the shadow table, or why there can be none.
     fn shadow(
         &self,
-        mode: SqlMode,
+        exec: &Executor,
         wanted: &SchemaChangeSpec,
     ) -> Result<Result<Shadow, String>, Failure> {
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
+        let mode = exec.mode;
+        let divides = |name: &str| {
+            self.changes.new.shown.column_line(name).is_some_and(|it| it.contains(" / "))
+        };
         let has_checks = |shape: Shape<'_>| shape.shown.elements.iter().any(Element::is_check);
         let blocks =
             self.changes.clauses.locks("SHARED") || self.changes.clauses.locks("EXCLUSIVE");
         let renamings = Vec::from_iter(wanted.changes.iter().filter_map(renaming_back));
         let obstacles = [
             (blocks && self.until.is_some(), "a background job cannot keep the table locked"),
+            // A table's expressions keep the precision of whichever session opened it.
+            (
+                exec.state.variable("div_precision_increment").is_some()
+                    && self.computed_columns().any(divides),
+                "a column depends on the session's div_precision_increment",
+            ),
             (!catalog.has_all_details(), "the upgrade to cluster version 4 is not finalized"),
             (
                 catalog.shards.keys().any(|it| catalog.is_joining(*it)),

@@ -107,6 +107,12 @@ impl Cell {
         };
         match value {
             RowValue::Null => Cell::integer(None),
+            // A server prints a FLOAT with 6 digits.
+            RowValue::Float(text) if column.collation.is_some() => typed(
+                ColumnType::Double,
+                text.parse::<f32>().map_or(text, |it| format!("{it:.5e}")),
+            ),
+            RowValue::Float(text) => typed(ColumnType::Double, text),
             RowValue::Number(text) => match text.parse::<i64>() {
                 Ok(number) if !column.column_type.contains("unsigned") => {
                     Cell::integer(Some(number))

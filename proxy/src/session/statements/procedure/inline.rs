@@ -1,13 +1,22 @@
 //! Triggers, stored functions and events, which the proxy interprets as procedures.
 
-use super::{ProcedureStepError, context::ProcedureDefinition, convert::Cell, frame::Frame};
+use super::{
+    ProcedureStepError,
+    context::ProcedureDefinition,
+    convert::Cell,
+    frame::{Frame, value::Value as FrameValue},
+};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::answer::Protocol,
     session::Session,
 };
 use shardline_model::event::Event;
-use shardline_model::{catalog::Table, definer::Definer, details::Trigger};
+use shardline_model::{
+    catalog::{Column, Table},
+    definer::Definer,
+    details::Trigger,
+};
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{Target, read::RETURNED},
@@ -18,6 +27,21 @@ use shardline_rowwise::{
     trigger::{Argument, TriggerProgram},
 };
 use std::mem::replace;
+
+/// Returns the literal for a trigger's argument that would change if a server printed it.
+fn exact_literal(value: &Value, column: &Column, is_stored: bool) -> Option<String> {
+    match value {
+        Value::Encoded { literal, .. } if is_stored => {
+            Some(format!("{literal} COLLATE {}", column.collation.as_ref()?))
+        }
+        Value::Number(digits) | Value::Float(digits)
+            if !is_stored && column.column_type == "float" =>
+        {
+            digits.parse::<f32>().ok()?.is_finite().then(|| Value::Float(digits.clone()).sql())
+        }
+        _ => None,
+    }
+}
 
 impl Session {
     /// Runs a trigger for one row. Returns the new value of each argument that it assigned.
@@ -33,8 +57,12 @@ impl Session {
         let name = TableName { database: table.database.clone(), table: trigger.name.clone() };
         let (mut frame, mut given) = (Frame::new(definition.procedure.clone()), Vec::new());
         for (at, Argument { value, is_stored }) in arguments.into_iter().enumerate() {
-            let cell =
-                Cell::of_value(value, &table.columns[program.variables[at].column], is_stored);
+            let column = &table.columns[program.variables[at].column];
+            if let Some(literal) = exact_literal(&value, column, is_stored) {
+                frame.values[at] = FrameValue::of_literal(literal);
+                continue;
+            }
+            let cell = Cell::of_value(value, column, is_stored);
             match is_stored {
                 true => frame.values[at] = cell.as_sql(&frame.procedure.variables[at].kind)?,
                 false => given.push((Target::Local(at), cell)),

@@ -157,7 +157,8 @@ impl Session {
         let unreadable =
             || SqlError::internal("cannot decode the output parameters of a procedure");
         let TextResult { columns, mut rows } =
-            decoded(held.packets, self.exec.client.capabilities).ok_or_else(unreadable)?;
+            decoded(held.packets, self.exec.client.capabilities, Protocol::Text)
+                .ok_or_else(unreadable)?;
         let cells = columns.into_iter().zip(rows.pop().ok_or_else(unreadable)?);
         let cells = cells.map(|(column, value)| Cell { column, value });
         self.put(frame, outputs.into_iter().map(Target::Local).zip(cells).collect()).await
@@ -173,8 +174,17 @@ impl Session {
 
     /// Runs a query and returns its rows in UTF-8, without sending them to the client.
     pub(crate) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, ProcedureStepError> {
+        self.rows_in(sql, Protocol::Text).await
+    }
+
+    /// Like [`Session::rows`]. The binary protocol rounds no FLOAT, but needs a prepared statement.
+    pub(crate) async fn rows_in(
+        &mut self,
+        sql: &[u8],
+        protocol: Protocol,
+    ) -> Result<TextResult, ProcedureStepError> {
         let names = self.read_utf8()?;
-        let rows = self.rows_as_shown(sql).await;
+        let rows = self.read_rows(sql, protocol).await;
         self.exec.state.set_names(names);
         rows
     }
@@ -184,8 +194,16 @@ impl Session {
         &mut self,
         sql: &[u8],
     ) -> Result<TextResult, ProcedureStepError> {
+        self.read_rows(sql, Protocol::Text).await
+    }
+
+    async fn read_rows(
+        &mut self,
+        sql: &[u8],
+        protocol: Protocol,
+    ) -> Result<TextResult, ProcedureStepError> {
         let counts = (self.exec.values.row_count, self.exec.values.found_rows);
-        let response = self.response(sql).await;
+        let response = self.response_in(sql, protocol).await;
         (self.exec.values.row_count, self.exec.values.found_rows) = counts;
         Ok(match response? {
             Response::Rows(result) => result,
@@ -195,8 +213,16 @@ impl Session {
 
     /// Runs a statement and returns its response, without sending it to the client.
     pub(crate) async fn response(&mut self, sql: &[u8]) -> Result<Response, ProcedureStepError> {
+        self.response_in(sql, Protocol::Text).await
+    }
+
+    async fn response_in(
+        &mut self,
+        sql: &[u8],
+        protocol: Protocol,
+    ) -> Result<Response, ProcedureStepError> {
         let lifted = self.exec.lift_limits();
-        let held = self.held(inner(sql, Protocol::Text), ROWS_BYTES_MAX, Overflow::Drop).await;
+        let held = self.held(inner(sql, protocol), ROWS_BYTES_MAX, Overflow::Drop).await;
         self.exec.restore_limits(lifted);
         let held = held?;
         if held.overflown {
@@ -216,7 +242,7 @@ impl Session {
             Some(&OK) => next(&mut { held.packets })
                 .and_then(|ok| OkPacket::decode(&ok, capabilities).ok())
                 .map(Response::Ok),
-            _ => decoded(held.packets, capabilities).map(Response::Rows),
+            _ => decoded(held.packets, capabilities, protocol).map(Response::Rows),
         };
         response.ok_or_else(|| unreadable().into())
     }
@@ -296,8 +322,12 @@ pub(crate) fn last_error(mut packets: BytesMut) -> Option<ErrPacket> {
         .and_then(|payload| ErrPacket::decode(&payload).ok())
 }
 
-/// Decodes a text-protocol result set. An OK packet yields one without columns.
-fn decoded(mut packets: BytesMut, capabilities: Capabilities) -> Option<TextResult> {
+/// Decodes a result set. An OK packet yields one without columns.
+fn decoded(
+    mut packets: BytesMut,
+    capabilities: Capabilities,
+    protocol: Protocol,
+) -> Option<TextResult> {
     let first = next(&mut packets)?;
     if first.first() == Some(&OK) {
         return Some(TextResult { columns: Vec::new(), rows: Vec::new() });
@@ -314,6 +344,10 @@ fn decoded(mut packets: BytesMut, capabilities: Capabilities) -> Option<TextResu
         let payload = next(&mut packets)?;
         if ends_rows(&payload, capabilities) {
             return Some(TextResult { columns, rows });
+        }
+        if protocol == Protocol::Binary {
+            rows.push(shardline_results::binary_row::as_text(&payload, &columns)?);
+            continue;
         }
         let value = |value: Option<&[u8]>| value.map(|value| payload.slice_ref(value));
         let row: Result<Vec<_>, _> = TextRow::new(&payload).map(|one| one.map(value)).collect();

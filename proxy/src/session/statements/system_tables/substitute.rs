@@ -184,6 +184,19 @@ impl SubstituteTable<'_> {
                 let unique = format!("IF({plain} = 'MUL', 'UNI', {plain})");
                 when("TABLE_SCHEMA, t.TABLE_NAME, t.COLUMN_NAME", keys, &unique, plain)
             }
+            ("COLUMNS", "ORDINAL_POSITION") => {
+                let after_row_id =
+                    self.catalog.tables().filter(|it| it.has_row_id()).flat_map(|of| {
+                        let later = of.columns.iter().skip_while(|it| it.name != ROW_ID).skip(1);
+                        later.map(|column| [&of.database, &of.name, &column.name])
+                    });
+                when(
+                    "TABLE_SCHEMA, t.TABLE_NAME, t.COLUMN_NAME",
+                    after_row_id,
+                    &format!("{plain} - 1"),
+                    plain,
+                )
+            }
             ("TRIGGERS", "ACTION_STATEMENT") => {
                 let around = trigger::AROUND.iter().map(|text| hex(text));
                 around.fold(plain, |body, text| format!("REPLACE({body}, {text}, '')"))
