@@ -15,7 +15,7 @@ DEMO_FLAGS ?=
 DEMO_BUILD ?= $(QUICK) -p shardline-console
 DEMO_PROGRAM ?= target/release/shardline
 CLIENTS := target/clients
-PARTS := system packets mysql mariadb-11.8 soak deploy upgrade clients schemas console release
+PARTS := system packets mysql mariadb-11.8 copies soak deploy upgrade clients schemas console release
 # Clippy compiles this workspace's crates for the tests, so one pass builds and lints them.
 LINTED := CARGO=$(CARGO) RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy
 
@@ -43,6 +43,10 @@ test-system test-packets test-soak: test-%: deps-tests
 test-mysql test-mariadb-11.8 test-schemas: test-%: deps-tests
 	.ci/dependencies $*
 	$(LINTED) tests/run.py $*
+
+test-copies: deps-tests
+	.ci/dependencies mysql mariadb-11.8
+	$(LINTED) tests/run.py copies
 
 test-deploy:
 	.ci/dependencies server tests hosts

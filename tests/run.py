@@ -16,7 +16,7 @@ import threading
 import time
 import tomllib
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -51,6 +51,12 @@ class Step:
     threads_per_core: float = 2
     in_memory: bool = True
     stall_minutes: float = 45
+    seeds: int = 0
+
+    def for_each_seed(self) -> list["Step"]:
+        """Returns a copy of the step for each of its seeds, or else the step itself."""
+        seeds = [{"SHARDLINE_SEED": str(seed)} for seed in range(1, self.seeds + 1)]
+        return [replace(self, env=self.env | seed) for seed in seeds] or [self]
 
     def select(self, binary: Binary) -> list[str]:
         """Returns the names of the binary's tests that this step runs."""
@@ -205,7 +211,7 @@ def main() -> int:
     shutil.rmtree(logs, ignore_errors=True)
     os.environ["SHARDLINE_TEST_LOGS"] = str(logs)
     started, outcome, run = time.monotonic(), Outcome(), set[tuple[str, str]]()
-    for step in parts[part]:
+    for step in (seeded for step in parts[part] for seeded in step.for_each_seed()):
         for binary in filter(step.select, binaries):
             run_binary(binary, step, outcome)
             run |= {(binary.path, name) for name in step.select(binary)}

@@ -156,7 +156,10 @@ impl Batch {
         let mut statements = Vec::new();
         for table in tables {
             let Some(changes) = self.tables.get(&table.number) else { continue };
-            for keys in changes.deleted().chunks(KEYS_MAX) {
+            // MariaDB's REPLACE keeps a generated value that differs only by its time zone.
+            let rewritten = changes.written().filter(|_| table.zoned.is_some()).map(|(key, _)| key);
+            let deleted: Vec<_> = changes.deleted().into_iter().chain(rewritten).collect();
+            for keys in deleted.chunks(KEYS_MAX) {
                 let condition = table.rows.key.any_of(keys.iter().copied());
                 // Keep a row with the same key that is outside the moving units.
                 let inside = if table.guarded {

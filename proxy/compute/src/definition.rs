@@ -1,6 +1,7 @@
 //! Rewrites a table definition without the features that temporary tables do not support:
 //! partitions, FULLTEXT keys, foreign keys and system versioning. No I/O.
 
+use shardline_router::plan::TempTableSpec;
 use shardline_syntax::ddl::{
     AttributeKind, Element, ElementKind, IndexKind, SYSTEM_VERSIONING, ShownTable,
 };
@@ -9,12 +10,16 @@ use shardline_syntax::ddl::{
 const MOMENT: &str = "NOT NULL DEFAULT 0";
 
 /// Converts SHOW CREATE TABLE output into CREATE TEMPORARY TABLE `full_name`. Returns `None` if it
-/// is not a table. With `has_periods` the table accepts all row versions; without `checks` it
-/// accepts rows that lack some columns.
-pub fn temporary(shown: &str, full_name: &str, has_periods: bool, checks: bool) -> Option<String> {
+/// is not a table. Without `checks` it accepts rows that lack some columns.
+pub fn temporary(
+    shown: &str,
+    full_name: &str,
+    spec: &TempTableSpec,
+    checks: bool,
+) -> Option<String> {
     let table = Some(ShownTable::parse(shown)).filter(|table| !table.options.is_empty())?;
     let declares_period = table.elements.iter().any(|it| it.kind == ElementKind::SystemPeriod);
-    let adds_period = has_periods && table.is_versioned() && !declares_period;
+    let adds_period = spec.has_periods && table.is_versioned() && !declares_period;
     let is_kept = |element: &&Element| match &element.kind {
         ElementKind::Index(index) => index.kind != IndexKind::FullText,
         ElementKind::Check { .. } => checks,
@@ -22,7 +27,7 @@ pub fn temporary(shown: &str, full_name: &str, has_periods: bool, checks: bool) 
         ElementKind::Column(_) | ElementKind::ApplicationPeriod | ElementKind::Malformed => true,
     };
     let kept = table.elements.iter().filter(is_kept);
-    let mut lines: Vec<_> = kept.map(|it| unversioned(&table, it, adds_period)).collect();
+    let mut lines: Vec<_> = kept.map(|it| adapted(&table, it, spec, adds_period)).collect();
     if adds_period {
         lines.extend(
             ["row_start", "row_end"].map(|name| format!("{name} timestamp(6) {MOMENT} INVISIBLE")),
@@ -34,18 +39,32 @@ pub fn temporary(shown: &str, full_name: &str, has_periods: bool, checks: bool) 
     Some(format!("CREATE TEMPORARY TABLE {full_name} ({}) {}", lines.join(","), options.join(" ")))
 }
 
-fn unversioned(table: &ShownTable<'_>, element: &Element, adds_period: bool) -> String {
+fn adapted(
+    table: &ShownTable<'_>,
+    element: &Element,
+    spec: &TempTableSpec,
+    adds_period: bool,
+) -> String {
     let (mut line, start) = (table.line(element).to_owned(), element.span.start);
     if let Some(index) = element.index().filter(|index| adds_period && index.kind.is_unique()) {
         line.insert_str(index.parts_end - start, ",row_end");
     }
-    for attribute in element.column().iter().flat_map(|column| &column.attributes).rev() {
-        let replacement = match attribute.kind {
-            AttributeKind::RowStart | AttributeKind::RowEnd => MOMENT,
-            AttributeKind::Unversioned => "",
+    let Some(column) = element.column() else { return line };
+    for attribute in column.attributes.iter().rev() {
+        let replacement = match &attribute.kind {
+            AttributeKind::RowStart | AttributeKind::RowEnd => MOMENT.to_owned(),
+            AttributeKind::Unversioned => String::new(),
+            AttributeKind::Generated(_) if spec.is_materialized => "NULL".to_owned(),
+            AttributeKind::Stored | AttributeKind::Virtual if spec.is_materialized => String::new(),
+            // Unlike a literal, an expression keeps its digits through ALTER TABLE.
+            AttributeKind::DefaultLiteral(value)
+                if spec.needs_float_default && column.type_name == "float" =>
+            {
+                format!("DEFAULT ({} + 0e0)", &table.text[value.clone()])
+            }
             _ => continue,
         };
-        line.replace_range(attribute.span.start - start..attribute.span.end - start, replacement);
+        line.replace_range(attribute.span.start - start..attribute.span.end - start, &replacement);
     }
     line
 }
@@ -64,8 +83,17 @@ mod tests {
         let expected = "CREATE TEMPORARY TABLE `d`.`a b` (`id` int(11) NOT NULL AUTO_INCREMENT,`t` \
              text DEFAULT NULL COMMENT ') ENGINE\\n',PRIMARY KEY (`id`),CONSTRAINT `k` CHECK (`id` > \
              0)) ENGINE=InnoDB AUTO_INCREMENT=7 DEFAULT CHARSET=utf8mb4";
-        assert_eq!(temporary(shown, "`d`.`a b`", false, true).as_deref(), Some(expected));
-        assert_eq!(temporary("CREATE VIEW `v` AS SELECT 1", "`d`.`v`", false, true), None);
-        assert_eq!(temporary("CREATE TABLE `v` (\n  `id` int", "`d`.`v`", false, true), None);
+        assert_eq!(
+            temporary(shown, "`d`.`a b`", &TempTableSpec::default(), true).as_deref(),
+            Some(expected)
+        );
+        assert_eq!(
+            temporary("CREATE VIEW `v` AS SELECT 1", "`d`.`v`", &TempTableSpec::default(), true),
+            None
+        );
+        assert_eq!(
+            temporary("CREATE TABLE `v` (\n  `id` int", "`d`.`v`", &TempTableSpec::default(), true),
+            None
+        );
     }
 }

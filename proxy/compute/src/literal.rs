@@ -46,6 +46,22 @@ pub fn write(
     Ok(())
 }
 
+/// Like [`write`], for a connection in any time zone in which the value's local time is unambiguous.
+pub fn write_in_any_zone(
+    carried: ValueEncoding,
+    value: Option<&[u8]>,
+    out: &mut Vec<u8>,
+) -> Result<(), InvalidValue> {
+    let is_zero = value.unwrap_or_default().iter().all(|byte| b"0.".contains(byte));
+    if carried != ValueEncoding::Timestamp || is_zero {
+        return write(carried, value, out);
+    }
+    out.extend_from_slice(b"FROM_UNIXTIME(");
+    write(ValueEncoding::Number, value, out)?;
+    out.push(b')');
+    Ok(())
+}
+
 /// Appends a value as a field of a tab-separated, newline-terminated LOAD DATA file.
 pub fn write_field(
     carried: ValueEncoding,

@@ -39,7 +39,7 @@ pub(crate) fn update_sql(
     condition: &str,
 ) -> Sql {
     let assign = |(at, value): &(usize, Expression)| {
-        [info.quoted(*at).as_bytes(), b"=", &value.sql].concat()
+        [info.quoted(*at).as_bytes(), b"=", &value.assigned_to(&info.table.columns[*at])].concat()
     };
     let list = assignments.iter().map(assign).collect::<Vec<_>>().join(&b',');
     let head =

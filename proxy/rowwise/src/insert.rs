@@ -450,7 +450,11 @@ fn insert_sql(info: &TableInfo, replaces: bool, ignores: bool, rows: &[NewRow]) 
         (0..info.table.columns.len()).filter(|at| rows.iter().any(|row| row[*at].is_some()));
     let columns: Vec<usize> = columns.collect();
     let values = rows.iter().map(|row| {
-        let each = columns.iter().map(|at| row[*at].as_ref().map_or(&b"DEFAULT"[..], |it| &it.sql));
+        let each = columns.iter().map(|at| {
+            row[*at]
+                .as_ref()
+                .map_or(b"DEFAULT".into(), |it| it.assigned_to(&info.table.columns[*at]))
+        });
         [b"(", &each.collect::<Vec<_>>().join(&b',')[..], b")"].concat()
     });
     let verb = match (replaces, ignores) {

@@ -9,6 +9,7 @@ use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     write_statement::Sql,
 };
+use std::borrow::Cow;
 
 /// An expression that is assigned to a column.
 #[derive(Clone, Debug)]
@@ -40,6 +41,16 @@ impl Expression {
             Some(value) => value.into(),
             None => Self { sql: text.into(), value: None },
         })
+    }
+
+    /// Returns the SQL that stores it in a column. A string gets a FLOAT as the server prints it.
+    pub(crate) fn assigned_to(&self, column: &Column) -> Cow<'_, [u8]> {
+        let is_string =
+            ["char", "text", "binary", "blob"].iter().any(|it| column.type_name().ends_with(it));
+        match self.value {
+            Some(Value::Float(_)) if is_string => [b"CONCAT(", &self.sql[..], b")"].concat().into(),
+            _ => Cow::Borrowed(&self.sql),
+        }
     }
 
     pub(crate) fn is_default(&self) -> bool {

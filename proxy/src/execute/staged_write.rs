@@ -9,6 +9,7 @@ mod ids;
 mod index_maintenance;
 mod moved_keys;
 mod row_delta;
+mod time_zone;
 
 use super::{
     Executor,
@@ -154,11 +155,16 @@ impl Executor {
             self.fill_conflicts(plan, conflicts, applying.is_optimistic, scratch).await?;
             self.finish_filling(scratch).await?;
         }
+        time_zone::enter(plan, scratch, &self.state)?;
         for (number, outcome) in plan.outcomes.iter().enumerate() {
             let Some(fill) = &outcome.keep else { continue };
             let name =
                 quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}"));
             scratch.copy_table(&name, &outcome.table, fill).await?;
+            if let Some(statements) = &outcome.recompute {
+                scratch.name_of_copy(&outcome.table)?;
+                statements.iter().for_each(|sql| scratch.defer(sql));
+            }
         }
         // The client may see output from here on, so the statement cannot start again.
         self.allow_no_wait(false);
@@ -188,6 +194,7 @@ impl Executor {
             false => None,
         };
         scratch.prepare_to_fill(&plan.compute, &self.state)?;
+        time_zone::enter(plan, scratch, &self.state)?;
         let insert_id = self.check_ids(scratch, plan, numbered, &forwarded.end).await?;
         Ok(StagedResponse { forwarded, capabilities, insert_id, last_insert_id })
     }

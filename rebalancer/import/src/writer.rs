@@ -3,7 +3,7 @@
 
 use crate::{
     error::{ImportError, Result},
-    row_text::RowText,
+    row_text::{self, RowText},
     server::{Address, Server},
     shape::Shape,
 };
@@ -146,6 +146,16 @@ impl Server {
     }
 
     pub(crate) async fn replace(&mut self, shape: &Shape, rows: &[u8]) -> Result<()> {
+        // MariaDB's REPLACE keeps a generated value that differs only by its time zone.
+        if shape.zoned.is_some() {
+            let key = |row: Vec<&[u8]>| {
+                shape.key.iter().map(|at| String::from_utf8_lossy(row[*at]).into_owned()).collect()
+            };
+            let keys: Vec<Key> = row_text::split(rows).into_iter().map(key).collect();
+            for keys in keys.chunks(KEYS_MAX) {
+                self.run(shape.delete(&shape.key, keys)).await?;
+            }
+        }
         self.write(shape, "REPLACE", rows).await
     }
 

@@ -98,6 +98,9 @@ pub struct RowDelta {
     pub partial: bool,
     /// A vanished key may belong to a row whose key was updated, not deleted.
     pub moves: bool,
+    /// If a generated column depends on the time zone, the statements that compute it again by
+    /// refilling the copy from the before-image.
+    pub recompute: Option<Vec<String>>,
 }
 
 impl RowDelta {

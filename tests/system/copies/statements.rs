@@ -36,7 +36,30 @@ async fn cascades_find_legacy_keys_and_alter_accepts_wait() -> Result<()> {
     ];
     sql::run(&mut client, &script).await?;
     ensure!(sql::error_of(&mut client, "INSERT INTO reading VALUES (1)").await? == 1062);
-    writes_keep_digits_and_bytes(&mut client).await
+    writes_keep_digits_and_bytes(&mut client).await?;
+    generated_columns_follow_the_time_zone(&mut client).await
+}
+
+async fn generated_columns_follow_the_time_zone(client: &mut Conn) -> Result<()> {
+    let script = [
+        "SET time_zone = '+08:00'",
+        "CREATE TABLE days (id INT PRIMARY KEY, n INT, at TIMESTAMP(1) NULL, f FLOAT DEFAULT 1234567.5, \
+         day DATE AS (DATE(at)) STORED, UNIQUE (n, day)) SHARD BY HASH (id)",
+        "INSERT INTO days (id, n, at) VALUES (1, 0, '2020-01-01 02:00:00.5')",
+        "INSERT INTO days (id, n, at) SELECT 3, 11, at FROM days",
+        "INSERT INTO days (id, n, at) VALUES (2, 0, '2020-01-01 23:00') ON DUPLICATE KEY UPDATE n = 13",
+        "UPDATE days SET id = id + 10 WHERE day = '2020-01-01'",
+        "SET time_zone = '+00:00'",
+    ];
+    sql::run(client, &script).await?;
+    for from in ["days a", "days a JOIN days b ON a.n = b.id AND a.day = b.day"] {
+        let rows = sql::rows(client, &format!("SELECT a.day, a.at, a.f * 1e0 FROM {from}")).await?;
+        ensure!(
+            rows == [["2020-01-01", "2019-12-31 18:00:00.5", "1234567.5"]; 2],
+            "{from}: {rows:?}"
+        );
+    }
+    Ok(())
 }
 
 async fn writes_keep_digits_and_bytes(client: &mut Conn) -> Result<()> {

@@ -95,6 +95,7 @@ async fn an_alter_that_the_last_shard_rejects_changes_no_shard() -> Result<()> {
     );
     let before = stored(&cluster).await?;
     let changes = [
+        "ADD UNIQUE (v)",
         "ADD z INT, COMMENT 'new'",
         "RENAME COLUMN w TO w_old, ADD w INT",
         "CHANGE v w INT, CHANGE w v INT",

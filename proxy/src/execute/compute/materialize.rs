@@ -74,7 +74,7 @@ impl Executor {
         // A table that is modeled on another must be created before that one is shadowed.
         copied.sort_by_key(|(_, fetch)| fetch.temp_table.of.is_none());
         for (place, fetch) in &copied {
-            match self.copy_of_temporary(&fetch.table).await? {
+            match self.copy_of_temporary(fetch).await? {
                 Some(make) => scratch.make_as(fetch, &make).await?,
                 None => scratch.provide_table(fetch, expected[*place].0 >= MANY_ROWS).await?,
             }

@@ -231,7 +231,7 @@ impl ComputeConnection {
         sent.await.map_err(|error| self.failure(error))
     }
 
-    pub(super) fn filling_state(
+    pub(in crate::execute) fn filling_state(
         &self,
         strict: bool,
         session: &SessionState,

@@ -90,6 +90,8 @@ impl ComputeConnection {
         self.tables.begin_creating();
         // MySQL can neither skip CHECK constraints nor rename a table if their names would clash.
         if fetch.temp_table.has_periods
+            || fetch.temp_table.is_materialized
+            || fetch.temp_table.needs_float_default
             || (self.reads_once() && self.definition(&real).await?.contains(" CHECK ("))
         {
             let why = SqlError::internal(format!("cannot read the definition of table {real}"));
@@ -290,13 +292,17 @@ impl ComputeConnection {
 
     /// Deletes rows of a temporary table; `clauses` may choose which.
     pub(super) fn delete_from(&mut self, fetch: &Fetch, clauses: &str) -> Result<(), Failure> {
-        let name = full_name(&fetch.table);
-        // Without a temporary table of that name, the statement would reach the real one.
-        if !self.tables.is_in_use(&name) {
-            return Err(SqlError::internal(format!("table {name} has no temporary copy")).into());
-        }
-        self.defer(&format!("DELETE FROM {name}{clauses}"));
+        self.defer(&format!("DELETE FROM {}{clauses}", self.name_of_copy(&fetch.table)?));
         Ok(())
+    }
+
+    /// Returns the name for a write. Without a temporary table, that would reach the real one.
+    pub(in crate::execute) fn name_of_copy(&self, table: &TableName) -> Result<String, SqlError> {
+        let name = full_name(table);
+        if !self.tables.is_in_use(&name) {
+            return Err(SqlError::internal(format!("table {name} has no temporary copy")));
+        }
+        Ok(name)
     }
 
     /// Creates the table from a rewritten definition. Fails with `why` if there is none.
@@ -310,8 +316,7 @@ impl ComputeConnection {
         let table = fetch.temp_table.of.as_ref().unwrap_or(&fetch.table);
         let shown = Box::pin(exact_definition::correct(self, table, shown)).await?;
         self.run(
-            &definition::temporary(&shown, &full, fetch.temp_table.has_periods, fetch.locked)
-                .ok_or(why)?,
+            &definition::temporary(&shown, &full, &fetch.temp_table, fetch.locked).ok_or(why)?,
         )
         .await?;
         match self.global_unique_key_clauses(fetch).strip_prefix(',') {

@@ -111,7 +111,7 @@ pub(super) fn condition(
 }
 
 fn stored(column: &FetchColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
-    let written = literal::write(column.carried, value, sql);
+    let written = literal::write_in_any_zone(column.carried, value, sql);
     written.map_err(|error| SqlError::internal(error.to_string()))
 }
 

@@ -1,6 +1,7 @@
 //! AUTO_INCREMENT values for staged writes, from the cluster's sequence or from the one server that
 //! stores the table. The statement first runs once just to count the ids that it needs.
 
+use super::time_zone;
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{
@@ -95,6 +96,7 @@ impl Executor {
         };
         scratch.unread = 0;
         scratch.prepare_to_fill(&plan.compute, &self.state)?;
+        time_zone::enter(plan, scratch, &self.state)?;
         let rows = scratch.query(&ids.count).await?.rows;
         let new = number(rows.first().and_then(|row| row.first())).ok_or_else(unreadable)?;
         let ended = scratch.connection.query_ok(b"ROLLBACK").await;

@@ -3,6 +3,7 @@
 //! one statement per shard is buffered.
 
 use super::moved_keys::MovedKeys;
+use super::time_zone;
 use super::{
     StagedApply,
     batch::{Batch, RowChangeKind},
@@ -56,7 +57,12 @@ impl Executor {
         affected: u64,
     ) -> Result<(), Failure> {
         let mut outcomes = applying.plan.outcomes.iter();
-        let own = self.begin_writing(outcomes.all(|one| takes_strictly(&one.columns)))?;
+        let mut writing = self.writing_state(outcomes.all(|one| takes_strictly(&one.columns)))?;
+        if time_zone::matters(applying.plan) {
+            Box::pin(time_zone::check_writable(applying.plan, scratch)).await?;
+            time_zone::adopt(&mut writing, &self.state)?;
+        }
+        let own = std::mem::replace(&mut self.state, writing);
         let applied = self.apply_steps(applying, scratch, affected).await;
         self.end_writing(own);
         applied

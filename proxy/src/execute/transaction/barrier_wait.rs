@@ -60,11 +60,27 @@ impl Executor {
         &mut self,
         wait: impl Future<Output = T>,
     ) -> Result<T, Failure> {
+        self.await_event(wait, true).await
+    }
+
+    /// Like [`Executor::await_interruptibly`], but KILL QUERY does not end the wait.
+    pub(crate) async fn await_while_connected<T>(
+        &mut self,
+        wait: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        self.await_event(wait, false).await
+    }
+
+    async fn await_event<T>(
+        &mut self,
+        wait: impl Future<Output = T>,
+        is_killable: bool,
+    ) -> Result<T, Failure> {
         tokio::pin!(wait);
         tokio::select! {
             biased;
             done = &mut wait => Ok(done),
-            event = interruption(&mut self.client, &self.registration.kill, true) => {
+            event = interruption(&mut self.client, &self.registration.kill, is_killable) => {
                 Err(match event {
                     Interruption::Query => SqlError::interrupted().into(),
                     Interruption::Lost(lost) => lost.into(),

@@ -14,7 +14,10 @@ use shardline_model::{
     catalog::{Catalog, Table},
     id::{Epoch, ShardId, TableId},
 };
-use shardline_router::{access_set::RowKeySpace, plan::TableName};
+use shardline_router::{
+    access_set::RowKeySpace,
+    plan::{Fetch, TableName},
+};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -204,7 +207,7 @@ impl Executor {
     /// Returns the statement that creates an empty copy of a temporary table; `None` for others.
     pub(crate) async fn copy_of_temporary(
         &mut self,
-        table: &TableName,
+        Fetch { table, temp_table, .. }: &Fetch,
     ) -> Result<Option<String>, Failure> {
         let Some(home) = self.temporary.home.filter(|_| self.temporary.has(table)) else {
             return Ok(None);
@@ -216,10 +219,8 @@ impl Executor {
         let text =
             Box::pin(exact_definition::correct(&mut reader, table, text.unwrap_or_default()))
                 .await?;
-        match text.split_once('(') {
-            Some((_, columns)) => Ok(Some(format!("CREATE TEMPORARY TABLE {full} ({columns}"))),
-            None => Err(SqlError::no_such_table(&table.database, &table.table).into()),
-        }
+        let create = shardline_compute::definition::temporary(&text, &full, temp_table, true);
+        Ok(Some(create.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?))
     }
 
     /// Whether a table is one of the session's temporary ones.

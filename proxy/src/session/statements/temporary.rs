@@ -13,11 +13,13 @@ use crate::{
     },
     session::Session,
 };
+use shardline_model::details::TableDetails;
 use shardline_model::{
     catalog::{Table, TableKind},
     id::TableId,
 };
 use shardline_router::plan::{DdlKind, Filled, TableName, TemporaryTable};
+use shardline_syntax::ddl::ShownTable;
 use shardline_wire::OkPacket;
 use std::{sync::Arc, time::Instant};
 
@@ -190,6 +192,13 @@ impl Session {
         let columns = columns.iter().map(|row| only(row, &[0, 1, 2, 3, 5, 6])).collect();
         let definition = schema::definition(columns, keys)
             .ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+        let mut details = None;
+        if definition.columns.iter().any(|column| column.generated) {
+            let shown = self.exec.ask_as_utf8(home, &format!("SHOW CREATE TABLE {full}")).await?;
+            let shown = shown.into_iter().flatten().nth(1).flatten().unwrap_or_default();
+            let constraints = ShownTable::parse(&shown).constraints(&table.database);
+            details = Some(Arc::new(TableDetails { constraints, ..TableDetails::default() }));
+        }
         self.exec.temporary.forget(table);
         self.exec.temporary.tables.push(Arc::new(Table {
             id: TableId(OWN | self.exec.temporary.version),
@@ -201,7 +210,7 @@ impl Session {
             auto_increment: definition.auto_increment,
             view: None,
             definer: None,
-            details: None,
+            details,
         }));
         Ok(())
     }

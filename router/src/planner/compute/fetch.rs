@@ -60,6 +60,14 @@ impl FetchBuilder<'_> {
                 of: renamed.is_some().then(|| real.clone()),
                 is_hidden,
                 has_periods: fetched.has_periods,
+                is_materialized: super::columns::zone_dependent(&fetched.table)
+                    .iter()
+                    .any(|column| fetched.columns.iter().any(|it| it.name == column.name)),
+                needs_float_default: fetched.lock == Some(FetchLock::Update)
+                    && columns.iter().any(|it| {
+                        it.type_name() == "float"
+                            && it.default.as_ref().is_some_and(|it| it != "NULL" && it != "0")
+                    }),
                 searches: fetched.searches.iter().map(|one| one.column.clone()).collect(),
             },
             table: renamed.unwrap_or(real),

@@ -124,6 +124,7 @@ impl TargetIndex {
         let key = columns.iter().take(self.index.identifying_column_count());
         let key: Vec<String> = key.map(|column| column.name.clone()).collect();
         Ok(RowDelta {
+            recompute: None,
             table: TableName { database: self.own.database.clone(), table: self.own.name.clone() },
             id: self.own.id,
             shards: group.placement.shards().into_iter().collect(),

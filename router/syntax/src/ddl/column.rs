@@ -53,6 +53,8 @@ pub enum AttributeKind {
     Generated(Span),
     /// `STORED` or `PERSISTENT`.
     Stored,
+    /// `VIRTUAL`.
+    Virtual,
     /// `AS ROW START`.
     RowStart,
     /// `AS ROW END`.
@@ -70,12 +72,13 @@ pub enum AttributeKind {
 }
 
 /// The attributes that consist of keywords alone.
-const KEYWORDS: [(&str, AttributeKind); 15] = [
+const KEYWORDS: [(&str, AttributeKind); 16] = [
     ("NOT NULL", AttributeKind::NotNull),
     ("AUTO_INCREMENT", AttributeKind::AutoIncrement),
     ("ON UPDATE", AttributeKind::OnUpdate),
     ("BINARY", AttributeKind::Binary),
     ("STORED", AttributeKind::Stored),
+    ("VIRTUAL", AttributeKind::Virtual),
     ("PERSISTENT", AttributeKind::Stored),
     ("AS ROW START", AttributeKind::RowStart),
     ("AS ROW END", AttributeKind::RowEnd),

@@ -125,6 +125,10 @@ impl Table {
             let value = random.pick(&column.values);
             writes.push(format!("UPDATE {name} SET {} = {value} WHERE id = {id}", column.name));
         }
+        if name == "days" {
+            // Only the generated columns change, by the time zone.
+            writes.extend((0..3).map(|id| format!("UPDATE days SET `at` = `at` WHERE id = {id}")));
+        }
         // MariaDB's own replicas get other generated values than their primary for a versioned row
         // that is deleted in another time zone. The last row has no time.
         let any = random.below(self.next_id);

@@ -69,10 +69,7 @@ impl Session {
                 PreparedDdl::Answered => return Ok(()),
                 PreparedDdl::Unique(table, keys) => {
                     drop(catalog);
-                    for key in &keys {
-                        Box::pin(self.add_global_index(&table, key, deadline)).await?;
-                    }
-                    return Ok(());
+                    return Box::pin(self.add_global_indexes(&table, &keys, deadline)).await;
                 }
                 PreparedDdl::Unsharded(alter) => {
                     drop(catalog);
@@ -222,7 +219,7 @@ impl Session {
         let mut useless = std::mem::take(&mut wanted.behind);
         let (mut there, mut made) = (Vec::new(), Ok(true));
         for (name, wanted) in first {
-            made = apply(&mut self.exec, wanted, deadline).await;
+            made = apply_prerequisite(&mut self.exec, wanted, deadline).await;
             if !matches!(made, Ok(true)) {
                 break;
             }
@@ -235,6 +232,7 @@ impl Session {
             useless = there;
         }
         for table in &useless {
+            self.exec.registration.kill.rearm();
             // The table stays if a change that another driver is completing uses it.
             let dropped = self.drop_table(table, Instant::now() + CLEARING_MAX).await;
             if let Err(Failure::Sql(error)) = dropped {
@@ -344,6 +342,7 @@ impl Session {
             true => reshard::note_job(&mut self.exec, job, "resharding"),
             false => reshard::wait_for_reshard(&mut self.exec, job).await?,
         }
+        self.exec.registration.kill.rearm();
         Ok(())
     }
 }
@@ -357,6 +356,20 @@ pub(super) fn schema_deadline(exec: &Executor) -> Instant {
 
 /// Applies a schema change. Returns false after a conflict: the caller must prepare it again.
 pub(super) async fn apply(
+    exec: &mut Executor,
+    wanted: SchemaChangeSpec,
+    deadline: Instant,
+) -> Result<bool, Failure> {
+    let is_applied = apply_prerequisite(exec, wanted, deadline).await?;
+    if is_applied {
+        // A kill has come too late to fail the statement.
+        exec.registration.kill.rearm();
+    }
+    Ok(is_applied)
+}
+
+/// Like [`apply`], but a kill that comes too late for this change cancels the next one.
+pub(super) async fn apply_prerequisite(
     exec: &mut Executor,
     wanted: SchemaChangeSpec,
     deadline: Instant,

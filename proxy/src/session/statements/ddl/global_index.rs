@@ -56,8 +56,12 @@ impl Session {
             )?;
             let index =
                 GlobalIndex { filling: true, ..described(table, key, &table.key_column_names())? };
-            if change::apply(&mut self.exec, added(&catalog, table, index.clone())?, deadline)
-                .await?
+            if change::apply_prerequisite(
+                &mut self.exec,
+                added(&catalog, table, index.clone())?,
+                deadline,
+            )
+            .await?
             {
                 break index;
             }
@@ -69,9 +73,32 @@ impl Session {
                 Err(failure) => Err(failure),
             };
         if added.is_err() {
+            self.exec.registration.kill.rearm();
             self.apply_until_done(|catalog| dropped(catalog, name, &key.name), deadline).await?;
         }
         added
+    }
+
+    /// Adds all of the indexes, or none.
+    pub(super) async fn add_global_indexes(
+        &mut self,
+        table: &TableName,
+        keys: &[Key],
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        for (added, key) in keys.iter().enumerate() {
+            let Err(failure) = self.add_global_index(table, key, deadline).await else { continue };
+            for key in &keys[..added] {
+                self.exec.registration.kill.rearm();
+                let clause =
+                    format!("DROP INDEX {}", shardline_model::sql::quote_identifier(&key.name));
+                let logged =
+                    logged::of_table(table, &format!("ALTER TABLE {} {clause}", full_name(table)));
+                self.alter(table, &clause, logged, deadline).await?;
+            }
+            return Err(failure);
+        }
+        Ok(())
     }
 
     async fn apply_until_done(

@@ -62,21 +62,10 @@ pub(super) async fn await_outcome<T>(
         cancel.await;
     }
     if let Err(Failure::Sql(_)) = waited {
-        exec.registration.kill.rearm();
-        waited = exec.await_interruptibly(outcome).await.map_err(|failure| match failure {
-            Failure::Sql(_) => unfinished().into(),
-            lost => lost,
-        });
+        waited = exec.await_while_connected(outcome).await;
     }
     exec.registration.set_state("");
     waited
-}
-
-/// The error of a statement that was killed again before its change had ended.
-fn unfinished() -> SqlError {
-    let mut error = SqlError::interrupted();
-    error.message.extend(b", but the schema change may still be applied; see SHOW JOBS");
-    error
 }
 
 /// Cancels a job that is still copying.
