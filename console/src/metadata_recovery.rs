@@ -2,6 +2,7 @@
 //! It only reads: `shardline_meta::recovery` writes the result.
 
 mod checks;
+mod primaries;
 pub(crate) mod sequences;
 mod servers;
 
@@ -98,8 +99,9 @@ pub(crate) async fn plan(
     })?;
     let mut metadata = Metadata { catalog: request.relocated(catalog)?, ..Metadata::default() };
     servers.add_shards(&metadata.catalog).await;
-    checks::set_primaries(&mut metadata.catalog, &request.primaries)?;
-    checks::run(&metadata.catalog, &request.primaries, &mut servers, &mut report).await?;
+    let lost =
+        primaries::resolve(&mut metadata.catalog, request, &mut servers, &mut report).await?;
+    checks::run(&metadata.catalog, &lost, &mut servers, &mut report).await?;
     for survivor in &survivors {
         metadata.incarnations.extend(&survivor.latest.incarnations);
         for (table, next) in &survivor.latest.sequences {
@@ -108,11 +110,19 @@ pub(crate) async fn plan(
         }
     }
     read_counters(&mut metadata, &mut servers).await?;
+    if !lost.is_empty() {
+        sequences::skip_unseen(&mut metadata.sequences, &metadata.catalog);
+    }
     for server in servers.reachable() {
         witnesses::adopt_newer(&mut metadata.catalog, &mut server.connection).await?;
     }
     let stored = id(catalog).and_then(|id| servers.newest(&id));
     begin_generation(&mut metadata, stored.unwrap_or_default(), request.node_id)?;
+    for (shard, primary) in lost.into_iter().filter(|(_, it)| !it.required.is_empty()) {
+        let catalog = &mut metadata.catalog;
+        let change = GroupRecord::require(catalog, &catalog.shards[&shard], primary.required);
+        catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
+    }
     report.losses.extend([
         "the latest alarms, inspection reports, and entries of the audit log and failover journal"
             .to_owned(),

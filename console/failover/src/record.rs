@@ -132,6 +132,13 @@ impl GroupRecord {
         Change::PutRecord { kind: KIND.to_owned(), name, from, text }
     }
 
+    /// The change after which a shard's primary is fenced unless it has these transactions.
+    pub fn require(catalog: &Catalog, shard: &Shard, transactions: GtidHistory) -> Change {
+        let mut record = Self::of(catalog, shard);
+        record.server_mut(&place(&shard.primary)).position = transactions;
+        record.change(catalog, shard.id)
+    }
+
     /// Whether the primary has lost history.
     pub fn is_fenced(&self) -> bool {
         matches!(self.state, PrimaryState::Fenced(_))

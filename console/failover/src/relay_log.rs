@@ -12,6 +12,20 @@ use shardline_binlog::Position;
 use shardline_model::sql::quote_string;
 
 impl Member {
+    /// All transactions of a server in the given state, with those in an unread relay log.
+    ///
+    /// # Errors
+    /// The server does not respond.
+    pub async fn stored_transactions(
+        &mut self,
+        status: &ServerStatus,
+    ) -> Result<GtidHistory, MemberError> {
+        if self.dialect == Dialect::Mysql || !status.has_unread_relay_log() {
+            return Ok(status.received());
+        }
+        Ok(status.received().with(&self.relay_log_tail(&status.history).await?.complete))
+    }
+
     /// The position of a MariaDB replica's SQL thread, which counts empty transactions too.
     ///
     /// # Errors

@@ -115,6 +115,15 @@ fn largest_id(table: &Table) -> Option<i128> {
     Some((1 << (bits + u8::from(column.column_type.contains("unsigned")))) - 1)
 }
 
+/// Returns the AUTO_INCREMENT value to continue with, if those from `next` on may have been issued.
+pub fn past_margin(table: &Table, next: u64) -> u64 {
+    let Some(last) = largest_id(table) else { return next };
+    let mut counter =
+        Counter { table, first: 1, next: next.into(), last, increment: 1, cycles: false };
+    counter.advance(&Marks::new());
+    u64::try_from(counter.next).unwrap_or(u64::MAX).max(next)
+}
+
 /// Reads a counter; `None` if the server has no such table, or it only looks like a sequence.
 async fn read<'a>(
     server: &mut Server,

@@ -1,25 +1,22 @@
-//! Compares the recovered catalog with the servers, for signs that it has missed a failover, a
+//! Compares the recovered catalog with the servers, for signs that it has missed a
 //! cutover or a schema change, or that the old cluster still runs.
 
 use super::{
     RecoveryReport,
+    primaries::LostPrimaries,
     servers::{ShardServer, ShardServers},
 };
 use crate::catalog_copy::table;
 use shardline_admin::{
-    dialect::Dialect,
     error::OperationError,
-    exit::{ExitReason, Failure},
-    server::{Server, number, place},
+    server::{Server, number},
 };
-use shardline_failover::gtid::GtidHistory;
 use shardline_model::{
-    catalog::{Catalog, Shard, Table},
+    catalog::{Catalog, Table},
     sql::quote_string,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -38,30 +35,10 @@ pub(super) fn is_changing(catalog: &Catalog, table: &Table) -> bool {
     catalog.schema_changes.values().any(|change| change.tables.contains(&table.id))
 }
 
-/// Makes the named servers the primaries of their shards.
-pub(super) fn set_primaries(catalog: &mut Catalog, primaries: &[String]) -> Result<(), Failure> {
-    for name in primaries {
-        let has = |shard: &&mut Arc<Shard>| {
-            shard.replicas.iter().chain([&shard.primary]).any(|it| place(it) == *name)
-        };
-        let shard = catalog.shards.values_mut().find(has).map(Arc::make_mut).ok_or_else(|| {
-            Failure::new(
-                ExitReason::Usage,
-                format!("--primary {name} is not a server of any shard"),
-            )
-        })?;
-        if let Some(replica) = shard.replicas.iter_mut().find(|it| place(it) == *name) {
-            std::mem::swap(replica, &mut shard.primary);
-            catalog.handovers.remove(&shard.id);
-        }
-    }
-    Ok(())
-}
-
-/// Checks every shard that holds data. `primaries` are those that the operator has confirmed.
+/// Checks every shard that holds data.
 pub(super) async fn run(
     catalog: &Catalog,
-    primaries: &[String],
+    lost: &LostPrimaries,
     servers: &mut ShardServers,
     report: &mut RecoveryReport,
 ) -> Result<(), OperationError> {
@@ -69,8 +46,7 @@ pub(super) async fn run(
     let shards = catalog.shards.values();
     for shard in shards.filter(|it| !catalog.is_compute_node(it.id) && !catalog.is_joining(it.id)) {
         let mut findings = Vec::new();
-        let mut addresses = [&shard.primary].into_iter().chain(&shard.replicas);
-        let witness = addresses.find(|address| servers.get(address).is_ok());
+        let witness = lost.get(&shard.id).and_then(|primary| primary.best.as_ref());
         match servers.get(witness.unwrap_or(&shard.primary)) {
             Ok(ShardServer { connection, .. }) => {
                 findings.extend(active_proxy(connection, deadline).await?);
@@ -78,17 +54,6 @@ pub(super) async fn run(
                 findings.extend(missed_schema_change(catalog, connection, report).await?);
             }
             Err(reason) => findings.push(format!("none of its servers responds ({reason})")),
-        }
-        if witness != Some(&shard.primary) {
-            report.losses.push(format!(
-                "shard {} stays unavailable until {} returns or is replaced; AUTO_INCREMENT \
-                 values that only that server has may be issued again",
-                shard.name,
-                place(&shard.primary)
-            ));
-        }
-        if !shard.replicas.is_empty() && !primaries.contains(&place(&shard.primary)) {
-            findings.extend(missed_failover(shard, servers).await?);
         }
         report.obstacles.extend(findings.iter().map(|it| format!("shard {}: {it}", shard.name)));
     }
@@ -166,55 +131,4 @@ async fn missed_schema_change(
             list(&different)
         )
     }))
-}
-
-/// The supervisor would rebuild a replica that has more than its primary.
-async fn missed_failover(
-    shard: &Shard,
-    servers: &mut ShardServers,
-) -> Result<Option<String>, OperationError> {
-    let primary = match servers.get(&shard.primary) {
-        Ok(server) => Some(history(&mut server.connection).await?),
-        Err(_) => None,
-    };
-    for address in &shard.replicas {
-        let Ok(ShardServer { connection, place: name, .. }) = servers.get(address) else {
-            continue;
-        };
-        let sign = match &primary {
-            Some(primary) if !primary.contains(&history(connection).await?) => {
-                "has transactions that the primary lacks"
-            }
-            None if table::is_writable(connection).await? => "accepts writes",
-            None if is_applying(connection).await? => {
-                return Ok(Some(format!("{name} is still applying its relay log; wait and retry")));
-            }
-            Some(_) | None => continue,
-        };
-        return Ok(Some(format!(
-            "the catalog's primary is {}, but {name} {sign}; name the server that last took \
-             writes with --primary",
-            place(&shard.primary)
-        )));
-    }
-    Ok(None)
-}
-
-async fn history(server: &mut Server) -> Result<GtidHistory, OperationError> {
-    let sql = match Dialect::of_server(server).await? {
-        Dialect::Mariadb => "SELECT @@global.gtid_binlog_state",
-        Dialect::Mysql => "SELECT @@global.gtid_executed",
-    };
-    let text = server.texts(sql).await?.concat().concat();
-    GtidHistory::parse(&text).ok_or_else(|| {
-        OperationError::failed("gtid", format!("cannot parse the GTID set {text:?}"))
-    })
-}
-
-async fn is_applying(server: &mut Server) -> Result<bool, OperationError> {
-    let dialect = Dialect::of_server(server).await?;
-    let status = server.named(&dialect.translate("SHOW SLAVE STATUS")).await?.pop();
-    let state =
-        status.and_then(|mut row| row.remove(&dialect.translate("slave_sql_running_state"))?);
-    Ok(state.is_some_and(|state| !state.is_empty() && !state.contains("read all relay log")))
 }

@@ -52,6 +52,15 @@ pub(crate) async fn raise(
     Ok(())
 }
 
+/// Skips the values that only a lost primary or a relay log may have.
+pub(super) fn skip_unseen(sequences: &mut BTreeMap<TableId, u64>, catalog: &Catalog) {
+    for table in catalog.tables() {
+        if let Some(next) = sequences.get_mut(&table.id) {
+            *next = shardline_operations::counters::past_margin(table, *next);
+        }
+    }
+}
+
 async fn next_value(
     server: &mut Server,
     database: &str,

@@ -257,6 +257,74 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn commits_in_one_relay_log_survive_the_loss_of_the_primary_and_the_metadata()
+    -> Result<()> {
+        let mut cluster =
+            UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &BANK[..3]).await?;
+        let count = "SELECT COUNT(*) FROM bank.account";
+        wait::until("the replicas have the rows", HANG, async || {
+            for replica in ["s1-r1", "s1-r2"] {
+                ensure!(
+                    sql::value(&mut cluster.connect_shard(replica).await?, count).await? == "10"
+                );
+            }
+            Ok(())
+        })
+        .await?;
+        let port = sql::value(&mut cluster.connect_shard("s1-r1").await?, "SELECT @@port").await?;
+        let mut blocked = cluster.connect_shard("s1-r2").await?;
+        sql::run(&mut blocked, &["LOCK TABLES bank.account READ"]).await?;
+        let dir = cluster.dir().to_owned();
+        let signal = |name: &str, server: &str| -> Result<()> {
+            let pid = fs::read_to_string(dir.join(format!("shards/{server}/data/server.pid")))?;
+            let kill = format!("kill -{name} {}", pid.trim());
+            ensure!(std::process::Command::new("sh").args(["-c", &kill]).status()?.success());
+            Ok(())
+        };
+        signal("STOP", "s1-r1")?;
+        sql::run(&mut client, &BANK[2..3]).await?;
+        let before = checksums(&mut client, "bank").await?;
+
+        for server in ["s1-r2", "s1"] {
+            signal("STOP", server)?;
+        }
+        cluster.process().kill().await?;
+        for server in ["s1-r1", "s1-r2", "s1"] {
+            // It may have ended with its parent.
+            drop(signal("KILL", server));
+        }
+        for lost in ["meta", "shards/s1/data"] {
+            fs::remove_dir_all(dir.join(lost))?;
+        }
+        let mut copy = std::process::Command::new("cp");
+        ensure!(
+            copy.args(["-aL", "template", "shards/s1/data"]).current_dir(&dir).status()?.success()
+        );
+
+        let lagging = format!("127.0.0.1:{port}");
+        let report = ends_with(
+            &cluster,
+            0,
+            &["cluster", "recover-metadata", "--yes", "--primary", &lagging],
+        )
+        .await?;
+        ensure!(
+            report.contains("is ignored") && report.contains("switchover s1 --force"),
+            "{report}"
+        );
+        cluster.restart(&[]).await?;
+        ends_with(&cluster, 0, &["shard", "switchover", "s1", "--force", "--yes"]).await?;
+        ends_with(&cluster, 0, &["inspect", "data", "show"]).await?;
+        let mut client = cluster.connect().await?;
+        ensure!(checksums(&mut client, "bank").await? == before);
+        sql::run(&mut client, &BANK[2..3]).await?;
+        ensure!(sql::value(&mut client, count).await? == "30");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_local_cluster_recovers_during_a_cutover_and_after_a_switchover() -> Result<()> {
         let arguments = ["--shards", "2", "--replicas", "1", "--meta-nodes", "3"];
         recover_in_mid_move("cutover.before_switch", MoveState::Incoming, &arguments).await
