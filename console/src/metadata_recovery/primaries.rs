@@ -7,7 +7,11 @@ use shardline_admin::{
     exit::{ExitReason, Failure},
     server::place,
 };
-use shardline_failover::{gtid::GtidHistory, member::{Member, MemberError}, probe::ServerStatus};
+use shardline_failover::{
+    gtid::GtidHistory,
+    member::{Member, MemberError},
+    probe::ServerStatus,
+};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
@@ -109,7 +113,12 @@ pub(super) async fn resolve(
     Ok(lost)
 }
 
-async fn survey(shard: &Shard, request: &RecoveryRequest, servers: &mut ShardServers, report: &mut RecoveryReport) -> Vec<Surveyed> {
+async fn survey(
+    shard: &Shard,
+    request: &RecoveryRequest,
+    servers: &mut ShardServers,
+    report: &mut RecoveryReport,
+) -> Vec<Surveyed> {
     let read = async |address: &ServerAddress| {
         let mut member = Member::new(address.clone(), request.account.clone());
         // The first probe also connects, within the same short timeout.
@@ -119,12 +128,16 @@ async fn survey(shard: &Shard, request: &RecoveryRequest, servers: &mut ShardSer
         Ok::<_, MemberError>(Surveyed { address: address.clone(), status, stored })
     };
     let mut group = Vec::new();
-    for address in shard.replicas.iter().chain([&shard.primary]).filter(|it| servers.get(it).is_ok()) {
+    for address in
+        shard.replicas.iter().chain([&shard.primary]).filter(|it| servers.get(it).is_ok())
+    {
         match read(address).await {
             // An interrupted rebuild has left GTIDs that do not describe its rows.
             Ok(server) if server.status.history.is_incomplete() => {}
             Ok(server) => group.push(server),
-            Err(error) => report.obstacles.push(format!("cannot read the transactions of {error}; retry")),
+            Err(error) => {
+                report.obstacles.push(format!("cannot read the transactions of {error}; retry"))
+            }
         }
     }
     group
