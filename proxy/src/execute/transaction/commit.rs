@@ -239,6 +239,9 @@ impl Executor {
         };
         for shard in writers {
             if let Readiness::NotReady(reason) = distributed.readiness(*shard).await {
+                if !self.shared.lease.load().as_ref().is_some_and(|lease| lease.valid()) {
+                    return Err(SqlError::commit_blocked_by("the loss of this proxy's lease"));
+                }
                 return Err(SqlError::shard_not_ready(&self.shard_name(*shard), &reason));
             }
             // The anchor is never compensated.
