@@ -13,7 +13,7 @@ use crate::{
 use bytes::Bytes;
 use shardline_accounts::visibility::{sees_column, sees_table};
 use shardline_model::definer::Definer;
-use shardline_model::reserved_names::INDEX_PREFIX;
+use shardline_model::reserved_names::is_index_table;
 use shardline_model::{account::AccountName, catalog, details::ROW_ID};
 use shardline_router::lexer::Lexer;
 use shardline_router::plan::{ShowTarget, TableName};
@@ -33,7 +33,7 @@ impl Session {
         let mut table = Table::from(self.query_any_shard(sql).await?);
         match shown {
             ShowTarget::Triggers => self.show_triggers(sql, &mut table),
-            ShowTarget::Tables => table.rows.retain(|row| !is_of_index(row)),
+            ShowTarget::Tables => hide_internal_tables(&mut table),
             ShowTarget::Indexes(name) => self.show_unique(name, &mut table),
             ShowTarget::Columns(name) => self.show_unique_columns(name, &mut table),
             ShowTarget::View(name) => self.show_view_definer(name, &mut table),
@@ -209,9 +209,21 @@ fn place(table: &Table, name: &[u8]) -> Option<usize> {
     table.columns.iter().position(|column| column.name[..] == *name)
 }
 
+/// Removes the global index tables from SHOW TABLES, and the supervisor's tables in `mysql`.
+fn hide_internal_tables(table: &mut Table) {
+    // A LIKE pattern follows the name of the column.
+    let title = table.columns.first().and_then(|it| it.name.split(|byte| *byte == b' ').next());
+    let is_system = title == Some(b"Tables_in_mysql");
+    table.rows.retain(|row| {
+        let is_own =
+            row.first().and_then(Option::as_ref).is_some_and(|it| it.starts_with(b"shardline_"));
+        !(is_of_index(row) || (is_system && is_own))
+    });
+}
+
 /// Whether a row whose first column is a table name describes a global index table.
 pub(super) fn is_of_index(row: &[Option<Vec<u8>>]) -> bool {
     row.first()
         .and_then(Option::as_ref)
-        .is_some_and(|name| name.starts_with(INDEX_PREFIX.as_bytes()))
+        .is_some_and(|name| str::from_utf8(name).is_ok_and(is_index_table))
 }
