@@ -211,7 +211,7 @@ def main() -> int:
     shutil.rmtree(logs, ignore_errors=True)
     os.environ["SHARDLINE_TEST_LOGS"] = str(logs)
     started, outcome, run = time.monotonic(), Outcome(), set[tuple[str, str]]()
-    for step in (seeded for step in parts[part] for seeded in step.for_each_seed()):
+    for step in (seeded for listed in parts[part] for seeded in listed.for_each_seed()):
         for binary in filter(step.select, binaries):
             run_binary(binary, step, outcome)
             run |= {(binary.path, name) for name in step.select(binary)}
