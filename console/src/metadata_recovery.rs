@@ -18,7 +18,7 @@ use shardline_admin::{
 use shardline_config::{Seed, bootstrap};
 use shardline_failover::{
     record::{self, GroupRecord},
-    standalone::witnesses,
+    witnesses,
 };
 use shardline_meta::recovery::{Metadata, NodeDirectory, Survivor};
 use shardline_meta_client::{
@@ -99,6 +99,9 @@ pub(crate) async fn plan(
     })?;
     let mut metadata = Metadata { catalog: request.relocated(catalog)?, ..Metadata::default() };
     servers.add_shards(&metadata.catalog).await;
+    for server in servers.reachable() {
+        witnesses::adopt_newer(&mut metadata.catalog, &mut server.connection).await?;
+    }
     let lost =
         primaries::resolve(&mut metadata.catalog, request, &mut servers, &mut report).await?;
     checks::run(&metadata.catalog, &lost, &mut servers, &mut report).await?;
@@ -113,9 +116,6 @@ pub(crate) async fn plan(
     if !lost.is_empty() {
         sequences::skip_unseen(&mut metadata.sequences, &metadata.catalog);
     }
-    for server in servers.reachable() {
-        witnesses::adopt_newer(&mut metadata.catalog, &mut server.connection).await?;
-    }
     let stored = id(catalog).and_then(|id| servers.newest(&id));
     begin_generation(&mut metadata, stored.unwrap_or_default(), request.node_id)?;
     for (shard, primary) in lost.into_iter().filter(|(_, it)| !it.required.is_empty()) {
@@ -128,14 +128,10 @@ pub(crate) async fn plan(
             .to_owned(),
         "AUTO_INCREMENT values that were issued but are on no surviving disk may be issued again"
             .to_owned(),
+        "the recent positions of the shards, if no other shard has kept them: disks that were all \
+         restored from images of one time are not fenced"
+            .to_owned(),
     ]);
-    if metadata.catalog.shards.values().any(|shard| shard.replicas.is_empty()) {
-        report.losses.push(
-            "the recent positions of shards without replicas, if no other shard has kept them: disks \
-             that were all restored from images of one time are not fenced"
-                .to_owned(),
-        );
-    }
     Ok((metadata, report))
 }
 

@@ -38,6 +38,7 @@ pub mod standalone;
 pub mod switchover;
 mod waiting_commits;
 mod watch;
+pub mod witnesses;
 
 pub use switchover::SwitchoverResult;
 
@@ -285,7 +286,11 @@ impl Supervisor {
                         if is_standalone {
                             supervisor.watch_standalone(id, &stop).await;
                         } else {
-                            ShardWatcher::new(supervisor, id).run(stop).await;
+                            let watcher = ShardWatcher::new(supervisor.clone(), id);
+                            tokio::join!(
+                                watcher.run(stop.clone()),
+                                supervisor.keep_witnesses(id, &stop)
+                            );
                         }
                     }
                 };

@@ -132,6 +132,17 @@ impl GroupRecord {
         Change::PutRecord { kind: KIND.to_owned(), name, from, text }
     }
 
+    /// Transactions that every later primary of a shard has, unless their loss was accepted.
+    pub fn known_transactions(catalog: &Catalog, shard: ShardId) -> GtidHistory {
+        let record = Self::stored(catalog, shard);
+        let known =
+            record.servers.get(&record.primary).map(|it| it.position.clone()).unwrap_or_default();
+        match record.promotion {
+            Some(promotion) => known.intersection(&promotion.position),
+            None => known,
+        }
+    }
+
     /// The change after which a shard's primary is fenced unless it has these transactions.
     pub fn require(catalog: &Catalog, shard: &Shard, transactions: GtidHistory) -> Change {
         let mut record = Self::of(catalog, shard);

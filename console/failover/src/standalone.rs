@@ -2,7 +2,6 @@
 //! connection to it, and the leading supervisor keeps the record recent.
 
 mod verdict;
-pub mod witnesses;
 
 use crate::{
     RECORD_ATTEMPTS, Supervisor, SupervisorError, SwitchoverResult,

@@ -11,6 +11,7 @@ use shardline_failover::{
     gtid::GtidHistory,
     member::{Member, MemberError},
     probe::ServerStatus,
+    record::GroupRecord,
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
@@ -20,7 +21,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// A primary that does not respond, or lacks transactions.
 pub(super) struct LostPrimary {
-    /// The transactions that its replicas have received.
+    /// The transactions that its replicas have received, or that the supervisor has recorded.
     pub(super) required: GtidHistory,
     /// The replica that has applied the most, if one responds.
     pub(super) best: Option<ServerAddress>,
@@ -69,14 +70,16 @@ pub(super) async fn resolve(
     }
 
     let mut lost = LostPrimaries::new();
-    let ids = Vec::from_iter(
+    let mut recorded = BTreeMap::from_iter(
         catalog
             .shards
             .keys()
             .copied()
-            .filter(|id| !catalog.is_compute_node(*id) && !catalog.is_joining(*id)),
+            .filter(|id| !catalog.is_compute_node(*id) && !catalog.is_joining(*id))
+            .map(|id| (id, GroupRecord::known_transactions(catalog, id))),
     );
-    for shard in catalog.shards.values_mut().filter(|it| ids.contains(&it.id)).map(Arc::make_mut) {
+    for shard in catalog.shards.values_mut().map(Arc::make_mut) {
+        let Some(recorded) = recorded.remove(&shard.id) else { continue };
         if shard.replicas.is_empty() && servers.get(&shard.primary).is_ok() {
             continue;
         }
@@ -99,7 +102,7 @@ pub(super) async fn resolve(
         {
             report.obstacles.push(format!("shard {}: {obstacle}", shard.name));
         }
-        if let Some(primary) = lost_primary(shard, &group) {
+        if let Some(primary) = lost_primary(shard, &group, recorded) {
             report.losses.push(format!(
                 "shard {0} stays unavailable, because its primary {1} is down or lacks commits; \
                  restart that on the right disk, or run `shardline shard switchover {0} --force` \
@@ -152,14 +155,14 @@ fn took_writes(address: &ServerAddress, shard: &Shard, group: &[Surveyed]) -> bo
     let Some(server) = find(group, address).filter(|server| server.is_replica()) else {
         return true;
     };
-    lost_primary(shard, group).is_none()
+    !lacks_replicated(shard, group)
         && find(group, &shard.primary).is_some_and(|it| server.stored.contains(&it.stored))
 }
 
 /// The supervisor would rebuild a server that took writes which the primary lacks.
 fn missed_failover(shard: &Shard, group: &[Surveyed]) -> Option<String> {
     let primary = find(group, &shard.primary);
-    let is_lost = lost_primary(shard, group).is_some();
+    let is_lost = lacks_replicated(shard, group);
     let mut others =
         group.iter().filter(|it| it.address != shard.primary && !(is_lost && it.is_replica()));
     others.find_map(|server| {
@@ -176,9 +179,14 @@ fn missed_failover(shard: &Shard, group: &[Surveyed]) -> Option<String> {
     })
 }
 
-fn lost_primary(shard: &Shard, group: &[Surveyed]) -> Option<LostPrimary> {
+/// Whether the primary is down, or lacks what a replica has received.
+fn lacks_replicated(shard: &Shard, group: &[Surveyed]) -> bool {
+    lost_primary(shard, group, GtidHistory::default()).is_some()
+}
+
+fn lost_primary(shard: &Shard, group: &[Surveyed], recorded: GtidHistory) -> Option<LostPrimary> {
     let others = || group.iter().filter(|server| server.address != shard.primary);
-    let required = others().fold(GtidHistory::default(), |all, it| all.with(&it.replicated()));
+    let required = others().fold(recorded, |all, it| all.with(&it.replicated()));
     if find(group, &shard.primary).is_some_and(|primary| primary.stored.contains(&required)) {
         return None;
     }

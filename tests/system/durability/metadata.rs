@@ -257,6 +257,50 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn outdated_replica_group_is_fenced_after_the_loss_of_all_metadata() -> Result<()> {
+        let mut cluster =
+            UpCluster::start(&["--shards", "2", "--replicas", "1", "--compute", "0"], None).await?;
+        sql::run(&mut cluster.connect().await?, &BANK[..3]).await?;
+        cluster.stop().await?;
+        let dir = cluster.dir();
+        for server in ["s2", "s2-r1"] {
+            let mut copy = std::process::Command::new("cp");
+            copy.args(["-a", "data", "image"]).current_dir(dir.join("shards").join(server));
+            ensure!(copy.status()?.success());
+        }
+        cluster.restart(&[]).await?;
+        sql::run(&mut cluster.connect().await?, &BANK[3..]).await?;
+        wait::until("s1 has the position of s2", HANG, async || {
+            let last = "SELECT SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1)";
+            let last = sql::value(&mut cluster.connect_shard("s2").await?, last).await?;
+            let kept = "SELECT JSON_EXTRACT(CONVERT(record USING utf8mb4), '$.servers.*.gtids') FROM mysql.shardline_history WHERE shard = 2";
+            let kept = sql::value(&mut cluster.connect_shard("s1").await?, kept).await?;
+            ensure!(kept.contains(&last), "{kept} lacks {last}");
+            Ok(())
+        })
+        .await?;
+        cluster.stop().await?;
+        fs::remove_dir_all(dir.join("meta"))?;
+        for server in ["s2", "s2-r1"].map(|name| dir.join("shards").join(name)) {
+            fs::remove_dir_all(server.join("data"))?;
+            fs::rename(server.join("image"), server.join("data"))?;
+        }
+
+        let report = ends_with(&cluster, 0, &["cluster", "recover-metadata", "--yes"]).await?;
+        ensure!(
+            report.contains("s2 stays unavailable") && !report.contains("s1 stays"),
+            "{report}"
+        );
+        cluster.restart(&[]).await?;
+        ensure!(ends_with(&cluster, 0, &["shard", "show", "s2"]).await?.contains("is fenced"));
+        let forced =
+            ends_with(&cluster, 0, &["shard", "switchover", "s2", "--force", "--yes"]).await?;
+        ensure!(forced.contains("May be lost"), "{forced}");
+        ends_with(&cluster, 0, &["inspect", "data", "show"]).await?;
+        sql::run(&mut cluster.connect().await?, &BANK[2..3]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn commits_in_one_relay_log_survive_the_loss_of_the_primary_and_the_metadata()
     -> Result<()> {
         let mut cluster =

@@ -59,7 +59,7 @@ async fn expect(cluster: &Cluster, query: &str, expected: &str) -> Result<()> {
 #[test]
 fn records_do_not_change_without_a_new_version() {
     let types = Walker::json(&[]).layout::<(schema_log::Entry, IndexState, AcceptedLoss, Marks)>();
-    let tables = [schema_log::CREATE[1], shardline_failover::standalone::witnesses::CREATE];
+    let tables = [schema_log::CREATE[1], shardline_failover::witnesses::CREATE];
     layout::check("repair", 1, &format!("{}\n{types}", tables.join("\n")));
 }
 

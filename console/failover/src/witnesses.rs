@@ -1,9 +1,10 @@
-//! Keeps the record of a shard without replicas on other shards too, so that its disk can be
-//! verified after the loss of all metadata. The catalog's copy cannot do that: it is replicated, so
+//! Keeps the record of a shard on other shards too, so that its disks can be verified after the
+//! loss of all metadata. The catalog's copy cannot do that: it is replicated, so
 //! each write would change the position that it records. This table is not logged.
 
 use crate::{
     Supervisor,
+    group::history::POSITION_INTERVAL,
     member::{MemberError, ORDER_MAX},
     record,
 };
@@ -13,6 +14,7 @@ use shardline_admin::{
     secret::hex,
     server::{Server, number},
 };
+use shardline_base::Shutdown;
 use shardline_meta_client::generation::ClusterIdentity;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
@@ -31,9 +33,19 @@ const WITNESSES_MAX: usize = 3;
 const WRITE_MAX: Duration = Duration::from_secs(1);
 
 impl Supervisor {
+    /// Keeps the witnesses of a shard with replicas up to date while this process leads.
+    pub(crate) async fn keep_witnesses(&self, id: ShardId, stop: &Shutdown) {
+        let mut written = None;
+        while stop.or(tokio::time::sleep(POSITION_INTERVAL)).await.is_some() {
+            if self.leads() {
+                written = self.update_witnesses(id, written).await;
+            }
+        }
+    }
+
     /// Writes a shard's record to its witnesses, unless they have it. `written` is the version
     /// that all of them have, and so is the result.
-    pub(super) async fn update_witnesses(
+    pub(crate) async fn update_witnesses(
         &self,
         id: ShardId,
         written: Option<Epoch>,
