@@ -3,6 +3,7 @@
 //! text with placeholders for variables. No I/O.
 
 mod anchored;
+mod context;
 mod digits;
 mod integer_expr;
 mod kind;
@@ -13,6 +14,7 @@ mod tests;
 mod text;
 
 pub use anchored::with_declared_types;
+pub use context::Destination;
 pub use digits::with_digits;
 pub use integer_expr::IntegerExpr;
 pub use kind::{Charset, NativeValues, VariableType};

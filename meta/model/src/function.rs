@@ -63,6 +63,11 @@ impl Catalog {
         self.records.contains_key(KIND)
     }
 
+    /// Whether any database has a function with this case-insensitive name.
+    pub fn has_function_named(&self, name: &str) -> bool {
+        self.records.get(KIND).is_some_and(|all| all.contains_key(&name.to_lowercase()))
+    }
+
     /// Returns a function's dependencies, or `None` if it is unknown. `name` is case-insensitive.
     pub fn function(&self, database: &str, name: &str) -> Option<FunctionDependencies> {
         self.functions_named(&name.to_lowercase()).remove(database)

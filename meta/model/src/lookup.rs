@@ -85,8 +85,9 @@ impl Column {
     /// Returns the type of a variable that holds the column's values.
     pub fn variable_type(&self) -> String {
         let declared = match self.type_name() {
-            "enum" | "set" | "json" | "uuid" | "inet4" | "inet6" => "longtext",
-            "bit" => "bigint unsigned",
+            // A server prints some members inexactly, and an escape depends on the SQL mode.
+            "enum" | "set" if self.column_type.contains(['?', '\\']) => "longtext",
+            "enum" | "set" => &self.column_type,
             "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring"
             | "multipolygon" | "geometrycollection" | "geomcollection" | "vector" => "longblob",
             _ => self.column_type.split(" /*").next().unwrap_or_default(),

@@ -5,6 +5,11 @@ use jiff::Timestamp;
 use shardline_codec::{push_json, push_quoted};
 use shardline_router::plan::ValueEncoding;
 
+fn push_utf8(out: &mut Vec<u8>, text: &[u8]) {
+    out.extend_from_slice(b"_utf8mb4");
+    push_quoted(out, text);
+}
+
 /// A value that is invalid for its column's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a shard returned a value that is invalid for its column type")]
@@ -33,11 +38,8 @@ pub fn write(
             out.extend_from_slice(b"_binary");
             push_quoted(out, value);
         }
-        ValueEncoding::Utf8 => {
-            out.extend_from_slice(b"_utf8mb4");
-            push_quoted(out, value);
-        }
-        ValueEncoding::Json => push_json(out, value, b"_utf8mb4"),
+        ValueEncoding::Utf8 => push_utf8(out, value),
+        ValueEncoding::Json => push_json(out, value, push_utf8),
         ValueEncoding::Timestamp => {
             let text = date_and_time(value).ok_or(InvalidValue)?;
             push_quoted(out, text.as_bytes());

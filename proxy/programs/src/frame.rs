@@ -1,23 +1,24 @@
 //! The state of a running stored procedure: variables, open blocks, cursors and condition handlers.
 //! No I/O: a session runs its statements.
 
-pub mod value;
-
+use crate::value::{DataType, Storage, TypedValue, Value};
 use shardline_backend::TextResult;
 use shardline_error::SqlError;
+use shardline_model::catalog::Catalog;
 use shardline_router::procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
 };
-use value::Value;
 
 /// One call of a procedure.
 pub struct Frame {
     /// The compiled body.
     pub procedure: Arc<Procedure>,
     /// The value of each variable.
-    pub values: Vec<Value>,
+    pub values: Vec<TypedValue>,
+    /// The variables that stand for `JSON` columns of MariaDB.
+    pub documents: Vec<usize>,
     /// For each variable, the function that converts values to its declared type.
     pub conversions: Vec<Option<Conversion>>,
     /// The variables that have been assigned.
@@ -73,10 +74,11 @@ enum Level {
 impl Frame {
     /// Starts a call, with every variable NULL.
     pub fn new(procedure: Arc<Procedure>) -> Self {
-        let values = vec![Value::null(); procedure.variables.len()];
+        let values = vec![Value::Null.into(); procedure.variables.len()];
         Frame {
             procedure,
             values,
+            documents: Vec::new(),
             conversions: Vec::new(),
             assigned: BTreeSet::new(),
             at: 0,
@@ -85,8 +87,38 @@ impl Frame {
         }
     }
 
+    /// Sets a variable to a literal that it stores unchanged.
+    pub fn set(&mut self, variable: usize, literal: Value, is_mariadb: bool) {
+        let value =
+            TypedValue::of_variable(literal, &self.procedure.variables[variable].kind, is_mariadb);
+        self.values[variable] =
+            if self.documents.contains(&variable) { value.into_document() } else { value };
+    }
+
     /// Returns `text` as SQL, with the variables' current values substituted.
     pub fn written(&self, text: &SqlTemplate) -> Vec<u8> {
+        self.substitute(text, std::iter::empty())
+    }
+
+    /// Like [`Frame::written`], for a statement that may assign variables to columns.
+    pub fn statement(
+        &self,
+        text: &SqlTemplate,
+        catalog: &Catalog,
+        database: Option<&str>,
+    ) -> Vec<u8> {
+        let columns = text.destinations.iter().map(|it| it.as_ref()?.column(catalog, database));
+        self.substitute(
+            text,
+            columns.map(|column| Some(DataType::of(&column?.column_type).storage())),
+        )
+    }
+
+    fn substitute(
+        &self,
+        text: &SqlTemplate,
+        mut destinations: impl Iterator<Item = Option<Storage>>,
+    ) -> Vec<u8> {
         let mut sql = Vec::new();
         for part in &text.parts {
             let (variable, form) = match part {
@@ -97,19 +129,25 @@ impl Frame {
                 Part::Value(variable, form) => (*variable, *form),
             };
             let Some(value) = self.values.get(variable) else { continue };
-            // Spaces separate the value from adjacent tokens.
-            let text = match form {
-                ValueForm::Bare => format!(" {} ", value.bare()),
-                ValueForm::Typed => format!(" {} ", value.typed()),
-                ValueForm::Shown => match self.conversions.get(variable) {
+            let text = match (form, destinations.next().flatten()) {
+                (ValueForm::Bare, storage) => storage
+                    .and_then(|it| value.converted(it))
+                    .map_or_else(|| value.bare(), |it| it.sql()),
+                (_, Some(storage)) => value.assigned(storage),
+                (ValueForm::Typed, _) => value.typed(),
+                (ValueForm::Number, _) => value.operand(),
+                (ValueForm::Text, _) => value.assigned(Storage::Text),
+                (ValueForm::Json, _) => value.json_argument(),
+                (ValueForm::Shown, _) => match self.conversions.get(variable) {
                     Some(Some(Conversion { function, .. })) => {
-                        format!(" {function}({}) ", value.typed())
+                        format!("{function}({})", value.typed())
                     }
-                    Some(None) | None => format!(" {} ", value.typed()),
+                    Some(None) | None => value.typed(),
                 },
-                ValueForm::Sorted => format!(" (SELECT {}) ", value.typed()),
+                (ValueForm::Sorted, _) => format!("(SELECT {})", value.typed()),
             };
-            sql.extend_from_slice(text.as_bytes());
+            // Spaces separate the value from adjacent tokens.
+            sql.extend([" ", &text, " "].concat().bytes());
         }
         sql
     }

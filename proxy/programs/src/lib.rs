@@ -3,3 +3,4 @@
 
 pub mod event;
 pub mod frame;
+pub mod value;

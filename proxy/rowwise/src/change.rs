@@ -2,7 +2,7 @@
 
 use crate::constraints::DUPLICATE;
 use crate::{
-    Host, Outcome, Run, Value,
+    Host, Outcome, Run, TypedValue, Value,
     row::{Reference, Row, TableInfo},
     sql::{Expression, after_assignments},
 };
@@ -39,7 +39,7 @@ pub(crate) fn update_sql(
     condition: &str,
 ) -> Sql {
     let assign = |(at, value): &(usize, Expression)| {
-        [info.quoted(*at).as_bytes(), b"=", &value.assigned_to(&info.table.columns[*at])].concat()
+        [info.quoted(*at).as_bytes(), b"=", &value.sql].concat()
     };
     let list = assignments.iter().map(assign).collect::<Vec<_>>().join(&b',');
     let head =
@@ -164,7 +164,13 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<Vec<Vec<(Row, Assignments)>>, H::Failure> {
         let (mode, mut items, mut order) = (self.settings.mode, Vec::new(), String::new());
         let assignments = |target: &Target| -> Assignments {
-            target.assignments.iter().map(|(at, sql)| (*at, Expression::of(sql, mode))).collect()
+            target
+                .assignments
+                .iter()
+                .map(|(at, sql)| {
+                    (*at, Expression::for_column(sql, &target.table.columns[*at], mode))
+                })
+                .collect()
         };
         let is_evaluated = |value: &Expression| {
             change.reads_others && value.value.is_none() && !value.is_default()
@@ -199,12 +205,18 @@ impl<H: Host> Run<'_, H> {
         let mut seen = BTreeSet::new();
         let templates: Vec<_> =
             change.targets.iter().map(|it| (self.info(&it.table), assignments(it))).collect();
-        for values in self.query_exactly(&sql.concat()).await? {
+        for values in self.host.query_exactly(&sql.concat()).await? {
             let mut values = values.into_iter();
             for ((info, template), found) in templates.iter().zip(&mut found) {
-                let (row, mut assignments) = (info.row(&mut values), template.clone());
-                for (_, value) in assignments.iter_mut().filter(|it| is_evaluated(&it.1)) {
-                    *value = values.next().unwrap_or(Value::Null).into();
+                let (row, mut assignments) = (
+                    info.row(&mut values.by_ref().map(TypedValue::into_literal)),
+                    template.clone(),
+                );
+                for (at, value) in assignments.iter_mut().filter(|it| is_evaluated(&it.1)) {
+                    *value = values
+                        .next()
+                        .map_or(Value::Null, |it| it.assigned_to(&info.table.columns[*at]))
+                        .into();
                 }
                 // A join may return a row several times, and an outer join may return none.
                 let is_real = info.locator.iter().any(|at| row[*at] != Some(Value::Null));
@@ -391,7 +403,7 @@ impl<H: Host> Run<'_, H> {
             );
             let values = self.evaluate(&open, &from).await?;
             for (assignment, value) in assignments.iter_mut().filter(|it| is_open(it)).zip(values) {
-                assignment.1 = value.into();
+                assignment.1 = value.assigned_to(&info.table.columns[assignment.0]).into();
             }
         }
         let mut new = old.clone();

@@ -9,7 +9,7 @@ use crate::{
     sql::{Expression, after_assignments, with_new_row},
 };
 use shardline_error::SqlError;
-use shardline_model::{details::RowEvent, sql::quote_identifier};
+use shardline_model::{catalog::Column, details::RowEvent, sql::quote_identifier};
 use shardline_router::write_statement::{Insert, Sql};
 
 /// The expression for each column of a new row; `None` for its default.
@@ -41,9 +41,9 @@ impl<H: Host> Run<'_, H> {
         let source = SourceColumns::of(insert, self.catalog, mode);
         let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
         let Some(query) = source.as_ref().map(|it| &it.query).or(insert.query.as_ref()) else {
-            let rows =
-                insert.rows.iter().map(|row| row.iter().map(|sql| Expression::of(sql, mode)));
-            let mut rows = new_rows(insert, rows)?;
+            let rows = insert.rows.iter().map(|row| row.iter());
+            let mut rows =
+                new_rows(insert, rows, |sql, column| Expression::for_column(sql, column, mode))?;
             self.insert_rows(insert, &info, &mut rows, &mut total).await?;
             return Ok(Outcome {
                 counts: total.counts.filter(|_| insert.rows.len() != 1),
@@ -54,14 +54,16 @@ impl<H: Host> Run<'_, H> {
             .iter()
             .any(|end| query.to_ascii_uppercase().ends_with(end));
         let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
-        let mut rows = self.query_exactly(&[query, lock].concat()).await?;
+        let mut rows = self.host.query_exactly(&[query, lock].concat()).await?;
         if rows.is_empty() {
             self.return_row(&info, None).await?;
         }
         for rows in rows.chunks_mut(if source.is_some() { 1 } else { BATCH_ROWS }) {
             let bound = source.as_ref().map(|source| source.bind(&mut rows[0]));
             let mut rows =
-                new_rows(insert, rows.iter_mut().map(|row| row.drain(..).map(Expression::from)))?;
+                new_rows(insert, rows.iter_mut().map(|row| row.drain(..)), |value, column| {
+                    value.assigned_to(column).into()
+                })?;
             self.insert_rows(bound.as_ref().unwrap_or(insert), &info, &mut rows, &mut total)
                 .await?;
         }
@@ -121,7 +123,7 @@ impl<H: Host> Run<'_, H> {
         }
         for ((number, at), value) in places.into_iter().zip(self.evaluate(&expressions, "").await?)
         {
-            rows[number][at] = Some(value.into());
+            rows[number][at] = Some(value.assigned_to(&table.columns[at]).into());
         }
         Ok(())
     }
@@ -404,10 +406,16 @@ impl<H: Host> Run<'_, H> {
         self.convert(info, &mut new, &given).await?;
         let value =
             |at: usize| new[at].as_ref().map_or_else(|| "NULL".to_owned(), Value::sql).into_bytes();
-        let assignments = insert
-            .on_duplicate
-            .iter()
-            .map(|(at, sql)| (*at, Expression::of(&with_new_row(sql, names, mode, value), mode)));
+        let assignments = insert.on_duplicate.iter().map(|(at, sql)| {
+            (
+                *at,
+                Expression::for_column(
+                    &with_new_row(sql, names, mode, value),
+                    &info.table.columns[*at],
+                    mode,
+                ),
+            )
+        });
         let done = self.update(info, (None, false), old, assignments.collect()).await?;
         self.return_row(info, Some(old)).await?;
         let changed = done.counts.unwrap_or_default().1;
@@ -427,9 +435,10 @@ impl<H: Host> Run<'_, H> {
 }
 
 /// Assigns each row's values to the statement's columns.
-fn new_rows<V: ExactSizeIterator<Item = Expression>>(
+fn new_rows<V: ExactSizeIterator>(
     insert: &Insert,
     rows: impl Iterator<Item = V>,
+    assign: impl Fn(V::Item, &Column) -> Expression,
 ) -> Result<Vec<NewRow>, SqlError> {
     let place = |(number, values): (usize, V)| {
         if ![0, insert.columns.len()].contains(&values.len()) {
@@ -438,7 +447,8 @@ fn new_rows<V: ExactSizeIterator<Item = Expression>>(
         }
         let mut row = vec![None; insert.table.columns.len()];
         for (at, value) in insert.columns.iter().zip(values) {
-            row[*at] = Some(value).filter(|value| !value.is_default());
+            row[*at] =
+                Some(assign(value, &insert.table.columns[*at])).filter(|value| !value.is_default());
         }
         Ok(row)
     };
@@ -450,11 +460,7 @@ fn insert_sql(info: &TableInfo, replaces: bool, ignores: bool, rows: &[NewRow]) 
         (0..info.table.columns.len()).filter(|at| rows.iter().any(|row| row[*at].is_some()));
     let columns: Vec<usize> = columns.collect();
     let values = rows.iter().map(|row| {
-        let each = columns.iter().map(|at| {
-            row[*at]
-                .as_ref()
-                .map_or(b"DEFAULT".into(), |it| it.assigned_to(&info.table.columns[*at]))
-        });
+        let each = columns.iter().map(|at| row[*at].as_ref().map_or(&b"DEFAULT"[..], |it| &it.sql));
         [b"(", &each.collect::<Vec<_>>().join(&b',')[..], b")"].concat()
     });
     let verb = match (replaces, ignores) {

@@ -20,11 +20,9 @@ mod same_key;
 mod source_columns;
 mod sql;
 pub mod trigger;
-mod value;
 
 pub use constraints::no_parent;
 pub use local_parents::has_local_parents;
-pub use value::Value;
 
 use row::TableInfo;
 use shardline_error::SqlError;
@@ -33,6 +31,7 @@ use shardline_model::{
     details::{RowEvent, Trigger},
     id::TableId,
 };
+use shardline_programs::value::{TypedValue, Value};
 use shardline_router::{
     lexer::SqlMode,
     write_statement::{WriteBody, WriteStatement},
@@ -58,8 +57,8 @@ pub trait Host {
     /// Runs a query.
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure>;
 
-    /// Runs a query without rounding its FLOAT values, which costs more.
-    async fn query_floats(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure>;
+    /// Runs a query with expressions of the client, whose values may be stored.
+    async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure>;
 
     /// Runs a statement with foreign key checks and triggers off. Its warnings and rows are added
     /// to the client's response.
@@ -182,7 +181,7 @@ impl<H: Host> Run<'_, H> {
                 let value = row.get(variable.column).cloned().flatten().unwrap_or(Value::Null);
                 // Before a row is stored, its values may not have their columns' types yet.
                 let is_stored = !variable.is_new || (!is_before && info.has_primary_key());
-                Argument { value, is_stored }
+                Argument { value, is_stored, ignores_errors: self.ignores }
             });
             let arguments = arguments.collect();
             let results = self.host.fire(&info.table, trigger, program, arguments).await?;

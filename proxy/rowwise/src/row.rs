@@ -1,8 +1,8 @@
 //! Reading and identifying the rows of a table.
 
-use crate::source_columns::may_read_float;
 use crate::sql::after_assignments;
-use crate::{Host, Run, Settings, Value, trigger::TriggerProgram};
+use crate::{Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
+use shardline_codec::ColumnCodec;
 use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Table},
@@ -152,24 +152,19 @@ impl TableInfo {
         quote_identifier(&self.table.columns[column].name)
     }
 
-    /// The column's character set, unless all of its strings convert to UTF-8 and back.
-    fn legacy_charset(&self, column: usize) -> Option<&str> {
-        let charset = self.table.columns[column].collation.as_ref()?.split('_').next()?;
-        let converts =
-            charset.starts_with("utf") || ["ascii", "binary", "latin1", "ucs2"].contains(&charset);
-        (!converts).then_some(charset)
-    }
-
     /// Returns the select list of the needed columns, whose text converts back exactly.
     pub(crate) fn select_list(&self, prefix: &str) -> String {
-        let read = |at: &usize| match self.table.columns[*at].type_name() {
-            "float" => format!("{prefix}{}*1e0", self.quoted(*at)),
-            "bit" | "year" => format!("{prefix}{}+0", self.quoted(*at)),
-            _ => {
-                let name = format!("{prefix}{}", self.quoted(*at));
-                let Some(charset) = self.legacy_charset(*at) else { return name };
-                let again = format!("CONVERT(CONVERT({name} USING utf8mb4) USING {charset})");
-                format!("{name},NULLIF(CONVERT({name} USING binary),CONVERT({again} USING binary))")
+        let read = |at: &usize| {
+            let column = &self.table.columns[*at];
+            let name = format!("{prefix}{}", self.quoted(*at));
+            match ColumnCodec::of_type(
+                &column.column_type,
+                column.collation.as_deref().unwrap_or_default(),
+            ) {
+                // Routes and triggers need the names of members, and their numbers follow from those.
+                Some(ColumnCodec::Ordinal) | None => name,
+                Some(ColumnCodec::Float) => ColumnCodec::Double.select(&name),
+                Some(codec) => codec.select(&name),
             }
         };
         self.needed.iter().map(read).collect::<Vec<_>>().join(",")
@@ -178,17 +173,13 @@ impl TableInfo {
     /// Takes the values of [`Self::select_list`] from a result row.
     pub(crate) fn row(&self, values: &mut impl Iterator<Item = Value>) -> Row {
         let mut row = vec![None; self.table.columns.len()];
-        for at in &self.needed {
-            let value = values.next();
-            let stored =
-                self.legacy_charset(*at).and_then(|charset| Some((charset, values.next()?)));
-            row[*at] = match (value, stored) {
-                (Some(Value::Text(text)), Some((charset, Value::Binary(bytes)))) => {
-                    let literal = format!("_{charset} {}", Value::Binary(bytes).sql());
-                    Some(Value::Encoded { text, literal })
+        for (at, value) in self.needed.iter().zip(values) {
+            row[*at] = Some(match (value, self.table.columns[*at].collation.as_deref()) {
+                (Value::Binary(bytes), Some(collation)) if collation != "binary" => {
+                    Value::of_bytes(collation, &bytes)
                 }
                 (value, _) => value,
-            };
+            });
         }
         row
     }
@@ -199,8 +190,8 @@ impl TableInfo {
             let (name, column) = (self.quoted(at), &self.table.columns[at]);
             match value {
                 Value::Null => format!("{name}<=>NULL"),
-                Value::Text(_) if column.type_name() == "json" => {
-                    format!("{name}=CAST({} AS JSON)", value.sql())
+                Value::Text(text) if column.type_name() == "json" => {
+                    format!("{name}={}", Value::Json(text.clone()).sql())
                 }
                 // Rows that are equal only by collation are different rows.
                 Value::Text(text) if !self.has_primary_key() && column.collation.is_some() => {
@@ -210,7 +201,8 @@ impl TableInfo {
                         value.sql()
                     )
                 }
-                Value::Encoded { literal, .. } if !self.has_primary_key() => {
+                Value::Encoded { .. } if !self.has_primary_key() => {
+                    let literal = value.sql();
                     format!("{name}={literal} AND CAST({name} AS BINARY)=CAST({literal} AS BINARY)")
                 }
                 _ => format!("{name}={}", value.sql()),
@@ -236,18 +228,6 @@ impl TableInfo {
 }
 
 impl<H: Host> Run<'_, H> {
-    /// Runs a query with expressions of the client, whose values may be stored.
-    pub(crate) async fn query_exactly(
-        &mut self,
-        sql: &[u8],
-    ) -> Result<Vec<Vec<Value>>, H::Failure> {
-        if may_read_float(sql, self.catalog, self.settings.mode) {
-            Box::pin(self.host.query_floats(sql)).await
-        } else {
-            self.host.query(sql).await
-        }
-    }
-
     /// Reads the rows that match a condition. `end` follows it.
     pub(crate) async fn read(
         &mut self,
@@ -313,7 +293,7 @@ impl<H: Host> Run<'_, H> {
             }
         }
         for (at, value) in places.into_iter().zip(self.evaluate(&casts, "").await?) {
-            row[at] = Some(value);
+            row[at] = Some(value.into_literal());
         }
         Ok(())
     }
@@ -333,7 +313,8 @@ impl<H: Host> Run<'_, H> {
                 row.iter().map(|value| value.as_ref().unwrap_or(&Value::Null).sql()).collect();
             let values = values.iter().map(String::as_bytes).enumerate();
             let sql = after_assignments(expression.as_bytes(), (table, &table.name), values, mode);
-            row[at] = self.evaluate(&[sql], "").await?.pop();
+            row[at] =
+                self.evaluate(&[sql], "").await?.pop().map(|it| it.assigned_to(&table.columns[at]));
             self.convert(info, row, &[at]).await?;
         }
         Ok(())
@@ -344,11 +325,12 @@ impl<H: Host> Run<'_, H> {
         &mut self,
         expressions: &[Vec<u8>],
         from: &str,
-    ) -> Result<Vec<Value>, H::Failure> {
+    ) -> Result<Vec<TypedValue>, H::Failure> {
         let mut values = Vec::with_capacity(expressions.len());
         for chunk in expressions.chunks(EXPRESSIONS_MAX) {
             let sql = [b"SELECT ", &chunk.join(&b',')[..], from.as_bytes()].concat();
-            let row = self.query_exactly(&sql).await?.pop().filter(|row| row.len() == chunk.len());
+            let row =
+                self.host.query_exactly(&sql).await?.pop().filter(|row| row.len() == chunk.len());
             values
                 .extend(row.ok_or_else(|| SqlError::internal("an expression returned no value"))?);
         }

@@ -2,7 +2,7 @@
 //! selected with each row, and replaced by that row's values.
 
 use crate::{
-    Value,
+    TypedValue,
     sql::{parenthesized, substitute},
 };
 use shardline_model::catalog::Catalog;
@@ -42,9 +42,10 @@ impl<'i> SourceColumns<'i> {
     }
 
     /// Takes the further columns from a row of the query, and returns the upsert for that row.
-    pub(crate) fn bind(&self, row: &mut Vec<Value>) -> Insert {
+    pub(crate) fn bind(&self, row: &mut Vec<TypedValue>) -> Insert {
         let mut values = row.drain(row.len().saturating_sub(self.references.len())..);
-        let on_duplicate = self.assignments(|_| Some(format!("({})", values.next()?.sql()).into()));
+        let on_duplicate =
+            self.assignments(|_| Some(format!("({})", values.next()?.typed()).into()));
         Insert { on_duplicate, ..self.insert.clone() }
     }
 
@@ -95,16 +96,6 @@ fn end_of_list(tokens: &Tokens<'_>) -> Option<usize> {
 pub(crate) fn follows_value(tokens: &Tokens<'_>, at: usize) -> bool {
     use TokenKind::{Decimal, Integer, RightParen, String};
     matches!(tokens.kind(at.wrapping_sub(1)), Some(Decimal | Integer | RightParen | String))
-}
-
-/// Whether a query names the type FLOAT, or a table with such a column.
-pub(crate) fn may_read_float(sql: &[u8], catalog: &Catalog, mode: SqlMode) -> bool {
-    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
-    (0..tokens.len()).filter_map(|at| tokens.identifier(at)).any(|name| {
-        let tables = catalog.databases.keys().filter_map(|database| catalog.table(database, &name));
-        name.eq_ignore_ascii_case("FLOAT")
-            || tables.flat_map(|table| &table.columns).any(|it| it.type_name() == "float")
-    })
 }
 
 pub(crate) fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> {

@@ -5,11 +5,11 @@ use shardline_model::{
     catalog::{Column, Table},
     details::{ROW_ID, ROW_ID_DEFAULT},
 };
+use shardline_programs::value::DataType;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     write_statement::Sql,
 };
-use std::borrow::Cow;
 
 /// An expression that is assigned to a column.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Expression {
 }
 
 impl Expression {
-    pub(crate) fn of(sql: &[u8], mode: SqlMode) -> Self {
+    fn of(sql: &[u8], mode: SqlMode) -> Self {
         Self { sql: sql.to_vec(), value: Value::of_literal(sql, mode) }
     }
 
@@ -43,14 +43,10 @@ impl Expression {
         })
     }
 
-    /// Returns the SQL that stores it in a column. A string gets a FLOAT as the server prints it.
-    pub(crate) fn assigned_to(&self, column: &Column) -> Cow<'_, [u8]> {
-        let is_string =
-            ["char", "text", "binary", "blob"].iter().any(|it| column.type_name().ends_with(it));
-        match self.value {
-            Some(Value::Float(_)) if is_string => [b"CONCAT(", &self.sql[..], b")"].concat().into(),
-            _ => Cow::Borrowed(&self.sql),
-        }
+    /// Reads an expression that the client assigns to a column.
+    pub(crate) fn for_column(sql: &[u8], column: &Column, mode: SqlMode) -> Self {
+        let bits = Value::of_bit_literal(sql, DataType::of(&column.column_type));
+        bits.map_or_else(|| Self::of(sql, mode), Self::from)
     }
 
     pub(crate) fn is_default(&self) -> bool {

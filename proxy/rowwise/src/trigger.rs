@@ -29,6 +29,8 @@ pub struct Argument {
     pub value: Value,
     /// Whether it was read from the table, and so needs no conversion.
     pub is_stored: bool,
+    /// Whether its statement has IGNORE, which adjusts a value that does not fit.
+    pub ignores_errors: bool,
 }
 
 impl TriggerProgram {

@@ -76,6 +76,8 @@ pub(crate) struct Memos {
     pub(crate) prefix_keys: Memo<TableName, bool>,
     /// The databases and digests of the row-by-row writes that a server has accepted.
     pub(crate) valid_writes: Memo<(Option<String>, Vec<u8>), ()>,
+    /// The CHECK constraints on a table's columns.
+    pub(crate) column_checks: Memo<shardline_model::id::TableId, Vec<String>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

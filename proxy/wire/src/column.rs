@@ -14,6 +14,8 @@ pub const NOT_NULL: u16 = 0x0001;
 pub const PRIMARY_KEY: u16 = 0x0002;
 /// Column flag: unsigned.
 pub const UNSIGNED: u16 = 0x0020;
+/// Numbers are padded with zeros to the display length.
+pub const ZEROFILL: u16 = 0x0040;
 /// Column flag: binary collation.
 pub const BINARY: u16 = 0x0080;
 /// Column flag: numeric, which clients use for alignment.

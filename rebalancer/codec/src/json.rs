@@ -1,7 +1,8 @@
 //! Writes MySQL's JSON so that its numbers keep their digits. The server's JSON parser reads every
 //! fraction as a double, and a long one inexactly; its SQL parser does neither.
 
-use crate::value::push_quoted;
+/// Appends the literal of a UTF-8 string.
+type PushString = fn(&mut Vec<u8>, &[u8]);
 
 /// The JSON parser reads a number of up to this many characters exactly.
 const EXACT_LENGTH_MAX: usize = 15;
@@ -13,22 +14,20 @@ enum Leg<'a> {
     Key(&'a [u8]),
 }
 
-/// Appends an expression for a document as the server printed it. Each string gets the `introducer`.
-pub fn push_json(out: &mut Vec<u8>, document: &[u8], introducer: &[u8]) {
-    let replacements = replacements(document, introducer);
+/// Appends an expression for a document as the server printed it.
+pub fn push_json(out: &mut Vec<u8>, document: &[u8], push_string: PushString) {
+    let replacements = replacements(document, push_string);
     if replacements.is_empty() {
-        out.extend_from_slice(introducer);
-        return push_quoted(out, document);
+        return push_string(out, document);
     }
     out.extend_from_slice(b"JSON_REPLACE(");
-    out.extend_from_slice(introducer);
-    push_quoted(out, document);
+    push_string(out, document);
     out.extend_from_slice(&replacements);
     out.push(b')');
 }
 
 /// Returns `,path,number` for each number that needs an SQL literal.
-fn replacements(mut rest: &[u8], introducer: &[u8]) -> Vec<u8> {
+fn replacements(mut rest: &[u8], push_string: PushString) -> Vec<u8> {
     let mut out = Vec::new();
     let mut path = Vec::new();
     while !rest.is_empty() {
@@ -44,8 +43,7 @@ fn replacements(mut rest: &[u8], introducer: &[u8]) -> Vec<u8> {
             (b'-' | b'0'..=b'9', _) => {
                 if let Some(number) = str::from_utf8(token).ok().and_then(sql_number) {
                     out.push(b',');
-                    out.extend_from_slice(introducer);
-                    push_quoted(&mut out, &path_text(&path));
+                    push_string(&mut out, &path_text(&path));
                     out.push(b',');
                     out.extend_from_slice(number.as_bytes());
                 }
@@ -99,7 +97,9 @@ mod tests {
 
     #[test]
     fn decimals_and_long_doubles_become_sql_literals() {
-        let of = |text: &str| String::from_utf8(replacements(text.as_bytes(), b"")).expect("UTF-8");
+        let of = |text: &str| {
+            String::from_utf8(replacements(text.as_bytes(), crate::push_quoted)).expect("UTF-8")
+        };
         assert_eq!(of(r#"{"a": [1, 0.25, 2.0, "1.50\""], "b": true}"#), "");
         assert_eq!(of(r#"{"a": "x", "b": [{}, 1.50]}"#), r#",'$."b"[1]',1.50"#);
         assert_eq!(of("12345678901234567.89"), ",'$',12345678901234567.89");

@@ -9,7 +9,7 @@ mod value;
 
 pub use json::push_json;
 pub use query::{Query, ReadError, Row};
-pub use value::{ColumnCodec, push_quoted};
+pub use value::{ColumnCodec, is_ascii, push_hex, push_quoted};
 
 /// The settings of a session that selects values for a [`ColumnCodec`], or writes its literals.
 /// Strict mode is off, because stored values may be invalid under today's SQL mode.

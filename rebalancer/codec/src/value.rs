@@ -92,7 +92,7 @@ impl ColumnCodec {
             }
             Self::Printed => push_quoted(out, value),
             Self::String(charset) => push_string(out, charset, value),
-            Self::Json => crate::json::push_json(out, value, b""),
+            Self::Json => crate::json::push_json(out, value, push_quoted),
         }
     }
 
@@ -108,21 +108,33 @@ pub(crate) fn is_utf8(charset: &str) -> bool {
     charset.starts_with("utf8")
 }
 
+/// Whether a string in this character set has only ASCII characters, with their usual bytes.
+pub fn is_ascii(charset: &str, bytes: &[u8]) -> bool {
+    bytes.is_ascii() && !NOT_ASCII.contains(&charset)
+}
+
 fn push_string(out: &mut Vec<u8>, charset: &str, bytes: &[u8]) {
     let is_plain = match charset {
         "binary" => false,
         _ if is_utf8(charset) => str::from_utf8(bytes).is_ok(),
-        _ => bytes.is_ascii() && !NOT_ASCII.contains(&charset),
+        _ => is_ascii(charset, bytes),
     };
     if is_plain {
         return push_quoted(out, bytes);
     }
 
+    if bytes.len() <= HEX_BYTES_MAX {
+        return push_hex(out, charset, bytes);
+    }
     out.push(b'_');
     out.extend_from_slice(charset.as_bytes());
-    if bytes.len() > HEX_BYTES_MAX {
-        return push_quoted(out, bytes);
-    }
+    push_quoted(out, bytes);
+}
+
+/// Appends a string literal that means the same in every SQL mode and client character set.
+pub fn push_hex(out: &mut Vec<u8>, charset: &str, bytes: &[u8]) {
+    out.push(b'_');
+    out.extend_from_slice(charset.as_bytes());
     out.extend_from_slice(b" x'");
     let start = out.len();
     out.resize(start + bytes.len() * 2, 0);

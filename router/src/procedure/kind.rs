@@ -87,6 +87,14 @@ const OTHERS: &[&str] = &[
     "BLOB",
     "MEDIUMBLOB",
     "LONGBLOB",
+    "JSON",
+    "UUID",
+    "INET4",
+    "INET6",
+    "GEOMETRY",
+    "POINT",
+    "LINESTRING",
+    "POLYGON",
 ];
 
 impl VariableType {
@@ -155,7 +163,9 @@ impl VariableType {
             )
         } else if is(&["VARCHAR"]) {
             (NativeValues::Texts(length(0)), true)
-        } else if is(&["CHAR", "CHARACTER"]) {
+        } else if is(&["BIT"]) {
+            (NativeValues::Integers(0, i64::MAX >> (63 - length(1).min(63))), false)
+        } else if is(&["CHAR", "CHARACTER", "ENUM", "SET"]) {
             // CHAR strips trailing spaces.
             (NativeValues::None, true)
         } else if let Some((_, length)) = TEXTS.iter().find(|(name, _)| *name == word) {

@@ -11,7 +11,10 @@ fn shown(text: &SqlTemplate) -> String {
     let part = |part: &Part| match part {
         Part::Sql(sql) => String::from_utf8_lossy(sql).into_owned(),
         Part::Value(variable, ValueForm::Bare) => format!("<{variable}>"),
-        Part::Value(variable, ValueForm::Typed) => format!("<{variable} typed>"),
+        Part::Value(
+            variable,
+            ValueForm::Typed | ValueForm::Number | ValueForm::Text | ValueForm::Json,
+        ) => format!("<{variable} typed>"),
         Part::Value(variable, ValueForm::Shown) => format!("<{variable} shown>"),
         Part::Value(variable, ValueForm::Sorted) => format!("<{variable} sorted>"),
     };

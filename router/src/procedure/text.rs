@@ -1,7 +1,7 @@
 //! SQL text with placeholders for procedure variables. As on the servers, a variable shadows a
 //! column wherever a value is expected; table names, aliases and assigned columns are unaffected.
 
-use super::IntegerExpr;
+use super::{Destination, IntegerExpr, context};
 use crate::{
     lexer::{SqlMode, TokenKind},
     parse::{self, Pieces, piece_of},
@@ -26,6 +26,8 @@ pub struct SqlTemplate {
     pub parts: Vec<Part>,
     /// The locally evaluable form, if this is an integer expression.
     pub simple: Option<IntegerExpr>,
+    /// The column that each variable is assigned to, if any, in textual order.
+    pub destinations: Vec<Option<Destination>>,
 }
 
 /// A fragment of a [`SqlTemplate`].
@@ -48,17 +50,23 @@ pub enum ValueForm {
     Sorted,
     /// A result column, whose metadata shows the declared type.
     Shown,
+    /// An operand of arithmetic.
+    Number,
+    /// An argument of a string function.
+    Text,
+    /// An argument of a function that builds JSON.
+    Json,
 }
 
 impl SqlTemplate {
     /// SQL without variables.
     pub(super) fn plain(sql: &[u8]) -> Self {
-        SqlTemplate { parts: vec![Part::Sql(sql.to_vec())], simple: None }
+        SqlTemplate { parts: vec![Part::Sql(sql.to_vec())], ..Self::default() }
     }
 
     /// The value of a variable.
     pub(super) fn of_variable(variable: usize) -> Self {
-        SqlTemplate { parts: vec![Part::Value(variable, ValueForm::Typed)], simple: None }
+        SqlTemplate { parts: vec![Part::Value(variable, ValueForm::Typed)], ..Self::default() }
     }
 
     /// Prepends `sql`.
@@ -81,7 +89,7 @@ impl SqlTemplate {
     }
 
     /// Returns the variable if the text consists of nothing else.
-    pub(super) fn variable(&self) -> Option<usize> {
+    pub fn variable(&self) -> Option<usize> {
         let filled = |part: &&Part| !matches!(part, Part::Sql(sql) if sql.trim_ascii().is_empty());
         let mut parts = self.parts.iter().filter(filled);
         match (parts.next(), parts.next()) {
@@ -169,8 +177,17 @@ fn with_places(
             "rename the variable so that no other name in the statement matches it",
         )
     })?;
-    let mut finder =
-        VariableFinder { names, found: BTreeMap::new(), bare: HashSet::new(), items: Vec::new() };
+    let assigned = context::assigned(&parsed.statement).into_iter();
+    let destinations =
+        assigned.filter_map(|(value, column)| Some((place(value)?, column))).collect();
+    let mut finder = VariableFinder {
+        names,
+        found: BTreeMap::new(),
+        bare: HashSet::new(),
+        items: Vec::new(),
+        converted: BTreeMap::new(),
+        destinations,
+    };
     // This visitor never breaks.
     let _ = parsed.statement.walk(&mut finder);
     let aliases = match which {
@@ -200,6 +217,10 @@ struct VariableFinder<'a> {
     bare: HashSet<(usize, bool)>,
     /// Variables that form an unaliased select item.
     items: Vec<usize>,
+    /// Pieces that an operator or function converts.
+    converted: BTreeMap<usize, ValueForm>,
+    /// Pieces that are assigned to a column.
+    destinations: BTreeMap<usize, Destination>,
 }
 
 fn place(expr: &Expr) -> Option<usize> {
@@ -262,6 +283,7 @@ impl VariableFinder<'_> {
             let bare = matches!(form, ValueForm::Typed | ValueForm::Shown)
                 && self.bare.contains(&(index, true));
             let form = if bare { ValueForm::Bare } else { *form };
+            let form = self.converted.get(&index).copied().unwrap_or(form);
             let start = pieces.start_of(index);
             sql.extend_from_slice(pieces.sql.get(copied..start).unwrap_or_default());
             copied = pieces.end_of(index + 1);
@@ -271,7 +293,9 @@ impl VariableFinder<'_> {
         sql.extend_from_slice(pieces.sql.get(copied..).unwrap_or_default());
         parts.push(Part::Sql(sql));
         parts.retain(|part| !matches!(part, Part::Sql(sql) if sql.is_empty()));
-        SqlTemplate { parts, simple: None }
+        let variables = self.found.keys().filter(|piece| !self.bare.contains(&(**piece, false)));
+        let destinations = variables.map(|piece| self.destinations.get(piece).cloned()).collect();
+        SqlTemplate { parts, simple: None, destinations }
     }
 }
 
@@ -318,6 +342,10 @@ impl Visitor for VariableFinder<'_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        if let Some((operands, form)) = context::operands(expr) {
+            self.converted
+                .extend(operands.into_iter().filter_map(place).map(|piece| (piece, form)));
+        }
         match expr {
             Expr::Identifier(name) => self.add(name, ValueForm::Typed),
             Expr::BinaryOp { left, op, right } => {

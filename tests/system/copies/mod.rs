@@ -9,3 +9,4 @@ mod new_shard;
 mod replicas;
 mod resumed_restore;
 mod statements;
+mod typed_values;

@@ -1,8 +1,7 @@
-//! Tests of condition handler selection and of values as SQL literals.
+//! Tests of condition handler selection.
 
 use super::*;
 use shardline_router::{lexer::SqlMode, procedure};
-use shardline_wire::{column::ColumnDefinition, value::ColumnType};
 
 fn frame(sql: &str) -> Frame {
     Frame::new(Arc::new(procedure::read(sql.as_bytes(), SqlMode::default()).expect("a procedure")))
@@ -72,21 +71,4 @@ fn what_a_handler_meets_its_own_block_does_not_handle() {
     assert_eq!(frame.at, 60);
     frame.finish_handler();
     assert_eq!(frame.at, 50);
-}
-
-#[test]
-fn values_are_written_with_and_without_their_types() {
-    let column =
-        |kind, unsigned| ColumnDefinition { kind, ..ColumnDefinition::integer("v", unsigned) };
-    let value = |kind, unsigned, text: &str| {
-        Value::of(&column(kind, unsigned), Some(text.as_bytes()), None)
-    };
-    let number = value(ColumnType::LongLong, true, "7").expect("a number");
-    assert_eq!((number.bare(), number.typed()), ("7", "CAST(7 AS UNSIGNED)"));
-    assert_eq!(number.integer(), None);
-    let date = value(ColumnType::Date, false, "2026-02-03").expect("a date");
-    assert_eq!((date.bare(), date.typed()), ("'2026-02-03'", "DATE'2026-02-03'"));
-    let none = value(ColumnType::Date, false, "0000-00-00").expect("a date");
-    assert_eq!(none.typed(), "'0000-00-00'");
-    assert_eq!(Value::null().integer(), Some(None));
 }

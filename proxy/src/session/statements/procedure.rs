@@ -15,9 +15,11 @@ use crate::{
     execute::{answer::Protocol, diagnostics::Level, statement::Statement},
     session::Session,
 };
-use convert::Cell;
-use frame::{Condition, Frame, value::Value};
-use shardline_programs::frame;
+use frame::{Condition, Frame};
+use shardline_programs::{
+    frame,
+    value::{TypedValue, Value},
+};
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{
@@ -133,7 +135,7 @@ impl Session {
     ) -> Result<(), ProcedureStepError> {
         match instruction {
             Instruction::Run(text) => {
-                let sql = frame.written(text);
+                let sql = frame.statement(text, &self.exec.catalog(), self.exec.state.database());
                 let mut done = self.run_inside(&sql, protocol).await;
                 if let Err(ProcedureStepError::Raised(condition)) = &done
                     && convert::lacks_conversion(&condition.error)
@@ -173,7 +175,8 @@ impl Session {
                     );
                 }
                 let query = frame.procedure.cursors.get(*cursor).cloned().unwrap_or_default();
-                let mut rows = self.rows(&frame.written(&query)).await?;
+                let query = frame.written(&query);
+                let mut rows = self.rows_in(&query, self.exact_format(&query)).await?;
                 rows.rows.reverse();
                 frame.cursors.insert(*cursor, rows);
             }
@@ -248,7 +251,7 @@ impl Session {
         let has_fraction = |place| matches!(into.get(place), Some(Target::Local(one)) if frame.procedure.variables[*one].kind.has_fraction());
         let query = frame.written(query);
         let query = with_digits(&query, self.exec.mode, has_fraction).unwrap_or(query);
-        let mut rows = self.rows(&query).await?;
+        let mut rows = self.rows_in(&query, self.exact_format(&query)).await?;
         if rows.columns.len() != into.len() {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::of_program(1222, b"21000", text).into());
@@ -264,8 +267,7 @@ impl Session {
             return self.warned();
         };
         self.affected += 1;
-        let cells = rows.columns.into_iter().zip(row);
-        let cells = cells.map(|(column, value)| Cell { column, value });
+        let cells = self.typed_row(&rows.columns, &row);
         self.put(frame, into.iter().cloned().zip(cells).collect()).await
     }
 
@@ -285,8 +287,7 @@ impl Session {
         let Some(row) = rows.rows.pop() else {
             return Err(SqlError::of_program(NO_DATA, b"02000", NO_DATA_TEXT).into());
         };
-        let cells = rows.columns.iter().cloned().zip(row);
-        let cells = cells.map(|(column, value)| Cell { column, value });
+        let cells = self.typed_row(&rows.columns, &row);
         let fetched = into
             .into_iter()
             .zip(cells)
@@ -315,13 +316,7 @@ impl Session {
         variable: usize,
         value: &SqlTemplate,
     ) -> Result<(), ProcedureStepError> {
-        let cell = match frame.computed(value) {
-            Some(number) => Cell::integer(number),
-            None => {
-                self.value_for(&frame.procedure.variables[variable].kind, &frame.written(value))
-                    .await?
-            }
-        };
+        let cell = self.value_for(&frame.procedure.variables[variable].kind, frame, value).await?;
         self.put(frame, vec![(Target::Local(variable), cell)]).await
     }
 
@@ -396,16 +391,23 @@ impl Session {
             .or(Some(0)),
         };
         let chosen = number.and_then(|number| all.get(usize::try_from(number - 1).ok()?));
+        let text = |bytes: Option<&[u8]>| {
+            bytes.map_or(Value::Null, |it| Value::of_bytes("utf8mb4", it)).into()
+        };
         let value = |item: DiagnosticsItem| match item {
-            DiagnosticsItem::Number => Cell::integer(Some(all.len() as i64)),
-            DiagnosticsItem::RowCount => Cell::integer(Some(rows)),
-            DiagnosticsItem::Errno => Cell {
-                column: ColumnDefinition::integer("v", true),
-                value: chosen.map(|error| error.number.to_string().into()),
-            },
-            DiagnosticsItem::State => Cell::text(chosen.map(|error| error.state.to_vec())),
-            DiagnosticsItem::Message => Cell::text(chosen.map(|error| error.message.clone())),
-            DiagnosticsItem::Empty => Cell::text(Some(Vec::new())),
+            DiagnosticsItem::Number => TypedValue::of_integer(Some(all.len() as i64)),
+            DiagnosticsItem::RowCount => TypedValue::of_integer(Some(rows)),
+            DiagnosticsItem::Errno => {
+                let digits = chosen.map(|error| error.number.to_string().into_bytes());
+                TypedValue::of_result(
+                    &ColumnDefinition::integer("v", true),
+                    digits.as_deref(),
+                    None,
+                )
+            }
+            DiagnosticsItem::State => text(chosen.map(|error| &error.state[..])),
+            DiagnosticsItem::Message => text(chosen.map(|error| &error.message[..])),
+            DiagnosticsItem::Empty => text(Some(b"")),
         };
         if number.is_some() && chosen.is_none() {
             area.push(Level::Error, 1758, "Invalid condition number");
@@ -452,13 +454,9 @@ impl Session {
                 return Err(SqlError::of_program(1414, b"42000", &text).into());
             }
             if *direction != ParameterMode::Out {
-                let value = match caller.computed(&argument.value) {
-                    Some(value) => Cell::integer(value),
-                    None => {
-                        let text = caller.written(&argument.value);
-                        self.value_for(&procedure.variables[number].kind, &text).await?
-                    }
-                };
+                let value = self
+                    .value_for(&procedure.variables[number].kind, caller, &argument.value)
+                    .await?;
                 given.push((Target::Local(number), value));
             }
         }
@@ -467,7 +465,7 @@ impl Session {
         let mut frame = Frame::new(procedure.clone());
         let kinds = procedure.variables.iter().map(|variable| self.conversion(&variable.kind));
         frame.conversions = kinds.collect();
-        self.prepare_conversions(&frame).await;
+        self.prepare_conversions(&frame.conversions).await;
         let run = async {
             self.put(&mut frame, given).await?;
             self.run_body(&name, &mut frame, protocol).await
@@ -487,15 +485,7 @@ impl Session {
         for (number, direction) in procedure.parameters.iter().enumerate() {
             let target = arguments.get(number).and_then(|argument| argument.target.clone());
             let Some(target) = target.filter(|_| *direction != ParameterMode::In) else { continue };
-            let value = frame.values.get(number).cloned().unwrap_or_else(Value::null);
-            match target {
-                Target::User(name) => self.set_user(&name, &value)?,
-                Target::Local(_) => {
-                    let sql = format!("SELECT {}", value.typed());
-                    let cell = self.cell(sql.as_bytes()).await?;
-                    self.put(caller, vec![(target, cell)]).await?;
-                }
-            }
+            self.put(caller, vec![(target, frame.values[number].clone())]).await?;
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ impl Session {
                 Argument::Variable(name) => self.value_of(name).to_owned(),
                 Argument::Expression(text) => {
                     let value = self.value_of_expression(text).await?;
-                    as_parameter(&value.literal()?).to_owned()
+                    as_parameter(&value.literal()).to_owned()
                 }
             };
             values.push(value);

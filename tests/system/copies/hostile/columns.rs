@@ -6,17 +6,17 @@ use shardline_tests::{random::Random, sql};
 
 /// A column of a generated table.
 #[derive(Clone)]
-pub(super) struct Column {
+pub(crate) struct Column {
     /// The name, in backticks.
-    pub(super) name: String,
+    pub(crate) name: String,
     /// The type and attributes.
-    pub(super) definition: String,
+    pub(crate) definition: String,
     /// The expressions to store; none for a generated column.
-    pub(super) values: Vec<String>,
+    pub(crate) values: Vec<String>,
 }
 
 /// One column per line: its name, its definition and its values, separated by ` | `.
-pub(super) fn parse(lines: &str) -> Vec<Column> {
+pub(crate) fn parse(lines: &str) -> Vec<Column> {
     let column = |line: &str| {
         let mut parts = line.trim().split(" | ").map(str::to_owned);
         let name = format!("`{}`", parts.next()?.replace('`', "``"));
@@ -67,7 +67,7 @@ const MARIADB_TYPES: &str = r"
 ";
 
 /// A column of every type.
-pub(super) fn types(random: &mut Random, is_mariadb: bool) -> Vec<Column> {
+pub(crate) fn types(random: &mut Random, is_mariadb: bool) -> Vec<Column> {
     let mut columns = parse(&[TYPES, if is_mariadb { MARIADB_TYPES } else { "" }].concat());
     for column in &mut columns {
         let (bits, half) = (random.any(), u32::try_from(random.any() >> 32).unwrap_or(0));
@@ -87,7 +87,7 @@ const CHARACTERS: &str =
     "5c 27 7e 80 81 ff 8790 8740 ed40 955c 815f a1c0 8fa2b7 005c d800 eda080 f09f9880 0001f600";
 
 /// A column in each of the oracle's character sets, with random bytes that are valid in it.
-pub(super) async fn texts(oracle: &mut Conn, random: &mut Random) -> Result<Vec<Column>> {
+pub(crate) async fn texts(oracle: &mut Conn, random: &mut Random) -> Result<Vec<Column>> {
     let sets = "SELECT character_set_name FROM information_schema.character_sets \
                 WHERE character_set_name <> 'binary' ORDER BY 1";
     let mut columns = Vec::new();

@@ -2,7 +2,7 @@
 //! One plain server, the oracle, runs the same statements and is never copied. Nothing here uses
 //! the product's code.
 
-mod columns;
+pub(super) mod columns;
 mod compare;
 mod programs;
 mod tables;

@@ -5,27 +5,27 @@ use crate::{
     error::{SqlError, failure::Failure},
     execute::{
         Executor,
-        answer::{Protocol, Table as ResultTable},
+        answer::Table as ResultTable,
         diagnostics::{Diagnostics, Level},
         statement::Statement,
     },
     session::{
         Session,
-        statements::procedure::{ProcedureStepError, convert::Cell, inner::Response},
+        statements::procedure::{ProcedureStepError, inner::Response},
     },
 };
 use shardline_backend::state::SqlLiteral;
 use shardline_model::{catalog::Table, details::Trigger, id::TableId};
+use shardline_programs::value::{ResultFormat, TypedValue, Value};
 use shardline_router::{
     reserved::ROW_BY_ROW,
     write_statement::{WriteBody, WriteStatement},
 };
 use shardline_rowwise::{
-    Host, Outcome, Value,
+    Host, Outcome,
     trigger::{Argument, TriggerProgram},
 };
 use shardline_wire::OkPacket;
-use shardline_wire::value::ColumnType;
 use std::mem::{replace, take};
 
 /// A session that runs the steps of one write.
@@ -82,25 +82,14 @@ impl<'s> SessionHost<'s> {
     async fn read(
         &mut self,
         sql: &[u8],
-        protocol: Protocol,
-    ) -> Result<Vec<Vec<Value>>, ProcedureStepError> {
+        format: ResultFormat,
+    ) -> Result<Vec<Vec<TypedValue>>, ProcedureStepError> {
         // The privileges of the client's statement are checked, and constraints need none.
         let is_checked = replace(&mut self.session.views_inlined, true);
-        let result = self.session.rows_in(sql, protocol).await;
+        let result = self.session.rows_in(sql, format).await;
         self.session.views_inlined = is_checked;
         let result = result?;
-        let rows = result.rows.iter().map(|row| {
-            let values = result.columns.iter().zip(row);
-            values
-                .map(|(column, value)| match Cell::value_of(column, value.as_deref()) {
-                    Value::Number(digits) if column.kind == ColumnType::Float => {
-                        Value::Float(digits)
-                    }
-                    value => value,
-                })
-                .collect()
-        });
-        Ok(rows.collect())
+        Ok(result.rows.iter().map(|row| self.session.typed_row(&result.columns, row)).collect())
     }
 }
 
@@ -115,11 +104,15 @@ impl Host for SessionHost<'_> {
     }
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
-        self.read(sql, Protocol::Text).await
+        let rows = self.read(sql, ResultFormat::default()).await?;
+        Ok(rows
+            .into_iter()
+            .map(|row| row.into_iter().map(TypedValue::into_literal).collect())
+            .collect())
     }
 
-    async fn query_floats(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
-        self.read(sql, Protocol::Binary).await
+    async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
+        Box::pin(self.read(sql, self.session.exact_format(sql))).await
     }
 
     async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure> {

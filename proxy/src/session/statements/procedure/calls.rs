@@ -3,7 +3,6 @@
 use super::{
     ProcedureStepError,
     convert::{Cell, as_query},
-    frame::value::Value,
     inner::ROWS_BYTES_MAX,
 };
 use crate::{
@@ -14,6 +13,7 @@ use crate::{
 use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::catalog::Catalog;
+use shardline_programs::value::{TypedValue, Value};
 use shardline_router::naming;
 use shardline_rowwise::calls::{self, Evaluation, MARKER, Program, RowItem, Step, Template};
 use shardline_wire::{
@@ -99,10 +99,12 @@ impl Session {
             next += 1;
             match step {
                 Step::Evaluate(slot, value) => {
-                    slots[*slot] = self.cell_of(value, slots).await?.literal()?
+                    slots[*slot] = self.cell_of(value, slots).await?.typed()
                 }
                 Step::SkipUnless(condition, to) => {
-                    if self.cell_of(condition, slots).await?.value.as_deref() != Some(b"1") {
+                    if self.cell_of(condition, slots).await?.into_literal()
+                        != Value::Number("1".to_owned())
+                    {
                         next = *to;
                     }
                 }
@@ -123,8 +125,8 @@ impl Session {
         &mut self,
         value: &Template,
         slots: &[String],
-    ) -> Result<Cell, ProcedureStepError> {
-        self.cell(&as_query(&value.fill(slots), self.exec.mode)).await
+    ) -> Result<TypedValue, ProcedureStepError> {
+        self.exact_value(&as_query(&value.fill(slots), self.exec.mode)).await
     }
 
     /// Reads the query's rows, then evaluates the items for each.
@@ -160,9 +162,9 @@ impl Session {
                 for (input, slot) in (at - 2 * item.inputs.len()..).step_by(2).zip(&item.inputs) {
                     let collation =
                         row[input + 1].as_deref().and_then(|it| str::from_utf8(it).ok());
-                    let value = Value::of(&read.columns[input], row[input].as_deref(), collation);
-                    let value = value.map_err(|error| SqlError::internal(error.to_string()))?;
-                    value.typed().clone_into(&mut slots[*slot]);
+                    let value =
+                        TypedValue::of_result(&read.columns[input], row[input].as_deref(), None);
+                    slots[*slot] = value.collated(collation).typed();
                 }
                 self.run_steps(&item.program, conversions, &mut slots).await?;
                 values.push(self.item_value(item, &slots, known).await?);
@@ -205,7 +207,7 @@ impl Session {
             for row in
                 result.rows.iter_mut().filter(|it| it[at].as_ref().is_some_and(|it| !it.is_ascii()))
             {
-                let text = Cell { column: column.clone(), value: row[at].take() }.literal()?;
+                let text = Cell { column: column.clone(), value: row[at].take() }.literal();
                 let mut shown = self.rows_as_shown(format!("SELECT {text}").as_bytes()).await?;
                 row[at] = shown.rows.pop().and_then(|mut it| it.pop()).flatten();
             }

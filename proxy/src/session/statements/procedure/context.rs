@@ -1,6 +1,6 @@
 //! The execution context of a procedure: its definition, and the settings it was created with.
 
-use super::{ProcedureStepError, frame::Frame};
+use super::{ProcedureStepError, frame::Conversion};
 use crate::execute::Executor;
 use crate::{
     cluster::{
@@ -92,10 +92,10 @@ pub(super) struct CallerContext {
 
 impl Session {
     /// Creates conversion functions up front: a transaction that called one blocks its creation.
-    pub(super) async fn prepare_conversions(&self, frame: &Frame) {
+    pub(super) async fn prepare_conversions(&self, conversions: &[Option<Conversion>]) {
         let newest = self.exec.catalog().shards.keys().next_back().copied();
         let made = &self.exec.shared.programs.converting;
-        for conversion in frame.conversions.iter().flatten() {
+        for conversion in conversions.iter().flatten() {
             if made.lock().get(&conversion.function) == Some(&newest) {
                 continue;
             }

@@ -3,10 +3,7 @@
 
 use super::{
     ProcedureStepError,
-    frame::{
-        Conversion, Frame,
-        value::{Value, is_of},
-    },
+    frame::{Conversion, Frame},
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -15,15 +12,13 @@ use crate::{
 use bytes::Bytes;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
-use shardline_model::catalog::Column;
+use shardline_programs::value::{DataType, ResultFormat, TypedValue, Value};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
-    procedure::{Charset, Target, Variable, VariableType, with_digits},
+    procedure::{Charset, SqlTemplate, Target, Variable, VariableType, with_digits},
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
-use shardline_rowwise::Value as RowValue;
 use shardline_txn_driver::setup::Readiness;
-use shardline_wire::column::BINARY_CHARSET;
 use shardline_wire::{
     column::ColumnDefinition,
     value::{ColumnType, Layout},
@@ -41,17 +36,6 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    pub(super) fn integer(value: Option<i64>) -> Self {
-        let column = ColumnDefinition::integer("v", false);
-        Cell { column, value: value.map(|value| value.to_string().into()) }
-    }
-
-    pub(super) fn text(value: Option<Vec<u8>>) -> Self {
-        let column =
-            ColumnDefinition { kind: ColumnType::VarString, ..ColumnDefinition::text("v", 1_024) };
-        Cell { column, value: value.map(Bytes::from) }
-    }
-
     /// Returns a literal that compares like the value, for a number, date, datetime or NULL. `None`
     /// for strings, whose collation matters.
     pub(crate) fn compared(&self) -> Option<String> {
@@ -64,88 +48,15 @@ impl Cell {
             );
         let is_moment = matches!(kind, ColumnType::Date | ColumnType::DateTime);
         let compares = self.value.is_none() || is_number || is_moment;
-        self.as_sql(&VariableType::Any)
-            .ok()
-            .filter(|_| compares)
-            .map(|value| value.typed().to_owned())
+        compares.then(|| self.literal())
     }
 
     /// Returns the value as an SQL literal.
-    pub(crate) fn literal(&self) -> Result<String, SqlError> {
-        self.as_sql(&VariableType::Any).map(|value| value.typed().to_owned())
-    }
-
-    /// Converts a result value that is in UTF-8 unless it is binary.
-    pub(crate) fn value_of(column: &ColumnDefinition, value: Option<&[u8]>) -> RowValue {
-        let Some(value) = value else { return RowValue::Null };
-        let text = || String::from_utf8_lossy(value).into_owned();
-        match (column.kind.layout(), column.kind) {
-            (Some(Layout::Int1 | Layout::Int2 | Layout::Int4 | Layout::Int8), _) => {
-                RowValue::Number(
-                    text().parse::<i128>().map_or_else(|_| text(), |it| it.to_string()),
-                )
-            }
-            (Some(Layout::Float | Layout::Double), _) if !value.contains(&b'e') => {
-                RowValue::Number(text() + "e0")
-            }
-            (Some(Layout::Float | Layout::Double), _)
-            | (_, ColumnType::Decimal | ColumnType::NewDecimal) => RowValue::Number(text()),
-            (Some(Layout::Bytes), _)
-                if column.charset == BINARY_CHARSET && column.kind != ColumnType::Json =>
-            {
-                RowValue::Binary(value.to_vec())
-            }
-            _ => RowValue::Text(text()),
-        }
-    }
-
-    /// Converts a value for a table's column, which has the column's type if `is_stored`.
-    pub(super) fn of_value(value: RowValue, column: &Column, is_stored: bool) -> Self {
-        let typed = |kind, text: String| Cell {
-            column: ColumnDefinition { kind, ..ColumnDefinition::text("v", 64) },
-            value: Some(text.into()),
-        };
-        match value {
-            RowValue::Null => Cell::integer(None),
-            // A server prints a FLOAT with 6 digits.
-            RowValue::Float(text) if column.collation.is_some() => typed(
-                ColumnType::Double,
-                text.parse::<f32>().map_or(text, |it| format!("{it:.5e}")),
-            ),
-            RowValue::Float(text) => typed(ColumnType::Double, text),
-            RowValue::Number(text) => match text.parse::<i64>() {
-                Ok(number) if !column.column_type.contains("unsigned") => {
-                    Cell::integer(Some(number))
-                }
-                _ if text.parse::<u64>().is_ok() => {
-                    Cell { column: ColumnDefinition::integer("v", true), value: Some(text.into()) }
-                }
-                _ if text.contains('e') => typed(ColumnType::Double, text),
-                _ => typed(ColumnType::NewDecimal, text),
-            },
-            RowValue::Text(text) | RowValue::Encoded { text, .. } => match column.type_name() {
-                "date" if is_stored => typed(ColumnType::Date, text),
-                "datetime" | "timestamp" if is_stored => typed(ColumnType::DateTime, text),
-                "time" if is_stored => typed(ColumnType::Time, text),
-                _ => Cell::text(Some(text.into_bytes())),
-            },
-            RowValue::Binary(bytes) => {
-                let mut cell = Cell::text(Some(bytes));
-                cell.column.charset = BINARY_CHARSET;
-                cell
-            }
-        }
-    }
-
-    pub(super) fn as_sql(&self, kind: &VariableType) -> Result<Value, SqlError> {
-        let collation = match kind {
-            VariableType::Declared { charset: Charset::Written { collation }, .. } => {
-                collation.as_deref()
-            }
-            VariableType::Declared { .. } | VariableType::Any => None,
-        };
-        let value = Value::of(&self.column, self.value.as_deref(), collation);
-        value.map_err(|error| SqlError::internal(error.to_string()))
+    pub(crate) fn literal(&self) -> String {
+        TypedValue::of_result(&self.column, self.value.as_deref(), None)
+            .user_variable()
+            .as_str()
+            .to_owned()
     }
 }
 
@@ -181,51 +92,76 @@ impl Session {
     pub(super) async fn value_for(
         &mut self,
         kind: &VariableType,
-        expression: &[u8],
-    ) -> Result<Cell, ProcedureStepError> {
-        let query = as_query(expression, self.exec.mode);
-        self.cell(&with_digits(&query, self.exec.mode, |_| kind.has_fraction()).unwrap_or(query))
-            .await
+        frame: &Frame,
+        expression: &SqlTemplate,
+    ) -> Result<TypedValue, ProcedureStepError> {
+        if let Some(number) = frame.computed(expression) {
+            return Ok(TypedValue::of_integer(number));
+        }
+        if let Some(variable) = expression.variable() {
+            return Ok(frame.values[variable].clone());
+        }
+        let expression = frame.written(expression);
+        if let VariableType::Declared { text, .. } = kind
+            && let Some(number) = Value::of_bit_literal(&expression, DataType::of(text))
+        {
+            return Ok(number.into());
+        }
+        let query = as_query(&expression, self.exec.mode);
+        self.exact_value(
+            &with_digits(&query, self.exec.mode, |_| kind.has_fraction()).unwrap_or(query),
+        )
+        .await
     }
 
     /// Assigns values to variables, converting them as needed.
     pub(super) async fn put(
         &mut self,
         frame: &mut Frame,
-        values: Vec<(Target, Cell)>,
+        values: Vec<(Target, TypedValue)>,
     ) -> Result<(), ProcedureStepError> {
-        let mut others = Vec::new();
-        for (target, cell) in values {
-            let variable = match target {
-                Target::User(name) => {
-                    self.set_user(&name, &cell.as_sql(&VariableType::Any)?)?;
-                    continue;
+        for (target, value) in values {
+            match target {
+                Target::User(name) => self.set_user(&name, &value)?,
+                Target::Local(variable) => {
+                    self.store(frame, variable, value, false).await?;
+                    frame.assigned.insert(variable);
                 }
-                Target::Local(variable) => variable,
-            };
-            let Some(declared) = frame.procedure.variables.get(variable) else { continue };
-            let value = cell.as_sql(&declared.kind)?;
-            frame.assigned.insert(variable);
-            if is_of(&declared.kind, &cell.column, cell.value.as_deref()) {
-                frame.values[variable] = value;
-            } else {
-                others.push((variable, value));
             }
-        }
-        for (variable, value) in others {
-            let Variable { name, kind } = frame.procedure.variables[variable].clone();
-            let conversion = self.conversion(&kind);
-            let conversion =
-                conversion.ok_or_else(|| SqlError::internal("a variable has no type"))?;
-            let converted = self.converted(&conversion, &value).await;
-            let converted = converted.map_err(|stopped| stopped.about(&name))?;
-            frame.values[variable] = converted.as_sql(&kind)?;
         }
         Ok(())
     }
 
-    pub(super) fn set_user(&mut self, name: &str, value: &Value) -> Result<(), SqlError> {
-        let set = self.exec.state.set_user_variable(&name.to_lowercase(), value.literal());
+    /// Sets a local variable. With `ignores_errors`, a value that does not fit is adjusted.
+    pub(super) async fn store(
+        &mut self,
+        frame: &mut Frame,
+        variable: usize,
+        value: TypedValue,
+        ignores_errors: bool,
+    ) -> Result<(), ProcedureStepError> {
+        let Variable { name, kind } = &frame.procedure.variables[variable];
+        let literal = match value.stored_in(kind) {
+            Some(literal) => literal,
+            None => {
+                let Some(conversion) = self.conversion(kind) else {
+                    frame.values[variable] = value.collated(None);
+                    return Ok(());
+                };
+                let mut converted = self.converted(&conversion, &value).await;
+                if ignores_errors && matches!(converted, Err(ProcedureStepError::Raised(_))) {
+                    let lenient = conversion_to(conversion.declared, "''".to_owned());
+                    converted = self.converted(&lenient, &value).await;
+                }
+                converted.map_err(|stopped| stopped.about(name))?
+            }
+        };
+        frame.set(variable, literal, self.exec.mode.is_mariadb());
+        Ok(())
+    }
+
+    pub(super) fn set_user(&mut self, name: &str, value: &TypedValue) -> Result<(), SqlError> {
+        let set = self.exec.state.set_user_variable(&name.to_lowercase(), value.user_variable());
         set.map_err(|error| {
             SqlError::not_supported(error.to_string(), "set fewer or shorter variables")
         })
@@ -243,22 +179,21 @@ impl Session {
             Charset::Database | Charset::None | Charset::Written { .. } => text.clone(),
         };
         let sql_mode = self.exec.state.variable("sql_mode").map(|mode| mode.as_str().to_owned());
-        let sql_mode = sql_mode.unwrap_or_else(|| "DEFAULT".into());
-        let hash = xxh3_64(format!("{declared}\n{sql_mode}").as_bytes());
-        Some(Conversion {
-            function: format!("{OWN_SCHEMA}.{CONVERSIONS}{hash:016x}"),
-            declared,
-            sql_mode,
-        })
+        Some(conversion_to(declared, sql_mode.unwrap_or_else(|| "DEFAULT".into())))
     }
 
     async fn converted(
         &mut self,
         conversion: &Conversion,
-        value: &Value,
-    ) -> Result<Cell, ProcedureStepError> {
-        let sql = format!("SELECT {}({})", conversion.function, value.typed());
-        let names = self.read_utf8()?;
+        value: &TypedValue,
+    ) -> Result<Value, ProcedureStepError> {
+        self.prepare_conversions(&[Some(conversion.clone())]).await;
+        let declared = DataType::of(&conversion.declared);
+        let call = format!("{}({})", conversion.function, value.assigned(declared.storage()));
+        let sql = format!("SELECT {}", declared.select(&call));
+        let format =
+            ResultFormat::of(conversion.declared.as_bytes(), &self.exec.catalog(), self.exec.mode);
+        let names = self.set_result_charset(format)?;
         let mut asked = self.query_any_shard(sql.as_bytes()).await;
         if let Err(Failure::Sql(error)) = &asked
             && lacks_conversion(error)
@@ -279,7 +214,7 @@ impl Session {
         let column =
             column.ok_or_else(|| SqlError::internal("a type conversion returned no column"))?;
         let value = found.rows.into_iter().next().and_then(|row| row.into_iter().next()).flatten();
-        Ok(Cell { column, value })
+        Ok(TypedValue::of_result(&column, value.as_deref(), None).into_literal())
     }
 
     /// Creates conversion functions on all shards, outside any open transaction.
@@ -312,6 +247,11 @@ impl Session {
         }
         Ok(())
     }
+}
+
+fn conversion_to(declared: String, sql_mode: String) -> Conversion {
+    let hash = xxh3_64(format!("{declared}\n{sql_mode}").as_bytes());
+    Conversion { function: format!("{OWN_SCHEMA}.{CONVERSIONS}{hash:016x}"), declared, sql_mode }
 }
 
 impl ProcedureStepError {

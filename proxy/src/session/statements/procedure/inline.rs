@@ -1,47 +1,21 @@
 //! Triggers, stored functions and events, which the proxy interprets as procedures.
 
-use super::{
-    ProcedureStepError,
-    context::ProcedureDefinition,
-    convert::Cell,
-    frame::{Frame, value::Value as FrameValue},
-};
+use super::{ProcedureStepError, context::ProcedureDefinition, frame::Frame};
 use crate::{
+    cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure},
     execute::answer::Protocol,
     session::Session,
 };
 use shardline_model::event::Event;
-use shardline_model::{
-    catalog::{Column, Table},
-    definer::Definer,
-    details::Trigger,
-};
+use shardline_model::{catalog::Table, definer::Definer, details::Trigger, sql::quote_identifier};
+use shardline_programs::value::{TypedValue, Value};
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{Target, read::RETURNED},
 };
-use shardline_rowwise::Value as RowValue;
-use shardline_rowwise::{
-    Value,
-    trigger::{Argument, TriggerProgram},
-};
+use shardline_rowwise::trigger::{Argument, TriggerProgram};
 use std::mem::replace;
-
-/// Returns the literal for a trigger's argument that would change if a server printed it.
-fn exact_literal(value: &Value, column: &Column, is_stored: bool) -> Option<String> {
-    match value {
-        Value::Encoded { literal, .. } if is_stored => {
-            Some(format!("{literal} COLLATE {}", column.collation.as_ref()?))
-        }
-        Value::Number(digits) | Value::Float(digits)
-            if !is_stored && column.column_type == "float" =>
-        {
-            digits.parse::<f32>().ok()?.is_finite().then(|| Value::Float(digits.clone()).sql())
-        }
-        _ => None,
-    }
-}
 
 impl Session {
     /// Runs a trigger for one row. Returns the new value of each argument that it assigned.
@@ -55,32 +29,72 @@ impl Session {
         let definition =
             ProcedureDefinition::of_trigger(&self.exec, table, trigger, &program.text)?;
         let name = TableName { database: table.database.clone(), table: trigger.name.clone() };
-        let (mut frame, mut given) = (Frame::new(definition.procedure.clone()), Vec::new());
-        for (at, Argument { value, is_stored }) in arguments.into_iter().enumerate() {
-            let column = &table.columns[program.variables[at].column];
-            if let Some(literal) = exact_literal(&value, column, is_stored) {
-                frame.values[at] = FrameValue::of_literal(literal);
-                continue;
-            }
-            let cell = Cell::of_value(value, column, is_stored);
-            match is_stored {
-                true => frame.values[at] = cell.as_sql(&frame.procedure.variables[at].kind)?,
-                false => given.push((Target::Local(at), cell)),
+        let mut frame = Frame::new(definition.procedure.clone());
+        frame.documents = self.json_variables(table, program).await?;
+        // The statement's SQL mode converts the values, not the trigger's.
+        for (at, Argument { value, is_stored, ignores_errors }) in arguments.into_iter().enumerate()
+        {
+            if is_stored {
+                frame.set(at, value, self.exec.mode.is_mariadb());
+            } else {
+                self.store(&mut frame, at, value.into(), ignores_errors).await?;
             }
         }
+
         self.row_by_row
             .in_use
             .push(TableName { database: table.database.clone(), table: table.name.clone() });
-        let run = self.run_inline(&definition, &name, &mut frame, given).await;
+        let run = self.run_inline(&definition, &name, &mut frame, Vec::new()).await;
         self.row_by_row.in_use.pop();
         run?;
         let mut results = vec![None; program.variables.len()];
         for at in frame.assigned.range(..results.len()) {
-            let cell =
-                self.cell(format!("SELECT {}", frame.values[*at].typed()).as_bytes()).await?;
-            results[*at] = Some(Cell::value_of(&cell.column, cell.value.as_deref()));
+            let column = &table.columns[program.variables[*at].column];
+            results[*at] = Some(frame.values[*at].clone().assigned_to(column));
         }
         Ok(results)
+    }
+
+    /// Returns a trigger's variables that are `JSON` columns of MariaDB. The catalog has them as
+    /// `LONGTEXT`.
+    async fn json_variables(
+        &mut self,
+        table: &Table,
+        program: &TriggerProgram,
+    ) -> Result<Vec<usize>, ProcedureStepError> {
+        let columns = || program.variables.iter().map(|it| &table.columns[it.column]);
+        if !self.exec.mode.is_mariadb() || columns().all(|it| it.type_name() != "longtext") {
+            return Ok(Vec::new());
+        }
+
+        let version = SchemaVersion::of(&self.exec.catalog());
+        let mut checks = self.exec.shared.memos.column_checks.get(version, &table.id);
+        if checks.is_none() {
+            let sql = format!(
+                "SELECT CAST(check_clause AS BINARY) FROM information_schema.check_constraints \
+                 WHERE constraint_schema = {} AND table_name = {} AND level = 'Column' LIMIT {}",
+                Value::Text(table.database.clone()).sql(),
+                Value::Text(table.name.clone()).sql(),
+                table.columns.len()
+            );
+            let found =
+                self.query_any_shard(sql.as_bytes()).await.map_err(ProcedureStepError::Ended)?;
+            let clauses = found.rows.iter().flatten().flatten();
+            // ANSI_QUOTES changes how the server prints the names.
+            let clauses =
+                Vec::from_iter(clauses.map(|it| String::from_utf8_lossy(it).replace('"', "`")));
+            self.exec.shared.memos.column_checks.put(version, table.id, clauses.clone());
+            checks = Some(clauses);
+        }
+
+        let checks = checks.unwrap_or_default();
+        let is_json =
+            |name: &str| checks.contains(&format!("json_valid({})", quote_identifier(name)));
+        Ok(columns()
+            .enumerate()
+            .filter(|(_, column)| is_json(&column.name))
+            .map(|(at, _)| at)
+            .collect())
     }
 
     /// Runs an event. The session belongs to its definer from now on.
@@ -91,7 +105,7 @@ impl Session {
         self.become_account(&event.definer);
         self.exec.values.user = format!("{}@localhost", self.user);
         self.set_definer(Some(event.definer.clone()));
-        let zone = RowValue::Text(event.time_zone.clone()).sql();
+        let zone = Value::Text(event.time_zone.clone()).sql();
         self.response(format!("SET time_zone = {zone}").as_bytes()).await?;
         let text = format!("PROCEDURE event() {}", event.body);
         let settings = (event.sql_mode.as_str(), event.collation.as_str());
@@ -109,7 +123,7 @@ impl Session {
         definition: &ProcedureDefinition,
         name: &TableName,
         frame: &mut Frame,
-        given: Vec<(Target, Cell)>,
+        given: Vec<(Target, TypedValue)>,
     ) -> Result<(), ProcedureStepError> {
         let outer = self.nest()?;
         let before = self.enter_context(definition, name).inspect_err(|_| self.nesting = outer)?;
@@ -118,10 +132,9 @@ impl Session {
         let counters = (values.last_insert_id, values.found_rows, values.row_count);
         frame.conversions =
             frame.procedure.variables.iter().map(|it| self.conversion(&it.kind)).collect();
-        self.prepare_conversions(frame).await;
+        self.prepare_conversions(&frame.conversions).await;
         let run = async {
             self.put(frame, given).await?;
-            frame.assigned.clear();
             self.run_program(frame, Protocol::Text).await.map_err(|failure| match failure {
                 Failure::Sql(error) if self.can_continue_after(&error) => error.into(),
                 failure => ProcedureStepError::Ended(failure),
@@ -157,7 +170,7 @@ impl Session {
         let before = self.enter_context(&definition, name)?;
         frame.conversions = vec![result.and_then(|it| self.conversion(&it.kind))];
         self.leave_context(before);
-        self.prepare_conversions(&frame).await;
+        self.prepare_conversions(&frame.conversions).await;
         Ok(frame.conversions.pop().flatten().map(|conversion| conversion.function))
     }
 
@@ -165,7 +178,7 @@ impl Session {
     pub(super) async fn call_function(
         &mut self,
         name: &TableName,
-        arguments: Vec<Cell>,
+        arguments: Vec<TypedValue>,
     ) -> Result<String, ProcedureStepError> {
         let definition = self.function(name).await?;
         let mut frame = Frame::new(definition.procedure.clone());
@@ -190,6 +203,6 @@ impl Session {
             let text = format!("FUNCTION {} ended without RETURN", name.table);
             return Err(SqlError::of_program(1321, b"2F005", &text).into());
         }
-        Ok(frame.values[expected].typed().to_owned())
+        Ok(frame.values[expected].typed())
     }
 }

@@ -18,6 +18,7 @@ use crate::{
 };
 use bytes::{Buf, Bytes, BytesMut};
 use shardline_backend::{TextResult, config::ReadFrom, state::Names};
+use shardline_programs::value::{ResultFormat, TypedValue, Value};
 use shardline_router::procedure::Target;
 use shardline_wire::{
     Capabilities, ErrPacket, OkPacket,
@@ -131,7 +132,10 @@ impl Session {
     ) -> Result<(), ProcedureStepError> {
         let names = match outputs.is_empty() {
             true => None,
-            false => Some(self.read_utf8().inspect_err(|_| self.exec.in_use = None)?),
+            false => Some(
+                self.set_result_charset(ResultFormat::EXACT)
+                    .inspect_err(|_| self.exec.in_use = None)?,
+            ),
         };
         if names.is_some() {
             self.exec.client.connection.hold(ROWS_BYTES_MAX, Overflow::Drop);
@@ -159,31 +163,53 @@ impl Session {
         let TextResult { columns, mut rows } =
             decoded(held.packets, self.exec.client.capabilities, Protocol::Text)
                 .ok_or_else(unreadable)?;
-        let cells = columns.into_iter().zip(rows.pop().ok_or_else(unreadable)?);
-        let cells = cells.map(|(column, value)| Cell { column, value });
-        self.put(frame, outputs.into_iter().map(Target::Local).zip(cells).collect()).await
+        let values = self.typed_row(&columns, &rows.pop().ok_or_else(unreadable)?);
+        self.put(frame, outputs.into_iter().map(Target::Local).zip(values).collect()).await
     }
 
-    /// Switches results to UTF-8. Returns the character sets to restore.
-    pub(super) fn read_utf8(&mut self) -> Result<Names, SqlError> {
+    /// Sets `character_set_results` for a format. Returns the character sets to restore.
+    pub(super) fn set_result_charset(&mut self, format: ResultFormat) -> Result<Names, SqlError> {
         let names = self.exec.state.names().clone();
-        let utf8 = Names::new(names.client(), Some("utf8mb4"), names.collation());
-        self.exec.state.set_names(utf8.map_err(|error| SqlError::internal(error.to_string()))?);
+        let results = (!format.keeps_charsets).then_some("utf8mb4");
+        let new = Names::new(names.client(), results, names.collation());
+        self.exec.state.set_names(new.map_err(|error| SqlError::internal(error.to_string()))?);
         Ok(names)
     }
 
     /// Runs a query and returns its rows in UTF-8, without sending them to the client.
     pub(crate) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, ProcedureStepError> {
-        self.rows_in(sql, Protocol::Text).await
+        self.rows_in(sql, ResultFormat::default()).await
     }
 
-    /// Like [`Session::rows`]. The binary protocol rounds no FLOAT, but needs a prepared statement.
+    /// Returns the cheapest format that changes no value of a query's result.
+    pub(crate) fn exact_format(&self, sql: &[u8]) -> ResultFormat {
+        if self.exec.temporary.is_any() {
+            return ResultFormat::EXACT;
+        }
+        ResultFormat::of(sql, &self.exec.catalog(), self.exec.mode)
+    }
+
+    /// Returns the values of a result row.
+    pub(crate) fn typed_row(
+        &self,
+        columns: &[ColumnDefinition],
+        row: &[Option<Bytes>],
+    ) -> Vec<TypedValue> {
+        let catalog = self.exec.catalog();
+        let values = columns.iter().zip(row);
+        values
+            .map(|(column, value)| TypedValue::of_result(column, value.as_deref(), Some(&catalog)))
+            .collect()
+    }
+
+    /// Like [`Session::rows`], in any format.
     pub(crate) async fn rows_in(
         &mut self,
         sql: &[u8],
-        protocol: Protocol,
+        format: ResultFormat,
     ) -> Result<TextResult, ProcedureStepError> {
-        let names = self.read_utf8()?;
+        let protocol = if format.is_binary { Protocol::Binary } else { Protocol::Text };
+        let names = self.set_result_charset(format)?;
         let rows = self.read_rows(sql, protocol).await;
         self.exec.state.set_names(names);
         rows
@@ -247,9 +273,26 @@ impl Session {
         response.ok_or_else(|| unreadable().into())
     }
 
-    /// Runs a scalar query and returns its value.
+    /// Runs a scalar query whose value may be stored.
+    pub(super) async fn exact_value(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<TypedValue, ProcedureStepError> {
+        let Cell { column, value } = self.cell_in(sql, self.exact_format(sql)).await?;
+        Ok(self.typed_row(&[column], &[value]).pop().unwrap_or(Value::Null.into()))
+    }
+
+    /// Runs a scalar query and returns its value as UTF-8 text.
     pub(crate) async fn cell(&mut self, sql: &[u8]) -> Result<Cell, ProcedureStepError> {
-        let mut rows = self.rows(sql).await?;
+        self.cell_in(sql, ResultFormat::default()).await
+    }
+
+    async fn cell_in(
+        &mut self,
+        sql: &[u8],
+        format: ResultFormat,
+    ) -> Result<Cell, ProcedureStepError> {
+        let mut rows = self.rows_in(sql, format).await?;
         if rows.rows.len() > 1 {
             let text = "Subquery returns more than 1 row";
             return Err(SqlError::of_program(1242, b"21000", text).into());
@@ -259,10 +302,7 @@ impl Session {
             return Err(SqlError::of_program(1241, b"21000", text).into());
         }
         let value = rows.rows.pop().and_then(|mut row| row.pop()).flatten();
-        match rows.columns.pop() {
-            Some(column) => Ok(Cell { column, value }),
-            None => Ok(Cell::integer(None)),
-        }
+        Ok(Cell { column: rows.columns.remove(0), value })
     }
 
     pub(crate) async fn held(

@@ -5,6 +5,7 @@
 use super::frame::Frame;
 use crate::execute::{block::Block, transaction::write_set::WriteSetEntry};
 use shardline_model::{id::ShardId, sql::quote_identifier};
+use shardline_programs::value::DataType;
 use shardline_router::{
     plan::{InsertId, Plan, SessionStatement, ShardSql, Single, Target},
     procedure::{self, Instruction, Outline, ParameterMode, Part, ProgramSql, TransactionControl},
@@ -142,7 +143,7 @@ impl BodyPlan {
             sql.extend(format!("DECLARE {name} {kind} DEFAULT {value}; ").bytes());
             if *mode != ParameterMode::In {
                 outputs.push(number);
-                selected.push(name);
+                selected.push(DataType::of(kind).select(&name));
             }
         }
         sql.extend(text);

@@ -1,6 +1,8 @@
 //! Column values, and their SQL literals.
 
+use super::{DataType, charset};
 use data_encoding::HEXLOWER;
+use shardline_codec::{push_hex, push_json};
 use shardline_model::{
     catalog::Column,
     key::{CollatedType, KeyType, KeyUse, Literal},
@@ -14,24 +16,42 @@ pub enum Value {
     Null,
     /// A numeric literal. A floating-point number has an exponent.
     Number(String),
-    /// A FLOAT, as the literal of a double.
-    Float(String),
+    /// A document for a `JSON` column of MySQL, as the server prints it.
+    Json(String),
     /// A character string, or a date or time as servers print it.
     Text(String),
     /// A binary string.
     Binary(Vec<u8>),
-    /// A stored string whose bytes do not survive a conversion to UTF-8 and back.
+    /// A stored string whose bytes may not survive a conversion to UTF-8 and back.
     Encoded {
-        /// The string as the server converts it to UTF-8.
-        text: String,
-        /// A literal with its character set and its bytes.
-        literal: String,
+        /// Its character set.
+        charset: &'static str,
+        /// Its bytes.
+        bytes: Vec<u8>,
     },
 }
 
 impl Value {
+    /// Reads a string in the character set that a collation's name begins with.
+    pub fn of_bytes(collation: &str, bytes: &[u8]) -> Self {
+        let charset = charset::of_name(collation).unwrap_or("utf8mb4");
+        charset::decode(charset, bytes)
+            .map_or_else(|| Self::Encoded { charset, bytes: bytes.to_vec() }, Self::Text)
+    }
+
+    /// Reads `b'101'` or `0x05`, which is a number if it is assigned to a numeric type.
+    pub fn of_bit_literal(sql: &[u8], destination: DataType<'_>) -> Option<Self> {
+        let (digits, radix) = match sql.trim_ascii() {
+            [b'b' | b'B', b'\'', digits @ .., b'\''] | [b'0', b'b', digits @ ..] => (digits, 2),
+            [b'0', b'x', digits @ ..] => (digits, 16),
+            _ => return None,
+        };
+        let number = u64::from_str_radix(str::from_utf8(digits).ok()?, radix).ok()?;
+        (destination.storage() == super::Storage::Number).then(|| Self::Number(number.to_string()))
+    }
+
     /// Reads an expression that is a plain literal.
-    pub(crate) fn of_literal(sql: &[u8], mode: SqlMode) -> Option<Self> {
+    pub fn of_literal(sql: &[u8], mode: SqlMode) -> Option<Self> {
         let tokens = Lexer::tokenize(sql, mode).ok()?;
         let last = tokens.len().checked_sub(1)?;
         let text = tokens.text(last);
@@ -56,32 +76,44 @@ impl Value {
     /// Returns a literal that means the same under every SQL mode and client character set.
     pub fn sql(&self) -> String {
         let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && !b"'\\".contains(&byte);
+        let push_text = |out: &mut Vec<u8>, text: &[u8]| push_hex(out, "utf8mb4", text);
+        let mut sql = Vec::new();
         match self {
-            Self::Null => "NULL".to_owned(),
-            Self::Number(literal) | Self::Encoded { literal, .. } => literal.clone(),
-            Self::Float(literal) => format!("CAST({literal} AS FLOAT)"),
-            Self::Text(text) if text.bytes().all(is_plain) => format!("'{text}'"),
-            Self::Text(text) => format!("_utf8mb4 x'{}'", HEXLOWER.encode(text.as_bytes())),
-            Self::Binary(bytes) => format!("x'{}'", HEXLOWER.encode(bytes)),
+            Self::Null => return "NULL".to_owned(),
+            Self::Number(literal) => return literal.clone(),
+            Self::Text(text) if text.bytes().all(is_plain) => return format!("'{text}'"),
+            Self::Binary(bytes) => return format!("x'{}'", HEXLOWER.encode(bytes)),
+            Self::Text(text) => push_text(&mut sql, text.as_bytes()),
+            Self::Encoded { charset, bytes } => push_hex(&mut sql, charset, bytes),
+            Self::Json(text) => {
+                sql.extend_from_slice(b"CAST(");
+                push_json(&mut sql, text.as_bytes(), push_text);
+                sql.extend_from_slice(b" AS JSON)");
+            }
         }
+        String::from_utf8_lossy(&sql).into_owned()
     }
 
     /// Returns it as an integer, if it is one.
     pub fn integer(&self) -> Option<i128> {
         match self {
             Self::Number(text) | Self::Text(text) => text.parse().ok(),
-            Self::Null | Self::Float(_) | Self::Binary(_) | Self::Encoded { .. } => None,
+            Self::Null | Self::Json(_) | Self::Binary(_) | Self::Encoded { .. } => None,
         }
     }
 
     /// Returns the value that the column stores for this one; `None` if only a server can tell.
-    pub(crate) fn stored_in(&self, column: &Column) -> Option<Self> {
+    pub fn stored_in(&self, column: &Column) -> Option<Self> {
         let text = match self {
             Self::Null => return column.nullable.then_some(Self::Null),
             Self::Number(text) | Self::Text(text) => Some(text),
             Self::Binary(_) => None,
-            Self::Float(_) => return None,
-            Self::Encoded { .. } => return Some(self.clone()),
+            Self::Json(_) => return Some(self.clone()),
+            Self::Encoded { charset, .. } => {
+                let is_same =
+                    column.collation.as_deref().and_then(charset::of_name) == Some(charset);
+                return is_same.then(|| self.clone());
+            }
         };
         let key_type = KeyType::of_column(column).ok()?;
         let literal = match (&key_type, self) {
@@ -116,14 +148,16 @@ impl Value {
     }
 
     /// Returns an expression that converts it nearly as storing it in the column does.
-    pub(crate) fn cast_to(&self, column: &Column) -> String {
+    pub fn cast_to(&self, column: &Column) -> String {
         let (value, declared) = (self.sql(), &column.column_type);
         let size = declared
             .find('(')
             .zip(declared.find(')'))
             .map_or("", |(from, to)| &declared[from..=to]);
         match column.type_name() {
-            name if name.ends_with("int") => format!("ROUND(CAST({value} AS DECIMAL(65,30)))"),
+            _ if DataType::of(declared).is_integer() => {
+                format!("ROUND(CAST({value} AS DECIMAL(65,30)))")
+            }
             name @ ("decimal" | "date" | "datetime" | "time" | "binary") => {
                 format!("CAST({value} AS {name}{size})")
             }
@@ -135,13 +169,13 @@ impl Value {
     }
 
     /// Returns what a NOT NULL column without a default holds before a value is assigned.
-    pub(crate) fn implicit_default(column: &Column) -> Self {
+    pub fn implicit_default(column: &Column) -> Self {
         match column.type_name() {
             "date" => Self::Text("0000-00-00".to_owned()),
             "datetime" | "timestamp" => Self::Text("0000-00-00 00:00:00".to_owned()),
             "time" => Self::Text("00:00:00".to_owned()),
             "decimal" | "float" | "double" | "year" | "bit" => Self::Number("0".to_owned()),
-            name if name.ends_with("int") => Self::Number("0".to_owned()),
+            _ if DataType::of(&column.column_type).is_integer() => Self::Number("0".to_owned()),
             _ => Self::Text(String::new()),
         }
     }

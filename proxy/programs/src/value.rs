@@ -1,0 +1,14 @@
+//! The values that stored programs and row-by-row writes pass from one statement to the next.
+
+mod charset;
+mod data_type;
+mod literal;
+mod result_format;
+#[cfg(test)]
+mod tests;
+mod typed;
+
+pub use data_type::{DataType, Storage};
+pub use literal::Value;
+pub use result_format::ResultFormat;
+pub use typed::TypedValue;

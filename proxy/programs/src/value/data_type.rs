@@ -1,0 +1,126 @@
+//! The declared type of a column or variable, as far as it decides how a value is written.
+
+use shardline_router::lexer::{Lexer, SqlMode, TokenKind, literal::unquote};
+
+/// A type such as `float(7,2)` or `ENUM('a') CHARACTER SET latin1`.
+#[derive(Clone, Copy, Debug)]
+pub struct DataType<'t> {
+    name: &'t str,
+    rest: &'t str,
+}
+
+/// What a destination takes of a value that is both a string and a number, such as an `ENUM`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Storage {
+    /// Its number.
+    Number,
+    /// Its characters.
+    Text,
+    /// Its bytes.
+    Binary,
+    /// A document in MySQL's binary JSON.
+    Json,
+    /// Its literal.
+    Other,
+}
+
+const INTEGERS: [&str; 8] =
+    ["int", "bigint", "tinyint", "smallint", "mediumint", "integer", "bool", "boolean"];
+const DECIMALS: [&str; 4] = ["decimal", "dec", "numeric", "fixed"];
+const REALS: [&str; 3] = ["float", "double", "real"];
+const TEXTS: [&str; 7] =
+    ["varchar", "char", "character", "tinytext", "text", "mediumtext", "longtext"];
+const BINARIES: [&str; 6] = ["binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob"];
+
+impl<'t> DataType<'t> {
+    /// Reads a declaration.
+    pub fn of(declared: &'t str) -> Self {
+        let end = declared.find(|it: char| !it.is_ascii_alphanumeric()).unwrap_or(declared.len());
+        let (name, rest) = declared.split_at(end);
+        Self { name, rest }
+    }
+
+    /// What a column or variable of this type takes of a value.
+    pub fn storage(self) -> Storage {
+        if self.is_integer() || self.is_decimal() || self.is_real() || self.is("bit") {
+            Storage::Number
+        } else if self.is_any(&TEXTS) {
+            Storage::Text
+        } else if self.is_any(&BINARIES) {
+            Storage::Binary
+        } else if self.is("json") {
+            Storage::Json
+        } else {
+            Storage::Other
+        }
+    }
+
+    /// Returns the select item that prints an expression of this type with all its digits.
+    pub fn select(self, expression: &str) -> String {
+        if self.is_printed_rounded() {
+            shardline_codec::ColumnCodec::Double.select(expression)
+        } else {
+            expression.to_owned()
+        }
+    }
+
+    /// Whether the text protocol may omit digits of its values.
+    pub(super) fn is_printed_rounded(self) -> bool {
+        self.is("float") || (self.is_real() && self.argument(1).is_some())
+    }
+
+    pub(super) fn is(self, name: &str) -> bool {
+        self.name.eq_ignore_ascii_case(name)
+    }
+
+    pub(super) fn is_any(self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.is(name))
+    }
+
+    pub(super) fn is_integer(self) -> bool {
+        self.is_any(&INTEGERS)
+    }
+
+    pub(super) fn is_decimal(self) -> bool {
+        self.is_any(&DECIMALS)
+    }
+
+    pub(super) fn is_real(self) -> bool {
+        self.is_any(&REALS)
+    }
+
+    /// Whether a numeric type has an attribute, such as `unsigned`.
+    pub(super) fn has(self, attribute: &str) -> bool {
+        self.rest
+            .split(|it: char| !it.is_ascii_alphabetic())
+            .any(|it| it.eq_ignore_ascii_case(attribute))
+    }
+
+    /// Returns the character set that a string type names, unless it is UTF-8.
+    pub(super) fn charset(self) -> Option<&'static str> {
+        self.rest.rsplit(')').next()?.split_ascii_whitespace().find_map(super::charset::of_name)
+    }
+
+    /// Returns the length or precision at index 0, and the scale at index 1.
+    pub(super) fn argument(self, index: usize) -> Option<usize> {
+        self.rest.split(['(', ')']).nth(1)?.split(',').nth(index)?.trim().parse().ok()
+    }
+
+    /// Returns the number of an `ENUM` or `SET` value, if it is spelled as the server prints it.
+    pub(super) fn member_number(self, text: &str) -> Option<u64> {
+        if !self.is_any(&["enum", "set"]) {
+            return None;
+        }
+        let mode = SqlMode { utf8: true, ..SqlMode::default() };
+        let tokens = Lexer::tokenize(self.rest.as_bytes(), mode).ok()?;
+        let strings = (0..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::String));
+        let mut members = strings.map(|at| unquote(tokens.text(at), mode)).zip(0_u32..);
+        let mut find = |wanted: &str| {
+            members.find(|(member, _)| **member == *wanted.as_bytes()).map(|(_, at)| at)
+        };
+        if self.is("enum") {
+            return find(text).map(|at| u64::from(at) + 1);
+        }
+        text.split_terminator(',').map(|member| 1_u64.checked_shl(find(member)?)).sum()
+    }
+}

@@ -1,0 +1,378 @@
+//! A value with its type. Many types have no literal: an `ENUM` is a string or a number, and a
+//! `FLOAT` has 6 digits or 17, depending on where it is used. So each context gets its own SQL.
+
+use super::{DataType, Storage, Value, charset};
+use data_encoding::HEXLOWER;
+use shardline_backend::state::SqlLiteral;
+use shardline_model::catalog::{Catalog, Column};
+use shardline_router::procedure::{Charset, NativeValues, VariableType};
+use shardline_wire::{
+    column::{BINARY, BINARY_CHARSET, ColumnDefinition, ZEROFILL},
+    value::{ColumnType, Layout},
+};
+use std::net::IpAddr;
+
+/// The largest fixed scale of a floating-point type.
+const SCALE_MAX: u8 = 30;
+/// `FLOAT(p)` is a `DOUBLE` above this precision.
+const FLOAT_BITS: usize = 24;
+
+/// The value of a variable, or of a result column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TypedValue {
+    literal: Value,
+    kind: Kind,
+    /// The collation of a string, unless that of its literal will do.
+    collation: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The type of the literal.
+    Literal,
+    /// An unsigned integer or a `YEAR`, padded with zeros to this width.
+    Unsigned {
+        width: usize,
+    },
+    Decimal {
+        width: usize,
+    },
+    Real {
+        is_float: bool,
+        scale: Option<usize>,
+    },
+    Bit {
+        bits: usize,
+    },
+    /// A date or time, with the keyword of its literal.
+    Temporal(&'static str),
+    /// An `ENUM` or `SET` value, with its number.
+    Member(u64),
+    /// A string that is stored as other bytes than its UTF-8, or a UUID or an IP address.
+    Stored(Vec<u8>),
+    /// A string in this character set, with its default collation.
+    Converted(&'static str),
+    /// MySQL's `JSON`.
+    BinaryJson,
+    /// A `JSON` column of MariaDB, which only JSON functions tell from a string.
+    TextJson,
+}
+
+impl From<Value> for TypedValue {
+    fn from(literal: Value) -> Self {
+        Self { literal, kind: Kind::Literal, collation: None }
+    }
+}
+
+impl TypedValue {
+    /// Returns a signed integer, or NULL.
+    pub fn of_integer(number: Option<i64>) -> Self {
+        number.map_or(Value::Null, |it| Value::Number(it.to_string())).into()
+    }
+
+    /// Reads a value of a result. The catalog knows the members of its column.
+    pub fn of_result(
+        column: &ColumnDefinition,
+        value: Option<&[u8]>,
+        catalog: Option<&Catalog>,
+    ) -> Self {
+        let Some(bytes) = value else { return Value::Null.into() };
+        let text = || String::from_utf8_lossy(bytes).into_owned();
+        let width = if column.flags & ZEROFILL == 0 { 0 } else { column.length as usize };
+        let (literal, kind) = match (column.kind.layout(), column.kind) {
+            (Some(Layout::Int1 | Layout::Int2 | Layout::Int4 | Layout::Int8), _) => {
+                let number = text().parse::<i128>().map_or_else(|_| text(), |it| it.to_string());
+                (
+                    Value::Number(number),
+                    if column.unsigned() { Kind::Unsigned { width } } else { Kind::Literal },
+                )
+            }
+            (Some(layout @ (Layout::Float | Layout::Double)), _) => {
+                let number = if bytes.contains(&b'e') { text() } else { text() + "e0" };
+                let scale = (column.decimals <= SCALE_MAX).then_some(column.decimals.into());
+                let real = Kind::Real { is_float: layout == Layout::Float, scale };
+                // A server stores the result of an expression with all its digits.
+                (
+                    Value::Number(number),
+                    if column.org_name.is_empty() { Kind::Literal } else { real },
+                )
+            }
+            (_, ColumnType::Decimal | ColumnType::NewDecimal) => {
+                (Value::Number(text()), Kind::Decimal { width })
+            }
+            (_, ColumnType::Bit) => (
+                Value::Number(read_bits(column, bytes).to_string()),
+                Kind::Bit { bits: column.length as usize },
+            ),
+            (_, ColumnType::Date | ColumnType::NewDate) => {
+                (Value::Text(text()), Kind::Temporal("DATE"))
+            }
+            (_, ColumnType::DateTime | ColumnType::Timestamp) => {
+                (Value::Text(text()), Kind::Temporal("TIMESTAMP"))
+            }
+            (_, ColumnType::Time) => (Value::Text(text()), Kind::Temporal("TIME")),
+            (_, ColumnType::Json) => (Value::Text(text()), Kind::BinaryJson),
+            _ if column.charset == BINARY_CHARSET => (Value::Binary(bytes.to_vec()), Kind::Literal),
+            _ => {
+                let charset = charset::of_id(column.charset);
+                let literal = Value::of_bytes(charset.unwrap_or_default(), bytes);
+                let declared = catalog.and_then(|catalog| origin(column, catalog));
+                let kind =
+                    declared.and_then(|it| string_kind(DataType::of(&it.column_type), &literal));
+                (
+                    literal,
+                    kind.or_else(|| charset.map(|_| Kind::Stored(bytes.to_vec())))
+                        .unwrap_or(Kind::Literal),
+                )
+            }
+        };
+        Self { literal, kind, collation: None }
+    }
+
+    /// Returns the value of a variable, given a literal that it stores unchanged.
+    pub fn of_variable(literal: Value, variable: &VariableType, is_mariadb: bool) -> Self {
+        let VariableType::Declared { text, charset, .. } = variable else { return literal.into() };
+        let declared = DataType::of(text);
+        let length = declared.argument(0);
+        let width = length.filter(|_| declared.has("zerofill")).unwrap_or(0);
+        let scale = declared.argument(1);
+        let kind = match () {
+            () if literal == Value::Null => Kind::Literal,
+            () if declared.is_integer()
+                && (declared.has("unsigned") || declared.has("zerofill")) =>
+            {
+                Kind::Unsigned { width }
+            }
+            () if declared.is("year") => Kind::Unsigned { width: 4 },
+            () if declared.is_decimal() => {
+                Kind::Decimal { width: width + usize::from(scale > Some(0)) }
+            }
+            () if declared.is_real() => {
+                let is_float =
+                    declared.is("float") && (scale.is_some() || length <= Some(FLOAT_BITS));
+                Kind::Real { is_float, scale }
+            }
+            () if declared.is("bit") => Kind::Bit { bits: length.unwrap_or(1) },
+            () if declared.is("date") => Kind::Temporal("DATE"),
+            () if declared.is_any(&["datetime", "timestamp"]) => Kind::Temporal("TIMESTAMP"),
+            () if declared.is("time") => Kind::Temporal("TIME"),
+            () if declared.is("json") && !is_mariadb => Kind::BinaryJson,
+            () => string_kind(declared, &literal)
+                .or_else(|| declared.charset().map(Kind::Converted))
+                .unwrap_or(Kind::Literal),
+        };
+        let collation = match charset {
+            Charset::Written { collation } => collation.clone(),
+            Charset::None | Charset::Database => None,
+        };
+        Self { literal, kind, collation }
+    }
+
+    /// Gives a string a collation.
+    #[must_use]
+    pub fn collated(self, collation: Option<&str>) -> Self {
+        Self { collation: collation.map(str::to_owned), ..self }
+    }
+
+    /// Marks a string as the value of a `JSON` column of MariaDB.
+    #[must_use]
+    pub fn into_document(self) -> Self {
+        if self.literal == Value::Null { self } else { Self { kind: Kind::TextJson, ..self } }
+    }
+
+    /// Returns the literal that a column of the same type stores unchanged.
+    pub fn into_literal(self) -> Value {
+        self.literal
+    }
+
+    /// Returns the literal that a column stores as it would store this value.
+    pub fn assigned_to(self, column: &Column) -> Value {
+        self.converted(DataType::of(&column.column_type).storage()).unwrap_or(self.literal)
+    }
+
+    /// Returns what a destination takes of the value, if that is not its literal.
+    pub fn converted(&self, storage: Storage) -> Option<Value> {
+        use Storage::{Binary, Json, Number, Text};
+        let (Value::Number(text) | Value::Text(text)) = &self.literal else { return None };
+        Some(match (&self.kind, storage) {
+            (Kind::Member(number), Number) => Value::Number(number.to_string()),
+            (Kind::Temporal(_), Number) => {
+                let sign = if text.starts_with('-') { "-" } else { "" };
+                Value::Number(sign.to_owned() + &text.replace(['-', ':', ' '], ""))
+            }
+            (Kind::Unsigned { width } | Kind::Decimal { width }, Text | Binary) if *width > 1 => {
+                Value::Text(format!("{text:0>width$}"))
+            }
+            (Kind::Real { scale: Some(scale), .. }, Text | Binary) => {
+                Value::Text(format!("{:.scale$}", text.parse::<f64>().ok()?))
+            }
+            (Kind::Real { is_float: true, .. }, Text | Binary) => {
+                Value::Number(format!("{:.5e}", text.parse::<f64>().ok()?))
+            }
+            (Kind::Bit { bits }, Text | Binary) => {
+                let bytes = text.parse::<u64>().ok()?.to_be_bytes();
+                Value::Binary(bytes[bytes.len().saturating_sub(bits.div_ceil(8))..].to_vec())
+            }
+            (Kind::Stored(bytes), Binary) => Value::Binary(bytes.clone()),
+            (Kind::BinaryJson, Json) => Value::Json(text.clone()),
+            _ => return None,
+        })
+    }
+
+    /// Returns the literal that a variable stores for the value; `None` if only a server can tell.
+    pub fn stored_in(&self, variable: &VariableType) -> Option<Value> {
+        let VariableType::Declared { text: declared, plain, .. } = variable else { return None };
+        let declared = DataType::of(declared);
+        let value = self.converted(declared.storage()).unwrap_or_else(|| self.literal.clone());
+        let fits = match (&value, *plain) {
+            (Value::Null, _) => true,
+            (Value::Json(text), _) => return Some(Value::Text(text.clone())),
+            (Value::Number(text), NativeValues::Integers(least, most)) => {
+                let number = text.parse::<i64>().ok().filter(|it| (least..=most).contains(it))?;
+                return Some(Value::Number(number.to_string()));
+            }
+            (Value::Number(text), NativeValues::Decimals(digits, scale)) => {
+                let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+                let length = whole.trim_start_matches(['-', '0']).len() + fraction.len();
+                !text.contains('e') && fraction.len() == scale as usize && length <= digits as usize
+            }
+            // The variable's character set may lack other characters.
+            (Value::Text(text), NativeValues::Texts(most)) => text.is_ascii() && text.len() <= most,
+            (Value::Text(_), NativeValues::Dates) => self.kind == Kind::Temporal("DATE"),
+            (Value::Text(text), NativeValues::DateTimes) => {
+                self.kind == Kind::Temporal("TIMESTAMP") && !text.contains('.')
+            }
+            (Value::Text(text), _) => {
+                let is_error_value = self.kind == Kind::Member(0) && declared.is("enum");
+                is_error_value || declared.member_number(text).is_some()
+            }
+            _ => false,
+        };
+        fits.then_some(value)
+    }
+
+    /// Returns it as a signed integer or NULL; `None` if it is neither.
+    pub fn integer(&self) -> Option<Option<i64>> {
+        match (&self.literal, &self.kind) {
+            (Value::Null, _) => Some(None),
+            (Value::Number(text), Kind::Literal) => text.parse().ok().map(Some),
+            _ => None,
+        }
+    }
+
+    /// Returns SQL for a comparison, from which a route can be derived.
+    pub fn bare(&self) -> String {
+        let collation = self.collation.as_deref();
+        match (&self.literal, &self.kind) {
+            (Value::Text(text), Kind::BinaryJson) => Value::Json(text.clone()).sql(),
+            (_, Kind::Temporal(_)) => self.literal.sql(),
+            (Value::Text(text), Kind::Converted(charset))
+                if collation.is_none() && !shardline_codec::is_ascii(charset, text.as_bytes()) =>
+            {
+                format!("CONVERT({} USING {charset})", self.literal.sql())
+            }
+            // Without a decimal point, the literal would be an integer.
+            (Value::Number(text), Kind::Decimal { .. }) if !text.contains('.') => {
+                format!("{text}.")
+            }
+            (Value::Text(text), _) => SqlLiteral::text(text.as_bytes(), collation)
+                .map_or_else(|_| self.literal.sql(), |it| it.as_str().to_owned()),
+            (Value::Encoded { .. }, _) => match collation {
+                Some(collation) => {
+                    let charset = collation.split('_').next().unwrap_or_default();
+                    format!("CONVERT({} USING {charset}) COLLATE {collation}", self.literal.sql())
+                }
+                None => self.literal.sql(),
+            },
+            _ => self.literal.sql(),
+        }
+    }
+
+    /// Returns an expression that has the value's type, or the closest one.
+    pub fn typed(&self) -> String {
+        let bare = self.bare();
+        match self.kind {
+            Kind::Unsigned { .. } | Kind::Bit { .. } => format!("CAST({bare} AS UNSIGNED)"),
+            Kind::Real { scale: Some(scale), .. } => format!("ROUND({bare},{scale})"),
+            Kind::Real { is_float: true, .. } => format!("CAST({bare} AS FLOAT)"),
+            // Dates with a zero month or day have no typed literal.
+            Kind::Temporal(word) if word == "TIME" || !bare.contains("-00") => {
+                format!("{word}{bare}")
+            }
+            _ => bare,
+        }
+    }
+
+    /// Returns an operand for arithmetic.
+    pub fn operand(&self) -> String {
+        match self.kind {
+            Kind::Member(number) => number.to_string(),
+            Kind::Real { is_float: true, .. } => self.bare(),
+            _ => self.typed(),
+        }
+    }
+
+    /// Returns an argument for a function that builds JSON.
+    pub fn json_argument(&self) -> String {
+        match (&self.literal, &self.kind) {
+            // JSON_EXTRACT would reformat the document.
+            (Value::Text(text), Kind::TextJson) if text.trim_start().starts_with(['{', '[']) => {
+                format!("JSON_QUERY({},'$')", self.bare())
+            }
+            (_, Kind::TextJson) => format!("JSON_EXTRACT({},'$')", self.bare()),
+            _ => self.typed(),
+        }
+    }
+
+    /// Returns SQL to assign to a destination.
+    pub fn assigned(&self, storage: Storage) -> String {
+        match (self.converted(storage), &self.kind) {
+            (Some(converted), _) => converted.sql(),
+            (None, Kind::Real { .. }) => self.bare(),
+            (None, _) => self.typed(),
+        }
+    }
+
+    /// Returns the literal for a user variable.
+    pub fn user_variable(&self) -> SqlLiteral {
+        let sql = if self.kind == Kind::BinaryJson {
+            self.literal.sql()
+        } else {
+            self.assigned(Storage::Other)
+        };
+        SqlLiteral::from_trusted(&sql)
+    }
+}
+
+/// Returns the table column that a result column of a fixed-length string type shows.
+fn origin<'c>(column: &ColumnDefinition, catalog: &'c Catalog) -> Option<&'c Column> {
+    let name = |bytes| str::from_utf8(bytes).ok().filter(|_| column.kind == ColumnType::String);
+    catalog.table(name(&column.schema)?, name(&column.org_table)?)?.column(name(&column.org_name)?)
+}
+
+/// Recognizes the types that a server prints as strings, but does not store as such.
+fn string_kind(declared: DataType<'_>, literal: &Value) -> Option<Kind> {
+    let Value::Text(text) = literal else { return None };
+    if declared.is("uuid") {
+        return HEXLOWER.decode(text.replace('-', "").as_bytes()).ok().map(Kind::Stored);
+    }
+    if declared.is_any(&["inet4", "inet6"]) {
+        return Some(Kind::Stored(match text.parse().ok()? {
+            IpAddr::V4(address) => address.octets().to_vec(),
+            IpAddr::V6(address) => address.octets().to_vec(),
+        }));
+    }
+    let error_value = (declared.is("enum") && text.is_empty()).then_some(0);
+    declared.member_number(text).or(error_value).map(Kind::Member)
+}
+
+/// A server sends a `BIT` column as bytes, but an expression such as `MAX(column)` as digits.
+fn read_bits(column: &ColumnDefinition, bytes: &[u8]) -> u64 {
+    let is_expression = column.flags & BINARY != 0 && column.org_name.is_empty();
+    let digits = str::from_utf8(bytes)
+        .ok()
+        .filter(|_| is_expression && bytes.iter().all(u8::is_ascii_digit));
+    digits
+        .and_then(|it| it.parse().ok())
+        .unwrap_or_else(|| bytes.iter().fold(0, |bits, byte| bits << 8 | u64::from(*byte)))
+}
