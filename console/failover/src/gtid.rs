@@ -99,9 +99,10 @@ impl GtidHistory {
 
     /// Some GTIDs of `self` that `other` lacks; `None` if there are none.
     pub fn missing_in(&self, other: &GtidHistory) -> Option<String> {
-        let found = self.last.iter().find(|(origin, number)| {
+        let missing = self.last.iter().filter(|(origin, number)| {
             other.last.get(origin).is_none_or(|their_last| their_last < *number)
         });
+        let found = missing.max_by_key(|(_, number)| **number);
         if let Some(((domain, server), number)) = found {
             return Some(format!("{domain}-{server}-{number}"));
         }
