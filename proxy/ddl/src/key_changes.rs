@@ -43,9 +43,39 @@ impl KeyChanges<'_> {
         self.old.table.column(name).zip(self.clauses.successor(self.new.table, name))
     }
 
-    pub(crate) fn is_regenerated(&self, from: &Column, to: &Column) -> bool {
-        (from.generated || to.generated)
-            && self.old.shown.column_line(&from.name) != self.new.shown.column_line(&to.name)
+    /// Whether a generated column may get other values, by its own definition or by its inputs.
+    pub fn is_regenerated(&self, from: &Column, to: &Column) -> bool {
+        if !from.generated && !to.generated {
+            return false;
+        }
+        let definition = self.old.shown.columns().find(|it| it.name == from.name);
+        let reads = definition.into_iter().flat_map(|it| &it.reads);
+        // Only a CHECK constraint can name this or a later generated column.
+        let position = |it: &Column| self.old.table.column_index(&it.name);
+        let mut inputs = reads
+            .filter_map(|name| self.old.table.column(name))
+            .filter(|it| !it.generated || position(it) < position(from));
+        self.old.shown.column_line(&from.name) != self.new.shown.column_line(&to.name)
+            || from.collation != to.collation
+            || inputs.any(|input| {
+                self.pair(&input.name).is_none_or(|(from, to)| !self.reads_alike(from, to))
+            })
+    }
+
+    /// Whether expressions get the same value from a column. A wider DECIMAL prints differently.
+    fn reads_alike(&self, from: &Column, to: &Column) -> bool {
+        let is_unpadded = |it: &Column| {
+            ["int", "varchar", "text"].iter().any(|name| it.type_name().ends_with(name))
+                && !it.column_type.contains("zerofill")
+        };
+        let is_resized = is_unpadded(from)
+            && is_unpadded(to)
+            && !is_shortened(from, to)
+            && keeps_values(from, to, self.is_strict);
+        (from.column_type == to.column_type || is_resized)
+            && (&from.name, &from.collation) == (&to.name, &to.collation)
+            && self.keeps_nulls(from, to)
+            && !self.is_regenerated(from, to)
     }
 
     /// Whether the catalog can follow the statement's new names.

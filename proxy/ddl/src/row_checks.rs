@@ -53,6 +53,34 @@ impl KeyChanges<'_> {
         Some(RowCheck { tables: vec![table], query, error: Box::new(error) })
     }
 
+    /// Returns the check for duplicates of an AUTO_INCREMENT column that becomes unique or is
+    /// converted. It has no global index that would find them.
+    ///
+    /// # Errors
+    /// The statement computes the column's values.
+    pub fn duplicate_ids(&self) -> Result<Option<RowCheck>, SqlError> {
+        let (old, new) = (self.old.table, self.new.table);
+        let id = new.auto_increment.filter(|_| new.relies_on_generated_ids());
+        let Some((from, to)) = id.and_then(|at| self.predecessor(&new.columns[at].name)) else {
+            return Ok(None);
+        };
+        let was_unique = old.unique_keys.iter().any(|key| key.columns == [from.name.as_str()]);
+        if was_unique && keeps_values(from, to, self.is_strict) {
+            return Ok(None);
+        }
+        let keys = self.new.shown.keys();
+        let key = keys.iter().find(|key| key.is_unique && key.parts == [(to.name.clone(), 0)]);
+        key.and_then(|key| self.duplicates(key)).map(Some).ok_or_else(|| {
+            SqlError::not_supported(
+                format!(
+                    "the converted values of '{}' cannot be checked for duplicates across shards",
+                    to.name
+                ),
+                "convert the column in a separate statement, and use a strict SQL mode",
+            )
+        })
+    }
+
     /// Returns the check that a column which gets AUTO_INCREMENT has a value in every row, since
     /// each shard would otherwise number its own rows. `keeps_zero` is `NO_AUTO_VALUE_ON_ZERO`.
     pub fn unnumbered_rows(&self, keeps_zero: bool) -> Option<RowCheck> {

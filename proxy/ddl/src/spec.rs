@@ -127,6 +127,8 @@ pub struct Trial {
     pub columns: Vec<String>,
     /// Whether the statement reads the rows. If not, one row is copied.
     pub reads_rows: bool,
+    /// The columns of its system-time period, if old versions of the rows are copied too.
+    pub period: Vec<String>,
 }
 
 /// A condition on the existing rows that no single shard can check.

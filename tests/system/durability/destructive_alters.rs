@@ -121,7 +121,57 @@ async fn an_alter_that_the_last_shard_rejects_changes_no_shard() -> Result<()> {
     let before = stored(&cluster).await?;
     ensure!(sql::error_of(&mut client, "ALTER TABLE t DROP w, ADD z DATE NOT NULL").await? == 1292);
     ensure!(stored(&cluster).await? == before);
+    failures_round_no_value(&cluster).await?;
     rollbacks_ignore_session_settings(&cluster).await
+}
+
+async fn failures_round_no_value(cluster: &UpCluster) -> Result<()> {
+    let mut client = cluster.connect().await?;
+    let create = |more: &str| {
+        [
+            "USE d".to_owned(),
+            "DROP TABLE t".to_owned(),
+            format!(
+                "CREATE TABLE t (id INT PRIMARY KEY, m DECIMAL(9,2), a INT, same INT {more} SHARD BY HASH (id)"
+            ),
+            "INSERT INTO t (id, m, a, same) VALUES (1, 5.2, 1000, 7)".to_owned(),
+            "INSERT INTO t (id, m, a, same) VALUES (3, 5.3, 1, 7)".to_owned(),
+        ]
+    };
+    let mut cases = vec![
+        (")", "MODIFY m INT, MODIFY a TINYINT, ENGINE = MyISAM", 1264),
+        (", g DECIMAL(9,2) AS (m) STORED)", "MODIFY m INT, ADD UNIQUE (g)", 1062),
+        (")", "MODIFY same INT AUTO_INCREMENT UNIQUE", 1062),
+        ("AUTO_INCREMENT, KEY (same))", "ADD UNIQUE (same)", 1062),
+    ];
+    cases.extend((!is_mysql()).then_some((
+        ") WITH SYSTEM VERSIONING",
+        "MODIFY m INT, MODIFY a TINYINT",
+        1264,
+    )));
+    for (more, change, expected) in cases {
+        sql::run(&mut client, &create(more)).await?;
+        if more.ends_with("VERSIONING") {
+            sql::run(
+                &mut client,
+                &["UPDATE t SET a = 1 WHERE id = 1", "SET system_versioning_alter_history = KEEP"],
+            )
+            .await?;
+        }
+        let before = stored(cluster).await?;
+        let error = sql::error_of(&mut client, &format!("ALTER TABLE t {change}")).await?;
+        let after = stored(cluster).await?;
+        ensure!(error == expected && after == before, "{change}: {error}, {after:?}");
+    }
+
+    sql::run(
+        &mut client,
+        &create(", h CHAR(9) AS (CONCAT(m)), g CHAR(9) AS (h) STORED, UNIQUE (g))"),
+    )
+    .await?;
+    sql::run(&mut client, &["ALTER TABLE t MODIFY m DECIMAL(12,4)"]).await?;
+    ensure!(sql::value(&mut client, "SELECT id FROM t WHERE g = '5.2000'").await? == "1");
+    Ok(())
 }
 
 async fn rollbacks_ignore_session_settings(cluster: &UpCluster) -> Result<()> {

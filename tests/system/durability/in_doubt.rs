@@ -126,7 +126,7 @@ async fn a_compensation_computes_columns_in_the_zone_of_the_session() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_alter_reports_its_outcome() -> Result<()> {
-    let cluster = start("schema.shard_done=pause:1500@4", 3).await?;
+    let cluster = start("schema.shard_done=pause:1500@4,backfill.chunk=pause:1500@1", 3).await?;
     let mut client = cluster.connect(0).await?;
     let kill = format!("KILL QUERY {}", client.id());
     let kill = wait::until("the first shard has the column", HANG, async || {
@@ -135,6 +135,19 @@ async fn a_killed_alter_reports_its_outcome() -> Result<()> {
     });
     tokio::try_join!(sql::run(&mut client, &["ALTER TABLE d.t ADD n INT"]), kill)?;
     ensure!(sql::rows(&mut client, "SELECT n FROM d.t").await?.len() == 3);
+
+    // No rollback could restore the cut values, so the backfill goes on.
+    sql::run(&mut client, &["UPDATE d.t SET n = id", "SET sql_mode = ''"]).await?;
+    let kill = format!("KILL QUERY {}", client.id());
+    let kill = wait::until("the backfill has begun", HANG, async || {
+        ensure!(cluster.proxies[0].process.log_text().contains("backfill.chunk"));
+        sql::run(&mut cluster.connect(0).await?, &[&kill]).await
+    });
+    tokio::try_join!(
+        sql::run(&mut client, &["ALTER TABLE d.t ADD UNIQUE (n), MODIFY mail CHAR(1)"]),
+        kill
+    )?;
+    ensure!(sql::value(&mut client, "SELECT mail FROM d.t WHERE n = 2").await? == "m");
     Ok(())
 }
 

@@ -235,7 +235,8 @@ impl SchemaChangeDriver {
         }
         // All shards have the same schema again, and the backfill may take long.
         self.at_rest = None;
-        let is_wanted = || self.given_up_by_hand(change).is_none();
+        // Without an inverse, it is too late to cancel.
+        let is_wanted = || change.work.back.is_none() || self.given_up_by_hand(change).is_none();
         backfill::run(&self.shared, change, self.predecessor, &is_wanted).await
     }
 

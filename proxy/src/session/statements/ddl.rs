@@ -95,8 +95,9 @@ impl Session {
         let mut affected_rows = 0;
         match &ddl.kind {
             DdlKind::Reshard { table, sharding, background, commented } => {
-                let background = *background;
-                self.reshard(reshard::ReshardSpec { table, sharding, background }).await?;
+                let wait =
+                    if *background { reshard::Wait::No } else { reshard::Wait::Interruptibly };
+                self.reshard(reshard::ReshardSpec { table, sharding, wait }).await?;
                 if !background {
                     self.drop_needless_indexes(table, deadline).await?;
                 }

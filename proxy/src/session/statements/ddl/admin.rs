@@ -173,8 +173,10 @@ fn prepared(
         auto_increment: found.auto_increment,
     };
     let declared = sharding::sharding_from_clause(clause, &definition.columns, catalog)?;
-    let create =
-        create_job(found, reshard::ReshardSpec { table, sharding: clause, background: true });
+    let create = create_job(
+        found,
+        reshard::ReshardSpec { table, sharding: clause, wait: reshard::Wait::No },
+    );
     check(catalog, &create, &declared)?;
     Ok((create, declared))
 }

@@ -113,7 +113,10 @@ pub(super) async fn prepare(
         clauses: &clauses,
         is_strict: sql_mode.contains("STRICT_") && !clauses.may_remove_rows,
     };
-    let back = difference.back.filter(|_| is_traceable && clauses.deleted_rows.is_none());
+    // An undo that would restore the definition but not the values must never run.
+    let keeps_values = difference.only_speed || !changes.may_lose_values();
+    let back =
+        difference.back.filter(|_| is_traceable && clauses.deleted_rows.is_none() && keeps_values);
     let wanted = SchemaChangeSpec { back, ..of_table(table, Some(old.id), sql) };
     let alteration = Alteration { changes, sql_mode, until };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
@@ -142,6 +145,7 @@ async fn complete(
     changes.check_shard_key()?;
     let keeps_zero = alteration.sql_mode.contains("NO_AUTO_VALUE_ON_ZERO");
     wanted.checks.extend(changes.unnumbered_rows(keeps_zero));
+    wanted.checks.extend(changes.duplicate_ids()?);
     values::check_new_columns(exec, changes).await?;
     let mut restart = asked_number(now, definition.auto_increment, &wanted.forward, exec.mode);
     if old.auto_increment.is_none() && definition.auto_increment.is_some() {
@@ -265,7 +269,7 @@ impl Altered<'_> {
             trial.apply(change).map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
         }
         for (key, before) in keys {
-            if (wanted.back.is_none() || changes.may_lose_values())
+            if wanted.back.is_none()
                 && key.is_unique
                 && !before.is_some_and(|before| self.stays_unique(changes, before, &key))
                 && !self.is_empty_key(changes, &key)
@@ -304,6 +308,7 @@ impl Altered<'_> {
             *prefix == before.part(at).prefix()
                 && old.name.eq_ignore_ascii_case(&before.columns[at])
                 && changes.keeps_nulls(old, new)
+                && !changes.is_regenerated(old, new)
                 && (is_same || types.is_some_and(|(old, new)| old.fits_into(&new)))
         };
         key.parts.len() == before.columns.len() && key.parts.iter().enumerate().all(fits)
@@ -346,8 +351,7 @@ impl Altered<'_> {
             })
         };
         // One shard must not find an orphan after the others have changed for good.
-        let is_irreversible =
-            (wanted.back.is_none() || changes.may_lose_values()) && self.old.sharding().is_some();
+        let is_irreversible = wanted.back.is_none() && self.old.sharding().is_some();
         let checks_first = wanted.is_unchecked || (checks && is_irreversible);
         for key in keys.iter().filter(|key| checks_first && !existed(key)) {
             let parent = self.catalog.parent_of(key);

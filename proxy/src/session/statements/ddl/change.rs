@@ -204,7 +204,11 @@ impl Session {
                 _ => return Ok(()),
             };
             return self
-                .reshard(reshard::ReshardSpec { table, sharding: &sharding, background: false })
+                .reshard(reshard::ReshardSpec {
+                    table,
+                    sharding: &sharding,
+                    wait: reshard::Wait::Interruptibly,
+                })
                 .await;
         }
     }
@@ -338,9 +342,9 @@ impl Session {
         let job: JobId = reshard::begin_reshard(&shared.meta, &catalog, wanted, declared).await?;
         // The job waits until all older catalog snapshots are released.
         drop::<(_, std::sync::Arc<Catalog>)>((at_rest, catalog));
-        match wanted.background {
-            true => reshard::note_job(&mut self.exec, job, "resharding"),
-            false => reshard::wait_for_reshard(&mut self.exec, job).await?,
+        match wanted.wait {
+            reshard::Wait::No => reshard::note_job(&mut self.exec, job, "resharding"),
+            wait => reshard::wait_for_reshard(&mut self.exec, job, wait).await?,
         }
         self.exec.registration.kill.rearm();
         Ok(())

@@ -117,7 +117,7 @@ pub(super) async fn dry_run_alter(
 }
 
 /// Whether an ALTER TABLE takes time in proportion to the rows. It does if it builds an index, which
-/// InnoDB's index ids show on an empty copy, or checks a foreign key.
+/// InnoDB's index ids show on an empty copy, checks a foreign key, or involves another engine.
 pub(super) async fn reads_all_rows(
     exec: &mut Executor,
     catalog: &Catalog,
@@ -150,6 +150,7 @@ pub(super) async fn reads_all_rows(
         let after = index_ids(exec).await?.rows;
         Ok(keys(text) > keys_before
             || before.is_empty()
+            || after.is_empty()
             || after.iter().any(|id| !before.contains(id)))
     };
     in_own_schema(exec, "TABLE", shard, &[&copy, &moved], made).await

@@ -108,8 +108,7 @@ impl Alteration<'_> {
             return self.add_shadow(exec, wanted);
         }
         let is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
-        let has_exact_undo =
-            wanted.back.is_some() && self.changes.is_additive() && !self.changes.may_lose_values();
+        let has_exact_undo = wanted.back.is_some() && self.changes.is_additive();
         // No row can make a shard reject the removal of a partition.
         let is_risky = !has_exact_undo
             && self.changes.clauses.deleted_rows != Some(DeletedRows::OfPartitions)
@@ -133,9 +132,28 @@ impl Alteration<'_> {
                 new_name: names.1.clone(),
                 columns,
                 reads_rows,
+                period: self.history_period(),
             });
         }
         Ok(())
+    }
+
+    /// Returns the period columns of a table whose row history can be copied.
+    fn history_period(&self) -> Vec<String> {
+        let shown = self.changes.old.shown;
+        let declared = shown
+            .columns()
+            .filter(|it| it.has(&AttributeKind::RowStart) || it.has(&AttributeKind::RowEnd));
+        let declared = Vec::from_iter(declared);
+        if declared.is_empty() && shown.is_versioned() {
+            return ["row_start", "row_end"].map(str::to_owned).into();
+        }
+        // No statement can write a transaction id.
+        declared
+            .iter()
+            .filter(|it| it.type_name.eq_ignore_ascii_case("timestamp"))
+            .map(|it| it.name.clone())
+            .collect()
     }
 
     fn added_columns(&self) -> impl Iterator<Item = &Column> {

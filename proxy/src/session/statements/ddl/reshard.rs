@@ -45,7 +45,18 @@ const NOTE: u16 = 9103;
 pub(super) struct ReshardSpec<'a> {
     pub(super) table: &'a TableName,
     pub(super) sharding: &'a ShardingClause,
-    pub(super) background: bool,
+    pub(super) wait: Wait,
+}
+
+/// How a statement waits for its job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// It returns at once.
+    No,
+    /// KILL or a disconnect cancels the job.
+    Interruptibly,
+    /// Nothing cancels the job.
+    ToEnd,
 }
 
 /// Checks a request before anything changes, and returns the new distribution.
@@ -70,7 +81,7 @@ pub(super) async fn validate(
     }
     let create = create_job(&table, wanted);
     let owners = check(catalog, &create, &declared)?;
-    if !wanted.background {
+    if wanted.wait != Wait::No {
         check_small(exec, wanted, &owners).await?;
     }
     Ok(declared)
@@ -127,9 +138,17 @@ async fn check_small(
 }
 
 /// Waits until the job ends. The caller must hold no catalog snapshot.
-pub(super) async fn wait_for_reshard(exec: &mut Executor, job: JobId) -> Result<(), Failure> {
+pub(super) async fn wait_for_reshard(
+    exec: &mut Executor,
+    job: JobId,
+    wait: Wait,
+) -> Result<(), Failure> {
     let meta = exec.shared.meta.clone();
-    let cancel = super::job_wait::cancel_before_cutover(&meta, job);
+    let cancel = async {
+        if wait == Wait::Interruptibly {
+            super::job_wait::cancel_before_cutover(&meta, job).await;
+        }
+    };
     match super::job_wait::await_outcome(exec, ended(&meta, job), cancel).await? {
         Some((JobPhase::Cancelled, _)) => Err(SqlError::interrupted().into()),
         Some((JobPhase::Finished, _)) => Ok(()),
@@ -183,8 +202,11 @@ pub(super) async fn create_and_start_job(
 }
 
 pub(super) fn create_job(table: &Table, wanted: ReshardSpec<'_>) -> Change {
-    let wish =
-        if wanted.background { DesiredState::GoOn(StopPoint::Moved) } else { DesiredState::Finish };
+    let wish = if wanted.wait == Wait::No {
+        DesiredState::GoOn(StopPoint::Moved)
+    } else {
+        DesiredState::Finish
+    };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut summary = format!(
         "{}.{}: {}",

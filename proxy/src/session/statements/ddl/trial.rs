@@ -24,10 +24,20 @@ pub(super) async fn run(exec: &mut Executor, trial: &Trial, sql: &[u8]) -> Resul
     let (copy, moved) = (copy(exec, "trial"), copy(exec, "moved"));
     let alter = retarget(sql, exec.mode, &copy, (table != now).then_some(&moved));
     let alter = alter.ok_or_else(|| not_found("ALTER TABLE"))?;
-    let columns = Vec::from_iter(trial.columns.iter().map(|it| quote_identifier(it))).join(",");
+    let list =
+        |names: &[String]| Vec::from_iter(names.iter().map(|it| quote_identifier(it))).join(",");
     let (from, to) = (full_name(table), full_name(&copy));
     let limit = if trial.reads_rows { "" } else { " LIMIT 1" };
-    let fill = format!("INSERT INTO {to} ({columns}) SELECT {columns} FROM {from}{limit}");
+    // Earlier servers cannot insert history.
+    let with_history = |sql: &str| {
+        if trial.period.is_empty() { String::new() } else { format!("/*M!101100 {sql} */") }
+    };
+    let columns = list(&trial.columns) + &with_history(&format!(",{}", list(&trial.period)));
+    let fill = format!(
+        "{} INSERT INTO {to} ({columns}) SELECT {columns} FROM {from} {}{limit}",
+        with_history("SET STATEMENT system_versioning_insert_history = 1 FOR"),
+        with_history("FOR SYSTEM_TIME ALL")
+    );
     let internal = |error: &dyn std::error::Error| SqlError::internal(error.to_string());
     let exact = SqlLiteral::text(EXACT_MODE, None).map_err(|error| internal(&error))?;
     let notes = std::mem::take(&mut exec.diagnostics);

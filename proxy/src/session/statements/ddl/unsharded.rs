@@ -1,13 +1,16 @@
 //! Runs an ALTER TABLE that the shards cannot run side by side, such as one that converts the shard
 //! key. The table moves to one shard for it, and is sharded again afterwards.
 
-use super::reshard::{self, ReshardSpec};
+use super::reshard::{self, ReshardSpec, Wait};
 use crate::{
-    error::{SqlError, failure::Failure},
+    error::{SqlError, failure::Failure, number::QUERY_INTERRUPTED},
     session::Session,
 };
 use shardline_router::plan::{Ddl, ShardingClause, TableName};
 use std::time::Instant;
+
+/// How often the table is sharded again, if each attempt is interrupted.
+const ATTEMPTS_MAX: u32 = 10;
 
 /// An ALTER TABLE that needs all rows of its table on one shard.
 pub(super) struct UnshardedAlter {
@@ -27,13 +30,13 @@ pub(super) async fn run(
     deadline: Instant,
 ) -> Result<(), Failure> {
     let single = (alter.before.0.clone(), ShardingClause::Single { shard: None });
-    let spec = ReshardSpec { table: &single.0, sharding: &single.1, background: false };
+    let spec = ReshardSpec { table: &single.0, sharding: &single.1, wait: Wait::Interruptibly };
     // The reshard would wait for the session's own lock.
     if session.table_lock.is_some() || reshard::validate(&mut session.exec, spec).await.is_err() {
         return Err(alter.refusal.into());
     }
     let altered = async {
-        distribute(session, &single, deadline).await?;
+        distribute(session, &single, deadline, Wait::Interruptibly).await?;
         Box::pin(session.change_schema(ddl, deadline)).await
     };
     let altered = altered.await;
@@ -41,7 +44,15 @@ pub(super) async fn run(
         std::mem::take(&mut session.exec.diagnostics),
         if altered.is_ok() { &alter.after } else { &alter.before },
     );
-    let sharded = distribute(session, back, deadline).await;
+    // KILL QUERY must not leave the table on one shard.
+    let mut sharded = Ok(());
+    for _ in 0..ATTEMPTS_MAX {
+        session.exec.registration.kill.rearm();
+        sharded = distribute(session, back, deadline, Wait::ToEnd).await;
+        if !matches!(&sharded, Err(Failure::Sql(error)) if error.number == QUERY_INTERRUPTED) {
+            break;
+        }
+    }
     session.exec.diagnostics = notes;
     altered.and(sharded.map_err(|failure| {
         match failure {
@@ -60,7 +71,8 @@ async fn distribute(
     session: &mut Session,
     (table, sharding): &(TableName, ShardingClause),
     deadline: Instant,
+    wait: Wait,
 ) -> Result<(), Failure> {
-    session.reshard(ReshardSpec { table, sharding, background: false }).await?;
+    session.reshard(ReshardSpec { table, sharding, wait }).await?;
     Box::pin(session.drop_needless_indexes(table, deadline)).await
 }
