@@ -4,7 +4,10 @@
 
 use super::compare::{is_identical, key_text};
 use shardline_binlog::{literal::quote_identifier as quoted, undo::Generated};
-use shardline_codec::definition::{ColumnSchema, TableSchema};
+use shardline_codec::{
+    ColumnCodec,
+    definition::{ColumnSchema, TableSchema},
+};
 use shardline_model::{shadow::RowMapping, sql::quote_string};
 
 /// The name of the stage in the internal database.
@@ -35,15 +38,29 @@ impl ColumnPair {
     fn is_widened(&self) -> bool {
         let (from, to) = (&self.source, &self.target);
         let is_unsigned = |it: &ColumnSchema| it.declared_type.contains("unsigned");
-        let is_varchar = from.data_type == "varchar" && to.data_type == "varchar";
         let is_wider = match (capacity(from), capacity(to)) {
             (Some(old), Some(new)) => {
                 old.0 < new.0 && old.1 <= new.1 && (is_unsigned(from) || !is_unsigned(to))
             }
-            _ => is_varchar && from.codec == to.codec && sizes(from) <= sizes(to),
+            _ => holds_all_strings(from, to),
         };
         self.is_unchanged() || (is_wider && !self.rejects_null())
     }
+}
+
+/// Whether a string type stores each value of another with the same bytes.
+fn holds_all_strings(from: &ColumnSchema, to: &ColumnSchema) -> bool {
+    const TEXTS: [&str; 4] = ["tinytext", "text", "mediumtext", "longtext"];
+    let (ColumnCodec::String(old), ColumnCodec::String(new)) = (&from.codec, &to.codec) else {
+        return false;
+    };
+    let rank = |name: &str| TEXTS.iter().position(|it| *it == name);
+    let is_long_enough = match (from.data_type.as_str(), to.data_type.as_str()) {
+        ("varchar", "varchar") | ("char", "char") => sizes(from) <= sizes(to),
+        ("varchar", to) => rank("text") <= rank(to),
+        (from, to) => rank(from).is_some() && rank(from) <= rank(to),
+    };
+    is_long_enough && (old == new || (old.starts_with("utf8") && new == "utf8mb4"))
 }
 
 /// The numbers in a type's parentheses.

@@ -11,7 +11,7 @@ use shardline_tests::{
     wait,
 };
 
-const TYPES: [&str; 38] = [
+const TYPES: [&str; 39] = [
     "TINYINT",
     "SMALLINT UNSIGNED",
     "MEDIUMINT UNSIGNED",
@@ -40,6 +40,7 @@ const TYPES: [&str; 38] = [
     "VARCHAR(40)",
     "VARCHAR(30) CHARSET cp932",
     "VARCHAR(30) CHARSET utf16",
+    "VARCHAR(30) CHARSET utf8mb3",
     "TINYTEXT",
     "TEXT CHARSET utf8mb3",
     "MEDIUMTEXT",

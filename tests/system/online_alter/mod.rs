@@ -51,7 +51,7 @@ async fn definitions(client: &mut Conn, tables: &[&str]) -> Result<Vec<String>> 
 }
 
 /// Runs an ASYNC statement, and returns its job's id.
-async fn start(client: &mut Conn, alter: &str) -> Result<String> {
+pub(crate) async fn start(client: &mut Conn, alter: &str) -> Result<String> {
     sql::run(client, &[alter]).await?;
     let note = sql::rows(client, "SHOW WARNINGS").await?.concat().pop().context("no note")?;
     Ok(note.chars().filter(char::is_ascii_digit).collect())
@@ -61,7 +61,7 @@ async fn steer(client: &mut Conn, verb: &str, job: &str) -> Result<()> {
     sql::rows(client, &format!("CALL shardline.rebalance_{verb}({job})")).await.map(drop)
 }
 
-async fn reach(client: &mut Conn, job: &str, phase: &str) -> Result<()> {
+pub(crate) async fn reach(client: &mut Conn, job: &str, phase: &str) -> Result<()> {
     let client = tokio::sync::Mutex::new(client);
     let limit = PATIENCE * u32::try_from(rows() / 100_000 + 1)?;
     let row = wait::until(phase, limit, async || {
