@@ -141,13 +141,15 @@ impl ApplyWorker {
                     queue.push_front(work);
                     break;
                 }
-                Some(ApplyWork::Changes { number, position, ops }) => {
+                Some(ApplyWork::Changes { number, position, has_more, ops }) => {
                     gathered.numbers.push(number);
                     if position <= self.written {
                         continue;
                     }
                     ops.into_iter().for_each(|op| gathered.batch.push(op));
-                    gathered.position = Some(position);
+                    if !has_more {
+                        gathered.position = Some(position);
+                    }
                 }
                 Some(ApplyWork::Rows { number, table, rows, permit }) => {
                     if gathered.batch.rows() > 0 {

@@ -5,12 +5,8 @@ use crate::{
     session::Session,
 };
 use shardline_binlog::{
-    Decoder, Event, Family, TableMap, Transaction, TransactionCollector,
-    control::Checksum,
-    decoder::EventBody,
-    position::Position,
-    request::DumpFlags,
-    transaction::{CollectProgress, TransactionLimits},
+    Decoder, Event, Family, TableMap, Transaction, TransactionCollector, control::Checksum,
+    decoder::EventBody, position::Position, request::DumpFlags, transaction::CollectProgress,
 };
 use shardline_mysql::{
     account::Endpoint,
@@ -19,8 +15,8 @@ use shardline_mysql::{
     version::status_statement,
 };
 
-/// Limits on one transaction's changes to the moving tables.
-const LIMITS: TransactionLimits = TransactionLimits { rows_max: 5_000_000, bytes_max: 1 << 30 };
+/// Nothing is read while a large transaction is applied, and a new stream would repeat all of it.
+const SETTINGS: &str = "SET NAMES utf8mb4, net_write_timeout = 86400";
 /// Maximum number of binlog files considered when computing the lag in bytes.
 const FILES_MAX: usize = 100_000;
 
@@ -89,7 +85,7 @@ pub(crate) struct Stream {
 
 /// An item of a binlog stream.
 pub(crate) enum StreamItem {
-    /// A transaction, and the position after it.
+    /// A transaction or a part of one, and the position after the whole.
     Transaction(Transaction, Position),
     /// The stream advanced to this position without a transaction.
     Position(Position),
@@ -103,7 +99,7 @@ impl Stream {
         expected: &str,
         from: &Position,
     ) -> Result<Self, MoveError> {
-        let mut session = Session::open(side, endpoint, "SET NAMES utf8mb4").await?;
+        let mut session = Session::open(side, endpoint, SETTINGS).await?;
         let found = server_name(&mut session, side).await?;
         if found != expected {
             return Err(MoveError::OtherServer { side, expected: expected.to_owned(), found });
@@ -118,7 +114,7 @@ impl Stream {
         endpoint: &Endpoint,
         gtids: &str,
     ) -> Result<Self, MoveError> {
-        let session = Session::open(side, endpoint, "SET NAMES utf8mb4").await?;
+        let session = Session::open(side, endpoint, SETTINGS).await?;
         let events = BinlogStream::open_after(session.connection, gtids).await;
         Self::of(side, events, &Position::default())
     }
@@ -152,7 +148,7 @@ impl Stream {
             side,
             events: events.map_err(|error| MoveError::of_stream(side, from, error))?,
             decoder: Decoder::new(Checksum::Crc32),
-            collector: TransactionCollector::new(LIMITS),
+            collector: TransactionCollector::default(),
             file: from.file.clone(),
             position: from.clone(),
         })
@@ -163,6 +159,15 @@ impl Stream {
         &mut self,
         wanted: &(dyn Fn(&TableMap) -> bool + Sync),
     ) -> Result<StreamItem, MoveError> {
+        let part = self.collector.next_part();
+        if let Some(part) =
+            part.map_err(|error| MoveError::log(self.side, &self.position, &error))?
+        {
+            return Ok(StreamItem::Transaction(
+                part,
+                Position { file: self.file.clone(), offset: self.events.offset() },
+            ));
+        }
         loop {
             let event = self.event().await?;
             let end = event.header.end;

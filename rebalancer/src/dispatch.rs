@@ -5,6 +5,7 @@
 //! its changes keep their order, the two kinds of work are never in flight together.
 
 use crate::{
+    batch::RowOp,
     binlog_stream::{Stream, StreamItem},
     error::MoveError,
     fault,
@@ -15,6 +16,9 @@ use crate::{
 use shardline_binlog::TableMap;
 use std::{mem, sync::Arc};
 use tokio::sync::mpsc;
+
+/// After this many bytes of changes, reading waits until the workers have applied them.
+const QUEUED_BYTES_MAX: usize = 32 << 20;
 
 /// Runs until the stream or a worker fails.
 pub(crate) async fn dispatch(
@@ -27,14 +31,22 @@ pub(crate) async fn dispatch(
     let names = router.names();
     let wanted = move |table: &TableMap| is_wanted(&names, table);
     let (mut is_copying, mut next_worker) = (false, 0);
+    // The end of the last whole transaction, from which a restart would read.
+    let mut reached = run.applied();
+    let mut queued_bytes = 0;
     loop {
         let (transaction, position) = match stream.next(&wanted).await? {
             StreamItem::Transaction(transaction, position) => (transaction, position),
             StreamItem::Position(position) => {
                 run.read_up_to(&position);
+                reached = position;
                 continue;
             }
         };
+        let has_more = transaction.has_more;
+        if !has_more {
+            reached.clone_from(&position);
+        }
         fault::point("stream.transaction").await?;
         let weighed = weigher.weigh(&router.collect_unweighed(&transaction)?).await?;
         router.weighed.extend(weighed);
@@ -58,15 +70,17 @@ pub(crate) async fn dispatch(
         }
         let used = routed.lanes.iter().filter(|ops| !ops.is_empty()).count();
         if used == 0 {
-            run.read_up_to(&position);
+            run.read_up_to(&reached);
             continue;
         }
-        if mem::take(&mut is_copying) {
+        queued_bytes += routed.lanes.iter().flatten().map(RowOp::bytes).sum::<usize>();
+        if mem::take(&mut is_copying) || queued_bytes > QUEUED_BYTES_MAX {
+            queued_bytes = 0;
             run.wait_until_applied().await;
         }
-        let number = run.begin_changes(&position, used);
+        let number = run.begin_changes(&reached, used);
         for (worker, ops) in workers.iter().zip(routed.lanes).filter(|(_, ops)| !ops.is_empty()) {
-            let work = ApplyWork::Changes { number, position: position.clone(), ops };
+            let work = ApplyWork::Changes { number, position: position.clone(), has_more, ops };
             worker.send(work).await.map_err(|_| MoveError::Stopped)?;
         }
     }

@@ -49,6 +49,8 @@ pub(crate) enum ApplyWork {
         number: u64,
         /// The binlog position after the transaction.
         position: Position,
+        /// Whether more parts of the transaction follow, so that `position` is not reached yet.
+        has_more: bool,
         /// This worker's row changes.
         ops: Vec<RowOp>,
     },

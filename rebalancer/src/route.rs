@@ -171,10 +171,9 @@ impl ChangeRouter {
         }
         let mut routed =
             RoutedTransaction { lanes: vec![Vec::new(); self.lanes], marks: Vec::new() };
-        let is_own = |change: &RowChange| {
-            &*change.table.database == OWN && APPLIERS.contains(&&*change.table.table)
-        };
-        if transaction.changes.iter().any(is_own) {
+        let is_own =
+            |table: &Arc<TableMap>| &*table.database == OWN && APPLIERS.contains(&&*table.table);
+        if transaction.tables.iter().any(is_own) {
             return Ok(routed);
         }
         for change in &transaction.changes {

@@ -172,9 +172,16 @@ impl ReverseReader {
             LogEntry::RollbackTo(name) => self.rolled_back_to = Some(name),
             LogEntry::Rows(rows) => {
                 let (table, kind, bytes) = (rows.table().clone(), rows.change(), rows.bytes());
+                let checks_foreign_keys = rows.checks_foreign_keys();
                 for images in rows {
                     let RowImages { before, after } = images?;
-                    self.changes.push(RowChange { table: table.clone(), kind, before, after });
+                    self.changes.push(RowChange {
+                        table: table.clone(),
+                        kind,
+                        before,
+                        after,
+                        checks_foreign_keys,
+                    });
                 }
                 return Ok(bytes);
             }

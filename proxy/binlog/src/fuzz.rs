@@ -8,7 +8,7 @@ use crate::{
     json::Json,
     literal,
     table_map::TableMap,
-    transaction::{CollectProgress, TransactionCollector, TransactionLimits},
+    transaction::{CollectProgress, TransactionCollector},
 };
 use bytes::{Bytes, BytesMut};
 
@@ -24,8 +24,7 @@ pub const ENTRIES: [(&str, Entry); 4] =
 pub fn stream(bytes: &[u8]) {
     let mut rest = Bytes::copy_from_slice(bytes);
     let mut decoder = Decoder::new(Checksum::None);
-    let mut collector =
-        TransactionCollector::new(TransactionLimits { rows_max: 1_000, bytes_max: 1 << 20 });
+    let mut collector = TransactionCollector::default();
     while let Some(length) = rest.get(9..13).and_then(|length| length.try_into().ok()) {
         let length = u32::from_le_bytes(length) as usize;
         let event = rest.split_to(length.clamp(13, rest.len()));
@@ -36,7 +35,7 @@ pub fn stream(bytes: &[u8]) {
                 assert!(transaction.changes.len() <= 1_000)
             }
             Ok(CollectProgress::None | CollectProgress::File(_)) => {}
-            Err(_) => collector = TransactionCollector::new(TransactionLimits::default()),
+            Err(_) => collector = TransactionCollector::default(),
         }
     }
 }

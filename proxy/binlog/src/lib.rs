@@ -1,8 +1,9 @@
 //! Decodes and encodes binlog events of MariaDB (10.6 and later) and MySQL (8.0 and later), and
 //! generates the statements that undo a transaction's row changes.
 //!
-//! The crate is synchronous, does no I/O, and does not panic on any input. A binlog client sends
-//! the commands built by [`request`], passes each event to a [`Decoder`], collects a transaction's
+//! The crate is synchronous, does no I/O except in [`row_spool`], and does not panic on any input.
+//! A binlog client sends the
+//! commands built by [`request`], passes each event to a [`Decoder`], collects a transaction's
 //! rows with [`transaction`] and undoes it with [`undo`]. Anything that cannot be decoded exactly
 //! is an error and is never skipped. Modules are listed in reading order.
 
@@ -16,6 +17,7 @@ pub mod value;
 
 pub mod json;
 
+pub mod row_spool;
 pub mod rows;
 pub mod table_map;
 

@@ -1,14 +1,16 @@
-//! Groups a stream of binlog events into transactions and collects their row changes.
+//! Groups a stream of binlog events into transactions and decodes their row changes in parts of
+//! bounded size. Moves, shadow tables and imports all follow a binlog through it.
 
 use crate::{
     control::{Query, Rotate},
     decoder::{Event, EventBody},
     error::DecodeError,
     gtid::{mariadb::MariadbGtidEvent, mysql::MysqlGtidEvent},
+    row_spool::RowSpool,
     rows::{ChangeKind, Row, RowImages, Rows},
     table_map::TableMap,
 };
-use std::sync::Arc;
+use std::{collections::HashMap, path::PathBuf, sync::Arc};
 use thiserror::Error;
 
 /// A change to one row.
@@ -22,6 +24,8 @@ pub struct RowChange {
     pub before: Option<Row>,
     /// The after image; `None` for deletes.
     pub after: Option<Row>,
+    /// Whether the session had `foreign_key_checks` on. Cascaded changes are not logged.
+    pub checks_foreign_keys: bool,
 }
 
 /// The GTID event of a transaction.
@@ -33,19 +37,27 @@ pub enum TransactionId {
     Mysql(MysqlGtidEvent),
 }
 
-/// A committed transaction, or a standalone statement such as DDL.
-#[derive(Clone, Debug, PartialEq)]
+/// A committed transaction, a part of a large one, or a standalone statement such as DDL.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transaction {
     /// The GTID event; `None` if the stream did not include it.
     pub id: Option<TransactionId>,
     /// The row changes, in binlog order.
     pub changes: Vec<RowChange>,
-    /// The statements logged in statement format, mostly DDL.
+    /// The statements logged in statement format, mostly DDL. The first part has them all.
     pub statements: Vec<Query>,
     /// The XID; `None` for DDL and for transactions that end with a COMMIT query event.
     pub xid: Option<u64>,
     /// The end position of the last event in its file, modulo 4 GiB.
     pub end: u32,
+    /// The wanted tables that any part has logged rows of.
+    pub tables: Vec<Arc<TableMap>>,
+    /// The size of this part's rows and statements in the binlog.
+    pub bytes: usize,
+    /// Whether it ends with ROLLBACK, and so has no changes.
+    pub is_rolled_back: bool,
+    /// Whether [`TransactionCollector::next_part`] has more of it.
+    pub has_more: bool,
 }
 
 /// The result of passing one event to the collector.
@@ -65,18 +77,17 @@ pub enum CollectError {
     /// An event or row of the transaction cannot be decoded.
     #[error("cannot decode binlog rows")]
     Rows(#[from] DecodeError),
-    /// The transaction exceeds the row limit.
-    #[error("transaction changes more than {limit} rows")]
-    TooManyRows {
-        /// The maximum number of row changes.
-        limit: usize,
+    /// The temporary file of a large transaction cannot be used.
+    #[error("cannot buffer a large transaction in {}: {reason}; free space there, or set TMPDIR for the proxy", directory.display())]
+    Spool {
+        /// The directory of the file.
+        directory: PathBuf,
+        /// The I/O error.
+        reason: String,
     },
-    /// The transaction's events exceed the size limit.
-    #[error("transaction has more than {limit} bytes of binlog events")]
-    TooManyBytes {
-        /// The maximum size in bytes.
-        limit: usize,
-    },
+    /// The transaction's statements exceed the size limit.
+    #[error("transaction has more than {STATEMENT_BYTES_MAX} bytes of statements in the binlog")]
+    TooManyStatements,
     /// The transaction mixes storage engines and logged a rollback; the undone part is unknown.
     #[error("transaction has {statement} in the binlog because it changed nontransactional tables")]
     RolledBack {
@@ -97,26 +108,17 @@ pub enum CollectError {
     },
 }
 
-/// Size limits for one transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TransactionLimits {
-    /// Maximum number of row changes.
-    pub rows_max: usize,
-    /// Maximum total size of the events that are kept, in bytes.
-    pub bytes_max: usize,
-}
-
-impl Default for TransactionLimits {
-    fn default() -> Self {
-        Self { rows_max: 10_000_000, bytes_max: 1 << 30 }
-    }
-}
+/// A part ends with the event that reaches one of these sizes.
+const PART_ROWS: usize = 10_000;
+const PART_BYTES: usize = 16 << 20;
+const STATEMENT_BYTES_MAX: usize = 1 << 30;
 
 /// Collects events into transactions. Rows of tables that `wanted` rejects are skipped undecoded.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TransactionCollector {
-    limits: TransactionLimits,
     open: Option<OpenTransaction>,
+    /// The transaction that has ended, and its rows that no part has had yet.
+    ended: Option<(Transaction, RowSpool)>,
 }
 
 /// The transaction being collected.
@@ -125,11 +127,12 @@ struct OpenTransaction {
     id: Option<TransactionId>,
     /// A single statement follows, with no commit event.
     standalone: bool,
-    changes: Vec<RowChange>,
+    rows: RowSpool,
     statements: Vec<Query>,
-    /// Each savepoint, with the number of changes before it.
-    savepoints: Vec<(String, usize)>,
-    bytes: usize,
+    statement_bytes: usize,
+    /// Each savepoint, with the number of rows events before it.
+    savepoints: HashMap<String, usize>,
+    is_rolled_back: bool,
 }
 
 /// The name that follows `verb`, in lower case and without the quotes of the session's SQL mode.
@@ -139,9 +142,53 @@ pub(crate) fn savepoint_after(query: &Query, verb: &str) -> Option<String> {
 }
 
 impl TransactionCollector {
-    /// Creates a collector positioned between transactions.
-    pub fn new(limits: TransactionLimits) -> Self {
-        Self { limits, open: None }
+    /// Whether a transaction has begun and not ended.
+    pub fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Forgets the open transaction. Returns whether it had wanted rows, or statements.
+    pub fn abandon(&mut self) -> bool {
+        self.open.take().is_some_and(|open| !open.rows.is_empty() || !open.statements.is_empty())
+    }
+
+    /// Returns the next part of the last transaction. All must be taken before the next event.
+    pub fn next_part(&mut self) -> Result<Option<Transaction>, CollectError> {
+        let Some((mut part, mut spool)) = self.ended.take() else { return Ok(None) };
+        let mut row_bytes = 0;
+        while part.changes.len() < PART_ROWS
+            && row_bytes < PART_BYTES
+            && let Some(rows) = spool.pop()?
+        {
+            let (table, kind) = (Arc::clone(rows.table()), rows.change());
+            let checks_foreign_keys = rows.checks_foreign_keys();
+            row_bytes += rows.bytes();
+            for images in rows {
+                let RowImages { before, after } = images?;
+                part.changes.push(RowChange {
+                    table: Arc::clone(&table),
+                    kind,
+                    before,
+                    after,
+                    checks_foreign_keys,
+                });
+            }
+        }
+        part.bytes += row_bytes;
+        part.has_more = !spool.is_empty();
+
+        if part.has_more {
+            let rest = Transaction {
+                id: part.id.clone(),
+                tables: part.tables.clone(),
+                changes: Vec::new(),
+                statements: Vec::new(),
+                bytes: 0,
+                ..part
+            };
+            self.ended = Some((rest, spool));
+        }
+        Ok(Some(part))
     }
 
     /// Processes the next event. `wanted` selects the tables whose rows are decoded.
@@ -150,7 +197,11 @@ impl TransactionCollector {
         event: Event,
         wanted: &dyn Fn(&TableMap) -> bool,
     ) -> Result<CollectProgress, CollectError> {
-        let bytes = event.header.length as usize;
+        if self.ended.is_some() {
+            return Err(CollectError::OutOfOrder {
+                event: "event before the last part of a transaction",
+            });
+        }
         let end = event.header.end;
         if let EventBody::Payload(events) = event.body {
             let mut last = CollectProgress::None;
@@ -160,19 +211,9 @@ impl TransactionCollector {
             if let CollectProgress::Transaction(transaction) = &mut last {
                 // Inner events have no positions of their own.
                 transaction.end = end;
+                self.ended.iter_mut().for_each(|(rest, _)| rest.end = end);
             }
             return Ok(last);
-        }
-        let is_kept = match &event.body {
-            EventBody::Rows(rows) => wanted(rows.table()),
-            EventBody::TableMap(table) => wanted(table),
-            body => matches!(body, EventBody::Query(_)),
-        };
-        if let Some(open) = self.open.as_mut().filter(|_| is_kept) {
-            open.bytes = open.bytes.saturating_add(bytes);
-            if open.bytes > self.limits.bytes_max {
-                return Err(CollectError::TooManyBytes { limit: self.limits.bytes_max });
-            }
         }
         match event.body {
             EventBody::MariadbGtid(gtid) => {
@@ -213,7 +254,7 @@ impl TransactionCollector {
     }
 
     fn query(&mut self, query: Query, end: u32) -> Result<CollectProgress, CollectError> {
-        if query.is("BEGIN") {
+        if query.is("BEGIN") || query.starts_with("XA START") || query.starts_with("XA END") {
             self.open.get_or_insert_default().standalone = false;
             return Ok(CollectProgress::None);
         }
@@ -223,18 +264,19 @@ impl TransactionCollector {
         if let Some(open) = &mut self.open {
             // Rows of nontransactional tables are logged apart, so a rollback undoes all of these.
             if query.is("ROLLBACK") {
-                open.changes.clear();
+                open.rows.roll_back(0);
+                open.is_rolled_back = true;
                 return self.commit(None, end, "ROLLBACK");
             }
             if let Some(name) = savepoint_after(&query, "SAVEPOINT") {
-                open.savepoints.push((name, open.changes.len()));
+                open.savepoints.insert(name, open.rows.pushed);
                 return Ok(CollectProgress::None);
             }
             if let Some(name) = savepoint_after(&query, "ROLLBACK TO") {
-                let kept = open.savepoints.iter().rfind(|(known, _)| *known == name).map(|it| it.1);
-                let kept = kept.or(open.changes.is_empty().then_some(0));
-                open.changes
-                    .truncate(kept.ok_or(CollectError::RolledBack { statement: "ROLLBACK TO" })?);
+                let kept = open.savepoints.get(&name).copied();
+                let kept = kept.or(open.rows.is_empty().then_some(0));
+                open.rows
+                    .roll_back(kept.ok_or(CollectError::RolledBack { statement: "ROLLBACK TO" })?);
                 return Ok(CollectProgress::None);
             }
         }
@@ -242,6 +284,10 @@ impl TransactionCollector {
             standalone: true,
             ..OpenTransaction::default()
         });
+        open.statement_bytes += query.sql.len();
+        if open.statement_bytes > STATEMENT_BYTES_MAX {
+            return Err(CollectError::TooManyStatements);
+        }
         open.statements.push(query);
         if open.standalone {
             self.commit(None, end, "query event")
@@ -256,16 +302,8 @@ impl TransactionCollector {
         wanted: &dyn Fn(&TableMap) -> bool,
     ) -> Result<CollectProgress, CollectError> {
         let open = self.open.as_mut().ok_or(CollectError::OutOfOrder { event: "rows event" })?;
-        if !wanted(rows.table()) {
-            return Ok(CollectProgress::None);
-        }
-        let (table, kind) = (Arc::clone(rows.table()), rows.change());
-        for images in rows {
-            let RowImages { before, after } = images?;
-            if open.changes.len() >= self.limits.rows_max {
-                return Err(CollectError::TooManyRows { limit: self.limits.rows_max });
-            }
-            open.changes.push(RowChange { table: Arc::clone(&table), kind, before, after });
+        if wanted(rows.table()) {
+            open.rows.push(rows)?;
         }
         Ok(CollectProgress::None)
     }
@@ -277,12 +315,21 @@ impl TransactionCollector {
         event: &'static str,
     ) -> Result<CollectProgress, CollectError> {
         let open = self.open.take().ok_or(CollectError::OutOfOrder { event })?;
-        Ok(CollectProgress::Transaction(Transaction {
-            id: open.id,
-            changes: open.changes,
-            statements: open.statements,
+        let OpenTransaction {
+            id, rows, statements, statement_bytes: bytes, is_rolled_back, ..
+        } = open;
+        let tables = rows.tables.clone();
+        let ended = Transaction {
+            id,
+            statements,
             xid,
             end,
-        }))
+            tables,
+            bytes,
+            is_rolled_back,
+            ..Transaction::default()
+        };
+        self.ended = Some((ended, rows));
+        Ok(self.next_part()?.map_or(CollectProgress::None, CollectProgress::Transaction))
     }
 }

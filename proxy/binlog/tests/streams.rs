@@ -9,7 +9,7 @@ use shardline_binlog::{
     find::{MarkerRow, TransactionFinder},
     json::Json,
     rows::Row,
-    transaction::{CollectProgress, TransactionId, TransactionLimits},
+    transaction::{CollectProgress, TransactionId},
 };
 
 /// Returns the changes of the first transaction that inserts the row `name`.
@@ -62,7 +62,7 @@ fn one_transaction_is_found_by_a_row_of_it() {
 fn transactions(file: &'static [u8]) -> Vec<Transaction> {
     let mut rest = Bytes::from_static(file);
     let mut decoder = Decoder::new(Checksum::None);
-    let mut collector = TransactionCollector::new(TransactionLimits::default());
+    let mut collector = TransactionCollector::default();
     let mut found = Vec::new();
     while !rest.is_empty() {
         let length = u32::from_le_bytes(rest[9..13].try_into().expect("four bytes"));

@@ -6,9 +6,10 @@ use shardline_base::chain;
 use shardline_binlog::{
     RowChange,
     change_log::{ChangeLog, ReverseReader, ReverseStep},
+    row_spool::{directory, temporary_file},
 };
 use shardline_txn::sql::TIME_ZONE_SAVEPOINT;
-use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, path::PathBuf, sync::Arc};
+use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, sync::Arc};
 
 /// Size of a chunk, in bytes. A smaller branch needs no file.
 pub(super) const CHUNK_BYTES: usize = 4 << 20;
@@ -20,11 +21,6 @@ pub(super) struct Spool {
     chunks: Vec<Range<u64>>,
     /// Why a chunk was not stored. That matters only if the transaction is the branch.
     error: Option<io::Error>,
-}
-
-/// `/tmp` is in memory on many systems.
-fn directory() -> PathBuf {
-    std::env::var_os("TMPDIR").map_or_else(|| "/var/tmp".into(), PathBuf::from)
 }
 
 impl Spool {
@@ -39,14 +35,7 @@ impl Spool {
         let (file, start) = (self.file.take(), self.chunks.last().map_or(0, |last| last.end));
         self.chunks.push(start..start + chunk.len() as u64);
         let written = tokio::task::spawn_blocking(move || {
-            let file = file.map_or_else(
-                || {
-                    tempfile::tempfile_in(directory())
-                        .or_else(|_| tempfile::tempfile())
-                        .map(Arc::new)
-                },
-                Ok,
-            )?;
+            let file = file.map_or_else(|| temporary_file().map(Arc::new), Ok)?;
             file.write_all_at(&chunk, start).map(|()| file)
         });
         match written.await.unwrap_or_else(|error| Err(error.into())) {

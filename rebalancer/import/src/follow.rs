@@ -201,7 +201,9 @@ impl Link {
                 continue;
             }
             let written = match self.shape_of(&name, tracker).await? {
-                Some(Some(shape)) => run.iter().map(|change| change.written(&shape)).collect(),
+                Some(Some(shape)) => {
+                    run.iter().map(|change| reader::to_literals(change, &shape)).collect()
+                }
                 Some(None) => Some(Vec::new()),
                 None => None,
             };

@@ -99,14 +99,9 @@ fn routed(
         kind: ChangeKind::Update,
         before,
         after,
+        checks_foreign_keys: true,
     });
-    let transaction = Transaction {
-        id: None,
-        changes: changes.collect(),
-        statements: Vec::new(),
-        xid: None,
-        end: 100,
-    };
+    let transaction = Transaction { changes: changes.collect(), ..Transaction::default() };
     let routed = router.route(&transaction, &at()).expect("routed");
     let shown = |op: &RowOp| (op.key.join(","), matches!(op.change, RowState::Upsert(_)));
     routed.lanes.iter().flatten().map(shown).collect()
@@ -131,16 +126,20 @@ fn rows_come_go_and_change_their_unit() {
 #[test]
 fn what_appliers_wrote_is_not_carried_back() {
     let mut router = router(&[&["id"]]);
-    let change = |table, after| RowChange { table, kind: ChangeKind::Insert, before: None, after };
+    let change = |table, after| RowChange {
+        table,
+        kind: ChangeKind::Insert,
+        before: None,
+        after,
+        checks_foreign_keys: true,
+    };
     let mut transaction = Transaction {
-        id: None,
+        tables: vec![map("d", "t"), map("_shardline", "move_lane")],
         changes: vec![
             change(map("d", "t"), row(1, 5)),
             change(map("_shardline", "move_lane"), row(1, 5)),
         ],
-        statements: Vec::new(),
-        xid: None,
-        end: 100,
+        ..Transaction::default()
     };
     let found = router.route(&transaction, &at()).expect("routed");
     assert!(found.lanes.iter().all(Vec::is_empty));
@@ -151,6 +150,7 @@ fn what_appliers_wrote_is_not_carried_back() {
             Some(vec![text(id), Some(Value::UInt(0)), text(owner), Some(Value::UInt(7))]),
         )
     };
+    transaction.tables.clear();
     transaction.changes = vec![mark("m", "o"), mark("n", "o"), mark("m", "p")];
     assert_eq!(router.route(&transaction, &at()).expect("routed").marks, [7]);
     drop(table(&[&["id"]]));

@@ -5,7 +5,7 @@ use shardline_binlog::{
     Decoder, Event, EventBody, Family, TableMap, Transaction, TransactionCollector,
     control::{Checksum, Rotate},
     request::{self, DumpFlags, StreamPacket},
-    transaction::{CollectProgress, TransactionLimits},
+    transaction::CollectProgress,
 };
 use shardline_tests::{Server, server::account, sql};
 use shardline_wire::{
@@ -112,13 +112,18 @@ pub(crate) fn transactions(
     events: Vec<Event>,
     wanted: &dyn Fn(&TableMap) -> bool,
 ) -> Result<(Vec<Transaction>, Option<Rotate>)> {
-    let mut collector = TransactionCollector::new(TransactionLimits::default());
+    let mut collector = TransactionCollector::default();
     let (mut found, mut file) = (Vec::new(), None);
     for event in events {
         match collector.push(event, wanted)? {
             CollectProgress::None => {}
             CollectProgress::File(rotate) => file = Some(rotate),
-            CollectProgress::Transaction(transaction) => found.push(transaction),
+            CollectProgress::Transaction(mut whole) => {
+                while let Some(part) = collector.next_part()? {
+                    whole.changes.extend(part.changes);
+                }
+                found.push(whole);
+            }
         }
     }
     Ok((found, file))

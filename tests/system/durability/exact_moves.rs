@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, sql, timing::HANG, wait};
 
 /// Waits until the newest job is in `phase`, and returns its id and its row of SHOW JOBS.
-async fn newest_job(cluster: &UpCluster, phase: &str) -> Result<(String, String)> {
+pub(crate) async fn newest_job(cluster: &UpCluster, phase: &str) -> Result<(String, String)> {
     let row = wait::until(phase, HANG, async || {
         let query = "SELECT * FROM shardline.jobs WHERE kind <> 'schema' ORDER BY id DESC LIMIT 1";
         let row = sql::rows(&mut cluster.connect().await?, query).await?.concat();
@@ -17,7 +17,7 @@ async fn newest_job(cluster: &UpCluster, phase: &str) -> Result<(String, String)
     Ok((row[0].clone(), row.join(" ")))
 }
 
-async fn steer(cluster: &UpCluster, verb: &str, job: &str) -> Result<()> {
+pub(crate) async fn steer(cluster: &UpCluster, verb: &str, job: &str) -> Result<()> {
     let call = format!("CALL shardline.rebalance_{verb}({job})");
     sql::rows(&mut cluster.connect().await?, &call).await.map(drop)
 }

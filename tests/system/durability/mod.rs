@@ -9,7 +9,7 @@ mod data_check;
 mod definitions;
 mod destructive_alters;
 mod dry_runs;
-mod exact_moves;
+pub(crate) mod exact_moves;
 mod generated_columns;
 mod in_doubt;
 mod large_binlog;

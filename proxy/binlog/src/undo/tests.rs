@@ -60,7 +60,7 @@ fn row(id: i64, name: &'static str) -> Row {
 }
 
 fn change(kind: ChangeKind, before: Option<Row>, after: Option<Row>) -> RowChange {
-    RowChange { table: map(), kind, before, after }
+    RowChange { table: map(), kind, before, after, checks_foreign_keys: true }
 }
 
 fn planned(

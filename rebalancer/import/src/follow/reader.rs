@@ -1,4 +1,4 @@
-//! Reads the origin's binlog in a task of its own, and groups its events into transactions.
+//! Reads the origin's binlog in a task of its own, and tracks the position of each transaction.
 
 use super::batch::RowChange;
 use crate::{
@@ -8,10 +8,10 @@ use crate::{
     shape::Shape,
 };
 use shardline_binlog::{
-    DecodeError, Decoder, Event, EventBody, TableMap,
+    DecodeError, Decoder, Event, EventBody, TableMap, Transaction, TransactionCollector,
     control::{Checksum, Query},
     request::DumpFlags,
-    rows::RowImages,
+    transaction::{CollectError, CollectProgress},
 };
 use shardline_mysql::{
     connection::{Connection, Error},
@@ -20,27 +20,20 @@ use shardline_mysql::{
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, task::JoinSet};
 
-/// A larger transaction is passed on in parts, and is not applied atomically.
-const PART_BYTES: usize = 16 << 20;
-const PART_ROWS: usize = 10_000;
 /// Maximum number of transactions that are read ahead.
 const QUEUED_MAX: usize = 5_000;
 /// Maximum size of those, in bytes. One more part may exceed it.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
 /// One logged row change.
-pub(super) struct Change {
-    pub(super) table: Arc<TableMap>,
-    images: RowImages,
-    cascades: bool,
-}
+pub(super) type Change = shardline_binlog::RowChange;
 
-/// A transaction, a part of one, or an advance of the position.
+/// A transaction, a part of one, or an advance of the position. Parts are not applied atomically.
 pub(super) struct Logged {
     /// Where its transaction starts.
     pub(super) start: Position,
     pub(super) changes: Vec<Change>,
-    /// The statement that follows the changes; the inner `None` is an unknown change.
+    /// A statement instead of changes; the inner `None` is an unknown change.
     pub(super) statement: Option<Option<Query>>,
     /// Where its transaction ends, if this is the last part.
     pub(super) end: Option<Position>,
@@ -54,26 +47,24 @@ pub(crate) struct Reader {
     _task: JoinSet<()>,
 }
 
-/// Groups events. No I/O.
-struct Collector {
+/// Turns events into [`Logged`] items.
+struct Sequencer {
     databases: Vec<String>,
+    collector: TransactionCollector,
     /// The end of the last event outside a transaction.
     position: Position,
-    is_open: bool,
-    changes: Vec<Change>,
-    bytes: usize,
-    /// The savepoints, each with the number of changes before it.
-    savepoints: Vec<(Vec<u8>, usize)>,
+    /// When the last event was logged.
+    unix_s: Option<u64>,
+    /// The items to pass on, each with its size.
+    ready: Vec<(Logged, usize)>,
 }
 
-impl Change {
-    /// Writes the images as literals; `None` if they do not match the table.
-    pub(super) fn written(&self, shape: &Arc<Shape>) -> Option<RowChange> {
-        let write =
-            |image: &Option<_>| image.as_ref().map_or(Some(None), |it| shape.logged(it).map(Some));
-        let (before, after) = (write(&self.images.before)?, write(&self.images.after)?);
-        Some(RowChange { shape: shape.clone(), before, after, cascades: self.cascades })
-    }
+/// Writes the images of a change as literals; `None` if they do not match the table.
+pub(super) fn to_literals(change: &Change, shape: &Arc<Shape>) -> Option<RowChange> {
+    let write =
+        |image: &Option<_>| image.as_ref().map_or(Some(None), |it| shape.logged(it).map(Some));
+    let (before, after) = (write(&change.before)?, write(&change.after)?);
+    Some(RowChange { shape: shape.clone(), before, after, cascades: change.checks_foreign_keys })
 }
 
 impl Reader {
@@ -92,27 +83,23 @@ impl Reader {
             .await
         };
         let mut stream = opened.await.map_err(|error| origin.failed(error))?;
-        let mut collector = Collector {
+        let mut sequencer = Sequencer {
             databases: databases.to_vec(),
+            collector: TransactionCollector::default(),
             position: from.clone(),
-            is_open: false,
-            changes: Vec::new(),
-            bytes: 0,
-            savepoints: Vec::new(),
+            unix_s: None,
+            ready: Vec::new(),
         };
         let ((sender, queue), mut task) = (mpsc::channel(QUEUED_MAX), JoinSet::new());
         let (origin, room) =
             (origin.clone(), Arc::new(tokio::sync::Semaphore::new(QUEUED_BYTES_MAX)));
         task.spawn(async move {
-            let (mut decoder, mut complete) = (Decoder::new(Checksum::Crc32), Vec::new());
+            let mut decoder = Decoder::new(Checksum::Crc32);
             let error = loop {
-                let read = stream.wait().await;
-                if let Err(error) = read.and_then(|it| {
-                    collector.push(decoder.decode(it), stream.offset(), &mut complete)
-                }) {
+                if let Err(error) = sequencer.advance(&mut stream, &mut decoder).await {
                     break error;
                 }
-                for (logged, bytes) in complete.drain(..) {
+                for (logged, bytes) in sequencer.ready.drain(..) {
                     let permit =
                         room.clone().acquire_many_owned(bytes.min(QUEUED_BYTES_MAX) as u32);
                     let Ok(permit) = permit.await else { return };
@@ -148,109 +135,84 @@ impl Reader {
     }
 }
 
-type Complete = Vec<(Logged, usize)>;
-
-impl Collector {
-    /// Passes on the changes so far. With `end`, the transaction is over.
-    fn emit(
+impl Sequencer {
+    /// Takes the next part of a transaction, or else the next event.
+    async fn advance(
         &mut self,
-        statement: Option<Option<Query>>,
-        end: Option<u64>,
-        unix_s: Option<u64>,
-        out: &mut Complete,
-    ) {
-        let start = self.position.clone();
-        if let Some(end) = end {
-            // The events that open a stream have no position.
-            (self.position.1, self.is_open) = (self.position.1.max(end), false);
+        stream: &mut BinlogStream,
+        decoder: &mut Decoder,
+    ) -> Result<(), Error> {
+        if let Some(part) = self.collector.next_part().map_err(|error| self.failed(&error))? {
+            self.add_part(part, stream.offset());
+            return Ok(());
         }
-        self.savepoints.clear();
-        let (changes, end) =
-            (std::mem::take(&mut self.changes), end.map(|_| self.position.clone()));
-        out.push((
-            Logged { start, changes, statement, end, unix_s },
-            std::mem::take(&mut self.bytes),
-        ));
+        match decoder.decode(stream.wait().await?) {
+            Ok(event) => self.add_event(event, stream.offset()),
+            Err(error) => self.add_undecodable(error, stream.offset()),
+        }
+    }
+
+    fn failed(&self, error: &(dyn std::error::Error + 'static)) -> Error {
+        Error::Binlog(format!("in {}: {}", self.position.0, shardline_base::chain(error)))
+    }
+
+    /// Returns an item without changes. With `end`, its transaction is over.
+    fn item(&mut self, statement: Option<Option<Query>>, end: Option<u64>) -> Logged {
+        let start = self.position.clone();
+        // The events that open a stream have no position.
+        self.position.1 = self.position.1.max(end.unwrap_or(0));
+        Logged {
+            start,
+            changes: Vec::new(),
+            statement,
+            end: end.map(|_| self.position.clone()),
+            unix_s: None,
+        }
+    }
+
+    fn emit(&mut self, statement: Option<Option<Query>>, end: Option<u64>) {
+        let item = self.item(statement, end);
+        self.ready.push((item, 0));
     }
 
     /// Adds an event that ends at `offset`.
-    fn push(
-        &mut self,
-        event: Result<Event, DecodeError>,
-        offset: u64,
-        out: &mut Complete,
-    ) -> Result<(), Error> {
-        let Event { header, body, data } = match event {
-            Ok(event) => event,
-            Err(error) => return self.undecodable(error, offset, out),
-        };
-        let (end, unix_s) = (Some(offset), Some(u64::from(header.timestamp)));
-        match body {
-            EventBody::Payload(events) => {
-                for event in events {
-                    self.push(Ok(event), offset, out)?;
-                }
-            }
-            EventBody::MariadbGtid(gtid) => self.is_open = !gtid.standalone,
-            EventBody::MysqlGtid(_) | EventBody::TableMap(_) | EventBody::Statement(_) => {}
-            EventBody::Query(query) => self.query(query, end, unix_s, out),
-            EventBody::Rows(rows)
-                if self.databases.iter().any(|it| **it == *rows.table().database) =>
-            {
-                let (table, cascades) = (rows.table().clone(), rows.checks_foreign_keys());
-                for images in rows {
-                    let images = images.map_err(|error| Error::Binlog(error.to_string()))?;
-                    self.changes.push(Change { table: table.clone(), images, cascades });
-                }
-                self.bytes += data.len();
-                if self.bytes >= PART_BYTES || self.changes.len() >= PART_ROWS {
-                    self.emit(None, None, unix_s, out);
-                }
-            }
-            EventBody::Xid(_) => self.emit(None, end, unix_s, out),
-            EventBody::Rotate(rotate) => {
+    fn add_event(&mut self, event: Event, offset: u64) -> Result<(), Error> {
+        let is_heartbeat = matches!(event.body, EventBody::Heartbeat(_));
+        let is_artificial = event.header.flags.is_artificial();
+        self.unix_s = Some(event.header.timestamp.into());
+        let wanted = |table: &TableMap| self.databases.iter().any(|it| **it == *table.database);
+        match self.collector.push(event, &wanted) {
+            Ok(CollectProgress::Transaction(part)) => self.add_part(part, offset),
+            Ok(CollectProgress::File(rotate)) => {
                 // A transaction that is still open was cut off by a crash.
-                (self.is_open, self.changes) = (false, Vec::new());
+                self.collector.abandon();
                 self.position = Position(rotate.file.into(), rotate.position);
-                self.emit(None, Some(0), None, out);
+                self.emit(None, Some(0));
             }
-            _ if self.is_open => {}
-            EventBody::Heartbeat(_) => self.emit(None, Some(0), None, out),
-            _ if header.flags.is_artificial() => {}
-            _ => self.emit(None, end, None, out),
+            Ok(CollectProgress::None) if self.collector.is_open() => {}
+            Ok(CollectProgress::None) if is_heartbeat => self.emit(None, Some(0)),
+            Ok(CollectProgress::None) if is_artificial => {}
+            Ok(CollectProgress::None) => self.emit(None, Some(offset)),
+            Err(CollectError::RolledBack { .. }) => self.emit(Some(None), None),
+            Err(error) => return Err(self.failed(&error)),
         }
         Ok(())
     }
 
-    fn query(&mut self, query: Query, end: Option<u64>, unix_s: Option<u64>, out: &mut Complete) {
-        let name =
-            |prefix: &str| query.sql.trim_ascii()[prefix.len()..].trim_ascii().to_ascii_lowercase();
-        if query.is("BEGIN") || query.starts_with("XA START") {
-            self.is_open = true;
-        } else if query.starts_with("SAVEPOINT") {
-            self.savepoints.push((name("SAVEPOINT"), self.changes.len()));
-        } else if query.starts_with("ROLLBACK TO") {
-            match self.savepoints.iter().rfind(|(known, _)| *known == name("ROLLBACK TO")) {
-                Some((_, before)) => self.changes.truncate(*before),
-                None => self.emit(Some(None), None, unix_s, out),
-            }
-        } else if query.is("ROLLBACK") {
-            // Only the changes of nontransactional tables stay, and the binlog does not say which.
-            let is_unknown = !std::mem::take(&mut self.changes).is_empty();
-            self.emit(is_unknown.then_some(None), end, unix_s, out);
-        } else if query.is("COMMIT") {
-            self.emit(None, end, unix_s, out);
-        } else if !query.starts_with("XA END") {
-            self.emit(Some(Some(query)), end.filter(|_| !self.is_open), unix_s, out);
+    fn add_part(&mut self, part: Transaction, offset: u64) {
+        let mut statements = Vec::from_iter(part.statements.into_iter().map(Some));
+        // Only the changes of nontransactional tables stay, and the binlog does not say which.
+        statements.extend((part.is_rolled_back && !part.tables.is_empty()).then_some(None));
+        let last = statements.pop_if(|_| part.changes.is_empty());
+        for statement in statements {
+            self.emit(Some(statement), None);
         }
+        let item = self.item(last, (!part.has_more).then_some(offset));
+        self.ready
+            .push((Logged { changes: part.changes, unix_s: self.unix_s, ..item }, part.bytes));
     }
 
-    fn undecodable(
-        &mut self,
-        error: DecodeError,
-        end: u64,
-        out: &mut Complete,
-    ) -> Result<(), Error> {
+    fn add_undecodable(&mut self, error: DecodeError, end: u64) -> Result<(), Error> {
         match error {
             // These precede a change in statement format, which is handled as unknown.
             DecodeError::Unsupported {
@@ -258,19 +220,20 @@ impl Collector {
                 ..
             } => {}
             DecodeError::Unsupported { event: "XA_PREPARE", .. } => {
-                let is_unknown = !std::mem::take(&mut self.changes).is_empty();
-                if is_unknown {
-                    let text =
-                        "an XA transaction changes an imported table, which is not supported";
+                if self.collector.abandon() {
+                    let text = "an XA transaction changes an imported table or is logged as statements, which is not supported";
                     return Err(Error::Binlog(text.to_owned()));
                 }
-                self.emit(None, Some(end), None, out);
+                self.emit(None, Some(end));
             }
             DecodeError::Unsupported { event: "EXECUTE_LOAD_QUERY", .. } => {
-                self.emit(Some(None), None, None, out)
+                self.emit(Some(None), None)
             }
-            DecodeError::Incident { .. } => self.emit(Some(None), Some(end), None, out),
-            error => return Err(Error::Binlog(format!("in {}: {error}", self.position.0))),
+            DecodeError::Incident { .. } => {
+                self.collector.abandon();
+                self.emit(Some(None), Some(end));
+            }
+            error => return Err(self.failed(&error)),
         }
         Ok(())
     }
