@@ -109,6 +109,11 @@ impl SqlError {
         )
     }
 
+    /// Whether the proxy could not learn the outcome of the statement's commit.
+    pub fn may_have_committed(&self) -> bool {
+        !self.is_from_server() && self.retry == RetryClass::Unknown && self.state.starts_with(b"08")
+    }
+
     /// The only shard that the transaction wrote did not respond to COMMIT.
     pub fn commit_unknown(shard: &str, reason: &str) -> Self {
         Self::new(

@@ -6,9 +6,16 @@ use shardline_tests::{ClusterConfig, groups::ReplicatedCluster, sql, timing::HAN
 use tokio::task::JoinHandle;
 
 const CLIENTS: usize = 8;
+/// The client whose INSERT is in a procedure with an error handler.
+const CALLER: usize = 3;
 
 fn insert(mut client: Conn, id: usize) -> JoinHandle<Result<(), mysql_async::Error>> {
-    tokio::spawn(async move { client.query_drop(format!("INSERT INTO d.t VALUES ({id})")).await })
+    let sql = if id == CALLER {
+        format!("CALL d.ignore_errors({id})")
+    } else {
+        format!("INSERT INTO d.t VALUES ({id})")
+    };
+    tokio::spawn(async move { client.query_drop(sql).await })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -19,6 +26,9 @@ async fn kills_time_limits_and_disconnects_acknowledge_nothing() -> Result<()> {
     let setup = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        // The user variable keeps the body in the proxy.
+        "CREATE PROCEDURE d.ignore_errors(n INT) BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; \
+         SELECT 1 INTO @one; INSERT INTO d.t VALUES (n); END",
         "CREATE USER limited IDENTIFIED BY 'secret' WITH MAX_STATEMENT_TIME 1",
         "GRANT ALL ON d.* TO limited",
         "INSERT INTO d.t VALUES (100)",
@@ -52,7 +62,15 @@ async fn kills_time_limits_and_disconnects_acknowledge_nothing() -> Result<()> {
         inserts.push(insert(client, id));
         wait_for("state RLIKE 'semi-sync|commit'", id + 1).await?;
     }
-    sql::run(&mut admin, &[format!("KILL QUERY {}", ids[1]), format!("KILL {}", ids[2])]).await?;
+    sql::run(
+        &mut admin,
+        &[
+            format!("KILL QUERY {}", ids[1]),
+            format!("KILL {}", ids[2]),
+            format!("KILL QUERY {}", ids[CALLER]),
+        ],
+    )
+    .await?;
     let mut hanging_up = tokio::process::Command::new("mariadb")
         .args(["--no-defaults", "-uroot", "-h127.0.0.1", "-e", "INSERT INTO d.t VALUES (50)"])
         .arg(format!("-P{}", group.cluster.proxies[0].port()))
@@ -61,13 +79,16 @@ async fn kills_time_limits_and_disconnects_acknowledge_nothing() -> Result<()> {
     wait_for("state RLIKE 'semi-sync|commit'", CLIENTS + 1).await?;
     hanging_up.kill().await?;
 
-    let bystanders = inserts.split_off(3);
+    let bystanders = inserts.split_off(CALLER + 1);
     let mut errors = Vec::new();
     for insert in inserts {
         errors.push(insert.await?.err().map(|error| sql::error_number(&error)));
     }
-    ensure!(matches!(errors[..], [Some(Some(1180)), Some(Some(1180)), Some(_)]), "{errors:?}");
-    wait_for("command = 'Killed'", 4).await?;
+    ensure!(
+        matches!(errors[..], [Some(Some(1180)), Some(Some(1180)), Some(_), Some(Some(1180))]),
+        "{errors:?}"
+    );
+    wait_for("command = 'Killed'", 5).await?;
     ensure!(!bystanders.iter().any(JoinHandle::is_finished), "a commit has stopped waiting");
     ensure!(sql::value(&mut admin, "SELECT COUNT(*) FROM d.t").await? == "1");
 

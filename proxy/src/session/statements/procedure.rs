@@ -533,8 +533,10 @@ impl Session {
     }
 
     /// Whether a handler may catch the error. A statement that has lost its transaction must end.
+    /// So must one that may have committed: a handler would retry it, or report a rollback.
     fn can_continue_after(&self, error: &SqlError) -> bool {
         !self.is_interrupted(error)
+            && !error.may_have_committed()
             && (self.row_by_row.scopes == 0 || self.exec.transaction.has_begun())
     }
 
