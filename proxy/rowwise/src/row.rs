@@ -287,7 +287,7 @@ impl<H: Host> Run<'_, H> {
                 Some(stored) => row[*at] = Some(stored),
                 None if *value == Value::Null => row[*at] = Some(Value::implicit_default(column)),
                 None => {
-                    casts.push(value.cast_to(column).into_bytes());
+                    casts.push(Value::cast(value.sql(), column).into_bytes());
                     places.push(*at);
                 }
             }

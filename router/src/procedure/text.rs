@@ -283,7 +283,12 @@ impl VariableFinder<'_> {
             let bare = matches!(form, ValueForm::Typed | ValueForm::Shown)
                 && self.bare.contains(&(index, true));
             let form = if bare { ValueForm::Bare } else { *form };
-            let form = self.converted.get(&index).copied().unwrap_or(form);
+            let form = self
+                .converted
+                .get(&index)
+                .copied()
+                .filter(|_| form != ValueForm::Shown)
+                .unwrap_or(form);
             let start = pieces.start_of(index);
             sql.extend_from_slice(pieces.sql.get(copied..start).unwrap_or_default());
             copied = pieces.end_of(index + 1);

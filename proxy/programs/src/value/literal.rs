@@ -147,9 +147,9 @@ impl Value {
         key_type.canonical(&literal, KeyUse::Store).ok().map(|_| self.clone())
     }
 
-    /// Returns an expression that converts it nearly as storing it in the column does.
-    pub fn cast_to(&self, column: &Column) -> String {
-        let (value, declared) = (self.sql(), &column.column_type);
+    /// Returns an expression that converts another nearly as storing it in the column does.
+    pub fn cast(value: String, column: &Column) -> String {
+        let declared = &column.column_type;
         let size = declared
             .find('(')
             .zip(declared.find(')'))
