@@ -7,6 +7,7 @@ pub(crate) mod derived;
 pub(crate) mod functions;
 pub(crate) mod grouped;
 pub(crate) mod holds;
+mod indirect_tables;
 pub(crate) mod insert;
 pub(crate) mod into;
 pub(crate) mod load;

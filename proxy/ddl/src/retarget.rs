@@ -36,6 +36,23 @@ pub fn retarget(
     Some(splice(sql, edits))
 }
 
+/// Rewrites the CREATE TABLE of `table` to create `copy`, with foreign keys to the real parents.
+pub fn with_real_parents(
+    sql: &[u8],
+    mode: SqlMode,
+    table: &TableName,
+    copy: &TableName,
+) -> Option<Vec<u8>> {
+    let statement = Statement::parse(sql, mode)?;
+    let mut edits = vec![(statement.name().span.clone(), full_name(copy))];
+    for parent in statement.elements().into_iter().filter_map(|it| Some(&it.reference()?.parent)) {
+        let database = parent.database.as_ref().unwrap_or(&table.database).clone();
+        let real = TableName { database, table: parent.table.clone() };
+        edits.push((parent.span.clone(), full_name(if real == *table { copy } else { &real })));
+    }
+    Some(splice(sql, edits))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

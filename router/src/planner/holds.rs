@@ -1,7 +1,10 @@
 //! Determines whether a statement accesses units that are held for cutover and must wait. The check
 //! uses the plan of each execution; the template records if none of its tables is held.
 
-use super::unparsed;
+use super::{
+    indirect_tables::{self, IndirectTables},
+    unparsed,
+};
 use crate::{
     plan::{Plan, Single, Target},
     planner::{
@@ -19,6 +22,7 @@ use shardline_model::{
     catalog::Catalog,
     id::{Epoch, GroupId, MoveId, ShardId, TableId},
     moves::UnitMove,
+    table_lock::LockMode,
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -54,6 +58,7 @@ impl Holds {
     pub(crate) fn of(context: &Context<'_>, form: &PlanForm) -> Self {
         let mut holds = Self::of_units(context, form);
         holds.find_locked(context);
+        holds.find_indirect(context);
         let catalog = context.catalog;
         if catalog.reshards.is_empty()
             && catalog.schema_changes.is_empty()
@@ -85,18 +90,29 @@ impl Holds {
         let tables = unparsed::tables(context);
         self.locked = tables.iter().map(|table| table.id).filter(is_locked).collect();
         if !self.locked.is_empty() {
-            let needs = crate::privileges::required_privileges(
-                context.pieces.sql,
-                context.view,
-                context.catalog,
-            );
-            let written = tables.iter().filter(|table| match &needs {
-                Ok(needs) => needs.iter().any(|need| need.writes(table)),
-                Err(_) => true,
-            });
-            self.locked_written = written.map(|table| table.id).filter(is_locked).collect();
+            self.locked_written = indirect_tables::targets(context)
+                .iter()
+                .map(|table| table.id)
+                .filter(is_locked)
+                .collect();
         }
         self.kept_off = locks.values().any(|lock| lock.everything);
+    }
+
+    /// A shard runs triggers and cascades by itself, so their tables must hold the statement too.
+    fn find_indirect(&mut self, context: &Context<'_>) {
+        let catalog = context.catalog;
+        if catalog.table_locks.is_empty() && !catalog.schema_changes.values().any(|it| it.holds()) {
+            return;
+        }
+        let IndirectTables { read, written } = IndirectTables::of(context);
+        for id in read.union(&written) {
+            self.held_tables.extend(catalog.schema_hold_of(*id).map(|one| one.id));
+            let mut modes = catalog.table_locks.values().filter_map(|lock| lock.tables.get(id));
+            if modes.any(|mode| *mode == LockMode::Write || written.contains(id)) {
+                self.locked.push(*id);
+            }
+        }
     }
 
     fn of_units(context: &Context<'_>, form: &PlanForm) -> Self {

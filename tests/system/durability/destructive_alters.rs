@@ -138,9 +138,19 @@ async fn failures_round_no_value(cluster: &UpCluster) -> Result<()> {
             "INSERT INTO t (id, m, a, same) VALUES (3, 5.3, 1, 7)".to_owned(),
         ]
     };
+    let parent = [
+        "CREATE TABLE d.price (m DECIMAL(9,2) PRIMARY KEY) SHARD BY HASH (m)",
+        "INSERT INTO d.price VALUES (5.2), (5.3)",
+    ];
+    sql::run(&mut client, &parent).await?;
+    sql::run(&mut cluster.connect_shard("s2").await?, &["CREATE TABLE d.unregistered (id INT)"])
+        .await?;
     let mut cases = vec![
         (")", "MODIFY m INT, MODIFY a TINYINT, ENGINE = MyISAM", 1264),
         (", g DECIMAL(9,2) AS (m) STORED)", "MODIFY m INT, ADD UNIQUE (g)", 1062),
+        (")", "MODIFY m DECIMAL(9,0), ADD FOREIGN KEY (m) REFERENCES price (m)", 1452),
+        (")", "DROP a, RENAME unregistered", 1050),
+        (")", "MODIFY id VARCHAR(9), ENGINE = MyISAM", 1235),
         (")", "MODIFY same INT AUTO_INCREMENT UNIQUE", 1062),
         ("AUTO_INCREMENT, KEY (same))", "ADD UNIQUE (same)", 1062),
     ];
@@ -169,9 +179,34 @@ async fn failures_round_no_value(cluster: &UpCluster) -> Result<()> {
         &create(", h CHAR(9) AS (CONCAT(m)), g CHAR(9) AS (h) STORED, UNIQUE (g))"),
     )
     .await?;
+    for parent in ["missing (id)", "p (id)"] {
+        let replace =
+            format!("CREATE OR REPLACE TABLE t (id BIGINT, FOREIGN KEY (id) REFERENCES {parent})");
+        sql::error_of(&mut client, &replace).await?;
+    }
     sql::run(&mut client, &["ALTER TABLE t MODIFY m DECIMAL(12,4)"]).await?;
     ensure!(sql::value(&mut client, "SELECT id FROM t WHERE g = '5.2000'").await? == "1");
-    Ok(())
+    locks_hold_triggers_and_cascades(cluster).await
+}
+
+/// The checks before an ALTER TABLE rely on this.
+async fn locks_hold_triggers_and_cascades(cluster: &UpCluster) -> Result<()> {
+    let (mut holder, mut writer) = (cluster.connect().await?, cluster.connect().await?);
+    let setup = [
+        "USE d",
+        "CREATE TABLE parent (id INT PRIMARY KEY)",
+        "CREATE OR REPLACE TABLE t (id INT PRIMARY KEY, up INT, FOREIGN KEY (up) REFERENCES t (id), FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)",
+        "CREATE TABLE audited (id INT PRIMARY KEY)",
+        "CREATE TRIGGER audit AFTER INSERT ON audited FOR EACH ROW INSERT INTO t (id) VALUES (NEW.id)",
+        "LOCK TABLES t READ",
+    ];
+    sql::run(&mut holder, &setup).await?;
+    sql::run(&mut writer, &["USE d", "SET lock_wait_timeout = 1", "INSERT INTO parent VALUES (1)"])
+        .await?;
+    for write in ["INSERT INTO audited VALUES (1)", "DELETE FROM parent"] {
+        ensure!(sql::error_of(&mut writer, write).await? == 1205, "{write}");
+    }
+    sql::run(&mut holder, &["UNLOCK TABLES"]).await
 }
 
 async fn rollbacks_ignore_session_settings(cluster: &UpCluster) -> Result<()> {

@@ -200,6 +200,7 @@ impl Session {
         let dropped = without.apply(&Change::DropTable { database, name });
         dropped.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
         prepare::prepared(self, &without, ddl).await?;
+        Box::pin(dry_run::check_parents(&mut self.exec, &without, table, &ddl.sql)).await?;
         self.drop_tables(std::slice::from_ref(table), true, deadline).await
     }
 

@@ -37,6 +37,7 @@ use shardline_model::{
     key::KeyType,
     sql::quote_identifier,
 };
+use shardline_programs::value::Value;
 use shardline_router::{lexer::SqlMode, plan::TableName};
 use shardline_syntax::ddl::{AlterTable, Key, ShownTable};
 
@@ -121,7 +122,11 @@ pub(super) async fn prepare(
     let alteration = Alteration { changes, sql_mode, until };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
         Err(Failure::Sql(refusal)) if refusal.number == NOT_SUPPORTED && until.is_none() => {
-            let Some([from, to]) = changes.sharding_clauses() else { return Err(refusal.into()) };
+            // No reshard could move such a table back.
+            let is_movable = after.has_engine("InnoDB") && !after.is_versioned();
+            let Some([from, to]) = changes.sharding_clauses().filter(|_| is_movable) else {
+                return Err(refusal.into());
+            };
             let (before, after) = ((table.clone(), from), (now.clone(), to));
             Ok(PreparedDdl::Unsharded(Box::new(UnshardedAlter { before, after, refusal })))
         }
@@ -158,6 +163,9 @@ async fn complete(
         return Ok(PreparedDdl::Widen(widened));
     }
     if now != table {
+        if wanted.back.is_none() && super::existing::is_unregistered(&exec.shared, now).await? {
+            return Err(SqlError::table_exists(&now.table).into());
+        }
         wanted.objects.insert(object(now));
         wanted.changes.push(rename(table, now));
     }
@@ -382,8 +390,21 @@ impl Altered<'_> {
     ) -> Option<String> {
         let value = |name: &String| {
             let at = self.new.column_index(name)?;
-            match changes.predecessor(name) {
-                Some((old, _)) => Some(quote_identifier(&old.name)),
+            let pair = changes.predecessor(name);
+            let mut generated = self.after.constraints(&self.new.database).generated.into_iter();
+            if pair.is_none_or(|(old, new)| changes.is_regenerated(old, new))
+                && let Some((_, expression)) = generated.find(|(column, _)| column == name)
+            {
+                return Some(Value::cast(format!("({expression})"), &self.new.columns[at]));
+            }
+            match pair {
+                Some((old, new)) => {
+                    let mut value = quote_identifier(&old.name);
+                    if !changes.keeps_nulls(old, new) {
+                        value = format!("IFNULL({value},{})", Value::implicit_default(new).sql());
+                    }
+                    Some(if new.covers(old) { value } else { Value::cast(value, new) })
+                }
                 None if self.new.columns[at].nullable => {
                     self.new.columns[at].default.clone().filter(|it| it != "NULL")
                 }

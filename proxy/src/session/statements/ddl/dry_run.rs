@@ -14,7 +14,7 @@ use shardline_backend::state::SqlLiteral;
 use shardline_ddl::{
     inherited_collation,
     inverse::{self, AlterDiff},
-    retarget::{NO_SCHEMA, retarget},
+    retarget::{NO_SCHEMA, retarget, with_real_parents},
 };
 use shardline_model::{
     catalog::{Catalog, Column},
@@ -67,6 +67,52 @@ pub(super) async fn dry_run_create(
     // The server derives the names of constraints from the table's.
     let prefix = |name: &str| format!("CONSTRAINT `{}_", name.replace('`', "``"));
     Ok((definition, keys, text.replace(&prefix(&copy.table), &prefix(&table.table))))
+}
+
+/// Checks the foreign keys of a CREATE TABLE against the other tables, which a dry run does not.
+///
+/// # Errors
+/// A server would reject one.
+pub(super) async fn check_parents(
+    exec: &mut Executor,
+    catalog: &Catalog,
+    table: &TableName,
+    sql: &[u8],
+) -> Result<(), Failure> {
+    let shard = super::prepare::first_shard(catalog)?;
+    let (_, _, text) = dry_run_create(exec, shard, table, sql).await?;
+    let keys = ShownTable::parse(&text).foreign_keys(&table.database);
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let mut others = catalog
+        .tables()
+        .filter(|it| it.database == table.database)
+        .flat_map(|it| it.foreign_keys());
+    if let Some(taken) =
+        others.find(|other| keys.iter().any(|key| key.name.eq_ignore_ascii_case(&other.name)))
+    {
+        let text = format!("Duplicate foreign key constraint name '{}'", taken.name);
+        return Err(SqlError::of_program(
+            if exec.mode.is_mariadb() { 1005 } else { 1826 },
+            b"HY000",
+            &text,
+        )
+        .into());
+    }
+
+    let copy = copy(exec, "child");
+    let create =
+        with_real_parents(sql, exec.mode, table, &copy).ok_or_else(|| not_found("CREATE TABLE"))?;
+    let create = with_database_collation(exec, create, table);
+    let own = exec.state.clone();
+    let made = async |exec: &mut Executor| {
+        exec.state = own;
+        run_ddl(exec, shard, &create).await
+    };
+    in_own_schema(exec, "TABLE", shard, &[&copy], made)
+        .await
+        .map_err(|failure| renamed(failure, &copy, table))
 }
 
 /// Dry-runs an ALTER of an existing table.
@@ -264,11 +310,15 @@ fn retarget_create(
     copy: &TableName,
 ) -> Result<Vec<u8>, SqlError> {
     let sql = retarget(sql, exec.mode, copy, None).ok_or_else(|| not_found("CREATE TABLE"))?;
+    Ok(with_database_collation(exec, sql, table))
+}
+
+fn with_database_collation(exec: &Executor, sql: Vec<u8>, table: &TableName) -> Vec<u8> {
     let catalog = exec.catalog();
     let database = catalog.databases.get(&table.database);
     let inherited = database
         .and_then(|one| inherited_collation::with_collation(&sql, exec.mode, &one.collation));
-    Ok(inherited.unwrap_or(sql))
+    inherited.unwrap_or(sql)
 }
 
 pub(super) fn copy(exec: &Executor, kind: &str) -> TableName {

@@ -72,6 +72,11 @@ pub(super) async fn register(shared: &Arc<Shared>, database: &str) -> Vec<String
     }
 }
 
+/// Whether a shard has a table or view of this name that the catalog lacks.
+pub(super) async fn is_unregistered(shared: &Shared, name: &TableName) -> Result<bool, SqlError> {
+    Ok(unregistered(shared, &name.database).await?.keys().any(|(_, table)| *table == name.table))
+}
+
 /// Maps each unregistered object, as (is a view, name), to the shards that have it.
 async fn unregistered(
     shared: &Shared,
