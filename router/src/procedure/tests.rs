@@ -118,7 +118,7 @@ fn integers_are_computed_here() {
 fn what_is_not_understood_is_refused() {
     for sql in [
         "PROCEDURE p() BEGIN FOR i IN 1 DO SELECT i; END FOR; END",
-        "PROCEDURE p(x GEOMETRY) SELECT 1",
+        "PROCEDURE p(x UNKNOWN_TYPE) SELECT 1",
         "PROCEDURE p() BEGIN LEAVE nowhere; END",
         "PROCEDURE p() BEGIN FETCH c INTO x; END",
         "PROCEDURE p() BEGIN SELECT 1",
