@@ -15,6 +15,7 @@ mod compare;
 mod log;
 mod relocate;
 
+mod applied;
 mod drive;
 mod progress;
 pub(crate) mod takeover;

@@ -2,7 +2,8 @@
 
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
-use shardline_tests::{UpCluster, server::is_mysql, sql};
+use shardline_tests::{UpCluster, server::is_mysql, sql, wait};
+use std::time::Duration;
 
 async fn read(client: &mut Conn, column: &str) -> Result<String> {
     Ok(sql::rows(client, &format!("SELECT {column} FROM t ORDER BY id")).await?.concat().join(","))
@@ -121,8 +122,31 @@ async fn an_alter_that_the_last_shard_rejects_changes_no_shard() -> Result<()> {
     let before = stored(&cluster).await?;
     ensure!(sql::error_of(&mut client, "ALTER TABLE t DROP w, ADD z DATE NOT NULL").await? == 1292);
     ensure!(stored(&cluster).await? == before);
+    stuck_change_outlasts_an_unrelated_edit(&cluster).await?;
     failures_round_no_value(&cluster).await?;
     rollbacks_ignore_session_settings(&cluster).await
+}
+
+async fn stuck_change_outlasts_an_unrelated_edit(cluster: &UpCluster) -> Result<()> {
+    let (mut client, mut shard) = (cluster.connect().await?, cluster.connect_shard("s2").await?);
+    sql::run(
+        &mut client,
+        &["CREATE TABLE d.stuck (id INT PRIMARY KEY, old INT) SHARD BY HASH (id)"],
+    )
+    .await?;
+    sql::run(&mut shard, &["ALTER TABLE d.stuck CHANGE old other INT"]).await?;
+    let correct = async {
+        wait::until("the job shows the rejection", Duration::from_secs(120), async || {
+            let jobs = sql::rows(&mut cluster.connect().await?, "SHOW JOBS").await?;
+            ensure!(jobs.concat().iter().any(|it| it.contains("Can't DROP")), "{jobs:?}");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut shard, &["ALTER TABLE d.stuck CHANGE other old BIGINT"]).await
+    };
+    tokio::try_join!(sql::run(&mut client, &["ALTER TABLE d.stuck DROP old"]), correct)?;
+    ensure!(sql::rows(&mut shard, "SHOW COLUMNS FROM d.stuck").await?.len() == 1);
+    Ok(())
 }
 
 async fn failures_round_no_value(cluster: &UpCluster) -> Result<()> {

@@ -4,7 +4,9 @@
 mod waiting;
 
 use super::{
-    SchemaChangeResult, backfill, compare, log,
+    SchemaChangeResult,
+    applied::Attempts,
+    backfill, compare, log,
     progress::{self, has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
@@ -47,6 +49,7 @@ pub(super) struct SchemaChangeDriver {
     attempts: Backoff,
     /// Shards known to have applied or undone the change.
     done: BTreeMap<ShardId, Direction>,
+    outcomes: Attempts,
     /// Warnings from the first shard.
     warnings: TextResult,
     /// Why the change is being rolled back or has not finished.
@@ -87,6 +90,7 @@ impl SchemaChangeDriver {
             asker,
             attempts: ATTEMPTS.build(),
             done: BTreeMap::new(),
+            outcomes: Attempts::default(),
             warnings: TextResult::default(),
             error: None,
             refusals: 0,
@@ -301,7 +305,12 @@ impl SchemaChangeDriver {
         let mut left = self.pending_shards(change, before, way).await?;
         left.sort_by_key(|shard| !has_single_table(&self.shared.meta.catalog(), change, *shard));
         let Some((first, others)) = left.split_first() else { return Ok(()) };
-        let told = self.one_shard(change, *first, way).await.map_err(|error| (*first, error))?;
+        let is_rejected = |done: &Result<_, _>| {
+            way == Direction::Forward && matches!(done, Err(ShardFailure::ServerError(_)))
+        };
+        let done = self.one_shard(change, *first, way).await;
+        self.outcomes.record(*first, is_rejected(&done));
+        let told = done.map_err(|error| (*first, error))?;
         if self.done.is_empty() && way == Direction::Forward {
             self.warnings = told;
         }
@@ -314,6 +323,7 @@ impl SchemaChangeDriver {
             .map(|shard| async { (*shard, self.one_shard(change, *shard, way).await) });
         let mut failed = None;
         for (shard, done) in futures_util::future::join_all(runs).await {
+            self.outcomes.record(shard, is_rejected(&done));
             match done {
                 Ok(_) => {
                     self.done.insert(shard, way);
@@ -348,7 +358,9 @@ impl SchemaChangeDriver {
         let (Some(first), ApplyDetection::ByDefinition) = (open.first(), &change.work.told) else {
             return Ok(open);
         };
-        if !std::mem::replace(&mut self.touched, true) && self.asker.is_some() {
+        let is_first_look = !self.touched;
+        if is_first_look && self.asker.is_some() {
+            self.touched = true;
             return Ok(open);
         }
         // A server may still be running an earlier attempt; the locks wait for it.
@@ -359,16 +371,23 @@ impl SchemaChangeDriver {
         let now = locks.look(control, &change.objects).await;
         locks.release().await;
         let now = now.map_err(|error| lost(error.to_string()))?;
-        let is_done = |shard: &ShardId| now.get(shard) != before.get(shard);
+        self.touched = true;
+
+        let leader = *before
+            .keys()
+            .min_by_key(|it| !has_single_table(&catalog, change, **it))
+            .unwrap_or(first);
+        let was_stuck =
+            catalog.jobs.get(&change.job).is_some_and(|job| job.state.last_error.is_some());
         for shard in &open {
-            match way {
-                Direction::Forward if is_done(shard) => {
-                    self.done.insert(*shard, way);
-                }
-                Direction::Back if !is_done(shard) => {
-                    self.done.insert(*shard, way);
-                }
-                Direction::Forward | Direction::Back => {}
+            // The previous driver has not recorded which shard rejected the change.
+            if is_first_look && was_stuck && way == Direction::Forward {
+                self.outcomes.record(*shard, before.get(shard) == before.get(&leader));
+            }
+            if self.outcomes.has_applied(*shard, leader, before, &now)
+                == (way == Direction::Forward)
+            {
+                self.done.insert(*shard, way);
             }
         }
         Ok(open.into_iter().filter(|shard| self.done.get(shard) != Some(&way)).collect())
