@@ -7,7 +7,7 @@ use crate::{
 };
 use shardline_error::SqlError;
 use shardline_model::{
-    catalog::Table,
+    catalog::{Column, Table},
     details::ReferentialAction,
     sql::{quote_identifier, quote_qualified},
 };
@@ -45,6 +45,18 @@ fn referenced(reference: &Reference, child: &Table) -> SqlError {
 fn keys_of(rows: &[&Row], columns: &[usize]) -> Vec<Vec<Value>> {
     let keys: BTreeSet<_> = rows.iter().filter_map(|row| key_of(row, columns)).collect();
     keys.into_iter().collect()
+}
+
+/// The condition that a string is too long for a column; `None` if it certainly fits.
+fn exceeds_length(value: &Value, column: &Column) -> Option<String> {
+    let length_max = match value {
+        Value::Text(text) => text.chars().count(),
+        Value::Binary(bytes) | Value::Encoded { bytes, .. } => bytes.len(),
+        Value::Null | Value::Number(_) | Value::Json(_) => return None,
+    };
+    let is_string = ["char", "varchar", "binary", "varbinary"].contains(&column.type_name());
+    let limit: usize = column.column_type.split(['(', ')']).nth(1)?.parse().ok()?;
+    (is_string && length_max > limit).then(|| format!("CHAR_LENGTH({}) > {limit}", value.sql()))
 }
 
 impl<H: Host> Run<'_, H> {
@@ -230,6 +242,17 @@ impl<H: Host> Run<'_, H> {
                 false if is_restricted => Err(referenced(reference, table).into()),
                 false => Err(self.too_deep(reference, table).into()),
             };
+        }
+        // InnoDB cuts no value, in any SQL mode.
+        for (at, value) in columns.iter().zip(new.iter().flatten()) {
+            let Some(is_too_long) = exceeds_length(value, &table.columns[*at]) else { continue };
+            let sql = format!(
+                "SELECT 1 FROM {} WHERE ({condition}) AND {is_too_long} LIMIT 1 LOCK IN SHARE MODE",
+                child.name
+            );
+            if !self.host.query(sql.as_bytes()).await?.is_empty() {
+                return Err(referenced(reference, table).into());
+            }
         }
         self.cascaded.insert(table.id);
         self.updating.push(new.is_some().then_some(table.id));

@@ -28,6 +28,21 @@ async fn cascades_find_legacy_keys_and_alter_accepts_wait() -> Result<()> {
         ensure!(left == ["日本", "大阪"], "{query}: {left:?}");
     }
 
+    let script = [
+        "SET sql_mode = ''",
+        "CREATE TABLE label (id INT PRIMARY KEY, maker VARCHAR(2) COLLATE cp932_bin, FOREIGN KEY (maker) \
+         REFERENCES maker (name) ON UPDATE CASCADE) SHARD BY HASH (id)",
+        "INSERT INTO label VALUES (1, '大阪')",
+        "UPDATE maker SET name = 'no label' WHERE id = 2",
+        "UPDATE maker SET name = '京都' WHERE id = 3",
+    ];
+    sql::run(&mut client, &script).await?;
+    ensure!(
+        sql::error_of(&mut client, "UPDATE maker SET name = '名古屋' WHERE id = 3").await? == 1451
+    );
+    ensure!(sql::value(&mut client, "SELECT maker FROM label").await? == "京都");
+    sql::run(&mut client, &["SET sql_mode = DEFAULT"]).await?;
+
     let wait = if is_mysql() { "" } else { "WAIT 5" };
     let script = [
         "CREATE TABLE reading (id INT NOT NULL) SHARD BY HASH (id)",
