@@ -29,5 +29,6 @@ mod binlog_window;
 mod consistent_cut;
 mod files;
 mod large_statements;
+mod unresolved;
 
 pub mod restore;

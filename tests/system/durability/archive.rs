@@ -5,7 +5,7 @@ use super::bucket::Bucket;
 use crate::operations::json;
 use anyhow::{Context, Result, ensure};
 use shardline_backup::archive::restore::RecoveryPlan;
-use shardline_tests::{UpCluster, folder::Folder, process, sql, wait};
+use shardline_tests::{UpCluster, folder::Folder, process, released, sql, wait};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -121,6 +121,34 @@ mod slow {
         let mut all: Vec<_> = entries.map(|entry| entry.path()).collect();
         all.sort();
         Ok(all)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn recovery_compensates_a_branch_that_the_last_dump_contains() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let archive = cluster.dir().join("backups/archive");
+        json(&cluster, &["backup", "archive", "set"]).await?;
+        wait::until("there are dumps", LIMIT, async || Ok(RecoveryPlan::find(&archive, None)?))
+            .await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE bank"]).await?;
+        sql::run(&mut cluster.connect_shard("s1").await?, &[released::BLOCK_DECISIONS]).await?;
+        released::leave_in_doubt(&mut client).await?;
+
+        // Without its dump, the archive takes another one.
+        let (folder, scratch) = (archive.join("shard-2"), Folder::new()?);
+        let (first, aside) = (files(&folder, ".zst")?.remove(0), scratch.path().join("dump"));
+        fs::rename(&first, &aside)?;
+        wait::until("there is a new dump", LIMIT, async || {
+            ensure!(RecoveryPlan::find(&archive, None).is_ok());
+            Ok(())
+        })
+        .await?;
+        fs::rename(&aside, &first)?;
+
+        let recovered =
+            UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
+        released::until_compensated(recovered.options()).await
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -109,19 +109,14 @@ impl WindowReader {
 
     /// Interprets a row of a `_shardline` table; `None` if it records no transaction state.
     fn read_own(&mut self, table: &str, change: ChangeKind, row: &Row, on: ShardId) -> Option<()> {
-        let [Some(Value::Bytes(name)), Some(state), third, ..] = &row[..] else { return None };
-        // The binlog omits trailing zero bytes.
-        let mut bytes = [0; 16];
-        bytes.get_mut(..name.len())?.copy_from_slice(name);
-        let (xid, step) = (Xid::from_bytes(bytes), self.step.as_mut()?);
-        let is =
-            |number: u8| [Value::UInt(number.into()), Value::Int(number.into())].contains(state);
-        match (table, change, third) {
-            ("branch", ChangeKind::Insert, _) if is(PREPARED) => {
+        let (xid, state) = xid_and_state(row)?;
+        let step = self.step.as_mut()?;
+        match (table, change, row.get(2)?) {
+            ("branch", ChangeKind::Insert, _) if state == PREPARED => {
                 step.makes = Some(TxnEvent::Branch(xid, on));
             }
             ("gtx", ChangeKind::Insert, Some(Value::Bytes(branches)))
-                if is(state_number(Decision::Committed)) =>
+                if state == state_number(Decision::Committed) =>
             {
                 step.makes = Some(TxnEvent::Commit(xid));
                 let branches = participants_of(branches)?.into_iter();
@@ -156,6 +151,19 @@ impl WindowReader {
             before.push_back(step);
         }
     }
+}
+
+/// The first two columns of a branch or a decision.
+pub(super) fn xid_and_state(row: &Row) -> Option<(Xid, u8)> {
+    let (name, state) = match &row[..] {
+        [Some(Value::Bytes(name)), Some(Value::UInt(state)), ..] => (name, u8::try_from(*state)),
+        [Some(Value::Bytes(name)), Some(Value::Int(state)), ..] => (name, u8::try_from(*state)),
+        _ => return None,
+    };
+    // The binlog omits trailing zero bytes.
+    let mut bytes = [0; 16];
+    bytes.get_mut(..name.len())?.copy_from_slice(name);
+    Some((Xid::from_bytes(bytes), state.ok()?))
 }
 
 /// Hashes a row's primary key, or all its values if the binlog has no key metadata.

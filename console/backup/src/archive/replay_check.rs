@@ -7,6 +7,7 @@ use super::{
     log_file::{files_after, scan_extent, start},
     record::{BinlogRun, RecoveryPoint, ShardPosition},
     replay_plan::{BinlogRange, ReplayPlan, plan_replay},
+    unresolved::UnresolvedBranches,
 };
 use shardline_admin::error::OperationError;
 use shardline_model::id::ShardId;
@@ -21,7 +22,7 @@ use std::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DumpCheck {
     Size,
-    /// Reads the whole file.
+    /// Reads the whole file, and the binlog of earlier dumps for [`UnresolvedBranches`].
     Checksum,
 }
 
@@ -60,12 +61,35 @@ fn plan_shard(
         let path = place.dump(shard, plan.base.began_ms, plan.base.form);
         match (check == DumpCheck::Checksum).then(|| dump::check(&path, &plan.base)) {
             Some(Err(damage)) => error = damage,
-            Some(Ok(())) | None => return Ok(plan),
+            Some(Ok(())) => {
+                let earlier = bases.chunks(1).filter(|it| it[0].began_ms < plan.base.began_ms);
+                let earlier = earlier.filter_map(|base| plan_replay(base, &runs, at)).collect();
+                return Ok(before_unresolved(place, shard, &plan, earlier).unwrap_or(plan));
+            }
+            None => return Ok(plan),
         }
         tracing::warn!(%shard, %error, "skipping a damaged dump");
         bases.retain(|base| *base != plan.base);
     }
     Err(error)
+}
+
+/// Returns the newest of the `earlier` plans that replays the unresolved branches, unless `plan` does.
+fn before_unresolved(
+    place: &ArchiveDir,
+    shard: ShardId,
+    plan: &ReplayPlan,
+    mut earlier: Vec<ReplayPlan>,
+) -> Option<ReplayPlan> {
+    earlier.retain(|it| it.stretches.iter().all(|range| check_range(place, shard, range).is_ok()));
+    let unresolved = UnresolvedBranches::read(place, shard, earlier.first()?);
+    if unresolved.are_replayed_by(plan) {
+        return None;
+    }
+    earlier.into_iter().rfind(|it| {
+        let path = place.dump(shard, it.base.began_ms, it.base.form);
+        unresolved.are_replayed_by(it) && dump::check(&path, &it.base).is_ok()
+    })
 }
 
 fn check_range(
