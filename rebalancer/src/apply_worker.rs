@@ -16,20 +16,19 @@ use crate::{
 use shardline_binlog::position::Position;
 use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_mysql::{account::Endpoint, connection::text};
+use shardline_replicate::apply::Sink;
 use std::time::{Duration, Instant};
 use std::{
     collections::VecDeque,
-    pin::pin,
     sync::{Arc, atomic::Ordering},
 };
-use tokio::sync::mpsc;
 
 /// Approximate maximum number of rows per transaction.
 const ROWS_MAX: usize = 4_000;
 /// Approximate maximum size of a transaction, in bytes.
 const BYTES_MAX: usize = 4 << 20;
-/// Maximum number of binlog transactions batched into one transaction.
-const GATHERED_MAX: usize = 2_000;
+/// How long changes are collected for one transaction during the initial copy.
+const BATCHING_DELAY: Duration = Duration::from_millis(100);
 /// Bytes reserved in a packet in addition to the statement.
 const STATEMENT_ROOM: usize = 1_024;
 
@@ -50,7 +49,15 @@ pub(crate) struct ApplyWorker {
     pub(crate) run: Arc<InFlight>,
     /// Changes up to this position are already applied and are skipped.
     pub(crate) written: Position,
-    pub(crate) work: mpsc::Receiver<ApplyWork>,
+}
+
+/// An apply worker with its connections.
+pub(crate) struct ShardSink {
+    worker: ApplyWorker,
+    session: Session,
+    /// Opened when it is first needed.
+    sender: Option<Session>,
+    packet_limit: usize,
 }
 
 /// Work that is written in one transaction.
@@ -64,47 +71,46 @@ struct ApplyBatch {
     permits: Vec<Arc<tokio::sync::OwnedSemaphorePermit>>,
 }
 
+impl Sink for ShardSink {
+    type Work = ApplyWork;
+    type Error = MoveError;
+    const BATCH_MAX: usize = 2_000;
+
+    /// During the initial copy, lag does not matter, and a commit for each of the sender's would
+    /// compete with the receiver's clients.
+    fn batching_delay(&self, work: &ApplyWork) -> Option<Duration> {
+        (matches!(work, ApplyWork::Changes { .. }) && self.worker.run.is_copying())
+            .then_some(BATCHING_DELAY)
+    }
+
+    async fn apply(
+        &mut self,
+        work: ApplyWork,
+        queue: &mut VecDeque<ApplyWork>,
+    ) -> Result<(), MoveError> {
+        let worker = &mut self.worker;
+        queue.push_front(work);
+        let mut gathered = worker.gather(queue);
+        worker.read_zoned_rows(&mut self.sender, &mut gathered.batch).await?;
+        worker.write(&mut self.session, &mut gathered, self.packet_limit).await?;
+
+        if let Some(position) = gathered.position {
+            worker.written = position;
+        }
+        worker.run.meter.rows_streamed.fetch_add(gathered.batch.rows() as u64, Ordering::Relaxed);
+        for number in gathered.numbers {
+            worker.run.part_done(number);
+        }
+        Ok(())
+    }
+}
+
 impl ApplyWorker {
-    /// Applies work until the queue closes.
-    pub(crate) async fn run(mut self) -> Result<(), MoveError> {
+    pub(crate) async fn connect(self) -> Result<ShardSink, MoveError> {
         let mut session = Session::open(self.side, &self.endpoint, WRITING).await?;
         LockRetry::begin(&mut session).await?;
-        let limit = packet_limit(&mut session, self.side).await?;
-        let mut queue = VecDeque::new();
-        let mut sender = None;
-        loop {
-            if queue.is_empty() {
-                match self.work.recv().await {
-                    Some(work) => queue.push_back(work),
-                    None => return Ok(()),
-                }
-            }
-            let mut due = pin!(self.run.changes_due());
-            while queue.len() < GATHERED_MAX
-                && matches!(queue.back(), Some(ApplyWork::Changes { .. }))
-            {
-                tokio::select! {
-                    biased;
-                    () = &mut due => break,
-                    Some(work) = self.work.recv() => queue.push_back(work),
-                }
-            }
-            while queue.len() < GATHERED_MAX
-                && let Ok(work) = self.work.try_recv()
-            {
-                queue.push_back(work);
-            }
-            let mut gathered = self.gather(&mut queue);
-            self.read_zoned_rows(&mut sender, &mut gathered.batch).await?;
-            self.write(&mut session, &mut gathered, limit).await?;
-            if let Some(position) = gathered.position {
-                self.written = position;
-            }
-            self.run.meter.rows_streamed.fetch_add(gathered.batch.rows() as u64, Ordering::Relaxed);
-            for number in gathered.numbers {
-                self.run.part_done(number);
-            }
-        }
+        let packet_limit = packet_limit(&mut session, self.side).await?;
+        Ok(ShardSink { worker: self, session, sender: None, packet_limit })
     }
 
     /// Replaces the logged rows of tables with [`Table::zoned`] by their current versions.

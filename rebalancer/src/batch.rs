@@ -5,7 +5,7 @@ use crate::parameters::parameter_type;
 use crate::table::Table;
 use crate::table::row_sql;
 use shardline_codec::generated::{UTC, set_time_zone};
-use shardline_replicate::{apply::ChangeSet, key::KEYS_MAX};
+use shardline_replicate::{change_set::ChangeSet, key::KEYS_MAX};
 use shardline_wire::statement::ParameterType;
 use std::ops::Range;
 use std::{collections::BTreeMap, sync::Arc};

@@ -5,6 +5,7 @@
 //! its changes keep their order, the two kinds of work are never in flight together.
 
 use crate::{
+    apply_worker::ShardSink,
     batch::RowOp,
     binlog_stream::{Stream, StreamItem},
     error::MoveError,
@@ -14,18 +15,32 @@ use crate::{
     weights::WeightFetcher,
 };
 use shardline_binlog::TableMap;
+use shardline_replicate::apply::Applier;
 use std::{mem, sync::Arc};
-use tokio::sync::mpsc;
 
 /// After this many bytes of changes, reading waits until the workers have applied them.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
 /// Runs until the stream or a worker fails.
 pub(crate) async fn dispatch(
+    stream: Stream,
+    router: ChangeRouter,
+    weigher: WeightFetcher,
+    applier: Applier<ShardSink>,
+    run: Arc<InFlight>,
+) -> Result<(), MoveError> {
+    tokio::select! {
+        biased;
+        error = applier.failure() => Err(error),
+        ended = read(stream, router, weigher, &applier, run) => ended,
+    }
+}
+
+async fn read(
     mut stream: Stream,
     mut router: ChangeRouter,
     mut weigher: WeightFetcher,
-    workers: Vec<mpsc::Sender<ApplyWork>>,
+    applier: &Applier<ShardSink>,
     run: Arc<InFlight>,
 ) -> Result<(), MoveError> {
     let names = router.names();
@@ -58,14 +73,14 @@ pub(crate) async fn dispatch(
             };
             let chunk = chunk.await.map_err(|_| MoveError::Stopped)?;
             if !mem::replace(&mut is_copying, true) {
-                run.wait_until_applied().await;
+                applier.wait().await?;
             }
             let number = run.begin_chunk(&position, &chunk);
             let ChunkRows { table, groups: rows, permit, .. } = chunk;
             if !rows.is_empty() {
-                next_worker = (next_worker + 1) % workers.len();
+                next_worker += 1;
                 let work = ApplyWork::Rows { number, table, rows, permit };
-                workers[next_worker].send(work).await.map_err(|_| MoveError::Stopped)?;
+                applier.send(next_worker, work).await;
             }
         }
         let used = routed.lanes.iter().filter(|ops| !ops.is_empty()).count();
@@ -76,12 +91,13 @@ pub(crate) async fn dispatch(
         queued_bytes += routed.lanes.iter().flatten().map(RowOp::bytes).sum::<usize>();
         if mem::take(&mut is_copying) || queued_bytes > QUEUED_BYTES_MAX {
             queued_bytes = 0;
-            run.wait_until_applied().await;
+            applier.wait().await?;
         }
         let number = run.begin_changes(&reached, used);
-        for (worker, ops) in workers.iter().zip(routed.lanes).filter(|(_, ops)| !ops.is_empty()) {
+        for (worker, ops) in routed.lanes.into_iter().enumerate().filter(|(_, ops)| !ops.is_empty())
+        {
             let work = ApplyWork::Changes { number, position: position.clone(), has_more, ops };
-            worker.send(work).await.map_err(|_| MoveError::Stopped)?;
+            applier.send(worker, work).await;
         }
     }
 }

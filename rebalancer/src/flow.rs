@@ -27,7 +27,7 @@ use shardline_mysql::{
     account::Endpoint,
     connection::{QueryResult, text},
 };
-use shardline_replicate::checkpoint::CopyProgress;
+use shardline_replicate::{apply::Applier, checkpoint::CopyProgress};
 use std::{
     sync::{
         Arc,
@@ -40,8 +40,6 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Queue capacity of each apply worker.
-const WORKER_BATCH_MAX: usize = 128;
 /// How often positions are stored.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
 /// How often the flow's lag is measured.
@@ -254,8 +252,6 @@ impl Flow {
         let mut tasks = JoinSet::new();
         let mut lanes = Vec::with_capacity(record.lanes);
         for (number, written) in written.into_iter().enumerate() {
-            let (work, queue) = mpsc::channel(WORKER_BATCH_MAX);
-            lanes.push(work);
             let lane = ApplyWorker {
                 number,
                 side: to,
@@ -265,13 +261,13 @@ impl Flow {
                 tables: tables.clone(),
                 run: run.clone(),
                 written,
-                work: queue,
             };
-            tasks.spawn(lane.run());
+            lanes.push(lane.connect());
         }
+        let applier = Applier::new(futures_util::future::try_join_all(lanes).await?);
         let router = ChangeRouter::new(tables.clone(), record.lanes, &names.id, &names.owner);
         let weigher = WeightFetcher::new(from, endpoint(&spec, from), tables.clone());
-        tasks.spawn(dispatch(stream, router, weigher, lanes, run.clone()));
+        tasks.spawn(dispatch(stream, router, weigher, applier, run.clone()));
         tasks.spawn(self.clone().save(receiver, run.clone()));
         tasks.spawn(self.clone().send_heartbeats(session, from, run.clone()));
         if copied.iter().any(|table| !table.done) {

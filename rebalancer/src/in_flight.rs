@@ -14,14 +14,12 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Instant, SystemTime, UNIX_EPOCH},
 };
-use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// Maximum number of concurrent marker waiters.
 const WAITERS_MAX: usize = 10_000;
-/// How long changes are collected for one transaction during the initial copy.
-const BATCHING_DELAY: Duration = Duration::from_millis(100);
 
 /// The rows of a chunk, ready for the apply workers.
 #[derive(Debug)]
@@ -178,10 +176,6 @@ struct InFlightState {
 #[derive(Debug)]
 pub(crate) struct InFlight {
     inner: Mutex<InFlightState>,
-    /// Signalled when the last work in flight is written.
-    emptied: Notify,
-    /// Whether a task waits for that.
-    is_awaited: watch::Sender<bool>,
     pub(crate) marks: Arc<BinlogMarkers>,
     pub(crate) meter: Arc<ProgressCounters>,
 }
@@ -196,8 +190,7 @@ impl InFlight {
         let pieces = |copied| TableCopyTracker { tracker: Tracker::default(), copied };
         let tables = copied.into_iter().map(pieces).collect();
         let inner = InFlightState { tables, applied: from, ..InFlightState::default() };
-        let is_awaited = watch::Sender::new(false);
-        Self { inner: Mutex::new(inner), emptied: Notify::new(), is_awaited, marks, meter }
+        Self { inner: Mutex::new(inner), marks, meter }
     }
 
     /// Returns the position up to which the binlog is applied on the receiver.
@@ -272,28 +265,11 @@ impl InFlight {
         let mut inner = self.inner.lock();
         inner.tracker.part_done(number);
         self.advance(&mut inner);
-        if inner.tracker.open() == 0 {
-            self.emptied.notify_one();
-        }
     }
 
-    /// Waits until all registered work is written. Only one task may wait.
-    pub(crate) async fn wait_until_applied(&self) {
-        self.is_awaited.send_replace(true);
-        while self.inner.lock().tracker.open() > 0 {
-            self.emptied.notified().await;
-        }
-        self.is_awaited.send_replace(false);
-    }
-
-    /// Waits until queued changes must be written. During the initial copy, lag does not matter,
-    /// and a commit for each of the sender's would compete with the receiver's clients.
-    pub(crate) async fn changes_due(&self) {
-        if self.inner.lock().tables.iter().all(|table| table.copied.done) {
-            return;
-        }
-        let mut is_awaited = self.is_awaited.subscribe();
-        let _ = tokio::time::timeout(BATCHING_DELAY, is_awaited.wait_for(|is| *is)).await;
+    /// Whether the initial copy is incomplete.
+    pub(crate) fn is_copying(&self) -> bool {
+        self.inner.lock().tables.iter().any(|table| !table.copied.done)
     }
 
     fn advance(&self, inner: &mut InFlightState) {
@@ -384,21 +360,5 @@ mod tests {
         marks.heartbeat(1);
         marks.reached(1, &at(4));
         assert!(marks.lag_ms().is_some_and(|ms| ms < 1_000));
-    }
-
-    #[tokio::test]
-    async fn changes_are_batched_only_while_nothing_waits_for_them() {
-        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        let run = run();
-        run.begin_changes(&at(5), 1);
-        let mut due = std::pin::pin!(run.changes_due());
-        assert!(due.as_mut().poll(&mut context).is_pending());
-        let next_chunk = std::pin::pin!(run.wait_until_applied());
-        assert!(next_chunk.poll(&mut context).is_pending());
-        assert!(due.poll(&mut context).is_ready());
-
-        let done = vec![CopyProgress { done: true, ..CopyProgress::default() }];
-        let copied = InFlight::new(Arc::default(), Arc::default(), at(4), done);
-        assert!(std::pin::pin!(copied.changes_due()).poll(&mut context).is_ready());
     }
 }

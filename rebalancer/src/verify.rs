@@ -11,7 +11,7 @@ use crate::{
     table::Table,
 };
 use shardline_codec::definition::TableSchema;
-use shardline_replicate::verify::{Replication, Verifier, differing_column, row_hash};
+use shardline_replicate::verify::{Replication, Verifier, differing_element, row_hash};
 use std::sync::Arc;
 
 /// How often a differing row is copied again.
@@ -99,7 +99,7 @@ where
     };
     let mut servers = Servers { sender, receiver, drained };
     for table in tables {
-        let schema = compare_columns(&mut servers.sender, &mut servers.receiver, table).await?;
+        let schema = compare_definitions(&mut servers.sender, &mut servers.receiver, table).await?;
         let mut verifier = Verifier::new(table.rows.clone(), row_hash(&schema));
         while let Some(mut compared) = verifier.next(&mut servers, &flow.pace).await? {
             verified.pieces += 1;
@@ -130,7 +130,7 @@ where
 }
 
 /// Returns the definition. Fails if it has changed on one server since the checks before the move.
-async fn compare_columns(
+async fn compare_definitions(
     sender: &mut Session,
     receiver: &mut Session,
     table: &Table,
@@ -139,11 +139,11 @@ async fn compare_columns(
     let (wanted, found) =
         tokio::join!(sender.read_table(database, name), receiver.read_table(database, name));
     let wanted = wanted?;
-    let Some(column) = differing_column(&wanted, &found?) else {
+    let Some(element) = differing_element(&wanted, &found?) else {
         return Ok(wanted);
     };
     let reason = format!(
-        "column '{column}' is defined differently on the two servers; correct it, then resume the job"
+        "{element} is defined differently on the two servers; correct it, then resume the job"
     );
     Err(MoveError::Row { table: table.name.clone(), reason })
 }

@@ -32,6 +32,7 @@ pub mod take;
 mod checkpoint;
 mod create_table;
 mod foreign_keys;
+mod insert_pool;
 mod load;
 mod orphans;
 pub mod replace;

@@ -3,6 +3,7 @@
 use crate::{
     compress,
     error::DecodeError,
+    query_status::QueryStatus,
     reader::{Reader, text},
 };
 use bytes::Bytes;
@@ -134,8 +135,8 @@ pub struct Query {
     pub error: u16,
     /// The default database; empty for none.
     pub database: Box<str>,
-    /// The bits of the session's `sql_mode`.
-    pub sql_mode: u64,
+    /// The session's state.
+    pub status: QueryStatus,
     /// The statement in the session's character set.
     pub sql: Bytes,
 }
@@ -149,18 +150,12 @@ impl Query {
         let database_length = usize::from(reader.u8(field)?);
         let error = reader.u16(field)?;
         let variables = usize::from(reader.u16(field)?);
-        // Servers write `flags2` and then `sql_mode`, each after its code.
-        let sql_mode = match reader.bytes(variables, "query status variables")?[..] {
-            [0, _, _, _, _, 1, ref rest @ ..] | [1, ref rest @ ..] => {
-                rest.first_chunk().map_or(0, |bits| u64::from_le_bytes(*bits))
-            }
-            _ => 0,
-        };
+        let status = QueryStatus::decode(&reader.bytes(variables, "query status variables")?);
         let database = reader.bytes(database_length, "default database")?;
         reader.skip(1, "default database")?;
         let sql =
             if compressed { compress::decompress_event_rest(&mut reader)? } else { reader.rest() };
-        Ok(Self { thread_id, error, database: text(&database, "default database")?, sql_mode, sql })
+        Ok(Self { thread_id, error, database: text(&database, "default database")?, status, sql })
     }
 
     /// Whether the SQL text equals `statement`, ignoring case and surrounding whitespace.

@@ -23,6 +23,7 @@ pub mod table_map;
 
 pub mod control;
 pub mod gtid;
+pub mod query_status;
 
 mod compress;
 

@@ -288,7 +288,7 @@ impl TransactionCollector {
         if open.statement_bytes > STATEMENT_BYTES_MAX {
             return Err(CollectError::TooManyStatements);
         }
-        open.statements.push(query);
+        open.statements.extend((!query.status.is_uncommitted).then_some(query));
         if open.standalone {
             self.commit(None, end, "query event")
         } else {

@@ -11,7 +11,7 @@ use crate::{
 use shardline_codec::Query;
 use shardline_mysql::connection::{Error, NextRow};
 use shardline_replicate::{
-    apply::in_parallel,
+    apply::Applier,
     checkpoint::CopyProgress,
     copy::{CHUNK_BYTES_MAX, ChunkCopy},
     key::{Key, KeyRange},
@@ -27,7 +27,7 @@ pub(crate) struct TableCopy<'a> {
     pub(crate) shape: Arc<Shape>,
     pub(crate) destination: Destination,
     pub(crate) origin: &'a mut Server,
-    pub(crate) writers: &'a mut [Server],
+    pub(crate) writers: &'a Applier<Server>,
 }
 
 impl Server {
@@ -93,8 +93,8 @@ impl ChunkCopy for TableCopy<'_> {
             lists.0.into_values().flat_map(|it| it.into_iter().enumerate()).collect();
         local.sort_by_key(|(turn, _)| *turn);
         let local = local.into_iter().map(|(_, list)| vec![insert(list)]).collect();
-        in_parallel(self.writers, local).await?;
-        in_parallel(self.writers, vec![distributed]).await?;
+        self.writers.apply_all(local).await?;
+        self.writers.apply_all(vec![distributed]).await?;
         Ok(Some(before.after(until, rows, bytes)))
     }
 }

@@ -3,6 +3,7 @@
 
 use shardline_binlog::Family;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use shardline_syntax::ddl::splice;
 use std::{collections::BTreeSet, ops::Range};
 
 /// Collations, each followed by those that replace it where it is unknown, closest first.
@@ -20,6 +21,8 @@ const COLLATIONS: [&str; 9] = [
 const MARIADB_MODES: &str = "NO_AUTO_CREATE_USER EMPTY_STRING_IS_NULL SIMULTANEOUS_ASSIGNMENT \
                              TIME_ROUND_FRACTIONAL IGNORE_BAD_TABLE_OPTIONS";
 const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
+/// How MySQL prints an invisible column. MariaDB skips comments for MySQL 5.7 and later.
+const MYSQL_INVISIBLE: &str = "/*!80023 INVISIBLE */";
 
 /// What a server accepts.
 #[derive(Clone, Debug)]
@@ -34,19 +37,6 @@ pub(crate) fn tokens<'s>(sql: &'s [u8], sql_mode: &str) -> Option<Tokens<'s>> {
     Lexer::tokenize(sql, SqlMode { utf8: true, utf8_names: true, ..mode }).ok()
 }
 
-/// The names of those bits of a logged `sql_mode` that change what a schema change means.
-pub(crate) fn lexical_modes(bits: u64) -> String {
-    let modes = [
-        (0, "REAL_AS_FLOAT"),
-        (1, "PIPES_AS_CONCAT"),
-        (2, "ANSI_QUOTES"),
-        (19, "NO_AUTO_VALUE_ON_ZERO"),
-        (20, "NO_BACKSLASH_ESCAPES"),
-    ];
-    let set = modes.into_iter().filter(|(bit, _)| bits >> bit & 1 == 1);
-    set.map(|(_, name)| name).collect::<Vec<_>>().join(",")
-}
-
 impl Dialect {
     /// The server's own or closest collation; `None` if it has neither.
     pub(crate) fn collation<'n>(&self, name: &'n str) -> Option<&'n str> {
@@ -55,17 +45,23 @@ impl Dialect {
         [name].into_iter().chain(others).find(|name| self.collations.contains(*name))
     }
 
-    /// Replaces the collations that the server lacks.
+    /// Replaces the collations that the server lacks, and the attributes that it would ignore.
     pub(crate) fn adapt(&self, sql: &str, sql_mode: &str) -> String {
-        let mut adapted = sql.to_owned();
-        let Some(tokens) = tokens(sql.as_bytes(), sql_mode) else { return adapted };
-        for token in tokens.tokens.iter().rev().filter(|token| token.kind == TokenKind::Word) {
+        let Some(tokens) = tokens(sql.as_bytes(), sql_mode) else { return sql.to_owned() };
+        let mut edits = Vec::new();
+        for token in tokens.iter().filter(|token| token.kind == TokenKind::Word) {
             let word = &sql[token.span.range()];
-            if let Some(other) = word.starts_with("utf8").then(|| self.collation(word)).flatten() {
-                adapted.replace_range(token.span.range(), other);
+            let other = word.starts_with("utf8").then(|| self.collation(word)).flatten();
+            edits.extend(other.map(|other| (token.span.range(), other)));
+        }
+        for (at, comment) in
+            sql.match_indices(MYSQL_INVISIBLE).filter(|_| self.family == Family::Mariadb)
+        {
+            if !tokens.iter().any(|token| token.span.range().contains(&at)) {
+                edits.push((at..at + comment.len(), "INVISIBLE"));
             }
         }
-        adapted
+        String::from_utf8_lossy(&splice(sql.as_bytes(), edits)).into_owned()
     }
 
     /// Removes the modes that only the other family has.
@@ -112,6 +108,10 @@ mod tests {
         assert_eq!(
             dialect.adapt("x COLLATE=utf8mb4_0900_ai_ci COMMENT 'utf8mb4_0900_ai_ci'", ""),
             "x COLLATE=utf8mb4_uca1400_nopad_ai_ci COMMENT 'utf8mb4_0900_ai_ci'"
+        );
+        assert_eq!(
+            dialect.adapt("c int /*!80023 INVISIBLE */ COMMENT '/*!80023 INVISIBLE */'", ""),
+            "c int INVISIBLE COMMENT '/*!80023 INVISIBLE */'"
         );
         let event = "CREATE DEFINER=`a``b`@`10.%` EVENT `enable` ON SCHEDULE x ENABLE DO enable";
         let (clause, user) = definer(event, "").unwrap();

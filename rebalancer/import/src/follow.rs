@@ -10,7 +10,6 @@ mod reader;
 mod statement;
 
 use crate::{
-    dialect,
     error::{ImportError, Result},
     job::{Name, ObjectKind, Position, State},
     link::Link,
@@ -25,7 +24,7 @@ use reader::{Change, Logged};
 use shardline_base::unix_s;
 use shardline_binlog::control::Query;
 use shardline_model::id::Epoch;
-use shardline_replicate::apply::in_parallel;
+use shardline_replicate::{apply::Applier, logged};
 use shardline_syntax::ddl::ShownTable;
 use statement::Effect;
 use std::{
@@ -52,7 +51,7 @@ const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 pub(crate) struct Follower {
     reader: Option<Reader>,
     /// The sessions that work off the first backlog.
-    writers: Vec<Server>,
+    writers: Option<Applier<Server>>,
     /// The shapes of the target's tables; `None` for a sequence.
     shapes: BTreeMap<Name, Option<Arc<Shape>>>,
     /// The plan epoch of the catalog that they are from.
@@ -88,7 +87,9 @@ impl Link {
             }
             if let Some(statement) = statement {
                 let effect = match &statement {
-                    Some(query) => statement::effect(query, &tracker.job.settings.databases),
+                    Some(query) => {
+                        statement::effect(query, &tracker.job.settings.databases, self.folds_names)
+                    }
                     None => Effect::Unknown,
                 };
                 self.apply_effect(effect, statement.as_ref(), (&start, end), tracker).await?;
@@ -228,18 +229,21 @@ impl Link {
     ) -> Result<()> {
         if tracker.job.state == State::CatchingUp {
             // The target is not consistent yet, so a batch need not be atomic.
-            if self.follower.writers.is_empty() {
-                self.follower.writers = writer::writers(&self.sides.cluster).await?;
-            }
+            let writers = match &mut self.follower.writers {
+                Some(writers) => writers,
+                none => none.insert(writer::writers(&self.sides.cluster).await?),
+            };
             let catalog = tracker.importer.catalog();
             for sequences in batch.phases(|shape| Destination::of(shape, Some(&catalog))) {
-                in_parallel(&mut self.follower.writers, sequences).await?;
+                writers.apply_all(sequences).await?;
             }
         } else if batch.rows > 0 {
-            self.follower.writers.clear();
+            self.follower.writers = None;
             self.target.run("BEGIN").await?;
             for sequences in batch.phases(|_| Destination::Unknown) {
-                in_parallel(std::slice::from_mut(&mut self.target), sequences).await?;
+                for step in sequences.into_iter().flatten() {
+                    self.target.run_step(step).await?;
+                }
             }
             self.target.run("COMMIT").await?;
         }
@@ -311,7 +315,7 @@ impl Link {
         }
     }
 
-    /// Runs a schema change on the target, once. Returns false if the target rejects it.
+    /// Runs a schema change on the target, once. Returns false if its tables must be copied instead.
     async fn replay(
         &mut self,
         query: Option<&Query>,
@@ -326,7 +330,12 @@ impl Link {
         let mut definitions = String::new();
         for table in tables {
             let create = self.target.create_table(table).await?.unwrap_or_default();
-            definitions.extend([ShownTable::parse(&create).without_counter(), ";".into()]);
+            let shown = ShownTable::parse(&create);
+            if statement::depends_on_session(query, &shown) {
+                tracker.job.checkpoint.schema_before = None;
+                return Ok(false);
+            }
+            definitions.extend([shown.without_counter(), ";".into()]);
         }
         let now = xxh3_64(definitions.as_bytes());
         let is_repeated = match tracker.job.checkpoint.schema_before.replace(now) {
@@ -336,7 +345,7 @@ impl Link {
         tracker.save().await?;
         let is_ours = tracker.job.settings.databases.iter().any(|it| **it == *query.database);
         self.target.use_database(if is_ours { &query.database } else { &tables[0].0 }).await?;
-        let sql_mode = dialect::lexical_modes(query.sql_mode);
+        let sql_mode = logged::sql_mode(query);
         let sql = self.dialect.adapt(sql, &sql_mode);
         let usual = std::mem::replace(&mut self.target.connection.timeout, SCHEMA_CHANGE_MAX);
         let done = self.target.run_in_mode(sql.as_bytes(), &sql_mode).await;

@@ -15,7 +15,7 @@ use crate::{
 };
 use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Catalog, import::Side};
-use shardline_replicate::{checkpoint, copy::Copier, key::Key};
+use shardline_replicate::{apply::Applier, checkpoint, copy::Copier, key::Key};
 use std::sync::Arc;
 
 /// Sessions on the origin and the target. After an error they are dropped, which rolls back.
@@ -27,13 +27,16 @@ pub(crate) struct Link {
     pub(crate) target: Server,
     /// What the target accepts.
     pub(crate) dialect: Dialect,
+    /// Whether the origin stores the names of databases and tables in lower case.
+    pub(crate) folds_names: bool,
     pub(crate) follower: Follower,
 }
 
 impl Link {
     pub(crate) async fn open(tracker: &Tracker) -> Result<Self> {
         let (job, sides) = (&tracker.job, tracker.importer.sides(&tracker.job.settings)?);
-        let (origin, log) = (sides.reader(job.origin).open().await?, sides.log(job.origin).await?);
+        let (mut origin, log) =
+            (sides.reader(job.origin).open().await?, sides.log(job.origin).await?);
         let (now, before) = (log.server_id, job.checkpoint.server_id);
         if job.state != State::Preparing && now != before {
             return Err(ImportError::Blocked(format!(
@@ -46,7 +49,8 @@ impl Link {
             take_over(&mut target, job.id).await?;
         }
         let dialect = target.dialect().await?;
-        Ok(Self { sides, origin, log, target, dialect, follower: Follower::default() })
+        let folds_names = origin.value("SELECT @@lower_case_table_names").await? == "1";
+        Ok(Self { sides, origin, log, target, dialect, folds_names, follower: Follower::default() })
     }
 
     /// The cluster's catalog, if the cluster is the target.
@@ -125,7 +129,7 @@ impl Link {
         let names: Vec<Name> =
             self.target.tables(&databases).await?.into_iter().map(|it| it.name).collect();
         let order = copy_order(&tracker.importer.fresh_catalog().await?, &databases, &names);
-        let mut writers = writer::writers(&self.sides.cluster).await?;
+        let writers = writer::writers(&self.sides.cluster).await?;
         let first = order.iter().position(|name| tracker.job.copy.table.as_ref() == Some(name));
         for (done, name) in order.iter().enumerate().skip(first.unwrap_or(0)) {
             let progress = &mut tracker.job.copy;
@@ -135,7 +139,7 @@ impl Link {
             progress.tables_done = done as u64;
             let decode = |it: &String| String::from_utf8(HEXLOWER.decode(it.as_bytes()).ok()?).ok();
             let after: Option<Key> = progress.after.iter().map(decode).collect();
-            self.copy_table(name, after.unwrap_or_default(), &mut writers, tracker).await?;
+            self.copy_table(name, after.unwrap_or_default(), &writers, tracker).await?;
         }
         let (end, job) = (self.log.end().await?, &mut tracker.job);
         let (tables, rows) = (order.len() as u64, job.copy.rows_done);
@@ -155,7 +159,7 @@ impl Link {
         &mut self,
         name: &Name,
         after: Key,
-        writers: &mut [Server],
+        writers: &Applier<Server>,
         tracker: &mut Tracker,
     ) -> Result<()> {
         let catalog = self.target_catalog(tracker).await?;

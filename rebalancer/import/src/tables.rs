@@ -110,16 +110,15 @@ impl Server {
         })
     }
 
-    /// Makes the result of [`Self::create_table`] exact. A shard's keys differ from the cluster's, so
-    /// only its columns are taken.
-    async fn exact(&mut self, name: &Name, shown: &str) -> Result<String> {
-        let create = self.schema(name).await?.create;
+    /// Combines the statements of [`Self::schema`] and [`Self::create_table`]. A shard's keys differ
+    /// from the cluster's, so only its columns are taken.
+    pub(crate) fn with_own_keys(&self, exact: &str, shown: &str) -> String {
         if self.side == Side::Source {
-            return Ok(create);
+            return exact.to_owned();
         }
-        let exact = ShownTable::parse(&create);
-        Ok(ShownTable::parse(shown)
-            .with_replaced(|it| exact.column_line(&it.column()?.name).map(str::to_owned)))
+        let exact = ShownTable::parse(exact);
+        ShownTable::parse(shown)
+            .with_replaced(|it| exact.column_line(&it.column()?.name).map(str::to_owned))
     }
 
     pub(crate) async fn definition(&mut self, name: &Name) -> Result<Option<Definition>> {
@@ -186,7 +185,8 @@ pub(crate) async fn define_table(
     if let Some(create) = &mut create {
         // Keep the old copy for as long as the new one is impossible.
         origin.shape(name, None).await?;
-        *create = origin.exact(name, create).await?;
+        let exact = origin.schema(name).await?.create;
+        *create = origin.with_own_keys(&exact, create);
     }
     if target.create_table(name).await?.is_some() {
         target.run(format!("DROP TABLE {}", name.quoted())).await?;

@@ -15,7 +15,9 @@ use shardline_base::unix_s;
 use shardline_codec::definition::TableSchema;
 use shardline_replicate::{
     key::{Key, readable},
-    verify::{DifferenceKind, Replication, Verifier, differing_column, row_hash},
+    verify::{
+        DifferenceKind, Replication, Verifier, differing_column, missing_constraint, row_hash,
+    },
 };
 use std::{collections::BTreeSet, slice};
 
@@ -44,10 +46,9 @@ impl Replication for Following<'_> {
 impl Server {
     /// The definition of a base table, if it exists, without the cluster's hidden key.
     async fn visible_schema(&mut self, name: &Name) -> Result<Option<TableSchema>> {
-        if self.create_table(name).await?.is_none() {
-            return Ok(None);
-        }
+        let Some(shown) = self.create_table(name).await? else { return Ok(None) };
         let mut schema = self.schema(name).await?;
+        schema.create = self.with_own_keys(&schema.create, &shown);
         schema.columns.retain(|column| column.name != shardline_model::details::ROW_ID);
         Ok(Some(schema))
     }
@@ -95,17 +96,23 @@ impl Link {
     }
 
     /// Returns a table's definition, if both sides have the same one after the target has caught up.
-    async fn compare_columns(
+    async fn compare_definitions(
         &mut self,
         name: &Name,
         tracker: &mut Tracker,
     ) -> Result<std::result::Result<Option<TableSchema>, DifferenceKind>> {
         let wanted = self.origin.visible_schema(name).await?;
         self.catch_up(tracker).await?;
+        // The cluster may have more keys, for its shard keys and global indexes.
+        let needs_keys = self.target.side == shardline_model::import::Side::Cluster;
         Ok(match (wanted, self.target.visible_schema(name).await?) {
             (Some(_), None) => Err(DifferenceKind::Missing),
             (None, Some(_)) => Err(DifferenceKind::Extra),
-            (Some(wanted), Some(found)) if differing_column(&wanted, &found).is_some() => {
+            (Some(wanted), Some(found))
+                if differing_column(&wanted, &found).is_some()
+                    || (needs_keys
+                        && missing_constraint(&wanted.create, &found.create).is_some()) =>
+            {
                 Err(DifferenceKind::Changed)
             }
             (_, found) => Ok(found),
@@ -119,10 +126,10 @@ impl Link {
         result: &mut Verification,
         tracker: &mut Tracker,
     ) -> Result<()> {
-        let mut columns = self.compare_columns(name, tracker).await?;
+        let mut columns = self.compare_definitions(name, tracker).await?;
         if columns.is_err() {
             // A schema change may have come between the reads.
-            columns = self.compare_columns(name, tracker).await?;
+            columns = self.compare_definitions(name, tracker).await?;
         }
         if let Err(kind) = columns {
             result.add(name, "the table's columns".to_owned(), kind, repairs);

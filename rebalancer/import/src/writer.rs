@@ -14,11 +14,14 @@ use shardline_model::{
     id::ShardId,
 };
 use shardline_replicate::{
-    apply::Sink,
+    apply::{Applier, Sink},
     key::{KEYS_MAX, Key},
 };
 use shardline_router::row_owner::RowOwners;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 /// The size at which a statement is complete.
 const STATEMENT_BYTES: usize = 256 << 10;
@@ -90,8 +93,8 @@ impl RowLists {
 }
 
 /// Opens the sessions that write in parallel.
-pub(crate) async fn writers(target: &Address) -> Result<Vec<Server>> {
-    try_join_all((0..WRITERS).map(|_| target.open())).await
+pub(crate) async fn writers(target: &Address) -> Result<Applier<Server>> {
+    try_join_all((0..WRITERS).map(|_| target.open())).await.map(Applier::new)
 }
 
 /// Appends a row to a list of rows.
@@ -102,10 +105,17 @@ pub(crate) fn append(list: &mut Vec<u8>, row: &[u8]) {
     list.extend_from_slice(row);
 }
 
-impl Sink<Step> for Server {
+impl Sink for Server {
+    type Work = Step;
     type Error = ImportError;
 
-    async fn apply(&mut self, step: Step) -> Result<()> {
+    async fn apply(&mut self, step: Step, _: &mut VecDeque<Step>) -> Result<()> {
+        self.run_step(step).await
+    }
+}
+
+impl Server {
+    pub(crate) async fn run_step(&mut self, step: Step) -> Result<()> {
         match step {
             Step::Delete(shape, keys) => {
                 for keys in keys.chunks(KEYS_MAX) {
@@ -134,9 +144,7 @@ impl Sink<Step> for Server {
             }
         }
     }
-}
 
-impl Server {
     /// Inserts rows. If some exist, as after a restart, it replaces them.
     async fn insert(&mut self, shape: &Shape, rows: &[u8]) -> Result<()> {
         match self.write(shape, "INSERT", rows).await {

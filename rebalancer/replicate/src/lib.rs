@@ -8,5 +8,7 @@ pub mod chunk;
 pub mod throttle;
 
 pub mod apply;
+pub mod change_set;
 pub mod copy;
+pub mod logged;
 pub mod verify;

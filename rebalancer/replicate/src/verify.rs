@@ -2,10 +2,10 @@
 //! whose checksums differ is compared row by row. A row that differs is read again after the target
 //! has applied everything that was committed when it was read.
 
-mod columns;
+mod definition;
 mod row_hash;
 
-pub use columns::differing_column;
+pub use definition::{differing_column, differing_element, missing_constraint};
 pub use row_hash::row_hash;
 
 use crate::{

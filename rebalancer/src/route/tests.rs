@@ -16,7 +16,7 @@ fn query(database: &str, sql: &str) -> Query {
         thread_id: 1,
         error: 0,
         database: database.into(),
-        sql_mode: 0,
+        status: Default::default(),
         sql: sql.as_bytes().to_vec().into(),
     }
 }

@@ -8,6 +8,7 @@ mod create_table;
 mod element;
 mod options;
 mod shown;
+mod subject;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ pub use create_table::CreateTable;
 pub use element::{Element, ElementKind, ForeignKey, Index, IndexKind, Reference};
 pub use options::{SYSTEM_VERSIONING, TableOption};
 pub use shown::{Key, ShownTable};
+pub use subject::Subject;
 
 use crate::cursor::{Cursor, Sql};
 use shardline_lexer::SqlMode;

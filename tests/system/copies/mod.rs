@@ -5,6 +5,7 @@ pub(crate) mod hostile;
 
 mod backup;
 mod import;
+mod imported_ddl;
 mod large_transaction;
 mod new_shard;
 mod replicas;

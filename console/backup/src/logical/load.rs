@@ -1,11 +1,11 @@
-//! Loads a backup's rows through a proxy, using several sessions that each load one file at a time.
+//! Loads a backup's rows through a proxy, using several workers that each read one file at a time.
 
 use super::{
     checkpoint::CheckpointWriter,
+    insert_pool::{Insert, InsertPool},
     manifest::{PartEntry, TableEntry},
     progress::Progress,
-    row_values::{push_compact, split_generated, values, without_introducer},
-    session::Session,
+    row_values::{each_value, push_compact, split_generated, values, without_introducer},
     slice::INSERT_HISTORY,
     store::StoredBackup,
     target::Target,
@@ -14,7 +14,8 @@ use super::{
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_codec::generated::{UTC, set_time_zone};
-use shardline_model::id::ShardId;
+use shardline_model::{id::ShardId, sql::quote_string};
+use shardline_replicate::apply::Applier;
 use shardline_router::row_owner::RowOwners;
 use std::{
     borrow::Cow,
@@ -51,6 +52,14 @@ impl TableLoad {
         }
     }
 
+    fn settings(&self, zone: &str) -> String {
+        if self.entry.history {
+            format!("{INSERT_HISTORY}, time_zone = {}", quote_string(zone))
+        } else {
+            set_time_zone(zone)
+        }
+    }
+
     fn writable<'r>(&self, row: &'r [u8]) -> Cow<'r, [u8]> {
         if self.spatial.is_empty() {
             return Cow::Borrowed(row);
@@ -84,145 +93,127 @@ pub(super) struct Loader {
     pub(super) progress: Arc<Progress>,
 }
 
-/// A multi-row INSERT being built.
-#[derive(Default)]
-struct Batch {
-    sql: Vec<u8>,
-    rows: u64,
-}
-
-/// The open statements of one time zone, by shard.
-type Batches = BTreeMap<Option<ShardId>, Batch>;
-
 impl Loader {
     /// Worker loop: loads files until none are left.
-    pub(super) async fn run(self: Arc<Self>, mut session: Session) -> Result<(), OperationError> {
-        let written = self.write(&mut session).await;
-        if written.is_err() {
-            self.progress.give_up();
-        }
-        session.close().await;
-        written
-    }
-
-    async fn write(&self, session: &mut Session) -> Result<(), OperationError> {
-        // Stored rows may have bypassed their CHECK constraints.
-        if session.is_mariadb().await? {
-            session.run("SET check_constraint_checks = 0").await?;
-        }
+    pub(super) async fn run(self: Arc<Self>, pool: InsertPool) -> Result<(), OperationError> {
+        let applier = pool.applier();
         loop {
             self.progress.check()?;
             let next = self.parts.lock().pop_front();
-            let Some((number, (table, part))) = next else { break };
-            self.part(session, &self.tables[table], &part).await?;
+            let Some((number, (table, part))) = next else { return Ok(()) };
+            let read = self.read(&part, &mut FileWriter::new(&applier, &self.tables[table])).await;
+            // Also after an error, so that no statement overtakes a retry.
+            read.and(applier.wait().await).inspect_err(|_| self.progress.give_up())?;
             if let Some(checkpoint) = &self.checkpoint {
                 checkpoint.save(&self.target, &self.kept.manifest.id, Some(number)).await;
             }
         }
-        Ok(())
     }
 
-    async fn part(
+    async fn read(
         &self,
-        session: &mut Session,
-        table: &TableLoad,
         part: &PartEntry,
+        writer: &mut FileWriter<'_>,
     ) -> Result<(), OperationError> {
         let damaged = |error: std::io::Error| {
             OperationError::precondition("damaged", format!("{}: {error}", part.file))
         };
+        let entry = &writer.table.entry;
         let mut reader = self.kept.read(part).map_err(damaged)?;
-        if table.entry.history {
-            session.run(INSERT_HISTORY).await?;
-        }
-        let mut zones = RowZones::open(&self.target, &table.entry).await?;
-        let (mut batches, mut pending, mut pending_bytes) = (Batches::new(), Vec::new(), 0);
+        let mut zones = RowZones::open(&self.target, entry).await?;
+        let (mut pending, mut pending_bytes) = (Vec::new(), 0);
         while let Some(row) = reader.next_row().map_err(damaged)? {
             if let Some(zones) = &mut zones {
                 if pending_bytes + row.len() > STATEMENT_BYTES {
-                    self.insert_local(session, table, zones.localize(&pending).await?).await?;
+                    writer.add_local(zones.localize(&pending).await?).await?;
                     (pending, pending_bytes) = (Vec::new(), 0);
                 }
                 pending_bytes += row.len();
                 pending.push(row.to_vec());
-            } else if table.entry.generated.is_empty() {
-                self.add(session, table, &mut batches, row).await?;
+            } else if entry.generated.is_empty() {
+                writer.add(row).await?;
             } else {
-                self.add(session, table, &mut batches, &split_generated(row).0).await?;
+                writer.add(&split_generated(row).0).await?;
             }
         }
         if let Some(zones) = &mut zones {
-            self.insert_local(session, table, zones.localize(&pending).await?).await?;
+            writer.add_local(zones.localize(&pending).await?).await?;
         }
-        self.flush(session, batches).await?;
+        writer.flush().await?;
         reader.finish(part).map_err(damaged)
+    }
+}
+
+/// Groups the rows of one file into statements that each reach one shard.
+struct FileWriter<'a> {
+    applier: &'a Applier<InsertPool>,
+    table: &'a TableLoad,
+    /// The `SET` for the statements that are being built.
+    settings: String,
+    open: BTreeMap<Option<ShardId>, Insert>,
+}
+
+impl<'a> FileWriter<'a> {
+    fn new(applier: &'a Applier<InsertPool>, table: &'a TableLoad) -> Self {
+        Self { applier, table, settings: table.settings(UTC), open: BTreeMap::new() }
     }
 
     /// Inserts each row in its time zone.
-    async fn insert_local(
-        &self,
-        session: &mut Session,
-        table: &TableLoad,
-        mut rows: Vec<(String, Vec<u8>)>,
-    ) -> Result<(), OperationError> {
+    async fn add_local(&mut self, mut rows: Vec<(String, Vec<u8>)>) -> Result<(), OperationError> {
         rows.sort_by(|one, other| one.0.cmp(&other.0));
         for rows in rows.chunk_by(|one, other| one.0 == other.0).collect::<Vec<_>>() {
-            session.run(&set_time_zone(&rows[0].0)).await?;
-            let mut batches = Batches::new();
+            self.settings = self.table.settings(&rows[0].0);
             for (_, row) in rows {
-                self.add(session, table, &mut batches, row).await?;
+                self.add(row).await?;
             }
-            self.flush(session, batches).await?;
+            self.flush().await?;
         }
-        session.run(&set_time_zone(UTC)).await
+        Ok(())
     }
 
     /// Adds a row to its shard's statement, and sends that if it is full.
-    async fn add(
-        &self,
-        session: &mut Session,
-        table: &TableLoad,
-        batches: &mut Batches,
-        row: &[u8],
-    ) -> Result<(), OperationError> {
+    async fn add(&mut self, row: &[u8]) -> Result<(), OperationError> {
+        let table = self.table;
         let row = &*table.writable(row);
         let owner = table.spread.as_ref().and_then(|spread| {
-            let values = values(row);
-            spread.owner(|place| values.get(place).copied().map(without_introducer))
+            spread.owner(|place| each_value(row).nth(place).map(without_introducer))
         });
-        let batch = batches.entry(owner).or_default();
-        if batch.rows == 0 {
-            batch.sql.extend_from_slice(table.insert.as_bytes());
+        let insert = self.open.entry(owner).or_default();
+        if insert.rows == 0 {
+            insert.sql.extend_from_slice(table.insert.as_bytes());
         } else {
-            batch.sql.push(b',');
+            insert.sql.push(b',');
         }
         if row.len() < STATEMENT_BYTES {
-            batch.sql.extend_from_slice(row);
+            insert.sql.extend_from_slice(row);
         } else {
-            push_compact(&mut batch.sql, row);
+            push_compact(&mut insert.sql, row);
         }
-        batch.rows += 1;
+        insert.rows += 1;
         // Rows with an unknown owner may belong to different shards, so send each alone.
         let alone = table.spread.is_some() && owner.is_none();
-        if alone || batch.sql.len() >= STATEMENT_BYTES {
-            let full = std::mem::take(batch);
-            self.insert(session, full).await?;
+        if alone || insert.sql.len() >= STATEMENT_BYTES {
+            let full = std::mem::take(insert);
+            self.send(owner, full).await?;
         }
         Ok(())
     }
 
-    async fn flush(&self, session: &mut Session, batches: Batches) -> Result<(), OperationError> {
-        for batch in batches.into_values().filter(|batch| batch.rows > 0) {
-            self.insert(session, batch).await?;
+    async fn flush(&mut self) -> Result<(), OperationError> {
+        for (owner, insert) in std::mem::take(&mut self.open) {
+            if insert.rows > 0 {
+                self.send(owner, insert).await?;
+            }
         }
         Ok(())
     }
 
-    async fn insert(&self, session: &mut Session, batch: Batch) -> Result<(), OperationError> {
-        self.progress.check()?;
-        let (rows, bytes) = (batch.rows, batch.sql.len() as u64);
-        session.run_with_retries(&batch.sql).await?;
-        self.progress.count(rows, bytes);
-        Ok(())
+    /// A shard's statements run in order, which fills its pages in order.
+    async fn send(&self, owner: Option<ShardId>, insert: Insert) -> Result<(), OperationError> {
+        // A long row must leave memory before the next is read.
+        let is_long = insert.sql.len() > 2 * STATEMENT_BYTES;
+        let insert = Insert { settings: self.settings.clone(), ..insert };
+        self.applier.send(owner.map_or(0, |shard| shard.0 as usize), insert).await;
+        if is_long || self.applier.has_failed() { self.applier.wait().await } else { Ok(()) }
     }
 }

@@ -10,6 +10,7 @@ use super::{
         shorten_damaged_defaults,
     },
     definitions, foreign_keys,
+    insert_pool::InsertPool,
     load::{Loader, TableLoad},
     losses::losses,
     manifest::{Manifest, TableEntry},
@@ -170,11 +171,13 @@ async fn load_tables(
             .filter(|_| notes.is_empty());
     }
     let load = Arc::new(loader(kept, &entries, target, checkpoint, is_resumed, progress).await?);
-    let all = (0..workers.max(1)).map(|_| {
-        let (load, login) = (load.clone(), target.login.clone());
-        async move { load.run(Session::open(&login).await?).await }
-    });
-    let loaded = WorkerPool::start("restore", workers)?.all(all).await;
+    let threads = WorkerPool::start("restore", workers)?;
+    let pool = InsertPool::new(target.login.clone(), workers.max(1), progress.clone());
+    let loaded = threads
+        .all(Vec::from_iter((0..workers.max(1)).map(|_| load.clone().run(pool.clone()))))
+        .await;
+    pool.close().await;
+    drop(threads);
     // Rows of the earlier attempt may have caused the error, so a retry restarts the load.
     if loaded.as_ref().err().is_none_or(|error| is_resumed && error.code == "statement") {
         Checkpoint::remove(target, &kept.manifest.id).await;

@@ -44,25 +44,35 @@ pub(super) fn without_introducer(value: &[u8]) -> &[u8] {
 
 /// Splits an encoded row into its literals.
 pub(super) fn values(row: &[u8]) -> Vec<&[u8]> {
-    let inside = row.strip_prefix(b"(").and_then(|row| row.strip_suffix(b")")).unwrap_or_default();
-    let (mut values, mut start, mut quoted, mut escaped) = (Vec::new(), 0, false, false);
+    each_value(row).collect()
+}
+
+/// Like [`values`], and reads only as far as needed.
+pub(super) fn each_value(row: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest =
+        row.strip_prefix(b"(").and_then(|row| row.strip_suffix(b")")).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let value = (!rest.is_empty()).then(|| &rest[..value_length(rest)])?;
+        rest = rest.get(value.len() + 1..).unwrap_or_default();
+        Some(value)
+    })
+}
+
+fn value_length(list: &[u8]) -> usize {
+    let (mut quoted, mut escaped) = (false, false);
     let mut depth = 0;
-    for (place, byte) in inside.iter().enumerate() {
+    for (place, byte) in list.iter().enumerate() {
         match byte {
             _ if escaped => escaped = false,
             b'\\' => escaped = true,
             b'\'' => quoted = !quoted,
             b'(' if !quoted => depth += 1,
             b')' if !quoted => depth -= 1,
-            b',' if !quoted && depth == 0 => {
-                values.push(&inside[start..place]);
-                start = place + 1;
-            }
+            b',' if !quoted && depth == 0 => return place,
             _ => {}
         }
     }
-    values.extend((!inside.is_empty()).then(|| &inside[start..]));
-    values
+    list.len()
 }
 
 #[cfg(test)]

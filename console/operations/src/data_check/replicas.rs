@@ -11,7 +11,7 @@ use shardline_model::{
 use shardline_replicate::{
     chunk::KeyedTable,
     throttle::JobThrottle,
-    verify::{DifferenceKind, Replication, Verifier, differing_column, row_hash},
+    verify::{DifferenceKind, Replication, Verifier, differing_element, row_hash},
 };
 use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeSet, time::Instant};
@@ -140,10 +140,10 @@ async fn check_table(
     let (database, name) = (&table.database, &table.name);
     let schema = servers.primary.read_table(database, name).await?;
     servers.catch_up().await?;
-    if let Some(column) =
-        differing_column(&schema, &servers.replica.read_table(database, name).await?)
+    if let Some(element) =
+        differing_element(&schema, &servers.replica.read_table(database, name).await?)
     {
-        add(format!("column '{column}' is defined differently"));
+        add(format!("{element} is defined differently"));
         return Ok(());
     }
     let history = format!("{} FOR SYSTEM_TIME ALL", schema.qualified());

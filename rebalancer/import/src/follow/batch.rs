@@ -11,7 +11,7 @@ use crate::{
     writer::{Destination, RowLists, Step},
 };
 use shardline_model::id::ShardId;
-use shardline_replicate::{apply::ChangeSet, key::Key};
+use shardline_replicate::{change_set::ChangeSet, key::Key};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// A row change as literals.

@@ -1,18 +1,17 @@
 //! Decides what a statement in the origin's binlog means for the target. No I/O.
 
 use crate::{
-    dialect,
     job::{Name, ObjectKind},
     objects::KINDS,
 };
 use shardline_binlog::control::Query;
-use shardline_router::lexer::{TokenKind, Tokens};
+use shardline_replicate::logged::LoggedStatement;
+use shardline_syntax::ddl::{
+    self, AlterSpec, AlterTable, AttributeKind, Column, CreateTable, Element, Subject,
+};
 
-/// In an `ALTER TABLE` that adds or changes a column, these make the result depend on the time, the
-/// session or the order of rows.
-const UNSTEADY: &str = "CURRENT_TIMESTAMP NOW SYSDATE CURDATE CURRENT_DATE CURTIME CURRENT_TIME \
-    LOCALTIME LOCALTIMESTAMP UTC_TIMESTAMP UNIX_TIMESTAMP TIMESTAMP UUID UUID_SHORT SYS_GUID RAND \
-    NEXTVAL AUTO_INCREMENT SERIAL";
+/// A conversion from or to these types depends on the session's clock, time zone or rounding.
+const TEMPORAL: [&str; 3] = ["timestamp", "datetime", "time"];
 
 /// What to do about a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,133 +30,102 @@ pub(super) enum Effect {
     Unknown,
 }
 
-struct Statement<'a> {
-    tokens: Tokens<'a>,
-    database: &'a str,
+/// Whether the result depends on the time, the session or the order of rows, on any table.
+fn is_nondeterministic(alter: &AlterTable) -> bool {
+    let is_computed = |column: &Column| {
+        column.has_default_expression()
+            || column.has(&AttributeKind::AutoIncrement)
+            || column.has(&AttributeKind::Stored)
+            || ["timestamp", "serial"].contains(&&*column.type_name)
+    };
+    alter.ignores
+        || alter
+            .specs
+            .iter()
+            .any(|spec| matches!(spec, AlterSpec::Tablespace(_) | AlterSpec::Malformed(_)))
+        || alter.elements().filter_map(Element::column).any(is_computed)
 }
 
-impl Statement<'_> {
-    fn is(&self, at: usize, words: &str) -> bool {
-        words.split_whitespace().any(|word| self.tokens.is_keyword(at, word))
-    }
-
-    fn find(&self, from: usize, words: &str) -> Option<usize> {
-        (from..self.tokens.len()).find(|at| self.is(*at, words))
-    }
-
-    /// Reads a name after an optional `IF [NOT] EXISTS`, and returns it with the next position.
-    fn name(&self, from: usize) -> Option<(Name, usize)> {
-        let at = (from..).find(|at| !self.is(*at, "IF NOT EXISTS"))?;
-        let first = self.tokens.identifier(at)?.into_owned();
-        Some(match self.tokens.kind(at + 1) {
-            Some(TokenKind::Dot) => (Name(first, self.tokens.identifier(at + 2)?.into()), at + 3),
-            _ => (Name(self.database.to_owned(), first), at + 1),
-        })
-    }
-
-    /// Reads the name at `from`, and those after each comma or `TO`.
-    fn names(&self, from: usize) -> Vec<Name> {
-        let starts = (from..self.tokens.len()).filter(|at| {
-            *at == from
-                || self.is(at - 1, "TO")
-                || self.tokens.kind(at - 1) == Some(TokenKind::Comma)
-        });
-        starts.filter_map(|at| Some(self.name(at)?.0)).collect()
-    }
-
-    /// Whether it mentions one of the databases, or has one as its default.
-    fn may_use(&self, databases: &[String]) -> bool {
-        let names = (0..self.tokens.len()).filter_map(|at| self.tokens.identifier(at));
-        names.chain([self.database.into()]).any(|name| databases.iter().any(|it| *it == name))
-    }
-
-    fn alter_table(&self, from: usize) -> Option<Effect> {
-        let (table, rest) = self.name(from)?;
-        let mut tables = vec![table];
-        for at in rest..self.tokens.len() {
-            if self.is(at, "RENAME") && !self.is(at + 1, "COLUMN INDEX KEY") {
-                tables.push(self.name(at + 1 + usize::from(self.is(at + 1, "TO AS")))?.0);
-            } else if self.is(at, "TABLE") {
-                // A partition is exchanged with another table, or converted.
-                return Some(Effect::Copy([tables, vec![self.name(at + 1)?.0]].concat()));
-            }
-        }
-        let is_counter = |at: usize| {
-            matches!(self.tokens.kind(at + 1), Some(TokenKind::Equal | TokenKind::Integer))
-        };
-        let is_unsteady =
-            (rest..self.tokens.len()).any(|at| self.is(at, UNSTEADY) && !is_counter(at));
-        let is_inexact = (is_unsteady && self.find(rest, "ADD MODIFY CHANGE").is_some())
-            || self.find(rest, "TABLESPACE").is_some()
-            || self.find(1, "IGNORE").is_some_and(|at| at < from);
-        Some(if is_inexact { Effect::Copy(tables) } else { Effect::Replay(tables) })
-    }
-
-    /// `None` if it is not understood.
-    fn effect(&self) -> Option<Effect> {
-        // MariaDB logs `SET STATEMENT .. FOR` with its statement.
-        let verb = if self.is(0, "SET") { self.find(0, "FOR").map_or(0, |at| at + 1) } else { 0 };
-        if self.is(verb, "TRUNCATE") {
-            let name = self.name(verb + 1 + usize::from(self.is(verb + 1, "TABLE")))?.0;
-            return Some(Effect::Replay(vec![name]));
-        }
-        if self.is(verb, "GRANT REVOKE SET FLUSH ANALYZE OPTIMIZE REPAIR XA") {
-            return Some(Effect::Nothing);
-        }
-        let kinds = "TABLE TABLES INDEX DATABASE SCHEMA SEQUENCE FUNCTION PROCEDURE VIEW TRIGGER \
-                     EVENT TEMPORARY USER ROLE";
-        let kind =
-            self.find(verb + 1, kinds).filter(|_| self.is(verb, "CREATE ALTER DROP RENAME"))?;
-        let object = KINDS.into_iter().find(|it| self.is(kind, it.word()));
-        Some(match object {
-            // An event's status does not matter on the target, and the import changes it itself.
-            Some(ObjectKind::Event) if self.is(verb, "ALTER") && self.is_only_status(kind + 1) => {
-                Effect::Nothing
-            }
-            Some(object) if self.is(verb, "DROP") => Effect::Objects(object, self.names(kind + 1)),
-            Some(object) => Effect::Objects(object, vec![self.name(kind + 1)?.0]),
-            None if self.is(kind, "TEMPORARY USER ROLE") => Effect::Nothing,
-            None if self.is(kind, "DATABASE SCHEMA") => Effect::Database(self.database.to_owned()),
-            None if self.is(kind, "INDEX") => {
-                Effect::Replay(vec![self.name(self.find(kind, "ON")? + 1)?.0])
-            }
-            None if self.is(verb, "ALTER") => self.alter_table(kind + 1)?,
-            None if self.is(verb, "RENAME") => Effect::Replay(self.names(kind + 1)),
-            None if self.is(verb, "DROP") => Effect::Copy(self.names(kind + 1)),
-            // The origin's definition has its defaults, such as the collation, spelled out.
-            None => Effect::Copy(vec![self.name(kind + 1)?.0]),
-        })
-    }
-
-    fn is_only_status(&self, name: usize) -> bool {
-        self.name(name)
-            .is_some_and(|(_, at)| self.is(at, "ENABLE DISABLE") && at + 1 == self.tokens.len())
-    }
+/// Whether a statement converts or computes the values of `table` under the session's settings.
+pub(super) fn depends_on_session(query: &Query, table: &CreateTable) -> bool {
+    let Some(Subject::Alter { alter, .. }) = LoggedStatement::read(query).map(|it| it.subject)
+    else {
+        return false;
+    };
+    alter.specs.iter().any(|spec| {
+        let AlterSpec::Change { from, to } = spec else { return false };
+        let old = table.columns().filter(|it| it.name.to_lowercase() == from.to_lowercase());
+        old.chain(to.column()).any(|it| TEMPORAL.contains(&&*it.type_name))
+            || table.columns().any(|it| it.has(&AttributeKind::Stored))
+    })
 }
 
-/// Classifies a statement for an import of `databases`.
-pub(super) fn effect(query: &Query, databases: &[String]) -> Effect {
-    let Some(tokens) = dialect::tokens(&query.sql, &dialect::lexical_modes(query.sql_mode)) else {
+/// Whether the origin has read the statement's bytes as UTF-8 would.
+fn is_utf8(query: &Query) -> bool {
+    // The common collations of utf8mb3 and utf8mb4. Any other only causes a copy.
+    let is_known = |id| matches!(id, 33 | 45 | 46 | 83 | 192..=247 | 255..=323 | 2_048..=2_559);
+    query.sql.is_ascii() || query.status.client_collation.is_none_or(is_known)
+}
+
+/// Classifies a statement for an import of `databases`. An origin that `folds_names` stores them in
+/// lower case.
+pub(super) fn effect(query: &Query, databases: &[String], folds_names: bool) -> Effect {
+    let Some(LoggedStatement { subject, mentioned }) = LoggedStatement::read(query) else {
         return Effect::Unknown;
     };
-    let statement = Statement { tokens, database: &query.database };
-    if !statement.may_use(databases) {
-        return Effect::Nothing;
-    }
-    let ours = |names: &[Name]| {
-        Vec::from_iter(names.iter().filter(|it| databases.contains(&it.0)).cloned())
+    let fold = |name: &str| if folds_names { name.to_lowercase() } else { name.to_owned() };
+    let written = |it: &ddl::Name| {
+        Name(it.database.as_deref().unwrap_or(&query.database).to_owned(), it.table.clone())
     };
-    match statement.effect().unwrap_or(Effect::Unknown) {
-        Effect::Replay(names) | Effect::Copy(names) | Effect::Objects(_, names)
-            if ours(&names).is_empty() =>
-        {
-            Effect::Nothing
+    let imported = |names: &[Name]| {
+        let stored = names.iter().map(|it| Name(fold(&it.0), fold(&it.1)));
+        Vec::from_iter(stored.filter(|it| databases.contains(&it.0)))
+    };
+
+    let is_repeatable = match &subject {
+        // An event's status does not matter on the target, and the import changes it itself.
+        Subject::Nothing | Subject::EventStatus => return Effect::Nothing,
+        Subject::Rows | Subject::Unknown => {
+            let is_used = |name: &String| mentioned.iter().any(|it| it.0 == name.to_lowercase());
+            return if databases.iter().any(is_used) { Effect::Unknown } else { Effect::Nothing };
         }
-        Effect::Replay(names) if ours(&names) == names => Effect::Replay(names),
-        Effect::Replay(names) | Effect::Copy(names) => Effect::Copy(ours(&names)),
-        Effect::Objects(kind, names) => Effect::Objects(kind, ours(&names)),
-        Effect::Database(name) if !databases.contains(&name) => Effect::Nothing,
-        effect => effect,
+        Subject::Database { .. } => {
+            let name = fold(&query.database);
+            return if databases.contains(&name) {
+                Effect::Database(name)
+            } else {
+                Effect::Nothing
+            };
+        }
+        Subject::Objects { kind, names, .. } => {
+            let Some(kind) = KINDS.into_iter().find(|it| it.word().eq_ignore_ascii_case(kind))
+            else {
+                return Effect::Unknown;
+            };
+            let is_table = matches!(kind, ObjectKind::View | ObjectKind::Sequence);
+            let names = names
+                .iter()
+                .map(written)
+                .map(|it| Name(fold(&it.0), if is_table { fold(&it.1) } else { it.1 }));
+            let names = Vec::from_iter(names.filter(|it| databases.contains(&it.0)));
+            return if names.is_empty() { Effect::Nothing } else { Effect::Objects(kind, names) };
+        }
+        // The origin's definition has its defaults, such as the collation, spelled out.
+        Subject::Tables(_) => false,
+        Subject::Rename(_) | Subject::Truncate(_) => true,
+        Subject::Alter { alter, .. } => !is_nondeterministic(alter),
+    };
+
+    let names = Vec::from_iter(subject.tables().into_iter().map(written));
+    let tables = imported(&names);
+    if !is_utf8(query) && names.iter().any(|it| !it.0.is_ascii() || !it.1.is_ascii()) {
+        Effect::Unknown
+    } else if tables.is_empty() {
+        Effect::Nothing
+    } else if is_repeatable && tables == names && is_utf8(query) && query.error == 0 {
+        Effect::Replay(tables)
+    } else {
+        Effect::Copy(tables)
     }
 }
 
@@ -181,6 +149,9 @@ mod tests {
                 "DROP TABLE IF EXISTS `t`,`o`.`u` /* generated by server */",
                 Effect::Copy(names("t")),
             ),
+            ("TRUNCATE TABLE D.T", Effect::Copy(names("t"))),
+            ("ALTER TABLE t ADD c INT DEFAULT (CONNECTION_ID())", Effect::Copy(names("t"))),
+            ("ALTER TABLE t ADD uuid INT", Effect::Replay(names("t"))),
             ("TRUNCATE t", Effect::Replay(names("t"))),
             ("CREATE TABLE o.t LIKE t", Effect::Nothing),
             ("DROP TEMPORARY TABLE t", Effect::Nothing),
@@ -196,10 +167,10 @@ mod tests {
                 thread_id: 1,
                 error: 0,
                 database: "d".into(),
-                sql_mode: 0,
+                status: Default::default(),
                 sql: sql.into(),
             };
-            assert_eq!(effect(&query, &["d".to_owned()]), expected, "{sql}");
+            assert_eq!(effect(&query, &["d".to_owned()], true), expected, "{sql}");
         }
     }
 }

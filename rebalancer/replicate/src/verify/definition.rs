@@ -1,0 +1,128 @@
+//! Compares the definition of a table on two servers, which may be of different versions or
+//! families, and then print expressions and the names of constraints differently. No I/O.
+
+use shardline_codec::definition::{ColumnSchema, TableSchema};
+use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
+
+/// Describes the first column or constraint in which two servers' tables differ.
+pub fn differing_element(source: &TableSchema, target: &TableSchema) -> Option<String> {
+    let column = differing_column(source, target).map(|name| format!("column '{name}'"));
+    column
+        .or_else(|| missing_constraint(&source.create, &target.create))
+        .or_else(|| missing_constraint(&target.create, &source.create))
+}
+
+/// Describes a unique or foreign key of the `CREATE TABLE` `wanted` that `found` lacks.
+pub fn missing_constraint(wanted: &str, found: &str) -> Option<String> {
+    let (wanted, found) = (ShownTable::parse(wanted), ShownTable::parse(found));
+    let found = constraints(&found);
+    let mut wanted = constraints(&wanted).into_iter();
+    wanted
+        .find(|(_, rule)| found.iter().all(|it| it.1 != *rule))
+        .map(|(name, _)| format!("key '{name}'"))
+}
+
+/// The name of each unique and foreign key, and what it enforces.
+fn constraints(table: &ShownTable<'_>) -> Vec<(String, String)> {
+    let unique = table.keys().into_iter().filter(|key| key.is_unique);
+    let unique = unique.map(|key| (key.name, format!("{:?}", key.parts)));
+    // The parent is omitted: a server rewrites its name when it is renamed.
+    let foreign = table.foreign_keys("").into_iter();
+    let foreign =
+        foreign.map(|key| (key.name, format!("{:?}", (key.columns, key.on_delete, key.on_update))));
+    unique.chain(foreign).map(|(name, rule)| (name, rule.to_lowercase())).collect()
+}
+
+/// Returns the first column whose name, type, character set, nullability or default differs.
+pub fn differing_column(source: &TableSchema, target: &TableSchema) -> Option<String> {
+    differing_type(source, target).or_else(|| {
+        let (wanted, found) =
+            (ShownTable::parse(&source.create), ShownTable::parse(&target.create));
+        let differs = |one: &&Column| {
+            found.columns().find(|it| it.name == one.name).is_some_and(|other| {
+                let defaults = default(&wanted, one).zip(default(&found, other));
+                defaults.is_some_and(|(one, other)| one != other)
+                    || one.members().len() != other.members().len()
+                    || one.has(&AttributeKind::OnUpdate) != other.has(&AttributeKind::OnUpdate)
+            })
+        };
+        wanted.columns().find(differs).map(|column| column.name.clone())
+    })
+}
+
+/// A column's default without its quoting; `None` unless all servers print it alike.
+fn default(table: &ShownTable<'_>, column: &Column) -> Option<String> {
+    let is_plain =
+        ["int", "char", "decimal", "enum"].iter().any(|it| column.type_name.ends_with(it));
+    let text = column.default_literal().map_or("NULL", |span| &table.text[span]);
+    let is_hexadecimal = text.starts_with(['x', 'X']) || text.starts_with("0x");
+    (is_plain && !is_hexadecimal && !column.has_default_expression())
+        .then(|| text.replace(['\'', '\\'], ""))
+}
+
+fn differing_type(source: &TableSchema, target: &TableSchema) -> Option<String> {
+    (0..source.columns.len().max(target.columns.len())).find_map(|at| {
+        let [wanted, found] = [source, target].map(|table| table.columns.get(at));
+        let is_same = wanted.zip(found).is_some_and(|(wanted, found)| is_same(wanted, found));
+        wanted.or(found).filter(|_| !is_same).map(|column| column.name.clone())
+    })
+}
+
+fn is_same(one: &ColumnSchema, other: &ColumnSchema) -> bool {
+    // JSON is a type in MySQL, and text in MariaDB.
+    let is_json = [one, other].iter().all(|it| ["json", "longtext"].contains(&&*it.data_type));
+    let is_same_type = if one.data_type == other.data_type {
+        charset(one) == charset(other) && sizes(one) == sizes(other)
+    } else {
+        is_json || [one, other].iter().all(|it| it.data_type.ends_with("collection"))
+    };
+    is_same_type
+        && (&one.name, one.is_nullable, one.generated)
+            == (&other.name, other.is_nullable, other.generated)
+}
+
+/// The length or precision, and whether the type is unsigned. Versions print display widths and
+/// members differently; the row hashes cover the members that are in use.
+fn sizes(column: &ColumnSchema) -> (Option<&str>, bool) {
+    let is_listed = ["enum", "set"].contains(&&*column.data_type);
+    let has_width = column.data_type.ends_with("int") || column.data_type == "year";
+    let sizes = column.declared_type.split(['(', ')']).nth(1).filter(|_| !is_listed && !has_width);
+    (sizes, !is_listed && column.declared_type.contains(" unsigned"))
+}
+
+fn charset(column: &ColumnSchema) -> Option<&str> {
+    let shardline_codec::ColumnCodec::String(name) = &column.codec else { return None };
+    Some(if name == "utf8" { "utf8mb3" } else { name })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_and_constraints_are_compared_across_families() {
+        let table = |body: &str| TableSchema {
+            database: "d".into(),
+            name: "t".into(),
+            create: format!("CREATE TABLE t ({body})"),
+            columns: Vec::new(),
+        };
+        for (one, other, expected) in [
+            (
+                "a int(11) DEFAULT -1, UNIQUE KEY u (a)",
+                "a int DEFAULT '-1', UNIQUE KEY v (A), KEY (a)",
+                None,
+            ),
+            ("a int DEFAULT 1", "a int DEFAULT NULL", Some("column 'a'")),
+            ("a enum('x')", "a enum('x','y')", Some("column 'a'")),
+            ("a int", "a int, UNIQUE KEY u (a)", Some("key 'u'")),
+            (
+                "CONSTRAINT f FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE",
+                "FOREIGN KEY (a) REFERENCES p (a)",
+                Some("key 'f'"),
+            ),
+        ] {
+            assert_eq!(differing_element(&table(one), &table(other)).as_deref(), expected, "{one}");
+        }
+    }
+}
