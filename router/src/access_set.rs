@@ -37,6 +37,8 @@ pub struct AccessSet {
     pub tables: SmallVec<[Arc<TableName>; 1]>,
     /// The rows, with one entry per key space.
     pub rows: Vec<AccessedRows>,
+    /// The rows that a write reads through joins, subqueries and functions, while there is a guard.
+    pub sources: Option<Box<AccessSet>>,
 }
 
 /// Rows in one key space.
@@ -102,6 +104,7 @@ impl AccessSet {
             databases: SmallVec::from_iter([database(table)]),
             tables: SmallVec::from_iter([name_of(table)]),
             rows: vec![rows],
+            sources: None,
         }
     }
 
@@ -150,6 +153,8 @@ pub(crate) struct AccessSetForm {
     pub(crate) databases: Box<[Arc<str>]>,
     pub(crate) written: Box<[Arc<TableName>]>,
     rows: Rows,
+    /// See [`AccessSet::sources`].
+    pub(crate) sources: Option<Box<AccessSetForm>>,
 }
 
 #[derive(Debug, Default)]
@@ -281,7 +286,7 @@ impl AccessSetForm {
             chosen.push(SelectedRows::all(table));
         }
         let rows = Rows::Chosen(chosen);
-        Self { databases: databases.into(), written: written.into(), rows }
+        Self { databases: databases.into(), written: written.into(), rows, sources: None }
     }
 
     /// Covers all rows of these tables.
@@ -293,7 +298,7 @@ impl AccessSetForm {
             SelectedRows::all(table)
         };
         let rows = Rows::Chosen(tables.into_iter().map(chosen).collect());
-        Self { databases: databases.into(), written: written.into(), rows }
+        Self { databases: databases.into(), written: written.into(), rows, sources: None }
     }
 
     /// Covers an INSERT into a single table; its text is parsed on demand.
@@ -307,7 +312,12 @@ impl AccessSetForm {
     }
 
     fn of_insert(table: &Table, rows: Rows) -> Self {
-        Self { databases: [database(table)].into(), written: [name_of(table)].into(), rows }
+        Self {
+            databases: [database(table)].into(),
+            written: [name_of(table)].into(),
+            rows,
+            sources: None,
+        }
     }
 
     /// Wraps a precomputed set.
@@ -316,6 +326,7 @@ impl AccessSetForm {
             databases: touches.databases.into_iter().collect(),
             written: touches.tables.into_iter().collect(),
             rows: Rows::Precomputed(touches.rows),
+            sources: touches.sources.map(|it| Box::new(Self::told(*it))),
         }
     }
 
@@ -330,6 +341,10 @@ impl AccessSetForm {
             databases: self.databases.iter().cloned().collect(),
             tables: self.written.iter().cloned().collect(),
             rows: Vec::new(),
+            sources: self
+                .sources
+                .as_ref()
+                .map(|it| Box::new(it.touches(values, catalog, Vec::new))),
         };
         match &self.rows {
             Rows::None => {}

@@ -22,6 +22,7 @@ pub(crate) mod select;
 pub(crate) mod sequence;
 pub(crate) mod session_call;
 pub(crate) mod shape;
+mod source_rows;
 pub(crate) mod staged_write;
 mod subplan;
 pub(crate) mod subquery_pushdown;
@@ -74,13 +75,14 @@ pub(crate) fn plan(
     }
     let side_effects = crate::side_effects::SideEffects::of(&pieces, called.as_deref())?;
     let of_locks = named_lock::call(&pieces).map(|call| named_lock::plan(&context, call));
-    let form = match of_locks.transpose()?.flatten() {
+    let mut form = match of_locks.transpose()?.flatten() {
         Some(form) => form,
         None if called.is_some_and(|called| called.has_own_views) => {
             unparsed::plan(&context, &AnalysisError { reason: "a view cannot be inlined".into() })?
         }
         None => context.form()?,
     };
+    source_rows::attach(&context, &mut form);
     let holds = Holds::of(&context, &form);
     Ok(Template::new(form, calls, &pieces, holds).calling(side_effects))
 }

@@ -390,6 +390,11 @@ impl Template {
         &self.access_set_form().databases
     }
 
+    /// Returns the databases of its [`AccessSet::sources`].
+    pub fn source_databases(&self) -> &[Arc<str>] {
+        self.access_set_form().sources.as_ref().map_or(&[], |it| &it.databases)
+    }
+
     fn access_set_form(&self) -> &AccessSetForm {
         match &self.form {
             PlanForm::Fixed(fixed) => &fixed.access,

@@ -274,6 +274,14 @@ impl SqlError {
         )
     }
 
+    /// A write may have read a row of a transaction that has not committed.
+    pub fn used_aborted_rows(shard: &str) -> Self {
+        let why = format!(
+            "it may have read a row of an in-doubt or aborted transaction on shard {shard}"
+        );
+        Self::rolled_back("stands_on_undecided", &why)
+    }
+
     /// A transaction exceeds the lock limit of one branch.
     pub fn too_many_locks(reason: &str) -> Self {
         Self::not_supported(reason, "COMMIT more often, or write fewer tables in one transaction")

@@ -152,6 +152,7 @@ pub fn of_program(tables: &[Arc<Table>], catalog: &Catalog, mode: SqlMode) -> Wr
             || needs_column_list(table, mode)
     });
     let mut effects = analysis.effects;
+    effects.reads_in_triggers = true;
     effects.fires_in_proxy |= has_index || effects.checks_in_proxy || effects.needs_checks_off;
     effects
 }
@@ -204,8 +205,17 @@ impl<'c> Analysis<'c> {
                     .iter()
                     .any(|at| columns.contains(at) || table.columns[*at].generated)
         };
+        // The catalog does not record ON UPDATE CURRENT_TIMESTAMP, which a shard key cannot have.
+        let has_clock = |names: &[String]| {
+            let mut columns = names.iter().filter_map(|name| table.column(name));
+            fires
+                && columns.any(|it| {
+                    ["datetime", "timestamp"].contains(&it.type_name())
+                        && !table.key_column_names().contains(&it.name.as_str())
+                })
+        };
         for key in table.foreign_keys().iter().filter(|_| event != RowEvent::Delete) {
-            let is_checked = is_changed(&key.columns);
+            let is_checked = is_changed(&key.columns) || has_clock(&key.columns);
             self.touches_keys |= is_checked;
             self.effects.cannot_be_staged |= is_checked && key.references(table);
             if !catalog.is_enforced_by_servers(table, key) {
@@ -223,7 +233,7 @@ impl<'c> Analysis<'c> {
                 || (event == RowEvent::Update
                     && (is_changed(&shard_key)
                         || table.unique_keys.iter().any(|it| is_changed(&it.columns))));
-            if !is_changed(&key.parent_columns) {
+            if !is_changed(&key.parent_columns) && !has_clock(&key.parent_columns) {
                 continue;
             }
             self.touches_keys = true;
@@ -302,6 +312,7 @@ impl<'c> Analysis<'c> {
         let is_native =
             !(body.needs_proxy || copies_differ || reroutes) && body.tables.iter().all(is_local);
         self.effects.fires_in_proxy |= !is_native;
+        self.effects.reads_in_triggers |= is_native && !body.tables.is_empty();
         self.effects.cannot_be_staged |=
             !body.is_row_only() || !assigned.is_empty() && !table.foreign_keys().is_empty();
         for other in body.tables.iter().filter(|_| is_native) {

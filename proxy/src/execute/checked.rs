@@ -35,7 +35,7 @@ const BEGIN: &[u8] = b"START TRANSACTION";
 
 /// The result of the lock check and COMMIT.
 enum CheckedCommit {
-    /// The transaction committed.
+    /// The packet succeeded. Only that of a write with unlocked reads has no COMMIT.
     Committed,
     /// The check found a lock; the transaction is still open.
     Locked,
@@ -87,14 +87,20 @@ impl Executor {
     ) -> Result<(), Failure> {
         self.step(|it| format!("run the statement on {}, and commit", it.shard_name(run.shard)));
         let since = Instant::now();
+        let sources = std::mem::take(&mut self.written.unlocked);
         loop {
             let mut connection = self.connection(run.shard).await?;
             if !self.transaction.has_characteristics()
+                && sources.is_empty()
                 && self.begin_unchecked(&connection, run.traits, check)
             {
                 return self.run_unchecked(connection, run).await;
             }
-            let ending = sql::check_and_commit(check, connection.lock_reads());
+            let ending = if sources.is_empty() {
+                sql::check_and_commit(check, connection.lock_reads())
+            } else {
+                sql::read_warnings()
+            };
             let name = self.shard_name(run.shard);
             let mut forwarded = self.send_checked(&mut connection, &run, &ending).await?;
             let (ended, warnings) = match self.read_ended(&mut connection, &ending).await {
@@ -104,7 +110,7 @@ impl Executor {
             let failed = forwarded.end.kind == EndKind::Err;
             match ended {
                 // A failed statement has nothing to commit.
-                CheckedCommit::Committed => {
+                CheckedCommit::Committed if sources.is_empty() => {
                     forwarded.warnings = warnings;
                     return self.answered(connection, &run, forwarded).await;
                 }
@@ -116,10 +122,14 @@ impl Executor {
                     roll_back(&mut connection).await;
                     return Err(error.into());
                 }
-                CheckedCommit::Locked => {}
+                CheckedCommit::Committed | CheckedCommit::Locked => {}
             }
             let phase = self.observed.enter(shardline_stats::Phase::Locks);
+            let is_confirmed = sources.is_empty()
+                || Box::pin(sources.confirm(&self.shared.distributed)).await.is_ok();
             let free = match forwarded.end.kind {
+                _ if !is_confirmed => false,
+                _ if !sources.is_empty() => self.is_free(run.shard, check).await,
                 // Its rows were already sent, so it cannot be retried.
                 EndKind::RowsEnd => self.is_free(run.shard, check).await,
                 EndKind::Ok | EndKind::Err => {
@@ -146,6 +156,9 @@ impl Executor {
             drop(connection);
             if is_kept {
                 self.warn_of_incomplete_rollback();
+            }
+            if !is_confirmed {
+                return Err(SqlError::used_aborted_rows(&name).into());
             }
             let again =
                 !is_kept && forwarded.end.kind == EndKind::Ok && since.elapsed() < LOCK_TIMEOUT;

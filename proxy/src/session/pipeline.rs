@@ -19,3 +19,4 @@ pub(crate) mod row_by_row;
 pub(super) mod row_counts;
 pub(super) mod sample;
 pub(crate) mod self_check;
+mod unlocked_reads;

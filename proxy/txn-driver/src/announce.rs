@@ -5,12 +5,14 @@ mod commit;
 mod hold;
 pub mod link;
 mod read;
+mod unlocked_reads;
 pub mod upkeep;
 mod write;
 
 pub(crate) use commit::AnnouncedCommit;
 pub use hold::CommitHold;
 pub use read::{ReadStatus, ShardChecks, WatchedRead};
+pub use unlocked_reads::UnlockedReads;
 pub use write::{UncheckedWrite, WriteOrigin};
 
 use crate::control::Control;

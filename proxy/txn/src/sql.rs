@@ -513,10 +513,12 @@ pub const OUT_OF_RANGE: u16 = 1690;
 /// warnings, which the check would clear; check; COMMIT. If a part fails, the caller must still
 /// send [`ROLLBACK`].
 pub fn check_and_commit(check: &LockCheck, reads: LockReads) -> Packet {
-    Packet::default()
-        .then(StatementRole::Plain, "SHOW WARNINGS LIMIT 64")
-        .then_check(check, reads)
-        .then(StatementRole::Commit, COMMIT)
+    read_warnings().then_check(check, reads).then(StatementRole::Commit, COMMIT)
+}
+
+/// Builds the first part of [`check_and_commit`].
+pub fn read_warnings() -> Packet {
+    Packet::default().then(StatementRole::Plain, "SHOW WARNINGS LIMIT 64")
 }
 
 /// Extracts one shard's branches from a forget batch, for [`forget_branches`].

@@ -153,6 +153,8 @@ pub struct WriteEffects {
     pub cannot_be_staged: bool,
     /// A server would run referential actions, which its binary log omits.
     pub cascades: bool,
+    /// A trigger or function on a server uses tables.
+    pub reads_in_triggers: bool,
     /// The other tables whose rows a server's triggers and foreign keys use.
     pub related: Vec<Arc<Table>>,
     /// The other tables of which a server's triggers use only rows with the written rows' shard keys.

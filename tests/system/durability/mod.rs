@@ -28,3 +28,4 @@ mod server_dump;
 mod settings;
 mod shard_removal;
 mod standalone;
+mod unlocked_reads;

@@ -100,7 +100,7 @@ impl Executor {
         let note = WriteSetEntry {
             databases: touches.databases.clone(),
             touches: Some(touches),
-            reads: false,
+            ..WriteSetEntry::default()
         };
         let mut writing = StepWriter { note: &note, steps };
         let outcome = &follow.outcome;

@@ -35,6 +35,12 @@ impl Executor {
         written: WriteSet,
     ) -> Result<(), Failure> {
         let mut admitted = self.release_clocks_of(&finish.writers).await;
+        if admitted.is_ok()
+            && !written.unlocked.is_empty()
+            && let Err(shard) = Box::pin(written.unlocked.confirm(&self.shared.distributed)).await
+        {
+            admitted = Err(SqlError::used_aborted_rows(&self.shard_name(shard)).into());
+        }
         if admitted.is_ok() && !finish.writers.is_empty() {
             admitted = self.admit_commit().await;
         }

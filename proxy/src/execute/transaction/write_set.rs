@@ -9,6 +9,7 @@ use shardline_router::{
     plan::TableName,
 };
 use shardline_txn::lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace, TooManyLocks};
+use shardline_txn_driver::announce::{ShardChecks, UnlockedReads};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ pub(crate) struct WriteSetEntry {
     pub(crate) touches: Option<AccessSet>,
     /// The statement writes nothing, but locks unspecified rows.
     pub(crate) reads: bool,
+    /// See [`UnlockedReads`].
+    pub(crate) unlocked: Option<Box<ShardChecks>>,
 }
 
 impl WriteSetEntry {
@@ -36,6 +39,7 @@ pub(crate) struct WriteSet {
     /// The distinct databases involved.
     databases: SmallVec<[Arc<str>; 1]>,
     shards: SmallVec<[(ShardId, ShardWriteSet); 2]>,
+    pub(crate) unlocked: UnlockedReads,
 }
 
 /// A transaction's write set on one shard.
@@ -210,7 +214,11 @@ mod tests {
     fn note(keys: Option<Keys>) -> WriteSetEntry {
         let rows = |keys| vec![AccessedRows { space: RowKeySpace::Group(GroupId(1)), keys }];
         let touches = keys.map(|keys| AccessSet { rows: rows(keys), ..AccessSet::default() });
-        WriteSetEntry { databases: SmallVec::from_iter(["d".into()]), touches, reads: false }
+        WriteSetEntry {
+            databases: SmallVec::from_iter(["d".into()]),
+            touches,
+            ..WriteSetEntry::default()
+        }
     }
 
     fn key(owner: ShardId) -> WriteSetEntry {

@@ -3,7 +3,7 @@
 use super::{
     import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle},
-    self_check,
+    self_check, unlocked_reads,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -122,7 +122,11 @@ impl Session {
             || one.is_some_and(|shard| self.exec.transaction.would_add_writer(shard));
         // Only one shard, the first one written, may have an unknown lock set.
         let only_locks = !traits.writes && self.exec.transaction.is_transactional();
-        let wanted = several || only_locks || spreads || is_guarded(input.catalog, databases);
+        let wanted = several
+            || only_locks
+            || spreads
+            || is_guarded(input.catalog, databases)
+            || is_guarded(input.catalog, template.source_databases());
         if !wanted && !self.exec.transaction.is_transactional() {
             return None;
         }
@@ -134,7 +138,10 @@ impl Session {
             related.iter().for_each(|table| touches.add_table(table));
             effects.colocated.iter().for_each(|table| touches.add_colocated(table));
         }
-        let note = WriteSetEntry { databases: databases.into(), touches, reads: false };
+        let written = touches.as_ref().filter(|_| traits.writes);
+        let unlocked = written
+            .and_then(|it| unlocked_reads::of_write(&self.exec, plan, it, effects, input.catalog));
+        let note = WriteSetEntry { databases: databases.into(), touches, reads: false, unlocked };
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
     }
 
@@ -168,10 +175,15 @@ impl Session {
         if matches!(&plan, Plan::Single(single) if self.asks_of_server(single, sql)) {
             return None;
         }
+        if template.traits().writes
+            && self.note(&template, &input, &plan).is_some_and(|it| it.unlocked.is_some())
+        {
+            return None;
+        }
         let note = || WriteSetEntry {
             databases: template.touched_databases().into(),
             touches: Some(template.touches(&input)),
-            reads: false,
+            ..WriteSetEntry::default()
         };
         accept(&plan, &note).map(|()| is_privileged)
     }

@@ -62,7 +62,10 @@ impl Session {
             && !self.exec.governed.inspects_response()
             && self.has_server_insert_id(single);
         let access = Access::of(traits);
-        if !plain || !self.exec.transaction.is_entered(shard) {
+        if !plain
+            || !self.exec.transaction.is_entered(shard)
+            || note.is_some_and(|note| !super::unlocked_reads::register_now(&mut self.exec, note))
+        {
             return None;
         }
         let is_transactional = self.exec.transaction.is_transactional();

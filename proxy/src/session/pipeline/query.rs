@@ -199,6 +199,9 @@ impl Session {
             drop((noted, catalog));
             return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
         }
+        if let Some(note) = noted.note.as_ref().filter(|it| it.unlocked.is_some()) {
+            Box::pin(super::unlocked_reads::register(&mut self.exec, note)).await?;
+        }
         let stopped = noted.timed && self.exec.pin_timestamp()?;
         let is_unlimited = matches!(
             noted.plan,

@@ -95,7 +95,7 @@ impl Session {
             return None;
         }
         let databases = catalog.guards.keys().map(|name| name.as_str().into()).collect();
-        Some(WriteSetEntry { databases, touches: None, reads: true })
+        Some(WriteSetEntry { databases, touches: None, reads: true, unlocked: None })
     }
 
     /// Prepares a statement for the fast path, and returns whether that was possible.

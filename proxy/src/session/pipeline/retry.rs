@@ -128,6 +128,10 @@ impl Session {
         loop {
             let is_read = !planned.is_silent_write();
             let done = self.run_planned_once(planned, statement).await;
+            if !self.exec.transaction.is_transactional() {
+                // The statement may have failed before its commit.
+                self.exec.written.unlocked = Default::default();
+            }
             if std::mem::take(&mut self.exec.must_reread)
                 && (self.exec.transaction.is_open() || !was_open)
             {

@@ -92,6 +92,7 @@ impl Session {
                     own.fires_in_proxy || own.checks_in_proxy || own.needs_checks_off;
                 all.cascades |= own.cascades;
                 all.related.extend(own.related);
+                all.reads_in_triggers |= own.reads_in_triggers;
                 all.colocated.extend(own.colocated);
             }
             Some(all)

@@ -156,11 +156,13 @@ impl Gate {
         self.pending.is_empty() && self.admitted.is_empty() && self.last_end < Some(since)
     }
 
-    pub(super) fn aborts(&self) -> u64 {
+    /// The number of commits that have been compensated, or have an unknown outcome.
+    pub fn aborts(&self) -> u64 {
         self.aborts
     }
 
-    pub(super) fn has_aborted_since(&self, aborts: u64, shard: ShardId, check: &LockCheck) -> bool {
+    /// Whether one of those after the first `aborts` may have written these rows.
+    pub fn has_aborted_since(&self, aborts: u64, shard: ShardId, check: &LockCheck) -> bool {
         let count = (self.aborts - aborts) as usize;
         count > self.aborted.len()
             || self.aborted.iter().take(count).any(|commit| commit.locks(shard, check))

@@ -1,0 +1,78 @@
+//! Registers a write's [`shardline_txn_driver::announce::UnlockedReads`], at every read level.
+
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::{
+        Executor,
+        transaction::{
+            commit::is_guarded,
+            write_set::{WriteSetEntry, check_of},
+        },
+    },
+};
+use shardline_model::catalog::Catalog;
+use shardline_router::{
+    access_set::AccessSet,
+    plan::{Plan, Single, Target, WriteEffects},
+};
+use shardline_txn::lock_key::LockCheck;
+use shardline_txn_driver::{announce::ShardChecks, isolation::Isolation};
+
+/// Returns the rows that a write may read without keeping a lock, if some can be in doubt.
+pub(super) fn of_write(
+    exec: &Executor,
+    plan: &Plan,
+    rows: &AccessSet,
+    effects: Option<&WriteEffects>,
+    catalog: &Catalog,
+) -> Option<Box<ShardChecks>> {
+    // A trigger's queries lock nothing, and these levels unlock the rows that do not match.
+    let skips_locks = || {
+        effects.is_some_and(|it| it.reads_in_triggers)
+            || matches!(exec.isolation(), Isolation::ReadCommitted | Isolation::ReadUncommitted)
+    };
+    // Such a write runs again if its own lock check fails.
+    let is_retried = !exec.transaction.is_transactional()
+        && matches!(plan, Plan::Single(_))
+        && rows.sources.is_none();
+    let own = (!is_retried && skips_locks()).then_some(rows);
+    let sets = own.into_iter().chain(rows.sources.as_deref());
+    let sets = sets.filter(|it| is_guarded(catalog, &it.databases));
+    sets.clone().next()?;
+
+    let shards = match plan {
+        Plan::Single(Single { target: Target::Shard(shard), .. }) => vec![*shard],
+        Plan::Write(write) => write.shards().into_iter().collect(),
+        Plan::StagedWrite(write) => {
+            write.compute.shards().into_iter().chain(write.compute.home).collect()
+        }
+        _ => catalog.open_shards(),
+    };
+    let checks = sets.flat_map(|set| shards.iter().map(|shard| (*shard, check_of(*shard, set))));
+    Some(Box::new(checks.filter(|(_, check)| *check != LockCheck::default()).collect()))
+}
+
+/// Registers them if that needs no waiting, and returns whether it did.
+pub(super) fn register_now(exec: &mut Executor, note: &WriteSetEntry) -> bool {
+    let Some(checks) = &note.unlocked else { return true };
+    let distributed = &exec.shared.distributed;
+    let is_ready = exec.transaction.is_transactional()
+        && note.touches.as_ref().is_some_and(|it| it.sources.is_none())
+        && distributed.announcements().covers(checks.iter().map(|(shard, _)| *shard));
+    if is_ready {
+        exec.written.unlocked.add(distributed, checks);
+    }
+    is_ready
+}
+
+/// Registers them, once none is in doubt.
+pub(super) async fn register(exec: &mut Executor, note: &WriteSetEntry) -> Result<(), Failure> {
+    let Some(checks) = note.unlocked.as_ref().filter(|_| !register_now(exec, note)) else {
+        return Ok(());
+    };
+    let distributed = exec.shared.distributed.clone();
+    let ended = exec.await_interruptibly(distributed.until_ended(checks)).await?;
+    ended.map_err(|shard| SqlError::locked_by_transaction(&exec.shard_name(shard)))?;
+    exec.written.unlocked.add(&distributed, checks);
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! No write commits what it has derived from the rows of an aborted transaction.
+
+use anyhow::{Result, ensure};
+use futures_util::future::try_join_all;
+use shardline_tests::{
+    UpCluster,
+    released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
+    sql,
+    timing::HANG,
+    wait,
+};
+
+const SPLIT: &str =
+    "SHARD BY RANGE (id) (VALUES LESS THAN (2) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)";
+const LOCK_ERRORS: [u16; 2] = [1205, 1213];
+
+async fn start() -> Result<UpCluster> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let setup = [
+        "CREATE DATABASE other",
+        "CREATE TABLE other.copy (id INT PRIMARY KEY, v INT) SINGLE ON s2",
+        "CREATE DATABASE d",
+        "USE d",
+        &format!("CREATE TABLE t (id INT PRIMARY KEY, v INT) {SPLIT}"),
+        "CREATE TABLE one (id INT PRIMARY KEY, v INT, at DATETIME UNIQUE ON UPDATE NOW()) SINGLE ON s2",
+        "CREATE TABLE child (id INT PRIMARY KEY, at DATETIME, FOREIGN KEY (at) REFERENCES one (at) ON UPDATE CASCADE) SINGLE ON s2",
+        "CREATE TABLE copy (id INT PRIMARY KEY, v INT) SINGLE ON s2",
+        "CREATE TABLE spread (id INT PRIMARY KEY, v INT) SHARD BY HASH (id)",
+        "CREATE TABLE filled (id INT PRIMARY KEY, v INT) SINGLE ON s2",
+        "CREATE TRIGGER fill BEFORE INSERT ON filled FOR EACH ROW BEGIN DECLARE x INT; SELECT v INTO x FROM one; SET NEW.v = x; END",
+        "CREATE FUNCTION balance() RETURNS INT READS SQL DATA RETURN (SELECT v FROM one)",
+        "INSERT INTO t VALUES (1, 1), (2, 1), (3, 1)",
+        "INSERT INTO one VALUES (2, 1, '2020-01-01')",
+        "INSERT INTO child VALUES (1, '2020-01-01')",
+        "INSERT INTO copy VALUES (0, 1)",
+    ];
+    sql::run(&mut cluster.connect().await?, &setup).await?;
+    Ok(cluster)
+}
+
+/// Leaves the value 100 in doubt on the second shard.
+async fn leave_in_doubt(cluster: &UpCluster) -> Result<()> {
+    sql::run(&mut cluster.connect_shard("s1").await?, &[BLOCK_DECISIONS]).await?;
+    let mut client = cluster.connect().await?;
+    // The first shard that locks a whole table is the anchor.
+    let writes = [
+        "BEGIN",
+        "UPDATE d.t SET v = 100 WHERE id < 2",
+        "UPDATE d.t SET v = 100 WHERE id = 2",
+        "UPDATE d.one SET v = 100",
+    ];
+    sql::run(&mut client, &writes).await?;
+    ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+    Ok(())
+}
+
+async fn compensate(cluster: &UpCluster) -> Result<()> {
+    sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
+    wait::until("the branch is compensated", HANG, async || {
+        ensure!(sql::value(&mut cluster.connect().await?, "SELECT v FROM d.one").await? == "1");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_wait_for_their_in_doubt_sources() -> Result<()> {
+    let cluster = start().await?;
+    leave_in_doubt(&cluster).await?;
+    let writes = [
+        "INSERT INTO copy SELECT * FROM t WHERE id = 2",
+        "INSERT INTO other.copy SELECT * FROM t WHERE id = 2",
+        "INSERT INTO spread SELECT * FROM t",
+        "INSERT INTO spread VALUES (9, (SELECT v FROM one))",
+        "INSERT INTO copy VALUES (9, balance())",
+        "UPDATE copy, t SET copy.v = t.v WHERE t.id = 2",
+        "DELETE FROM copy WHERE EXISTS (SELECT 1 FROM one WHERE v = 100)",
+        "CREATE TEMPORARY TABLE kept SELECT * FROM t",
+        "CREATE TEMPORARY TABLE kept SELECT * FROM one",
+    ];
+    try_join_all(writes.map(async |write| {
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["USE d"]).await?;
+        ensure!(LOCK_ERRORS.contains(&sql::error_of(&mut client, write).await?), "{write}");
+        Ok(())
+    }))
+    .await?;
+
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["USE d", "INSERT INTO copy SELECT * FROM t WHERE id = 3"]).await?;
+    compensate(&cluster).await?;
+    sql::run(&mut client, &writes[..8]).await?;
+    ensure!(sql::value(&mut client, "SELECT SUM(v) FROM copy").await? == "4");
+    ensure!(sql::value(&mut client, "SELECT YEAR(at) FROM child").await? == "2020");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compensation_before_the_commit_fails_it() -> Result<()> {
+    let cluster = start().await?;
+    leave_in_doubt(&cluster).await?;
+    let mut open = Vec::new();
+    for (level, write) in [
+        ("REPEATABLE READ", "INSERT INTO d.filled (id) VALUES (1)"),
+        ("READ COMMITTED", "DELETE FROM d.t WHERE id = 2 AND v = 1"),
+    ] {
+        let mut client = cluster.connect().await?;
+        sql::run(
+            &mut client,
+            &[&format!("SET TRANSACTION ISOLATION LEVEL {level}"), "BEGIN", write],
+        )
+        .await?;
+        open.push((client, write));
+    }
+    compensate(&cluster).await?;
+    for (mut client, write) in open {
+        ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213, "{write}");
+    }
+    ensure!(sql::rows(&mut cluster.connect().await?, "SELECT v FROM d.filled").await?.is_empty());
+    Ok(())
+}
