@@ -157,7 +157,10 @@ impl Batch {
         for table in tables {
             let Some(changes) = self.tables.get(&table.number) else { continue };
             // MariaDB's REPLACE keeps a generated value that differs only by its time zone.
-            let rewritten = changes.written().filter(|_| table.zoned.is_some()).map(|(key, _)| key);
+            let rewritten = changes
+                .written()
+                .filter(|_| table.zoned.is_some() || table.has_period_key)
+                .map(|(key, _)| key);
             let deleted: Vec<_> = changes.deleted().into_iter().chain(rewritten).collect();
             for keys in deleted.chunks(KEYS_MAX) {
                 let condition = table.rows.key.any_of(keys.iter().copied());
@@ -265,7 +268,9 @@ impl RowGroup {
             });
         }
         let inserts = method == Method::Insert && !statements.is_empty();
-        let sql = table.write_sql(if inserts { "INSERT" } else { "REPLACE" });
+        // Of two rows whose periods overlap, one has a later change in the binlog.
+        let replace = if table.has_period_key { "INSERT IGNORE" } else { "REPLACE" };
+        let sql = table.write_sql(if inserts { "INSERT" } else { replace });
         let set = |zone: &str| Statement::Write(set_time_zone(zone).into_bytes());
         statements.extend(self.zone.as_deref().map(set));
         statements.push(if self.is_bulk {

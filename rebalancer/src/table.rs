@@ -18,6 +18,7 @@ use shardline_codec::{ColumnCodec, definition::TableSchema, generated::depends_o
 use shardline_model::{hash, key::Key};
 use shardline_mysql::connection::{Row as TextRow, text};
 use shardline_replicate::{chunk::KeyedTable, key::KeyColumns};
+use shardline_syntax::ddl::ShownTable;
 use std::ops::Range;
 
 /// How rows are partitioned among apply workers. Each worker writes in binlog order, so two rows
@@ -68,6 +69,8 @@ pub(crate) struct Table {
     pub(crate) rows: KeyedTable,
     /// Whether it has a trigger, even one that fires only for client statements.
     pub(crate) has_triggers: bool,
+    /// Whether a key has `WITHOUT OVERLAPS`, which allows no REPLACE.
+    pub(crate) has_period_key: bool,
     /// The moving rows.
     pub(crate) units: Membership,
 }
@@ -101,7 +104,17 @@ impl Table {
             zoned = Some(schema).filter(depends_on_time_zone);
         }
         let table = Table::of(number, definition, unique_keys(&rows), spec);
-        Ok(Self { has_triggers, zoned, ..table.ok_or_else(|| missing_column(side, spec))? })
+        let mut table =
+            Self { has_triggers, zoned, ..table.ok_or_else(|| missing_column(side, spec))? };
+        // Such a key ends with the two columns of its period.
+        if table.unique_keys.iter().any(|key| key.len() > 2) {
+            let shown = session.one(WHAT, &format!("SHOW CREATE TABLE {}", table.sql_name)).await?;
+            let keys = ShownTable::parse(&shown.text(1).unwrap_or_default()).keys();
+            if keys.iter().any(|key| key.line.contains(" WITHOUT OVERLAPS)")) {
+                (table.has_period_key, table.spread) = (true, WorkerPartitioning::SingleWorker);
+            }
+        }
+        Ok(table)
     }
 
     fn of(
@@ -160,6 +173,7 @@ impl Table {
             guards,
             guard_keys,
             has_triggers: false,
+            has_period_key: false,
             codecs: definition.columns.iter().map(|it| ColumnCodec::of(&it.kind)).collect(),
             zoned: None,
             definition,

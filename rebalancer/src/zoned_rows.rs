@@ -62,7 +62,7 @@ pub(crate) async fn encode(
         literals.iter().map(|row| row.iter().map(Vec::len).sum()).max().unwrap_or(1_usize);
     let mut zones = Vec::new();
     for batch in literals.chunks_mut(STATEMENT_BYTES.div_ceil(longest)) {
-        zones.extend(finder.localize(sender, batch).await?);
+        zones.extend(finder.localize(sender, batch).await?.into_iter().map(|it| Some(it?.zone)));
     }
 
     let mut tuples = Vec::new();

@@ -157,8 +157,12 @@ impl Decoder {
             return Err(DecodeError::UnknownEvent { kind: header.kind, end: header.end });
         };
         Ok(match kind {
-            EventKind::Query => EventBody::Query(Query::decode(body, false)?),
-            EventKind::CompressedQuery => EventBody::Query(Query::decode(body, true)?),
+            EventKind::Query | EventKind::CompressedQuery => {
+                let mut query = Query::decode(body, kind == EventKind::CompressedQuery)?;
+                query.status.is_thread_specific =
+                    header.flags.contains(crate::header::EventFlags::THREAD_SPECIFIC);
+                EventBody::Query(query)
+            }
             EventKind::Stop => EventBody::Stop,
             EventKind::Rotate => EventBody::Rotate(Rotate::decode(body)?),
             EventKind::FormatDescription => {

@@ -18,6 +18,8 @@ bitflags! {
     impl EventFlags: u16 {
         /// The binlog file has not been closed. Set in the first event of the active file.
         const IN_USE = 0x01;
+        /// A statement depends on its connection, as through a temporary table.
+        const THREAD_SPECIFIC = 0x04;
         /// A query event's database is only for filters; it need not exist.
         const SUPPRESS_USE = 0x08;
         /// The server generated the event for this stream; it is not in any binlog file.

@@ -15,6 +15,8 @@ pub struct QueryStatus {
     pub client_collation: Option<u16>,
     /// With `binlog_alter_two_phase`, whether the event only starts or rolls back its ALTER.
     pub is_uncommitted: bool,
+    /// Whether it may use a temporary table. This is a flag of the event's header.
+    pub is_thread_specific: bool,
 }
 
 impl QueryStatus {

@@ -13,6 +13,7 @@
 
 pub mod definition;
 mod expression;
+mod expression_settings;
 pub mod image;
 mod long_values;
 pub mod plan;
@@ -23,6 +24,7 @@ use crate::{rows::ChangeKind, transaction::RowChange};
 use thiserror::Error;
 
 pub use definition::{ColumnDefinition, Generated, TableDefinition};
+pub use expression_settings::{DEFAULT_EXPRESSION_SETTINGS, expression_settings};
 pub use long_values::UserVariable;
 pub use sql_type::SqlType;
 pub use utc_offset::UtcOffset;

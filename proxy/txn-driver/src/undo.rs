@@ -206,6 +206,15 @@ impl Undo<'_> {
             }
         }
         send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+
+        for settings in undo::expression_settings() {
+            if mismatch.is_none() {
+                break;
+            }
+            send(connection, &format!("SET {settings}")).await?;
+            mismatch = self.try_undo(connection, change).await?.and(mismatch);
+            send(connection, &format!("SET {}", undo::DEFAULT_EXPRESSION_SETTINGS)).await?;
+        }
         Ok(mismatch)
     }
 

@@ -7,7 +7,9 @@ use crate::{
     definition::{ColumnSchema, PROBE_KEY, TableSchema, create_probe},
     query::text,
 };
-use shardline_binlog::undo::{Generated, UtcOffset};
+use shardline_binlog::undo::{
+    DEFAULT_EXPRESSION_SETTINGS, Generated, UtcOffset, expression_settings,
+};
 use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
 
 /// The zone of [`crate::SESSION`].
@@ -23,6 +25,46 @@ pub fn depends_on_time_zone(table: &TableSchema) -> bool {
     };
     table.columns.iter().any(|column| column.generated == Generated::Stored)
         && table.columns.iter().any(reads_zone)
+}
+
+/// Whether a stored column may depend on one of the [`expression_settings`].
+fn depends_on_variables(table: &TableSchema) -> bool {
+    let parts = [" / ", "date", "day", "week", "month", "year", "interval"];
+    let is_affected =
+        |it: &ColumnSchema| parts.iter().any(|part| it.expression.contains(part)) || is_date(it);
+    table.columns.iter().any(|it| it.generated == Generated::Stored)
+        && table.columns.iter().any(|it| it.generated != Generated::No && is_affected(it))
+}
+
+/// The settings under which to write a row.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RowSettings {
+    /// The `time_zone`.
+    pub zone: String,
+    /// One of the [`expression_settings`].
+    assignment: Option<String>,
+}
+
+impl Default for RowSettings {
+    fn default() -> Self {
+        Self::in_zone(UTC.to_owned())
+    }
+}
+
+impl RowSettings {
+    fn in_zone(zone: String) -> Self {
+        Self { zone, assignment: None }
+    }
+
+    /// The statement that replaces any other such settings.
+    pub fn statement(&self) -> String {
+        let more = self.assignment.as_ref().map(|it| format!(", {it}")).unwrap_or_default();
+        format!("{}, {DEFAULT_EXPRESSION_SETTINGS}{more}", set_time_zone(&self.zone))
+    }
+}
+
+fn is_date(column: &ColumnSchema) -> bool {
+    column.data_type.starts_with("date")
 }
 
 fn is_timestamp(column: &ColumnSchema) -> bool {
@@ -46,8 +88,8 @@ pub struct ZoneFinder {
     matches: String,
     /// The index in a row and the quoted name of each writable `TIMESTAMP` column.
     timestamps: Vec<(usize, String)>,
-    /// The zones to try. Those that have matched come first.
-    zones: Vec<String>,
+    /// The settings to try. Those that have matched come first.
+    zones: Vec<RowSettings>,
 }
 
 impl ZoneFinder {
@@ -63,19 +105,49 @@ impl ZoneFinder {
         if !depends_on_time_zone(table) {
             return Ok(None);
         }
-        let (mut finder, create) = Self::plan(table);
-        server.query(format!("DROP TEMPORARY TABLE IF EXISTS {}", finder.probe).as_bytes()).await?;
-        server.query(create.as_bytes()).await?;
+        let mut finder = Self::create(server, table).await?;
         // No offset reproduces an interval that spans a change to daylight saving time.
         let default = server.query(b"SELECT @@global.time_zone").await?;
-        finder.zones.extend(default.first().map(|row| text(row, 0)));
+        let offsets = UtcOffset::all().into_iter().map(|it| it.to_string());
+        finder.zones = offsets
+            .chain(default.first().map(|row| text(row, 0)))
+            .map(RowSettings::in_zone)
+            .collect();
         Ok(Some(finder))
+    }
+
+    /// Like [`Self::open`], for a copy that applies all of [`RowSettings`] because it cannot refuse a row.
+    ///
+    /// # Errors
+    /// A statement fails.
+    pub async fn open_with_variables<Q: Query>(
+        server: &mut Q,
+        table: &TableSchema,
+    ) -> Result<Option<Self>, Q::Error> {
+        let mut finder = match Self::open(server, table).await? {
+            Some(finder) => finder,
+            None if depends_on_variables(table) => Self::create(server, table).await?,
+            None => return Ok(None),
+        };
+        let assignments = expression_settings().into_iter().map(Some);
+        finder.zones.extend(
+            assignments.map(|assignment| RowSettings { assignment, ..RowSettings::default() }),
+        );
+        Ok(Some(finder))
+    }
+
+    async fn create<Q: Query>(server: &mut Q, table: &TableSchema) -> Result<Self, Q::Error> {
+        let (finder, create) = Self::plan(table);
+        server.query(format!("DROP TEMPORARY TABLE IF EXISTS {}", finder.probe).as_bytes()).await?;
+        server.query(create.as_bytes()).await?;
+        Ok(finder)
     }
 
     /// Returns the finder, and the statement that creates its temporary table.
     fn plan(table: &TableSchema) -> (Self, String) {
         let probe = quote_qualified(&table.database, "_shardline_zones");
-        let is_needed = |it: &ColumnSchema| is_timestamp(it) || is_computed_or_read(it);
+        let is_needed =
+            |it: &ColumnSchema| is_timestamp(it) || is_date(it) || is_computed_or_read(it);
         let needed = || table.columns.iter().filter(|column| is_needed(column));
         let mut columns: Vec<String> = needed().map(|it| quote_identifier(&it.name)).collect();
         // Assigning a column to itself suppresses ON UPDATE CURRENT_TIMESTAMP.
@@ -108,6 +180,11 @@ impl ZoneFinder {
                 ));
                 timestamps.push((at, name.clone()));
             }
+            if is_date(column) {
+                // The SQL mode must accept the row's own dates.
+                conditions
+                    .push(format!("ISNULL(CONCAT({name})) = ISNULL(CAST(CONCAT({name}) AS DATE))"));
+            }
             names.push(name);
         }
 
@@ -118,13 +195,13 @@ impl ZoneFinder {
             compute: format!("UPDATE IGNORE {probe} SET {}", assignments.join(", ")),
             matches: conditions.join(" AND "),
             timestamps,
-            zones: UtcOffset::all().iter().map(UtcOffset::to_string).collect(),
+            zones: vec![RowSettings::default()],
             probe,
         };
         (finder, create)
     }
 
-    /// Returns the `time_zone` in which to write each row, and converts the row's `TIMESTAMP`
+    /// Returns the settings in which to write each row, and converts the row's `TIMESTAMP`
     /// literals from UTC to it. A row has a literal for each of [`TableSchema::stored_columns`].
     /// If no zone gives a row's stored values, its entry is `None` and the row is unchanged.
     ///
@@ -134,7 +211,7 @@ impl ZoneFinder {
         &mut self,
         server: &mut Q,
         rows: &mut [Vec<Vec<u8>>],
-    ) -> Result<Vec<Option<String>>, Q::Error> {
+    ) -> Result<Vec<Option<RowSettings>>, Q::Error> {
         let mut found = vec![None; rows.len()];
         if rows.is_empty() {
             return Ok(found);
@@ -147,7 +224,7 @@ impl ZoneFinder {
         let select = format!("SELECT {PROBE_KEY}{timestamps} {matching}");
         let mut zones_matched = 0;
         for tried in 0..self.zones.len() {
-            server.query(set_time_zone(&self.zones[tried]).as_bytes()).await?;
+            server.query(self.zones[tried].statement().as_bytes()).await?;
             server.query(self.compute.as_bytes()).await?;
             let matched = server.query(select.as_bytes()).await?;
             if matched.is_empty() {
@@ -168,7 +245,7 @@ impl ZoneFinder {
             }
             server.query(format!("DELETE {matching}").as_bytes()).await?;
         }
-        server.query(set_time_zone(UTC).as_bytes()).await?;
+        server.query(RowSettings::default().statement().as_bytes()).await?;
         Ok(found)
     }
 

@@ -21,8 +21,6 @@ const COLLATIONS: [&str; 9] = [
 const MARIADB_MODES: &str = "NO_AUTO_CREATE_USER EMPTY_STRING_IS_NULL SIMULTANEOUS_ASSIGNMENT \
                              TIME_ROUND_FRACTIONAL IGNORE_BAD_TABLE_OPTIONS";
 const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
-/// How MySQL prints an invisible column. MariaDB skips comments for MySQL 5.7 and later.
-const MYSQL_INVISIBLE: &str = "/*!80023 INVISIBLE */";
 
 /// What a server accepts.
 #[derive(Clone, Debug)]
@@ -45,7 +43,7 @@ impl Dialect {
         [name].into_iter().chain(others).find(|name| self.collations.contains(*name))
     }
 
-    /// Replaces the collations that the server lacks, and the attributes that it would ignore.
+    /// Replaces the collations that the server lacks.
     pub(crate) fn adapt(&self, sql: &str, sql_mode: &str) -> String {
         let Some(tokens) = tokens(sql.as_bytes(), sql_mode) else { return sql.to_owned() };
         let mut edits = Vec::new();
@@ -53,13 +51,6 @@ impl Dialect {
             let word = &sql[token.span.range()];
             let other = word.starts_with("utf8").then(|| self.collation(word)).flatten();
             edits.extend(other.map(|other| (token.span.range(), other)));
-        }
-        for (at, comment) in
-            sql.match_indices(MYSQL_INVISIBLE).filter(|_| self.family == Family::Mariadb)
-        {
-            if !tokens.iter().any(|token| token.span.range().contains(&at)) {
-                edits.push((at..at + comment.len(), "INVISIBLE"));
-            }
         }
         String::from_utf8_lossy(&splice(sql.as_bytes(), edits)).into_owned()
     }
@@ -108,10 +99,6 @@ mod tests {
         assert_eq!(
             dialect.adapt("x COLLATE=utf8mb4_0900_ai_ci COMMENT 'utf8mb4_0900_ai_ci'", ""),
             "x COLLATE=utf8mb4_uca1400_nopad_ai_ci COMMENT 'utf8mb4_0900_ai_ci'"
-        );
-        assert_eq!(
-            dialect.adapt("c int /*!80023 INVISIBLE */ COMMENT '/*!80023 INVISIBLE */'", ""),
-            "c int INVISIBLE COMMENT '/*!80023 INVISIBLE */'"
         );
         let event = "CREATE DEFINER=`a``b`@`10.%` EVENT `enable` ON SCHEDULE x ENABLE DO enable";
         let (clause, user) = definer(event, "").unwrap();

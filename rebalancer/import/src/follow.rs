@@ -331,7 +331,7 @@ impl Link {
         for table in tables {
             let create = self.target.create_table(table).await?.unwrap_or_default();
             let shown = ShownTable::parse(&create);
-            if statement::depends_on_session(query, &shown) {
+            if statement::may_differ(query, &shown, self.has_other_version()) {
                 tracker.job.checkpoint.schema_before = None;
                 return Ok(false);
             }

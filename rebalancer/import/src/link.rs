@@ -16,6 +16,7 @@ use crate::{
 use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Catalog, import::Side};
 use shardline_replicate::{apply::Applier, checkpoint, copy::Copier, key::Key};
+use shardline_router::lexer::SqlMode;
 use std::sync::Arc;
 
 /// Sessions on the origin and the target. After an error they are dropped, which rolls back.
@@ -51,6 +52,12 @@ impl Link {
         let dialect = target.dialect().await?;
         let folds_names = origin.value("SELECT @@lower_case_table_names").await? == "1";
         Ok(Self { sides, origin, log, target, dialect, folds_names, follower: Follower::default() })
+    }
+
+    /// Whether the two sides are of different release series.
+    pub(crate) fn has_other_version(&self) -> bool {
+        let series = |it: &Server| SqlMode::of_server(it.connection.version()).server_version / 100;
+        series(&self.origin) != series(&self.target)
     }
 
     /// The cluster's catalog, if the cluster is the target.

@@ -191,7 +191,10 @@ pub(crate) async fn define_table(
     if target.create_table(name).await?.is_some() {
         target.run(format!("DROP TABLE {}", name.quoted())).await?;
     }
-    let Some(create) = create else { return Ok(false) };
+    let Some(mut create) = create else { return Ok(false) };
+    if dialect.family == Family::Mariadb {
+        create = ShownTable::parse(&create).for_mariadb();
+    }
     target.use_database(&name.0).await?;
     let created = target.run(dialect.adapt(&create, "")).await;
     created.map(|()| true).map_err(|error| error.during(format!("create table {name}")))

@@ -3,6 +3,8 @@
 //! A row that the engine's verifier cannot match is read with the origin's binlog position under a
 //! shared lock, and compared when the target is at that position. That settles it even for a hot row.
 
+mod row_contents;
+
 use crate::{
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, Verification},
@@ -11,12 +13,14 @@ use crate::{
     shape::Shape,
     tracker::Tracker,
 };
+use row_contents::RowContents;
 use shardline_base::unix_s;
 use shardline_codec::definition::TableSchema;
 use shardline_replicate::{
     key::{Key, readable},
     verify::{
-        DifferenceKind, Replication, Verifier, differing_column, missing_constraint, row_hash,
+        DifferenceKind, Replication, Verifier, differing_column, has_same_foreign_keys,
+        missing_constraint,
     },
 };
 use std::{collections::BTreeSet, slice};
@@ -25,6 +29,7 @@ use std::{collections::BTreeSet, slice};
 const LOCKED_MAX: usize = 500;
 /// The number of rows that are read under locks before the target catches up.
 const LOCKED_AT_ONCE: usize = 16;
+const DOCUMENTS_AT_ONCE: usize = 100;
 const LOCKING: &str = "LOCK IN SHARE MODE";
 
 struct Following<'a>(&'a mut Link, &'a mut Tracker);
@@ -79,7 +84,7 @@ impl Link {
             self.catch_up(tracker).await?;
             let present = names(self.target.tables(&databases).await?);
             for name in wanted.union(&present) {
-                self.verify_table(name, repairs, &mut result, tracker)
+                self.verify_and_recheck(name, repairs, &mut result, tracker)
                     .await
                     .map_err(|it| it.during(format!("verify {name}")))?;
             }
@@ -110,6 +115,7 @@ impl Link {
             (None, Some(_)) => Err(DifferenceKind::Extra),
             (Some(wanted), Some(found))
                 if differing_column(&wanted, &found).is_some()
+                    || !has_same_foreign_keys(&wanted.create, &found.create)
                     || (needs_keys
                         && missing_constraint(&wanted.create, &found.create).is_some()) =>
             {
@@ -117,6 +123,25 @@ impl Link {
             }
             (_, found) => Ok(found),
         })
+    }
+
+    /// A repair has no effect if the target cannot store a value, or tell two keys apart.
+    async fn verify_and_recheck(
+        &mut self,
+        name: &Name,
+        repairs: bool,
+        result: &mut Verification,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let repaired_before = result.repaired;
+        Box::pin(self.verify_table(name, repairs, result, tracker)).await?;
+        if result.repaired > repaired_before {
+            let mut again = Verification::default();
+            Box::pin(self.verify_table(name, false, &mut again, tracker)).await?;
+            result.differing += again.differing;
+            result.repaired = result.repaired.saturating_sub(again.differing).max(repaired_before);
+        }
+        Ok(())
     }
 
     async fn verify_table(
@@ -137,18 +162,28 @@ impl Link {
                 self.copy_anew(slice::from_ref(name), tracker).await?;
             }
         }
-        let Ok(Some(mut schema)) = columns else { return Ok(()) };
-        // JSON counts as text, which it is on MariaDB.
-        for column in schema.columns.iter_mut().filter(|it| it.data_type == "json") {
-            column.data_type = "longtext".to_owned();
-        }
+        let Ok(Some(schema)) = columns else { return Ok(()) };
 
         result.tables += 1;
         let shape = self.target.shape(name, None).await?;
-        let mut verifier = Verifier::new(shape.keyed(), row_hash(&schema));
+        let contents =
+            RowContents::new(shape.keyed(), schema, self.origin.family(), self.target.family());
+        let mut verifier = Verifier::new(shape.keyed(), contents.hash.clone());
         let throttle = tracker.throttle.clone();
-        while let Some(compared) = verifier.next(&mut Following(self, tracker), &throttle).await? {
+        while let Some(mut compared) =
+            verifier.next(&mut Following(self, tracker), &throttle).await?
+        {
             result.rows += compared.rows;
+            if contents.has_documents() {
+                let keys = Vec::from_iter(compared.differences.iter().map(|(key, _)| key.clone()));
+                for keys in keys.chunks(DOCUMENTS_AT_ONCE) {
+                    let wanted = contents.read(&mut self.origin, keys, "").await?;
+                    let found = contents.read(&mut self.target, keys, "").await?;
+                    compared.differences.retain(|(key, _)| {
+                        wanted.get(key).is_none_or(|row| found.get(key) != Some(row))
+                    });
+                }
+            }
             let mut suspects = compared.undecided;
             let is_damaged = compared.differences.len() > LOCKED_MAX;
             for (key, kind) in compared.differences {
@@ -163,7 +198,7 @@ impl Link {
             }
             for keys in suspects.chunks(LOCKED_AT_ONCE) {
                 for (key, kind) in
-                    self.compare_locked(&shape, &verifier, keys, repairs, tracker).await?
+                    self.compare_locked(&shape, &contents, keys, repairs, tracker).await?
                 {
                     result.add(name, condition(&shape, &key), kind, repairs);
                 }
@@ -177,7 +212,7 @@ impl Link {
     async fn compare_locked(
         &mut self,
         shape: &Shape,
-        verifier: &Verifier,
+        contents: &RowContents,
         keys: &[Key],
         repairs: bool,
         tracker: &mut Tracker,
@@ -187,7 +222,7 @@ impl Link {
         // One lock at a time causes no deadlock, and no client waits for the target.
         for key in keys.chunks(1) {
             locker.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; BEGIN").await?;
-            let hashes = verifier.hashes_of(&mut locker, key, LOCKING).await?;
+            let hashes = contents.read(&mut locker, key, LOCKING).await?;
             let mut rows = Vec::new();
             if repairs {
                 let (columns, table) = (shape.select_list(), shape.keyed());
@@ -205,7 +240,7 @@ impl Link {
         let mut differences = Vec::new();
         for (key, wanted, rows, position) in read {
             self.apply_until(tracker, &position).await?;
-            let found = verifier.hashes_of(&mut self.target, key, "").await?;
+            let found = contents.read(&mut self.target, key, "").await?;
             let [wanted, found] = [wanted, found].map(|it| Some(it).filter(|it| !it.is_empty()));
             let Some(kind) = DifferenceKind::of(wanted, found) else { continue };
             if repairs {

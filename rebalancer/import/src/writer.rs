@@ -156,15 +156,29 @@ impl Server {
     pub(crate) async fn replace(&mut self, shape: &Shape, rows: &[u8]) -> Result<()> {
         // MariaDB's REPLACE keeps a generated value that differs only by its time zone.
         if shape.zoned.is_some() {
-            let key = |row: Vec<&[u8]>| {
-                shape.key.iter().map(|at| String::from_utf8_lossy(row[*at]).into_owned()).collect()
-            };
-            let keys: Vec<Key> = row_text::split(rows).into_iter().map(key).collect();
-            for keys in keys.chunks(KEYS_MAX) {
-                self.run(shape.delete(&shape.key, keys)).await?;
-            }
+            self.delete_rows(shape, rows).await?;
         }
-        self.write(shape, "REPLACE", rows).await
+        match self.write(shape, "REPLACE", rows).await {
+            // Such a key allows no REPLACE. A row that overlaps a later one has a later change too.
+            Err(error)
+                if error.is_rejection() && error.to_string().contains("'WITHOUT OVERLAPS'") =>
+            {
+                self.delete_rows(shape, rows).await?;
+                self.write(shape, "INSERT IGNORE", rows).await
+            }
+            done => done,
+        }
+    }
+
+    async fn delete_rows(&mut self, shape: &Shape, rows: &[u8]) -> Result<()> {
+        let key = |row: Vec<&[u8]>| {
+            shape.key.iter().map(|at| String::from_utf8_lossy(row[*at]).into_owned()).collect()
+        };
+        let keys: Vec<Key> = row_text::split(rows).into_iter().map(key).collect();
+        for keys in keys.chunks(KEYS_MAX) {
+            self.run(shape.delete(&shape.key, keys)).await?;
+        }
+        Ok(())
     }
 
     async fn write(&mut self, shape: &Shape, verb: &str, rows: &[u8]) -> Result<()> {

@@ -89,6 +89,6 @@ impl Server {
         let zones =
             finder.localize(&mut search.connection, rows).await.map_err(|it| self.failed(it))?;
         self.zones = Some(search);
-        Ok(zones)
+        Ok(zones.into_iter().map(|it| Some(it?.zone)).collect())
     }
 }

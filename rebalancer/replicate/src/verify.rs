@@ -5,7 +5,9 @@
 mod definition;
 mod row_hash;
 
-pub use definition::{differing_column, differing_element, missing_constraint};
+pub use definition::{
+    differing_column, differing_element, has_same_foreign_keys, missing_constraint,
+};
 pub use row_hash::row_hash;
 
 use crate::{

@@ -6,6 +6,7 @@ mod alter_table;
 mod column;
 mod create_table;
 mod element;
+mod mariadb;
 mod options;
 mod shown;
 mod subject;
@@ -100,5 +101,32 @@ pub fn splice<T: AsRef<[u8]>>(sql: &[u8], edits: impl IntoIterator<Item = (Span,
         copied = span.end;
     }
     edited.extend_from_slice(&sql[copied..]);
+    edited
+}
+
+/// Edits a statement that need not be UTF-8, as with a binary default. Private-use characters stand
+/// for its other bytes meanwhile.
+pub fn edit_as_text(sql: &[u8], edit: impl FnOnce(&str) -> String) -> Vec<u8> {
+    const FIRST: u32 = 0x10_ff00;
+    let escape = |byte: u8| char::from_u32(FIRST + u32::from(byte));
+    let mut text = String::new();
+    for chunk in sql.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if u32::from(character) < FIRST {
+                text.push(character);
+            } else {
+                text.extend(character.to_string().bytes().filter_map(escape));
+            }
+        }
+        text.extend(chunk.invalid().iter().copied().filter_map(escape));
+    }
+
+    let mut edited = Vec::new();
+    for character in edit(&text).chars() {
+        match u32::from(character).checked_sub(FIRST) {
+            Some(byte) => edited.push(byte as u8),
+            None => edited.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+        }
+    }
     edited
 }

@@ -38,6 +38,10 @@ async fn the_copy_gets_the_same_result_without_a_repair() -> Result<()> {
         "SET NAMES latin1",
         "ALTER TABLE latin ADD sign CHAR(3) DEFAULT 'é'",
         "SET NAMES utf8mb4",
+        "SET binlog_format = MIXED",
+        "CREATE TEMPORARY TABLE rejected (id INT)",
+        "TRUNCATE rejected",
+        "DROP TEMPORARY TABLE rejected",
     ];
     sql::run(&mut old, &changes).await?;
     let view = import.json("verify 1").await?;

@@ -159,3 +159,37 @@ async fn a_second_cluster_follows_and_takes_over() -> Result<()> {
     ensure!(import.json("cutover 1 --old-server lost --yes").await?["state"] == "finished");
     sql::run(&mut far, &[write]).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_definitions_and_documents_keep_their_meaning() -> Result<()> {
+    let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
+    let (source, (cluster, import)) = tokio::try_join!(source, cluster(2))?;
+    let mut old = source.server.connect().await?;
+    let setup = [
+        "CREATE DATABASE shop",
+        "USE shop",
+        "CREATE TABLE parent (id INT PRIMARY KEY)",
+        r"CREATE TABLE big (id INT PRIMARY KEY, city TEXT DEFAULT ('Zürich\\'), j JSON, u INT UNIQUE,
+          x VARBINARY(2) DEFAULT 0xff00, CHECK (id > 9) NOT ENFORCED)",
+    ];
+    sql::run(&mut old, &setup).await?;
+    import.ends_with(0, &format!("start {} --follow-only --yes", source.arguments("shop"))).await?;
+    sql::run(&mut old, &["ALTER TABLE big ADD ignored INT REFERENCES parent (id)"]).await?;
+    import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+    let insert = r#"INSERT INTO shop.big (id, ignored, j) VALUES (1, 5, '{"b":1.50,"a":[]}')"#;
+    sql::run(&mut cluster.connect().await?, &[insert]).await?;
+    import.ends_with(0, "rollback 1 --yes").await?;
+    ensure!(sql::value(&mut old, "SELECT city FROM big").await? == r"Zürich\");
+
+    // No repair helps: the keys are equal in MariaDB's closest collation, and it does not round.
+    let inexact = [
+        "CREATE TABLE letter (id CHAR(1) COLLATE utf8mb4_0900_ai_ci PRIMARY KEY)",
+        "INSERT INTO letter VALUES ('\u{10d0}'), ('\u{1c90}')",
+        "CREATE TABLE rounded (at DATETIME(1) PRIMARY KEY, whole DATETIME AS (at))",
+        "INSERT INTO rounded (at) VALUES ('2020-12-31 23:59:59.9')",
+    ];
+    sql::run(&mut old, &inexact).await?;
+    let shown = import.ends_with(1, "verify 1 --repair").await?;
+    ensure!(shown.contains("letter") && shown.contains("rounded"), "{shown}");
+    Ok(())
+}

@@ -13,8 +13,8 @@ use super::{
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
-use shardline_codec::generated::{UTC, set_time_zone};
-use shardline_model::{id::ShardId, sql::quote_string};
+use shardline_codec::generated::RowSettings;
+use shardline_model::id::ShardId;
 use shardline_replicate::apply::Applier;
 use shardline_router::row_owner::RowOwners;
 use std::{
@@ -52,12 +52,10 @@ impl TableLoad {
         }
     }
 
-    fn settings(&self, zone: &str) -> String {
-        if self.entry.history {
-            format!("{INSERT_HISTORY}, time_zone = {}", quote_string(zone))
-        } else {
-            set_time_zone(zone)
-        }
+    fn settings(&self, rows: &RowSettings) -> String {
+        let history =
+            if self.entry.history { INSERT_HISTORY.replacen("SET", ",", 1) } else { String::new() };
+        rows.statement() + &history
     }
 
     fn writable<'r>(&self, row: &'r [u8]) -> Cow<'r, [u8]> {
@@ -155,11 +153,19 @@ struct FileWriter<'a> {
 
 impl<'a> FileWriter<'a> {
     fn new(applier: &'a Applier<InsertPool>, table: &'a TableLoad) -> Self {
-        Self { applier, table, settings: table.settings(UTC), open: BTreeMap::new() }
+        Self {
+            applier,
+            table,
+            settings: table.settings(&RowSettings::default()),
+            open: BTreeMap::new(),
+        }
     }
 
     /// Inserts each row in its time zone.
-    async fn add_local(&mut self, mut rows: Vec<(String, Vec<u8>)>) -> Result<(), OperationError> {
+    async fn add_local(
+        &mut self,
+        mut rows: Vec<(RowSettings, Vec<u8>)>,
+    ) -> Result<(), OperationError> {
         rows.sort_by(|one, other| one.0.cmp(&other.0));
         for rows in rows.chunk_by(|one, other| one.0 == other.0).collect::<Vec<_>>() {
             self.settings = self.table.settings(&rows[0].0);

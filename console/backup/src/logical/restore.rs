@@ -294,6 +294,7 @@ async fn define(
             session.run(&database.create.replacen("CREATE", "ALTER", 1)).await?;
         }
     }
+    let is_mariadb = session.is_mariadb().await?;
     // Retry tables that refer to a table created later.
     let mut left: Vec<_> = entries.iter_mut().zip(&manifest.tables).collect();
     while !left.is_empty() {
@@ -309,7 +310,10 @@ async fn define(
                     ))
                     .await?;
             }
-            let create = adapt_create_table(table, &manifest.shards, &shards);
+            let mut create = adapt_create_table(table, &manifest.shards, &shards);
+            if is_mariadb {
+                create = ShownTable::parse(&create).for_mariadb();
+            }
             match create_table(&mut session, table, &create).await {
                 Ok(omitted) => notes.extend(omitted),
                 Err(error) => failed.push((table, original, error)),

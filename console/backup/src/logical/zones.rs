@@ -9,7 +9,7 @@ use super::{
     target::Target,
 };
 use shardline_admin::error::OperationError;
-use shardline_codec::generated::{UTC, ZoneFinder};
+use shardline_codec::generated::{RowSettings, UTC, ZoneFinder};
 use shardline_model::sql::quote_string;
 
 /// The search for one table, on a shard's server.
@@ -39,7 +39,7 @@ impl RowZones {
             names().position(|name| *name == column.name).filter(|_| !column.is_period)
         });
         let (places, period_at) = (places.collect(), table.period_at());
-        let finder = ZoneFinder::open(&mut server, &schema).await?;
+        let finder = ZoneFinder::open_with_variables(&mut server, &schema).await?;
         Ok(finder.map(|finder| Self { server, finder, places, period_at }))
     }
 
@@ -47,7 +47,7 @@ impl RowZones {
     pub(super) async fn localize(
         &mut self,
         rows: &[Vec<u8>],
-    ) -> Result<Vec<(String, Vec<u8>)>, OperationError> {
+    ) -> Result<Vec<(RowSettings, Vec<u8>)>, OperationError> {
         let rows: Vec<_> = rows.iter().map(|row| split_generated(row)).collect();
         let probe = |(written, generated): &(Vec<u8>, Vec<u8>)| {
             let all = [values(written), values(generated)].concat();
@@ -58,7 +58,7 @@ impl RowZones {
         let zones = self.finder.localize(&mut self.server, &mut probes).await?;
         let mut local = Vec::new();
         for (((written, _), probe), zone) in rows.iter().zip(probes).zip(zones) {
-            let zone = zone.unwrap_or_else(|| UTC.to_owned());
+            let settings = zone.unwrap_or_default();
             let mut row: Vec<_> = values(written).into_iter().map(<[u8]>::to_vec).collect();
             for (at, value) in self.places.iter().zip(probe) {
                 if let Some(own) = at.and_then(|at| row.get_mut(at)) {
@@ -66,10 +66,10 @@ impl RowZones {
                 }
             }
             for time in row.iter_mut().skip(self.period_at).filter(|time| *time != CURRENT) {
-                let zones = format!(",'{UTC}',{})", quote_string(&zone));
+                let zones = format!(",'{UTC}',{})", quote_string(&settings.zone));
                 *time = [b"CONVERT_TZ(", &time[..], zones.as_bytes()].concat();
             }
-            local.push((zone, [b"(", &row.join(&b',')[..], b")"].concat()));
+            local.push((settings, [b"(", &row.join(&b',')[..], b")"].concat()));
         }
         Ok(local)
     }

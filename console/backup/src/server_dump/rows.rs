@@ -11,7 +11,7 @@ use shardline_binlog::{literal, undo::Generated};
 use shardline_codec::{
     ColumnCodec, Row,
     definition::{ColumnSchema, TableSchema},
-    generated::{UTC, ZoneFinder, set_time_zone},
+    generated::{RowSettings, ZoneFinder},
 };
 use shardline_model::sql::quote_identifier;
 
@@ -41,7 +41,7 @@ pub(super) async fn dump_table(
     if !history.is_empty() {
         sink.execute(b"SET system_versioning_insert_history = 1").await?;
     }
-    let zones = ZoneFinder::open(&mut control.connection, &schema).await;
+    let zones = ZoneFinder::open_with_variables(&mut control.connection, &schema).await;
     let zones = zones.map_err(|error| control.failed(error))?;
     let mut writer = RowWriter { verb, schema: &schema, zones, control, sink, lost_geometries: 0 };
 
@@ -184,10 +184,10 @@ impl<S: Sink> RowWriter<'_, S> {
                     "no time zone gives the stored generated values; the copy computes them in UTC"
                 );
             }
-            self.sink.execute(set_time_zone(zone.as_deref().unwrap_or(UTC)).as_bytes()).await?;
+            self.sink.execute(zone.unwrap_or_default().statement().as_bytes()).await?;
             self.insert(&rows).await?;
         }
-        self.sink.execute(set_time_zone(UTC).as_bytes()).await
+        self.sink.execute(RowSettings::default().statement().as_bytes()).await
     }
 
     async fn insert(&mut self, rows: &[Literals]) -> Result<(), OperationError> {

@@ -287,11 +287,11 @@ impl Session {
             let mut row: Vec<_> =
                 row.into_iter().map(|value| value.map(|value| value.to_vec())).collect();
             if let Some(Some(text)) = row.get_mut(1) {
-                if let Some(Ok(own)) =
-                    (hides || !indexes.is_empty()).then(|| std::str::from_utf8(text))
-                {
-                    let own = unique::shown(own, indexes.iter().copied());
-                    *text = if hides { row_id::hide(&own) } else { own }.into_bytes();
+                if hides || !indexes.is_empty() {
+                    *text = shardline_syntax::ddl::edit_as_text(text, |own| {
+                        let own = unique::shown(own, indexes.iter().copied());
+                        if hides { row_id::hide(&own) } else { own }
+                    });
                 }
                 if let Some(clause) = &clause {
                     *text = with_carrier(text, &clause::render_as_comment(clause, &name.database));

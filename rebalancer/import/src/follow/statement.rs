@@ -7,7 +7,7 @@ use crate::{
 use shardline_binlog::control::Query;
 use shardline_replicate::logged::LoggedStatement;
 use shardline_syntax::ddl::{
-    self, AlterSpec, AlterTable, AttributeKind, Column, CreateTable, Element, Subject,
+    self, AlterSpec, AlterTable, AttributeKind, Column, Element, ShownTable, Subject,
 };
 
 /// A conversion from or to these types depends on the session's clock, time zone or rounding.
@@ -46,18 +46,35 @@ fn is_nondeterministic(alter: &AlterTable) -> bool {
         || alter.elements().filter_map(Element::column).any(is_computed)
 }
 
-/// Whether a statement converts or computes the values of `table` under the session's settings.
-pub(super) fn depends_on_session(query: &Query, table: &CreateTable) -> bool {
+/// Whether a statement's effect on `table` depends on the session, or on the server if the target
+/// `has_other_version`.
+pub(super) fn may_differ(query: &Query, table: &ShownTable<'_>, has_other_version: bool) -> bool {
     let Some(Subject::Alter { alter, .. }) = LoggedStatement::read(query).map(|it| it.subject)
     else {
         return false;
     };
-    alter.specs.iter().any(|spec| {
+    let converts = |spec: &AlterSpec| {
         let AlterSpec::Change { from, to } = spec else { return false };
         let old = table.columns().filter(|it| it.name.to_lowercase() == from.to_lowercase());
         old.chain(to.column()).any(|it| TEMPORAL.contains(&&*it.type_name))
             || table.columns().any(|it| it.has(&AttributeKind::Stored))
-    })
+            // MariaDB drops a column's CHECK with its old definition, and MySQL keeps it.
+            || (has_other_version && table.text.contains(" CHECK ("))
+    };
+    alter.specs.iter().any(converts) || (has_other_version && !is_portable(&alter, &query.sql))
+}
+
+/// Versions differ in executable comments, constraints, expressions and default collations.
+fn is_portable(alter: &AlterTable, sql: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(sql).to_uppercase();
+    let mut words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let mut attributes = alter.elements().filter_map(Element::column).flat_map(|it| &it.attributes);
+    !(text.contains("/*!")
+        || text.contains("/*M!")
+        || words.any(|word| ["CHECK", "ENFORCED", "CHARSET", "CHARACTER"].contains(&word))
+        || attributes.any(|it| {
+            matches!(it.kind, AttributeKind::References(_) | AttributeKind::Generated(_))
+        }))
 }
 
 /// Whether the origin has read the statement's bytes as UTF-8 would.
@@ -122,7 +139,12 @@ pub(super) fn effect(query: &Query, databases: &[String], folds_names: bool) -> 
         Effect::Unknown
     } else if tables.is_empty() {
         Effect::Nothing
-    } else if is_repeatable && tables == names && is_utf8(query) && query.error == 0 {
+    } else if is_repeatable
+        && tables == names
+        && is_utf8(query)
+        && query.error == 0
+        && !query.status.is_thread_specific
+    {
         Effect::Replay(tables)
     } else {
         Effect::Copy(tables)

@@ -22,6 +22,13 @@ pub fn missing_constraint(wanted: &str, found: &str) -> Option<String> {
         .map(|(name, _)| format!("key '{name}'"))
 }
 
+/// Whether two `CREATE TABLE` statements have the same foreign keys.
+pub fn has_same_foreign_keys(one: &str, other: &str) -> bool {
+    let [one, other] =
+        [one, other].map(|it| ShownTable::parse(it).without(|it| !it.is_foreign_key()));
+    missing_constraint(&one, &other).or_else(|| missing_constraint(&other, &one)).is_none()
+}
+
 /// The name of each unique and foreign key, and what it enforces.
 fn constraints(table: &ShownTable<'_>) -> Vec<(String, String)> {
     let unique = table.keys().into_iter().filter(|key| key.is_unique);

@@ -49,7 +49,7 @@ impl std::ops::Deref for ShownTable<'_> {
 
 /// Tokenizes a server's output. That may have bytes which no server accepts, such as the `x` before
 /// an odd number of digits in MySQL's binary ENUM members. They count as spaces.
-fn with_tokens<T: Default>(printed: &[u8], read: impl FnOnce(&Sql<'_>) -> T) -> T {
+pub(super) fn with_tokens<T: Default>(printed: &[u8], read: impl FnOnce(&Sql<'_>) -> T) -> T {
     let mode = SqlMode { ansi_quotes: true, server_version: ANY_SERVER, ..SqlMode::default() };
     let mut printed = printed.to_vec();
     loop {

@@ -85,3 +85,9 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_edit_as_text_keeps_every_other_byte() {
+    let bytes = [b"\xff\xc3 ", "é\u{10ff41}".as_bytes()].concat();
+    assert_eq!(super::edit_as_text(&bytes, |text| format!("{text}!")), [&bytes[..], b"!"].concat());
+}

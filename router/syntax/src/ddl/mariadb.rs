@@ -1,0 +1,70 @@
+//! Edits a definition that MySQL has printed, where MariaDB would give it another meaning.
+
+use super::{ElementKind, ShownTable, shown::with_tokens, splice};
+use shardline_lexer::{SqlMode, TokenKind, literal::unquote};
+
+/// MariaDB skips comments for MySQL 5.7 and later.
+const INVISIBLE: &str = "/*!80023 INVISIBLE */";
+const NOT_ENFORCED: &str = "/*!80016 NOT ENFORCED */";
+
+impl ShownTable<'_> {
+    /// The text for a utf8mb4 session on MariaDB. It has no CHECK that is not enforced.
+    pub fn for_mariadb(&self) -> String {
+        let text = if self.text.contains(NOT_ENFORCED) {
+            self.without(|it| {
+                matches!(it.kind, ElementKind::Check { .. })
+                    && self.line(it).ends_with(NOT_ENFORCED)
+            })
+        } else {
+            self.text.to_owned()
+        };
+        let edits: Vec<_> = with_tokens(text.as_bytes(), |sql| {
+            let tokens = sql.tokens();
+            let is_comment = |at: &usize| !tokens.iter().any(|it| it.span.range().contains(at));
+            let comments = text.match_indices(INVISIBLE).map(|(at, _)| at).filter(is_comment);
+            let strings = (1..tokens.len()).filter(|at| tokens[*at].kind == TokenKind::String);
+            let strings = strings.filter_map(|at| {
+                let [introducer, string] = [at - 1, at].map(|it| tokens[it].span.range());
+                let whole = introducer.start..string.end;
+                Some((
+                    whole,
+                    without_introducer(text[introducer].strip_prefix('_')?, &text[string])?,
+                ))
+            });
+            comments
+                .map(|at| (at..at + INVISIBLE.len(), "INVISIBLE".to_owned()))
+                .chain(strings)
+                .collect()
+        });
+        String::from_utf8_lossy(&splice(text.as_bytes(), edits)).into_owned()
+    }
+}
+
+/// MariaDB stores a string after an introducer with escapes that it does not read back.
+fn without_introducer(charset: &str, string: &str) -> Option<String> {
+    let value = unquote(string.as_bytes(), SqlMode::default());
+    if value.iter().all(|byte| (b' '..=b'~').contains(byte) && !b"'\\".contains(byte)) {
+        None
+    } else if charset.starts_with("utf8") || (value.is_ascii() && charset == "latin1") {
+        Some(string.to_owned())
+    } else {
+        let digits = Vec::from_iter(value.iter().map(|byte| format!("{byte:02x}"))).concat();
+        Some(format!("CONVERT(x'{digits}' USING {charset})"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_and_introducers_keep_their_meaning() {
+        let mysql = "CREATE TABLE t (a text DEFAULT (_utf8mb4'é') /*!80023 INVISIBLE */, \
+            b int COMMENT '/*!80023 INVISIBLE */', CHECK (a <> _latin1'é'), CHECK (b) /*!80016 NOT ENFORCED */)";
+        assert_eq!(
+            ShownTable::parse(mysql).for_mariadb(),
+            "CREATE TABLE t (\n  a text DEFAULT ('é') INVISIBLE,\n  b int COMMENT '/*!80023 INVISIBLE */',\n  \
+             CHECK (a <> CONVERT(x'c3a9' USING latin1))\n)"
+        );
+    }
+}
