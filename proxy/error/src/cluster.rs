@@ -274,6 +274,19 @@ impl SqlError {
         )
     }
 
+    /// A write was rejected while one of its rows was in doubt.
+    pub fn rejected_in_doubt() -> Self {
+        let text = "Lock wait timeout exceeded: the statement conflicts with a row of an in-doubt or \
+                    aborted distributed transaction; retry it";
+        Self::new(
+            number::LOCK_WAIT_TIMEOUT,
+            b"HY000",
+            "read_undecided",
+            RetryClass::Statement,
+            text.to_owned(),
+        )
+    }
+
     /// A write may have read a row of a transaction that has not committed.
     pub fn used_aborted_rows(shard: &str) -> Self {
         let why = format!(

@@ -36,6 +36,8 @@ pub(crate) struct Client {
     pub(crate) restart: Restart,
     /// What must be confirmed before the running statement's response is sent.
     pub(crate) ticket: Option<Ticket>,
+    /// The same, if that response [`is_rejection`].
+    pub(crate) on_rejection: Option<Box<Ticket>>,
     /// Why that response is being discarded.
     discarding: Option<Unconfirmed>,
 }
@@ -58,6 +60,7 @@ impl Client {
             capabilities,
             restart: Restart::Impossible,
             ticket: None,
+            on_rejection: None,
             discarding: None,
         }
     }
@@ -79,6 +82,14 @@ impl Client {
             self.connection.hold(0, Overflow::Drop);
             self.discarding = Some(why);
         }
+    }
+
+    /// Like [`Self::confirm`], for a response that has ended with `error`.
+    pub(super) async fn confirm_end(&mut self, error: Option<(u16, [u8; 5])>) {
+        if self.ticket.is_none() && self.discarding.is_none() && error.is_some_and(is_rejection) {
+            self.ticket = self.on_rejection.take().map(|ticket| *ticket);
+        }
+        self.confirm().await;
     }
 
     /// Drops the statement's ticket, and returns why its output was discarded, if it was.
@@ -162,6 +173,12 @@ impl Client {
         }
         Poll::Pending
     }
+}
+
+/// Whether stored values may cause an error: a data exception, a constraint violation or a SIGNAL.
+pub(crate) fn is_rejection((number, state): (u16, [u8; 5])) -> bool {
+    const ER_CHECK_CONSTRAINT_VIOLATED: u16 = 3819;
+    matches!(&state[..2], b"22" | b"23" | b"45") || number == ER_CHECK_CONSTRAINT_VIOLATED
 }
 
 async fn guarded(

@@ -335,6 +335,9 @@ impl Executor {
             (Some(_), _) if self.registration.kill.state().is_some() => {
                 Err(SqlError::interrupted().into())
             }
+            (Some(_), _) if read.kind == ReadKind::Write => {
+                Err(SqlError::rejected_in_doubt().into())
+            }
             (Some(Unconfirmed::InDoubt(shard)), _) => {
                 Err(SqlError::read_in_doubt(&self.shard_name(shard)).into())
             }

@@ -98,7 +98,12 @@ impl ActiveRelay {
         }
         loop {
             if self.due > 0 {
-                if !client.confirm_now() {
+                if self
+                    .error
+                    .as_ref()
+                    .is_some_and(|it| super::client::is_rejection((it.code, it.sql_state)))
+                    || !client.confirm_now()
+                {
                     return Poll::Ready(FastPathResult::Stuck);
                 }
                 let packets = &backend.buffered()[..self.due];
@@ -149,7 +154,11 @@ impl ActiveRelay {
         self.look(backend)?;
         loop {
             if self.due > 0 || self.complete {
-                client.confirm().await;
+                client
+                    .confirm_end(
+                        self.tracker.end().error.filter(|_| self.sent == RelayProgress::Nothing),
+                    )
+                    .await;
             }
             if self.due > 0 {
                 let packets = &backend.buffered()[..self.due];
@@ -288,7 +297,10 @@ impl Relay {
                 },
             };
             if packets == 0 {
-                client.confirm().await;
+                let error = (payload.first() == Some(&ERR))
+                    .then(|| ErrPacket::decode(&payload).ok())
+                    .flatten();
+                client.confirm_end(error.map(|it| (it.code, it.sql_state))).await;
             }
             scratch.clear();
             packet::encode(&payload, &mut 0, &mut scratch);

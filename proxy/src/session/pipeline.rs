@@ -3,6 +3,7 @@
 mod annotate;
 pub(crate) mod compute_plan;
 pub(super) mod cutover_wait;
+mod dispatch;
 mod fast_path;
 pub(super) mod import;
 mod index_lookup;
@@ -12,6 +13,7 @@ pub(super) mod policy;
 pub(super) mod privileges;
 mod query;
 mod read_consistency;
+mod rejection;
 mod replicas;
 mod retry;
 mod rewrite;

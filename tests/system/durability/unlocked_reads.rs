@@ -48,6 +48,7 @@ async fn leave_in_doubt(cluster: &UpCluster) -> Result<()> {
         "UPDATE d.t SET v = 100 WHERE id < 2",
         "UPDATE d.t SET v = 100 WHERE id = 2",
         "UPDATE d.one SET v = 100",
+        "INSERT INTO d.t VALUES (7, 100)",
     ];
     sql::run(&mut client, &writes).await?;
     ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
@@ -77,10 +78,17 @@ async fn writes_wait_for_their_in_doubt_sources() -> Result<()> {
         "DELETE FROM copy WHERE EXISTS (SELECT 1 FROM one WHERE v = 100)",
         "CREATE TEMPORARY TABLE kept SELECT * FROM t",
         "CREATE TEMPORARY TABLE kept SELECT * FROM one",
+        // None of these is a duplicate.
+        "INSERT INTO t VALUES (7, 1)",
+        "INSERT INTO t VALUES (0, 1), (7, 1)",
+        "UPDATE t SET id = 7 WHERE id = 1",
+        "BEGIN; INSERT INTO t VALUES (7, 1)",
+        "BEGIN; INSERT INTO t VALUES (8, 1); INSERT INTO t VALUES (7, 1)",
     ];
     try_join_all(writes.map(async |write| {
         let mut client = cluster.connect().await?;
-        sql::run(&mut client, &["USE d"]).await?;
+        let (before, write) = write.rsplit_once("; ").unwrap_or(("DO 0", write));
+        sql::run(&mut client, &["USE d", before]).await?;
         ensure!(LOCK_ERRORS.contains(&sql::error_of(&mut client, write).await?), "{write}");
         Ok(())
     }))

@@ -1,37 +1,31 @@
-//! Plans each statement on one catalog snapshot and dispatches it to its executor.
+//! Plans each statement on one catalog snapshot, and runs it.
 
 use super::{
     import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, refused, runnable},
-    policy, replicas, self_check,
+    policy, rejection, replicas, unlocked_reads,
 };
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{
         Position,
         client::Restart,
-        outgoing::Outgoing,
-        relay::{ColumnOverrides, FastPathResult},
-        single::SingleRun,
+        relay::FastPathResult,
         statement::{Statement, single_run},
-        transaction::{Chain, Verb, write_set::WriteSetEntry},
+        transaction::{Chain, Verb},
     },
-    session::{Session, prepared::CachedTemplate, statements::binlog},
+    session::{Session, prepared::CachedTemplate},
 };
 use shardline_backend::config::ReadFrom;
-use shardline_model::{
-    catalog::Catalog,
-    id::{ShardId, TableId},
-};
+use shardline_model::{catalog::Catalog, id::TableId};
 use shardline_router::{
-    plan::{InsertId, Plan, SessionStatement, Single, StatementTraits, Target, Write},
+    plan::{Plan, SessionStatement},
     router::Scratch,
     sequence_values::SequenceCalls,
     template::{BindError, BindInput, Template},
     view::SessionView,
 };
 use shardline_stats::Phase;
-use smallvec::SmallVec;
 use std::{future::poll_fn, sync::Arc, time::Instant};
 
 impl Session {
@@ -74,34 +68,38 @@ impl Session {
         }
         self.allow_restart(&planned);
         let was_open = self.exec.transaction.is_open();
-        let done = if let Ok(AnnotatedPlan { plan: Plan::Single(single), note, reading, .. }) =
-            &planned.plan
-            && reading.as_deref().is_none_or(|read| self.is_ready_now(read, &planned.catalog))
-            && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
-        {
-            let mut catalog = Some(planned.catalog);
-            let quick = poll_fn(|cx| {
-                let polled = self.poll_fast_path(&mut running, cx);
-                if polled.is_pending() && self.can_release_catalog(&running) {
-                    // The read has begun, so moving its rows cannot affect it.
-                    catalog = None;
-                }
-                polled
-            })
-            .await;
-            if let FastPathResult::Ended = quick
-                && self.is_plain_end(&running)
+        let done =
+            if let Ok(noted @ AnnotatedPlan { plan: Plan::Single(single), note, reading, .. }) =
+                &planned.plan
+                && reading.as_deref().is_none_or(|read| self.is_ready_now(read, &planned.catalog))
+                && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
             {
-                return self.end_fast_path(running);
-            }
-            let run = single_run(single, running.shard(), &statement);
-            let done = Box::pin(self.continue_on_slow_path(running, quick, run)).await;
-            drop(catalog);
-            Box::pin(self.finish_fast_read(reading.as_deref(), statement, done)).await
-        } else {
-            self.exec.client.end_ticket();
-            Box::pin(self.carry_out(planned, statement)).await
-        };
+                let mut catalog = Some(planned.catalog);
+                let quick = poll_fn(|cx| {
+                    let polled = self.poll_fast_path(&mut running, cx);
+                    if polled.is_pending() && self.can_release_catalog(&running) {
+                        // The read has begun, so moving its rows cannot affect it.
+                        catalog = None;
+                    }
+                    polled
+                })
+                .await;
+                if let FastPathResult::Ended = quick
+                    && self.is_plain_end(&running)
+                {
+                    return self.end_fast_path(running);
+                }
+                self.exec.client.on_rejection = catalog
+                    .as_ref()
+                    .and_then(|catalog| rejection::ticket(&self.exec, noted, catalog));
+                let run = single_run(single, running.shard(), &statement);
+                let done = Box::pin(self.continue_on_slow_path(running, quick, run)).await;
+                drop(catalog);
+                Box::pin(self.finish_fast_read(reading.as_deref(), statement, done)).await
+            } else {
+                self.exec.client.end_ticket();
+                Box::pin(self.carry_out(planned, statement)).await
+            };
         match std::mem::take(&mut self.exec.client.restart) {
             Restart::Begun => Box::pin(self.finish_restart(done, statement, was_open)).await,
             Restart::Impossible | Restart::Possible { .. } => done,
@@ -200,7 +198,7 @@ impl Session {
             return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
         }
         if let Some(note) = noted.note.as_ref().filter(|it| it.unlocked.is_some()) {
-            Box::pin(super::unlocked_reads::register(&mut self.exec, note)).await?;
+            Box::pin(unlocked_reads::register(&mut self.exec, note)).await?;
         }
         let stopped = noted.timed && self.exec.pin_timestamp()?;
         let is_unlimited = matches!(
@@ -211,6 +209,9 @@ impl Session {
                 | Plan::Session(SessionStatement::Call { .. })
         );
         let lifted = is_unlimited.then(|| self.exec.lift_limits());
+        let mut ticket = rejection::ticket(&self.exec, &noted, &catalog);
+        let is_watched = ticket.is_some();
+        self.exec.client.on_rejection = ticket.take_if(|_| rejection::is_forwarded(&noted.plan));
         let done = match noted.reading.take() {
             Some(read) => Box::pin(self.run_at_level((read, noted), statement, catalog)).await,
             None => self.run_plan(noted, statement, catalog).await,
@@ -221,78 +222,7 @@ impl Session {
         if stopped {
             self.exec.unpin_timestamp();
         }
-        done
-    }
-
-    pub(super) async fn run_plan(
-        &mut self,
-        noted: AnnotatedPlan,
-        statement: Statement<'_>,
-        catalog: Arc<Catalog>,
-    ) -> Result<(), Failure> {
-        let AnnotatedPlan { plan, note, lookup, check, .. } = noted;
-        match plan {
-            Plan::Single(single) if single.traits.locks_names => {
-                drop(catalog);
-                Box::pin(self.exec.named_lock(&single, &statement)).await
-            }
-            Plan::Single(Single { target: Target::Any, .. })
-                if binlog::shows_variables(self, statement.sql) =>
-            {
-                drop(catalog);
-                Box::pin(binlog::show_variables(self, statement)).await
-            }
-            Plan::Single(single) => self.single(&single, statement, note, catalog).await,
-            Plan::Scatter(mut scatter) => {
-                if lookup.is_some() {
-                    Box::pin(index_lookup::narrow(&mut self.exec, &mut scatter, lookup)).await?;
-                }
-                if let Some(note) = note.filter(|_| self.exec.transaction.is_transactional()) {
-                    for part in &scatter.parts {
-                        self.exec.written.note(part.shard, &note)?;
-                    }
-                }
-                if let Some(check) = check {
-                    let twice = self_check::read_twice(
-                        &mut self.exec,
-                        &scatter,
-                        &check,
-                        &statement,
-                        catalog,
-                    );
-                    return Box::pin(twice).await;
-                }
-                self.exec.in_use = Some(catalog);
-                let run = Box::pin(self.exec.run_scatter(&scatter, &statement)).await;
-                self.exec.in_use = None;
-                run
-            }
-            Plan::Compute(compute) => {
-                Box::pin(self.computed(&compute, &statement, note, catalog)).await
-            }
-            Plan::Write(write) => Box::pin(self.write(&write, statement, note, catalog)).await,
-            Plan::StagedWrite(plan) => {
-                Box::pin(self.run_staged_write(&plan, &statement, note, catalog)).await
-            }
-            Plan::Ddl(ddl) => {
-                // The implicit commit must not wait for this statement's own catalog snapshot.
-                drop(catalog);
-                Box::pin(self.ddl(&ddl, statement.sql, statement.position)).await
-            }
-            Plan::Session(SessionStatement::Call { .. } | SessionStatement::Program) => {
-                drop(catalog);
-                Box::pin(self.call(&statement)).await
-            }
-            Plan::Session(session) => {
-                drop(catalog);
-                let (protocol, position) = (statement.protocol, statement.position);
-                self.session_statement(session, statement.sql, protocol, position).await
-            }
-            Plan::Rewrite(_, refusal) | Plan::Refuse(refusal) => {
-                let error = SqlError::refused(&refusal);
-                Err(self.refusal(error, statement.sql, &catalog).await)
-            }
-        }
+        if is_watched { rejection::confirm(&mut self.exec, ticket, done).await } else { done }
     }
 
     /// Waits for AUTO_INCREMENT values, cutover holds and table locks, replanning as needed.
@@ -504,94 +434,5 @@ impl Session {
         self.exec.observed.planned(&plan);
         self.exec.observed.reaches(&template, &input, &plan);
         self.annotate_plan(&template, &input, plan)
-    }
-
-    async fn single(
-        &mut self,
-        single: &Single,
-        statement: Statement<'_>,
-        note: Option<WriteSetEntry>,
-        catalog: Arc<Catalog>,
-    ) -> Result<(), Failure> {
-        if let InsertId::Explicit { high, table, .. } = single.insert_id {
-            self.advance(table, high).await?;
-        }
-        let edited;
-        let single = match self.asks_of_server(single, statement.sql) {
-            true => {
-                edited = Box::pin(self.as_one_server(single, statement.sql)).await?;
-                edited.as_ref().unwrap_or(single)
-            }
-            false => single,
-        };
-        // Reads hold the catalog too, so that their units cannot move until they finish.
-        let candidates: SmallVec<[ShardId; 4]> = match single.target {
-            Target::Shard(shard) => SmallVec::from_slice(&[shard]),
-            Target::Any => self.shards_for(statement.sql, &catalog),
-        };
-        let mut candidates = candidates.into_iter().peekable();
-        while let Some(shard) = candidates.next() {
-            let run = single_run(single, shard, &statement);
-            match self.run_single_tracked(run, note.as_ref()).await {
-                Err(Failure::Sql(error))
-                    if error.is_unreachable_shard() && candidates.peek().is_some() => {}
-                outcome => return outcome,
-            }
-        }
-        Err(SqlError::no_shards().into())
-    }
-
-    pub(crate) async fn advance(&self, table: TableId, high: u64) -> Result<(), Failure> {
-        if !self.exec.shared.sequences.advance_now(table, high) {
-            Box::pin(self.exec.shared.sequences.advance(table, high)).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the candidate shards for SQL that can run anywhere unless it uses a temporary table.
-    pub(crate) fn shards_for(&self, sql: &[u8], catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
-        match self.exec.temporary.home_of(sql) {
-            Some(home) => SmallVec::from_slice(&[home]),
-            None => self.exec.any_shards(catalog),
-        }
-    }
-
-    async fn write(
-        &mut self,
-        write: &Write,
-        statement: Statement<'_>,
-        note: Option<WriteSetEntry>,
-        catalog: Arc<Catalog>,
-    ) -> Result<(), Failure> {
-        if let Some(load) = &write.load {
-            // The client may be slow to send its file.
-            drop(catalog);
-            return Box::pin(self.load(load, statement)).await;
-        }
-        if let InsertId::Explicit { high, table, .. } = write.insert_id {
-            self.advance(table, high).await?;
-        }
-        let Some(part) = write.alone() else {
-            let noted = note.unwrap_or_default();
-            for part in write.statements() {
-                self.exec.written.note(part.shard, &noted)?;
-            }
-            return Box::pin(self.exec.run_write(write, statement.position, catalog)).await;
-        };
-        let traits = StatementTraits {
-            writes: true,
-            opens_no_snapshot: write.opens_no_snapshot,
-            ..StatementTraits::default()
-        };
-        let run = SingleRun {
-            shard: part.shard,
-            outgoing: Outgoing::Query(&part.sql),
-            traits,
-            insert_id: write.insert_id,
-            position: statement.position,
-            held: false,
-            shown: &ColumnOverrides::Own,
-        };
-        self.run_single_tracked(run, note.as_ref()).await
     }
 }

@@ -110,11 +110,11 @@ impl Session {
         statement: Statement<'_>,
         done: Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let Some(read) = read else {
-            self.exec.client.end_ticket();
-            return done;
+        let done = match read {
+            Some(read) => self.exec.end_read_ticket(read, done),
+            None => done,
         };
-        let done = self.exec.end_read_ticket(read, done);
+        let done = super::rejection::confirm(&mut self.exec, None, done).await;
         if !std::mem::take(&mut self.exec.must_reread) {
             return done;
         }

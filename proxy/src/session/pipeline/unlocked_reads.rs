@@ -10,7 +10,7 @@ use crate::{
         },
     },
 };
-use shardline_model::catalog::Catalog;
+use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     access_set::AccessSet,
     plan::{Plan, Single, Target, WriteEffects},
@@ -40,14 +40,7 @@ pub(super) fn of_write(
     let sets = sets.filter(|it| is_guarded(catalog, &it.databases));
     sets.clone().next()?;
 
-    let shards = match plan {
-        Plan::Single(Single { target: Target::Shard(shard), .. }) => vec![*shard],
-        Plan::Write(write) => write.shards().into_iter().collect(),
-        Plan::StagedWrite(write) => {
-            write.compute.shards().into_iter().chain(write.compute.home).collect()
-        }
-        _ => catalog.open_shards(),
-    };
+    let shards = shards_of(plan, catalog);
     let checks = sets.flat_map(|set| shards.iter().map(|shard| (*shard, check_of(*shard, set))));
     Some(Box::new(checks.filter(|(_, check)| *check != LockCheck::default()).collect()))
 }
@@ -75,4 +68,17 @@ pub(super) async fn register(exec: &mut Executor, note: &WriteSetEntry) -> Resul
     ended.map_err(|shard| SqlError::locked_by_transaction(&exec.shard_name(shard)))?;
     exec.written.unlocked.add(&distributed, checks);
     Ok(())
+}
+
+/// The shards on which a write reads or changes rows.
+pub(super) fn shards_of(plan: &Plan, catalog: &Catalog) -> Vec<ShardId> {
+    match plan {
+        Plan::Single(Single { target: Target::Shard(shard), .. }) => vec![*shard],
+        Plan::Write(write) => write.shards().into_iter().collect(),
+        Plan::StagedWrite(write) => {
+            let conflicts = write.conflicts.iter().flat_map(|it| &it.parts).map(|part| part.shard);
+            write.compute.shards().into_iter().chain(write.compute.home).chain(conflicts).collect()
+        }
+        _ => catalog.open_shards(),
+    }
 }
