@@ -2,7 +2,7 @@
 
 use crate::key::{Key, KeyColumns, KeyRange};
 use shardline_binlog::literal;
-use shardline_codec::{ColumnCodec, Query};
+use shardline_codec::{ColumnCodec, Query, Row};
 use shardline_model::sql::quote_qualified;
 use shardline_mysql::connection::text;
 
@@ -92,7 +92,7 @@ impl Chunker {
         Self { table: table.clone(), after: Some(after) }
     }
 
-    /// Returns the next range, which has at most `rows` rows now.
+    /// Returns the next range, which has at most `rows` rows now, unless no range may end there.
     ///
     /// # Errors
     /// The query fails. The chunker is then unchanged.
@@ -103,12 +103,45 @@ impl Chunker {
     ) -> Result<Option<KeyRange>, Q::Error> {
         let Some(after) = self.after.clone() else { return Ok(None) };
         let mut range = KeyRange { after, until: None };
-        let keys = self.table.select(&self.table.key.selected().join(", "), &range);
-        let last = server
-            .query(format!("{keys} LIMIT 1 OFFSET {}", rows.saturating_sub(1)).as_bytes())
-            .await?;
-        range.until = last.first().map(|row| self.table.key.of_row(row));
+        let key = &self.table.key;
+        let marks = key.texts().into_iter().map(|(_, name)| {
+            format!("IF(COLLATION({name}) LIKE '%nopad%', {name} REGEXP '[[:cntrl:]]', NULL)")
+        });
+        let keys =
+            self.table.select(&[key.selected(), marks.collect()].concat().join(", "), &range);
+        let mut offset = rows.saturating_sub(1);
+        while let Some(last) =
+            server.query(format!("{keys} LIMIT 1 OFFSET {offset}").as_bytes()).await?.pop()
+        {
+            if self.may_end_at(server, &last).await? {
+                range.until = Some(key.of_row(&last));
+                break;
+            }
+            offset += 1 + offset / 4;
+        }
         self.after.clone_from(&range.until);
         Ok(Some(range))
+    }
+
+    /// MariaDB pads a CHAR with a NO PAD collation in its index, but not in a comparison. If one
+    /// value continues another with a control character, a bound at either hides the other's rows.
+    async fn may_end_at<Q: Query>(&self, server: &mut Q, row: &Row) -> Result<bool, Q::Error> {
+        let KeyedTable { from, key, .. } = &self.table;
+        let values = key.of_row(row);
+        for (mark, (at, name)) in (values.len()..).zip(key.texts()) {
+            let Some(has_control) = text(row, mark) else { continue };
+            let (prefix, value) = (key.equal(&values[..at]), &values[at]);
+            let and = if at == 0 { "" } else { " AND " };
+            let previous = format!(
+                "SELECT {name} > {value} FROM {from} WHERE {prefix}{and}{name} < CONCAT({value}, ' ') \
+                 AND {name} <> {value} ORDER BY {name} DESC LIMIT 1"
+            );
+            let is_greater = |row: &Row| text(row, 0).is_some_and(|it| it == "1");
+            if has_control == "1" || server.query(previous.as_bytes()).await?.iter().any(is_greater)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }

@@ -70,20 +70,37 @@ impl KeyColumns {
 
     /// The condition that the first columns have these values.
     pub fn equal(&self, key: &[String]) -> String {
-        let parts = self.quoted().zip(key).map(|(name, value)| {
-            format!("{name} {} {value}", if value == "NULL" { "IS" } else { "=" })
+        let parts = self.quoted().zip(key).enumerate().map(|(at, (name, value))| {
+            match self.signed(at, value) {
+                Some(signed) => format!("({name} = {value} OR {name} = {signed})"),
+                None => format!("{name} {} {value}", if value == "NULL" { "IS" } else { "=" }),
+            }
         });
         parts.collect::<Vec<_>>().join(" AND ")
     }
 
     /// The condition for the rows with one of these keys, of which there is at least one.
     pub fn any_of<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> String {
-        if self.names.len() == 1 {
+        if self.names.len() == 1 && self.codecs[0] != ColumnCodec::Ordinal {
             let values: Vec<&str> = keys.into_iter().map(|key| key[0].as_str()).collect();
             return format!("{} IN ({})", self.order(), values.join(", "));
         }
         let each: Vec<_> = keys.into_iter().map(|key| format!("({})", self.equal(key))).collect();
         format!("({})", each.join(" OR "))
+    }
+
+    /// Servers compare a SET with its 64th member as a negative number.
+    fn signed(&self, at: usize, value: &str) -> Option<i64> {
+        let number =
+            (self.codecs[at] == ColumnCodec::Ordinal).then(|| value.parse::<u64>())?.ok()?;
+        Some(number as i64).filter(|it| *it < 0)
+    }
+
+    /// The position and quoted name of each column that has a collation.
+    pub(crate) fn texts(&self) -> Vec<(usize, String)> {
+        let is_text =
+            |at: usize| matches!(&self.codecs[at], ColumnCodec::String(it) if it != "binary");
+        self.quoted().enumerate().filter(|(at, _)| is_text(*at)).collect()
     }
 
     /// The condition for a range.

@@ -213,6 +213,10 @@ impl ShardLink {
             Direction::Reverse => "STRICT_ALL_TABLES,ALLOW_INVALID_DATES",
         };
         let conversion = read_conversion(&mut session, &job, &names, mapping, mode).await?;
+        if let Some(database) = &job.settings.database {
+            // A default may call DATABASE(). The database may have been dropped since.
+            let _ = session.one(WHAT, &format!("USE {}", quote_identifier(database))).await;
+        }
         session.one(WHAT, &copy_settings(&job, session.family())).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
         let target = job.versions(direction).0;

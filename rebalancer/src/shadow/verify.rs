@@ -156,8 +156,9 @@ impl Verification {
             Some(statements) => (statements, format!(" JOIN {EXPECTED} AS a")),
             None => Default::default(),
         };
+        // IS NULL on the column itself would also match a zero date.
         format!(
-            "{prepare}SELECT {} FROM {} AS n{expected} LEFT JOIN {} AS o ON {} WHERE {} IS NULL{}",
+            "{prepare}SELECT {} FROM {} AS n{expected} LEFT JOIN {} AS o ON {} WHERE LENGTH({}) IS NULL{}",
             key_text(identity.iter().map(|pair| &pair.target), "n"),
             derived(identity.iter().map(|pair| &pair.target).chain(&self.added), rows),
             self.old.sql_name,

@@ -8,6 +8,7 @@ mod import;
 mod imported_ddl;
 mod large_transaction;
 mod new_shard;
+mod odd_keys;
 mod replicas;
 mod resumed_restore;
 mod statements;

@@ -35,6 +35,14 @@ async fn copies(
     let ends = [" DEFAULT", " NULL", " COMPRESSED"].map(|word| column.definition.find(word));
     let kind =
         &column.definition[..ends.into_iter().flatten().min().unwrap_or(column.definition.len())];
+    // MySQL needs a variable's character set before its collation.
+    let kind = match kind.split_once(" COLLATE ").filter(|_| !kind.contains(" CHAR")) {
+        Some((head, name)) => {
+            format!("{head} CHARSET {} COLLATE {name}", name.split('_').next().unwrap_or(name))
+        }
+        None => kind.to_owned(),
+    };
+    let kind = kind.as_str();
     let uses = |v: &str| match kind {
         _ if !converts => format!("{v}, NULL, NULL, NULL, NULL"),
         "JSON" => format!("{v}, {v}, NULL, NULL, JSON_ARRAY({v})"),

@@ -1,0 +1,54 @@
+//! Primary keys that a server compares otherwise than it stores them.
+
+use anyhow::{Result, ensure};
+use shardline_tests::{
+    UpCluster,
+    import::{ImportCommand, Source},
+    server::is_mysql,
+    sql,
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_row_falls_between_two_chunks() -> Result<()> {
+    let source = Source::start("d").await?;
+    let collation = if is_mysql() { "utf8mb4_0900_bin" } else { "utf8mb4_nopad_bin" };
+    let members = Vec::from_iter((0..64).map(|it| format!("'m{it}'"))).join(",");
+    let rows = Vec::from_iter((0..2_100).map(|x| format!(r"('a', {x}), ('a\t', {x}), ('b', {x})")))
+        .join(",");
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        "SET sql_mode = ''",
+        &format!("CREATE TABLE padded (k CHAR(8) COLLATE {collation}, x INT, PRIMARY KEY (k, x))"),
+        &format!(r"INSERT INTO padded VALUES {rows}, ('b\r', 1)"),
+        &format!("CREATE TABLE flags (k SET({members}), x INT, PRIMARY KEY (k, x))"),
+        "INSERT INTO flags VALUES ('m1', 1), ('m63', 1), ('m0,m63', 1)",
+        "CREATE TABLE days (k DATE PRIMARY KEY, x INT)",
+        "INSERT INTO days VALUES (0, 1)",
+    ];
+    source.run(&setup).await?;
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let import = ImportCommand::of(&cluster);
+    import.ends_with(0, &format!("start {} --follow-only --yes", source.arguments("d"))).await?;
+    source.run(&["UPDATE d.flags SET x = 2"]).await?;
+    import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+    import.ends_with(0, "finish 1 --yes").await?;
+
+    let mut client = cluster.connect().await?;
+    // UUID() forces a shadow table, but MySQL itself rejects it.
+    let (unsteady, name) = if is_mysql() { ("", "'d'") } else { ("DEFAULT UUID()", "DATABASE()") };
+    let copies = [
+        "USE d",
+        "SET sql_mode = ''",
+        "ALTER TABLE padded SHARD BY HASH (x)",
+        &format!("ALTER TABLE days ADD u CHAR(36) {unsteady}, ADD name CHAR(9) DEFAULT {name}"),
+    ];
+    sql::run(&mut client, &copies).await?;
+    for (query, expected) in
+        [("COUNT(*) FROM padded", "6301"), ("SUM(x) FROM flags", "6"), ("name FROM days", "d")]
+    {
+        let found = sql::value(&mut client, &format!("SELECT {query}")).await?;
+        ensure!(found == expected, "{query}: {found}");
+    }
+    Ok(())
+}
