@@ -37,13 +37,19 @@ async fn client(cluster: &Cluster, proxy: usize) -> Result<Conn> {
     Ok(client)
 }
 
-/// Returns the number of SELECTs that each shard has run.
-async fn shard_reads(cluster: &Cluster) -> Result<Vec<u64>> {
-    let mut found = Vec::new();
+/// Turns the shards' query logs on or off, and counts their reads of `t`. Status counters would
+/// include background queries.
+async fn logged_reads(cluster: &Cluster, logs: bool) -> Result<u64> {
+    let mut found = 0;
     for shard in &cluster.shards {
         let mut direct = shard.connect().await?;
-        let rows = sql::rows(&mut direct, "SHOW GLOBAL STATUS LIKE 'Com_select'").await?;
-        found.push(rows.first().and_then(|row| row.get(1)?.parse().ok()).unwrap_or_default());
+        sql::run(
+            &mut direct,
+            &[format!("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = {logs}")],
+        )
+        .await?;
+        let count = "SELECT COUNT(*) FROM mysql.general_log WHERE argument REGEXP 'FROM[ ]t '";
+        found += sql::value(&mut direct, count).await?.parse::<u64>()?;
     }
     Ok(found)
 }
@@ -218,15 +224,14 @@ async fn every_way_of_writing_keeps_it() -> Result<()> {
     ];
     ensure!(met == expected, "{met:?}");
     // By the index one shard is asked for the rows: the others do not notice.
-    let before = shard_reads(&cluster).await?;
+    let before = logged_reads(&cluster, true).await?;
     for _ in 0..20 {
         sql::rows(&mut one, "SELECT n, id FROM t WHERE mail = 'm100'").await?;
         let none = sql::rows(&mut one, "SELECT n FROM t WHERE mail = 'nobody'").await?;
         ensure!(none.is_empty(), "{none:?}");
     }
-    let after = shard_reads(&cluster).await?;
-    let asked: u64 = after.iter().zip(&before).map(|(after, before)| after - before).sum();
-    ensure!(asked <= 4 * 20 + 40, "{asked} statements reached the shards");
+    let asked = logged_reads(&cluster, false).await? - before;
+    ensure!((20..=40).contains(&asked), "{asked} statements reached the shards");
     let both =
         "SELECT GROUP_CONCAT(id ORDER BY id) FROM t WHERE mail IN ('m100', 'm101', 'nobody')";
     ensure!(sql::value(&mut one, both).await? == "100,1500", "IN");

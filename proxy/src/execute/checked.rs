@@ -153,6 +153,13 @@ impl Executor {
                 forwarded.warnings = warnings;
                 return self.answered(connection, &run, forwarded).await;
             }
+            if run.traits.assigns_variables {
+                // The next attempt must start with the old values.
+                let state = self.unsure_of_variables(self.state.clone(), run.outgoing.sql());
+                connection.note_applied(
+                    self.unsure_of_variables(state, self.function_variables.as_bytes()),
+                );
+            }
             drop(connection);
             if is_kept {
                 self.warn_of_incomplete_rollback();

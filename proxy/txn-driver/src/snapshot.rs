@@ -21,7 +21,7 @@ use shardline_backend::{
 use shardline_model::id::{Epoch, ShardId};
 use shardline_txn::{lock_key::LockCheck, sql};
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     fmt,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -108,6 +108,8 @@ struct Snapshots {
     start: SnapshotStart,
     hold: Option<CommitHold>,
     slots: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Slot>>>>,
+    /// The shards whose slot is in use. A reservation may have its lock at any time.
+    readable: Mutex<BTreeSet<ShardId>>,
     /// A catalog epoch from before the first reservation.
     reserved_at: OnceLock<Epoch>,
 }
@@ -130,7 +132,8 @@ impl TxnSnapshot {
             |is_usable| Arc::new((if is_usable { Slot::InUse } else { Slot::Missed }).into());
         let slots = opened.iter().map(|(shard, is_usable)| (*shard, slot(*is_usable))).collect();
         let (slots, reserved_at) = (Mutex::new(slots), OnceLock::new());
-        TxnSnapshot(Arc::new(Snapshots { start, hold, slots, reserved_at }))
+        let readable = Mutex::new(opened.iter().filter(|it| it.1).map(|it| it.0).collect());
+        TxnSnapshot(Arc::new(Snapshots { start, hold, slots, readable, reserved_at }))
     }
 
     /// Wraps snapshots that were `opened` under `hold`. Those of `others` follow on demand.
@@ -169,7 +172,9 @@ impl TxnSnapshot {
 
     /// Takes the connection that is reserved on a shard, if there is one.
     pub async fn take_reserved(&self, shard: ShardId) -> Option<PooledConnection> {
-        self.0.slot(shard).lock().await.take_reserved()
+        let reserved = self.0.slot(shard).lock().await.take_reserved()?;
+        self.0.readable.lock().insert(shard);
+        Some(reserved)
     }
 
     /// Starts the transaction on a connection, or replaces that by one reserved meanwhile.
@@ -185,13 +190,18 @@ impl TxnSnapshot {
                 None if snapshots.open(connection).await? => *slot = Slot::InUse,
                 None => *slot = Slot::Missed,
             }
+            if matches!(*slot, Slot::InUse) {
+                snapshots.readable.lock().insert(connection.shard());
+            } else {
+                snapshots.readable.lock().remove(&connection.shard());
+            }
             Ok(())
         }
     }
 
     /// Whether the session's connection to a shard shows these rows consistently.
     pub fn can_read(&self, shard: ShardId, rows: &LockCheck) -> bool {
-        self.0.slot(shard).try_lock().is_ok_and(|slot| matches!(*slot, Slot::InUse))
+        self.0.readable.lock().contains(&shard)
             && !self.0.hold.as_ref().is_some_and(|hold| hold.has_overdue(rows))
     }
 

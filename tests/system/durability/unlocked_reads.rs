@@ -78,6 +78,8 @@ async fn writes_wait_for_their_in_doubt_sources() -> Result<()> {
         "DELETE FROM copy WHERE EXISTS (SELECT 1 FROM one WHERE v = 100)",
         "CREATE TEMPORARY TABLE kept SELECT * FROM t",
         "CREATE TEMPORARY TABLE kept SELECT * FROM one",
+        "SELECT GET_LOCK('a', 0), v FROM one",
+        "CHECKSUM TABLE t",
         // None of these is a duplicate.
         "INSERT INTO t VALUES (7, 1)",
         "INSERT INTO t VALUES (0, 1), (7, 1)",
@@ -96,6 +98,10 @@ async fn writes_wait_for_their_in_doubt_sources() -> Result<()> {
 
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &["USE d", "INSERT INTO copy SELECT * FROM t WHERE id = 3"]).await?;
+    sql::run(&mut client, &["SET @n = 0"]).await?;
+    sql::error_of(&mut client, "UPDATE one SET v = (@n := @n + v)").await?;
+    sql::run(&mut client, &["UPDATE copy SET v = v + @n"]).await?;
+    ensure!(sql::value(&mut client, "SELECT SUM(v) FROM copy").await? == "2");
     compensate(&cluster).await?;
     sql::run(&mut client, &writes[..8]).await?;
     ensure!(sql::value(&mut client, "SELECT SUM(v) FROM copy").await? == "4");
@@ -110,6 +116,7 @@ async fn a_compensation_before_the_commit_fails_it() -> Result<()> {
     let mut open = Vec::new();
     for (level, write) in [
         ("REPEATABLE READ", "INSERT INTO d.filled (id) VALUES (1)"),
+        ("REPEATABLE READ", "SAVEPOINT a; UPDATE d.one SET v = (@v := v); ROLLBACK TO a"),
         ("READ COMMITTED", "DELETE FROM d.t WHERE id = 2 AND v = 1"),
     ] {
         let mut client = cluster.connect().await?;
@@ -126,4 +133,19 @@ async fn a_compensation_before_the_commit_fails_it() -> Result<()> {
     }
     ensure!(sql::rows(&mut cluster.connect().await?, "SELECT v FROM d.filled").await?.is_empty());
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reservation_fails_no_read_of_its_transaction() -> Result<()> {
+    let cluster = start().await?;
+    let transfer = [
+        "BEGIN",
+        "UPDATE d.t SET v = v - 1 WHERE id = 1",
+        "UPDATE d.t SET v = v + 1 WHERE id = 2",
+        "COMMIT",
+    ];
+    let report = ["BEGIN", "SELECT * FROM d.one", "SELECT SUM(v) FROM d.t", "COMMIT"];
+    let runs = [transfer, report, report]
+        .map(async |script| sql::run(&mut cluster.connect().await?, &script.repeat(150)).await);
+    try_join_all(runs).await.map(drop)
 }

@@ -41,7 +41,7 @@ impl Session {
         let uses_replicas =
             exec.settings.read_from != ReadFrom::Primary && !exec.settings.overrides_defaults();
         if exec.settings.read_consistency == ReadConsistency::Local
-            || traits.locks_names
+            || (traits.locks_names && matches!(plan, Plan::Single(_)))
             || (!in_transaction && (traits.writes || uses_replicas))
             || !(is_guarded
                 || exec.reads_strictly()
@@ -81,7 +81,9 @@ impl Session {
             may_open_snapshot: !template.touched_databases().is_empty()
                 && (!traits.opens_no_snapshot || is_cross_shard),
             opens_snapshot: matches!(plan, Plan::Write(write) if write.taken.is_some()),
-            is_repeatable: !traits.assigns_variables && template.side_effects().is_none(),
+            is_repeatable: !traits.assigns_variables
+                && !traits.locks_names
+                && template.side_effects().is_none(),
             digest: template.digest().key,
             attempt: 0,
         }))

@@ -22,6 +22,14 @@ const RETRY_WINDOW: Duration = Duration::from_secs(10);
 const PAUSE_MS_MAX: u64 = 10;
 
 impl PlannedStatement {
+    /// Whether the session gets new values of user variables even if the statement's commit fails.
+    fn assigns_before_commit(&self) -> bool {
+        match self.plan.as_ref().map(|noted| &noted.plan) {
+            Ok(Plan::StagedWrite(write)) => write.compute.statement.traits.assigns_variables,
+            other => other.is_err(),
+        }
+    }
+
     /// Whether the statement is a write that sends the client nothing until it completes.
     fn is_silent_write(&self) -> bool {
         match &self.plan {
@@ -124,6 +132,7 @@ impl Session {
         // A statement that contains other statements never runs twice.
         let is_plain = !planned.may_end_transaction();
         let began = Instant::now();
+        let variables = (own && planned.assigns_before_commit()).then(|| self.exec.state.clone());
         let (mut repeats, mut rereads, mut falls_back) = (0, 0, false);
         loop {
             let is_read = !planned.is_silent_write();
@@ -175,6 +184,7 @@ impl Session {
             if is_victim {
                 kill.rearm();
             }
+            variables.iter().for_each(|before| self.exec.state.clone_from(before));
             let most = PAUSE_MS_MAX << repeats.min(4);
             repeats += 1;
             self.exec.shared.metrics.count_retry();

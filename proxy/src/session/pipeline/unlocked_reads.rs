@@ -26,9 +26,17 @@ pub(super) fn of_write(
     effects: Option<&WriteEffects>,
     catalog: &Catalog,
 ) -> Option<Box<ShardChecks>> {
+    // Such values outlast ROLLBACK TO SAVEPOINT, which may release the locks.
+    let traits = match plan {
+        Plan::Single(single) => Some(single.traits),
+        Plan::StagedWrite(write) => Some(write.compute.statement.traits),
+        _ => None,
+    };
+    let returns_values = traits.is_some_and(|it| it.assigns_variables || it.returns_rows);
     // A trigger's queries lock nothing, and these levels unlock the rows that do not match.
     let skips_locks = || {
         effects.is_some_and(|it| it.reads_in_triggers)
+            || returns_values
             || matches!(exec.isolation(), Isolation::ReadCommitted | Isolation::ReadUncommitted)
     };
     // Such a write runs again if its own lock check fails.

@@ -1,6 +1,10 @@
 //! ANALYZE, OPTIMIZE, CHECK, REPAIR and CHECKSUM TABLE: run on every shard, with merged results.
 
 use super::{ddl::repair, table_status::counts};
+use crate::execute::{
+    settings::ReadConsistency,
+    transaction::{commit::is_guarded, write_set::check_of},
+};
 use crate::{
     cluster::schema::{full_name, name_of, texts},
     error::{
@@ -14,6 +18,7 @@ use crate::{
 };
 use shardline_backend::{ConnClass, TextLimits, TextResult};
 use shardline_model::{catalog::Catalog, id::ShardId, reshard::RowOwner, sql::quote_identifier};
+use shardline_router::access_set::AccessSet;
 use shardline_router::{lexer::Lexer, plan::TableName};
 use shardline_wire::column::ColumnDefinition;
 
@@ -66,7 +71,22 @@ pub(super) async fn checksum_tables(
     let catalog = exec.catalog();
     let mut sums: Vec<(Row, Option<u64>)> = Vec::new();
     let mut columns = Vec::new();
-    for (shard, _) in asked_shards(exec) {
+    let mut rows = AccessSet::default();
+    let known = tables.iter().filter_map(|name| catalog.table(&name.database, &name.table));
+    known.for_each(|table| rows.add_table(table));
+    let waits = is_guarded(&catalog, &rows.databases)
+        && exec.settings.read_consistency != ReadConsistency::Local;
+    for (shard, name) in asked_shards(exec) {
+        if waits
+            && exec
+                .shared
+                .distributed
+                .until_decided(&[(shard, check_of(shard, &rows))].into())
+                .await
+                .is_err()
+        {
+            return Err(SqlError::read_in_doubt(&name).into());
+        }
         let answer = exec.query_shard_bytes(shard, sql).await?;
         columns = answer.columns;
         for (place, row) in answer.rows.into_iter().enumerate() {
