@@ -149,8 +149,8 @@ impl Graph {
         Graph { follows, removed: BTreeSet::new() }
     }
 
-    /// Finds a shortest cycle through a transaction. A cycle with no other multi-shard transaction
-    /// lies on one shard, whose server breaks it.
+    /// Finds a shortest cross-shard cycle through a transaction. A cycle on one shard is either
+    /// broken by its server, or comes from transactions that the server's views cannot tell apart.
     fn cycle(&self, at: usize) -> Option<Cycle> {
         let start = Node::Transaction(at);
         let mut reached: BTreeMap<Node, (Node, Edge)> = BTreeMap::new();
@@ -161,9 +161,11 @@ impl Graph {
             }
             for (next, edge) in self.follows.get(&node).into_iter().flatten() {
                 if *next == start {
-                    return Some(Cycle::of(start, node, *edge, &reached));
-                }
-                if !self.removed.contains(next) && !reached.contains_key(next) {
+                    let cycle = Cycle::of(start, node, *edge, &reached);
+                    if cycle.edges.iter().any(|other| other.shard != edge.shard) {
+                        return Some(cycle);
+                    }
+                } else if !self.removed.contains(next) && !reached.contains_key(next) {
                     reached.insert(*next, (node, *edge));
                     queue.push_back(*next);
                 }
@@ -194,12 +196,7 @@ impl Cycle {
         })
     }
 
-    /// Returns the youngest transaction; `None` if the cycle lies on one shard.
     fn youngest(&self, waiting: &[WaitingTxn]) -> Option<usize> {
-        let shards: BTreeSet<_> = self.edges.iter().map(|edge| edge.shard).collect();
-        if shards.len() < 2 {
-            return None;
-        }
         self.transactions().max_by_key(|at| (waiting[*at].begun_us, waiting[*at].name))
     }
 }
@@ -267,6 +264,13 @@ mod tests {
         let both = [waiting(1, &[1, 2]), waiting(2, &[1, 2])];
         // 1 waits for an unrelated connection, which waits for 2.
         assert_eq!(victims(&both, &[edge(1, 1, 50), edge(1, 50, 2), edge(2, 2, 1)]), [2]);
+    }
+
+    #[test]
+    fn a_cycle_on_one_shard_hides_no_other() {
+        let both = [waiting(1, &[1, 2]), waiting(2, &[1, 2])];
+        let local = [edge(1, 2, 50), edge(1, 50, 2), edge(2, 1, 51), edge(2, 51, 1)];
+        assert_eq!(victims(&both, &[&local[..], &[edge(1, 2, 1), edge(2, 1, 2)]].concat()), [2]);
     }
 
     #[test]

@@ -24,11 +24,14 @@ const LET_IT_AGE: &str = "DO SLEEP(0.11)";
 /// Maximum number of lock waits read at once.
 const WAITS_MAX: usize = 10_000;
 
-/// The query for MariaDB. The joins to `INNODB_TRX` supply the connection ids.
+/// The query for MariaDB. The joins to `INNODB_TRX` supply the connection ids. All transactions
+/// that have written nothing share the id 0, so any of them that holds a lock counts as the blocker.
 const WAITS_MARIADB: &str = "SELECT r.trx_mysql_thread_id, r.trx_id, b.trx_mysql_thread_id, b.trx_id \
      FROM information_schema.INNODB_LOCK_WAITS w \
      JOIN information_schema.INNODB_TRX r ON r.trx_id = w.requesting_trx_id \
-     JOIN information_schema.INNODB_TRX b ON b.trx_id = w.blocking_trx_id";
+     AND r.trx_requested_lock_id = w.requested_lock_id \
+     JOIN information_schema.INNODB_TRX b ON b.trx_id = w.blocking_trx_id \
+     AND b.trx_lock_structs > 0 AND b.trx_mysql_thread_id <> r.trx_mysql_thread_id";
 /// The query for MySQL; returns nothing if `performance_schema` is off.
 const WAITS_MYSQL: &str = "SELECT r.trx_mysql_thread_id, r.trx_id, b.trx_mysql_thread_id, b.trx_id \
      FROM performance_schema.data_lock_waits w \
