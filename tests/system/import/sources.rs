@@ -168,7 +168,8 @@ async fn mysql_definitions_and_documents_keep_their_meaning() -> Result<()> {
     let setup = [
         "CREATE DATABASE shop",
         "USE shop",
-        "CREATE TABLE parent (id INT PRIMARY KEY)",
+        "CREATE TABLE parent (id INT PRIMARY KEY, f FLOAT, d DOUBLE)",
+        "INSERT INTO parent VALUES (1, 1e-5, -1.2345678901234567e-14), (2, NULL, -1.2345678901234567e-300)",
         r"CREATE TABLE big (id INT PRIMARY KEY, city TEXT DEFAULT ('Zürich\\'), j JSON, u INT UNIQUE,
           x VARBINARY(2) DEFAULT 0xff00, CHECK (id > 9) NOT ENFORCED)",
     ];

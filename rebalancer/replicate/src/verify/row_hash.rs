@@ -31,9 +31,8 @@ fn exact(name: &str, kind: &SqlType) -> String {
             "LENGTH({name}), IF(LENGTH({name}) > {INLINE_BYTES_MAX}, SHA2({name}, 256), CAST({name} AS BINARY))"
         ),
         SqlType::Geometry | SqlType::Vector => format!("SHA2({name}, 256)"),
-        SqlType::Float | SqlType::Double => {
-            format!("{name} * 1e0, IF({name} = 0, ATAN2({name}, -1) < 0, 0)")
-        }
+        // A point holds the IEEE 754 bits. As text, MySQL drops digits and MariaDB the sign of zero.
+        SqlType::Float | SqlType::Double => format!("HEX(POINT({name}, 0))"),
         SqlType::Bit => format!("CAST({name} AS UNSIGNED)"),
         // The same number is another value if the members differ.
         SqlType::Enum | SqlType::Set => {
