@@ -62,10 +62,14 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     let called = facts.called.as_deref();
     let is_called = called.is_some();
     let locks = marked && all.any(|index| locking_clause(pieces, index) > 0);
+    let uses_sequences = called.is_some_and(|called| !called.sequences.is_empty());
+    let reads_tables =
+        !facts.instances.is_empty() || called.is_some_and(|it| !it.tables.is_empty());
     let traits = StatementTraits {
         writes: false,
         // Sequences cannot be used on replicas.
-        locks: locks || called.is_some_and(|called| !called.sequences.is_empty()),
+        locks: locks || uses_sequences,
+        locks_only_sequences: uses_sequences && reads_tables && !locks,
         opens_no_snapshot: locks
             && facts.instances.len() == 1
             && functions::locks_all_it_reads(pieces, 1),
@@ -89,10 +93,11 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     let offset = offset.and_then(|at| piece_value(pieces, at, false));
     let route = Route::of(&facts);
     // A plain read needs its read set whenever a transaction may be in doubt.
-    let access = match locks || (!traits.locks && context.has_guards()) {
-        true => lock_set(context, &facts, query),
-        false => AccessSetForm::default(),
-    };
+    let access =
+        match locks || ((!traits.locks || traits.locks_only_sequences) && context.has_guards()) {
+            true => lock_set(context, &facts, query),
+            false => AccessSetForm::default(),
+        };
     // If the subqueries are pushed down, plan the rest as if there were none.
     let apart = facts.selects > 1
         && shape

@@ -5,6 +5,7 @@ use futures_util::future::try_join_all;
 use shardline_tests::{
     UpCluster,
     released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
+    server::is_mysql,
     sql,
     timing::HANG,
     wait,
@@ -136,7 +137,7 @@ async fn a_compensation_before_the_commit_fails_it() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reservation_fails_no_read_of_its_transaction() -> Result<()> {
+async fn reads_beside_transfers_neither_fail_nor_see_half_of_one() -> Result<()> {
     let cluster = start().await?;
     let transfer = [
         "BEGIN",
@@ -145,7 +146,18 @@ async fn a_reservation_fails_no_read_of_its_transaction() -> Result<()> {
         "COMMIT",
     ];
     let report = ["BEGIN", "SELECT * FROM d.one", "SELECT SUM(v) FROM d.t", "COMMIT"];
-    let runs = [transfer, report, report]
+    let check =
+        "CREATE PROCEDURE d.even(a INT, b INT) IF a + b <> 2 THEN SIGNAL SQLSTATE '45000'; END IF";
+    let (sequence, next) =
+        if is_mysql() { ("DO 0", "0") } else { ("CREATE SEQUENCE d.s", "NEXTVAL(d.s)") };
+    sql::run(&mut cluster.connect().await?, &[check, sequence]).await?;
+    let sums = [
+        "CALL d.even((SELECT v FROM d.t WHERE id = 1), (SELECT v FROM d.t WHERE id = 2))",
+        "CALL d.even((SELECT SUM(v) - IS_FREE_LOCK('a') FROM d.t), 0)",
+        &format!("SELECT SUM(v), {next} INTO @sum, @next FROM d.t"),
+        "CALL d.even(@sum, -1)",
+    ];
+    let runs = [transfer, report, report, sums]
         .map(async |script| sql::run(&mut cluster.connect().await?, &script.repeat(150)).await);
     try_join_all(runs).await.map(drop)
 }

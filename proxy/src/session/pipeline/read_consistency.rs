@@ -66,7 +66,10 @@ impl Session {
         }
         let kind = match exec.isolation() {
             _ if traits.writes || shards.is_empty() => ReadKind::Write,
-            _ if traits.locks => ReadKind::Locking,
+            // On one shard, a checked read would make the sequence read-only.
+            _ if traits.locks && !(traits.locks_only_sequences && is_cross_shard) => {
+                ReadKind::Locking
+            }
             Isolation::Serializable if in_transaction => ReadKind::Locking,
             Isolation::ReadUncommitted if !exec.settings.overrides_defaults() => return None,
             _ => ReadKind::Consistent,
@@ -83,6 +86,7 @@ impl Session {
             opens_snapshot: matches!(plan, Plan::Write(write) if write.taken.is_some()),
             is_repeatable: !traits.assigns_variables
                 && !traits.locks_names
+                && !traits.locks_only_sequences
                 && template.side_effects().is_none(),
             digest: template.digest().key,
             attempt: 0,

@@ -441,7 +441,7 @@ impl Session {
             );
             return Err(SqlError::of_program(1318, b"42000", &text).into());
         }
-        let mut given = Vec::new();
+        let mut inputs = Vec::new();
         for (number, (direction, argument)) in
             procedure.parameters.iter().zip(arguments).enumerate()
         {
@@ -454,12 +454,10 @@ impl Session {
                 return Err(SqlError::of_program(1414, b"42000", &text).into());
             }
             if *direction != ParameterMode::Out {
-                let value = self
-                    .value_for(&procedure.variables[number].kind, caller, &argument.value)
-                    .await?;
-                given.push((Target::Local(number), value));
+                inputs.push((number, &procedure.variables[number].kind, &argument.value));
             }
         }
+        let given = self.argument_values(caller, &inputs).await?;
         let before = self.enter_context(&definition, &name)?;
         self.called.push(name.clone());
         let mut frame = Frame::new(procedure.clone());

@@ -15,7 +15,7 @@ use shardline_merge::DECIMALS_NOT_FIXED;
 use shardline_programs::value::{DataType, ResultFormat, TypedValue, Value};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
-    procedure::{Charset, SqlTemplate, Target, Variable, VariableType, with_digits},
+    procedure::{Charset, Part, SqlTemplate, Target, Variable, VariableType, with_digits},
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
 use shardline_txn_driver::setup::Readiness;
@@ -112,6 +112,32 @@ impl Session {
             &with_digits(&query, self.exec.mode, |_| kind.has_fraction()).unwrap_or(query),
         )
         .await
+    }
+
+    /// Evaluates a CALL's arguments for the numbered parameters. Their subqueries share a snapshot.
+    pub(super) async fn argument_values(
+        &mut self,
+        caller: &Frame,
+        inputs: &[(usize, &VariableType, &SqlTemplate)],
+    ) -> Result<Vec<(Target, TypedValue)>, ProcedureStepError> {
+        let is_query = |part: &Part| matches!(part, Part::Sql(sql) if sql.windows(6).any(|it| it.eq_ignore_ascii_case(b"SELECT")));
+        let needs_scope = !self.exec.transaction.is_transactional()
+            && inputs.iter().filter(|(_, _, value)| value.parts.iter().any(is_query)).count() > 1;
+        let scope = needs_scope.then(|| self.begin_scope()).transpose()?;
+        let values = async {
+            let mut values = Vec::new();
+            for (number, kind, value) in inputs {
+                values.push((Target::Local(*number), self.value_for(kind, caller, value).await?));
+            }
+            Ok(values)
+        };
+        let values = values.await;
+        let Some(scope) = scope else { return values };
+        let ended = Box::pin(self.end_scope(scope, values.map_err(Failure::from))).await;
+        ended.map_err(|failure| match failure {
+            Failure::Sql(error) if self.can_continue_after(&error) => error.into(),
+            failure => ProcedureStepError::Ended(failure),
+        })
     }
 
     /// Assigns values to variables, converting them as needed.
