@@ -320,6 +320,16 @@ impl SessionState {
         self.isolation().is_some_and(|level| level == "SERIALIZABLE")
     }
 
+    /// Whether the session's access mode is READ ONLY.
+    pub fn is_read_only(&self) -> bool {
+        let mode = self.variable("transaction_read_only").or_else(|| self.variable("tx_read_only"));
+        mode.is_some_and(|mode| {
+            ["1", "ON", "TRUE"]
+                .iter()
+                .any(|on| mode.as_str().trim_matches('\'').eq_ignore_ascii_case(on))
+        })
+    }
+
     /// Whether a connection with this state can be given to another session.
     pub fn is_restorable(&self) -> bool {
         self.0.variables.is_empty()

@@ -44,6 +44,8 @@ pub struct SchemaChangeSpec {
     pub is_unchecked: bool,
     /// What the proxy must check of the existing rows first.
     pub checks: Vec<RowCheck>,
+    /// A table that was empty, and must still be so once the change has locked it.
+    pub assumes_empty: Option<TableId>,
     /// Steps that run instead of `forward` and `back`.
     pub swap: Option<Swap>,
     /// The shadow table that is filled instead of running `forward`.
@@ -160,6 +162,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         fills: Vec::new(),
         is_unchecked: false,
         checks: Vec::new(),
+        assumes_empty: None,
         swap: None,
         shadow: None,
         blocks_writes: None,

@@ -6,6 +6,7 @@ mod settings;
 pub(crate) mod unlogged_settings;
 
 mod in_doubt;
+pub(crate) mod row_probe;
 mod shards;
 
 mod swap;
@@ -29,7 +30,7 @@ use crate::error::SqlError;
 use drive::SchemaChangeDriver;
 use shardline_backend::TextResult;
 use shardline_meta_client::job::{JobControl, JobSet, RunningJob};
-use shardline_model::id::{Incarnation, MoveId};
+use shardline_model::id::{Incarnation, MoveId, TableId};
 use std::{sync::Arc, time::Instant};
 use tokio::{runtime::Handle, sync::oneshot};
 
@@ -79,18 +80,17 @@ pub(crate) fn begin(
     id: MoveId,
     me: Incarnation,
     deadline: Instant,
+    assumes_empty: Option<TableId>,
 ) -> SchemaChangeHandle {
     let (told, ended) = oneshot::channel();
     let Some(job) = shared.schema_changes.running.start(id) else {
         return SchemaChangeHandle { ended, control: Arc::default() };
     };
     let control = job.control.clone();
-    spawn(
-        shared,
-        job,
-        SchemaChangeDriver::new(shared.clone(), (id, me), Some((deadline, control.clone()))),
-        told,
-    );
+    let mut driver =
+        SchemaChangeDriver::new(shared.clone(), (id, me), Some((deadline, control.clone())));
+    driver.assumes_empty = assumes_empty;
+    spawn(shared, job, driver, told);
     SchemaChangeHandle { ended, control }
 }
 

@@ -19,7 +19,7 @@ use shardline_meta_client::{ProposeError, RejectionKind, job::JobControl};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, ChangeResult},
-    id::{Epoch, Incarnation, MoveId, ShardId},
+    id::{Epoch, Incarnation, MoveId, ShardId, TableId},
     moves::DesiredState,
     schema::{ApplyDetection, SchemaChange, SchemaEnd, SchemaStage},
 };
@@ -57,6 +57,8 @@ pub(super) struct SchemaChangeDriver {
     refusals: u32,
     /// Whether any shard may have been changed.
     touched: bool,
+    /// A table that must be empty. It is not stored, because a takeover cancels a waiting change.
+    pub(super) assumes_empty: Option<TableId>,
     /// The owner before a takeover.
     pub(super) predecessor: Option<Incarnation>,
     /// Whether every shard has recorded that the change begins.
@@ -95,6 +97,7 @@ impl SchemaChangeDriver {
             error: None,
             refusals: 0,
             touched: false,
+            assumes_empty: None,
             predecessor: None,
             is_logged: false,
             filled: false,

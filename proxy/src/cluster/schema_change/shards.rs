@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Limits the wait for a table lock to 1 s; the setting takes whole seconds.
 const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 
+const TABLE_NOT_LOCKED: u16 = 1100;
 const NO_SUCH_TABLE: u16 = 1146;
 /// With GTIDs, MySQL refuses to lock transactional and nontransactional tables in one statement.
 const MIXED_ENGINES: u16 = 1785;
@@ -112,6 +113,24 @@ impl Locks {
             Ok::<_, ControlError>((*shard, number))
         });
         futures_util::future::try_join_all(looks).await.map(|found| found.into_iter().collect())
+    }
+
+    /// Whether a query of one locked table returns a row on any of `shards`.
+    pub(super) async fn finds_rows(
+        &mut self,
+        shards: &[ShardId],
+        sql: &str,
+    ) -> Result<bool, ControlError> {
+        let locks = self.shards.iter_mut().filter(|(shard, _)| shards.contains(shard));
+        let connections = Vec::from_iter(locks.flat_map(|(_, connections)| connections));
+        for connection in connections {
+            match connection.query(sql).await {
+                Ok(found) if !found.rows.is_empty() => return Ok(true),
+                Err(error) if error.number() != Some(TABLE_NOT_LOCKED) => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(false)
     }
 
     /// Releases the locks. Connections that locked are closed: their lock timeout was changed.

@@ -71,6 +71,11 @@ impl Session {
             self.exec.client.queue_ok(&OkPacket { status, warnings, ..changed });
             return Ok(());
         }
+        // Jobs and the recycle bin use connections of their own.
+        if self.exec.state.is_read_only() {
+            let text = b"Cannot execute statement in a READ ONLY transaction";
+            return Err(SqlError::from_server(1792, *b"25006", text.to_vec()).into());
+        }
         self.admit_schema_change(&ddl.kind).await?;
         let is_temporary =
             |tables: &[TableName]| tables.iter().all(|one| self.exec.temporary.has(one));

@@ -6,7 +6,7 @@
 use super::{DriverAction, SchemaChangeDriver};
 use crate::{
     cluster::schema_change::{
-        in_doubt, log,
+        in_doubt, log, row_probe,
         shards::{self, Locks},
     },
     error::{SqlError, number},
@@ -92,11 +92,11 @@ impl SchemaChangeDriver {
         &mut self,
         change: &SchemaChange,
         since: Epoch,
-        locks: Locks,
+        mut locks: Locks,
     ) -> Result<(), String> {
-        if !self.is_settled(change).await {
+        if let Err(why) = self.check_rows(change, &mut locks).await {
             locks.release().await;
-            return Err("a distributed transaction is in doubt".to_owned());
+            return Err(why);
         }
         let control = self.shared.distributed.control.clone();
         let looked = locks.look(&control, &change.objects).await;
@@ -119,6 +119,17 @@ impl SchemaChangeDriver {
         };
         locks.release().await;
         followed
+    }
+
+    /// Checks that the locked tables have no in-doubt rows, and none at all if the change needs that.
+    async fn check_rows(&mut self, change: &SchemaChange, locks: &mut Locks) -> Result<(), String> {
+        if !self.is_settled(change).await {
+            return Err("a distributed transaction is in doubt".to_owned());
+        }
+        let Some(table) = self.assumes_empty else { return Ok(()) };
+        let checked = row_probe::recheck(&self.shared, locks, table).await;
+        self.error = checked.map_err(|error| error.to_string())?;
+        self.error.as_ref().map_or(Ok(()), |error| Err(error.message_text()))
     }
 
     /// Returns a shard on which the table to be created already exists.

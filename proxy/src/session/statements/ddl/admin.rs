@@ -79,7 +79,7 @@ pub(super) async fn make(
                 let id = id.ok_or_else(|| {
                     SqlError::internal("the schema change was not assigned an id")
                 })?;
-                let asked = schema_change::begin(shared, id, me, deadline);
+                let asked = schema_change::begin(shared, id, me, deadline, None);
                 drop(proposing);
                 let ended = asked.ended.await;
                 let epoch = shared.meta.catalog().epoch;

@@ -151,7 +151,7 @@ async fn complete(
     let keeps_zero = alteration.sql_mode.contains("NO_AUTO_VALUE_ON_ZERO");
     wanted.checks.extend(changes.unnumbered_rows(keeps_zero));
     wanted.checks.extend(changes.duplicate_ids()?);
-    values::check_new_columns(exec, changes).await?;
+    values::check_new_columns(&exec.shared, changes, &mut wanted).await?;
     let mut restart = asked_number(now, definition.auto_increment, &wanted.forward, exec.mode);
     if old.auto_increment.is_none() && definition.auto_increment.is_some() {
         // AUTO_INCREMENT continues after the highest existing value.

@@ -380,7 +380,7 @@ pub(super) async fn apply_prerequisite(
 ) -> Result<bool, Failure> {
     let lease = exec.shared.lease.load_full().filter(|lease| lease.valid());
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
-    let objects = wanted.objects.clone();
+    let (objects, assumes_empty) = (wanted.objects.clone(), wanted.assumes_empty);
     let new = wanted.asked_by(me, of_state(&exec.state), &exec.catalog());
     let wish = new.work.shadow.as_ref().map(|shadow| shadow.wish);
     let proposing = exec.shared.schema_changes.proposing();
@@ -423,11 +423,20 @@ pub(super) async fn apply_prerequisite(
     let id = id.ok_or_else(|| SqlError::internal("the schema change was not assigned an id"))?;
     let shared = exec.shared.clone();
     let deadline = deadline.min(Instant::now() + HOLD_MAX);
-    let SchemaChangeHandle { ended, control } = schema_change::begin(&shared, id, me, deadline);
+    let SchemaChangeHandle { ended, control } =
+        schema_change::begin(&shared, id, me, deadline, assumes_empty);
     drop(proposing);
     let ended = job_wait::await_outcome(exec, ended, async { control.cancel() }).await?;
     let shutdown = "the shutdown of this proxy (check the progress with SHOW JOBS)";
-    exec.diagnostics.extend(ended.map_err(|_| SqlError::blocked_by(shutdown))??);
+    match ended.map_err(|_| SqlError::blocked_by(shutdown))? {
+        Err(error)
+            if assumes_empty.is_some()
+                && error.number == schema_change::row_probe::NO_LONGER_EMPTY =>
+        {
+            return Ok(false);
+        }
+        warnings => exec.diagnostics.extend(warnings?),
+    }
     Ok(true)
 }
 

@@ -3,10 +3,9 @@
 
 use super::dry_run;
 use crate::{
-    cluster::schema::{full_name, name_of},
+    cluster::{context::Shared, schema::name_of, schema_change::row_probe::has_more_rows},
     error::{SqlError, failure::Failure},
     execute::{Executor, diagnostics::Level},
-    session::statements::{maintain, table_status::counts},
 };
 use shardline_ddl::{
     clauses::DeletedRows,
@@ -43,20 +42,16 @@ pub(super) struct Alteration<'a> {
     pub(super) until: Option<DesiredState>,
 }
 
-/// Whether some shard has more than `rows` rows of the table.
-pub(super) async fn has_more_rows(
-    exec: &mut Executor,
+/// Whether the table has rows. If not, the change runs only if the table stays empty.
+pub(super) async fn has_rows(
+    shared: &Shared,
     table: &Table,
-    rows: u64,
-) -> Result<bool, Failure> {
-    let sql = format!("SELECT 1 FROM {} LIMIT {rows}, 1", full_name(&name_of(table)));
-    for (shard, _) in maintain::asked_shards(exec) {
-        let has_rows = counts(&exec.catalog(), &table.database, &table.name, shard);
-        if has_rows && !exec.query_shard(shard, &sql).await?.rows.is_empty() {
-            return Ok(true);
-        }
+    wanted: &mut SchemaChangeSpec,
+) -> Result<bool, SqlError> {
+    if wanted.assumes_empty.is_none() && !has_more_rows(shared, table, 0).await? {
+        wanted.assumes_empty = Some(table.id);
     }
-    Ok(false)
+    Ok(wanted.assumes_empty.is_none())
 }
 
 impl Alteration<'_> {
@@ -76,7 +71,7 @@ impl Alteration<'_> {
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         // Replicas would evaluate such a default themselves, but a shadow table's rows are logged.
         if let Some(column) = self.nondeterministic_column(exec)
-            && has_more_rows(exec, table, 0).await?
+            && has_rows(&exec.shared, table, wanted).await?
         {
             if let Err(reason) = self.shadow(exec, wanted)? {
                 let why = format!(
@@ -93,7 +88,7 @@ impl Alteration<'_> {
             }
             return self.add_shadow(exec, wanted);
         }
-        if self.is_undetectable() && has_more_rows(exec, table, 0).await? {
+        if self.is_undetectable() && has_rows(&exec.shared, table, wanted).await? {
             if let Err(reason) = self.shadow(exec, wanted)? {
                 let why = format!(
                     "a statement that moves values between columns and leaves the definition as it \
@@ -107,14 +102,14 @@ impl Alteration<'_> {
             }
             return self.add_shadow(exec, wanted);
         }
-        let is_large = has_more_rows(exec, table, SMALL_ROWS_MAX).await?;
+        let is_large = has_more_rows(&exec.shared, table, SMALL_ROWS_MAX).await?;
         let has_exact_undo = wanted.back.is_some() && self.changes.is_additive();
         // No row can make a shard reject the removal of a partition.
         let is_risky = !has_exact_undo
             && self.changes.clauses.deleted_rows != Some(DeletedRows::OfPartitions)
             && table.sharding().is_some()
             && catalog.shards.len() > 1;
-        if !(is_large || (is_risky && has_more_rows(exec, table, 0).await?)) {
+        if !(is_large || (is_risky && has_rows(&exec.shared, table, wanted).await?)) {
             return Ok(());
         }
         let names = (&name_of(table), &name_of(self.changes.new.table));
@@ -252,6 +247,10 @@ impl Alteration<'_> {
         let renamings = Vec::from_iter(wanted.changes.iter().filter_map(renaming_back));
         let obstacles = [
             (blocks && self.until.is_some(), "a background job cannot keep the table locked"),
+            (
+                wanted.assumes_empty.is_some(),
+                "each shard would generate its own values of a new column",
+            ),
             // A table's expressions keep the precision of whichever session opened it.
             (
                 exec.state.variable("div_precision_increment").is_some()

@@ -1,6 +1,6 @@
 //! The recycle bin's side of DROP TABLE and TRUNCATE, and the restore of a table from it.
 
-use super::{admin, online::has_more_rows, prepare::first_shard};
+use super::{admin, online::has_rows, prepare::first_shard};
 use crate::{
     cluster::{
         context::Shared,
@@ -52,15 +52,12 @@ pub(super) async fn keep_rows(
         return Ok(());
     }
     // A table that is damaged, or missing on a shard, must still be dropped.
-    match has_more_rows(exec, table, 0).await {
+    match has_rows(&exec.shared, table, wanted).await {
         Ok(true) => {}
-        Err(Failure::Sql(error))
-            if !error.is_from_server() || TRANSIENT.contains(&error.number) =>
-        {
+        Err(error) if !error.is_from_server() || TRANSIENT.contains(&error.number) => {
             return Err(error.into());
         }
-        Ok(false) | Err(Failure::Sql(_)) => return Ok(()),
-        Err(failure) => return Err(failure),
+        Ok(false) | Err(_) => return Ok(()),
     }
     let shard = first_shard(catalog)?;
     let read = async {

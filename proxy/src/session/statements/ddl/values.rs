@@ -1,14 +1,9 @@
 //! Rejects server-generated column values that would differ between shards or change a shard key.
 
-use crate::{
-    cluster::schema::full_name,
-    error::{SqlError, failure::Failure},
-    execute::Executor,
-    session::statements::maintain,
-};
-use shardline_ddl::key_changes::KeyChanges;
+use super::online::has_rows;
+use crate::{cluster::context::Shared, error::SqlError};
+use shardline_ddl::{key_changes::KeyChanges, spec::SchemaChangeSpec};
 use shardline_model::catalog::TableKind;
-use shardline_router::plan::TableName;
 
 /// Expressions whose value differs between servers, as servers print them in column defaults.
 const UNSTEADY: &[&str] = &[
@@ -35,9 +30,10 @@ pub(super) fn is_unsteady(default: &Option<String>) -> bool {
 
 /// Rejects a new column that each shard would fill independently for the existing rows.
 pub(super) async fn check_new_columns(
-    exec: &mut Executor,
+    shared: &Shared,
     changes: &KeyChanges<'_>,
-) -> Result<(), Failure> {
+    wanted: &mut SchemaChangeSpec,
+) -> Result<(), SqlError> {
     let (table, after) = (changes.old.table, changes.new.table);
     let differing = after.columns.iter().enumerate().find(|(place, column)| {
         changes.predecessor(&column.name).is_none()
@@ -48,21 +44,11 @@ pub(super) async fn check_new_columns(
             }
     });
     let Some((_, column)) = differing else { return Ok(()) };
-    let name =
-        full_name(&TableName { database: table.database.clone(), table: table.name.clone() });
-    for (shard, _) in maintain::asked_shards(exec) {
-        if !exec.query_shard(shard, &format!("SELECT 1 FROM {name} LIMIT 1")).await?.rows.is_empty()
-        {
-            let why = format!(
-                "each shard would generate its own values of '{}' for existing rows",
-                column.name
-            );
-            return Err(SqlError::not_supported(
-                why,
-                "add a plain column, fill it with UPDATE, then MODIFY it",
-            )
-            .into());
-        }
+    if !has_rows(shared, table, wanted).await? {
+        return Ok(());
     }
-    Ok(())
+    Err(SqlError::not_supported(
+        format!("each shard would generate its own values of '{}' for existing rows", column.name),
+        "add a plain column, fill it with UPDATE, then MODIFY it",
+    ))
 }
