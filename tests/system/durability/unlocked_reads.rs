@@ -152,7 +152,8 @@ async fn reads_beside_transfers_neither_fail_nor_see_half_of_one() -> Result<()>
         if is_mysql() { ("DO 0", "0") } else { ("CREATE SEQUENCE d.s", "NEXTVAL(d.s)") };
     sql::run(&mut cluster.connect().await?, &[check, sequence]).await?;
     let sums = [
-        "CALL d.even((SELECT v FROM d.t WHERE id = 1), (SELECT v FROM d.t WHERE id = 2))",
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+         CALL d.even((SELECT v FROM d.t WHERE id = 1), (SELECT v FROM d.t WHERE id = 2))",
         "CALL d.even((SELECT SUM(v) - IS_FREE_LOCK('a') FROM d.t), 0)",
         &format!("SELECT SUM(v), {next} INTO @sum, @next FROM d.t"),
         "CALL d.even(@sum, -1)",

@@ -124,6 +124,9 @@ impl Session {
         let needs_scope = !self.exec.transaction.is_transactional()
             && inputs.iter().filter(|(_, _, value)| value.parts.iter().any(is_query)).count() > 1;
         let scope = needs_scope.then(|| self.begin_scope()).transpose()?;
+        if needs_scope {
+            self.exec.transaction.keep_snapshots();
+        }
         let values = async {
             let mut values = Vec::new();
             for (number, kind, value) in inputs {
