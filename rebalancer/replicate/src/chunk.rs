@@ -6,6 +6,9 @@ use shardline_codec::{ColumnCodec, Query, Row};
 use shardline_model::sql::quote_qualified;
 use shardline_mysql::connection::text;
 
+/// Characters that a collation may ignore or sort before a space.
+const LOW_WEIGHT: &str = r"[\p{C}\p{Zl}\p{Zp}\x{300}-\x{36f}]";
+
 /// The rows of a table that an operation covers, and a unique key without NULLs.
 #[derive(Clone, Debug)]
 pub struct KeyedTable {
@@ -104,8 +107,9 @@ impl Chunker {
         let Some(after) = self.after.clone() else { return Ok(None) };
         let mut range = KeyRange { after, until: None };
         let key = &self.table.key;
-        let marks = key.texts().into_iter().map(|(_, name)| {
-            format!("IF(COLLATION({name}) LIKE '%nopad%', {name} REGEXP '[[:cntrl:]]', NULL)")
+        let pattern = literal::text("utf8mb4", LOW_WEIGHT.as_bytes());
+        let marks = key.texts().into_iter().map(|(_, name, _)| {
+            format!("IF(COLLATION({name}) LIKE '%nopad%', CONVERT({name} USING utf8mb4) REGEXP {pattern}, NULL)")
         });
         let keys =
             self.table.select(&[key.selected(), marks.collect()].concat().join(", "), &range);
@@ -123,23 +127,40 @@ impl Chunker {
         Ok(Some(range))
     }
 
-    /// MariaDB pads a CHAR with a NO PAD collation in its index, but not in a comparison. If one
-    /// value continues another with a control character, a bound at either hides the other's rows.
+    /// MariaDB pads a CHAR with a NO PAD collation in its index, but not in a comparison. The two
+    /// orders differ for values that are equal but for their length, like `ß` and `ss`, or for a tail
+    /// that sorts up to a space. A bound at one hides the other's rows, so its neighbours are checked.
     async fn may_end_at<Q: Query>(&self, server: &mut Q, row: &Row) -> Result<bool, Q::Error> {
         let KeyedTable { from, key, .. } = &self.table;
         let values = key.of_row(row);
-        for (mark, (at, name)) in (values.len()..).zip(key.texts()) {
-            let Some(has_control) = text(row, mark) else { continue };
+        for (mark, (at, name, charset)) in (values.len()..).zip(key.texts()) {
+            let Some(has_low_weight) = text(row, mark) else { continue };
+            if has_low_weight == "1" {
+                return Ok(false);
+            }
+            // The queries scan all rows with this value, which the previous bound has done already.
+            if self.after.as_ref().is_some_and(|after| after.starts_with(&values[..=at])) {
+                continue;
+            }
             let (prefix, value) = (key.equal(&values[..at]), &values[at]);
             let and = if at == 0 { "" } else { " AND " };
-            let previous = format!(
-                "SELECT {name} > {value} FROM {from} WHERE {prefix}{and}{name} < CONCAT({value}, ' ') \
-                 AND {name} <> {value} ORDER BY {name} DESC LIMIT 1"
+            let others = format!(
+                "FROM {from} WHERE {prefix}{and}\
+                 ({name} <> {value} OR CHAR_LENGTH({name}) <> CHAR_LENGTH({value}))"
             );
-            let is_greater = |row: &Row| text(row, 0).is_some_and(|it| it == "1");
-            if has_control == "1" || server.query(previous.as_bytes()).await?.iter().any(is_greater)
-            {
-                return Ok(false);
+            // Servers pad a literal to a whole character on the left.
+            let suffix = literal::text(charset, if charset == "utf16le" { b"!\0" } else { b"!" });
+            let below = format!("{name} < CONCAT({value}, {suffix})");
+            for is_close in [
+                format!(
+                    "SELECT CONCAT({name}, '!') >= {value} {others} AND {below} ORDER BY {name} DESC LIMIT 1"
+                ),
+                format!("SELECT {below} {others} AND {name} >= {value} ORDER BY {name} LIMIT 1"),
+            ] {
+                let found = server.query(is_close.as_bytes()).await?;
+                if found.iter().any(|row| text(row, 0).is_some_and(|it| it == "1")) {
+                    return Ok(false);
+                }
             }
         }
         Ok(true)

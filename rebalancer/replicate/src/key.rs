@@ -96,11 +96,15 @@ impl KeyColumns {
         Some(number as i64).filter(|it| *it < 0)
     }
 
-    /// The position and quoted name of each column that has a collation.
-    pub(crate) fn texts(&self) -> Vec<(usize, String)> {
-        let is_text =
-            |at: usize| matches!(&self.codecs[at], ColumnCodec::String(it) if it != "binary");
-        self.quoted().enumerate().filter(|(at, _)| is_text(*at)).collect()
+    /// The position, quoted name and character set of each column that has a collation.
+    pub(crate) fn texts(&self) -> Vec<(usize, String, &str)> {
+        let texts = self.quoted().enumerate().filter_map(|(at, name)| match &self.codecs[at] {
+            ColumnCodec::String(charset) if charset != "binary" => {
+                Some((at, name, charset.as_str()))
+            }
+            _ => None,
+        });
+        texts.collect()
     }
 
     /// The condition for a range.

@@ -12,6 +12,9 @@ use shardline_tests::{
 async fn no_row_falls_between_two_chunks() -> Result<()> {
     let source = Source::start("d").await?;
     let collation = if is_mysql() { "utf8mb4_0900_bin" } else { "utf8mb4_nopad_bin" };
+    let unicode = if is_mysql() { "utf8mb4_0900_ai_ci" } else { "utf8mb4_unicode_nopad_ci" };
+    let spellings = ["a\u{1}b", "ab", "ß", "ss"];
+    let spelled = Vec::from_iter((0..6_000).map(|x| format!("('{}', {x}, {x})", spellings[x % 4])));
     let members = Vec::from_iter((0..64).map(|it| format!("'m{it}'"))).join(",");
     let rows = Vec::from_iter((0..2_100).map(|x| format!(r"('a', {x}), ('a\t', {x}), ('b', {x})")))
         .join(",");
@@ -21,6 +24,10 @@ async fn no_row_falls_between_two_chunks() -> Result<()> {
         "SET sql_mode = ''",
         &format!("CREATE TABLE padded (k CHAR(8) COLLATE {collation}, x INT, PRIMARY KEY (k, x))"),
         &format!(r"INSERT INTO padded VALUES {rows}, ('b\r', 1)"),
+        &format!(
+            "CREATE TABLE spelled (k CHAR(6) COLLATE {unicode}, x INT, u INT, PRIMARY KEY (k, x))"
+        ),
+        &format!("INSERT INTO spelled VALUES {}", spelled.join(",")),
         &format!("CREATE TABLE flags (k SET({members}), x INT, PRIMARY KEY (k, x))"),
         "INSERT INTO flags VALUES ('m1', 1), ('m63', 1), ('m0,m63', 1)",
         "CREATE TABLE days (k DATE PRIMARY KEY, x INT)",
@@ -41,14 +48,23 @@ async fn no_row_falls_between_two_chunks() -> Result<()> {
         "USE d",
         "SET sql_mode = ''",
         "ALTER TABLE padded SHARD BY HASH (x)",
+        "ALTER TABLE spelled SHARD BY HASH (x)",
+        "CREATE UNIQUE INDEX u ON spelled (u)",
         &format!("ALTER TABLE days ADD u CHAR(36) {unsteady}, ADD name CHAR(9) DEFAULT {name}"),
     ];
     sql::run(&mut client, &copies).await?;
-    for (query, expected) in
-        [("COUNT(*) FROM padded", "6301"), ("SUM(x) FROM flags", "6"), ("name FROM days", "d")]
-    {
+    for (query, expected) in [
+        ("COUNT(*) FROM padded", "6301"),
+        ("COUNT(*) FROM spelled", "6000"),
+        ("SUM(x) FROM flags", "6"),
+        ("name FROM days", "d"),
+    ] {
         let found = sql::value(&mut client, &format!("SELECT {query}")).await?;
         ensure!(found == expected, "{query}: {found}");
+    }
+    for u in (0..6_000).step_by(61) {
+        let duplicate = format!("INSERT INTO spelled VALUES ('z', {}, {u})", u + 1);
+        ensure!(sql::error_of(&mut client, &duplicate).await? == 1062);
     }
     Ok(())
 }

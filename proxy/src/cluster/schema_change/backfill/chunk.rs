@@ -54,14 +54,27 @@ fn by_owner(rows: &[Row]) -> Option<BTreeMap<ShardId, Entries>> {
 
 /// Writes entries in a transaction, and leaves it open.
 async fn write(target: &mut Connection, fill: &SchemaFill, entries: Entries) -> Result<(), Failed> {
-    let insert = format!("{}{}", fill.insert, entries.values.join(","));
     target.begin("READ COMMITTED").await?;
+    for start in (0..entries.values.len()).step_by(PAGE) {
+        let page = start..entries.values.len().min(start + PAGE);
+        write_page(target, fill, &entries.values[page.clone()], &entries.conditions[page]).await?;
+    }
+    Ok(())
+}
+
+async fn write_page(
+    target: &mut Connection,
+    fill: &SchemaFill,
+    values: &[String],
+    conditions: &[String],
+) -> Result<(), Failed> {
+    let insert = format!("{}{}", fill.insert, values.join(","));
     match target.execute(&insert).await {
         Err((_, ShardFailure::ServerError(error))) if error.number == DUPLICATE => {}
         inserted => return inserted.map(drop),
     }
     // Clients or an earlier attempt have added some of them.
-    target.execute(&format!("{}{}", fill.delete, entries.conditions.join(" OR "))).await?;
+    target.execute(&format!("{}{}", fill.delete, conditions.join(" OR "))).await?;
     match target.execute(&insert).await {
         Err((shard, ShardFailure::ServerError(error))) if error.number == DUPLICATE => {
             Err((shard, ShardFailure::ServerError(error.for_key(&fill.key))))
@@ -71,6 +84,21 @@ async fn write(target: &mut Connection, fill: &SchemaFill, entries: Entries) -> 
 }
 
 impl IndexCopy<'_> {
+    /// Reads a range, which may exceed the query's limit. Its locks keep the offsets stable.
+    async fn read_pages(&mut self, select: &str) -> Result<Vec<Row>, Failed> {
+        let (query, lock) = select.split_at(select.rfind(" LOCK ").unwrap_or(select.len()));
+        let mut rows = Vec::new();
+        loop {
+            let offset = rows.len();
+            rows.extend(
+                self.source.query(format!("{query} OFFSET {offset}{lock}").as_bytes()).await?,
+            );
+            if rows.len() < offset + PAGE {
+                return Ok(rows);
+            }
+        }
+    }
+
     /// Leaves all transactions open. `None` if they must be rolled back.
     async fn prepare(
         &mut self,
@@ -79,11 +107,7 @@ impl IndexCopy<'_> {
     ) -> Result<Option<CopyProgress>, Failed> {
         self.source.begin("REPEATABLE READ").await?;
         let select = self.fill.rows.replace("{after}", &self.key.within(&range));
-        let rows = self.source.query(select.as_bytes()).await?;
-        // The range has outgrown the query's limit.
-        if rows.len() >= PAGE {
-            return Ok(None);
-        }
+        let rows = self.read_pages(&select).await?;
         let no_owner =
             (self.source.shard, ShardFailure::Lost("an index entry has no shard".into()));
         let is_open = |shard: &ShardId| self.targets.iter().any(|target| target.shard == *shard);
