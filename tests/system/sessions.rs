@@ -17,16 +17,19 @@ async fn a_session_is_seen_and_killed_from_another_proxy() -> Result<()> {
         (slept, there)
     });
     let listed = format!("{id}");
-    let mut seen = None;
+    let is_sleeper = |row: &Vec<String>| row[0] == listed && row[7].contains("SLEEP");
+    let are_clients = |rows: &[Vec<String>]| rows.iter().all(|row| row[1] == "root");
+    let mut rows = Vec::new();
+    // A link between the proxies is listed while it logs in.
     for _ in 0..50 {
-        let rows = sql::rows(&mut here, "SHOW PROCESSLIST").await?;
-        ensure!(rows.iter().all(|row| row[1] == "root"), "{rows:?}");
-        seen = rows.into_iter().find(|row| row[0] == listed && row[7].contains("SLEEP"));
-        if seen.is_some() {
+        rows = sql::rows(&mut here, "SHOW PROCESSLIST").await?;
+        if are_clients(&rows) && rows.iter().any(is_sleeper) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+    ensure!(are_clients(&rows), "{rows:?}");
+    let seen = rows.into_iter().find(is_sleeper);
     ensure!(seen.context("the other proxy's session is not listed")?[4] == "Query");
 
     let mut stranger = sql::connect(cluster.options(0).user(Some("other"))).await?;
