@@ -97,6 +97,17 @@ impl Cluster {
         for id in 1..=self.members.len() as u64 {
             self.start_node(id).await;
         }
+        // A node that starts after the first election has no vote until it has caught up.
+        let client = self.client().await;
+        eventually("every node has joined", || async {
+            let status = client.cluster_status().await.ok()?;
+            status.nodes.iter().all(|node| node.matched_index.is_some()).then_some(())
+        })
+        .await;
+        for id in self.members.keys() {
+            let marker = self.data_dir(*id).join("incomplete");
+            eventually("every node votes", || async { (!marker.exists()).then_some(()) }).await;
+        }
         self
     }
 
