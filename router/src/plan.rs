@@ -20,7 +20,7 @@ pub use lookup::{IndexRoute, KeyLiteral, KeyOwner, SemiJoinFilter, timestamp_con
 pub use merge::{
     AggregateColumn, Concatenation, Dispersion, Grouping, Merge, MergeFunction, Moments,
 };
-pub use row_choice::{ChosenRows, KeyedStatements, RowChoice, RowLocator, shard_tag};
+pub use row_choice::{ChosenRows, KeyedStatements, LocatedRows, RowChoice, RowLocator, shard_tag};
 pub use session::{
     Argument, Assignment, Filled, LockedTable, OperationRole, OperationTable, PreparedText,
     ResolveChoice, Routine, RoutineStatement, SessionList, TemporaryTable, TriggerStatement,

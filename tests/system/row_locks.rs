@@ -277,3 +277,30 @@ async fn the_first_cross_shard_commit_succeeds_although_sessions_wait_for_its_ro
     ensure!(all == [11, 11, 11, 11, 11, 1, 1, 1, 1], "{all:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locking_a_row_by_a_global_key_leaves_the_next_gap_free() -> Result<()> {
+    let cluster = with_jobs(12).await?;
+    let mut other = cluster.connect(0).await?;
+    let setup = [
+        "CREATE TABLE d.u (id INT AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL, tag INT UNIQUE, n INT) \
+         SHARD BY HASH (k)",
+        "INSERT INTO d.u (k, tag) SELECT 1, id * 10 FROM d.jobs ORDER BY id",
+        "SET innodb_lock_wait_timeout = 1",
+    ];
+    sql::run(&mut other, &setup).await?;
+    for (statement, affected) in [
+        ("SELECT * FROM d.u WHERE tag = 50 FOR UPDATE", 0),
+        ("UPDATE d.u AS x SET n = 1 WHERE(x.tag = 50)", 1),
+        ("UPDATE d.u SET n = 1 WHERE tag = 50 AND n > 0", 0),
+        ("DELETE FROM d.u WHERE tag = 50", 1),
+    ] {
+        let mut client = begin(&cluster).await?;
+        client.query_drop(statement).await?;
+        ensure!(client.affected_rows() == affected, "{statement}");
+        let insert = ["BEGIN", "INSERT INTO d.u (k, tag) VALUES (1, 51)", "ROLLBACK"];
+        sql::run(&mut other, &insert).await.context(statement)?;
+        client.query_drop("ROLLBACK").await?;
+    }
+    Ok(())
+}

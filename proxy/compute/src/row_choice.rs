@@ -5,7 +5,9 @@
 
 use crate::keys::any_of;
 use shardline_model::{id::ShardId, sql::quote_identifier};
-use shardline_router::plan::{KeyLiteral, RowChoice, Scatter, ShardStatement, shard_tag};
+use shardline_router::plan::{
+    KeyLiteral, LocatedRows, RowChoice, RowLocator, Scatter, ShardStatement, shard_tag,
+};
 use std::collections::BTreeMap;
 
 /// A row of a query that starts with a [`shard_tag`].
@@ -80,13 +82,13 @@ pub fn is_certain(choice: &RowChoice, suggested: Option<&Counts>, chosen: &Count
 
 /// Returns each shard's conditions on the rows' primary keys; `None` if a value has no literal.
 pub fn conditions(
-    choice: &RowChoice,
+    key: &[(String, KeyLiteral)],
     rows: &[TaggedRow],
 ) -> Option<BTreeMap<ShardId, Vec<Vec<u8>>>> {
     let mut conditions: BTreeMap<ShardId, Vec<Vec<u8>>> = BTreeMap::new();
     for row in rows {
         let mut sql = Vec::new();
-        for (value, (name, literal)) in row.key.iter().zip(&choice.key) {
+        for (value, (name, literal)) in row.key.iter().zip(key) {
             let start = if sql.is_empty() { "(" } else { " AND " };
             sql.extend_from_slice(format!("{start}{}=", quote_identifier(name)).as_bytes());
             literal.write(value, &mut sql)?;
@@ -97,6 +99,13 @@ pub fn conditions(
     Some(conditions)
 }
 
+/// Groups the rows that a [`RowLocator`] has locked by their shards.
+pub fn located(locator: &RowLocator, rows: &[TaggedRow]) -> LocatedRows {
+    let key = &locator.primary_key;
+    let by_key = conditions(key, rows).filter(|_| !key.is_empty());
+    LocatedRows(by_key.unwrap_or_else(|| rows.iter().map(|row| (row.shard, Vec::new())).collect()))
+}
+
 /// Locks those of `rows` that still match and that nobody else has locked.
 pub fn lock_by_key(choice: &RowChoice, rows: &[TaggedRow]) -> Option<Scatter> {
     let head = &choice.by_key.as_ref()?.lock;
@@ -105,7 +114,7 @@ pub fn lock_by_key(choice: &RowChoice, rows: &[TaggedRow]) -> Option<Scatter> {
         let sql = [shard_tag(shard).as_bytes(), head, &any_of(&keys), tail.as_bytes()].concat();
         ShardStatement { shard, sql }
     };
-    Some(Scatter::step(conditions(choice, rows)?.into_iter().map(part).collect()))
+    Some(Scatter::step(conditions(&choice.key, rows)?.into_iter().map(part).collect()))
 }
 
 #[cfg(test)]

@@ -7,7 +7,9 @@ use super::{
 use crate::error::{SqlError, failure::Failure};
 use shardline_backend::state::SqlLiteral;
 use shardline_compute::row_choice::{self, Counts, TaggedRow};
-use shardline_router::plan::{ChosenRows, RowChoice, RowLocator, Scatter, ShardStatement};
+use shardline_router::plan::{
+    ChosenRows, LocatedRows, RowChoice, RowLocator, Scatter, ShardStatement,
+};
 use shardline_wire::row::TextRow;
 use std::{collections::BTreeSet, mem};
 
@@ -18,13 +20,13 @@ const SPARE_ROWS: u64 = 32;
 const ATTEMPTS_MAX: u32 = 64;
 
 impl Executor {
-    /// Locks the rows that a unique key identifies, and returns the parts for their shards. `None`
-    /// if one is missing: every shard must then lock the gap where it would be.
+    /// Locks the rows that a unique key identifies. `None` if one is missing: every shard must
+    /// then lock the gap where it would be.
     pub(super) async fn locate(
         &mut self,
         locator: Option<&RowLocator>,
         parts: &[ShardStatement],
-    ) -> Result<Option<Vec<ShardStatement>>, Failure> {
+    ) -> Result<Option<LocatedRows>, Failure> {
         // Other locks end with the statement.
         match locator.filter(|_| parts.len() > 1 && self.transaction.is_of_client()) {
             Some(locator) => Box::pin(self.lock_by_unique_key(locator, parts)).await,
@@ -36,7 +38,7 @@ impl Executor {
         &mut self,
         locator: &RowLocator,
         parts: &[ShardStatement],
-    ) -> Result<Option<Vec<ShardStatement>>, Failure> {
+    ) -> Result<Option<LocatedRows>, Failure> {
         self.step(|_| format!("find and lock the rows by key {}", locator.key));
         let all = parts.iter().map(|part| locator.part(part.shard, locator.count as u64 + 1, ""));
         let found = self.peek(&Scatter::step(all.collect())).await?;
@@ -46,8 +48,7 @@ impl Executor {
         let counts = row_choice::counts(&found);
         let locking = counts.iter().map(|(shard, rows)| locator.part(*shard, *rows, &locator.lock));
         let locked = self.tagged_rows(&Scatter::step(locking.collect()), true).await?;
-        let own = parts.iter().filter(|part| counts.contains_key(&part.shard));
-        Ok((locked.len() == locator.count).then(|| own.cloned().collect()))
+        Ok((locked.len() == locator.count).then(|| row_choice::located(locator, &locked)))
     }
 
     /// Returns a locking read's parts for exactly the rows that it needs, which are then locked.
@@ -98,7 +99,7 @@ impl Executor {
         let mut pending: Vec<TaggedRow> = Vec::new();
         for _ in 0..ATTEMPTS_MAX {
             if held.len() >= wanted || (pending.is_empty() && is_all) {
-                return Ok(row_choice::conditions(choice, &held).map(ChosenRows::Keys));
+                return Ok(row_choice::conditions(&choice.key, &held).map(ChosenRows::Keys));
             }
             if pending.is_empty() {
                 pending = self.peek_first(choice, window).await?;

@@ -92,7 +92,7 @@ impl Executor {
         }
         let chosen = match (self.locate(plan.locator.as_deref(), &plan.parts).await?, &plan.choice)
         {
-            (Some(parts), _) => Some(parts),
+            (Some(rows), _) => Some(rows.narrow(&plan.parts, self.mode)),
             (None, Some(choice)) => Box::pin(self.narrow_read(choice, &plan.parts)).await?,
             (None, None) => None,
         };

@@ -171,14 +171,15 @@ impl Executor {
 
     /// Returns the plan for only the shards that have its rows, if a unique key identifies them.
     async fn on_located_shards(&mut self, plan: &Write) -> Result<Option<Write>, Failure> {
-        let parts = self.locate(plan.locator.as_deref(), &plan.parts).await?;
+        let rows = self.locate(plan.locator.as_deref(), &plan.parts).await?;
         // Each part has the whole LIMIT.
-        let Some(parts) = parts.filter(|parts| parts.len() == 1 || plan.choice.is_none()) else {
+        let Some(rows) = rows.filter(|rows| rows.0.len() == 1 || plan.choice.is_none()) else {
             return Ok(None);
         };
+        let parts = rows.narrow(&plan.parts, self.mode);
         let mut follows = plan.follows.clone();
         for follow in &mut follows {
-            follow.before.retain(|read| parts.iter().any(|part| part.shard == read.shard));
+            follow.before = rows.narrow(&follow.before, self.mode);
         }
         Ok(Some(Write { parts, follows, locks_rows: false, choice: None, ..plan.clone() }))
     }

@@ -2,6 +2,11 @@
 //! lock as many rows as a LIMIT allows, or the gap in which a unique value would be.
 
 use super::{KeyLiteral, Scatter, ShardStatement};
+use crate::{
+    lexer::{SqlMode, TokenKind},
+    parse::Pieces,
+    planner::ownership_filter::WherePosition,
+};
 use shardline_model::id::ShardId;
 use std::collections::BTreeMap;
 
@@ -27,7 +32,9 @@ pub struct RowLocator {
     pub key: String,
     /// The number of key values.
     pub count: usize,
-    /// The FROM and WHERE clauses for the rows with these values.
+    /// The primary key, if the unique key is a global one and its values can be written as literals.
+    pub primary_key: Vec<(String, KeyLiteral)>,
+    /// The select items for `primary_key`, and the FROM and WHERE clauses for the rows.
     pub query: String,
     /// The locking clause.
     pub lock: String,
@@ -39,6 +46,39 @@ impl RowLocator {
         let sql = format!("{}{} LIMIT {limit} {lock}", shard_tag(shard), self.query);
         ShardStatement { shard, sql: sql.into_bytes() }
     }
+}
+
+/// The rows that a [`RowLocator`] has locked: each shard's conditions on their primary keys, if any.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocatedRows(pub BTreeMap<ShardId, Vec<Vec<u8>>>);
+
+impl LocatedRows {
+    /// Restricts a statement's parts to the rows. The local index of a global key is not unique, so a
+    /// search in it would also lock the gap after each row.
+    pub fn narrow(&self, parts: &[ShardStatement], mode: SqlMode) -> Vec<ShardStatement> {
+        let narrow = |part: &ShardStatement| {
+            let keys = self.0.get(&part.shard)?;
+            let sql = with_keys(&part.sql, keys, mode).unwrap_or_else(|| part.sql.clone());
+            Some(ShardStatement { shard: part.shard, sql })
+        };
+        parts.iter().filter_map(narrow).collect()
+    }
+}
+
+/// Adds conditions on the primary key, one of which every row of the statement meets.
+fn with_keys(sql: &[u8], keys: &[Vec<u8>], mode: SqlMode) -> Option<Vec<u8>> {
+    keys.first()?;
+    let pieces = Pieces::of(sql, mode).ok()?;
+    let body = WherePosition::of_change(&pieces).body?;
+    let start = pieces.end_of(body.start);
+    let head = [&sql[..start], b" (", &keys.join(&b" OR "[..]), b") AND "].concat();
+    if !pieces.is_any_word(0, &["UPDATE", "DELETE"]) {
+        return Some([&head, &sql[start..]].concat());
+    }
+    // Unlike a query, a write would still prefer the other index, and DELETE takes no index hint.
+    let last = body.into_iter().rfind(|at| !pieces.is(*at, TokenKind::Semicolon))?;
+    let end = pieces.end_of(last + 1);
+    Some([&head[..], b"IF(", &sql[start..end], b",1,0)", &sql[end..]].concat())
 }
 
 /// The statements for rows that are chosen by primary key.

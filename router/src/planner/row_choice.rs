@@ -74,7 +74,7 @@ impl FirstRows<'_> {
 }
 
 /// The primary key's columns, and the select items that read them, each after a comma.
-fn key_of(table: &Table) -> Option<(Vec<(String, KeyLiteral)>, String)> {
+pub(super) fn key_of(table: &Table) -> Option<(Vec<(String, KeyLiteral)>, String)> {
     let (all, mut key, mut reads) = (columns::all(table).ok()?, Vec::new(), String::new());
     for name in &primary_key(table)?.columns {
         let column = table.column(name)?;

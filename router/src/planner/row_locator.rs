@@ -1,12 +1,12 @@
 //! Plans the [`RowLocator`] of a single-table statement that locks rows by a unique key which does
 //! not contain the shard key.
 
-use super::compute::lock::FetchLock;
+use super::{compute::lock::FetchLock, row_choice::key_of};
 use crate::{
     bind::{BoundStatement, column_index},
     conjunct::{KeySlot, of_columns},
     parse::Pieces,
-    plan::RowLocator,
+    plan::{KeyLiteral, RowLocator},
     route::{KeyPredicates, Values},
 };
 use shardline_model::{
@@ -26,6 +26,10 @@ pub(crate) struct LocatorForm {
     /// The table's quoted name.
     table: String,
     key: UniqueKey,
+    /// See [`RowLocator::primary_key`].
+    primary_key: Vec<(String, KeyLiteral)>,
+    /// The select items that read it.
+    items: String,
     pins: KeyPredicates,
     lock: FetchLock,
 }
@@ -59,7 +63,11 @@ impl LocatorForm {
                 Some((KeyType::of_column(&column).ok()?, own)).filter(|(_, own)| !own.is_empty())
             };
             let (types, keys): (Vec<_>, _) = key.columns.iter().map(part).collect::<Option<_>>()?;
+            let is_global = table.unique_keys.iter().all(|own| own.columns != key.columns);
+            let (primary_key, items) = key_of(table).filter(|_| is_global).unwrap_or_default();
             Some(Box::new(Self {
+                primary_key,
+                items,
                 table: quote_qualified(&table.database, &table.name),
                 key,
                 pins: KeyPredicates { key_types: types.into(), keys },
@@ -84,7 +92,8 @@ impl LocatorForm {
         Some(Box::new(RowLocator {
             key: self.key.name.clone(),
             count: conditions.len(),
-            query: format!(" FROM {} WHERE {}", self.table, conditions.join(" OR ")),
+            primary_key: self.primary_key.clone(),
+            query: format!("{} FROM {} WHERE {}", self.items, self.table, conditions.join(" OR ")),
             lock: self.lock.sql().to_owned(),
         }))
     }
