@@ -104,10 +104,6 @@ impl InitialCopy {
                 let bytes;
                 (after, bytes) =
                     self.read_chunk(&mut session, place, piece.table, piece.number, &range).await?;
-                if after.is_some() {
-                    // The result was abandoned partway, so the connection is unusable.
-                    session = Session::open(self.side, &self.endpoint, READING).await?;
-                }
                 if self.pace.is_throttling() {
                     // Writes affect clients too, so time them: wait for all permits.
                     let written = self.places.acquire_many(self.places_max).await;
@@ -134,14 +130,15 @@ impl InitialCopy {
         session.one("writing a binlog marker", &self.names.mark(place, mark)).await?;
         fault::point("copy.marked").await?;
         let table = &self.tables[table];
-        // A precaution: triggers skip moved rows, which is tested only for SQL text.
-        let is_bulk =
-            self.has_bulk && !table.has_triggers && table.written_columns().next().is_some();
-        let mut builder = ChunkBuilder { is_bulk, ..ChunkBuilder::default() };
-        let rest = match table.zoned {
-            None => self.read_rows(session, table, range, &mut builder).await?,
-            Some(_) => self.read_zoned_rows(session, table, range, &mut builder).await?,
-        };
+        let mut builder = self.read_range(session, table, range, CHUNK_BYTES_MAX).await?;
+        let mut rest = None;
+        if builder.is_cut() {
+            // The result was abandoned partway, so the connection is unusable.
+            *session = Session::open(self.side, &self.endpoint, READING).await?;
+            let start = table.rows.shorten(session, range, builder.rows).await?;
+            builder = self.read_range(session, table, &start, usize::MAX).await?;
+            rest = start.until.filter(|until| Some(until) != range.until.as_ref());
+        }
         fault::point("copy.read").await?;
         let bytes = builder.bytes as u64;
         let chunk = ChunkRows {
@@ -156,48 +153,62 @@ impl InitialCopy {
         Ok((rest, bytes))
     }
 
+    /// Reads the rows of a range, and stops beyond `bytes_max`.
+    async fn read_range(
+        &self,
+        session: &mut Session,
+        table: &Table,
+        range: &KeyRange,
+        bytes_max: usize,
+    ) -> Result<ChunkBuilder, MoveError> {
+        // A precaution: triggers skip moved rows, which is tested only for SQL text.
+        let is_bulk =
+            self.has_bulk && !table.has_triggers && table.written_columns().next().is_some();
+        let mut builder = ChunkBuilder { is_bulk, bytes_max, ..ChunkBuilder::default() };
+        session.start_rows(WHAT, &table.rows.select(&table.select_list(), range)).await?;
+        match table.zoned {
+            None => self.read_rows(session, table, &mut builder).await?,
+            Some(_) => self.read_zoned_rows(session, table, &mut builder).await?,
+        }
+        Ok(builder)
+    }
+
     /// Like [`InitialCopy::read_rows`], for a table with [`Table::zoned`].
     async fn read_zoned_rows(
         &self,
         session: &mut Session,
         table: &Table,
-        range: &KeyRange,
         builder: &mut ChunkBuilder,
-    ) -> Result<Option<Vec<String>>, MoveError> {
-        session.start_rows(WHAT, &table.rows.select(&table.select_list(), range)).await?;
+    ) -> Result<(), MoveError> {
         let mut rows = Vec::new();
-        let mut rest = None;
-        while rest.is_none() {
+        loop {
             let row = session.connection.next_values().await;
             let Some(row) = row.map_err(|error| MoveError::of(self.side, WHAT, error))? else {
                 break;
             };
             builder.bytes += row.iter().flatten().map(|value| value.len()).sum::<usize>();
-            if builder.bytes > CHUNK_BYTES_MAX {
-                rest = Some(table.rows.key.of_row(&row));
-                *session = Session::open(self.side, &self.endpoint, READING).await?;
+            builder.rows += 1;
+            if builder.is_cut() {
+                return Ok(());
             }
             rows.push(row);
         }
-        builder.rows = rows.len() as u64;
         builder.groups = RowGroup::of(zoned_rows::encode(session, table, &rows).await?.iter());
-        Ok(rest)
+        Ok(())
     }
 
-    /// Reads the rows of a chunk. Returns the last key read if it stopped at the size limit.
+    /// Reads the rows of the running query.
     async fn read_rows(
         &self,
         session: &mut Session,
         table: &Table,
-        range: &KeyRange,
         builder: &mut ChunkBuilder,
-    ) -> Result<Option<Vec<String>>, MoveError> {
-        session.start_rows(WHAT, &table.rows.select(&table.select_list(), range)).await?;
+    ) -> Result<(), MoveError> {
         let (mut tuple, mut parameters) = (Vec::new(), BytesMut::new());
         loop {
             let payload = match session.next_row(WHAT).await? {
                 NextRow::Row(payload) => payload,
-                NextRow::End(_) => return Ok(None),
+                NextRow::End(_) => return Ok(()),
             };
             let row: Result<Vec<Option<&[u8]>>, _> = TextRow::new(&payload).collect();
             let row = row.map_err(|_| MoveError::Answer { side: self.side, what: WHAT })?;
@@ -211,8 +222,8 @@ impl InitialCopy {
                 &tuple
             };
             builder.push(encoded, table.guards_of_selected(&row));
-            if builder.bytes > CHUNK_BYTES_MAX {
-                return Ok(Some(table.rows.key.literals(&row)));
+            if builder.is_cut() {
+                return Ok(());
             }
         }
     }
@@ -225,9 +236,15 @@ struct ChunkBuilder {
     groups: Vec<RowGroup>,
     rows: u64,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl ChunkBuilder {
+    /// Whether the read stopped at the size limit.
+    fn is_cut(&self) -> bool {
+        self.bytes > self.bytes_max
+    }
+
     fn push(&mut self, tuple: &[u8], guards: Vec<String>) {
         let open = self.groups.pop_if(|last| last.fits(tuple.len()));
         let mut group = open.unwrap_or_else(|| RowGroup::new(self.is_bulk));

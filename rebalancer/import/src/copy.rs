@@ -14,7 +14,7 @@ use shardline_replicate::{
     apply::Applier,
     checkpoint::CopyProgress,
     copy::{CHUNK_BYTES_MAX, ChunkCopy},
-    key::{Key, KeyRange},
+    key::KeyRange,
 };
 use shardline_wire::row::TextRow;
 use std::{ops::RangeInclusive, sync::Arc};
@@ -31,37 +31,55 @@ pub(crate) struct TableCopy<'a> {
 }
 
 impl Server {
-    /// Streams the rows of a query for [`Shape::select_list`]. If they exceed the size of a chunk,
-    /// it skips the rest, and returns the key of the last one that it passed on.
+    /// Streams the rows of a query for [`Shape::select_list`].
     pub(crate) async fn each_row(
         &mut self,
         shape: &Shape,
         sql: &str,
         mut each: impl FnMut(&RowText),
-    ) -> Result<Option<Key>> {
-        let (mut row, mut bytes, mut last) = (RowText::default(), 0, None);
+    ) -> Result<()> {
+        let mut row = RowText::default();
         let read = async {
             self.connection.start_rows(sql).await?;
             while let NextRow::Row(payload) = self.connection.next_row().await? {
-                if last.is_some() {
-                    continue;
-                }
                 row.clear();
                 for (codec, value) in shape.codecs.iter().zip(TextRow::new(&payload)) {
                     let value = value.map_err(|_| Error::Malformed)?;
                     row.push(|out| codec.push_literal(out, value));
                 }
                 each(&row);
-                bytes += row.text().len();
-                if bytes > CHUNK_BYTES_MAX {
-                    let key = shape.key.iter().map(|at| TextRow::new(&payload).nth(*at)?.ok()?);
-                    last = Some(shape.columns_at(&shape.key).literals(&key.collect::<Vec<_>>()));
-                }
             }
-            Ok(last)
+            Ok(())
         };
         let read = read.await;
         read.map_err(|error| self.failed(error))
+    }
+}
+
+/// The rows that were read of a range.
+#[derive(Default)]
+struct Chunk {
+    lists: RowLists,
+    rows: u64,
+    bytes: usize,
+    /// Whether rows beyond the size limit were skipped.
+    is_cut: bool,
+}
+
+impl TableCopy<'_> {
+    async fn read(&mut self, range: &KeyRange, bytes_max: usize) -> Result<Chunk> {
+        let sql = self.shape.keyed().select(&self.shape.select_list(), range);
+        let mut chunk = Chunk::default();
+        let add = |row: &RowText| {
+            chunk.is_cut = chunk.bytes > bytes_max;
+            if !chunk.is_cut {
+                chunk.lists.push(&self.destination, row);
+                chunk.rows += 1;
+                chunk.bytes += row.text().len();
+            }
+        };
+        self.origin.each_row(&self.shape, &sql, add).await?;
+        Ok(chunk)
     }
 }
 
@@ -74,17 +92,15 @@ impl ChunkCopy for TableCopy<'_> {
 
     async fn copy(
         &mut self,
-        range: KeyRange,
+        mut range: KeyRange,
         before: &CopyProgress,
     ) -> Result<Option<CopyProgress>> {
-        let sql = self.shape.keyed().select(&self.shape.select_list(), &range);
-        let (mut lists, mut rows, mut bytes) = (RowLists::default(), 0, 0);
-        let add = |row: &RowText| {
-            lists.push(&self.destination, row);
-            rows += 1;
-            bytes += row.text().len() as u64;
-        };
-        let until = self.origin.each_row(&self.shape, &sql, add).await?.or(range.until);
+        let mut chunk = self.read(&range, CHUNK_BYTES_MAX).await?;
+        if chunk.is_cut {
+            range = self.shape.keyed().shorten(self.origin, &range, chunk.rows).await?;
+            chunk = self.read(&range, usize::MAX).await?;
+        }
+        let Chunk { mut lists, rows, bytes, .. } = chunk;
 
         let insert = |list| Step::Insert(self.shape.clone(), list);
         let distributed = lists.0.remove(&None).into_iter().flatten().map(insert).collect();
@@ -95,6 +111,6 @@ impl ChunkCopy for TableCopy<'_> {
         let local = local.into_iter().map(|(_, list)| vec![insert(list)]).collect();
         self.writers.apply_all(local).await?;
         self.writers.apply_all(vec![distributed]).await?;
-        Ok(Some(before.after(until, rows, bytes)))
+        Ok(Some(before.after(range.until, rows, bytes as u64)))
     }
 }

@@ -71,6 +71,23 @@ impl KeyedTable {
             self.key.order()
         )
     }
+
+    /// Returns the start of a range, with about `rows` covered rows. A reader that finds a range too
+    /// large must not end it at a row of its own choice: see [`Chunker::may_end_at`].
+    ///
+    /// # Errors
+    /// A query fails.
+    pub async fn shorten<Q: Query>(
+        &self,
+        server: &mut Q,
+        range: &KeyRange,
+        rows: u64,
+    ) -> Result<KeyRange, Q::Error> {
+        let covered = Self { filter: self.within(range), ..self.clone() };
+        let mut chunker = Chunker::counting_covered_rows(&covered, range.after.clone());
+        let start = chunker.next(server, rows).await?;
+        Ok(start.filter(|it| it.until.is_some()).unwrap_or_else(|| range.clone()))
+    }
 }
 
 /// Yields the consecutive ranges of one table.

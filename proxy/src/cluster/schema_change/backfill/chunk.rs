@@ -23,7 +23,7 @@ use shardline_replicate::{
     key::{KeyColumns, KeyRange},
 };
 use shardline_txn_driver::control::DUPLICATE;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The backfill of one index from one shard.
 pub(super) struct IndexCopy<'a> {
@@ -52,22 +52,16 @@ fn by_owner(rows: &[Row]) -> Option<BTreeMap<ShardId, Entries>> {
     Some(shards)
 }
 
-/// Writes entries in a transaction, and leaves it open.
-async fn write(target: &mut Connection, fill: &SchemaFill, entries: Entries) -> Result<(), Failed> {
-    target.begin("READ COMMITTED").await?;
-    for start in (0..entries.values.len()).step_by(PAGE) {
-        let page = start..entries.values.len().min(start + PAGE);
-        write_page(target, fill, &entries.values[page.clone()], &entries.conditions[page]).await?;
-    }
-    Ok(())
-}
-
-async fn write_page(
+/// Writes entries in a transaction, which it begins if `is_first`, and leaves open.
+async fn write(
     target: &mut Connection,
     fill: &SchemaFill,
-    values: &[String],
-    conditions: &[String],
+    Entries { values, conditions }: Entries,
+    is_first: bool,
 ) -> Result<(), Failed> {
+    if is_first {
+        target.begin("READ COMMITTED").await?;
+    }
     let insert = format!("{}{}", fill.insert, values.join(","));
     match target.execute(&insert).await {
         Err((_, ShardFailure::ServerError(error))) if error.number == DUPLICATE => {}
@@ -84,19 +78,24 @@ async fn write_page(
 }
 
 impl IndexCopy<'_> {
-    /// Reads a range, which may exceed the query's limit. Its locks keep the offsets stable.
-    async fn read_pages(&mut self, select: &str) -> Result<Vec<Row>, Failed> {
-        let (query, lock) = select.split_at(select.rfind(" LOCK ").unwrap_or(select.len()));
-        let mut rows = Vec::new();
-        loop {
-            let offset = rows.len();
-            rows.extend(
-                self.source.query(format!("{query} OFFSET {offset}{lock}").as_bytes()).await?,
-            );
-            if rows.len() < offset + PAGE {
-                return Ok(rows);
-            }
+    /// Writes the entries of one page. `begun` has the targets with an open transaction.
+    async fn write_page(
+        &mut self,
+        rows: &[Row],
+        begun: &mut BTreeSet<ShardId>,
+    ) -> Result<(), Failed> {
+        let no_owner =
+            (self.source.shard, ShardFailure::Lost("an index entry has no shard".into()));
+        let is_open = |shard: &ShardId| self.targets.iter().any(|target| target.shard == *shard);
+        let mut entries = by_owner(rows).filter(|it| it.keys().all(is_open)).ok_or(no_owner)?;
+
+        let mut writes = Vec::new();
+        for target in self.targets.iter_mut() {
+            let Some(entries) = entries.remove(&target.shard) else { continue };
+            let is_first = begun.insert(target.shard);
+            writes.push(write(target, self.fill, entries, is_first));
         }
+        join_all(writes).await.into_iter().collect()
     }
 
     /// Leaves all transactions open. `None` if they must be rolled back.
@@ -107,27 +106,34 @@ impl IndexCopy<'_> {
     ) -> Result<Option<CopyProgress>, Failed> {
         self.source.begin("REPEATABLE READ").await?;
         let select = self.fill.rows.replace("{after}", &self.key.within(&range));
-        let rows = self.read_pages(&select).await?;
-        let no_owner =
-            (self.source.shard, ShardFailure::Lost("an index entry has no shard".into()));
-        let is_open = |shard: &ShardId| self.targets.iter().any(|target| target.shard == *shard);
-        let mut entries = by_owner(&rows).filter(|it| it.keys().all(is_open)).ok_or(no_owner)?;
-        let bytes: usize = entries.values().flat_map(|it| &it.values).map(String::len).sum();
-        let shards = entries.keys().copied().chain([self.source.shard]).collect();
+        let (query, lock) = select.split_at(select.rfind(" LOCK ").unwrap_or(select.len()));
 
-        let mut writes = Vec::new();
-        for target in self.targets.iter_mut() {
-            writes.extend(entries.remove(&target.shard).map(|it| write(target, self.fill, it)));
-        }
-        let written: Result<(), _> = join_all(writes).await.into_iter().collect();
+        // The range may exceed the query's limit. Its locks keep the offsets stable.
+        let (mut rows, mut bytes) = (0, 0);
+        let mut shards = BTreeSet::new();
+        let written = loop {
+            let page = self.source.query(format!("{query} OFFSET {rows}{lock}").as_bytes()).await?;
+            rows += page.len();
+            bytes += page
+                .iter()
+                .filter_map(|row| row.get(1)?.as_ref())
+                .map(|it| it.len())
+                .sum::<usize>();
+            let written = self.write_page(&page, &mut shards).await;
+            if written.is_err() || page.len() < PAGE {
+                break written;
+            }
+        };
+
+        shards.insert(self.source.shard);
         // A duplicate may be of a transaction that aborts.
-        if !in_doubt::are_resolved(self.shared, &self.change.tables, shards).await {
+        if !in_doubt::are_resolved(self.shared, &self.change.tables, Vec::from_iter(shards)).await {
             return Ok(None);
         }
         written?;
         // If the locks are lost after this, a client that changes a row waits for its entry.
         self.source.execute("DO 0").await?;
-        Ok(Some(before.after(range.until, rows.len() as u64, bytes as u64)))
+        Ok(Some(before.after(range.until, rows as u64, bytes as u64)))
     }
 }
 
