@@ -210,3 +210,22 @@ mod slow {
         Ok(())
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overwrite_names_the_tables_that_are_not_recycled() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.kept (id INT PRIMARY KEY) SELECT 1 AS id",
+        "CREATE TABLE d.gone (id INT PRIMARY KEY) ENGINE = MyISAM SELECT 1 AS id",
+    ];
+    sql::run(&mut cluster.connect().await?, &setup).await?;
+    let id = back_up(&cluster, &[]).await?;
+    let output =
+        json(&cluster, &["restore", "start", &id, "--overwrite", "--yes"]).await?.to_string();
+    ensure!(
+        output.contains("_gone` is not in the recycle bin") && !output.contains("_kept`"),
+        "{output}"
+    );
+    Ok(())
+}

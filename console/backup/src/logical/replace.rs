@@ -320,16 +320,30 @@ impl<'a> Replacement<'a> {
     }
 
     /// Drops the old tables into the recycle bin, which frees the names of their CHECK constraints.
-    pub(super) async fn drop_displaced(&self, displaced: &Displaced) -> Result<(), OperationError> {
+    /// Returns a note for each whose rows the bin did not take.
+    pub(super) async fn drop_displaced(
+        &self,
+        displaced: &Displaced,
+    ) -> Result<Vec<String>, OperationError> {
         let mut session = self.session().await?;
+        let mut notes = Vec::new();
         for table in &displaced.tables {
+            // A damaged table must still be dropped.
+            let rows = session.texts(&format!("SELECT 1 FROM {table} LIMIT 1")).await;
             session.run(&format!("DROP TABLE IF EXISTS {table}")).await?;
+            let catalog = self.target.catalog().await?;
+            let mut kept = catalog.recycle_bin.tables.iter().map(|it| &it.table);
+            if !rows.is_ok_and(|it| it.is_empty())
+                && !kept.any(|it| quote_qualified(&it.database, &it.name) == *table)
+            {
+                notes.push(format!("the replaced table {table} is not in the recycle bin"));
+            }
         }
         self.add_constraints(&mut session, |table, it| {
             self.is_deferred_check(it) && !self.keeps_checks(table)
         })
-        .await
-        .map(drop)
+        .await?;
+        Ok(notes)
     }
 }
 

@@ -127,7 +127,7 @@ async fn overwrite(
         notes.extend(replacement.hand_over(&displaced).await?);
         notes.extend(definitions::create(target, manifest).await?);
         notes.extend(replacement.renamed_checks());
-        replacement.drop_displaced(&displaced).await
+        replacement.drop_displaced(&displaced).await.map(|more| notes.extend(more))
     };
     finished.await.map_err(|error| {
         let message = format!(
