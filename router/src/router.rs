@@ -205,7 +205,9 @@ fn prefixed(
     };
     // The session must know the settings under which foreign keys and triggers apply.
     let has_effects = |name: &Arc<crate::plan::TableName>| {
-        catalog.table(&name.database, &name.table).is_some_and(|table| catalog.has_effects(table))
+        catalog
+            .table(&name.database, &name.table)
+            .is_some_and(|table| catalog.has_effects(table) || table.depends_on_time_zone())
     };
     let found = found.map(|found| {
         found.filter(|(_, touches, _)| {

@@ -5,7 +5,7 @@ use crate::{
     lexer::TokenKind,
     parse::Pieces,
     planner::{
-        Context,
+        Context, functions,
         insert::{listed_columns, syntax},
         modify,
         ownership_filter::WherePosition,
@@ -67,6 +67,8 @@ pub struct Change {
     pub reads_others: bool,
     /// The table references and the WHERE clause.
     pub selection: Sql,
+    /// Whether a query with that selection returns exactly the rows to change, and has no effect.
+    pub is_repeatable: bool,
     /// ORDER BY and LIMIT.
     pub order_and_limit: Sql,
 }
@@ -163,7 +165,17 @@ fn change(context: &Context<'_>, end: usize) -> Option<Change> {
         _ => return None,
     };
     let reads_others = facts.instances.len() > 1 || facts.selects > 0;
-    Some(Change { targets, reads_others, selection, order_and_limit: text(pieces, last..end) })
+    let is_repeatable = find(pieces, last..end, &["LIMIT"]).is_none()
+        && facts.called.is_none()
+        && !functions::assigns_variables(pieces)
+        && functions::calls(pieces, 0..end, functions::NONDETERMINISTIC).is_none();
+    Some(Change {
+        targets,
+        reads_others,
+        selection,
+        is_repeatable,
+        order_and_limit: text(pieces, last..end),
+    })
 }
 
 /// Finds keywords outside parentheses.

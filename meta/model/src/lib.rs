@@ -21,6 +21,7 @@ pub mod definer;
 pub mod details;
 pub mod event;
 pub mod function;
+pub mod generated;
 pub mod global_index;
 pub mod guard;
 pub mod hash;

@@ -35,7 +35,7 @@ pub struct ChangeLog {
     tables: Vec<Arc<TableMap>>,
     tail: Vec<u8>,
     chunks: usize,
-    last_savepoint: Bytes,
+    hints: Vec<Bytes>,
 }
 
 impl ChangeLog {
@@ -48,7 +48,9 @@ impl ChangeLog {
                 return rows.store(&mut self.tail);
             }
             LogEntry::Savepoint(name) => {
-                self.last_savepoint = name.clone();
+                if name.starts_with(b"_shardline_") && name.contains(&b' ') {
+                    self.hints.push(name.clone());
+                }
                 (SAVEPOINT, name)
             }
             LogEntry::RollbackTo(name) => (ROLLBACK_TO, name),
@@ -79,9 +81,9 @@ impl ChangeLog {
         &self.tables
     }
 
-    /// The name of the last savepoint, in lower case; empty if there is none.
-    pub fn last_savepoint(&self) -> &[u8] {
-        &self.last_savepoint
+    /// Takes the savepoint names of the form `_shardline_KIND DATA`, in lower case.
+    pub fn take_hints(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.hints)
     }
 
     /// Starts reading at the last change.

@@ -187,6 +187,8 @@ pub struct RowReport {
     pub expected: Option<String>,
     /// A query that selects `columns` by that key. It returns at most one row.
     pub sql: String,
+    /// The table and the WHERE clause of that query.
+    pub selection: String,
     /// The names of the selected columns.
     pub columns: Vec<String>,
 }

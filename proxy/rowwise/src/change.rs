@@ -26,6 +26,11 @@ fn reference(info: &TableInfo, alias: Option<&str>) -> String {
     )
 }
 
+/// Returns what qualifies a target's columns, including the dot.
+fn column_prefix(info: &TableInfo, target: &Target) -> String {
+    target.alias.as_deref().map_or_else(|| info.name.clone(), quote_identifier) + "."
+}
+
 /// Splits `ORDER BY .. LIMIT n` before its LIMIT.
 fn split_limit(clauses: &[u8]) -> Option<(&[u8], u64)> {
     let at = clauses.windows(5).rposition(|word| word.eq_ignore_ascii_case(b"LIMIT"))?;
@@ -55,6 +60,9 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<Outcome, H::Failure> {
         if change.reads_others && self.settings.calls_functions {
             return Err(SqlError::refused(&side_effects::refusal()).into());
+        }
+        if let Some(outcome) = self.change_unconstrained(change, sql).await? {
+            return Ok(outcome);
         }
         if let Some(outcome) = self.update_at_once(change, sql).await? {
             return Ok(outcome);
@@ -103,6 +111,34 @@ impl<H: Host> Run<'_, H> {
         Ok(total)
     }
 
+    /// Runs a statement unchanged if it needs nothing but the old values of its rows.
+    async fn change_unconstrained(
+        &mut self,
+        change: &Change,
+        sql: &[u8],
+    ) -> Result<Option<Outcome>, H::Failure> {
+        let mut is_unconstrained = change.is_repeatable
+            && !self.settings.calls_functions
+            && !crate::effects::is_checked_in_order(change, self.catalog);
+        for target in &change.targets {
+            let info = self.info(&target.table);
+            is_unconstrained &= info.omits_old_values
+                && info.table.triggers().is_empty()
+                && info.children.is_empty()
+                && (info.parents.is_empty() || target.assignments.is_empty())
+                && target.assignments.iter().all(|(at, _)| info.checked_id != Some(*at));
+        }
+        if !is_unconstrained {
+            return Ok(None);
+        }
+        for target in &change.targets {
+            let info = self.info(&target.table);
+            self.keep_selected_values(&info, &column_prefix(&info, target), &change.selection)
+                .await?;
+        }
+        self.host.write(sql).await.map(Some)
+    }
+
     /// Runs an UPDATE unchanged if it only assigns literals to whole foreign keys.
     async fn update_at_once(
         &mut self,
@@ -124,6 +160,7 @@ impl<H: Host> Run<'_, H> {
             && !self.ignores
             && !self.settings.calls_functions
             && !crate::effects::is_checked_in_order(change, self.catalog)
+            && (change.is_repeatable || !info.omits_old_values)
             && info.has_primary_key()
             && info.table.triggers().is_empty()
             && !info.checked_id.iter().any(is_assigned)
@@ -137,6 +174,7 @@ impl<H: Host> Run<'_, H> {
         if !is_simple {
             return Ok(None);
         }
+        self.keep_selected_values(&info, &column_prefix(&info, target), &change.selection).await?;
         self.host.savepoint()?;
         let outcome = self.host.write(sql).await?;
         let checked = match outcome.counts {
@@ -177,8 +215,7 @@ impl<H: Host> Run<'_, H> {
         };
         for target in &change.targets {
             let info = self.info(&target.table);
-            let prefix =
-                target.alias.as_deref().map_or_else(|| info.name.clone(), quote_identifier) + ".";
+            let prefix = column_prefix(&info, target);
             items.push(info.select_list(&prefix).into_bytes());
             let own = assignments(target);
             let on_old = self.on_old_row(&info, target.alias.as_deref(), &own);
@@ -296,7 +333,9 @@ impl<H: Host> Run<'_, H> {
     }
 
     async fn write_delete(&mut self, info: &TableInfo, rows: &[&Row]) -> Result<u64, H::Failure> {
-        let sql = format!("DELETE FROM {} WHERE {}{}", info.name, info.locate(rows), info.limit());
+        let condition = info.locate(rows);
+        self.keep_old_values(info, &condition).await?;
+        let sql = format!("DELETE FROM {} WHERE {condition}{}", info.name, info.limit());
         let affected = self.host.write(sql.as_bytes()).await?.affected;
         self.updating = vec![None];
         self.after_delete(info, rows).await.map(|()| affected)
@@ -364,7 +403,9 @@ impl<H: Host> Run<'_, H> {
             );
             return Err(SqlError::not_supported(reason, "add a primary key").into());
         }
-        let sql = update_sql(info, form, &assignments, &(info.locate(&[old]) + info.limit()));
+        let condition = info.locate(&[old]);
+        self.keep_old_values(info, &condition).await?;
+        let sql = update_sql(info, form, &assignments, &(condition + info.limit()));
         let written = self.host.write(&sql).await;
         if written.as_ref().err().and_then(H::error_of).is_some_and(|it| it.number == DUPLICATE) {
             self.check_restricted(info, old, &assigned).await?;

@@ -1,7 +1,7 @@
 //! Decides from the catalog which foreign keys and triggers of a write the servers can handle.
 
 use crate::row::positions;
-use crate::same_key;
+use crate::{old_values, same_key};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     details::{ReferentialAction, RowEvent, Trigger},
@@ -34,7 +34,9 @@ pub fn of_statement(
     {
         return Some(WriteEffects { fires_in_proxy: true, ..WriteEffects::default() });
     }
-    let tables: Vec<_> = tables.filter(|table| catalog.has_effects(table)).collect();
+    let tables: Vec<_> = tables
+        .filter(|table| catalog.has_effects(table) || old_values::are_omitted(table, view.sql_mode))
+        .collect();
     tables.first()?;
     let mut analysis = Analysis::new(catalog, view.sql_mode);
     let assigned = |list: &[(usize, Vec<u8>)]| list.iter().map(|it| it.0).collect::<Vec<_>>();
@@ -73,10 +75,12 @@ pub fn of_statement(
         }
     }
     let mut effects = analysis.effects;
+    effects.omits_old_values &= statement.is_some() || effects.is_load;
     // A staged write applies its result with other kinds of statements, which ignore nothing.
     let has_triggers = tables.iter().any(|table| !table.triggers().is_empty());
-    effects.cannot_be_staged |=
-        statement.is_some_and(|it| it.ignores) || (has_triggers && !is_plain_insert);
+    effects.cannot_be_staged |= (statement.is_some_and(|it| it.ignores)
+        && tables.iter().any(|it| catalog.has_effects(it)))
+        || (has_triggers && !is_plain_insert);
     if effects.needs_checks_off && (analysis.touches_keys || has_triggers || tables.len() > 1) {
         effects.checks_in_proxy = true;
     }
@@ -119,6 +123,8 @@ pub fn describe(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Option
         Some("row by row: the proxy fires triggers or checks unique keys for each row")
     } else if effects.checks_in_proxy {
         Some("row by row: the proxy enforces foreign keys that one shard cannot")
+    } else if effects.omits_old_values {
+        Some("read first in a transaction: the binary log omits old values of generated columns")
     } else {
         effects.cascades.then_some("row by row in a transaction: the binary log omits cascades")
     }
@@ -195,6 +201,8 @@ impl<'c> Analysis<'c> {
         if !self.seen.insert((table.id, event, columns.clone(), fires)) {
             return;
         }
+        self.effects.omits_old_values |=
+            event != RowEvent::Insert && old_values::are_omitted(table, self.mode);
         for trigger in table.triggers().iter().filter(|it| fires && it.event == event) {
             columns.extend(self.trigger(table, trigger));
         }

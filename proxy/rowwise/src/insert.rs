@@ -185,6 +185,7 @@ impl<H: Host> Run<'_, H> {
             && rows.iter().any(|row| !self.generates_id(info, row));
         if !info.table.triggers().is_empty()
             || has_two_keys
+            || (info.omits_old_values && (insert.replaces || !insert.on_duplicate.is_empty()))
             || (rows.len() > 1 && info.references_itself())
             || (insert.replaces && !info.children.is_empty())
             || insert.on_duplicate.iter().any(|(at, _)| is_constrained(at))

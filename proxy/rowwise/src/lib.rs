@@ -15,6 +15,7 @@ pub mod effects;
 pub mod handler;
 mod insert;
 mod local_parents;
+mod old_values;
 mod row;
 mod same_key;
 mod source_columns;
@@ -75,6 +76,12 @@ pub trait Host {
 
     /// Makes sure that no proxy generates this AUTO_INCREMENT value, or a lower one, from now on.
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure>;
+
+    /// Whether a compensation would compute generated columns in the session's current time zone.
+    fn is_in_undo_zone(&mut self) -> bool;
+
+    /// Keeps the fingerprint of a generated value that a compensation would otherwise not restore.
+    fn keep_old_value(&mut self, fingerprint: &[u8]);
 
     /// Sets a savepoint.
     fn savepoint(&mut self) -> Result<(), Self::Failure>;

@@ -271,6 +271,9 @@ impl Executor {
             // The check after the read would miss a branch that is compensated meanwhile.
             let decided = self.await_interruptibly(distributed.until_decided(&read.checks)).await?;
             decided.map_err(|shard| SqlError::read_in_doubt(&self.shard_name(shard)))?;
+            let watch = Box::new(distributed.watch_aborts());
+            self.client.ticket = Some(Ticket::Unannounced(distributed, watch, read.checks.clone()));
+            return Ok(());
         }
         self.client.ticket = Some(Ticket::Poll(distributed, watched, read.checks.clone()));
         Ok(())

@@ -1,6 +1,7 @@
 //! Drives [`shardline_txn::announce`] for one incarnation: shares its state between the threads,
 //! and turns its outputs into messages and wake-ups.
 
+mod aborts;
 mod commit;
 mod hold;
 pub mod link;
@@ -9,6 +10,7 @@ mod unlocked_reads;
 pub mod upkeep;
 mod write;
 
+pub use aborts::AbortWatch;
 pub(crate) use commit::AnnouncedCommit;
 pub use hold::CommitHold;
 pub use read::{ReadStatus, ShardChecks, WatchedRead};

@@ -381,7 +381,6 @@ impl CommitDriver {
         let mut packet = sql::prepare(self.names(), self.anchor_thread, check, &locks, &freed);
         if let Some(connection) = connection {
             packet = packet.for_server(connection.server_version());
-            packet = self.distributed.zone_logger.add_to(packet, connection, &self.catalog);
         }
         let refusal = self.refusal.clone();
         self.on_own(shard, move |mut own| async move {

@@ -107,7 +107,6 @@ pub struct Distributed {
     barriers: Barriers,
     /// Orders commits whose locks conflict.
     commits: CommitQueue,
-    zone_logger: undo::session_zone::ZoneLogger,
     /// The latest incarnation's commit announcements.
     announcements: ArcSwap<Announcements>,
     /// The cross-shard reads that delayed commits for longer than [`ticket::quick_read_limit`].
@@ -155,7 +154,6 @@ impl Distributed {
             holds: BlockedStatements::default(),
             barriers: Barriers::default(),
             commits: CommitQueue::default(),
-            zone_logger: Default::default(),
             ledgers,
             recovery,
             background,

@@ -22,6 +22,7 @@ use shardline_txn::{
     lock_key::LockSet,
     outcome::{BranchResolution, DecisionState},
     sql::{self, FENCED, PREPARED, TxnParticipants},
+    undo_hints::UndoHints,
     xid::Xid,
 };
 use std::{sync::Arc, time::Duration};
@@ -263,7 +264,7 @@ impl BranchResolver {
                 Err(_) => held.connection.query("DO 0").await?,
             };
         };
-        let (log, spool) = match found {
+        let (mut log, spool) = match found {
             Ok(found) => found,
             Err(SearchError::Later(reason)) => {
                 return Err(CompensationError::Later(ControlError::Unreachable(reason)));
@@ -282,6 +283,7 @@ impl BranchResolver {
             definitions,
             packet_max: held.packet_max,
             packets: 0.into(),
+            hints: UndoHints::read(log.take_hints()),
         };
         Ok((undo, BranchChanges::new(log, spool)?))
     }

@@ -8,7 +8,6 @@ use shardline_binlog::{
     change_log::{ChangeLog, ReverseReader, ReverseStep},
     row_spool::{directory, temporary_file},
 };
-use shardline_txn::sql::TIME_ZONE_SAVEPOINT;
 use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, sync::Arc};
 
 /// Size of a chunk, in bytes. A smaller branch needs no file.
@@ -60,16 +59,12 @@ impl Spool {
 pub(super) struct BranchChanges {
     reader: ReverseReader,
     spool: Spool,
-    /// The time zone of its session, if the branch logged one.
-    pub(super) time_zone: Option<String>,
 }
 
 impl BranchChanges {
     pub(super) fn new(log: ChangeLog, spool: Spool) -> Result<Self, CompensationError> {
-        let time_zone = log.last_savepoint().strip_prefix(TIME_ZONE_SAVEPOINT.as_bytes());
-        let time_zone = time_zone.map(|zone| String::from_utf8_lossy(zone).into_owned());
         let reader = log.reverse().map_err(undecodable)?;
-        Ok(Self { reader, spool, time_zone })
+        Ok(Self { reader, spool })
     }
 
     /// Returns the next batch, whose own changes are in binlog order.

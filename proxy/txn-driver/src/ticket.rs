@@ -2,7 +2,7 @@
 
 use crate::{
     Distributed,
-    announce::{CommitHold, ReadStatus, ShardChecks, UncheckedWrite, WatchedRead},
+    announce::{AbortWatch, CommitHold, ReadStatus, ShardChecks, UncheckedWrite, WatchedRead},
     reads::READ_TIMEOUT,
 };
 use shardline_model::id::ShardId;
@@ -37,6 +37,8 @@ pub enum Ticket {
     Watch(WatchedRead, ShardChecks),
     /// The read cannot carry a lock check, so the lock rows are then read on control connections.
     Poll(Arc<Distributed>, Option<WatchedRead>, ShardChecks),
+    /// The same for a read without locks, while announcements are missed.
+    Unannounced(Arc<Distributed>, Box<AbortWatch>, ShardChecks),
     /// Conflicting commits wait for the cross-shard read with this digest.
     Hold(Arc<Distributed>, CommitHold, u64),
 }
@@ -63,7 +65,9 @@ impl Ticket {
             Ticket::Write(write) => write.finish(),
             Ticket::Watch(ref read, ref checks) | Ticket::Poll(_, Some(ref read), ref checks)
                 if read.status(checks) == ReadStatus::Committed => {}
-            Ticket::Watch(..) | Ticket::Poll(..) | Ticket::Hold(..) => return Some(self),
+            Ticket::Watch(..) | Ticket::Poll(..) | Ticket::Unannounced(..) | Ticket::Hold(..) => {
+                return Some(self);
+            }
         }
         None
     }
@@ -82,6 +86,10 @@ impl Ticket {
                     Some(read) => read.decided(&checks).await != ReadStatus::Invalid,
                     None => true,
                 }
+            }
+            Ticket::Unannounced(distributed, watch, checks) => {
+                distributed.until_decided(&checks).await.map_err(Unconfirmed::InDoubt)?;
+                distributed.find_abort(*watch, &checks).await.is_none()
             }
             Ticket::Hold(distributed, hold, digest) => {
                 let delay = hold.delay();

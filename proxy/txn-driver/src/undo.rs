@@ -4,7 +4,7 @@
 //! Nothing here commits. A transaction that locks a row to be undone has written on top of aborted
 //! data, so its connection is killed if it belongs to a proxy.
 
-pub(crate) mod session_zone;
+mod session_zone;
 
 use crate::{
     anchor::number,
@@ -23,7 +23,10 @@ use shardline_binlog::{
     },
 };
 use shardline_model::id::ShardId;
-use shardline_txn::sql::{Packet, StatementRole};
+use shardline_txn::{
+    sql::{Packet, StatementRole},
+    undo_hints::UndoHints,
+};
 use std::{
     collections::{BTreeSet, HashSet},
     future::Future,
@@ -86,6 +89,7 @@ pub(super) struct Undo<'a> {
     pub(super) packet_max: usize,
     /// The number of packets sent so far.
     pub(super) packets: AtomicU64,
+    pub(super) hints: UndoHints,
 }
 
 /// The result of undoing only the rows that still match.
@@ -137,7 +141,6 @@ impl Undo<'_> {
         let mut survey = PartialUndo::default();
         let mut left: HashSet<u128> = HashSet::new();
         let mut zones = time_zones(connection).await?;
-        let logged_zone = changes.time_zone.take();
         while let Some(changes) = changes.next().await? {
             for change in changes.iter().rev() {
                 let subject = undo::report_row(change, &self.lookup())?;
@@ -145,10 +148,7 @@ impl Undo<'_> {
                 let reason = if left.contains(&key) {
                     "a later change to the same row cannot be undone".to_owned()
                 } else {
-                    let Some(reason) = self
-                        .undo_row(connection, change, logged_zone.as_deref(), &mut zones)
-                        .await?
-                    else {
+                    let Some(reason) = self.undo_row(connection, change, &mut zones).await? else {
                         survey.undone += 1;
                         continue;
                     };
@@ -177,7 +177,6 @@ impl Undo<'_> {
         &self,
         connection: &mut ControlConnection,
         change: &RowChange,
-        logged_zone: Option<&str>,
         zones: &mut [UtcOffset],
     ) -> Result<Option<String>, CompensationError> {
         if self.columns(change).iter().all(|column| column.generated == Generated::No) {
@@ -187,8 +186,12 @@ impl Undo<'_> {
             }
         }
 
+        let is_hinted = self.has_fingerprints(change);
+        let stripped =
+            is_hinted.then(|| session_zone::without_generated(change, self.columns(change)));
+        let change = stripped.as_ref().unwrap_or(change);
         if self.needs_session_zone(change) {
-            let local = session_zone::enter(connection, logged_zone, change).await?;
+            let local = session_zone::enter(connection, self.hints.zone(), change).await?;
             if self.try_undo(connection, &local).await?.is_none() {
                 send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
                 return Ok(None);
@@ -225,8 +228,18 @@ impl Undo<'_> {
     /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
     /// 11.8 omits generated columns from before images.
     fn needs_session_zone(&self, change: &RowChange) -> bool {
-        change.before.iter().flatten().any(Option::is_none)
-            && self.columns(change).iter().any(|column| column.generated == Generated::Stored)
+        self.has_fingerprints(change)
+            || (change.before.iter().flatten().any(Option::is_none)
+                && self.has_stored_columns(change))
+    }
+
+    /// Whether fingerprints decide the row's generated values, because the logged ones may be wrong.
+    fn has_fingerprints(&self, change: &RowChange) -> bool {
+        self.hints.has_values() && self.has_stored_columns(change)
+    }
+
+    fn has_stored_columns(&self, change: &RowChange) -> bool {
+        self.columns(change).iter().any(|column| column.generated == Generated::Stored)
     }
 
     /// Undoes one change, or changes nothing and returns why.
@@ -243,18 +256,28 @@ impl Undo<'_> {
             .flatten()
             .zip(change.before.iter().flatten())
             .all(|(after, before)| after.is_some() || before.is_none());
-        let statements = if is_spatial && is_complete && change.kind == ChangeKind::Update {
-            self.plan(&[
-                RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() },
-                RowChange { kind: ChangeKind::Insert, before: None, ..change.clone() },
-            ])?
-        } else {
-            self.plan(std::slice::from_ref(change))?
-        };
+        // An UPDATE may also have changed nothing but a generated value.
+        let is_hinted = self.has_fingerprints(change) && change.before.is_some();
+        let old_row = RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
+        let statements =
+            if (is_spatial || is_hinted) && is_complete && change.kind == ChangeKind::Update {
+                let new_row =
+                    RowChange { kind: ChangeKind::Insert, before: None, ..change.clone() };
+                self.plan(&[old_row.clone(), new_row])?
+            } else {
+                self.plan(std::slice::from_ref(change))?
+            };
+
         send(connection, "SAVEPOINT shardline_undo").await?;
-        let (is_undone, reason) = self.run(connection, &statements).await?;
+        let (is_undone, mut reason) = self.run(connection, &statements).await?;
         if is_undone {
-            return Ok(None);
+            let table = self.lookup()(&change.table.database, &change.table.table);
+            let Some(table) = table.filter(|_| is_hinted) else { return Ok(None) };
+            let selection = undo::report_row(&old_row, &self.lookup())?.selection;
+            if session_zone::has_old_values(connection, table, &selection, &self.hints).await? {
+                return Ok(None);
+            }
+            reason = "no time zone reproduces the row's stored generated columns".to_owned();
         }
         send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
         Ok(Some(reason))

@@ -88,3 +88,5 @@ pub mod barrier;
 pub mod snapshots;
 
 pub mod sql;
+
+pub mod undo_hints;

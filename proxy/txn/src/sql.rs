@@ -98,9 +98,6 @@ const HANDLE_READS_MAX: usize = 6;
 
 const INSERT_LOCKS: &str = "INSERT INTO _shardline.rlock (lock_key, xid) VALUES ";
 
-/// The prefix of the savepoint whose name records a branch's time zone in the binary log.
-pub const TIME_ZONE_SAVEPOINT: &str = "_shardline_zone ";
-
 /// Whether a server has the variable `innodb_snapshot_isolation`.
 fn has_snapshot_isolation(server_version: &str) -> bool {
     let numbers = server_version.trim_start_matches("5.5.5-").split(|c: char| !c.is_ascii_digit());
@@ -188,15 +185,6 @@ impl Packet {
         {
             self.sql.insert_str(at, "SET STATEMENT innodb_snapshot_isolation = OFF FOR ");
         }
-        self
-    }
-
-    /// Starts the packet with a [`TIME_ZONE_SAVEPOINT`].
-    #[must_use]
-    pub fn logging_time_zone(mut self, zone: &str) -> Self {
-        let name = shardline_model::sql::quote_identifier(&format!("{TIME_ZONE_SAVEPOINT}{zone}"));
-        self.sql.insert_str(0, &format!("SAVEPOINT {name}; "));
-        self.kinds.insert(0, StatementRole::Plain);
         self
     }
 
@@ -350,6 +338,16 @@ fn decision_row(xid: Xid) -> String {
     format!(
         "SELECT (SELECT state FROM _shardline.gtx WHERE xid = {key}), \
          (SELECT below FROM _shardline.forgotten WHERE incarnation = {incarnation})"
+    )
+}
+
+/// Selects the aborts of the last `seconds`: xid, age in microseconds, participants.
+pub fn recent_aborts(seconds: u64) -> String {
+    format!(
+        "SELECT xid, TIMESTAMPDIFF(MICROSECOND, decided_at, UTC_TIMESTAMP(6)), participants \
+         FROM _shardline.gtx WHERE state = {} AND decided_at \
+         BETWEEN UTC_TIMESTAMP(6) - INTERVAL {seconds} SECOND AND UTC_TIMESTAMP(6)",
+        state_number(Decision::Aborted)
     )
 }
 

@@ -153,6 +153,8 @@ pub struct WriteEffects {
     pub cannot_be_staged: bool,
     /// A server would run referential actions, which its binary log omits.
     pub cascades: bool,
+    /// The binary log would lack old values of generated columns, which a compensation needs.
+    pub omits_old_values: bool,
     /// A trigger or function on a server uses tables.
     pub reads_in_triggers: bool,
     /// The other tables whose rows a server's triggers and foreign keys use.
@@ -164,7 +166,11 @@ pub struct WriteEffects {
 impl WriteEffects {
     /// Whether a server handles them within the rows and locks of the write itself.
     pub fn are_local(&self) -> bool {
-        !(self.fires_in_proxy || self.checks_in_proxy || self.needs_checks_off || self.cascades)
+        !(self.fires_in_proxy
+            || self.checks_in_proxy
+            || self.needs_checks_off
+            || self.cascades
+            || self.omits_old_values)
             && self.related.is_empty()
             && self.colocated.is_empty()
     }

@@ -2,7 +2,13 @@
 
 use crate::txn_compensation::bench::Bench;
 use anyhow::{Result, ensure};
-use shardline_tests::sql;
+use shardline_tests::{
+    UpCluster,
+    released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
+    sql,
+    timing::HANG,
+    wait,
+};
 
 async fn local_days_are_restored(mut bench: Bench) -> Result<()> {
     let setup = [
@@ -72,5 +78,66 @@ async fn compensation_follows_daylight_saving_time() -> Result<()> {
     bench.settle_whole(1).await?;
     let after = sql::rows(&mut bench.writer, state).await?;
     ensure!(after == before, "{before:?} became {after:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compensation_restores_values_from_other_zones() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let split =
+        "SHARD BY RANGE (id) (VALUES LESS THAN (1) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)";
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        &format!("CREATE TABLE other (id INT PRIMARY KEY, n INT) {split}"),
+        &format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, n INT DEFAULT 0, place POINT, f FLOAT DEFAULT 0.1, \
+             at TIMESTAMP NULL DEFAULT '2020-01-01 20:00', hour INT AS (HOUR(at)), \
+             day DATE AS (DATE(at)) STORED, clock VARCHAR(20) AS (CONCAT(TIME(at), 'h')) STORED) {split}"
+        ),
+        "CREATE TRIGGER purge_t AFTER DELETE ON other FOR EACH ROW DELETE FROM t WHERE id = OLD.id",
+        "CREATE PROCEDURE remove(k INT) DELETE FROM t WHERE id = k",
+        "INSERT INTO other VALUES (0, 0), (1, 0), (2, 0)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    for (id, zone) in [(1, "+08:00"), (2, "-03:30"), (3, "+05:45"), (4, "+00:00")] {
+        let insert = format!("INSERT INTO t (id, place) VALUES ({id}, POINT(1, 2))");
+        sql::run(&mut client, &[&format!("SET time_zone = '{zone}'"), &insert]).await?;
+    }
+    let mut anchor = cluster.connect_shard("s1").await?;
+    let mut branch = cluster.connect_shard("s2").await?;
+    let state = "SELECT id, n, at, day, clock FROM d.t ORDER BY id";
+    let before = sql::rows(&mut branch, state).await?;
+
+    for write in [
+        "DELETE FROM t",
+        "UPDATE t SET n = 1 WHERE id = 3",
+        "UPDATE t AS x SET at = at; UPDATE t SET n = 1; UPDATE t SET n = 0; DELETE FROM t WHERE id > 1",
+        "UPDATE t SET id = -id WHERE id < 3",
+        "DELETE FROM t ORDER BY id LIMIT 2",
+        "DELETE t FROM t JOIN other ON other.id = t.id - 1",
+        "REPLACE INTO t (id, n) VALUES (1, 1), (5, 1); INSERT INTO t (id) VALUES (2) ON DUPLICATE KEY UPDATE n = 1",
+        "DELETE FROM other WHERE id = 1; CALL remove(2)",
+        "UPDATE t SET n = 1 WHERE id = 3; SET time_zone = '+08:00'; DELETE FROM t",
+        "UPDATE t SET n = n WHERE id = 3; SET time_zone = '+08:00'; UPDATE t SET n = n; DELETE FROM t",
+    ] {
+        sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
+        let begin = ["SET time_zone = '+05:45'", "BEGIN", "UPDATE other SET n = 1 WHERE id < 1"];
+        sql::run(&mut client, &begin).await?;
+        sql::run(&mut client, &Vec::from_iter(write.split("; "))).await?;
+        ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213, "{write}");
+        ensure!(sql::rows(&mut branch, state).await? != before, "{write} was not prepared");
+
+        sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
+        wait::until(write, HANG, async || {
+            let mut branch = cluster.connect_shard("s2").await?;
+            ensure!(sql::rows(&mut branch, "SELECT 1 FROM _shardline.rlock").await?.is_empty());
+            Ok(())
+        })
+        .await?;
+        let after = sql::rows(&mut branch, state).await?;
+        ensure!(after == before, "{write}: {before:?} became {after:?}");
+    }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
 use shardline_tests::{
-    UpCluster,
+    Cluster, ClusterConfig, UpCluster,
     released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
     server::is_mysql,
     sql,
@@ -161,4 +161,46 @@ async fn reads_beside_transfers_neither_fail_nor_see_half_of_one() -> Result<()>
     let runs = [transfer, report, report, sums]
         .map(async |script| sql::run(&mut cluster.connect().await?, &script.repeat(150)).await);
     try_join_all(runs).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unannounced_abort_fails_the_commit() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 2, ..ClusterConfig::default() };
+    let mut cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        &format!("CREATE TABLE d.t (id INT PRIMARY KEY, v INT) {SPLIT}"),
+        "INSERT INTO d.t VALUES (1, 1), (2, 1)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let mut open = Vec::new();
+    for id in [1, 2] {
+        let mut client = cluster.connect(0).await?;
+        let write = format!("DELETE FROM d.t WHERE id = {id} AND v = 7");
+        sql::run(&mut client, &["SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "BEGIN", &write])
+            .await?;
+        open.push(client);
+    }
+
+    // All that remains of a compensated branch on the second shard, from a proxy that was cut off.
+    let abort = "INSERT INTO _shardline.gtx (xid, state, participants, decided_at) \
+        VALUES (REPEAT('x', 16), 2, x'00000002', UTC_TIMESTAMP(6))";
+    let mut anchor = cluster.shards[0].connect().await?;
+    sql::run(&mut anchor, &[abort]).await?;
+    cluster.proxies[1].process.kill().await?;
+    wait::until("the proxy is fenced", HANG, async || {
+        let mut anchor = cluster.shards[0].connect().await?;
+        ensure!(
+            !sql::rows(&mut anchor, "SELECT 1 FROM _shardline.incarnation WHERE dead")
+                .await?
+                .is_empty()
+        );
+        Ok(())
+    })
+    .await?;
+
+    sql::run(&mut open[0], &["COMMIT"]).await?;
+    ensure!(sql::error_of(&mut open[1], "COMMIT").await? == 1213);
+    Ok(())
 }

@@ -287,12 +287,13 @@ impl<'a> MappedTable<'a> {
             }
         });
         let values = values.collect::<Vec<_>>().join(", ");
-        let condition = self.key(&row)?;
+        let selection = format!("{} WHERE {}", self.table(), self.key(&row)?);
         Ok(RowReport {
             table: self.definition.full_name(),
             key: readable(&row, false, " AND "),
             expected,
-            sql: format!("SELECT {values} FROM {} WHERE {condition} LIMIT 1", self.table()),
+            sql: format!("SELECT {values} FROM {selection} LIMIT 1"),
+            selection,
             columns: row.iter().map(|(column, _)| column.name.clone()).collect(),
         })
     }

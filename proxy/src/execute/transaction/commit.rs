@@ -19,6 +19,7 @@ use shardline_txn::{
     lock_key::{LockCheck, LockSet},
     outcome::{AbortReason, Outcome},
     sql::{self, OUT_OF_RANGE, StatementRole},
+    undo_hints::UndoHints,
 };
 use shardline_txn_driver::{
     commit::{CommitRequest, WrittenShard},
@@ -157,6 +158,14 @@ impl Executor {
                 return Err(error.into());
             }
         };
+        if let Some(hints) = written.undo_hints.take() {
+            for shard in finish.writers.iter().filter(|shard| **shard != anchor) {
+                if let Err(error) = self.log_undo_hints(*shard, &hints).await {
+                    self.roll_back(&finish).await;
+                    return Err(error.into());
+                }
+            }
+        }
         let distributed = self.shared.distributed.clone();
         let Some(xid) = distributed.ledgers.begin() else {
             self.roll_back(&finish).await;
@@ -199,6 +208,16 @@ impl Executor {
             }
             Outcome::Unknown => Err(SqlError::outcome_unknown(&xid.to_string()).into()),
         }
+    }
+
+    async fn log_undo_hints(&mut self, shard: ShardId, hints: &UndoHints) -> Result<(), SqlError> {
+        let name = self.shard_name(shard);
+        let Some(connection) = self.branches.get_mut(shard) else { return Ok(()) };
+        for sql in hints.statements() {
+            let logged = connection.query_ok(sql.as_bytes()).await;
+            logged.map_err(|error| SqlError::transaction_lost(&name, &error.to_string()))?;
+        }
+        Ok(())
     }
 
     /// Whether only non-transactional tables were written, so that a rollback would undo nothing.

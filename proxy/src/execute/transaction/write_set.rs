@@ -8,7 +8,10 @@ use shardline_router::{
     access_set::{AccessSet, AccessedRows, Keys, RowKeySpace},
     plan::TableName,
 };
-use shardline_txn::lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace, TooManyLocks};
+use shardline_txn::{
+    lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace, TooManyLocks},
+    undo_hints::UndoHints,
+};
 use shardline_txn_driver::announce::{ShardChecks, UnlockedReads};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -40,6 +43,7 @@ pub(crate) struct WriteSet {
     databases: SmallVec<[Arc<str>; 1]>,
     shards: SmallVec<[(ShardId, ShardWriteSet); 2]>,
     pub(crate) unlocked: UnlockedReads,
+    pub(crate) undo_hints: Option<Box<UndoHints>>,
 }
 
 /// A transaction's write set on one shard.

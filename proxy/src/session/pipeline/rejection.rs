@@ -36,7 +36,12 @@ pub(super) fn ticket(
         shards.iter().map(|shard| (*shard, check_of(*shard, &rows))).collect();
     let distributed = exec.shared.distributed.clone();
     let watched = distributed.announcements().watch(shards);
-    Some(Box::new(Ticket::Poll(distributed, watched, checks)))
+    Some(Box::new(match watched {
+        Some(_) => Ticket::Poll(distributed, watched, checks),
+        None => {
+            Ticket::Unannounced(distributed.clone(), Box::new(distributed.watch_aborts()), checks)
+        }
+    }))
 }
 
 /// Whether a shard's error goes straight to the client, which must then have the ticket.

@@ -91,6 +91,7 @@ impl Session {
                 all.fires_in_proxy |=
                     own.fires_in_proxy || own.checks_in_proxy || own.needs_checks_off;
                 all.cascades |= own.cascades;
+                all.omits_old_values |= own.omits_old_values;
                 all.related.extend(own.related);
                 all.reads_in_triggers |= own.reads_in_triggers;
                 all.colocated.extend(own.colocated);
@@ -122,7 +123,7 @@ impl Session {
             None if effects.is_load => return Ok(()),
             None => {}
             Some((plan, note)) => {
-                // Cascades are not logged, so the shard must never be compensated: it is the only
+                // After an unlogged change, the shard must never be compensated: it is the only
                 // one written, or the anchor because its write set is unknown.
                 let is_single = |name: &Arc<TableName>| {
                     catalog
@@ -132,8 +133,10 @@ impl Session {
                 let is_final = !self.exec.transaction.is_transactional()
                     || (note.is_some_and(|note| note.touches.is_none())
                         && template.written_tables().iter().all(is_single));
-                needs_proxy |=
-                    checks && effects.cascades && !(is_final && matches!(plan, Plan::Single(_)));
+                // An import writes the rows of a failed transaction again.
+                let is_unlogged = (checks && effects.cascades)
+                    || (effects.omits_old_values && self.importer.is_none());
+                needs_proxy |= is_unlogged && !(is_final && matches!(plan, Plan::Single(_)));
                 needs_proxy |= effects.cannot_be_staged && matches!(plan, Plan::StagedWrite(_));
                 if let Plan::Write(write) = plan
                     && let Some(load) =
@@ -217,7 +220,8 @@ impl Session {
         };
         let observed = self.exec.observed.clone();
         let is_pinned =
-            tables.iter().any(|it| !it.triggers().is_empty()) && self.exec.pin_timestamp()?;
+            tables.iter().any(|it| !it.triggers().is_empty() || it.depends_on_time_zone())
+                && self.exec.pin_timestamp()?;
         let scope = self.begin_scope()?;
         let mut host = SessionHost::new(self);
         let done = shardline_rowwise::run(&mut host, &known, settings, (&write, &sql)).await;

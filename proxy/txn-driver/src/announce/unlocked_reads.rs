@@ -1,7 +1,7 @@
 //! Rows that writes read without keeping a lock on them. The lock check at COMMIT would pass after
 //! their compensation, although the transaction has used the aborted values.
 
-use super::{Awaited, ShardChecks};
+use super::{AbortWatch, Awaited, ShardChecks};
 use crate::Distributed;
 use shardline_model::id::ShardId;
 use shardline_txn::{coordinator::LOCK_TIMEOUT, lock_key::LockCheck};
@@ -9,8 +9,8 @@ use shardline_txn::{coordinator::LOCK_TIMEOUT, lock_key::LockCheck};
 /// The unlocked reads of one transaction.
 #[derive(Clone, Debug, Default)]
 pub struct UnlockedReads {
-    /// The number of compensations before the first read.
-    aborts: u64,
+    /// The point before the first read.
+    watch: Option<AbortWatch>,
     checks: Vec<(ShardId, LockCheck)>,
 }
 
@@ -23,9 +23,7 @@ impl UnlockedReads {
     /// Adds rows before they are read. Unless the announcements cover their shards,
     /// [`Distributed::until_ended`] must come first.
     pub fn add(&mut self, distributed: &Distributed, checks: &ShardChecks) {
-        if self.is_empty() {
-            self.aborts = distributed.announcements().inspect(|it, _| it.gate.aborts());
-        }
+        self.watch.get_or_insert_with(|| distributed.watch_aborts());
         for (shard, check) in checks {
             match self.checks.iter_mut().find(|(known, _)| known == shard) {
                 Some((_, all)) => all.merge(check),
@@ -39,13 +37,9 @@ impl UnlockedReads {
     /// # Errors
     /// The shard on which one stays in doubt, or may have been compensated since it was read.
     pub async fn confirm(&self, distributed: &Distributed) -> Result<(), ShardId> {
+        let Some(watch) = self.watch else { return Ok(()) };
         distributed.until_ended(&self.checks).await?;
-        distributed.announcements().inspect(|it, _| {
-            let mut checks = self.checks.iter();
-            let aborted =
-                checks.find(|(shard, check)| it.gate.has_aborted_since(self.aborts, *shard, check));
-            aborted.map_or(Ok(()), |(shard, _)| Err(*shard))
-        })
+        distributed.find_abort(watch, &self.checks).await.map_or(Ok(()), Err)
     }
 }
 

@@ -1,47 +1,43 @@
-//! Restores generated columns that the binary log omits, by computing them in the time zone of the
-//! branch's session. Row events lack that zone too, so a branch logs it as the name of a savepoint.
+//! Restores stored generated columns whose old values the binary log lacks, by the branch's
+//! [`UndoHints`].
 
 use crate::control::{ControlConnection, ControlError};
-use parking_lot::Mutex;
-use shardline_backend::PooledConnection;
-use shardline_binlog::{RowChange, Value};
-use shardline_model::{catalog::Catalog, id::Epoch, sql::quote_string};
+use shardline_binlog::{
+    RowChange, Value,
+    undo::{ColumnDefinition, Generated, SqlType, TableDefinition},
+};
+use shardline_model::{generated::FingerprintSql, sql::quote_string};
 use shardline_mysql::connection::text;
-use shardline_txn::sql::Packet;
+use shardline_txn::undo_hints::UndoHints;
 
-/// Decides which branches log their time zone.
-#[derive(Debug, Default)]
-pub(crate) struct ZoneLogger {
-    /// Whether any table has a generated column, in the catalog of this epoch.
-    is_needed: Mutex<(Epoch, bool)>,
+/// Returns a change without the values of its stored generated columns.
+pub(super) fn without_generated(change: &RowChange, columns: &[ColumnDefinition]) -> RowChange {
+    let mut change = change.clone();
+    for image in change.before.iter_mut().chain(&mut change.after) {
+        for (value, column) in image.iter_mut().zip(columns) {
+            value.take_if(|_| column.generated == Generated::Stored);
+        }
+    }
+    change
 }
 
-impl ZoneLogger {
-    /// Adds the zone to a prepare packet, if a compensation may need it.
-    pub(crate) fn add_to(
-        &self,
-        packet: Packet,
-        connection: &PooledConnection,
-        catalog: &Catalog,
-    ) -> Packet {
-        match connection.applied().variable("time_zone") {
-            Some(zone)
-                if connection.server_version().contains("MariaDB") && self.is_needed(catalog) =>
-            {
-                packet.logging_time_zone(&zone.plain_text())
-            }
-            _ => packet,
-        }
-    }
+/// Whether a restored row has its old values. `selection` is the table and the row's WHERE clause.
+pub(super) async fn has_old_values(
+    connection: &mut ControlConnection,
+    table: &TableDefinition,
+    selection: &str,
+    hints: &UndoHints,
+) -> Result<bool, ControlError> {
+    let columns = |kind| table.columns.iter().filter(move |it| it.generated == kind);
+    let is_timestamp = |it: &ColumnDefinition| matches!(it.kind, SqlType::Timestamp { .. });
+    let mut sql = FingerprintSql::new(&table.database, &table.table, "");
+    columns(Generated::No).for_each(|it| sql.add_column(&it.name, is_timestamp(it)));
+    let items =
+        Vec::from_iter(columns(Generated::Stored).map(|it| sql.of(&it.name, is_timestamp(it))));
 
-    fn is_needed(&self, catalog: &Catalog) -> bool {
-        let mut cached = self.is_needed.lock();
-        if cached.0 != catalog.epoch {
-            let mut columns = catalog.tables().flat_map(|table| &table.columns);
-            *cached = (catalog.epoch, columns.any(|column| column.generated));
-        }
-        cached.1
-    }
+    let rows =
+        connection.query(&format!("SELECT DISTINCT {} FROM {selection}", items.join(","))).await?;
+    Ok(rows.rows.iter().any(|row| row.iter().flatten().all(|it| hints.accepts(it))))
 }
 
 /// Switches the session to `zone` or else the default one, and returns the change with its

@@ -151,6 +151,11 @@ impl Gate {
         self.admitted.contains_key(&xid)
     }
 
+    /// Whether a commit is one of the last that were compensated.
+    pub fn was_compensated(&self, xid: Xid) -> bool {
+        self.aborted.iter().any(|commit| commit.xid == xid)
+    }
+
     /// Whether no commit has been announced or running since then.
     pub fn is_quiet_since(&self, since: Instant) -> bool {
         self.pending.is_empty() && self.admitted.is_empty() && self.last_end < Some(since)

@@ -103,14 +103,8 @@ impl NeededColumns {
 
 /// All generated columns, if one depends on the time zone. A copy could compute other values.
 pub(crate) fn zone_dependent(table: &Table) -> Vec<&Column> {
-    let generated = || table.details.iter().flat_map(|it| &it.constraints.generated);
-    let reads_zone = generated().any(|(name, expression)| {
-        let mut timestamps = table.columns.iter().filter(|column| kind(column) == "timestamp");
-        ["from_unixtime(", "unix_timestamp("].iter().any(|call| expression.contains(call))
-            || timestamps
-                .any(|it| it.name == *name || expression.contains(&quote_identifier(&it.name)))
-    });
-    generated().filter(|_| reads_zone).filter_map(|(name, _)| table.column(name)).collect()
+    let reads_zone = table.depends_on_time_zone();
+    table.generated_columns().filter(|_| reads_zone).map(|(column, _)| column).collect()
 }
 
 pub(crate) fn fetch_column(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {

@@ -1,0 +1,121 @@
+//! What a compensation needs beyond the row images. MariaDB logs the old value of a stored generated
+//! column as the writing session computes it, or not at all. A branch therefore logs that session's
+//! time zone, and the [fingerprints](shardline_model::generated::FingerprintSql) of the values that
+//! the zone does not reproduce. Both are names of savepoints, which replicas and archives keep.
+
+use shardline_model::sql::quote_identifier;
+use std::collections::BTreeMap;
+
+const ZONE_PREFIX: &str = "_shardline_zone ";
+const VALUES_PREFIX: &str = "_shardline_values ";
+const FINGERPRINT_DIGITS: usize = 32;
+/// Maximum number of fingerprints in one savepoint.
+const FINGERPRINTS_MAX: usize = 8_192;
+
+/// The hints of one transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UndoHints {
+    /// `None` for the server's default.
+    zone: Option<String>,
+    has_zone: bool,
+    values: BTreeMap<u64, u64>,
+}
+
+fn split(fingerprint: &[u8]) -> Option<(u64, u64)> {
+    let number = u128::from_str_radix(str::from_utf8(fingerprint).ok()?, 16).ok()?;
+    Some(((number >> 64) as u64, number as u64))
+}
+
+impl UndoHints {
+    /// Reads the names of a branch's savepoints.
+    pub fn read<N: AsRef<[u8]>>(savepoints: impl IntoIterator<Item = N>) -> Self {
+        let mut hints = Self::default();
+        for name in savepoints {
+            if let Some(zone) = name.as_ref().strip_prefix(ZONE_PREFIX.as_bytes()) {
+                hints.adopt_zone(Some(&String::from_utf8_lossy(zone)));
+            } else if let Some(values) = name.as_ref().strip_prefix(VALUES_PREFIX.as_bytes()) {
+                values.chunks(FINGERPRINT_DIGITS).for_each(|it| hints.add_value(it));
+            }
+        }
+        hints
+    }
+
+    /// The statements that log them.
+    pub fn statements(&self) -> impl Iterator<Item = String> + Send {
+        let mut rest = self.values.iter();
+        let values = std::iter::from_fn(move || {
+            let some = rest.by_ref().take(FINGERPRINTS_MAX);
+            let digits: String =
+                some.map(|(key, value)| format!("{key:016x}{value:016x}")).collect();
+            (!digits.is_empty()).then(|| format!("{VALUES_PREFIX}{digits}"))
+        });
+        let zone = self.zone.as_ref().map(|zone| format!("{ZONE_PREFIX}{zone}"));
+        values.chain(zone).map(|name| format!("SAVEPOINT {}", quote_identifier(&name)))
+    }
+
+    /// Keeps the first zone that is passed, and returns whether this is the same.
+    pub fn adopt_zone(&mut self, zone: Option<&str>) -> bool {
+        if !std::mem::replace(&mut self.has_zone, true) {
+            self.zone = zone.map(str::to_owned);
+        }
+        self.zone() == zone
+    }
+
+    /// The zone that reproduces the values without a fingerprint; `None` for the server's default.
+    pub fn zone(&self) -> Option<&str> {
+        self.zone.as_deref()
+    }
+
+    /// Adds a fingerprint. The first one of a column is from before the transaction, and stays.
+    pub fn add_value(&mut self, fingerprint: &[u8]) {
+        if let Some((key, value)) = split(fingerprint) {
+            self.values.entry(key).or_insert(value);
+        }
+    }
+
+    /// Whether there are fingerprints.
+    pub fn has_values(&self) -> bool {
+        !self.values.is_empty()
+    }
+
+    /// Whether a restored column has its old value, as far as that is known.
+    pub fn accepts(&self, fingerprint: &[u8]) -> bool {
+        split(fingerprint)
+            .is_some_and(|(key, value)| self.values.get(&key).is_none_or(|old| *old == value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shardline_model::generated::FingerprintSql;
+
+    fn fingerprint(key: usize, value: usize) -> Vec<u8> {
+        format!("{key:016x}{value:016x}").into_bytes()
+    }
+
+    #[test]
+    fn logged_hints_keep_the_first_zone_and_values() {
+        let mut hints = UndoHints::default();
+        assert!(hints.adopt_zone(Some("+08:00")) && !hints.adopt_zone(None));
+        (0..=FINGERPRINTS_MAX).for_each(|key| hints.add_value(&fingerprint(key, 1)));
+        hints.add_value(&fingerprint(0, 2));
+
+        let names = hints.statements().map(|it| it.split('`').nth(1).unwrap().to_owned());
+        let read = UndoHints::read(names);
+        assert_eq!(read, hints);
+        assert!(read.accepts(&fingerprint(0, 1)) && !read.accepts(&fingerprint(0, 2)));
+        assert!(read.accepts(&fingerprint(usize::MAX, 2)));
+    }
+
+    #[test]
+    fn the_format_does_not_change_without_a_new_version() {
+        let mut hints = UndoHints::default();
+        hints.adopt_zone(Some("+08:00"));
+        hints.add_value(&fingerprint(1, 2));
+        let mut sql = FingerprintSql::new("d", "t", "");
+        sql.add_column("at", true);
+        let lines = Vec::from_iter(hints.statements().chain([sql.of("day", false)]));
+        shardline_formats::layout::check("undo-hints", 1, &(lines.join("\n") + "\n"));
+    }
+}
