@@ -50,7 +50,7 @@ impl Proxy {
 
     async fn not_ready(&self) -> Result<String> {
         match self.setup.readiness(SHARD, None).await {
-            Readiness::NotReady(reason) => Ok(reason.to_string()),
+            Readiness::NotReady(reason) | Readiness::Unknown(reason) => Ok(reason.to_string()),
             Readiness::Ready => anyhow::bail!("the shard is ready"),
         }
     }

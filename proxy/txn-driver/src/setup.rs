@@ -64,6 +64,8 @@ pub enum Readiness {
     Ready,
     /// The shard is excluded; the text names the unmet requirement.
     NotReady(Arc<str>),
+    /// The check has failed for this reason, and may succeed later.
+    Unknown(Arc<str>),
 }
 
 /// The result of setting up a shard.
@@ -250,14 +252,14 @@ impl Setup {
     pub async fn readiness(&self, shard: ShardId, has_replicas: Option<bool>) -> Readiness {
         let prepared = match self.ensure(shard).await {
             Ok(prepared) => prepared,
-            Err(error) => return Readiness::NotReady(error.to_string().into()),
+            Err(error) => return Readiness::Unknown(error.to_string().into()),
         };
         if let Some(obstacle) = prepared.obstacle {
             return Readiness::NotReady(obstacle);
         }
         let (mine, server) = (self.mine.load_full(), self.pools.address(shard));
         let (Some(mine), Ok(server)) = (mine, server) else {
-            return Readiness::NotReady(SetupError::NoLease.to_string().into());
+            return Readiness::Unknown(SetupError::NoLease.to_string().into());
         };
         let entry = self.entry(shard);
         if let Some(known) = entry.readiness(&mine, &server) {
@@ -273,7 +275,7 @@ impl Setup {
                 Some(reason) => Readiness::NotReady(reason.into()),
             },
             Err(error) => {
-                Readiness::NotReady(format!("cannot read the server's settings: {error}").into())
+                Readiness::Unknown(format!("cannot read the server's settings: {error}").into())
             }
         };
         let incarnation = mine.incarnation;
@@ -397,7 +399,7 @@ impl ShardSetupEntry {
         let (value, age) = known.readiness.as_ref()?.get(mine, server)?;
         let limit = match value {
             Readiness::Ready => READY_KEPT,
-            Readiness::NotReady(_) => FAILURE_KEPT,
+            Readiness::NotReady(_) | Readiness::Unknown(_) => FAILURE_KEPT,
         };
         (age < limit).then(|| value.clone())
     }

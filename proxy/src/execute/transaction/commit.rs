@@ -263,11 +263,18 @@ impl Executor {
             return Err(SqlError::internal("the write set is unknown on two written shards"));
         };
         for shard in writers {
-            if let Readiness::NotReady(reason) = distributed.readiness(*shard).await {
-                if !self.shared.lease.load().as_ref().is_some_and(|lease| lease.valid()) {
+            match distributed.readiness(*shard).await {
+                Readiness::Ready => {}
+                _ if !self.shared.lease.load().as_ref().is_some_and(|lease| lease.valid()) => {
                     return Err(SqlError::commit_blocked_by("the loss of this proxy's lease"));
                 }
-                return Err(SqlError::shard_not_ready(&self.shard_name(*shard), &reason));
+                Readiness::NotReady(reason) => {
+                    return Err(SqlError::shard_not_ready(&self.shard_name(*shard), &reason));
+                }
+                Readiness::Unknown(reason) => {
+                    let cause = format!("shard {} ({reason})", self.shard_name(*shard));
+                    return Err(SqlError::commit_blocked_by(&cause));
+                }
             }
             // The anchor is never compensated.
             if *shard != anchor {

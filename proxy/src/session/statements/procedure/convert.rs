@@ -253,7 +253,9 @@ impl Session {
         for shard in shards {
             let unreachable =
                 |reason: &str| SqlError::shard_unreachable(&shard.to_string(), reason);
-            if let Readiness::NotReady(reason) = distributed.readiness(shard).await {
+            if let Readiness::NotReady(reason) | Readiness::Unknown(reason) =
+                distributed.readiness(shard).await
+            {
                 return Err(unreachable(&reason));
             }
             let connection = distributed.control.connection(shard).await;
