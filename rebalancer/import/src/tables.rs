@@ -15,7 +15,10 @@ use shardline_codec::{
 };
 use shardline_ddl::information_schema::{self, Definition};
 use shardline_model::{
-    catalog::Catalog, details::ReferentialAction, import::Side, sql::quote_identifier,
+    catalog::Catalog,
+    details::ReferentialAction,
+    import::Side,
+    sql::{quote_identifier, quote_string},
 };
 use shardline_router::utf8_literal;
 use shardline_syntax::ddl::ShownTable;
@@ -166,12 +169,34 @@ pub(crate) async fn define_database(
     let collation = origin.value(&information_schema::collation_sql(database)).await?;
     let own = target.value(&information_schema::collation_sql(database)).await?;
     let wanted = dialect.collation(&collation).unwrap_or(&collation);
-    if collation.is_empty() || own == wanted {
+    if collation.is_empty() {
         return Ok(());
     }
-    let verb = if own.is_empty() { "CREATE" } else { "ALTER" };
-    let [name, wanted] = [database, wanted].map(quote_identifier);
-    target.run(format!("{verb} DATABASE {name} COLLATE {wanted}")).await
+    let name = quote_identifier(database);
+    if own != wanted {
+        let verb = if own.is_empty() { "CREATE" } else { "ALTER" };
+        target.run(format!("{verb} DATABASE {name} COLLATE {}", quote_identifier(wanted))).await?;
+    }
+
+    let comments =
+        database_comment(origin, database).await?.zip(database_comment(target, database).await?);
+    if let Some((wanted, _)) = comments.filter(|(wanted, own)| wanted != own) {
+        target.run(format!("ALTER DATABASE {name} COMMENT {}", quote_string(&wanted))).await?;
+    }
+    Ok(())
+}
+
+/// `None` on MySQL and before MariaDB 10.5, whose databases have no comments.
+async fn database_comment(server: &mut Server, database: &str) -> Result<Option<String>> {
+    const SCHEMA_COMMENT: usize = 5;
+    if server.family() != Family::Mariadb {
+        return Ok(None);
+    }
+    let name = quote_string(database);
+    let sql = format!(
+        "SELECT * FROM information_schema.schemata WHERE CAST(schema_name AS BINARY) = {name}"
+    );
+    Ok(server.rows(&sql).await?.pop().and_then(|row| row.into_iter().nth(SCHEMA_COMMENT)?))
 }
 
 /// Replaces a table of the target by an empty one with the origin's definition. Returns false if

@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 use shardline_tests::{
     import::{Source, compare},
     replica::{run_tool, tool},
+    server::is_mysql,
     sql, wait,
 };
 use std::{process::Stdio, time::Duration};
@@ -80,6 +81,7 @@ async fn the_copy_follows_schema_changes_in_every_phase() -> Result<()> {
         "CREATE PROCEDURE nothing() DO 1",
         "CREATE OR REPLACE VIEW a_fewer AS SELECT id FROM big WHERE id > 1000",
         "CREATE TRIGGER first_entry AFTER INSERT ON checked_entry FOR EACH ROW PRECEDES count_entry SET @a = 1",
+        "/*M! ALTER DATABASE shop COMMENT 'sales' */",
         "CREATE DATABASE unrelated",
         "CREATE TABLE unrelated.t (a INT)",
         "INSERT INTO unrelated.t VALUES (1)",
@@ -103,6 +105,8 @@ async fn the_copy_follows_schema_changes_in_every_phase() -> Result<()> {
     .await?;
 
     import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+    let shown = sql::rows(&mut root, "SHOW CREATE DATABASE shop").await?;
+    ensure!(is_mysql() || shown[0][1].contains("sales"), "{shown:?}");
     let in_cluster = [
         "ALTER TABLE big DROP c",
         "CREATE TABLE big_new (id INT PRIMARY KEY, v INT)",
