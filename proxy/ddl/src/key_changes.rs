@@ -33,6 +33,8 @@ pub struct KeyChanges<'a> {
     pub clauses: &'a AlterClauses,
     /// Whether the statement fails if a value does not fit its new type.
     pub is_strict: bool,
+    /// Whether a rebuild may change generated keys, because they were computed in another time zone.
+    pub recomputes_keys: bool,
 }
 
 /// The ALTER TABLE clauses that widen an index table.
@@ -55,7 +57,8 @@ impl KeyChanges<'_> {
         let mut inputs = reads
             .filter_map(|name| self.old.table.column(name))
             .filter(|it| !it.generated || position(it) < position(from));
-        self.old.shown.column_line(&from.name) != self.new.shown.column_line(&to.name)
+        self.recomputes_keys
+            || self.old.shown.column_line(&from.name) != self.new.shown.column_line(&to.name)
             || from.collation != to.collation
             || inputs.any(|input| {
                 self.pair(&input.name).is_none_or(|(from, to)| !self.reads_alike(from, to))

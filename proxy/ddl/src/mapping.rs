@@ -46,7 +46,7 @@ pub fn mappings(
     catalog: &Catalog,
     (old, new): (Shape<'_>, Shape<'_>),
     clauses: &AlterClauses,
-    (is_strict, unix_s): (bool, u64),
+    (is_strict, unix_s): (bool, &str),
 ) -> Result<(RowMapping, Option<RowMapping>), String> {
     let is = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
     let successor = |column: &Column| clauses.successor(new.table, &column.name);
@@ -80,7 +80,10 @@ pub fn mappings(
             == "current_timestamp"
         {
             // All existing rows get the time of the statement, on every shard.
-            forward.constants.push((column.name.clone(), format!("FROM_UNIXTIME({unix_s})")));
+            let digits = default.chars().find(char::is_ascii_digit).unwrap_or('0');
+            let time =
+                format!("FROM_UNIXTIME(TRUNCATE(CAST({unix_s} AS DECIMAL(20,6)), {digits}))");
+            forward.constants.push((column.name.clone(), time));
         } else if old.table.kind == TableKind::Broadcast
             && !default.starts_with('\'')
             && reads_clock.iter().any(|it| default.contains(it))

@@ -15,7 +15,7 @@ pub mod effects;
 pub mod handler;
 mod insert;
 mod local_parents;
-mod old_values;
+pub mod old_values;
 mod row;
 mod same_key;
 mod source_columns;

@@ -18,7 +18,7 @@ pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
 }
 
 /// The condition that the session would compute other values than a row has.
-fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
+pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
     let printed = SqlMode { no_backslash_escapes: false, utf8: true, ..mode };
     let equal = table.generated_columns().map(|(column, expression)| {
         let qualified = substitute(expression.as_bytes(), printed, |tokens, at| {

@@ -8,7 +8,7 @@ use shardline_codec::{
     ColumnCodec,
     definition::{ColumnSchema, TableSchema},
 };
-use shardline_model::{shadow::RowMapping, sql::quote_string};
+use shardline_model::{schema::SchemaSettings, shadow::RowMapping, sql::quote_string};
 
 /// The name of the stage in the internal database.
 pub(crate) const STAGE_NAME: &str = "shadow_stage";
@@ -99,6 +99,8 @@ pub(super) struct Conversion {
     /// The `sql_mode` and the `time_zone` expression of the conversion.
     mode: String,
     zone: String,
+    /// The `timestamp` of the statement, which a TIME or a NULL may take on.
+    timestamp: String,
     /// Whether the server computes values for new columns.
     computes: bool,
     /// Whether some of those values must pass the mode's checks of dates.
@@ -112,8 +114,12 @@ impl Conversion {
         target: &TableSchema,
         mapping: &RowMapping,
         mode: &str,
-        zone: &str,
+        settings: &SchemaSettings,
     ) -> Option<Self> {
+        let setting = |name: &str| {
+            let found = settings.variables.iter().find(|(known, _)| known == name);
+            found.map_or("DEFAULT", |(_, value)| value).to_owned()
+        };
         let find = |table: &TableSchema, name: &str| {
             table.columns.iter().find(|it| it.name.to_lowercase() == name.to_lowercase()).cloned()
         };
@@ -148,7 +154,8 @@ impl Conversion {
             pairs,
             identity,
             mode: mode.to_owned(),
-            zone: zone.to_owned(),
+            zone: setting("time_zone"),
+            timestamp: setting("timestamp"),
         })
     }
 
@@ -230,7 +237,10 @@ impl Conversion {
             ),
             Errors::Ignored => self.client_settings(),
         });
+        statements.push(format!("SET timestamp = {}", self.timestamp));
         statements.push(alter_stage(self.changed().map(|it| declare(&it.source.name, &it.target))));
+        // Replicas measure their lag by the time of the logged rows.
+        statements.push("SET timestamp = DEFAULT".to_owned());
         statements.push(self.key_settings());
         statements
     }

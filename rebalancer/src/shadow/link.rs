@@ -362,9 +362,7 @@ async fn read_conversion(
 ) -> Result<Conversion, MoveError> {
     let source = session.read_table(&names[0].0, &names[0].1).await?;
     let target = session.read_table(&names[1].0, &names[1].1).await?;
-    let zone = job.settings.variables.iter().find(|(name, _)| name == "time_zone");
-    let zone = zone.map_or("DEFAULT", |(_, zone)| zone);
-    Conversion::new(&source, &target, mapping, mode, zone).ok_or_else(|| MoveError::Row {
+    Conversion::new(&source, &target, mapping, mode, &job.settings).ok_or_else(|| MoveError::Row {
         table: job.sql_name(),
         reason: "a column is missing on this shard; cancel the job".to_owned(),
     })

@@ -141,3 +141,26 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_in_another_zone_keeps_rows_reachable() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let rows = Vec::from_iter((1..=8).map(|id| format!("({id}, '2020-0{id}-02 02:00')")));
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, n INT, at TIMESTAMP NULL, \
+         day DATE AS (DATE(at)) STORED) SHARD BY HASH (id)",
+        "CREATE INDEX by_day ON d.t (day) GLOBAL",
+        "SET time_zone = '+08:00'",
+        &format!("INSERT INTO d.t (id, at) VALUES {}", rows.join(",")),
+        "SET time_zone = '+00:00'",
+        "ALTER TABLE d.t MODIFY n BIGINT",
+    ];
+    sql::run(&mut client, &setup).await?;
+    for id in 1..=8 {
+        let query = format!("SELECT id FROM d.t WHERE day = '2020-0{id}-01'");
+        ensure!(sql::value(&mut client, &query).await? == id.to_string());
+    }
+    Ok(())
+}

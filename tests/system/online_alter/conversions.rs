@@ -142,7 +142,14 @@ impl Pair {
 #[tokio::test(flavor = "multi_thread")]
 async fn conversions_equal_those_of_one_server() -> Result<()> {
     let mut pair = Pair::start().await?;
+    for side in [&mut pair.proxy, &mut pair.plain] {
+        sql::run(side, &["SET timestamp = 1000000000.75"]).await?;
+    }
     for (columns, row, change) in [
+        ("v TIME", "'30:00:00'", "MODIFY v DATETIME"),
+        ("v TIMESTAMP NULL", "NULL", "MODIFY v TIMESTAMP NOT NULL"),
+        ("n INT", "1", "ADD v DATETIME DEFAULT CURRENT_TIMESTAMP"),
+        ("n INT", "1", "ADD v DATETIME(3) DEFAULT CURRENT_TIMESTAMP(3)"),
         ("v MEDIUMTEXT", "REPEAT('a', 70000)", "MODIFY v TEXT"),
         ("v FLOAT", "0.3", "MODIFY v VARCHAR(30)"),
         ("v DATE, n INT", "'0000-00-00', 1", "ADD UNIQUE (n)"),
@@ -179,9 +186,7 @@ async fn conversions_equal_those_of_one_server() -> Result<()> {
     for _ in 0..random::number("SHARDLINE_TYPE_PAIRS", 4) {
         let mut pick = |items: &[&'static str]| items[random.below(items.len())];
         let (old, new, mode) = (pick(&TYPES), pick(&TYPES), pick(&MODES));
-        // A NULL in a NOT NULL TIMESTAMP becomes the current time.
-        let null =
-            if new.starts_with("TIMESTAMP") { "NULL" } else { pick(&["NULL", "NULL", "NOT NULL"]) };
+        let null = pick(&["NULL", "NULL", "NOT NULL"]);
         let count = if mode.is_empty() { 12 } else { 2 };
         let rows: Vec<_> = (0..count).map(|id| format!("({id}, {})", pick(&VALUES))).collect();
         pair.fill(

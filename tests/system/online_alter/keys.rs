@@ -115,3 +115,14 @@ async fn a_blocking_change_that_cannot_be_undone_fails_on_all_shards_or_none() -
     ensure!(definitions(&mut second, &["t"]).await?.concat().contains("`n` smallint"));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_online_change_keeps_the_index_that_a_reshard_has_left() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    create(&mut client, 10).await?;
+    sql::run(&mut client, &["ALTER TABLE t SHARD BY HASH (n)", "ALTER TABLE t SHARD BY HASH (id)"])
+        .await?;
+    let job = start(&mut client, "ALTER TABLE t MODIFY s VARCHAR(300) NOT NULL ASYNC").await?;
+    reach(&mut client, &job, "watching").await.map(drop)
+}

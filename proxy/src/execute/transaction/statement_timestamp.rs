@@ -20,7 +20,7 @@ pub(crate) fn is_on_several(plan: &Plan) -> bool {
     match plan {
         Plan::Scatter(_) | Plan::Compute(_) => true,
         Plan::Write(write) => write.parts.len() > 1 || write.load.is_some(),
-        // Existing rows get the default of a new column.
+        // Existing rows get the default of a new column, and a converted value may get the time.
         Plan::Ddl(ddl) => matches!(ddl.kind, DdlKind::AlterTable { .. }),
         Plan::StagedWrite(write) => write.conflicts.as_ref().is_some_and(|it| it.probe.is_some()),
         Plan::Single(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,

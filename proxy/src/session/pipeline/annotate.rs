@@ -75,7 +75,8 @@ impl Session {
         let plain = lookup.is_none();
         let check =
             if plain { self_check::check(&self.exec, template, input, &plan) } else { None };
-        let timed = statement_timestamp::is_on_several(&plan) && template.reads_clock(input);
+        let timed = statement_timestamp::is_on_several(&plan)
+            && (matches!(plan, Plan::Ddl(_)) || template.reads_clock(input));
         Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed })
     }
 

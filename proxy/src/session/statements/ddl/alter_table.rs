@@ -107,7 +107,10 @@ pub(super) async fn prepare(
     }
     let mode = texts(exec.query_shard(first_shard(catalog)?, "SELECT @@sql_mode").await?);
     let sql_mode = mode.into_iter().flatten().flatten().collect::<String>();
+    let recomputes_keys = (!difference.only_speed || clauses.algorithm.as_deref() == Some("COPY"))
+        && values::recomputes_keys(exec, catalog, (old, now), sql).await?;
     let changes = KeyChanges {
+        recomputes_keys,
         catalog,
         old: Shape { table: old, shown: &before },
         new: Shape { table: &new, shown: &after },
@@ -158,7 +161,8 @@ async fn complete(
         restart.get_or_insert_with(|| restarted(now, 1));
     }
     let altered = Altered { catalog, old, new, before, after };
-    let (built, widened) = altered.drop_changed_indexes(&mut wanted, changes, keys, exec.mode)?;
+    let (built, widened) =
+        altered.drop_changed_indexes(&mut wanted, alteration, keys, exec.mode)?;
     if !widened.is_empty() {
         return Ok(PreparedDdl::Widen(widened));
     }
@@ -207,7 +211,7 @@ impl Altered<'_> {
     fn drop_changed_indexes(
         &self,
         wanted: &mut SchemaChangeSpec,
-        changes: &KeyChanges<'_>,
+        Alteration { changes, until, .. }: &Alteration<'_>,
         mut keys: Vec<Key>,
         mode: SqlMode,
     ) -> Result<(Vec<NewIndex<'_>>, Vec<Widening>), SqlError> {
@@ -222,7 +226,10 @@ impl Altered<'_> {
                 None => continue,
                 Some(_) if index.is_primary() => {
                     let at = keys.iter().position(|key| key.name == index.name);
-                    at.map(|at| keys.remove(at))
+                    // After a reshard the index may be needless, but an online change drops none.
+                    let is_online = until.is_some() || changes.clauses.locks("NONE");
+                    let kept = find(self.after, &index.name).filter(|_| is_online);
+                    at.map(|at| keys.remove(at)).or(kept)
                 }
                 Some(_) => {
                     let key = changes

@@ -280,12 +280,14 @@ impl Alteration<'_> {
         if let Some((_, reason)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Ok(Err(reason.to_owned()));
         }
+        let timestamp = exec.state.variable("timestamp").map(|it| it.as_str().to_owned());
+        let unix_s = timestamp.unwrap_or_else(|| shardline_base::unix_s().to_string());
         let shapes = (self.changes.old, self.changes.new);
         let (forward, reverse) = match mapping::mappings(
             catalog,
             shapes,
             self.changes.clauses,
-            (self.changes.is_strict, shardline_base::unix_s()),
+            (self.changes.is_strict, &unix_s),
         ) {
             Ok(found) => found,
             Err(reason) => return Ok(Err(reason)),

@@ -1,9 +1,18 @@
-//! Rejects server-generated column values that would differ between shards or change a shard key.
+//! Finds server-generated column values that would differ between shards or change a key.
 
-use super::online::has_rows;
-use crate::{cluster::context::Shared, error::SqlError};
+use super::{dry_run, online::has_rows};
+use crate::{
+    cluster::{
+        context::Shared,
+        schema::{full_name, name_of},
+    },
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+};
 use shardline_ddl::{key_changes::KeyChanges, spec::SchemaChangeSpec};
-use shardline_model::catalog::TableKind;
+use shardline_model::catalog::{Catalog, Table, TableKind};
+use shardline_router::plan::TableName;
+use shardline_rowwise::old_values;
 
 /// Expressions whose value differs between servers, as servers print them in column defaults.
 const UNSTEADY: &[&str] = &[
@@ -51,4 +60,35 @@ pub(super) async fn check_new_columns(
         format!("each shard would generate its own values of '{}' for existing rows", column.name),
         "add a plain column, fill it with UPDATE, then MODIFY it",
     ))
+}
+
+/// Whether the statement rebuilds a table whose shard key or global index has a generated column,
+/// and the session would compute other values than some row has.
+pub(super) async fn recomputes_keys(
+    exec: &mut Executor,
+    catalog: &Catalog,
+    (table, new_name): (&Table, &TableName),
+    sql: &[u8],
+) -> Result<bool, Failure> {
+    let is_generated = |name: &str| table.column(name).is_some_and(|it| it.generated);
+    let has_key = table.key_column_names().into_iter().any(is_generated)
+        || catalog
+            .global_indexes_of(table.id)
+            .any(|it| it.pairs().any(|(name, _)| is_generated(name)));
+    let name = name_of(table);
+    if !(has_key
+        && table.depends_on_time_zone()
+        && dry_run::reads_all_rows(exec, catalog, (&name, new_name), sql).await?)
+    {
+        return Ok(false);
+    }
+
+    let differs = old_values::differs(table, "", exec.mode);
+    let query = format!("SELECT 1 FROM {} WHERE {differs} LIMIT 1", full_name(&name));
+    for shard in catalog.open_shards() {
+        if !exec.query_shard(shard, &query).await?.rows.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
