@@ -201,7 +201,7 @@ async fn read(
     auditor: &Mutex<Auditor>,
 ) -> Result<(), SearchError> {
     let mut decoder = Decoder::new(Checksum::Crc32);
-    let mut gatherer = LocalTxnAssembler::default();
+    let mut gatherer = LocalTxnAssembler::new(&distributed.meta);
     let mut stream = stream(&distributed.control.pools, shard, position).await?;
     while let Some(event) = stream.next().await? {
         let event = decoder.decode(event);

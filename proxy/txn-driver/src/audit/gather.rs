@@ -3,6 +3,7 @@
 
 use super::{AuditedLocalTxn, ChangeChecksum, ProtocolStep, ROWS_MAX};
 use shardline_binlog::{ChangeKind, DecodeError, Event, EventBody, Row, Rows, Value};
+use shardline_meta_client::MetaClient;
 use shardline_model::id::ShardId;
 use shardline_txn::{
     sql::{FENCED, PREPARED, RESOLVED, decision_of, participants_of},
@@ -17,8 +18,8 @@ const BYTES_MAX: usize = 64 << 20;
 const TEXT_MAX: usize = 512;
 
 /// Assembles local transactions from binlog events, one at a time.
-#[derive(Default)]
-pub(crate) struct LocalTxnAssembler {
+pub(crate) struct LocalTxnAssembler<'a> {
+    meta: &'a MetaClient,
     open: Option<OpenLocalTxn>,
 }
 
@@ -30,7 +31,11 @@ struct OpenLocalTxn {
     unread: Option<String>,
 }
 
-impl LocalTxnAssembler {
+impl<'a> LocalTxnAssembler<'a> {
+    pub(crate) fn new(meta: &'a MetaClient) -> Self {
+        Self { meta, open: None }
+    }
+
     /// Whether a transaction has begun and not ended.
     pub(crate) fn is_open(&self) -> bool {
         self.open.is_some()
@@ -105,7 +110,12 @@ impl LocalTxnAssembler {
         }
         let mut changes = ChangeChecksum { unread: open.unread, ..ChangeChecksum::default() };
         for rows in open.rows {
-            changes.add(rows);
+            let catalog = self.meta.catalog();
+            let table = catalog.table(&rows.table().database, &rows.table().table);
+            let columns = table.iter().flat_map(|it| it.columns.iter().enumerate());
+            let generated =
+                Vec::from_iter(columns.filter(|(_, it)| it.generated).map(|(at, _)| at));
+            changes.add(rows, &generated);
         }
         Some(AuditedLocalTxn { notes: open.notes, changes })
     }
@@ -146,11 +156,12 @@ impl OpenLocalTxn {
 }
 
 impl ChangeChecksum {
-    fn add(&mut self, rows: Rows) {
+    /// Skips the columns at the positions `generated`, whose logged values may not be the stored ones.
+    fn add(&mut self, rows: Rows, generated: &[usize]) {
         let table = rows.table().clone();
         let name = format!("{}.{}", table.database, table.table);
         let mut shape = Xxh3Default::new();
-        table.columns.hash(&mut shape);
+        (&table.columns, generated).hash(&mut shape);
         self.shapes.insert(name.clone(), shape.digest());
         for images in rows {
             let images = match images {
@@ -166,10 +177,10 @@ impl ChangeChecksum {
                 self.rows.push(format!("{name}: {before} -> {after}"));
             }
             if let Some(row) = &images.before {
-                self.sum = self.sum.wrapping_sub(hash(&name, row));
+                self.sum = self.sum.wrapping_sub(hash(&name, row, generated));
             }
             if let Some(row) = &images.after {
-                self.sum = self.sum.wrapping_add(hash(&name, row));
+                self.sum = self.sum.wrapping_add(hash(&name, row, generated));
             }
         }
     }
@@ -194,10 +205,10 @@ fn format_row(row: &Row) -> String {
 }
 
 /// Hashes a table name and the raw bits of a row's values.
-fn hash(table: &str, row: &Row) -> u128 {
+fn hash(table: &str, row: &Row, skipped: &[usize]) -> u128 {
     let mut hasher = Xxh3Default::new();
     table.hash(&mut hasher);
-    for value in row {
+    for (_, value) in row.iter().enumerate().filter(|(at, _)| !skipped.contains(at)) {
         value.is_some().hash(&mut hasher);
         value.iter().for_each(|value| value.hash_bits(&mut hasher));
     }
