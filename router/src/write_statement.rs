@@ -54,6 +54,8 @@ pub struct Insert {
     pub rows: Vec<Vec<Sql>>,
     /// The name of the new row in MySQL's `AS alias`.
     pub row_alias: Option<String>,
+    /// Whether evaluating the rows may set a variable or advance a sequence.
+    pub has_side_effects: bool,
     /// ON DUPLICATE KEY UPDATE.
     pub on_duplicate: Vec<(usize, Sql)>,
 }
@@ -125,7 +127,19 @@ fn insert(context: &Context<'_>, end: usize) -> Option<Insert> {
         let alias = pieces.is_word(layout.tail.start, "AS").then_some(layout.tail.start + 1);
         row_alias = alias.and_then(|at| pieces.identifier(at)).map(Into::into);
     }
-    Some(Insert { table, replaces, columns, query, rows, row_alias, on_duplicate })
+    let has_side_effects = functions::assigns_variables(pieces)
+        || (0..end).any(|at| pieces.is_any_word(at, &["NEXT", "NEXTVAL", "SETVAL"]))
+        || table.columns.iter().flat_map(|it| &it.default).any(|it| it.contains("nextval("));
+    Some(Insert {
+        has_side_effects,
+        table,
+        replaces,
+        columns,
+        query,
+        rows,
+        row_alias,
+        on_duplicate,
+    })
 }
 
 fn change(context: &Context<'_>, end: usize) -> Option<Change> {

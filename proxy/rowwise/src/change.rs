@@ -2,7 +2,7 @@
 
 use crate::constraints::DUPLICATE;
 use crate::{
-    Host, Outcome, Run, TypedValue, Value,
+    Host, Outcome, Run, TypedValue, Value, old_values,
     row::{Reference, Row, TableInfo},
     sql::{Expression, after_assignments},
 };
@@ -27,7 +27,7 @@ fn reference(info: &TableInfo, alias: Option<&str>) -> String {
 }
 
 /// Returns what qualifies a target's columns, including the dot.
-fn column_prefix(info: &TableInfo, target: &Target) -> String {
+pub(crate) fn column_prefix(info: &TableInfo, target: &Target) -> String {
     target.alias.as_deref().map_or_else(|| info.name.clone(), quote_identifier) + "."
 }
 
@@ -60,9 +60,6 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<Outcome, H::Failure> {
         if change.reads_others && self.settings.calls_functions {
             return Err(SqlError::refused(&side_effects::refusal()).into());
-        }
-        if let Some(outcome) = self.change_unconstrained(change, sql).await? {
-            return Ok(outcome);
         }
         if let Some(outcome) = self.update_at_once(change, sql).await? {
             return Ok(outcome);
@@ -111,34 +108,6 @@ impl<H: Host> Run<'_, H> {
         Ok(total)
     }
 
-    /// Runs a statement unchanged if it needs nothing but the old values of its rows.
-    async fn change_unconstrained(
-        &mut self,
-        change: &Change,
-        sql: &[u8],
-    ) -> Result<Option<Outcome>, H::Failure> {
-        let mut is_unconstrained = change.is_repeatable
-            && !self.settings.calls_functions
-            && !crate::effects::is_checked_in_order(change, self.catalog);
-        for target in &change.targets {
-            let info = self.info(&target.table);
-            is_unconstrained &= info.omits_old_values
-                && info.table.triggers().is_empty()
-                && info.children.is_empty()
-                && (info.parents.is_empty() || target.assignments.is_empty())
-                && target.assignments.iter().all(|(at, _)| info.checked_id != Some(*at));
-        }
-        if !is_unconstrained {
-            return Ok(None);
-        }
-        for target in &change.targets {
-            let info = self.info(&target.table);
-            self.keep_selected_values(&info, &column_prefix(&info, target), &change.selection)
-                .await?;
-        }
-        self.host.write(sql).await.map(Some)
-    }
-
     /// Runs an UPDATE unchanged if it only assigns literals to whole foreign keys.
     async fn update_at_once(
         &mut self,
@@ -160,7 +129,6 @@ impl<H: Host> Run<'_, H> {
             && !self.ignores
             && !self.settings.calls_functions
             && !crate::effects::is_checked_in_order(change, self.catalog)
-            && (change.is_repeatable || !info.omits_old_values)
             && info.has_primary_key()
             && info.table.triggers().is_empty()
             && !info.checked_id.iter().any(is_assigned)
@@ -171,10 +139,10 @@ impl<H: Host> Run<'_, H> {
                 .filter(|it| is_touched(it))
                 .flat_map(|it| &it.columns)
                 .all(|at| new[*at].is_some());
-        if !is_simple {
+        if !is_simple || !self.prepare_change(change, sql).await?.is_some_and(|it| it.may_be_staged)
+        {
             return Ok(None);
         }
-        self.keep_selected_values(&info, &column_prefix(&info, target), &change.selection).await?;
         self.host.savepoint()?;
         let outcome = self.host.write(sql).await?;
         let checked = match outcome.counts {
@@ -350,18 +318,27 @@ impl<H: Host> Run<'_, H> {
         old: &Row,
         mut assignments: Assignments,
     ) -> Result<Outcome, H::Failure> {
-        let evaluated = if self.settings.calls_functions { assignments.len() } else { 0 };
-        for at in 0..evaluated {
+        let mode = self.settings.mode;
+        let mut used = info.used(true, RowEvent::Update);
+        let generates =
+            mode.is_mariadb() && used.iter().any(|at| info.table.columns[*at].generated);
+        for at in 0..assignments.len() {
+            let reads_generated = old_values::are_read(&info.table, &assignments[at].1.sql, mode);
+            if !(self.settings.calls_functions || generates || reads_generated) {
+                continue;
+            }
             // A later expression may use this column, and must not repeat its calls.
             let (mut earlier, wanted) = (assignments[..=at].to_vec(), [assignments[at].0]);
             self.assign(info, alias, old, &mut earlier, &wanted).await?;
             assignments[at] = earlier.swap_remove(at);
         }
-        let mut used = info.used(true, RowEvent::Update);
         if fires_if_skipped {
             used.extend(info.used(false, RowEvent::Update));
         }
         let mut wanted = self.assign(info, alias, old, &mut assignments, &used).await?;
+        if generates {
+            self.generate(info, &mut wanted).await?;
+        }
         for at in self.fire(info, (true, RowEvent::Update), old, &mut wanted).await? {
             assignments.push((at, wanted[at].clone().unwrap_or(Value::Null).into()));
         }
@@ -405,6 +382,8 @@ impl<H: Host> Run<'_, H> {
         }
         let condition = info.locate(&[old]);
         self.keep_old_values(info, &condition).await?;
+        let assigns_key = assignments.iter().any(|(at, _)| info.locator.contains(at));
+        self.check_generated_keys(info, &condition, assigns_key || self.ignores).await?;
         let sql = update_sql(info, form, &assignments, &(condition + info.limit()));
         let written = self.host.write(&sql).await;
         if written.as_ref().err().and_then(H::error_of).is_some_and(|it| it.number == DUPLICATE) {
@@ -448,7 +427,10 @@ impl<H: Host> Run<'_, H> {
             }
         }
         let mut new = old.clone();
-        assignments.iter().for_each(|(at, value)| new[*at].clone_from(&value.value));
+        for (at, value) in assignments.iter() {
+            new[*at].clone_from(&value.value);
+            new.get_mut(info.instant_of(*at)).map(Option::take);
+        }
         Ok(new)
     }
 }

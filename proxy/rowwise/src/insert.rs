@@ -2,7 +2,7 @@
 //! self-reference make their order matter.
 
 use crate::{
-    BATCH_ROWS, Host, Outcome, Run, Value,
+    BATCH_ROWS, Host, Outcome, Run, TypedValue, Value,
     constraints::{DUPLICATE, is_violation},
     row::{Row, TableInfo, key_of, positions},
     source_columns::SourceColumns,
@@ -50,11 +50,7 @@ impl<H: Host> Run<'_, H> {
                 ..total
             });
         };
-        let is_locking = [&b"FOR UPDATE"[..], b"SHARE MODE", b"FOR SHARE"]
-            .iter()
-            .any(|end| query.to_ascii_uppercase().ends_with(end));
-        let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
-        let mut rows = self.host.query_exactly(&[query, lock].concat()).await?;
+        let mut rows = self.read_source(query).await?;
         if rows.is_empty() {
             self.return_row(&info, None).await?;
         }
@@ -185,7 +181,8 @@ impl<H: Host> Run<'_, H> {
             && rows.iter().any(|row| !self.generates_id(info, row));
         if !info.table.triggers().is_empty()
             || has_two_keys
-            || (info.omits_old_values && (insert.replaces || !insert.on_duplicate.is_empty()))
+            || (info.table.depends_on_time_zone()
+                && (insert.replaces || !insert.on_duplicate.is_empty()))
             || (rows.len() > 1 && info.references_itself())
             || (insert.replaces && !info.children.is_empty())
             || insert.on_duplicate.iter().any(|(at, _)| is_constrained(at))
@@ -368,10 +365,28 @@ impl<H: Host> Run<'_, H> {
         row: &NewRow,
         is_retry: bool,
     ) -> Result<Option<Row>, H::Failure> {
+        for condition in self.key_conditions(info, keys, row).await? {
+            if (is_retry || !self.read(info, &condition, "").await?.is_empty())
+                && let Some(old) = self.read(info, &condition, " FOR UPDATE").await?.pop()
+            {
+                return Ok(Some(old));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the condition for each unique key in which the new row has no NULL.
+    async fn key_conditions(
+        &mut self,
+        info: &TableInfo,
+        keys: &[UniqueKey],
+        row: &NewRow,
+    ) -> Result<Vec<String>, H::Failure> {
         let mut known = self.known(info, row);
         if keys.iter().flatten().any(|part| info.table.columns[part.0].generated) {
             self.generate(info, &mut known).await?;
         }
+        let mut conditions = Vec::new();
         for key in keys {
             let columns: Vec<usize> = key.iter().map(|part| part.0).collect();
             self.convert(info, &mut known, &columns).await?;
@@ -380,14 +395,56 @@ impl<H: Host> Run<'_, H> {
                 0 => format!("{}={}", info.quoted(*at), value.sql()),
                 _ => format!("LEFT({},{prefix})=LEFT({},{prefix})", info.quoted(*at), value.sql()),
             });
-            let condition = equal.collect::<Vec<_>>().join(" AND ");
-            if (is_retry || !self.read(info, &condition, "").await?.is_empty())
-                && let Some(old) = self.read(info, &condition, " FOR UPDATE").await?.pop()
-            {
-                return Ok(Some(old));
-            }
+            conditions.push(equal.collect::<Vec<_>>().join(" AND "));
         }
-        Ok(None)
+        Ok(conditions)
+    }
+
+    /// Returns conditions for the rows that an upsert may change, without writing any. `None` if
+    /// only running it would tell.
+    pub(crate) async fn upserted_rows(
+        &mut self,
+        insert: &Insert,
+    ) -> Result<Option<Vec<String>>, H::Failure> {
+        let info = self.info(&insert.table);
+        let mode = self.settings.mode;
+        let keys = self.unique_keys(&info);
+        let mut columns = Vec::from_iter(keys.iter().flatten().map(|part| part.0));
+        if columns.iter().any(|at| info.table.columns[*at].generated) {
+            columns = (0..info.table.columns.len()).collect();
+        }
+        columns.sort_unstable();
+        if insert.has_side_effects
+            || info.used(true, RowEvent::Insert).iter().any(|at| columns.contains(at))
+        {
+            return Ok(None);
+        }
+
+        let mut rows = match &insert.query {
+            Some(query) => {
+                let rows = self.read_source(query).await?.into_iter().map(Vec::into_iter);
+                new_rows(insert, rows, |value, column| value.assigned_to(column).into())?
+            }
+            None => {
+                let rows = insert.rows.iter().map(|row| row.iter());
+                new_rows(insert, rows, |sql, column| Expression::for_column(sql, column, mode))?
+            }
+        };
+        self.resolve(insert, &mut rows, &columns).await?;
+        let mut conditions = Vec::new();
+        for row in &rows {
+            conditions.extend(self.key_conditions(&info, &keys, row).await?);
+        }
+        Ok(Some(conditions))
+    }
+
+    /// Reads and locks the rows of an INSERT .. SELECT.
+    async fn read_source(&mut self, query: &[u8]) -> Result<Vec<Vec<TypedValue>>, H::Failure> {
+        let is_locking = [&b"FOR UPDATE"[..], b"SHARE MODE", b"FOR SHARE"]
+            .iter()
+            .any(|end| query.to_ascii_uppercase().ends_with(end));
+        let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
+        self.host.query_exactly(&[query, lock].concat()).await
     }
 
     /// Runs ON DUPLICATE KEY UPDATE on an existing row.

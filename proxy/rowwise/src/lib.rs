@@ -61,6 +61,9 @@ pub trait Host {
     /// Runs a query with expressions of the client, whose values may be stored.
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure>;
 
+    /// Whether a table with a WHERE clause has a row now. It takes no lock and opens no snapshot.
+    async fn may_have_row(&mut self, selection: &str) -> Result<bool, Self::Failure>;
+
     /// Runs a statement with foreign key checks and triggers off. Its warnings and rows are added
     /// to the client's response.
     async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure>;
@@ -131,18 +134,7 @@ pub async fn run<H: Host>(
     settings: Settings,
     (statement, sql): (&WriteStatement, &[u8]),
 ) -> Result<Outcome, H::Failure> {
-    let mut run = Run {
-        host,
-        catalog,
-        settings,
-        ignores: statement.ignores,
-        returning: statement.returning.as_deref(),
-        tables: BTreeMap::new(),
-        cascaded: BTreeSet::new(),
-        updating: Vec::new(),
-        deleting: Vec::new(),
-        skipped: 0,
-    };
+    let mut run = Run::new(host, catalog, settings, statement);
     match &statement.body {
         WriteBody::Insert(insert) => Box::pin(run.insert(insert)).await,
         WriteBody::Change(change) => Box::pin(run.change(change, sql)).await,
@@ -167,7 +159,27 @@ struct Run<'r, H> {
     skipped: u64,
 }
 
-impl<H: Host> Run<'_, H> {
+impl<'r, H: Host> Run<'r, H> {
+    fn new(
+        host: &'r mut H,
+        catalog: &'r Catalog,
+        settings: Settings,
+        statement: &'r WriteStatement,
+    ) -> Self {
+        Self {
+            host,
+            catalog,
+            settings,
+            ignores: statement.ignores,
+            returning: statement.returning.as_deref(),
+            tables: BTreeMap::new(),
+            cascaded: BTreeSet::new(),
+            updating: Vec::new(),
+            deleting: Vec::new(),
+            skipped: 0,
+        }
+    }
+
     fn info(&mut self, table: &Arc<Table>) -> Arc<TableInfo> {
         let describe = || Arc::new(TableInfo::of(table, self.catalog, self.settings));
         self.tables.entry(table.id).or_insert_with(describe).clone()

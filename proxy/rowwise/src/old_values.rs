@@ -1,13 +1,22 @@
-//! Reads the generated values that MariaDB's binary log would lose, before their rows are changed.
-//! Only those that were computed in another time zone are kept, so usually none.
+//! Writes to tables whose stored generated columns may have been computed in another time zone. Such
+//! values are read first, because MariaDB's binary log would lose them. Usually there are none.
+//!
+//! A staged write computes the columns again before it runs, and so does MariaDB's single-table DELETE.
+//! Neither is used where that could change the result.
 
-use crate::{Host, Run, Value, row::TableInfo, sql::substitute};
+use crate::{
+    BATCH_ROWS, Host, Run, Settings, Value, change::column_prefix, row::TableInfo, sql::substitute,
+};
+use shardline_error::SqlError;
 use shardline_model::{
-    catalog::{Column, Table},
+    catalog::{Catalog, Column, Table},
     generated::FingerprintSql,
     sql::quote_identifier,
 };
-use shardline_router::lexer::SqlMode;
+use shardline_router::{
+    lexer::{Lexer, SqlMode},
+    write_statement::{Change, Insert, Sql, WriteBody, WriteStatement},
+};
 
 /// The number of rows whose fingerprints one query returns, on average.
 const PAGE_ROWS: u64 = 50_000;
@@ -15,6 +24,15 @@ const PAGE_ROWS: u64 = 50_000;
 /// Whether the binary log may lack the values that an UPDATE or DELETE of the table replaces.
 pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
     mode.is_mariadb() && table.depends_on_time_zone()
+}
+
+/// Whether SQL may name a generated column of a table that depends on the time zone.
+pub(crate) fn are_read(table: &Table, sql: &[u8], mode: SqlMode) -> bool {
+    table.depends_on_time_zone()
+        && Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
+            let mut names = (0..tokens.len()).filter_map(|at| tokens.identifier(at));
+            names.any(|name| table.column(&name).is_some_and(|it| it.generated))
+        })
 }
 
 /// The condition that the session would compute other values than a row has.
@@ -50,39 +68,172 @@ fn fingerprints(table: &Table, prefix: &str) -> Vec<String> {
     table.generated_columns().map(|(it, _)| sql.of(&it.name, is_timestamp(it))).collect()
 }
 
+/// A write whose old values are kept.
+#[derive(Debug)]
+pub struct PreparedWrite {
+    /// The statement to run.
+    pub sql: Sql,
+    /// Whether a staged write would give the same result.
+    pub may_be_staged: bool,
+}
+
+/// Keeps the old values that a write replaces. `None` if it must run row by row.
+///
+/// # Errors
+/// The host's.
+pub async fn prepare<H: Host>(
+    host: &mut H,
+    catalog: &Catalog,
+    settings: Settings,
+    statement: &WriteStatement,
+    sql: &[u8],
+) -> Result<Option<PreparedWrite>, H::Failure> {
+    let mut run = Run::new(host, catalog, settings, statement);
+    match &statement.body {
+        WriteBody::Change(change) => run.prepare_change(change, sql).await,
+        WriteBody::Insert(insert) => run.prepare_upsert(insert, sql).await,
+    }
+}
+
 impl<H: Host> Run<'_, H> {
+    /// Locks on absent keys make concurrent upserts deadlock, so this first looks without locks.
+    async fn prepare_upsert(
+        &mut self,
+        insert: &Insert,
+        sql: &[u8],
+    ) -> Result<Option<PreparedWrite>, H::Failure> {
+        if !insert.replaces && insert.on_duplicate.is_empty() {
+            return Ok(None);
+        }
+        let Some(conditions) = self.upserted_rows(insert).await? else { return Ok(None) };
+
+        let info = self.info(&insert.table);
+        let differs = self.needs_fingerprint(&info, "");
+        let mut may_be_staged =
+            !insert.query.iter().any(|it| are_read(&info.table, it, self.settings.mode));
+        for conditions in conditions.chunks(BATCH_ROWS / 5) {
+            let condition = conditions.join(" OR ");
+            if self
+                .host
+                .may_have_row(&format!("{} WHERE ({condition}) AND {differs}", info.name))
+                .await?
+            {
+                may_be_staged = false;
+                self.keep_old_values(&info, &condition).await?;
+            }
+        }
+        Ok(Some(PreparedWrite { sql: sql.to_vec(), may_be_staged }))
+    }
+
+    /// The condition that neither this session nor a compensation is sure to compute a row's values.
+    fn needs_fingerprint(&mut self, info: &TableInfo, prefix: &str) -> String {
+        if !info.omits_old_values || self.host.is_in_undo_zone() {
+            differs(&info.table, prefix, self.settings.mode)
+        } else {
+            "TRUE".to_owned()
+        }
+    }
+
+    /// Like [`prepare`], for an UPDATE or DELETE.
+    pub(crate) async fn prepare_change(
+        &mut self,
+        change: &Change,
+        sql: &[u8],
+    ) -> Result<Option<PreparedWrite>, H::Failure> {
+        let mut prepared = PreparedWrite { sql: sql.to_vec(), may_be_staged: true };
+        for target in &change.targets {
+            if !target.table.depends_on_time_zone() {
+                continue;
+            }
+            if !change.is_repeatable {
+                return Ok(None);
+            }
+            let info = self.info(&target.table);
+            let prefix = column_prefix(&info, target);
+            if target.assignments.is_empty()
+                && info.omits_old_values
+                && are_read(&info.table, &change.selection, self.settings.mode)
+            {
+                if change.reads_others
+                    || self.ignores
+                    || self.returning.is_some()
+                    || !change.order_and_limit.is_empty()
+                {
+                    return Ok(None);
+                }
+                let head = format!("DELETE {} FROM ", prefix.trim_end_matches('.'));
+                prepared.sql = [head.as_bytes(), &change.selection].concat();
+            }
+
+            let differing = self.keep_selected_values(&info, &prefix, &change.selection).await?;
+            prepared.may_be_staged &=
+                differing == 0 && !are_read(&info.table, sql, self.settings.mode);
+        }
+        Ok(Some(prepared))
+    }
+
+    /// Fails if a staged UPDATE would look for a row or its index entries under other generated keys.
+    pub(crate) async fn check_generated_keys(
+        &mut self,
+        info: &TableInfo,
+        condition: &str,
+        assigns_key: bool,
+    ) -> Result<(), H::Failure> {
+        let table = &info.table;
+        let is_generated = |name: &str| table.column(name).is_some_and(|it| it.generated);
+        let is_indexed = || {
+            self.catalog
+                .global_indexes_of(table.id)
+                .any(|it| it.columns.iter().any(|it| is_generated(it)))
+        };
+        if !table.depends_on_time_zone()
+            || !(table.key_column_names().into_iter().any(is_generated)
+                || (assigns_key && is_indexed()))
+        {
+            return Ok(());
+        }
+
+        let condition = format!("{condition} AND {}", differs(table, "", self.settings.mode));
+        if self.read(info, &condition, " FOR UPDATE").await?.is_empty() {
+            return Ok(());
+        }
+        let reason = format!(
+            "a row of '{}' has a generated key that was computed in another time zone",
+            table.name
+        );
+        Err(SqlError::not_supported(reason, "update it in that zone, or delete and insert it")
+            .into())
+    }
+
     /// Keeps the old values of the rows that match a condition.
     pub(crate) async fn keep_old_values(
         &mut self,
         info: &TableInfo,
         condition: &str,
     ) -> Result<(), H::Failure> {
+        if !info.omits_old_values {
+            return Ok(());
+        }
         let selection = format!("{} WHERE {condition}", info.name);
-        self.keep_selected_values(info, "", selection.as_bytes()).await
+        self.keep_selected_values(info, "", selection.as_bytes()).await.map(drop)
     }
 
     /// The same for table references with a WHERE clause, in which `prefix` qualifies the columns.
-    pub(crate) async fn keep_selected_values(
+    /// Returns the number of rows that may have other values than the session would compute.
+    async fn keep_selected_values(
         &mut self,
         info: &TableInfo,
         prefix: &str,
         selection: &[u8],
-    ) -> Result<(), H::Failure> {
-        if !info.omits_old_values {
-            return Ok(());
-        }
+    ) -> Result<u64, H::Failure> {
         let select = |items: String| {
             [b"SELECT ", items.as_bytes(), b" FROM ", selection, b" FOR UPDATE"].concat()
         };
-        let is_kept = if self.host.is_in_undo_zone() {
-            differs(&info.table, prefix, self.settings.mode)
-        } else {
-            "TRUE".to_owned()
-        };
+        let is_kept = self.needs_fingerprint(info, prefix);
         let count = self.host.query(&select(format!("COUNT(IF({is_kept},1,NULL))"))).await?;
         let count = count.iter().flatten().find_map(Value::integer).unwrap_or(0) as u64;
 
-        let pages = count.div_ceil(PAGE_ROWS);
+        let pages = if info.omits_old_values { count.div_ceil(PAGE_ROWS) } else { 0 };
         for page in 0..pages {
             let row = format!("CONCAT_WS(',',{})", fingerprints(&info.table, prefix).join(","));
             let item = format!("IF(({is_kept}) AND CRC32({row})%{pages}={page},{row},NULL)");
@@ -93,6 +244,6 @@ impl<H: Host> Run<'_, H> {
                 }
             }
         }
-        Ok(())
+        Ok(count)
     }
 }

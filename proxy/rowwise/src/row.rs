@@ -15,7 +15,8 @@ use std::{collections::BTreeSet, sync::Arc};
 /// Maximum number of expressions that one query evaluates.
 const EXPRESSIONS_MAX: usize = 500;
 
-/// The values of a row, by column; `None` for those that were not read.
+/// The values of a row, by column; `None` for those that were not read. More may follow: see
+/// [`TableInfo::instant_of`].
 pub(crate) type Row = Vec<Option<Value>>;
 
 /// A foreign key, seen from one of its tables.
@@ -103,6 +104,10 @@ impl TableInfo {
             locator.iter().copied().chain(table.auto_increment).collect();
         needed.extend(parents.iter().chain(&children).flat_map(|it| &it.columns));
         needed.extend(programs.iter().flat_map(|it| &it.variables).map(|it| it.column));
+        let mut variables = programs.iter().flat_map(|it| &it.variables);
+        if variables.any(|it| it.is_new && table.columns[it.column].generated) {
+            needed.extend((0..table.columns.len()).filter(is_stored));
+        }
         Self {
             name: quote_qualified(&table.database, &table.name),
             needed: needed.into_iter().collect(),
@@ -170,19 +175,41 @@ impl TableInfo {
                 Some(codec) => codec.select(&name),
             }
         };
-        self.needed.iter().map(read).collect::<Vec<_>>().join(",")
+        let instants = self.timestamps().map(|at| {
+            let name = format!("{prefix}{}", self.quoted(at));
+            format!("NULLIF(UNIX_TIMESTAMP({name}),UNIX_TIMESTAMP(CONCAT({name})))")
+        });
+        self.needed.iter().map(read).chain(instants).collect::<Vec<_>>().join(",")
+    }
+
+    /// The TIMESTAMP columns of the locator.
+    fn timestamps(&self) -> impl Iterator<Item = usize> {
+        self.locator.iter().copied().filter(|at| self.table.columns[*at].type_name() == "timestamp")
+    }
+
+    /// Where a row has the Unix time of such a column, if it is in the hour that the time zone
+    /// repeats. Its text then denotes another instant.
+    pub(crate) fn instant_of(&self, column: usize) -> usize {
+        self.table.columns.len() + column
     }
 
     /// Takes the values of [`Self::select_list`] from a result row.
     pub(crate) fn row(&self, values: &mut impl Iterator<Item = Value>) -> Row {
         let mut row = vec![None; self.table.columns.len()];
-        for (at, value) in self.needed.iter().zip(values) {
+        for (at, value) in self.needed.iter().zip(values.by_ref()) {
             row[*at] = Some(match (value, self.table.columns[*at].collation.as_deref()) {
                 (Value::Binary(bytes), Some(collation)) if collation != "binary" => {
                     Value::of_bytes(collation, &bytes)
                 }
                 (value, _) => value,
             });
+        }
+        for (at, instant) in self.timestamps().zip(values) {
+            // A zero date has no Unix time.
+            if matches!(&instant, Value::Number(seconds) if !seconds.starts_with('0')) {
+                row.resize(2 * self.table.columns.len(), None);
+                row[self.instant_of(at)] = Some(instant);
+            }
         }
         row
     }
@@ -213,7 +240,16 @@ impl TableInfo {
         };
         let one = |row: &&Row| {
             let known = self.locator.iter().filter_map(|at| Some((*at, row[*at].as_ref()?)));
-            format!("({})", known.map(equal).collect::<Vec<_>>().join(" AND "))
+            let exact = |(at, value): (usize, &Value)| match row.get(self.instant_of(at)) {
+                Some(Some(instant)) => format!(
+                    "{0} BETWEEN {1} AND {1}+INTERVAL 3 HOUR AND UNIX_TIMESTAMP({0})={2}",
+                    self.quoted(at),
+                    value.sql(),
+                    instant.sql()
+                ),
+                _ => equal((at, value)),
+            };
+            format!("({})", known.map(exact).collect::<Vec<_>>().join(" AND "))
         };
         rows.iter().map(one).collect::<Vec<_>>().join(" OR ")
     }
@@ -309,7 +345,7 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<(), H::Failure> {
         let table = &info.table;
         let mode = SqlMode { no_backslash_escapes: false, utf8: true, ..self.settings.mode };
-        self.convert(info, row, &(0..row.len()).collect::<Vec<_>>()).await?;
+        self.convert(info, row, &(0..table.columns.len()).collect::<Vec<_>>()).await?;
         for (name, expression) in table.details.iter().flat_map(|it| &it.constraints.generated) {
             let Some(at) = table.column_index(name) else { continue };
             let values: Vec<String> =

@@ -127,7 +127,7 @@ impl Executor {
     /// Reads the latest version of rows without locking them or opening the transaction's snapshot:
     /// on other connections, under READ UNCOMMITTED, which shows the transaction's own changes too.
     /// The result is only a hint for a locking read.
-    pub(super) async fn peek(&mut self, scatter: &Scatter) -> Result<Vec<TaggedRow>, Failure> {
+    pub(crate) async fn peek(&mut self, scatter: &Scatter) -> Result<Vec<TaggedRow>, Failure> {
         let mut state = self.state_without_transaction();
         let name = if self.mode.is_mariadb() { "tx_isolation" } else { "transaction_isolation" };
         let set = state.set_variable(name, SqlLiteral::from_trusted("'READ-UNCOMMITTED'"));

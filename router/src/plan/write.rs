@@ -155,6 +155,10 @@ pub struct WriteEffects {
     pub cascades: bool,
     /// The binary log would lack old values of generated columns, which a compensation needs.
     pub omits_old_values: bool,
+    /// The same for rows that a trigger or function changes.
+    pub omits_in_programs: bool,
+    /// A staged write would compute generated columns again, perhaps in another time zone.
+    pub recomputes_if_staged: bool,
     /// A trigger or function on a server uses tables.
     pub reads_in_triggers: bool,
     /// The other tables whose rows a server's triggers and foreign keys use.
@@ -170,7 +174,8 @@ impl WriteEffects {
             || self.checks_in_proxy
             || self.needs_checks_off
             || self.cascades
-            || self.omits_old_values)
+            || self.omits_old_values
+            || self.omits_in_programs)
             && self.related.is_empty()
             && self.colocated.is_empty()
     }

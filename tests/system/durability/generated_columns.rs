@@ -10,6 +10,14 @@ use shardline_tests::{
     wait,
 };
 
+/// Creates a zone with daylight saving time in 2020.
+const SEASONS: [&str; 4] = [
+    "INSERT INTO mysql.time_zone VALUES (1, 'N')",
+    "INSERT INTO mysql.time_zone_name VALUES ('Seasons', 1)",
+    "INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 3600, 0, 'W'), (1, 1, 7200, 1, 'S')",
+    "INSERT INTO mysql.time_zone_transition VALUES (1, 1585443600, 1), (1, 1603587600, 0)",
+];
+
 async fn local_days_are_restored(mut bench: Bench) -> Result<()> {
     let setup = [
         "CREATE TABLE d.t (id INT PRIMARY KEY, n INT, at TIMESTAMP NULL, \
@@ -57,11 +65,8 @@ async fn compensation_restores_local_days_on_mysql() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn compensation_follows_daylight_saving_time() -> Result<()> {
     let mut bench = Bench::mariadb().await?;
+    sql::run(&mut bench.writer, &SEASONS).await?;
     let setup = [
-        "INSERT INTO mysql.time_zone VALUES (1, 'N')",
-        "INSERT INTO mysql.time_zone_name VALUES ('Seasons', 1)",
-        "INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 3600, 0, 'W'), (1, 1, 7200, 1, 'S')",
-        "INSERT INTO mysql.time_zone_transition VALUES (1, 1585443600, 1), (1, 1603587600, 0)",
         "SET GLOBAL time_zone = 'Seasons', SESSION time_zone = 'Seasons'",
         "CREATE TABLE d.t (id INT, at TIMESTAMP NOT NULL, n INT, day DATE AS (DATE(at)) STORED, PRIMARY KEY (id, at))",
         "INSERT INTO d.t (id, at) VALUES (1, '2020-07-01 00:30'), (2, '2020-07-01 00:30'), (3, '2020-12-01 23:30')",
@@ -112,6 +117,7 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
 
     for write in [
         "DELETE FROM t",
+        "DELETE FROM t WHERE clock < '05' OR id = 3",
         "UPDATE t SET n = 1 WHERE id = 3",
         "UPDATE t AS x SET at = at; UPDATE t SET n = 1; UPDATE t SET n = 0; DELETE FROM t WHERE id > 1",
         "UPDATE t SET id = -id WHERE id < 3",
@@ -139,6 +145,8 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
         let after = sql::rows(&mut branch, state).await?;
         ensure!(after == before, "{write}: {before:?} became {after:?}");
     }
+    let listed = sql::rows(&mut client, "SHOW TRANSACTIONS").await?;
+    ensure!(!listed.concat().contains(&"violation".to_owned()), "{listed:?}");
     Ok(())
 }
 
@@ -162,5 +170,83 @@ async fn a_rebuild_in_another_zone_keeps_rows_reachable() -> Result<()> {
         let query = format!("SELECT id FROM d.t WHERE day = '2020-0{id}-01'");
         ensure!(sql::value(&mut client, &query).await? == id.to_string());
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cross_shard_writes_use_the_stored_values() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut sides = [cluster.connect().await?, cluster.connect_shard("s1").await?];
+    for (side, (name, clause)) in sides.iter_mut().zip([("d", "SHARD BY HASH (id)"), ("plain", "")])
+    {
+        let setup = [
+            &format!("CREATE DATABASE {name}"),
+            &format!("USE {name}"),
+            &format!("CREATE TABLE other (id INT PRIMARY KEY) {clause}"),
+            &format!(
+                "CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE, n INT, at TIMESTAMP NULL, \
+                 d DATE AS (DATE(at)) STORED) {clause}"
+            ),
+            "INSERT INTO other VALUES (1), (2), (3)",
+            "SET time_zone = '+08:00'",
+            "INSERT INTO t (id, u, at) SELECT id + 10, id, '2020-01-02 02:00' FROM other",
+            "SET time_zone = '-05:00'",
+        ];
+        sql::run(side, &setup).await?;
+    }
+
+    let delete = "DELETE FROM t WHERE d = '2020-01-02'; INSERT INTO t (id, u) VALUES (1, 1)";
+    let trigger =
+        "/*M! CREATE TRIGGER stamp BEFORE UPDATE ON t FOR EACH ROW SET NEW.n = DAY(NEW.d) */";
+    for write in [
+        "INSERT INTO t (id, n) SELECT id + 10, DAY(d) FROM t",
+        "UPDATE t JOIN other ON other.id = t.u SET n = 1",
+        "UPDATE t JOIN other ON other.id = t.u SET n = DAY(d) WHERE d = '2020-01-02'",
+        "UPDATE t SET id = id + 7, n = DAY(d), at = at WHERE d = '2020-01-02'",
+        "DELETE t FROM t JOIN other ON other.id = t.u WHERE d = '2020-01-01'",
+        "REPLACE INTO t (id, u) VALUES (5, 1)",
+        delete,
+        &format!("{trigger}; BEGIN; UPDATE t SET at = at + INTERVAL 5 DAY"),
+    ] {
+        // MariaDB's single-table DELETE would compute the column again, unless it used an index.
+        let texts = [write.to_owned(), write.replace("DELETE FROM", "DELETE t FROM")];
+        let mut rows = Vec::new();
+        for (side, text) in sides.iter_mut().zip(texts) {
+            sql::run(side, &Vec::from_iter(["BEGIN"].into_iter().chain(text.split("; ")))).await?;
+            rows.push(sql::rows(side, "SELECT * FROM t ORDER BY id").await?);
+            sql::run(side, &["ROLLBACK"]).await?;
+        }
+        ensure!(rows[0] == rows[1], "{write}: {rows:?}");
+    }
+
+    sql::run(&mut sides[0], &["ALTER TABLE t ADD UNIQUE (u, d)"]).await?;
+    ensure!(sql::error_of(&mut sides[0], "UPDATE t SET id = id + 7").await? == 1235);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_keep_instants_in_the_repeated_hour() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    for shard in ["s1", "s2"] {
+        sql::run(&mut cluster.connect_shard(shard).await?, &SEASONS).await?;
+    }
+    let mut client = cluster.connect().await?;
+    let statements = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT, at TIMESTAMP DEFAULT NOW(), seen TIMESTAMP NULL, n INT DEFAULT 0, \
+         day DATE AS (DATE(at)) STORED, PRIMARY KEY (id, at)) SHARD BY HASH (id)",
+        "SET time_zone = 'Seasons', timestamp = 1603585800",
+        "INSERT INTO d.t (id) VALUES (1)",
+        "SET timestamp = 1603589400",
+        "INSERT INTO d.t (id) VALUES (1)",
+        "BEGIN",
+        "INSERT INTO d.t (id, seen) VALUES (1, NOW()) ON DUPLICATE KEY UPDATE seen = VALUES(seen)",
+        "UPDATE d.t SET n = n + 1 LIMIT 5",
+        "COMMIT",
+    ];
+    sql::run(&mut client, &statements).await?;
+    let rows = "SELECT UNIX_TIMESTAMP(at), IFNULL(UNIX_TIMESTAMP(seen), 0), n FROM d.t ORDER BY 1";
+    let rows = sql::rows(&mut client, rows).await?;
+    ensure!(rows == [["1603585800", "0", "1"], ["1603589400", "1603589400", "1"]], "{rows:?}");
     Ok(())
 }

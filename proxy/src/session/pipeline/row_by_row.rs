@@ -2,6 +2,7 @@
 //! runs as many statements in one transaction; see [`shardline_rowwise`].
 
 mod host;
+mod old_values;
 mod safe_updates;
 
 use super::planned::PlanObstacle;
@@ -11,6 +12,7 @@ use crate::{
     session::Session,
 };
 use host::SessionHost;
+use old_values::OldValues;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::{
     catalog::{Catalog, TableKind},
@@ -35,6 +37,7 @@ pub(crate) struct RowByRow {
     pub(crate) is_step: bool,
     /// The plan epoch in which the running INSERT was found to need only parents on its own shards.
     has_local_parents: Option<Epoch>,
+    old_values: OldValues,
     /// The tables whose triggers are running, which those must not write.
     pub(crate) in_use: Vec<TableName>,
     /// How many [`StatementScope`]s are open.
@@ -92,6 +95,7 @@ impl Session {
                     own.fires_in_proxy || own.checks_in_proxy || own.needs_checks_off;
                 all.cascades |= own.cascades;
                 all.omits_old_values |= own.omits_old_values;
+                all.omits_in_programs |= own.omits_in_programs;
                 all.related.extend(own.related);
                 all.reads_in_triggers |= own.reads_in_triggers;
                 all.colocated.extend(own.colocated);
@@ -134,10 +138,15 @@ impl Session {
                     || (note.is_some_and(|note| note.touches.is_none())
                         && template.written_tables().iter().all(is_single));
                 // An import writes the rows of a failed transaction again.
+                let known =
+                    self.importer.map_or(self.row_by_row.old_values, |_| OldValues::Reproducible);
                 let is_unlogged = (checks && effects.cascades)
-                    || (effects.omits_old_values && self.importer.is_none());
+                    || effects.omits_in_programs
+                    || (known == OldValues::Unread && effects.omits_old_values);
                 needs_proxy |= is_unlogged && !(is_final && matches!(plan, Plan::Single(_)));
-                needs_proxy |= effects.cannot_be_staged && matches!(plan, Plan::StagedWrite(_));
+                needs_proxy |= matches!(plan, Plan::StagedWrite(_))
+                    && (effects.cannot_be_staged
+                        || (known != OldValues::Reproducible && effects.recomputes_if_staged));
                 if let Plan::Write(write) = plan
                     && let Some(load) =
                         write.load.as_mut().filter(|load| needs_proxy && load.rows.is_some())
@@ -218,6 +227,14 @@ impl Session {
             calls_functions,
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
+        if std::mem::take(&mut self.row_by_row.old_values) == OldValues::Unread
+            && !calls_functions
+            && tables.iter().any(|it| it.depends_on_time_zone())
+            && Box::pin(old_values::run(self, statement.written_as(&sql), &write, &known, settings))
+                .await?
+        {
+            return Ok(());
+        }
         let observed = self.exec.observed.clone();
         let is_pinned =
             tables.iter().any(|it| !it.triggers().is_empty() || it.depends_on_time_zone())

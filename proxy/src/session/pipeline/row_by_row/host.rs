@@ -4,13 +4,14 @@ use super::{restore_checks, skip_checks};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{
-        Executor,
+        Executor, Position,
         answer::Table as ResultTable,
         diagnostics::{Diagnostics, Level},
         statement::Statement,
     },
     session::{
         Session,
+        pipeline::{planned::PlannedStatement, unlocked_reads::shards_of},
         statements::procedure::{ProcedureStepError, inner::Response},
     },
 };
@@ -18,6 +19,7 @@ use shardline_backend::state::SqlLiteral;
 use shardline_model::{catalog::Table, details::Trigger, id::TableId};
 use shardline_programs::value::{ResultFormat, TypedValue, Value};
 use shardline_router::{
+    plan::{Plan, Scatter, ShardStatement, shard_tag},
     reserved::ROW_BY_ROW,
     write_statement::{WriteBody, WriteStatement},
 };
@@ -113,6 +115,32 @@ impl Host for SessionHost<'_> {
 
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
         Box::pin(self.read(sql, self.session.exact_format(sql))).await
+    }
+
+    async fn may_have_row(&mut self, selection: &str) -> Result<bool, Self::Failure> {
+        let session = &mut *self.session;
+        // Other connections do not see temporary tables.
+        if session.exec.temporary.home_of(selection.as_bytes()).is_some() {
+            return Ok(true);
+        }
+        let sql = format!("SELECT 1 FROM {selection}");
+        let is_checked = replace(&mut session.views_inlined, true);
+        let PlannedStatement { catalog, plan } =
+            session.planned(&Statement::text(sql.as_bytes(), Position::Only), None);
+        session.views_inlined = is_checked;
+
+        let shards = match plan.map(|it| it.plan) {
+            Ok(Plan::Scatter(scatter)) => scatter.parts.iter().map(|it| it.shard).collect(),
+            Ok(plan) => shards_of(&plan, &catalog),
+            Err(_) => catalog.open_shards(),
+        };
+        let parts = shards.into_iter().map(|shard| {
+            let sql = format!("{} FROM {selection} LIMIT 1", shard_tag(shard));
+            ShardStatement { shard, sql: sql.into_bytes() }
+        });
+        let query = Scatter::step(parts.collect());
+        let rows = Box::pin(session.exec.peek(&query)).await;
+        Ok(!rows.map_err(ProcedureStepError::Ended)?.is_empty())
     }
 
     async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure> {

@@ -31,7 +31,7 @@ use shardline_wire::{
 use std::time::Instant;
 
 /// Maximum bytes of rows buffered for a cursor or a variable.
-pub(super) const ROWS_BYTES_MAX: usize = 64 << 20;
+pub(crate) const ROWS_BYTES_MAX: usize = 64 << 20;
 /// A larger result starts streaming to the client before it is known to be complete.
 const RESULT_BYTES_MAX: usize = 1 << 20;
 
