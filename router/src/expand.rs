@@ -29,7 +29,9 @@ use crate::{
 };
 use references::ViewReference;
 use shardline_model::{
+    account::AccountName,
     catalog::{Catalog, Table},
+    definer::Definer,
     sql::quote_identifier,
 };
 use sqlparser::ast::Statement;
@@ -141,7 +143,24 @@ fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<
     }
     let inner = InlineContext { database: None, mode: SqlMode::default(), ..*reading };
     let written = inline_recursively(select.as_bytes(), &inner, depth + 1)?;
-    Ok(written.unwrap_or_else(|| select.into_bytes()))
+    let select = written.unwrap_or_else(|| select.into_bytes());
+    match view.definer.as_ref().and_then(Definer::runs_as) {
+        Some(account) => with_current_user(&select, account),
+        None => Ok(select),
+    }
+}
+
+/// Replaces `CURRENT_USER()` by an account's name.
+fn with_current_user(select: &[u8], account: &str) -> Result<Vec<u8>, Refusal> {
+    let pieces = Pieces::of(select, SqlMode::default())?;
+    let name = crate::utf8_literal(AccountName::of(account).to_string());
+    let mut text = select.to_vec();
+    for at in (0..pieces.len()).rev() {
+        if pieces.is_word(at, "CURRENT_USER") && pieces.is(at + 1, TokenKind::LeftParen) {
+            text.splice(pieces.start_of(at)..pieces.end_of(at + 3), name.bytes());
+        }
+    }
+    Ok(text)
 }
 
 /// Returns the views that a definition may reference.

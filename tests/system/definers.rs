@@ -89,3 +89,19 @@ async fn the_backend_account_reaches_no_file_and_no_account() -> Result<()> {
     ensure!(found[0] != "0" && found[1] == "0", "{found:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn current_user_in_a_view_is_its_definer() -> Result<()> {
+    let (_cluster, mut root, mut app) = start().await?;
+    let select = "SELECT * FROM bank.t WHERE id = IF(CURRENT_USER LIKE 'root@%', 1, 2)";
+    let views = [
+        format!("CREATE VIEW own.of_definer AS {select}"),
+        format!("CREATE SQL SECURITY INVOKER VIEW own.of_invoker AS {select}"),
+    ];
+    sql::run(&mut root, &views).await?;
+    ensure!(sql::value(&mut app, "SELECT id FROM own.of_definer").await? == "1");
+    ensure!(sql::value(&mut app, "SELECT id FROM own.of_invoker").await? == "2");
+    sql::run(&mut app, &["UPDATE own.of_definer SET v = 0"]).await?;
+    ensure!(sql::value(&mut app, "SELECT id FROM bank.t WHERE v = 0").await? == "1");
+    Ok(())
+}
