@@ -194,6 +194,14 @@ async fn what_is_damaged_on_purpose_is_found() -> Result<()> {
     let row = shown(&cluster, xid(2)).await?;
     println!("{row:?}");
     ensure!(row[5].contains("without being undone") && row[5].contains("777"), "{row:?}");
+    sql::run(
+        &mut cluster.connect(0).await?,
+        &["CREATE USER watcher", "GRANT PROCESS ON *.* TO watcher"],
+    )
+    .await?;
+    let mut watcher = sql::connect(cluster.options(0).user(Some("watcher"))).await?;
+    let seen = sql::rows(&mut watcher, "SHOW TRANSACTIONS").await?.concat().concat();
+    ensure!(seen.contains("without being undone") && !seen.contains("777"), "{seen}");
 
     // One that is undone as it should be is no violation.
     let change = format!("UPDATE bank.account SET v = 888 WHERE id = {key}");

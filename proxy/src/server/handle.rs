@@ -132,7 +132,7 @@ impl ProxyHandle {
 
     /// The rows of SHOW TRANSACTIONS.
     pub fn transactions(&self) -> StringTable {
-        seen(transactions::table(&self.shared))
+        seen(transactions::table(&self.shared, false))
     }
 
     /// Returns a statement's plan as lines and, if `servers`, each shard's own EXPLAIN. The

@@ -170,7 +170,9 @@ impl Auditor {
                 }
             }
             ProtocolStep::Resolved { xid } => {
-                let part = self.record(*xid).part(shard);
+                let record = self.record(*xid);
+                record.began_earlier |= record.part(shard).prepared.is_none();
+                let part = record.part(shard);
                 part.resolved = true;
                 part.removed = Some((changes.clone(), round));
             }

@@ -20,6 +20,7 @@ use crate::{
     },
     session::Session,
 };
+use shardline_model::privileges::Privileges;
 use shardline_router::plan::{AccountStatement, SessionStatement};
 use shardline_wire::column::ColumnDefinition;
 
@@ -201,7 +202,7 @@ impl Session {
                 return self.exec.answer_table(&table, protocol, position);
             }
             SessionStatement::ShowTransactions => {
-                let table = transactions::transactions_table(&self.exec);
+                let table = transactions::table(&self.exec.shared, self.may(Privileges::SELECT));
                 return self.exec.answer_table(&table, protocol, position);
             }
             SessionStatement::ShowTransactionStatus { xid } => {
@@ -297,7 +298,7 @@ impl Session {
             }
             SessionStatement::ShowShards => self.shards_table().columns,
             SessionStatement::ShowTransactions => {
-                transactions::transactions_table(&self.exec).columns
+                transactions::table(&self.exec.shared, false).columns
             }
             SessionStatement::ShowJobs => self.jobs_columns(),
             SessionStatement::ShowBinlog { files } => {

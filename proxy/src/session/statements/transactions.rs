@@ -15,8 +15,9 @@ use shardline_txn_driver::{
     stuck::Choice,
 };
 
-/// Lists the unfinished distributed transactions that this proxy knows of.
-pub(crate) fn table(shared: &Shared) -> Table {
+/// Lists the unfinished distributed transactions that this proxy knows of. With `shows_rows`, a
+/// violation has the values of its rows, which may be of any table.
+pub(crate) fn table(shared: &Shared, shows_rows: bool) -> Table {
     let catalog = shared.meta.catalog();
     let name = |shard: ShardId| catalog.shard_name(shard);
     let names = ["Xid", "State", "Anchor", "Shards", "Age", "Waits_for", "Session", "Statements"];
@@ -42,7 +43,12 @@ pub(crate) fn table(shared: &Shared) -> Table {
     for (violation, age) in shared.distributed.findings.violations() {
         let shards = violation.anchor.into_iter().chain(violation.branches);
         let shards: Vec<_> = shards.map(name).collect();
-        let rows = violation.rows.iter().map(|row| format!("; {row}")).collect::<String>();
+        let rows = violation
+            .rows
+            .iter()
+            .filter(|_| shows_rows)
+            .map(|row| format!("; {row}"))
+            .collect::<String>();
         table.push([
             Some(violation.xid.to_string()),
             Some("violation".to_owned()),
@@ -73,11 +79,6 @@ pub(crate) fn table(shared: &Shared) -> Table {
         ]);
     }
     table
-}
-
-/// SHOW TRANSACTIONS.
-pub(super) fn transactions_table(exec: &Executor) -> Table {
-    table(&exec.shared)
 }
 
 /// SHOW TRANSACTION STATUS; empty when no transaction is named and the session had none.

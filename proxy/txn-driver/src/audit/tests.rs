@@ -183,3 +183,10 @@ fn rows_of_an_altered_table_are_not_compared() {
         assert_eq!(rounds(&mut auditor, 1), [expected]);
     }
 }
+
+#[test]
+fn resolving_a_branch_from_before_the_audit_is_no_violation() {
+    let mut auditor = auditor();
+    see(&mut auditor, ONE, ProtocolStep::Resolved { xid: xid(1) }, 5);
+    assert_eq!(rounds(&mut auditor, 3), [Verdict::Unseen]);
+}
