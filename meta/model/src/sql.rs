@@ -35,6 +35,18 @@ pub fn kill_connection(connection: impl std::fmt::Display) -> String {
     format!("KILL /*M! SOFT */ CONNECTION {connection}")
 }
 
+/// Selects the text of a MySQL JSON value. Dates and times in it print as strings do. If it may have
+/// some, a NUL byte follows, and then the paths of the real strings that look like them.
+pub fn select_json(value: &str) -> String {
+    let strings = ["____-__-__", "%:__:__.______"]
+        .map(|pattern| format!("JSON_SEARCH({value},_utf8mb4'all',_utf8mb4'{pattern}')"));
+    format!(
+        "IF(/*M! TRUE OR */ {value}<=>JSON_EXTRACT(CONCAT({value}),_utf8mb4'$'),{value},\
+         IFNULL(CONCAT({value},_utf8mb4 x'00',JSON_ARRAY({})),{value}))",
+        strings.join(",")
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,7 @@
-//! Writes MySQL's JSON so that its numbers keep their digits. The server's JSON parser reads every
-//! fraction as a double, and a long one inexactly; its SQL parser does neither.
+//! Writes MySQL's JSON so that numbers keep their digits, and dates their types. The server's JSON
+//! parser has no dates, and reads every fraction as a double, a long one inexactly.
+
+use std::collections::BTreeSet;
 
 /// Appends the literal of a UTF-8 string.
 type PushString = fn(&mut Vec<u8>, &[u8]);
@@ -14,9 +16,13 @@ enum Leg<'a> {
     Key(&'a [u8]),
 }
 
-/// Appends an expression for a document as the server printed it.
-pub fn push_json(out: &mut Vec<u8>, document: &[u8], push_string: PushString) {
-    let replacements = replacements(document, push_string);
+/// Appends an expression for a document as the server printed it, or as
+/// [`shardline_model::sql::select_json`] returned it.
+pub fn push_json(out: &mut Vec<u8>, selected: &[u8], push_string: PushString) {
+    let mut parts = selected.splitn(2, |byte| *byte == 0);
+    let document = parts.next().unwrap_or_default();
+    let strings = parts.next().map(listed_paths);
+    let replacements = replacements(document, strings.as_ref(), push_string);
     if replacements.is_empty() {
         return push_string(out, document);
     }
@@ -26,13 +32,18 @@ pub fn push_json(out: &mut Vec<u8>, document: &[u8], push_string: PushString) {
     out.push(b')');
 }
 
-/// Returns `,path,number` for each number that needs an SQL literal.
-fn replacements(mut rest: &[u8], push_string: PushString) -> Vec<u8> {
+/// Returns `,path,literal` for each value that needs an SQL literal. Without `strings`, none is a date.
+fn replacements(
+    mut rest: &[u8],
+    strings: Option<&BTreeSet<Vec<u8>>>,
+    push_string: PushString,
+) -> Vec<u8> {
     let mut out = Vec::new();
     let mut path = Vec::new();
     while !rest.is_empty() {
         let token;
         (token, rest) = rest.split_at(token_length(rest));
+        let mut literal = None;
         match (token[0], path.last_mut()) {
             (b'[', _) => path.push(Leg::Index(0)),
             (b'{', _) => path.push(Leg::Key(b"")),
@@ -40,15 +51,19 @@ fn replacements(mut rest: &[u8], push_string: PushString) -> Vec<u8> {
             (b',', Some(Leg::Index(index))) => *index += 1,
             (b',', Some(Leg::Key(key))) => *key = b"",
             (b'"', Some(Leg::Key(key))) if key.is_empty() => *key = token,
-            (b'-' | b'0'..=b'9', _) => {
-                if let Some(number) = str::from_utf8(token).ok().and_then(sql_number) {
-                    out.push(b',');
-                    push_string(&mut out, &path_text(&path));
-                    out.push(b',');
-                    out.extend_from_slice(number.as_bytes());
-                }
+            (b'"', _) => {
+                literal = strings.and_then(|strings| {
+                    sql_temporal(token).filter(|_| !strings.contains(&path_text(&path)))
+                });
             }
+            (b'-' | b'0'..=b'9', _) => literal = str::from_utf8(token).ok().and_then(sql_number),
             _ => {}
+        }
+        if let Some(literal) = literal {
+            out.push(b',');
+            push_string(&mut out, &path_text(&path));
+            out.push(b',');
+            out.extend_from_slice(literal.as_bytes());
         }
     }
     out
@@ -76,6 +91,52 @@ fn path_text(path: &[Leg<'_>]) -> Vec<u8> {
     std::iter::once(b'$').chain(legs).collect()
 }
 
+/// Reads the paths in nested JSON arrays, and writes them as [`path_text`] does.
+fn listed_paths(mut rest: &[u8]) -> BTreeSet<Vec<u8>> {
+    let mut paths = BTreeSet::new();
+    while !rest.is_empty() {
+        let token;
+        (token, rest) = rest.split_at(token_length(rest));
+        if let [b'"', text @ .., b'"'] = token {
+            // A path has escaped its control characters already.
+            let mut bytes = text.iter().copied();
+            let unescape =
+                || bytes.next().and_then(|it| if it == b'\\' { bytes.next() } else { Some(it) });
+            paths.insert(quote_keys(&Vec::from_iter(std::iter::from_fn(unescape))));
+        }
+    }
+    paths
+}
+
+/// The server quotes a key only if it is no identifier.
+fn quote_keys(mut rest: &[u8]) -> Vec<u8> {
+    let mut path = Vec::new();
+    while !rest.is_empty() {
+        let is_bare_key = path.last() == Some(&b'.') && rest[0] != b'"';
+        let (length, quote) = if is_bare_key {
+            (1 + rest[1..].iter().take_while(|byte| !b".[".contains(byte)).count(), &b"\""[..])
+        } else {
+            (if rest[0] == b'"' { token_length(rest) } else { 1 }, &b""[..])
+        };
+        path.extend([quote, &rest[..length], quote].concat());
+        rest = &rest[length..];
+    }
+    path
+}
+
+/// The SQL literal of a quoted text that looks like a printed date or time.
+fn sql_temporal(token: &[u8]) -> Option<String> {
+    let text = str::from_utf8(token.get(1..token.len() - 1)?).ok()?;
+    let keyword = match &*text.replace(|it: char| it.is_ascii_digit(), "0") {
+        "0000-00-00" => "DATE",
+        "0000-00-00 00:00:00.000000" => "TIMESTAMP",
+        // MySQL changes a time of 32 hours or more when it puts it into JSON.
+        "00:00:00.000000" | "-00:00:00.000000" if text.trim_start_matches('-') < "32" => "TIME",
+        _ => return None,
+    };
+    Some(format!("{keyword}'{text}'"))
+}
+
 /// The SQL literal of a number, unless the JSON parser keeps it.
 fn sql_number(text: &str) -> Option<String> {
     if text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok() {
@@ -96,9 +157,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn dates_become_sql_literals_and_strings_like_them_stay() {
+        let document = br#"{"a": ["2020-01-01", "2020-01-02"], "b.\"": {"c": "01:00:00.000000"}}"#;
+        let strings = listed_paths(br#"["$.a[0]", ["$.\"b.\\\"\".c"]]"#);
+        let found = replacements(document, Some(&strings), crate::push_quoted);
+        assert_eq!(found, br#",'$."a"[1]',DATE'2020-01-02'"#);
+    }
+
+    #[test]
     fn decimals_and_long_doubles_become_sql_literals() {
         let of = |text: &str| {
-            String::from_utf8(replacements(text.as_bytes(), crate::push_quoted)).expect("UTF-8")
+            String::from_utf8(replacements(text.as_bytes(), None, crate::push_quoted))
+                .expect("UTF-8")
         };
         assert_eq!(of(r#"{"a": [1, 0.25, 2.0, "1.50\""], "b": true}"#), "");
         assert_eq!(of(r#"{"a": "x", "b": [{}, 1.50]}"#), r#",'$."b"[1]',1.50"#);

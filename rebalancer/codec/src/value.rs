@@ -24,7 +24,7 @@ pub enum ColumnCodec {
     Printed,
     /// A string in this character set, which is `binary` for BLOB, spatial and vector types.
     String(String),
-    /// MySQL's binary JSON. Dates and times in it become strings with the same text.
+    /// MySQL's binary JSON.
     Json,
 }
 
@@ -74,11 +74,12 @@ impl ColumnCodec {
             Self::String(charset) if charset != "binary" && !is_utf8(charset) => {
                 format!("CONVERT({column} USING binary)")
             }
-            Self::Number | Self::Printed | Self::String(_) | Self::Json => column.to_owned(),
+            Self::Json => shardline_model::sql::select_json(column),
+            Self::Number | Self::Printed | Self::String(_) => column.to_owned(),
         }
     }
 
-    /// Appends the literal of a selected value; `None` is NULL. For JSON with a number that the
+    /// Appends the literal of a selected value; `None` is NULL. For JSON with a value that the
     /// server's parser would change, it is a function call.
     pub fn push_literal(&self, out: &mut Vec<u8>, value: Option<&[u8]>) {
         let Some(value) = value else { return out.extend_from_slice(b"NULL") };

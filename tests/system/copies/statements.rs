@@ -91,6 +91,16 @@ async fn writes_keep_digits_and_bytes(client: &mut Conn) -> Result<()> {
         "UPDATE target SET g = f",
     ];
     sql::run(client, &script).await?;
+    let dates = [
+        "CREATE TABLE dates (id INT PRIMARY KEY, j JSON) SHARD BY HASH (id)",
+        "INSERT INTO dates VALUES (1, JSON_ARRAY(DATE'2020-01-01', '2020-01-01'))",
+    ];
+    sql::run(client, &dates).await?;
+    let types =
+        "SELECT JSON_TYPE(JSON_EXTRACT(j, '$[0]')), JSON_TYPE(JSON_EXTRACT(j, '$[1]')) FROM dates";
+    let before = sql::rows(client, types).await?;
+    sql::run(client, &["UPDATE dates SET id = 3"]).await?;
+    ensure!(sql::rows(client, types).await? == before);
     for (query, expected) in [
         ("SELECT j FROM source", "[12345678901234567.80]"),
         (

@@ -10,7 +10,7 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Column, Table},
-    sql::quote_identifier,
+    sql::{quote_identifier, select_json},
 };
 use std::collections::BTreeSet;
 
@@ -177,7 +177,9 @@ pub(crate) fn read_as(type_name: &str, column: &FetchColumn, quoted: String) -> 
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
             format!("CAST({quoted} AS BINARY)")
         }
-        "json" => format!("CAST(CAST({quoted} AS CHAR CHARACTER SET utf8mb4) AS BINARY)"),
+        "json" => {
+            format!("CAST(CAST({} AS CHAR CHARACTER SET utf8mb4) AS BINARY)", select_json(&quoted))
+        }
         _ => quoted,
     }
 }

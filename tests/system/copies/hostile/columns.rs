@@ -52,7 +52,7 @@ const TYPES: &str = r#"
     enum | ENUM('👍','👎','?','','2','a''b\\,c') COLLATE utf8mb4_bin DEFAULT '👎' | '👍' | '👎' | '?' | '' | '2' | 6 | 'invalid'
     legacy enum | ENUM('é','ü') CHARACTER SET latin1 DEFAULT 'ü' | 'é' | 'ü'
     set | SET('🍎','🍐','1','x y') COLLATE utf8mb4_bin DEFAULT '🍐,1' | '' | '🍎' | '🍐,x y' | 15
-    json | JSON | 'null' | '{"b": 1.50,  "a": ["😀", "\\u0000", 18446744073709551615]}' | '"text"'
+    json | JSON | 'null' | '{"b": 1.50,  "a": ["😀", "\\u0000", 18446744073709551615]}' | '"text"' | JSON_OBJECT('é', DATE'2020-01-01', 'a."\\\n', JSON_ARRAY('2020-01-01', TIME'-31:02:03.5', '01:02:03.000000'), 'ü', '2020-01-02', 'at', TIMESTAMP'2020-01-01 02:03:04')
     geometry | GEOMETRY | ST_GeomFromText('POINT(0.1 -1e300)') | ST_GeomFromText('LINESTRING(0 0,1 1)', 4326)
     hidden | INT DEFAULT 7 INVISIBLE | 1 | 2
     a`b, 'c' 表? | INT DEFAULT (1 + 2) | 1 | 2

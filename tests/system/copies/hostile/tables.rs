@@ -93,7 +93,9 @@ impl Table {
     pub(super) fn select(&self) -> String {
         let columns = list(self.columns.iter().map(|Column { name, definition, .. }| {
             let has_members = definition.starts_with("ENUM") || definition.starts_with("SET");
-            if has_members { format!("{name}, CONCAT({name} + 0)") } else { name.clone() }
+            if has_members { format!("{name}, CONCAT({name} + 0)") } else if definition == "JSON" {
+    format!("{name}, CONCAT(JSON_TYPE(JSON_EXTRACT({name}, '$.at')), JSON_SEARCH({name}, 'all', '%0%'))")
+} else { name.clone() }
         }));
         let period = if self.name == "versioned" { ", row_start, row_end" } else { "" };
         let history = if self.is_versioned() { " FOR SYSTEM_TIME ALL" } else { "" };
