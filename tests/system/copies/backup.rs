@@ -40,7 +40,8 @@ async fn a_restore_is_exact() -> Result<()> {
     }
 
     let id = back_up(&target, &[]).await?;
-    restore(&target, &[&id, "--overwrite"], &[]).await?;
+    let versioned: &[&str] = if is_mysql() { &[] } else { &["not in the recycle bin"] };
+    restore(&target, &[&id, "--overwrite"], versioned).await?;
     hostile.write(&restored).await.context("overwritten")?;
     hostile.assert_equal(&restored).await.context("overwritten")?;
     hostile.assert_stale_views_recover(&restored).await
@@ -97,7 +98,7 @@ async fn an_overwrite_reissues_no_id_and_names_what_differs() -> Result<()> {
         ]);
         reads.push("SELECT id, n, row_start, row_end FROM h FOR SYSTEM_TIME ALL ORDER BY id, n");
         reads.push("SHOW CREATE TABLE h");
-        notes.push("d.by_txn (row history)");
+        notes.extend(["d.by_txn (row history)", "not in the recycle bin"]);
     }
     sql::run(client, &create).await?;
     let mut before = Vec::new();

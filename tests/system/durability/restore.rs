@@ -223,9 +223,6 @@ async fn an_overwrite_names_the_tables_that_are_not_recycled() -> Result<()> {
     let id = back_up(&cluster, &[]).await?;
     let output =
         json(&cluster, &["restore", "start", &id, "--overwrite", "--yes"]).await?.to_string();
-    ensure!(
-        output.contains("_gone` is not in the recycle bin") && !output.contains("_kept`"),
-        "{output}"
-    );
+    ensure!(output.contains("_gone`") && !output.contains("_kept`"), "{output}");
     Ok(())
 }

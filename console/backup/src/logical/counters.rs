@@ -117,7 +117,10 @@ async fn revoke_blocks(target: &Target, table: &Table) -> Result<(), OperationEr
     }
 }
 
-async fn is_sequence(session: &mut Session, table: &Table) -> Result<bool, OperationError> {
+pub(super) async fn is_sequence(
+    session: &mut Session,
+    table: &Table,
+) -> Result<bool, OperationError> {
     let name = quote_qualified(&table.database, &table.name);
     Ok(table.column("next_not_cached_value").is_some()
         && ShownTable::parse(&session.show_create(&name).await?).is_sequence)

@@ -320,30 +320,39 @@ impl<'a> Replacement<'a> {
     }
 
     /// Drops the old tables into the recycle bin, which frees the names of their CHECK constraints.
-    /// Returns a note for each whose rows the bin did not take.
+    /// Returns a note if the bin did not take the rows of some.
     pub(super) async fn drop_displaced(
         &self,
         displaced: &Displaced,
-    ) -> Result<Vec<String>, OperationError> {
+    ) -> Result<Option<String>, OperationError> {
         let mut session = self.session().await?;
-        let mut notes = Vec::new();
+        let before = Catalog::clone(&self.target.meta.catalog());
+        let mut erased = Vec::new();
         for table in &displaced.tables {
+            let old = before.tables().find(|it| quote_qualified(&it.database, &it.name) == *table);
+            let is_sequence = match old {
+                Some(old) => counters::is_sequence(&mut session, old).await.unwrap_or(false),
+                None => false,
+            };
             // A damaged table must still be dropped.
             let rows = session.texts(&format!("SELECT 1 FROM {table} LIMIT 1")).await;
             session.run(&format!("DROP TABLE IF EXISTS {table}")).await?;
             let catalog = self.target.catalog().await?;
             let mut kept = catalog.recycle_bin.tables.iter().map(|it| &it.table);
-            if !rows.is_ok_and(|it| it.is_empty())
+            if !is_sequence
+                && !rows.is_ok_and(|it| it.is_empty())
                 && !kept.any(|it| quote_qualified(&it.database, &it.name) == *table)
             {
-                notes.push(format!("the replaced table {table} is not in the recycle bin"));
+                erased.push(table.as_str());
             }
         }
         self.add_constraints(&mut session, |table, it| {
             self.is_deferred_check(it) && !self.keeps_checks(table)
         })
         .await?;
-        Ok(notes)
+        Ok((!erased.is_empty()).then(|| {
+            format!("replaced tables that are not in the recycle bin: {}", erased.join(", "))
+        }))
     }
 }
 
