@@ -21,6 +21,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Timeout for a process to become ready.
 const READY: Duration = Duration::from_secs(180);
@@ -242,8 +243,17 @@ impl Cluster {
         proxy.arguments.extend(["--admin-token-file".into(), (&token).into()]);
         proxy.restart().await?;
         self.wait_proxy(number).await?;
-        let listens = || async { Ok(tokio::net::TcpStream::connect(&address).await?) };
-        wait::until("the API listens", READY, listens).await?;
+        wait::until("the API is ready", READY, || async {
+            let mut stream = tokio::net::TcpStream::connect(&address).await?;
+            stream
+                .write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes())
+                .await?;
+            let mut status = [0; "HTTP/1.1 200".len()];
+            stream.read_exact(&mut status).await?;
+            anyhow::ensure!(status.ends_with(b"200"), "{}", status.escape_ascii());
+            Ok(())
+        })
+        .await?;
         Ok(vec!["--api".into(), (&address).into(), "--token-file".into(), token.into()])
     }
 
