@@ -69,7 +69,7 @@ pub struct Change {
     pub reads_others: bool,
     /// The table references and the WHERE clause.
     pub selection: Sql,
-    /// Whether a query with that selection returns exactly the rows to change, and has no effect.
+    /// Whether a query with the selection, ORDER BY and LIMIT finds the same rows, and has no effect.
     pub is_repeatable: bool,
     /// ORDER BY and LIMIT.
     pub order_and_limit: Sql,
@@ -127,8 +127,7 @@ fn insert(context: &Context<'_>, end: usize) -> Option<Insert> {
         let alias = pieces.is_word(layout.tail.start, "AS").then_some(layout.tail.start + 1);
         row_alias = alias.and_then(|at| pieces.identifier(at)).map(Into::into);
     }
-    let has_side_effects = functions::assigns_variables(pieces)
-        || (0..end).any(|at| pieces.is_any_word(at, &["NEXT", "NEXTVAL", "SETVAL"]))
+    let has_side_effects = has_side_effects(pieces)
         || table.columns.iter().flat_map(|it| &it.default).any(|it| it.contains("nextval("));
     Some(Insert {
         has_side_effects,
@@ -179,17 +178,20 @@ fn change(context: &Context<'_>, end: usize) -> Option<Change> {
         _ => return None,
     };
     let reads_others = facts.instances.len() > 1 || facts.selects > 0;
-    let is_repeatable = find(pieces, last..end, &["LIMIT"]).is_none()
-        && facts.called.is_none()
-        && !functions::assigns_variables(pieces)
-        && functions::calls(pieces, 0..end, functions::NONDETERMINISTIC).is_none();
-    Some(Change {
-        targets,
-        reads_others,
-        selection,
-        is_repeatable,
-        order_and_limit: text(pieces, last..end),
-    })
+    let order_and_limit = text(pieces, last..end);
+    let is_repeatable = ![&selection, &order_and_limit].iter().any(|sql| {
+        Pieces::of(sql, context.view.sql_mode).is_ok_and(|it| {
+            has_side_effects(&it)
+                || functions::calls(&it, 0..it.len(), functions::NONDETERMINISTIC).is_some()
+        })
+    });
+    Some(Change { targets, reads_others, selection, is_repeatable, order_and_limit })
+}
+
+fn has_side_effects(pieces: &Pieces<'_>) -> bool {
+    functions::assigns_variables(pieces)
+        || (0..pieces.len())
+            .any(|at| pieces.is_any_word(at, &["NEXT", "NEXTVAL", "SETVAL", "GET_LOCK"]))
 }
 
 /// Finds keywords outside parentheses.

@@ -49,7 +49,7 @@ impl FingerprintSql {
     /// The fingerprint of a generated column.
     pub fn of(&self, name: &str, is_timestamp: bool) -> String {
         format!(
-            "CONCAT(LEFT(MD5(CONCAT_WS(',',x'{}',{})),16),LEFT({},16))",
+            "CONCAT(LEFT(CONVERT(MD5(CONCAT_WS(x'2c',x'{}',{})) USING ascii),16),LEFT({},16))",
             HEXLOWER.encode(format!("{}\0{name}", self.table).as_bytes()),
             self.row.join(","),
             self.hash(name, is_timestamp)
@@ -60,6 +60,6 @@ impl FingerprintSql {
         let column = format!("{}{}", self.prefix, quote_identifier(name));
         let value = if is_timestamp { format!("UNIX_TIMESTAMP({column})") } else { column };
         // PAD_CHAR_TO_FULL_LENGTH adds spaces.
-        format!("IFNULL(MD5(RTRIM(CAST({value} AS BINARY))),REPEAT('0',32))")
+        format!("CONVERT(IFNULL(MD5(RTRIM(CAST({value} AS BINARY))),REPEAT('0',32)) USING ascii)")
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn column_prefix(info: &TableInfo, target: &Target) -> String {
 }
 
 /// Splits `ORDER BY .. LIMIT n` before its LIMIT.
-fn split_limit(clauses: &[u8]) -> Option<(&[u8], u64)> {
+pub(crate) fn split_limit(clauses: &[u8]) -> Option<(&[u8], u64)> {
     let at = clauses.windows(5).rposition(|word| word.eq_ignore_ascii_case(b"LIMIT"))?;
     Some((&clauses[..at], std::str::from_utf8(&clauses[at + 5..]).ok()?.trim().parse().ok()?))
 }

@@ -74,15 +74,17 @@ pub fn of_statement(
         }
     }
     let mut effects = analysis.effects;
-    effects.omits_old_values &= statement.is_some() || effects.is_load;
-    effects.recomputes_if_staged = statement.as_ref().is_some_and(|it| match &it.body {
-        WriteBody::Insert(insert) if !insert.replaces && insert.on_duplicate.is_empty() => {
-            old_values::are_read(&insert.table, sql, view.sql_mode)
-        }
-        WriteBody::Insert(_) | WriteBody::Change(_) => {
-            tables.iter().any(|it| it.depends_on_time_zone())
-        }
-    });
+    if let Some(WriteStatement { body, .. }) = &statement
+        && tables.iter().any(|it| it.depends_on_time_zone())
+    {
+        let inserted = match body {
+            WriteBody::Insert(it) if !it.replaces && it.on_duplicate.is_empty() => Some(&it.table),
+            WriteBody::Insert(_) | WriteBody::Change(_) => None,
+        };
+        effects.omits_old_values = inserted.is_none() && view.sql_mode.is_mariadb();
+        effects.recomputes_if_staged =
+            inserted.is_none_or(|it| old_values::are_read(it, sql, view.sql_mode));
+    }
     // A staged write applies its result with other kinds of statements, which ignore nothing.
     let has_triggers = tables.iter().any(|table| !table.triggers().is_empty());
     effects.cannot_be_staged |= (statement.is_some_and(|it| it.ignores)
@@ -130,7 +132,7 @@ pub fn describe(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Option
         Some("row by row: the proxy fires triggers or checks unique keys for each row")
     } else if effects.checks_in_proxy {
         Some("row by row: the proxy enforces foreign keys that one shard cannot")
-    } else if effects.omits_old_values || effects.omits_in_programs {
+    } else if effects.omits_old_values {
         Some("read first in a transaction: the binary log omits old values of generated columns")
     } else {
         effects.cascades.then_some("row by row in a transaction: the binary log omits cascades")
@@ -165,17 +167,9 @@ pub fn of_program(tables: &[Arc<Table>], catalog: &Catalog, mode: SqlMode) -> Wr
             || needs_column_list(table, mode)
     });
     let mut effects = analysis.effects;
-    effects.omits_in_programs |= effects.omits_old_values;
     effects.reads_in_triggers = true;
     effects.fires_in_proxy |= has_index || effects.checks_in_proxy || effects.needs_checks_off;
     effects
-}
-
-/// Whether a trigger may update or delete rows.
-fn changes_rows(trigger: &Trigger, mode: SqlMode) -> bool {
-    let Ok(tokens) = Lexer::tokenize(trigger.body.as_bytes(), mode) else { return true };
-    let verbs = ["UPDATE", "DELETE", "REPLACE"];
-    (0..tokens.len()).any(|at| verbs.iter().any(|verb| tokens.is_keyword(at, verb)))
 }
 
 struct Analysis<'c> {
@@ -216,8 +210,6 @@ impl<'c> Analysis<'c> {
         if !self.seen.insert((table.id, event, columns.clone(), fires)) {
             return;
         }
-        self.effects.omits_old_values |=
-            event != RowEvent::Insert && old_values::are_omitted(table, self.mode);
         for trigger in table.triggers().iter().filter(|it| fires && it.event == event) {
             columns.extend(self.trigger(table, trigger));
         }
@@ -344,11 +336,7 @@ impl<'c> Analysis<'c> {
                 None => self.relate(other),
             }
             if body.writes {
-                let own = self.effects.omits_old_values;
                 self.any_change(other, &EVENTS);
-                self.effects.omits_old_values = own;
-                self.effects.omits_in_programs |=
-                    old_values::are_omitted(other, mode) && changes_rows(trigger, mode);
                 self.effects.fires_in_proxy |=
                     self.effects.checks_in_proxy || self.effects.needs_checks_off;
             }

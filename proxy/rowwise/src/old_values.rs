@@ -5,7 +5,10 @@
 //! Neither is used where that could change the result.
 
 use crate::{
-    BATCH_ROWS, Host, Run, Settings, Value, change::column_prefix, row::TableInfo, sql::substitute,
+    BATCH_ROWS, Host, Run, Settings, Value,
+    change::{column_prefix, split_limit},
+    row::TableInfo,
+    sql::substitute,
 };
 use shardline_error::SqlError;
 use shardline_model::{
@@ -20,6 +23,9 @@ use shardline_router::{
 
 /// The number of rows whose fingerprints one query returns, on average.
 const PAGE_ROWS: u64 = 50_000;
+/// Errors of a query that its write may not get: an unknown or ambiguous column, the syntax,
+/// `max_join_size`, the number of values, and a limit of the proxy.
+const QUERY_ONLY_ERRORS: [u16; 6] = [1052, 1054, 1064, 1104, 1136, 1235];
 
 /// Whether the binary log may lack the values that an UPDATE or DELETE of the table replaces.
 pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
@@ -31,7 +37,7 @@ pub(crate) fn are_read(table: &Table, sql: &[u8], mode: SqlMode) -> bool {
     table.depends_on_time_zone()
         && Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
             let mut names = (0..tokens.len()).filter_map(|at| tokens.identifier(at));
-            names.any(|name| table.column(&name).is_some_and(|it| it.generated))
+            names.any(|name| is_generated(table, &name))
         })
 }
 
@@ -59,13 +65,16 @@ pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
     format!("NOT({})", equal.collect::<Vec<_>>().join(" AND "))
 }
 
-fn fingerprints(table: &Table, prefix: &str) -> Vec<String> {
+/// The fingerprints of a row, as bytes with commas between them.
+fn fingerprints(table: &Table, prefix: &str) -> String {
     let is_timestamp = |column: &Column| column.type_name() == "timestamp";
     let mut sql = FingerprintSql::new(&table.database, &table.name, prefix);
     for column in table.columns.iter().filter(|it| !it.generated) {
         sql.add_column(&column.name, is_timestamp(column));
     }
-    table.generated_columns().map(|(it, _)| sql.of(&it.name, is_timestamp(it))).collect()
+    let each =
+        Vec::from_iter(table.generated_columns().map(|(it, _)| sql.of(&it.name, is_timestamp(it))));
+    format!("CAST(CONCAT_WS(x'2c',{}) AS BINARY)", each.join(","))
 }
 
 /// A write whose old values are kept.
@@ -89,10 +98,26 @@ pub async fn prepare<H: Host>(
     sql: &[u8],
 ) -> Result<Option<PreparedWrite>, H::Failure> {
     let mut run = Run::new(host, catalog, settings, statement);
-    match &statement.body {
+    let prepared = match &statement.body {
         WriteBody::Change(change) => run.prepare_change(change, sql).await,
         WriteBody::Insert(insert) => run.prepare_upsert(insert, sql).await,
+    };
+    match prepared.as_ref().err().and_then(H::error_of) {
+        Some(error) if QUERY_ONLY_ERRORS.contains(&error.number) => {
+            Ok(Some(PreparedWrite { sql: sql.to_vec(), may_be_staged: true }))
+        }
+        _ => prepared,
     }
+}
+
+fn is_generated(table: &Table, name: &str) -> bool {
+    table.column(name).is_some_and(|it| it.generated)
+}
+
+fn has_generated_index(table: &Table, catalog: &Catalog) -> bool {
+    catalog
+        .global_indexes_of(table.id)
+        .any(|index| index.columns.iter().any(|it| is_generated(table, it)))
 }
 
 impl<H: Host> Run<'_, H> {
@@ -105,7 +130,7 @@ impl<H: Host> Run<'_, H> {
         if !insert.replaces && insert.on_duplicate.is_empty() {
             return Ok(None);
         }
-        let Some(conditions) = self.upserted_rows(insert).await? else { return Ok(None) };
+        let conditions = self.upserted_rows(insert).await?.unwrap_or_default();
 
         let info = self.info(&insert.table);
         let differs = self.needs_fingerprint(&info, "");
@@ -118,7 +143,9 @@ impl<H: Host> Run<'_, H> {
                 .may_have_row(&format!("{} WHERE ({condition}) AND {differs}", info.name))
                 .await?
             {
-                may_be_staged = false;
+                // MariaDB's own upsert computes the old row again too.
+                may_be_staged &=
+                    info.omits_old_values && !has_generated_index(&info.table, self.catalog);
                 self.keep_old_values(&info, &condition).await?;
             }
         }
@@ -145,27 +172,35 @@ impl<H: Host> Run<'_, H> {
             if !target.table.depends_on_time_zone() {
                 continue;
             }
-            if !change.is_repeatable {
-                return Ok(None);
-            }
             let info = self.info(&target.table);
             let prefix = column_prefix(&info, target);
             if target.assignments.is_empty()
                 && info.omits_old_values
+                && !change.reads_others
                 && are_read(&info.table, &change.selection, self.settings.mode)
             {
-                if change.reads_others
-                    || self.ignores
-                    || self.returning.is_some()
-                    || !change.order_and_limit.is_empty()
-                {
+                if !self.ignores && self.returning.is_none() && change.order_and_limit.is_empty() {
+                    let head = format!("DELETE {} FROM ", prefix.trim_end_matches('.'));
+                    prepared.sql = [head.as_bytes(), &change.selection].concat();
+                } else if self.catalog.global_indexes_of(info.table.id).next().is_some() {
                     return Ok(None);
                 }
-                let head = format!("DELETE {} FROM ", prefix.trim_end_matches('.'));
-                prepared.sql = [head.as_bytes(), &change.selection].concat();
             }
 
-            let differing = self.keep_selected_values(&info, &prefix, &change.selection).await?;
+            let differing = match split_limit(&change.order_and_limit) {
+                _ if !change.is_repeatable => 0,
+                Some((_, limit)) if limit <= PAGE_ROWS => {
+                    let first = [&change.selection[..], &change.order_and_limit].join(&b' ');
+                    let is_kept = self.needs_fingerprint(&info, &prefix);
+                    self.keep_page(
+                        &info,
+                        &format!("IF({is_kept},{},NULL)", fingerprints(&info.table, &prefix)),
+                        &first,
+                    )
+                    .await?
+                }
+                _ => self.keep_selected_values(&info, &prefix, &change.selection).await?,
+            };
             prepared.may_be_staged &=
                 differing == 0 && !are_read(&info.table, sql, self.settings.mode);
         }
@@ -180,15 +215,9 @@ impl<H: Host> Run<'_, H> {
         assigns_key: bool,
     ) -> Result<(), H::Failure> {
         let table = &info.table;
-        let is_generated = |name: &str| table.column(name).is_some_and(|it| it.generated);
-        let is_indexed = || {
-            self.catalog
-                .global_indexes_of(table.id)
-                .any(|it| it.columns.iter().any(|it| is_generated(it)))
-        };
         if !table.depends_on_time_zone()
-            || !(table.key_column_names().into_iter().any(is_generated)
-                || (assigns_key && is_indexed()))
+            || !(table.key_column_names().into_iter().any(|it| is_generated(table, it))
+                || (assigns_key && has_generated_index(table, self.catalog)))
         {
             return Ok(());
         }
@@ -226,24 +255,42 @@ impl<H: Host> Run<'_, H> {
         prefix: &str,
         selection: &[u8],
     ) -> Result<u64, H::Failure> {
-        let select = |items: String| {
-            [b"SELECT ", items.as_bytes(), b" FROM ", selection, b" FOR UPDATE"].concat()
-        };
         let is_kept = self.needs_fingerprint(info, prefix);
-        let count = self.host.query(&select(format!("COUNT(IF({is_kept},1,NULL))"))).await?;
+        let count = self
+            .host
+            .query(&locking_read(&format!("COUNT(IF({is_kept},1,NULL))"), selection))
+            .await?;
         let count = count.iter().flatten().find_map(Value::integer).unwrap_or(0) as u64;
 
         let pages = if info.omits_old_values { count.div_ceil(PAGE_ROWS) } else { 0 };
         for page in 0..pages {
-            let row = format!("CONCAT_WS(',',{})", fingerprints(&info.table, prefix).join(","));
-            let item = format!("IF(({is_kept}) AND CRC32({row})%{pages}={page},{row},NULL)");
-            let rows = self.host.query(&select(format!("DISTINCT CAST({item} AS BINARY)"))).await?;
-            for value in rows.iter().flatten() {
-                if let Value::Binary(list) = value {
-                    list.split(|byte| *byte == b',').for_each(|it| self.host.keep_old_value(it));
-                }
+            let row = fingerprints(&info.table, prefix);
+            let item =
+                format!("DISTINCT IF(({is_kept}) AND CRC32({row})%{pages}={page},{row},NULL)");
+            self.keep_page(info, &item, selection).await?;
+        }
+        Ok(count)
+    }
+
+    /// Keeps the [`fingerprints`] that `item` selects, and counts the rows that have some.
+    async fn keep_page(
+        &mut self,
+        info: &TableInfo,
+        item: &str,
+        selection: &[u8],
+    ) -> Result<u64, H::Failure> {
+        let mut count = 0;
+        for value in self.host.query(&locking_read(item, selection)).await?.iter().flatten() {
+            let Value::Binary(list) = value else { continue };
+            count += 1;
+            if info.omits_old_values {
+                list.split(|byte| *byte == b',').for_each(|it| self.host.keep_old_value(it));
             }
         }
         Ok(count)
     }
+}
+
+fn locking_read(item: &str, selection: &[u8]) -> Sql {
+    [b"SELECT ", item.as_bytes(), b" FROM ", selection, b" FOR UPDATE"].concat()
 }

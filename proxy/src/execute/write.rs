@@ -21,7 +21,9 @@ use crate::{
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
 use shardline_model::{catalog::Catalog, id::ShardId};
-use shardline_router::plan::{AffectedRows, ChosenRows, InsertId, ShardStatement, Write};
+use shardline_router::plan::{
+    AffectedRows, ChosenRows, InsertId, ShardStatement, UpsertAttempt, Write,
+};
 use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::{OkPacket, Status};
 use std::{collections::BTreeSet, sync::Arc};
@@ -456,7 +458,10 @@ impl Executor {
         let last_insert_id = match insert_id {
             InsertId::None => 0,
             InsertId::FromServer | InsertId::IfGenerated { .. } | InsertId::Offered { .. } => {
-                packets().map(|ok| ok.last_insert_id).find(|id| *id > 0).unwrap_or(0)
+                packets()
+                    .map(|ok| ok.last_insert_id)
+                    .find(|id| ![0, UpsertAttempt::CONFLICT_ID].contains(id))
+                    .unwrap_or(0)
             }
             InsertId::Generated(id) if affected_rows > 0 => id,
             InsertId::Explicit { shown, .. } if affected_rows > 0 => shown,

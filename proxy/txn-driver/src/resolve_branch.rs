@@ -283,6 +283,7 @@ impl BranchResolver {
             definitions,
             packet_max: held.packet_max,
             packets: 0.into(),
+            may_recompute: false,
             hints: UndoHints::read(log.take_hints()),
         };
         Ok((undo, BranchChanges::new(log, spool)?))
@@ -384,11 +385,14 @@ impl BranchResolver {
             Choice::Keep => Ok(StuckResolution::default()),
             Choice::Restore => {
                 let (undo, changes) = self.changes(xid, shard, held).await?;
+                let undo = Undo { may_recompute: true, ..undo };
                 let undone = undo.overwrite(changes, &mut held.connection).await?;
                 Ok(StuckResolution { undone, kept: 0 })
             }
             Choice::Merge => {
-                let survey = self.undo_matching(xid, shard, held).await?;
+                let (undo, changes) = self.changes(xid, shard, held).await?;
+                let undo = Undo { may_recompute: true, ..undo };
+                let survey = undo.undo_matching(changes, &mut held.connection).await?;
                 Ok(StuckResolution { undone: survey.undone, kept: survey.differing })
             }
         }

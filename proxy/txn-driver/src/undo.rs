@@ -4,6 +4,7 @@
 //! Nothing here commits. A transaction that locks a row to be undone has written on top of aborted
 //! data, so its connection is killed if it belongs to a proxy.
 
+mod row;
 mod session_zone;
 
 use crate::{
@@ -17,10 +18,7 @@ use crate::{
 use shardline_backend::PacketResponse;
 use shardline_binlog::{
     ChangeKind, RowChange,
-    undo::{
-        self, ColumnDefinition, Generated, RowReport, SqlType, TableDefinition, UndoError,
-        UndoStatement, UtcOffset,
-    },
+    undo::{self, RowReport, TableDefinition, UndoError, UndoStatement},
 };
 use shardline_model::id::ShardId;
 use shardline_txn::{
@@ -36,8 +34,6 @@ use std::{
 
 /// Maximum bytes of a long value that one statement sends.
 const PIECE_BYTES: usize = 4 << 20;
-/// The number of ER_CHECK_CONSTRAINT_VIOLATED. MySQL cannot turn those checks off.
-const CHECK_VIOLATED: &str = "3819";
 /// Interval between checks that the server is still running a packet.
 const PROBE_PERIOD: Duration = Duration::from_secs(2);
 /// A connection is lost when this many checks in a row fail.
@@ -90,6 +86,8 @@ pub(super) struct Undo<'a> {
     /// The number of packets sent so far.
     pub(super) packets: AtomicU64,
     pub(super) hints: UndoHints,
+    /// Whether an operator accepts other generated values where no settings give the old ones.
+    pub(super) may_recompute: bool,
 }
 
 /// The result of undoing only the rows that still match.
@@ -140,7 +138,7 @@ impl Undo<'_> {
     ) -> Result<PartialUndo, CompensationError> {
         let mut survey = PartialUndo::default();
         let mut left: HashSet<u128> = HashSet::new();
-        let mut zones = time_zones(connection).await?;
+        let mut zones = row::time_zones(connection).await?;
         while let Some(changes) = changes.next().await? {
             for change in changes.iter().rev() {
                 let subject = undo::report_row(change, &self.lookup())?;
@@ -170,119 +168,6 @@ impl Undo<'_> {
         Ok(survey)
     }
 
-    /// Undoes one change, or returns why its row does not match. Generated columns and CHECK constraints
-    /// may depend on the time zone, so it tries `zones` in turn,
-    /// and moves the one that restores the row to the front.
-    async fn undo_row(
-        &self,
-        connection: &mut ControlConnection,
-        change: &RowChange,
-        zones: &mut [UtcOffset],
-    ) -> Result<Option<String>, CompensationError> {
-        if self.columns(change).iter().all(|column| column.generated == Generated::No) {
-            let mismatch = self.try_undo(connection, change).await?;
-            if !mismatch.as_ref().is_some_and(|reason| reason.contains(CHECK_VIOLATED)) {
-                return Ok(mismatch);
-            }
-        }
-
-        let is_hinted = self.has_fingerprints(change);
-        let stripped =
-            is_hinted.then(|| session_zone::without_generated(change, self.columns(change)));
-        let change = stripped.as_ref().unwrap_or(change);
-        if self.needs_session_zone(change) {
-            let local = session_zone::enter(connection, self.hints.zone(), change).await?;
-            if self.try_undo(connection, &local).await?.is_none() {
-                send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
-                return Ok(None);
-            }
-        }
-
-        let mut mismatch = None;
-        for tried in 0..zones.len() {
-            let Some(local) = zones[tried].localize(change) else { continue };
-            send(connection, &format!("SET time_zone = '{}'", zones[tried])).await?;
-            mismatch = self.try_undo(connection, &local).await?;
-            if mismatch.is_none() {
-                zones[..=tried].rotate_right(1);
-                break;
-            }
-        }
-        send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
-
-        for settings in undo::expression_settings() {
-            if mismatch.is_none() {
-                break;
-            }
-            send(connection, &format!("SET {settings}")).await?;
-            mismatch = self.try_undo(connection, change).await?.and(mismatch);
-            send(connection, &format!("SET {}", undo::DEFAULT_EXPRESSION_SETTINGS)).await?;
-        }
-        Ok(mismatch)
-    }
-
-    fn columns(&self, change: &RowChange) -> &[ColumnDefinition] {
-        self.lookup()(&change.table.database, &change.table.table).map_or(&[], |it| &it.columns)
-    }
-
-    /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
-    /// 11.8 omits generated columns from before images.
-    fn needs_session_zone(&self, change: &RowChange) -> bool {
-        self.has_fingerprints(change)
-            || (change.before.iter().flatten().any(Option::is_none)
-                && self.has_stored_columns(change))
-    }
-
-    /// Whether fingerprints decide the row's generated values, because the logged ones may be wrong.
-    fn has_fingerprints(&self, change: &RowChange) -> bool {
-        self.hints.has_values() && self.has_stored_columns(change)
-    }
-
-    fn has_stored_columns(&self, change: &RowChange) -> bool {
-        self.columns(change).iter().any(|column| column.generated == Generated::Stored)
-    }
-
-    /// Undoes one change, or changes nothing and returns why.
-    async fn try_undo(
-        &self,
-        connection: &mut ControlConnection,
-        change: &RowChange,
-    ) -> Result<Option<String>, CompensationError> {
-        // No UPDATE can restore an empty geometry.
-        let is_spatial = self.columns(change).iter().any(|column| column.kind == SqlType::Geometry);
-        let is_complete = change
-            .after
-            .iter()
-            .flatten()
-            .zip(change.before.iter().flatten())
-            .all(|(after, before)| after.is_some() || before.is_none());
-        // An UPDATE may also have changed nothing but a generated value.
-        let is_hinted = self.has_fingerprints(change) && change.before.is_some();
-        let old_row = RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
-        let statements =
-            if (is_spatial || is_hinted) && is_complete && change.kind == ChangeKind::Update {
-                let new_row =
-                    RowChange { kind: ChangeKind::Insert, before: None, ..change.clone() };
-                self.plan(&[old_row.clone(), new_row])?
-            } else {
-                self.plan(std::slice::from_ref(change))?
-            };
-
-        send(connection, "SAVEPOINT shardline_undo").await?;
-        let (is_undone, mut reason) = self.run(connection, &statements).await?;
-        if is_undone {
-            let table = self.lookup()(&change.table.database, &change.table.table);
-            let Some(table) = table.filter(|_| is_hinted) else { return Ok(None) };
-            let selection = undo::report_row(&old_row, &self.lookup())?.selection;
-            if session_zone::has_old_values(connection, table, &selection, &self.hints).await? {
-                return Ok(None);
-            }
-            reason = "no time zone reproduces the row's stored generated columns".to_owned();
-        }
-        send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
-        Ok(Some(reason))
-    }
-
     /// Restores every row's before image, whatever its current value.
     pub(super) async fn overwrite(
         &self,
@@ -290,21 +175,40 @@ impl Undo<'_> {
         connection: &mut ControlConnection,
     ) -> Result<usize, CompensationError> {
         let mut undone = 0;
+        let mut zones = row::time_zones(connection).await?;
         while let Some(changes) = changes.next().await? {
-            for statement in undo::overwrite(&changes, &self.lookup(), self.statement_max())? {
-                self.set_variables(connection, &statement).await?;
-                let packet = Packet::default().then(StatementRole::Plain, &statement.sql);
-                let answer = self.run_killing_blockers(connection, &packet).await?;
-                if let Some((_, error)) = answer.failed {
-                    return Err(match is_transient(error.code) {
-                        true => CompensationError::Later(ControlError::Refused(error)),
-                        false => CompensationError::Never(error.to_string()),
-                    });
+            for change in changes.iter().rev() {
+                // An overwrite would compute generated columns in UTC.
+                if !self.has_stored_columns(change)
+                    || self.undo_row(connection, change, &mut zones).await?.is_some()
+                {
+                    self.overwrite_row(connection, change).await?;
                 }
             }
             undone += changes.len();
         }
         Ok(undone)
+    }
+
+    async fn overwrite_row(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+    ) -> Result<(), CompensationError> {
+        for statement in
+            undo::overwrite(std::slice::from_ref(change), &self.lookup(), self.statement_max())?
+        {
+            self.set_variables(connection, &statement).await?;
+            let packet = Packet::default().then(StatementRole::Plain, &statement.sql);
+            let answer = self.run_killing_blockers(connection, &packet).await?;
+            if let Some((_, error)) = answer.failed {
+                return Err(match is_transient(error.code) {
+                    true => CompensationError::Later(ControlError::Refused(error)),
+                    false => CompensationError::Never(error.to_string()),
+                });
+            }
+        }
+        Ok(())
     }
 
     async fn set_variables(
@@ -457,17 +361,6 @@ pub(super) async fn run_while_alive(
         ControlError::Lost("the server neither responds to the undo nor runs it".to_owned())
     };
     connection.run_until(packet, lost).await
-}
-
-/// The time zones in which to try an undo, starting with the offset of the server's default one.
-async fn time_zones(connection: &mut ControlConnection) -> Result<Vec<UtcOffset>, ControlError> {
-    let sql = "SELECT TIME_FORMAT(TIMEDIFF(CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', \
-               @@global.time_zone), UTC_TIMESTAMP()), '%H:%i')";
-    let rows = connection.query(sql).await?.rows;
-    let default = rows.first().and_then(|row| row.first()?.clone()).unwrap_or_default();
-    let mut zones = UtcOffset::all();
-    zones.sort_by_cached_key(|zone| zone.to_string().trim_start_matches('+').as_bytes() != default);
-    Ok(zones)
 }
 
 /// Identifies a row in 16 bytes, since millions may differ.

@@ -80,8 +80,11 @@ impl Write {
 
     /// Returns the statement if the whole write consists of just one.
     pub fn alone(&self) -> Option<&ShardStatement> {
-        let mut statements =
-            self.statements().filter(|_| self.follows.is_empty() && self.taken.is_none());
+        let mut statements = self.statements().filter(|_| {
+            self.follows.is_empty()
+                && self.taken.is_none()
+                && self.upsert != Some(UpsertAttempt::Updates)
+        });
         statements.next().filter(|_| statements.next().is_none())
     }
 }
@@ -155,8 +158,6 @@ pub struct WriteEffects {
     pub cascades: bool,
     /// The binary log would lack old values of generated columns, which a compensation needs.
     pub omits_old_values: bool,
-    /// The same for rows that a trigger or function changes.
-    pub omits_in_programs: bool,
     /// A staged write would compute generated columns again, perhaps in another time zone.
     pub recomputes_if_staged: bool,
     /// A trigger or function on a server uses tables.
@@ -174,8 +175,7 @@ impl WriteEffects {
             || self.checks_in_proxy
             || self.needs_checks_off
             || self.cascades
-            || self.omits_old_values
-            || self.omits_in_programs)
+            || self.omits_old_values)
             && self.related.is_empty()
             && self.colocated.is_empty()
     }

@@ -1,7 +1,7 @@
 //! Compensation restores stored generated columns that were computed in other time zones.
 
 use crate::txn_compensation::bench::Bench;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use shardline_tests::{
     UpCluster,
     released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
@@ -103,7 +103,7 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
         ),
         "CREATE TRIGGER purge_t AFTER DELETE ON other FOR EACH ROW DELETE FROM t WHERE id = OLD.id",
         "CREATE PROCEDURE remove(k INT) DELETE FROM t WHERE id = k",
-        "INSERT INTO other VALUES (0, 0), (1, 0), (2, 0)",
+        "INSERT INTO other VALUES (0, 0), (1, 0), (2, 0), (3, 0)",
     ];
     sql::run(&mut client, &setup).await?;
     for (id, zone) in [(1, "+08:00"), (2, "-03:30"), (3, "+05:45"), (4, "+00:00")] {
@@ -124,7 +124,10 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
         "DELETE FROM t ORDER BY id LIMIT 2",
         "DELETE t FROM t JOIN other ON other.id = t.id - 1",
         "REPLACE INTO t (id, n) VALUES (1, 1), (5, 1); INSERT INTO t (id) VALUES (2) ON DUPLICATE KEY UPDATE n = 1",
-        "DELETE FROM other WHERE id = 1; CALL remove(2)",
+        "CALL remove(2)",
+        // A trigger on the shard reads no old values, so its row must be of the session's zone.
+        "DELETE FROM other WHERE id = 3",
+        "SET character_set_connection = utf16; DELETE FROM t; SET NAMES utf8mb4",
         "UPDATE t SET n = 1 WHERE id = 3; SET time_zone = '+08:00'; DELETE FROM t",
         "UPDATE t SET n = n WHERE id = 3; SET time_zone = '+08:00'; UPDATE t SET n = n; DELETE FROM t",
     ] {
@@ -147,6 +150,41 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
     }
     let listed = sql::rows(&mut client, "SHOW TRANSACTIONS").await?;
     ensure!(!listed.concat().contains(&"violation".to_owned()), "{listed:?}");
+
+    // No zone that a compensation tries gives this row's clock.
+    for (id, choice) in [(8, "merge"), (9, "restore")] {
+        sql::run(
+            &mut client,
+            &["SET time_zone = '+05:07'", &format!("INSERT INTO t (id) VALUES ({id})")],
+        )
+        .await?;
+        sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
+        let writes = [
+            "SET time_zone = '+00:00'",
+            "BEGIN",
+            "UPDATE other SET n = 1 WHERE id < 1",
+            "DELETE FROM t",
+        ];
+        sql::run(&mut client, &writes).await?;
+        ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+        sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
+        wait::until("the stuck branch is resolved", HANG, async || {
+            let mut operator = cluster.connect().await?;
+            let listed = sql::rows(&mut operator, "SHOW TRANSACTIONS").await?;
+            let stuck = listed.iter().find(|row| row[1] == "stuck").context("nothing is stuck")?;
+            sql::run(
+                &mut operator,
+                &[format!("CALL shardline.txn_resolve('{}', '{choice}')", stuck[0])],
+            )
+            .await
+        })
+        .await?;
+        let after = sql::rows(&mut branch, state).await?;
+        ensure!(
+            after.starts_with(&before) && after[after.len() - 1][0] == id.to_string(),
+            "{choice}: {after:?}"
+        );
+    }
     Ok(())
 }
 
@@ -195,6 +233,16 @@ async fn cross_shard_writes_use_the_stored_values() -> Result<()> {
         sql::run(side, &setup).await?;
     }
 
+    sql::run(
+        &mut sides[0],
+        &["BEGIN", "INSERT INTO t (id) VALUES (11) ON DUPLICATE KEY UPDATE n = 2"],
+    )
+    .await?;
+    ensure!(sides[0].last_insert_id().is_none());
+    let strict = "UPDATE t SET n = 1 WHERE id = 11 AND u / 0 IS NULL LIMIT 1";
+    ensure!(sql::error_of(&mut sides[0], strict).await? == 1365);
+    sql::run(&mut sides[0], &["ROLLBACK"]).await?;
+
     let delete = "DELETE FROM t WHERE d = '2020-01-02'; INSERT INTO t (id, u) VALUES (1, 1)";
     let trigger =
         "/*M! CREATE TRIGGER stamp BEFORE UPDATE ON t FOR EACH ROW SET NEW.n = DAY(NEW.d) */";
@@ -241,8 +289,11 @@ async fn writes_keep_instants_in_the_repeated_hour() -> Result<()> {
         "INSERT INTO d.t (id) VALUES (1)",
         "BEGIN",
         "INSERT INTO d.t (id, seen) VALUES (1, NOW()) ON DUPLICATE KEY UPDATE seen = VALUES(seen)",
-        "UPDATE d.t SET n = n + 1 LIMIT 5",
         "COMMIT",
+        // This makes the UPDATE run row by row.
+        "CREATE TABLE d.log (n INT) SINGLE",
+        "CREATE TRIGGER d.logged AFTER UPDATE ON d.t FOR EACH ROW INSERT INTO d.log VALUES (1)",
+        "UPDATE d.t SET n = n + 1",
     ];
     sql::run(&mut client, &statements).await?;
     let rows = "SELECT UNIX_TIMESTAMP(at), IFNULL(UNIX_TIMESTAMP(seen), 0), n FROM d.t ORDER BY 1";

@@ -158,7 +158,7 @@ impl Executor {
                 return Err(error.into());
             }
         };
-        if let Some(hints) = written.undo_hints.take() {
+        if let Some(hints) = self.undo_hints(&finish.writers, &mut written, &catalog) {
             for shard in finish.writers.iter().filter(|shard| **shard != anchor) {
                 if let Err(error) = self.log_undo_hints(*shard, &hints).await {
                     self.roll_back(&finish).await;
@@ -208,6 +208,25 @@ impl Executor {
             }
             Outcome::Unknown => Err(SqlError::outcome_unknown(&xid.to_string()).into()),
         }
+    }
+
+    /// Returns what the branches must log. A trigger or LOAD DATA has not read its rows first, but
+    /// still needs the session's zone.
+    fn undo_hints(
+        &self,
+        writers: &[ShardId],
+        written: &mut WriteSet,
+        catalog: &Catalog,
+    ) -> Option<Box<UndoHints>> {
+        written.undo_hints.take().or_else(|| {
+            let zone = self.state.variable("time_zone").filter(|_| self.mode.is_mariadb())?;
+            let names = writers.iter().filter_map(|shard| written.tables(*shard)).flatten();
+            let mut tables = names.filter_map(|it| catalog.table(&it.database, &it.table));
+            tables.find(|table| table.depends_on_time_zone())?;
+            let mut hints = Box::<UndoHints>::default();
+            hints.adopt_zone(Some(&zone.plain_text()));
+            Some(hints)
+        })
     }
 
     async fn log_undo_hints(&mut self, shard: ShardId, hints: &UndoHints) -> Result<(), SqlError> {

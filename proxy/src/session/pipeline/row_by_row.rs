@@ -94,8 +94,6 @@ impl Session {
                 all.fires_in_proxy |=
                     own.fires_in_proxy || own.checks_in_proxy || own.needs_checks_off;
                 all.cascades |= own.cascades;
-                all.omits_old_values |= own.omits_old_values;
-                all.omits_in_programs |= own.omits_in_programs;
                 all.related.extend(own.related);
                 all.reads_in_triggers |= own.reads_in_triggers;
                 all.colocated.extend(own.colocated);
@@ -123,6 +121,10 @@ impl Session {
         let checks = checks_foreign_keys(&self.exec)
             && self.row_by_row.has_local_parents != Some(catalog.planned);
         let mut needs_proxy = effects.fires_in_proxy || (checks && effects.checks_in_proxy);
+        // An import writes the rows of a failed transaction again, and functions must not run twice.
+        let reads_old_values = self.importer.is_none() && template.side_effects().is_none();
+        let known =
+            if reads_old_values { self.row_by_row.old_values } else { OldValues::Reproducible };
         match planned {
             None if effects.is_load => return Ok(()),
             None => {}
@@ -137,11 +139,7 @@ impl Session {
                 let is_final = !self.exec.transaction.is_transactional()
                     || (note.is_some_and(|note| note.touches.is_none())
                         && template.written_tables().iter().all(is_single));
-                // An import writes the rows of a failed transaction again.
-                let known =
-                    self.importer.map_or(self.row_by_row.old_values, |_| OldValues::Reproducible);
                 let is_unlogged = (checks && effects.cascades)
-                    || effects.omits_in_programs
                     || (known == OldValues::Unread && effects.omits_old_values);
                 needs_proxy |= is_unlogged && !(is_final && matches!(plan, Plan::Single(_)));
                 needs_proxy |= matches!(plan, Plan::StagedWrite(_))

@@ -294,7 +294,11 @@ impl Altered<'_> {
                         "unique key '{}' must be checked across shards, and this statement could not be undone if it found duplicates",
                         key.name
                     ),
-                    "drop, rename or convert columns in a separate statement, and use a strict SQL mode without IGNORE",
+                    if changes.recomputes_keys {
+                        "its generated columns are from another time zone: use that zone, or drop the key and add it afterwards"
+                    } else {
+                        "drop, rename or convert columns in a separate statement, and use a strict SQL mode without IGNORE"
+                    },
                 ))?);
             }
             let index = global_index::described(self.new, &key, &self.new.key_column_names())?;

@@ -1,0 +1,154 @@
+//! Undoes a single row, and searches for the session settings that restore its generated columns.
+
+use super::{CompensationError, Undo, send, session_zone};
+use crate::control::{ControlConnection, ControlError};
+use shardline_binlog::{
+    ChangeKind, RowChange,
+    undo::{self, ColumnDefinition, Generated, RowReport, SqlType, UtcOffset},
+};
+
+/// The number of ER_CHECK_CONSTRAINT_VIOLATED. MySQL cannot turn those checks off.
+const CHECK_VIOLATED: &str = "3819";
+
+impl Undo<'_> {
+    /// Undoes one change, or returns why its row does not match. Generated columns and CHECK constraints
+    /// may depend on the time zone, so it tries `zones` in turn,
+    /// and moves the one that restores the row to the front.
+    pub(super) async fn undo_row(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+        zones: &mut [UtcOffset],
+    ) -> Result<Option<String>, CompensationError> {
+        if self.columns(change).iter().all(|column| column.generated == Generated::No) {
+            let mismatch = self.try_undo(connection, change).await?;
+            if !mismatch.as_ref().is_some_and(|reason| reason.contains(CHECK_VIOLATED)) {
+                return Ok(mismatch);
+            }
+        }
+
+        let is_hinted = self.has_fingerprints(change);
+        let stripped =
+            is_hinted.then(|| session_zone::without_generated(change, self.columns(change)));
+        let change = stripped.as_ref().unwrap_or(change);
+        if self.needs_session_zone(change) {
+            let local = session_zone::enter(connection, self.hints.zone(), change).await?;
+            if self.try_undo(connection, &local).await?.is_none() {
+                send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+                return Ok(None);
+            }
+        }
+
+        let mut mismatch = None;
+        for tried in 0..zones.len() {
+            let Some(local) = zones[tried].localize(change) else { continue };
+            send(connection, &format!("SET time_zone = '{}'", zones[tried])).await?;
+            mismatch = self.try_undo(connection, &local).await?;
+            if mismatch.is_none() {
+                zones[..=tried].rotate_right(1);
+                break;
+            }
+        }
+        send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+
+        for settings in undo::expression_settings() {
+            if mismatch.is_none() {
+                break;
+            }
+            send(connection, &format!("SET {settings}")).await?;
+            mismatch = self.try_undo(connection, change).await?.and(mismatch);
+            send(connection, &format!("SET {}", undo::DEFAULT_EXPRESSION_SETTINGS)).await?;
+        }
+
+        if mismatch.is_some() && self.may_recompute && self.has_stored_columns(change) {
+            let plain = session_zone::without_generated(change, self.columns(change));
+            let local = session_zone::enter(connection, self.hints.zone(), &plain).await?;
+            if self.run(connection, &self.plan(&[local])?).await?.0 {
+                let RowReport { table, key, .. } = undo::report_row(change, &self.lookup())?;
+                tracing::warn!(
+                    table,
+                    key,
+                    "restored a row with other values in its generated columns"
+                );
+                mismatch = None;
+            }
+            send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+        }
+        Ok(mismatch)
+    }
+
+    fn columns(&self, change: &RowChange) -> &[ColumnDefinition] {
+        self.lookup()(&change.table.database, &change.table.table).map_or(&[], |it| &it.columns)
+    }
+
+    /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
+    /// 11.8 omits generated columns from before images.
+    pub(super) fn needs_session_zone(&self, change: &RowChange) -> bool {
+        self.has_fingerprints(change)
+            || (change.before.iter().flatten().any(Option::is_none)
+                && self.has_stored_columns(change))
+    }
+
+    /// Whether fingerprints decide the row's generated values, because the logged ones may be wrong.
+    fn has_fingerprints(&self, change: &RowChange) -> bool {
+        self.hints.has_values() && self.has_stored_columns(change)
+    }
+
+    pub(super) fn has_stored_columns(&self, change: &RowChange) -> bool {
+        self.columns(change).iter().any(|column| column.generated == Generated::Stored)
+    }
+
+    /// Undoes one change, or changes nothing and returns why.
+    async fn try_undo(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+    ) -> Result<Option<String>, CompensationError> {
+        // No UPDATE can restore an empty geometry.
+        let is_spatial = self.columns(change).iter().any(|column| column.kind == SqlType::Geometry);
+        let is_complete = change
+            .after
+            .iter()
+            .flatten()
+            .zip(change.before.iter().flatten())
+            .all(|(after, before)| after.is_some() || before.is_none());
+        // An UPDATE may also have changed nothing but a generated value.
+        let is_hinted = self.has_fingerprints(change) && change.before.is_some();
+        let old_row = RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
+        let statements =
+            if (is_spatial || is_hinted) && is_complete && change.kind == ChangeKind::Update {
+                let new_row =
+                    RowChange { kind: ChangeKind::Insert, before: None, ..change.clone() };
+                self.plan(&[old_row.clone(), new_row])?
+            } else {
+                self.plan(std::slice::from_ref(change))?
+            };
+
+        send(connection, "SAVEPOINT shardline_undo").await?;
+        let (is_undone, mut reason) = self.run(connection, &statements).await?;
+        if is_undone {
+            let table = self.lookup()(&change.table.database, &change.table.table);
+            let Some(table) = table.filter(|_| is_hinted) else { return Ok(None) };
+            let selection = undo::report_row(&old_row, &self.lookup())?.selection;
+            if session_zone::has_old_values(connection, table, &selection, &self.hints).await? {
+                return Ok(None);
+            }
+            reason = "no time zone reproduces the row's stored generated columns".to_owned();
+        }
+        send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
+        Ok(Some(reason))
+    }
+}
+
+/// The time zones in which to try an undo, starting with the offset of the server's default one.
+pub(super) async fn time_zones(
+    connection: &mut ControlConnection,
+) -> Result<Vec<UtcOffset>, ControlError> {
+    let sql = "SELECT TIME_FORMAT(TIMEDIFF(CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', \
+               @@global.time_zone), UTC_TIMESTAMP()), '%H:%i')";
+    let rows = connection.query(sql).await?.rows;
+    let default = rows.first().and_then(|row| row.first()?.clone()).unwrap_or_default();
+    let mut zones = UtcOffset::all();
+    zones.sort_by_cached_key(|zone| zone.to_string().trim_start_matches('+').as_bytes() != default);
+    Ok(zones)
+}
