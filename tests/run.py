@@ -156,7 +156,9 @@ def run_binary(binary: Binary, step: Step, outcome: Outcome) -> None:
     threads = max(1, round(len(os.sched_getaffinity(0)) * step.threads_per_core))
     print(f"=== {Path(binary.path).name}: {len(names)} tests {step.env or ''}", flush=True)
     data_dir = tempfile.mkdtemp(prefix="sl", dir=data_parent(step))
-    env = os.environ | {name: os.path.expanduser(value) for name, value in step.env.items()}
+    env = os.environ | {
+        name: os.path.expandvars(os.path.expanduser(value)) for name, value in step.env.items()
+    }
     command = [binary.path, f"--test-threads={threads}", "--exact", *names]
     lines = []
     try:
