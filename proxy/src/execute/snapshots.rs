@@ -248,7 +248,8 @@ impl Executor {
         {
             return self.adopt(reserved).await;
         }
-        let mut connection = self.connection_outside_transaction(shard).await?;
+        let wanted = self.transaction.snapshot().map_or_else(|| self.wanted(), TxnSnapshot::wanted);
+        let mut connection = self.checkout(shard, wanted).await?;
         let Some(snapshot) = self.transaction.snapshot() else { return Ok(connection) };
         let opening = snapshot.open_on(&mut connection);
         let (opened, _) = self.working(&[], opening).await?;

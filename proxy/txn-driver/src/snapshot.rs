@@ -177,6 +177,11 @@ impl TxnSnapshot {
         Some(reserved)
     }
 
+    /// The kind of connection that accepts the session's state at the transaction's start.
+    pub fn wanted(&self) -> ConnRequest {
+        self.0.start.wanted
+    }
+
     /// Starts the transaction on a connection, or replaces that by one reserved meanwhile.
     pub fn open_on<'c>(
         &self,
