@@ -17,6 +17,10 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, mem::take, sync::Arc};
 
+/// Functions that name the client's account or role.
+const ACCOUNT_FUNCTIONS: &[&str] =
+    &["USER", "SESSION_USER", "SYSTEM_USER", "CURRENT_USER", "CURRENT_ROLE"];
+
 /// The indirect dependencies of one statement. Most statements have none.
 #[derive(Debug, Default)]
 pub(crate) struct CallDependencies {
@@ -138,7 +142,12 @@ impl CallDependencies {
             Ok(pieces) => open.extend([
                 Step::View(name, shadowed::with_other_names(&pieces, catalog)),
                 Step::Uses(
-                    uses(&pieces, &table.database),
+                    FunctionDependencies {
+                        // A server would report the backend account.
+                        needs_proxy: functions::calls(&pieces, 0..pieces.len(), ACCOUNT_FUNCTIONS)
+                            .is_some(),
+                        ..uses(&pieces, &table.database)
+                    },
                     catalog.under.as_deref().unwrap_or(catalog),
                 ),
             ]),

@@ -97,10 +97,14 @@ async fn current_user_in_a_view_is_its_definer() -> Result<()> {
     let views = [
         format!("CREATE VIEW own.of_definer AS {select}"),
         format!("CREATE SQL SECURITY INVOKER VIEW own.of_invoker AS {select}"),
+        "CREATE FUNCTION own.seen() RETURNS INT READS SQL DATA RETURN (SELECT id FROM own.of_definer)".to_owned(),
     ];
     sql::run(&mut root, &views).await?;
     ensure!(sql::value(&mut app, "SELECT id FROM own.of_definer").await? == "1");
     ensure!(sql::value(&mut app, "SELECT id FROM own.of_invoker").await? == "2");
+    for call in ["SELECT own.seen()", "SELECT own.seen() FROM bank.t WHERE id = 2"] {
+        ensure!(sql::value(&mut app, call).await? == "1", "{call}");
+    }
     sql::run(&mut app, &["UPDATE own.of_definer SET v = 0"]).await?;
     ensure!(sql::value(&mut app, "SELECT id FROM bank.t WHERE v = 0").await? == "1");
     Ok(())
