@@ -73,7 +73,8 @@ pub fn of_statement(
             tables.iter().for_each(|table| analysis.any_change(table, events));
         }
     }
-    let mut effects = analysis.effects;
+    let has_effects = tables.iter().any(|it| catalog.has_effects(it));
+    let mut effects = if has_effects { analysis.effects } else { WriteEffects::default() };
     if let Some(WriteStatement { body, .. }) = &statement
         && tables.iter().any(|it| it.depends_on_time_zone())
     {
@@ -87,8 +88,7 @@ pub fn of_statement(
     }
     // A staged write applies its result with other kinds of statements, which ignore nothing.
     let has_triggers = tables.iter().any(|table| !table.triggers().is_empty());
-    effects.cannot_be_staged |= (statement.is_some_and(|it| it.ignores)
-        && tables.iter().any(|it| catalog.has_effects(it)))
+    effects.cannot_be_staged |= (statement.is_some_and(|it| it.ignores) && has_effects)
         || (has_triggers && !is_plain_insert);
     if effects.needs_checks_off && (analysis.touches_keys || has_triggers || tables.len() > 1) {
         effects.checks_in_proxy = true;

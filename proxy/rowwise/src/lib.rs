@@ -80,6 +80,12 @@ pub trait Host {
     /// Makes sure that no proxy generates this AUTO_INCREMENT value, or a lower one, from now on.
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure>;
 
+    /// Whether the isolation level is REPEATABLE READ or higher.
+    fn locks_scanned_rows(&self) -> bool;
+
+    /// Whether a query could fix the snapshot that the client's later statements read.
+    fn would_open_snapshot(&self) -> bool;
+
     /// Whether a compensation would compute generated columns in the session's current time zone.
     fn is_in_undo_zone(&mut self) -> bool;
 

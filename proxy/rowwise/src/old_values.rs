@@ -24,8 +24,8 @@ use shardline_router::{
 /// The number of rows whose fingerprints one query returns, on average.
 const PAGE_ROWS: u64 = 50_000;
 /// Errors of a query that its write may not get: an unknown or ambiguous column, the syntax,
-/// `max_join_size`, the number of values, and a limit of the proxy.
-const QUERY_ONLY_ERRORS: [u16; 6] = [1052, 1054, 1064, 1104, 1136, 1235];
+/// `max_join_size`, the number of values, a limit of the proxy, and the rows of a scalar subquery.
+const QUERY_ONLY_ERRORS: [u16; 7] = [1052, 1054, 1064, 1104, 1136, 1235, 1242];
 
 /// Whether the binary log may lack the values that an UPDATE or DELETE of the table replaces.
 pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
@@ -34,11 +34,13 @@ pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
 
 /// Whether SQL may name a generated column of a table that depends on the time zone.
 pub(crate) fn are_read(table: &Table, sql: &[u8], mode: SqlMode) -> bool {
-    table.depends_on_time_zone()
-        && Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
-            let mut names = (0..tokens.len()).filter_map(|at| tokens.identifier(at));
-            names.any(|name| is_generated(table, &name))
-        })
+    table.depends_on_time_zone() && has_name(sql, mode, |name| is_generated(table, name))
+}
+
+fn has_name(sql: &[u8], mode: SqlMode, matches: impl Fn(&str) -> bool) -> bool {
+    Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
+        (0..tokens.len()).filter_map(|at| tokens.identifier(at)).any(|name| matches(&name))
+    })
 }
 
 /// The condition that the session would compute other values than a row has.
@@ -127,15 +129,19 @@ impl<H: Host> Run<'_, H> {
         insert: &Insert,
         sql: &[u8],
     ) -> Result<Option<PreparedWrite>, H::Failure> {
-        if !insert.replaces && insert.on_duplicate.is_empty() {
-            return Ok(None);
-        }
-        let conditions = self.upserted_rows(insert).await?.unwrap_or_default();
-
         let info = self.info(&insert.table);
+        let mut may_be_staged = !self.reads_other_zones(&info, insert).await?;
+        if !insert.replaces && insert.on_duplicate.is_empty() {
+            return Ok(may_be_staged.then(|| PreparedWrite { sql: sql.to_vec(), may_be_staged }));
+        }
+        let mut sources = insert.query.iter().chain(insert.rows.iter().flatten());
+        let conditions = if sources.any(|sql| self.opens_snapshot(sql)) {
+            Vec::new()
+        } else {
+            self.upserted_rows(insert).await?.unwrap_or_default()
+        };
+
         let differs = self.needs_fingerprint(&info, "");
-        let mut may_be_staged =
-            !insert.query.iter().any(|it| are_read(&info.table, it, self.settings.mode));
         for conditions in conditions.chunks(BATCH_ROWS / 5) {
             let condition = conditions.join(" OR ");
             if self
@@ -150,6 +156,30 @@ impl<H: Host> Run<'_, H> {
             }
         }
         Ok(Some(PreparedWrite { sql: sql.to_vec(), may_be_staged }))
+    }
+
+    /// Whether an INSERT .. SELECT may read generated values of its own table from another zone.
+    async fn reads_other_zones(
+        &mut self,
+        info: &TableInfo,
+        insert: &Insert,
+    ) -> Result<bool, H::Failure> {
+        let (table, mode) = (&info.table, self.settings.mode);
+        let reads_table = |sql: &Sql| {
+            are_read(table, sql, mode)
+                && has_name(sql, mode, |it| it.eq_ignore_ascii_case(&table.name))
+        };
+        if !insert.query.iter().any(reads_table) {
+            return Ok(false);
+        }
+        self.host.may_have_row(&format!("{} WHERE {}", info.name, differs(table, "", mode))).await
+    }
+
+    /// Whether a subquery in `sql`, which locks nothing outside a write, would open the snapshot.
+    fn opens_snapshot(&self, sql: &[u8]) -> bool {
+        self.host.would_open_snapshot()
+            && Lexer::tokenize(sql, self.settings.mode)
+                .is_ok_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, "SELECT")))
     }
 
     /// The condition that neither this session nor a compensation is sure to compute a row's values.
@@ -187,10 +217,10 @@ impl<H: Host> Run<'_, H> {
                 }
             }
 
+            let first = [&change.selection[..], &change.order_and_limit].join(&b' ');
             let differing = match split_limit(&change.order_and_limit) {
-                _ if !change.is_repeatable => 0,
+                _ if !change.is_repeatable || self.opens_snapshot(&first) => 0,
                 Some((_, limit)) if limit <= PAGE_ROWS => {
-                    let first = [&change.selection[..], &change.order_and_limit].join(&b' ');
                     let is_kept = self.needs_fingerprint(&info, &prefix);
                     self.keep_page(
                         &info,
@@ -201,8 +231,7 @@ impl<H: Host> Run<'_, H> {
                 }
                 _ => self.keep_selected_values(&info, &prefix, &change.selection).await?,
             };
-            prepared.may_be_staged &=
-                differing == 0 && !are_read(&info.table, sql, self.settings.mode);
+            prepared.may_be_staged &= differing == 0;
         }
         Ok(Some(prepared))
     }
@@ -256,10 +285,8 @@ impl<H: Host> Run<'_, H> {
         selection: &[u8],
     ) -> Result<u64, H::Failure> {
         let is_kept = self.needs_fingerprint(info, prefix);
-        let count = self
-            .host
-            .query(&locking_read(&format!("COUNT(IF({is_kept},1,NULL))"), selection))
-            .await?;
+        let query = self.selecting(&format!("COUNT(IF({is_kept},1,NULL))"), selection);
+        let count = self.host.query(&query).await?;
         let count = count.iter().flatten().find_map(Value::integer).unwrap_or(0) as u64;
 
         let pages = if info.omits_old_values { count.div_ceil(PAGE_ROWS) } else { 0 };
@@ -280,7 +307,8 @@ impl<H: Host> Run<'_, H> {
         selection: &[u8],
     ) -> Result<u64, H::Failure> {
         let mut count = 0;
-        for value in self.host.query(&locking_read(item, selection)).await?.iter().flatten() {
+        let query = self.selecting(item, selection);
+        for value in self.host.query(&query).await?.iter().flatten() {
             let Value::Binary(list) = value else { continue };
             count += 1;
             if info.omits_old_values {
@@ -289,8 +317,10 @@ impl<H: Host> Run<'_, H> {
         }
         Ok(count)
     }
-}
 
-fn locking_read(item: &str, selection: &[u8]) -> Sql {
-    [b"SELECT ", item.as_bytes(), b" FROM ", selection, b" FOR UPDATE"].concat()
+    /// A query for the current rows that waits for no row which their write would skip.
+    fn selecting(&self, item: &str, selection: &[u8]) -> Sql {
+        let lock: &[u8] = if self.host.locks_scanned_rows() { b" FOR UPDATE" } else { b"" };
+        [b"SELECT ", item.as_bytes(), b" FROM ", selection, lock].concat()
+    }
 }

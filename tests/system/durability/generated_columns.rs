@@ -70,15 +70,20 @@ async fn compensation_follows_daylight_saving_time() -> Result<()> {
         "SET GLOBAL time_zone = 'Seasons', SESSION time_zone = 'Seasons'",
         "CREATE TABLE d.t (id INT, at TIMESTAMP NOT NULL, n INT, day DATE AS (DATE(at)) STORED, PRIMARY KEY (id, at))",
         "INSERT INTO d.t (id, at) VALUES (1, '2020-07-01 00:30'), (2, '2020-07-01 00:30'), (3, '2020-12-01 23:30')",
+        "CREATE TABLE d.stay (a TIMESTAMP PRIMARY KEY, b TIMESTAMP NULL, \
+         arrival DATETIME AS (a) STORED, departure DATETIME AS (b) STORED)",
+        "INSERT INTO d.stay (a, b) VALUES ('2020-07-01', '2020-12-01')",
         // The second 02:30 of that night.
         "SET time_zone = '+01:00'",
         "INSERT INTO d.t (id, at) VALUES (0, '2020-10-25 02:30')",
         "SET time_zone = 'Seasons'",
     ];
     sql::run(&mut bench.writer, &setup).await?;
-    let state = "SELECT *, UNIX_TIMESTAMP(at) FROM d.t ORDER BY id";
+    let state = "SELECT *, UNIX_TIMESTAMP(at) FROM d.t, d.stay ORDER BY id";
     let before = sql::rows(&mut bench.writer, state).await?;
-    bench.branch(1, &["DELETE FROM d.t WHERE id <= 1", "UPDATE d.t SET n = 1"]).await?;
+    bench
+        .branch(1, &["DELETE FROM d.t WHERE id <= 1", "UPDATE d.t SET n = 1", "DELETE FROM d.stay"])
+        .await?;
     bench.abort(1).await?;
     bench.settle_whole(1).await?;
     let after = sql::rows(&mut bench.writer, state).await?;
@@ -124,6 +129,7 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
         "DELETE FROM t ORDER BY id LIMIT 2",
         "DELETE t FROM t JOIN other ON other.id = t.id - 1",
         "REPLACE INTO t (id, n) VALUES (1, 1), (5, 1); INSERT INTO t (id) VALUES (2) ON DUPLICATE KEY UPDATE n = 1",
+        "DELETE t FROM t JOIN other ON other.id = t.id - 3 WHERE t.id = 3",
         "CALL remove(2)",
         // A trigger on the shard reads no old values, so its row must be of the session's zone.
         "DELETE FROM other WHERE id = 3",
@@ -299,5 +305,90 @@ async fn writes_keep_instants_in_the_repeated_hour() -> Result<()> {
     let rows = "SELECT UNIX_TIMESTAMP(at), IFNULL(UNIX_TIMESTAMP(seen), 0), n FROM d.t ORDER BY 1";
     let rows = sql::rows(&mut client, rows).await?;
     ensure!(rows == [["1603585800", "0", "1"], ["1603589400", "1603589400", "1"]], "{rows:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reading_old_values_has_no_visible_effect() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let split =
+        "SHARD BY RANGE (id) (VALUES LESS THAN (1) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)";
+    let proxy = [cluster.connect().await?, cluster.connect().await?];
+    let plain = [cluster.connect_shard("s1").await?, cluster.connect_shard("s1").await?];
+    let mut results = Vec::new();
+    for ([mut client, mut other], name, split, copied) in
+        [(proxy, "d", split, "BROADCAST"), (plain, "plain", "", "")]
+    {
+        let setup = [
+            &format!("CREATE DATABASE {name}"),
+            &format!("USE {name}"),
+            &format!(
+                "CREATE TABLE t (id INT, n DOUBLE DEFAULT 0, at TIMESTAMP DEFAULT '2020-01-01 20:00', \
+                 d DATE AS (DATE(at)) STORED, PRIMARY KEY (id, at)) {split}"
+            ),
+            &format!("CREATE TABLE b (id INT PRIMARY KEY) {copied}"),
+            &format!("CREATE TABLE counter (id INT PRIMARY KEY, n INT) {split}"),
+            "SET time_zone = '+09:00'",
+            "INSERT INTO t (id) VALUES (0), (1), (2), (3)",
+            "INSERT INTO b VALUES (1), (2)",
+            "INSERT INTO counter VALUES (1, 0)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let mut seen = Vec::new();
+        for write in [
+            "DELETE FROM t WHERE id > 0 AND (@n := @n + 1) < 3",
+            "DELETE FROM t WHERE id = 1 AND n + 1 IN (SELECT id FROM b)",
+            "REPLACE INTO t (id) SELECT id FROM b WHERE id = 1",
+            "SELECT * FROM t; DELETE IGNORE FROM t WHERE id > 0 AND n = (SELECT id FROM b)",
+            "SELECT * FROM t; DELETE t FROM t JOIN t AS u ON u.id = t.id - 1",
+            "SELECT * FROM t; UPDATE t JOIN t AS u ON u.id = t.id - 1 SET t.n = t.id / 7 WHERE t.d > 0",
+            "SELECT * FROM t; REPLACE INTO t (id, n) SELECT id - 1, id / 7 FROM t",
+            "SELECT * FROM t; INSERT INTO t (id, n) SELECT id + 9, id / 7 FROM t WHERE d > 0",
+            "SET insert_id = 5; UPDATE t SET n = 1 WHERE id = 1",
+        ] {
+            sql::run(&mut client, &["SET @n = 0", "BEGIN"]).await?;
+            sql::run(&mut client, &Vec::from_iter(write.split("; "))).await?;
+            sql::run(&mut other, &[format!("UPDATE {name}.counter SET n = n + 1")]).await?;
+            for query in ["SELECT n, @n FROM counter WHERE id = 1", "SELECT * FROM t ORDER BY id"] {
+                seen.push((write, sql::rows(&mut client, query).await?));
+            }
+            sql::run(&mut client, &["ROLLBACK"]).await?;
+        }
+        results.push(seen);
+
+        sql::run(&mut other, &["BEGIN", &format!("UPDATE {name}.t SET n = 1 WHERE id = 1")])
+            .await?;
+        let skips_locked_row = [
+            "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+            "UPDATE t SET n = 2 WHERE id * 2 = 4",
+        ];
+        sql::run(&mut client, &skips_locked_row).await?;
+    }
+    let differences = Vec::from_iter(results[0].iter().zip(&results[1]).filter(|it| it.0 != it.1));
+    ensure!(differences.is_empty(), "{differences:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compensation_keeps_an_index_on_a_virtual_day() -> Result<()> {
+    let mut bench = Bench::mariadb().await?;
+    let setup = [
+        "SET GLOBAL time_zone = '+09:00', SESSION time_zone = '+09:00'",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '2020-01-02 05:00', \
+         day DATE AS (DATE(at)) VIRTUAL, KEY (day))",
+        "INSERT INTO d.t (id) VALUES (1), (2)",
+    ];
+    sql::run(&mut bench.writer, &setup).await?;
+    let changes = [
+        "DELETE FROM d.t WHERE id = 1",
+        "UPDATE d.t SET at = at + INTERVAL 5 DAY",
+        "INSERT INTO d.t (id) VALUES (3)",
+    ];
+    bench.branch(1, &changes).await?;
+    bench.abort(1).await?;
+    bench.settle_whole(1).await?;
+    let query = "SELECT id FROM d.t FORCE INDEX (day) WHERE day >= '2020-01-02'";
+    let rows = sql::rows(&mut bench.writer, query).await?;
+    ensure!(rows == [["1"], ["2"]], "{rows:?}");
     Ok(())
 }

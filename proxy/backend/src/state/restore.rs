@@ -1,7 +1,7 @@
 //! Computes the commands that change a connection's state to a session's. They are sent in the same
 //! write as the session's own command.
 
-use super::SessionState;
+use super::{NOT_RESTORABLE, SessionState};
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 
@@ -77,7 +77,9 @@ pub fn diff(applied: &SessionState, wanted: &SessionState) -> Result<Restore, No
     if applied == wanted && wanted.next_transaction().is_none() {
         return Ok(restore);
     }
-    if !applied.is_restorable() && applied.settings().variables != wanted.settings().variables {
+    let is_reset =
+        |name: &&str| applied.variable(name).is_some() && wanted.variable(name).is_none();
+    if !applied.is_restorable() && NOT_RESTORABLE.iter().any(is_reset) {
         return Err(NotRestorable::Variable);
     }
     let database = match (applied.database(), wanted.database()) {

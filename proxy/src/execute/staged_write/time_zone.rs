@@ -6,12 +6,12 @@ use crate::{
     execute::compute::scratch::ComputeConnection,
 };
 use shardline_backend::state::SessionState;
-use shardline_model::sql::quote_identifier;
+use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_router::plan::{StagedWrite, ValueEncoding};
 
-/// Whether the statement writes rows with such a column.
+/// Whether the statement changes a table with such a column. MariaDB computes it for DELETE too.
 pub(super) fn matters(plan: &StagedWrite) -> bool {
-    plan.outcomes.iter().any(|outcome| outcome.recompute.is_some() && outcome.new.is_some())
+    plan.outcomes.iter().any(|outcome| outcome.recompute.is_some())
 }
 
 /// Gives `state` the time zone of `session`.
@@ -27,7 +27,7 @@ pub(super) fn enter(
     scratch: &mut ComputeConnection,
     session: &SessionState,
 ) -> Result<(), Failure> {
-    if plan.outcomes.iter().all(|outcome| outcome.recompute.is_none()) {
+    if !matters(plan) {
         return Ok(());
     }
     let mut state = scratch.filling_state(false, session)?;
@@ -40,12 +40,21 @@ pub(super) async fn check_writable(
     plan: &StagedWrite,
     scratch: &mut ComputeConnection,
 ) -> Result<(), Failure> {
-    for outcome in plan.outcomes.iter().filter(|it| it.index.is_none() && it.new.is_some()) {
-        for column in outcome.columns.iter().filter(|it| it.carried == ValueEncoding::Timestamp) {
+    for (number, outcome) in plan.outcomes.iter().enumerate().filter(|(_, it)| it.index.is_none()) {
+        let (rows, columns): (_, Vec<_>) = match (&outcome.new, &outcome.keep) {
+            (Some(_), _) => {
+                (scratch.name_of_copy(&outcome.table)?, outcome.columns.iter().collect())
+            }
+            (None, Some(_)) => (
+                quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}")),
+                outcome.key.iter().map(|it| &it.column).collect(),
+            ),
+            (None, None) => continue,
+        };
+        for column in columns.into_iter().filter(|it| it.carried == ValueEncoding::Timestamp) {
             let name = quote_identifier(&column.name);
             let sql = format!(
-                "SELECT 1 FROM {} WHERE UNIX_TIMESTAMP({name}) <> UNIX_TIMESTAMP(CONCAT({name})) LIMIT 1",
-                scratch.name_of_copy(&outcome.table)?
+                "SELECT 1 FROM {rows} WHERE UNIX_TIMESTAMP({name}) <> UNIX_TIMESTAMP(CONCAT({name})) LIMIT 1"
             );
             if !scratch.query(&sql).await?.rows.is_empty() {
                 let reason = format!(

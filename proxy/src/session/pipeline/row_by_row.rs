@@ -208,9 +208,13 @@ impl Session {
             WriteBody::Insert(insert) => vec![&insert.table],
             WriteBody::Change(change) => change.targets.iter().map(|it| &it.table).collect(),
         };
-        if !matches!(&write.body, WriteBody::Insert(it) if it.query.is_none() && it.on_duplicate.is_empty())
-        {
-            // Parts of the statement may never run, so a server must check it as a whole.
+        let reads_old_values = std::mem::take(&mut self.row_by_row.old_values) == OldValues::Unread
+            && !calls_functions
+            && tables.iter().any(|it| it.depends_on_time_zone());
+        // Row by row, parts of the statement may never run, so a server must check it as a whole.
+        let needs_validation = !matches!(&write.body,
+            WriteBody::Insert(it) if it.query.is_none() && it.on_duplicate.is_empty());
+        if needs_validation && !reads_old_values {
             self.validate(&sql, &catalog).await?;
         }
         if let WriteBody::Change(change) = &write.body {
@@ -225,20 +229,21 @@ impl Session {
             calls_functions,
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
-        if std::mem::take(&mut self.row_by_row.old_values) == OldValues::Unread
-            && !calls_functions
-            && tables.iter().any(|it| it.depends_on_time_zone())
-            && Box::pin(old_values::run(self, statement.written_as(&sql), &write, &known, settings))
-                .await?
-        {
-            return Ok(());
+        if reads_old_values {
+            let statement = statement.written_as(&sql);
+            if Box::pin(old_values::run(self, statement, &write, &known, settings)).await? {
+                return Ok(());
+            }
+            if needs_validation {
+                self.validate(&sql, &known).await?;
+            }
         }
         let observed = self.exec.observed.clone();
         let is_pinned =
             tables.iter().any(|it| !it.triggers().is_empty() || it.depends_on_time_zone())
                 && self.exec.pin_timestamp()?;
         let scope = self.begin_scope()?;
-        let mut host = SessionHost::new(self);
+        let mut host = SessionHost::new(self, &scope);
         let done = shardline_rowwise::run(&mut host, &known, settings, (&write, &sql)).await;
         let response = host.finish();
         let now = self.exec.catalog();

@@ -31,7 +31,9 @@ impl Undo<'_> {
         let stripped =
             is_hinted.then(|| session_zone::without_generated(change, self.columns(change)));
         let change = stripped.as_ref().unwrap_or(change);
-        if self.needs_session_zone(change) {
+        // Daylight saving time may give a row's timestamps different offsets.
+        let may_span_seasons = self.count_timestamps(change) > 1 && self.has_stored_columns(change);
+        if may_span_seasons || self.needs_session_zone(change) {
             let local = session_zone::enter(connection, self.hints.zone(), change).await?;
             if self.try_undo(connection, &local).await?.is_none() {
                 send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
@@ -81,10 +83,19 @@ impl Undo<'_> {
         self.lookup()(&change.table.database, &change.table.table).map_or(&[], |it| &it.columns)
     }
 
+    fn count_timestamps(&self, change: &RowChange) -> usize {
+        self.columns(change)
+            .iter()
+            .filter(|it| matches!(it.kind, SqlType::Timestamp { .. }))
+            .count()
+    }
+
     /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
-    /// 11.8 omits generated columns from before images.
+    /// 11.8 omits generated columns from before images, and no server logs the index entries of virtual ones.
     pub(super) fn needs_session_zone(&self, change: &RowChange) -> bool {
+        let is_virtual = |column: &ColumnDefinition| column.generated == Generated::Virtual;
         self.has_fingerprints(change)
+            || (self.columns(change).iter().any(is_virtual) && self.count_timestamps(change) > 0)
             || (change.before.iter().flatten().any(Option::is_none)
                 && self.has_stored_columns(change))
     }

@@ -229,6 +229,9 @@ fn what_cannot_be_put_back_is_said() {
     assert_eq!(diff(&seeded, &fresh), Err(NotRestorable::Variable));
     assert!(diff(&fresh, &seeded).is_ok());
     assert!(diff(&seeded, &seeded.clone()).unwrap().is_empty());
+    let mut pinned = seeded.clone();
+    pinned.set_variable("timestamp", SqlLiteral::integer(1)).unwrap();
+    assert!(diff(&pinned, &seeded).is_ok());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs the steps of a row-by-row write in a session, and collects the client's response.
 
-use super::{restore_checks, skip_checks};
+use super::{StatementScope, restore_checks, skip_checks};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{
@@ -27,6 +27,7 @@ use shardline_rowwise::{
     Host, Outcome,
     trigger::{Argument, TriggerProgram},
 };
+use shardline_txn_driver::isolation::Isolation;
 use shardline_wire::OkPacket;
 use std::mem::{replace, take};
 
@@ -34,6 +35,8 @@ use std::mem::{replace, take};
 pub(super) struct SessionHost<'s> {
     session: &'s mut Session,
     response: PendingResponse,
+    /// Whether the write has a transaction of its own.
+    is_autocommit: bool,
     /// The open savepoints, each with the warnings before it.
     savepoints: Vec<(usize, Diagnostics)>,
 }
@@ -46,8 +49,14 @@ pub(super) struct PendingResponse {
 }
 
 impl<'s> SessionHost<'s> {
-    pub(super) fn new(session: &'s mut Session) -> Self {
-        Self { session, response: PendingResponse::default(), savepoints: Vec::new() }
+    pub(super) fn new(session: &'s mut Session, scope: &StatementScope) -> Self {
+        let is_autocommit = scope.savepoint.is_none();
+        Self {
+            session,
+            is_autocommit,
+            response: PendingResponse::default(),
+            savepoints: Vec::new(),
+        }
     }
 
     pub(super) fn finish(self) -> PendingResponse {
@@ -186,6 +195,15 @@ impl Host for SessionHost<'_> {
 
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure> {
         Ok(self.session.exec.shared.sequences.claim(table, highest).await?)
+    }
+
+    fn locks_scanned_rows(&self) -> bool {
+        matches!(self.session.exec.isolation(), Isolation::RepeatableRead | Isolation::Serializable)
+    }
+
+    fn would_open_snapshot(&self) -> bool {
+        let exec = &self.session.exec;
+        !self.is_autocommit && exec.keeps_one_snapshot() && exec.transaction.snapshot().is_none()
     }
 
     fn is_in_undo_zone(&mut self) -> bool {

@@ -37,12 +37,13 @@ pub(super) async fn run(
     let is_pinned = session.exec.pin_timestamp()?;
     let scope = session.begin_scope()?;
     let run = async {
-        let mut host = SessionHost::new(session);
+        let mut host = SessionHost::new(session, &scope);
         let prepared =
             old_values::prepare(&mut host, catalog, settings, write, statement.sql).await?;
         let Some(PreparedWrite { sql, may_be_staged }) = prepared else { return Ok(None) };
         session.row_by_row.old_values =
             if may_be_staged { OldValues::Reproducible } else { OldValues::Kept };
+        session.exec.diagnostics.clear();
         // The response waits for the commit.
         let held = session.held(statement.written_as(&sql), ROWS_BYTES_MAX, Overflow::Send).await;
         session.row_by_row.old_values = OldValues::Unread;
