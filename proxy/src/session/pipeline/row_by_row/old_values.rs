@@ -39,11 +39,11 @@ pub(super) async fn run(
     let run = async {
         let mut host = SessionHost::new(session, &scope);
         let prepared =
-            old_values::prepare(&mut host, catalog, settings, write, statement.sql).await?;
-        let Some(PreparedWrite { sql, may_be_staged }) = prepared else { return Ok(None) };
+            old_values::prepare(&mut host, catalog, settings, write, statement.sql).await;
+        session.exec.diagnostics.clear();
+        let Some(PreparedWrite { sql, may_be_staged }) = prepared? else { return Ok(None) };
         session.row_by_row.old_values =
             if may_be_staged { OldValues::Reproducible } else { OldValues::Kept };
-        session.exec.diagnostics.clear();
         // The response waits for the commit.
         let held = session.held(statement.written_as(&sql), ROWS_BYTES_MAX, Overflow::Send).await;
         session.row_by_row.old_values = OldValues::Unread;
