@@ -350,6 +350,14 @@ impl<'a> Line<'a> {
         })
     }
 
+    /// Whether text follows the fields that are read. Like a server, this ignores a trailing
+    /// separator, and a last line without a terminator.
+    pub fn has_extra_fields(&self) -> bool {
+        let rest = &self.bytes[self.fields.last().map_or(0, |it| it.place.end)..];
+        let rest = rest.strip_suffix(&self.format.lines_end[..]);
+        rest.is_some_and(|it| it.len() > self.format.fields_end.len())
+    }
+
     /// Appends the line with one field replaced by `number`.
     pub fn copy_with(&self, field: usize, number: u64, text: &mut Vec<u8>) {
         let place = self.fields.get(field).map(|field| field.place.clone()).unwrap_or_default();

@@ -294,3 +294,30 @@ async fn keys_may_be_spelled_as_the_server_accepts() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_lines_are_reported_for_a_table_with_a_global_index() -> Result<()> {
+    let (database, mut client) = start().await?;
+    let (server, name) = (Server::start().await?, &database.name);
+    let mut alone = server.connect().await?;
+    let table = "CREATE TABLE t (id INT PRIMARY KEY, n INT, u INT UNIQUE)";
+    sql::run(&mut alone, &[&format!("CREATE DATABASE {name}"), &format!("USE {name}"), table])
+        .await?;
+    client.query_drop(format!("{table} SHARD BY HASH (id)")).await?;
+
+    for (mode, verb) in [("DEFAULT", "REPLACE"), ("''", "REPLACE"), ("DEFAULT", "")] {
+        for text in ["1,1\n2,1,000\n", "1,1,000", "1\n", "1,1,\n", "1,1,,\n"] {
+            let statement = format!(
+                "LOAD DATA LOCAL INFILE 'f' {verb} INTO TABLE t FIELDS TERMINATED BY ',' (id, n)"
+            );
+            let mut results = Vec::new();
+            for side in [&mut alone, &mut client] {
+                sql::run(side, &[&format!("SET sql_mode = {mode}"), "DELETE FROM t"]).await?;
+                let loaded = load(side, &statement, text).await.map_err(|it| format!("{it:#}"));
+                results.push((loaded, sql::rows(side, "SELECT * FROM t ORDER BY id").await?));
+            }
+            ensure!(results[0] == results[1], "{mode} {verb} {text:?}: {results:#?}");
+        }
+    }
+    Ok(())
+}

@@ -363,25 +363,40 @@ impl Session {
             None => self.file_charset().await?,
         };
         loop {
-            let (mut sql, mut numbers, mut short) = (Vec::new(), Vec::new(), Vec::new());
+            let (mut sql, mut numbers, mut malformed) = (Vec::new(), Vec::new(), Vec::new());
             while numbers.len() < ROWS_MAX && sql.len() < BYTES_MAX {
                 let Some(line) = loading.lines.next_line() else { break };
                 if !rows.write(&line, &charset, &mut sql) {
-                    short.push(line.number);
+                    let text = format!("Row {} doesn't contain data for all columns", line.number);
+                    malformed.push((TOO_FEW, text));
+                } else if line.has_extra_fields() {
+                    let text = format!(
+                        "Row {} was truncated; it contained more data than there were input columns",
+                        line.number
+                    );
+                    malformed.push((TOO_MANY, text));
                 }
                 numbers.push(line.number);
             }
             if numbers.is_empty() {
                 return Ok(());
             }
+            // LOCAL implies IGNORE, except with REPLACE.
+            if let Some((number, text)) = malformed.first().filter(|_| rows.replaces())
+                && self.is_strict_mode().await?
+            {
+                return Err(
+                    SqlError::from_server(*number, *b"01000", text.clone().into_bytes()).into()
+                );
+            }
+
             let mut told = std::mem::take(&mut self.exec.diagnostics);
             let done = Box::pin(self.run_silently(&sql)).await;
             self.exec.diagnostics.renumber(0, &numbers);
             told.append(&self.exec.diagnostics);
             self.exec.diagnostics = told;
-            for number in short {
-                let text = format!("Row {number} doesn't contain data for all columns");
-                self.exec.diagnostics.push(Level::Warning, TOO_FEW, text);
+            for (number, text) in &malformed {
+                self.exec.diagnostics.push(Level::Warning, *number, text.clone());
             }
             let Some(ok) = done? else { continue };
             let count = numbers.len() as u64;
@@ -393,7 +408,7 @@ impl Session {
             let (deleted, skipped) = if replaces { (met, 0) } else { (0, met) };
             let info = format!(
                 "Records: {count}  Deleted: {deleted}  Skipped: {skipped}  Warnings: {}",
-                ok.warnings
+                usize::from(ok.warnings) + malformed.len()
             );
             loading.affected += ok.affected_rows;
             loading.first_id = loading.first_id.or(Some(ok.last_insert_id).filter(|id| *id > 0));
@@ -402,6 +417,11 @@ impl Session {
             let lines = loading.lines.taken();
             self.exec.registration.set_state(format!("loading lines: {lines} so far"));
         }
+    }
+
+    async fn is_strict_mode(&mut self) -> Result<bool, Failure> {
+        let query = b"SELECT 1 FROM DUAL WHERE @@sql_mode LIKE '%STRICT%' LIMIT 1";
+        Ok(!self.query_any_shard(query).await?.rows.is_empty())
     }
 
     /// Returns the character set that servers assume for a file by default.
@@ -418,3 +438,5 @@ const ROWS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 /// ER_WARN_TOO_FEW_RECORDS.
 const TOO_FEW: u16 = 1261;
+/// ER_WARN_TOO_MANY_RECORDS.
+const TOO_MANY: u16 = 1262;
