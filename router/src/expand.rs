@@ -32,7 +32,7 @@ use shardline_model::{
     account::AccountName,
     catalog::{Catalog, Table},
     definer::Definer,
-    sql::quote_identifier,
+    sql::{quote_identifier, quote_string},
 };
 use sqlparser::ast::Statement;
 use std::{ops::Range, sync::Arc};
@@ -153,7 +153,14 @@ fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<
 /// Replaces `CURRENT_USER()` by an account's name.
 fn with_current_user(select: &[u8], account: &str) -> Result<Vec<u8>, Refusal> {
     let pieces = Pieces::of(select, SqlMode::default())?;
-    let name = crate::utf8_literal(AccountName::of(account).to_string());
+    let name = AccountName::of(account).to_string();
+    // A plain string has the same collation as the view's other strings.
+    let is_plain = name.is_ascii() && !name.contains('\\');
+    let name = if is_plain {
+        quote_string(&name)
+    } else {
+        format!("_utf8mb3 x'{}'", data_encoding::HEXLOWER.encode(name.as_bytes()))
+    };
     let mut text = select.to_vec();
     for at in (0..pieces.len()).rev() {
         if pieces.is_word(at, "CURRENT_USER") && pieces.is(at + 1, TokenKind::LeftParen) {

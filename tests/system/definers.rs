@@ -100,6 +100,7 @@ async fn current_user_in_a_view_is_its_definer() -> Result<()> {
         "CREATE FUNCTION own.seen() RETURNS INT READS SQL DATA RETURN (SELECT id FROM own.of_definer)".to_owned(),
     ];
     sql::run(&mut root, &views).await?;
+    sql::run(&mut app, &["SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci"]).await?;
     ensure!(sql::value(&mut app, "SELECT id FROM own.of_definer").await? == "1");
     ensure!(sql::value(&mut app, "SELECT id FROM own.of_invoker").await? == "2");
     for call in ["SELECT own.seen()", "SELECT own.seen() FROM bank.t WHERE id = 2"] {
