@@ -145,19 +145,25 @@ fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<
     let written = inline_recursively(select.as_bytes(), &inner, depth + 1)?;
     let select = written.unwrap_or_else(|| select.into_bytes());
     match view.definer.as_ref().and_then(Definer::runs_as) {
-        Some(account) => with_current_user(&select, account),
+        // MariaDB runs the view with that role, and with no user.
+        Some(role)
+            if reading.mode.is_mariadb()
+                && reading.catalog.users.get(role).is_some_and(|it| it.admission.is_role) =>
+        {
+            with_current_user(&select, "@")
+        }
+        Some(account) => with_current_user(&select, &AccountName::of(account).to_string()),
         None => Ok(select),
     }
 }
 
 /// Replaces `CURRENT_USER()` by an account's name.
-fn with_current_user(select: &[u8], account: &str) -> Result<Vec<u8>, Refusal> {
+fn with_current_user(select: &[u8], name: &str) -> Result<Vec<u8>, Refusal> {
     let pieces = Pieces::of(select, SqlMode::default())?;
-    let name = AccountName::of(account).to_string();
     // A plain string has the same collation as the view's other strings.
     let is_plain = name.is_ascii() && !name.contains('\\');
     let name = if is_plain {
-        quote_string(&name)
+        quote_string(name)
     } else {
         format!("_utf8mb3 x'{}'", data_encoding::HEXLOWER.encode(name.as_bytes()))
     };

@@ -110,3 +110,16 @@ async fn current_user_in_a_view_is_its_definer() -> Result<()> {
     ensure!(sql::value(&mut app, "SELECT id FROM bank.t WHERE v = 0").await? == "1");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn current_user_in_a_view_of_a_role_is_empty() -> Result<()> {
+    let (_cluster, mut root, mut app) = start().await?;
+    let setup = [
+        "CREATE ROLE reader",
+        "GRANT SELECT ON bank.* TO reader",
+        "CREATE DEFINER = reader VIEW own.of_role AS SELECT CURRENT_USER() AS name FROM bank.t WHERE id = 1",
+    ];
+    sql::run(&mut root, &setup).await?;
+    ensure!(sql::value(&mut app, "SELECT name FROM own.of_role").await? == "@");
+    Ok(())
+}
