@@ -86,7 +86,7 @@ impl ShardPool {
         let is_dead = |one: &Handover| one.kind == HandoverKind::Failover;
         let (retired, waiters, cut, opened) = {
             let mut core = self.core().lock();
-            core.replicated = !shard.replicas.is_empty();
+            core.replicas.clone_from(&shard.replicas);
             let moved = core.address != shard.primary;
             if !moved && core.handover == handover {
                 return;
@@ -140,7 +140,7 @@ impl ShardPool {
     }
 
     fn has_replicas(&self) -> bool {
-        self.core().lock().replicated
+        !self.core().lock().replicas.is_empty()
     }
 }
 

@@ -6,13 +6,26 @@ use crate::{
     pool_set::KillKind,
 };
 use shardline_base::chain;
-use shardline_model::sql::{kill_connection, kill_query};
+use shardline_model::{
+    catalog::ServerAddress,
+    sql::{kill_connection, kill_query},
+};
 use std::sync::Weak;
 
 impl ShardPool {
     /// Opens a connection outside the pool limit, for probes and KILL.
     pub(crate) async fn connect_control(&self) -> Result<BackendConnection, BackendError> {
         self.connect(ConnClass::default(), &self.config().account).await
+    }
+
+    /// Opens a control connection to one of the shard's replicas.
+    pub(crate) async fn connect_replica(
+        &self,
+        address: &ServerAddress,
+    ) -> Result<BackendConnection, BackendError> {
+        let config = self.config();
+        connect(self.shard(), self.name(), address, &config, ConnClass::default(), &config.account)
+            .await
     }
 
     pub(crate) async fn kill(&self, thread_id: u32, kind: KillKind) -> Result<(), BackendError> {
@@ -38,7 +51,7 @@ impl ShardPool {
             {
                 return Err(self.down(reason, &core.address));
             }
-            (core.address.clone(), core.replicated, core.term)
+            (core.address.clone(), !core.replicas.is_empty(), core.term)
         };
         let config = self.config();
         let connected = connect(self.shard(), self.name(), &address, &config, class, account);

@@ -56,8 +56,7 @@ pub(super) struct PoolInner {
     waiting: HashMap<Ticket, oneshot::Sender<WaiterMessage>>,
     pub(super) health: Health,
     pub(super) address: ServerAddress,
-    /// The shard has replicas, so its primary can be replaced.
-    pub(super) replicated: bool,
+    pub(super) replicas: Vec<ServerAddress>,
     /// Set while the primary is being replaced; nothing is sent to it meanwhile.
     pub(super) handover: Option<Handover>,
     /// Incremented whenever the pool abandons a primary.
@@ -122,7 +121,7 @@ impl ShardPool {
             waiting: HashMap::new(),
             health: Health::Up,
             address: shard.primary.clone(),
-            replicated: !shard.replicas.is_empty(),
+            replicas: shard.replicas.clone(),
             handover: None,
             term: 0,
         };

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_model::{
-    catalog::{Catalog, Shard},
+    catalog::{Catalog, ServerAddress, Shard},
     id::{Epoch, ShardId},
 };
 use std::{
@@ -268,6 +268,20 @@ impl PoolSet {
         kind: KillKind,
     ) -> Result<(), BackendError> {
         self.pool(shard)?.kill(thread_id, kind).await
+    }
+
+    /// The addresses of a shard's replicas.
+    pub fn replicas(&self, shard: ShardId) -> Vec<ServerAddress> {
+        self.pool(shard).map(|pool| pool.core().lock().replicas.clone()).unwrap_or_default()
+    }
+
+    /// Opens a control connection to one of them.
+    pub async fn connect_replica(
+        &self,
+        shard: ShardId,
+        address: &ServerAddress,
+    ) -> Result<BackendConnection, BackendError> {
+        self.pool(shard)?.connect_replica(address).await
     }
 
     /// Opens a control connection, outside the pool limit.

@@ -1,7 +1,8 @@
 //! Finds a branch's changes in its shard's binlog.
 //!
 //! Clocks only choose where to search first. If the transaction is not there, every binlog file is
-//! read, so the search succeeds unless the transaction is no longer in the binlog.
+//! read, so the search succeeds unless the transaction is no longer in the binlog. A primary that was
+//! seeded after the prepare never had it, so the replicas are searched last.
 
 use crate::{
     anchor::number,
@@ -10,7 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use shardline_backend::{BackendConnection, PoolSet, TextResult};
+use shardline_backend::{BackendConnection, PoolSet, TextLimits, TextResult};
 use shardline_base::chain;
 use shardline_binlog::{
     Decoder, EventBody, Family, Position, Row, TableMap, Value,
@@ -20,7 +21,7 @@ use shardline_binlog::{
     request::DumpFlags,
     transaction::CollectError,
 };
-use shardline_model::id::ShardId;
+use shardline_model::{catalog::ServerAddress, id::ShardId};
 use shardline_mysql::{
     connection::Error,
     stream::{BinlogStream, Transport},
@@ -44,6 +45,8 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 const MARGIN_US: u64 = 2_000_000;
 /// Maximum number of files whose creation time is read to pick the likeliest one.
 const AGES_MAX: usize = 64;
+/// `SHOW BINARY LOGS` hangs while commits wait for a replica.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The position of a file's first event.
 const FILE_START: u64 = 4;
 
@@ -89,6 +92,15 @@ pub(crate) struct BinlogSearcher {
     control: Arc<Control>,
     pools: Arc<PoolSet>,
     samples: Mutex<HashMap<ShardId, Samples>>,
+}
+
+/// One of a shard's servers.
+#[derive(Clone, Copy)]
+struct LogServer<'a> {
+    pools: &'a PoolSet,
+    shard: ShardId,
+    /// `None` for the primary.
+    replica: Option<&'a ServerAddress>,
 }
 
 /// The result of reading one range of a binlog.
@@ -143,9 +155,10 @@ impl BinlogSearcher {
         xid: Xid,
         prepared_us: Option<u64>,
     ) -> Result<(ChangeLog, Spool), SearchError> {
+        let primary = LogServer { pools: &self.pools, shard, replica: None };
         let hint = prepared_us.and_then(|at| self.samples.lock().get(&shard)?.before(at));
         if let Some(from) = hint {
-            match self.read(shard, xid, &from, false).await {
+            match primary.read(xid, &from, false).await {
                 Ok(RangeSearchResult::Found(log, spool)) => return Ok((log, spool)),
                 // After a failover the position may be another server's, so search by file.
                 Ok(RangeSearchResult::Read | RangeSearchResult::Gone(_))
@@ -155,10 +168,45 @@ impl BinlogSearcher {
                 Err(error @ SearchError::Later(_)) => return Err(error),
             }
         }
+        let missing = match primary.find(xid, prepared_us).await {
+            Err(missing @ SearchError::Never(_)) => missing,
+            found => return found,
+        };
+        // A stuck branch is tried again, so a replica that is down now gets its turn.
+        for address in self.pools.replicas(shard) {
+            let replica = LogServer { replica: Some(&address), ..primary };
+            if let Ok(found) = replica.find(xid, prepared_us).await {
+                return Ok(found);
+            }
+        }
+        Err(missing)
+    }
+}
+
+impl LogServer<'_> {
+    async fn connect(self) -> Result<BackendConnection, SearchError> {
+        let connection = match self.replica {
+            Some(address) => self.pools.connect_replica(self.shard, address).await,
+            None => self.pools.connect_control(self.shard).await,
+        };
+        connection.map_err(|error| SearchError::Later(chain(&error)))
+    }
+
+    async fn stream(self, from: &Position) -> Result<BinlogStream<Reader>, SearchError> {
+        let flags = DumpFlags { non_blocking: true, annotate_rows: false };
+        Ok(BinlogStream::open(Reader(self.connect().await?), flags, from).await?)
+    }
+
+    /// Searches all files.
+    async fn find(
+        self,
+        xid: Xid,
+        prepared_us: Option<u64>,
+    ) -> Result<(ChangeLog, Spool), SearchError> {
         let mut trouble = String::new();
-        for file in self.files_by_likelihood(shard, prepared_us).await? {
+        for file in self.files_by_likelihood(prepared_us).await? {
             let from = Position { file, offset: FILE_START };
-            match self.read(shard, xid, &from, true).await {
+            match self.read(xid, &from, true).await {
                 Ok(RangeSearchResult::Found(log, spool)) => return Ok((log, spool)),
                 Ok(RangeSearchResult::Read) => {}
                 Ok(RangeSearchResult::Gone(reason)) => trouble = format!(" ({reason})"),
@@ -174,11 +222,14 @@ impl BinlogSearcher {
     /// Lists all binlog files in search order: the last one created before the prepare time, the
     /// newer ones, and then the older ones in reverse.
     async fn files_by_likelihood(
-        &self,
-        shard: ShardId,
+        self,
         prepared_us: Option<u64>,
     ) -> Result<Vec<String>, SearchError> {
-        let rows = self.control.query(shard, "SHOW BINARY LOGS").await?.rows;
+        let mut connection = self.connect().await?;
+        let listed = connection.query_rows(b"SHOW BINARY LOGS", TextLimits::default());
+        let listed = tokio::time::timeout(LIST_TIMEOUT, listed).await;
+        let listed = listed.map_err(|error| SearchError::Later(error.to_string()))?;
+        let rows = listed.map_err(|error| SearchError::Later(chain(&error)))?.rows;
         let name = |row: &Vec<Option<Bytes>>| {
             Some(std::str::from_utf8(row.first()?.as_ref()?).ok()?.to_owned())
         };
@@ -187,7 +238,7 @@ impl BinlogSearcher {
         if let Some(prepared_us) = prepared_us {
             for place in (0..files.len()).rev().take(AGES_MAX) {
                 likeliest = place;
-                let begun = self.begun_us(shard, &files[place]).await?;
+                let begun = self.begun_us(&files[place]).await?;
                 if begun.is_some_and(|begun| begun + MARGIN_US <= prepared_us) {
                     break;
                 }
@@ -198,9 +249,9 @@ impl BinlogSearcher {
     }
 
     /// Returns a file's creation time from its format description event, in microseconds.
-    async fn begun_us(&self, shard: ShardId, file: &str) -> Result<Option<u64>, SearchError> {
+    async fn begun_us(self, file: &str) -> Result<Option<u64>, SearchError> {
         let from = Position { file: file.to_owned(), offset: FILE_START };
-        let mut stream = stream(&self.pools, shard, &from).await?;
+        let mut stream = self.stream(&from).await?;
         let mut decoder = Decoder::new(Checksum::Crc32);
         loop {
             let event = match stream.next().await {
@@ -218,8 +269,7 @@ impl BinlogSearcher {
 
     /// Searches from a position to the end of the binlog, or of the file if `one_file`.
     async fn read(
-        &self,
-        shard: ShardId,
+        self,
         xid: Xid,
         from: &Position,
         one_file: bool,
@@ -229,7 +279,7 @@ impl BinlogSearcher {
         let wanted = |table: &TableMap| &*table.database != "_shardline";
         let (mut finder, mut spool) = (TransactionFinder::new(mark, &wanted), Spool::default());
         let mut decoder = Decoder::new(Checksum::Crc32);
-        let mut stream = stream(&self.pools, shard, from).await?;
+        let mut stream = self.stream(from).await?;
         loop {
             let events = match stream.next().await {
                 Ok(Some(event)) => decoder.decode_each(event),
@@ -354,10 +404,7 @@ pub(super) async fn stream(
     shard: ShardId,
     from: &Position,
 ) -> Result<BinlogStream<Reader>, SearchError> {
-    let connection = pools.connect_control(shard).await;
-    let connection = connection.map_err(|error| SearchError::Later(chain(&error)))?;
-    let flags = DumpFlags { non_blocking: true, annotate_rows: false };
-    Ok(BinlogStream::open(Reader(connection), flags, from).await?)
+    LogServer { pools, shard, replica: None }.stream(from).await
 }
 
 impl From<Error> for SearchError {

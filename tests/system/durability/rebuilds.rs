@@ -2,7 +2,7 @@
 
 mod slow {
     use anyhow::{Result, ensure};
-    use shardline_tests::{UpCluster, sql, timing::HANG, wait};
+    use shardline_tests::{UpCluster, released, sql, timing::HANG, wait};
 
     async fn start() -> Result<UpCluster> {
         let cluster =
@@ -37,6 +37,29 @@ mod slow {
             sql::value(&mut cluster.connect_shard(server).await?, query).await.map(drop)
         })
         .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn compensation_reads_a_replica_if_the_primary_lacks_the_branch() -> Result<()> {
+        let flags = ["--shards", "2", "--replicas", "1", "--compute", "0"];
+        let cluster = UpCluster::start(&flags, None).await?;
+        let mut client = cluster.connect().await?;
+        let mut anchor = cluster.connect_shard("s1").await?;
+        sql::run(&mut client, &["CREATE DATABASE bank"]).await?;
+        sql::run(&mut anchor, &[released::BLOCK_DECISIONS]).await?;
+        released::leave_in_doubt(&mut client).await?;
+
+        wait_for_row(&cluster, "s2-r1", "SELECT 1 FROM bank.doubt").await?;
+        sql::run(&mut cluster.connect_shard("s2").await?, &["FLUSH BINARY LOGS"]).await?;
+        wait::until("the binary log is purged", HANG, || async {
+            let mut primary = cluster.connect_shard("s2").await?;
+            sql::run(&mut primary, &["PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"]).await?;
+            ensure!(sql::rows(&mut primary, "SHOW BINARY LOGS").await?.len() == 1);
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut anchor, &[released::ALLOW_DECISIONS]).await?;
+        released::until_compensated(cluster.options()).await
     }
 
     #[tokio::test(flavor = "multi_thread")]

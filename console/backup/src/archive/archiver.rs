@@ -12,6 +12,7 @@ use super::{
     replay_check::reaches_head,
     retention::purge_before,
     tools::Toolset,
+    unresolved::wait_for_resolution,
 };
 use crate::{logical::worker_pool::WorkerPool, server_dump::DumpPosition};
 use parking_lot::Mutex;
@@ -277,6 +278,9 @@ impl DumpScheduler {
             drop(std::fs::remove_file(self.place.dump(shard, began_ms, form)));
             let message = "the dumped replica is behind the start of the archived binlog";
             return Err(OperationError::precondition("behind", message));
+        }
+        if newest.is_none() && !wait_for_resolution(&mut server).await {
+            tracing::warn!(%shard, "the dump has an in-doubt transaction, which is stuck in a recovery to a time before its end");
         }
         tracing::info!(%shard, ?form, bytes = base.bytes, %has, "dumped shard into the archive");
         self.place.add_base(shard, &BaseDump { run: run.number, has, ..base })?;

@@ -7,7 +7,7 @@ use super::{
     log_file::{LogFile, broken, files_after},
     replay_plan::{BinlogRange, ReplayPlan},
 };
-use shardline_admin::error::OperationError;
+use shardline_admin::{error::OperationError, server::Server};
 use shardline_binlog::{
     Decoder, EventBody,
     control::Checksum,
@@ -15,7 +15,29 @@ use shardline_binlog::{
 };
 use shardline_model::{id::ShardId, swap::INTERNAL_DATABASE};
 use shardline_txn::{sql::PREPARED, xid::Xid};
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+/// Longer than the recovery from a proxy's crash. An archive without a dump protects nothing.
+const RESOLUTION_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_PERIOD: Duration = Duration::from_millis(100);
+
+/// Waits for the end of the branches in a dump that no other precedes. Returns false on timeout.
+pub(super) async fn wait_for_resolution(server: &mut Server) -> bool {
+    let deadline = Instant::now() + RESOLUTION_TIMEOUT;
+    let sql = format!("SELECT HEX(xid) FROM {INTERNAL_DATABASE}.branch WHERE state = {PREPARED}");
+    // A shard that has never had a branch may lack the table.
+    let mut dumped = server.texts(&sql).await.unwrap_or_default();
+    while !dumped.is_empty() && Instant::now() < deadline {
+        tokio::time::sleep(POLL_PERIOD).await;
+        if let Ok(current) = server.texts(&sql).await {
+            dumped.retain(|xid| current.contains(xid));
+        }
+    }
+    dumped.is_empty()
+}
 
 /// The GTID of each unresolved branch.
 #[derive(Default)]
