@@ -1,5 +1,7 @@
 //! Takes an INSERT, REPLACE, UPDATE or DELETE apart, so that the proxy can run it row by row.
 
+pub mod replaced_rows;
+
 use crate::{
     bind::find_table,
     lexer::TokenKind,

@@ -30,15 +30,13 @@ impl Table {
 #[derive(Clone, Debug)]
 pub struct FingerprintSql {
     table: String,
-    /// What qualifies a column's name, including the dot.
-    prefix: String,
     row: Vec<String>,
 }
 
 impl FingerprintSql {
     /// Starts with no columns.
-    pub fn new(database: &str, table: &str, prefix: &str) -> Self {
-        Self { table: format!("{database}\0{table}"), prefix: prefix.to_owned(), row: Vec::new() }
+    pub fn new(database: &str, table: &str) -> Self {
+        Self { table: format!("{database}\0{table}"), row: Vec::new() }
     }
 
     /// Adds the next column that is not generated.
@@ -57,7 +55,7 @@ impl FingerprintSql {
     }
 
     fn hash(&self, name: &str, is_timestamp: bool) -> String {
-        let column = format!("{}{}", self.prefix, quote_identifier(name));
+        let column = quote_identifier(name);
         let value = if is_timestamp { format!("UNIX_TIMESTAMP({column})") } else { column };
         // PAD_CHAR_TO_FULL_LENGTH adds spaces.
         format!("CONVERT(IFNULL(MD5(RTRIM(CAST({value} AS BINARY))),REPEAT('0',32)) USING ascii)")

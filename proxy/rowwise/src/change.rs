@@ -302,7 +302,6 @@ impl<H: Host> Run<'_, H> {
 
     async fn write_delete(&mut self, info: &TableInfo, rows: &[&Row]) -> Result<u64, H::Failure> {
         let condition = info.locate(rows);
-        self.keep_old_values(info, &condition).await?;
         let sql = format!("DELETE FROM {} WHERE {condition}{}", info.name, info.limit());
         let affected = self.host.write(sql.as_bytes()).await?.affected;
         self.updating = vec![None];
@@ -381,7 +380,6 @@ impl<H: Host> Run<'_, H> {
             return Err(SqlError::not_supported(reason, "add a primary key").into());
         }
         let condition = info.locate(&[old]);
-        self.keep_old_values(info, &condition).await?;
         let assigns_key = assignments.iter().any(|(at, _)| info.locator.contains(at));
         self.check_generated_keys(info, &condition, assigns_key || self.ignores).await?;
         let sql = update_sql(info, form, &assignments, &(condition + info.limit()));

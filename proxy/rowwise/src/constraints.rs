@@ -254,7 +254,6 @@ impl<H: Host> Run<'_, H> {
                 return Err(referenced(reference, table).into());
             }
         }
-        self.keep_old_values(&child, &condition).await?;
         self.cascaded.insert(table.id);
         self.updating.push(new.is_some().then_some(table.id));
         let done = match new {

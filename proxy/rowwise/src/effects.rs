@@ -41,6 +41,7 @@ pub fn of_statement(
     let assigned = |list: &[(usize, Vec<u8>)]| list.iter().map(|it| it.0).collect::<Vec<_>>();
     let statement = WriteStatement::of(sql, view, catalog);
     let mut is_plain_insert = false;
+    let mut replaces_rows = true;
     match statement.as_ref().map(|it| &it.body) {
         Some(WriteBody::Insert(insert)) => {
             analysis.change(&insert.table, RowEvent::Insert, Vec::new(), true);
@@ -56,6 +57,7 @@ pub fn of_statement(
                     true,
                 );
             }
+            replaces_rows = insert.replaces || !insert.on_duplicate.is_empty();
             is_plain_insert = insert.on_duplicate.is_empty()
                 && statement.as_ref().is_some_and(|it| it.returning.is_none());
         }
@@ -68,13 +70,16 @@ pub fn of_statement(
             let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
             let replaces = (0..tokens.len()).any(|at| tokens.is_keyword(at, "REPLACE"));
             analysis.effects.is_load = tokens.is_keyword(0, "LOAD");
-            let events =
-                if analysis.effects.is_load && !replaces { &EVENTS[..1] } else { &EVENTS[..] };
+            replaces_rows = !analysis.effects.is_load || replaces;
+            let events = if replaces_rows { &EVENTS[..] } else { &EVENTS[..1] };
             tables.iter().for_each(|table| analysis.any_change(table, events));
         }
     }
     let has_effects = tables.iter().any(|it| catalog.has_effects(it));
     let mut effects = if has_effects { analysis.effects } else { WriteEffects::default() };
+    let replaced =
+        tables.iter().filter(|it| replaces_rows && old_values::are_omitted(it, view.sql_mode));
+    effects.replaced = replaced.map(|it| Arc::clone(it)).collect();
     if let Some(WriteStatement { body, .. }) = &statement
         && tables.iter().any(|it| it.depends_on_time_zone())
     {
@@ -82,7 +87,8 @@ pub fn of_statement(
             WriteBody::Insert(it) if !it.replaces && it.on_duplicate.is_empty() => Some(&it.table),
             WriteBody::Insert(_) | WriteBody::Change(_) => None,
         };
-        effects.omits_old_values = inserted.is_none() && view.sql_mode.is_mariadb();
+        effects.deletes_by_recomputed_values = matches!(body, WriteBody::Change(change)
+            if old_values::would_break_index(change, catalog, view.sql_mode));
         effects.recomputes_if_staged =
             inserted.is_none_or(|it| old_values::are_read(it, sql, view.sql_mode));
     }
@@ -132,8 +138,6 @@ pub fn describe(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Option
         Some("row by row: the proxy fires triggers or checks unique keys for each row")
     } else if effects.checks_in_proxy {
         Some("row by row: the proxy enforces foreign keys that one shard cannot")
-    } else if effects.omits_old_values {
-        Some("read first in a transaction: the binary log omits old values of generated columns")
     } else {
         effects.cascades.then_some("row by row in a transaction: the binary log omits cascades")
     }
@@ -159,6 +163,7 @@ pub fn of_program(tables: &[Arc<Table>], catalog: &Catalog, mode: SqlMode) -> Wr
     let mut analysis = Analysis::new(catalog, mode);
     for table in tables {
         analysis.relate(table);
+        analysis.replace_rows(table);
         analysis.any_change(table, &EVENTS);
     }
     let has_index = tables.iter().any(|table| {
@@ -335,6 +340,9 @@ impl<'c> Analysis<'c> {
                 Some(_) => self.effects.colocated.push(other.clone()),
                 None => self.relate(other),
             }
+            if body.writes && body.replaces_rows {
+                self.replace_rows(other);
+            }
             if body.writes {
                 self.any_change(other, &EVENTS);
                 self.effects.fires_in_proxy |=
@@ -342,6 +350,13 @@ impl<'c> Analysis<'c> {
             }
         }
         assigned
+    }
+
+    fn replace_rows(&mut self, table: &Arc<Table>) {
+        let known = &mut self.effects.replaced_by_programs;
+        if old_values::are_omitted(table, self.mode) && known.iter().all(|it| it.id != table.id) {
+            known.push(table.clone());
+        }
     }
 
     fn relate(&mut self, table: &Arc<Table>) {

@@ -86,12 +86,6 @@ pub trait Host {
     /// Whether a query could fix the snapshot that the client's later statements read.
     fn would_open_snapshot(&self) -> bool;
 
-    /// Whether a compensation would compute generated columns in the session's current time zone.
-    fn is_in_undo_zone(&mut self) -> bool;
-
-    /// Keeps the fingerprint of a generated value that a compensation would otherwise not restore.
-    fn keep_old_value(&mut self, fingerprint: &[u8]);
-
     /// Sets a savepoint.
     fn savepoint(&mut self) -> Result<(), Self::Failure>;
 

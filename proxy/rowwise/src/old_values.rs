@@ -1,5 +1,4 @@
-//! Writes to tables whose stored generated columns may have been computed in another time zone. Such
-//! values are read first, because MariaDB's binary log would lose them. Usually there are none.
+//! Writes to tables whose stored generated columns may have been computed in another time zone.
 //!
 //! A staged write computes the columns again before it runs, and so does MariaDB's single-table DELETE.
 //! Neither is used where that could change the result.
@@ -14,15 +13,15 @@ use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     generated::FingerprintSql,
-    sql::quote_identifier,
+    sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::{
     lexer::{Lexer, SqlMode},
     write_statement::{Change, Insert, Sql, WriteBody, WriteStatement},
 };
 
-/// The number of rows whose fingerprints one query returns, on average.
-const PAGE_ROWS: u64 = 50_000;
+/// The highest LIMIT under which only the first rows are looked at.
+const LIMIT_MAX: u64 = 50_000;
 /// Errors of a query that its write may not get: an unknown or ambiguous column, the syntax,
 /// `max_join_size`, the number of values, a limit of the proxy, and the rows of a scalar subquery.
 const QUERY_ONLY_ERRORS: [u16; 7] = [1052, 1054, 1064, 1104, 1136, 1235, 1242];
@@ -67,19 +66,30 @@ pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
     format!("NOT({})", equal.collect::<Vec<_>>().join(" AND "))
 }
 
-/// The fingerprints of a row, as bytes with commas between them.
-fn fingerprints(table: &Table, prefix: &str) -> String {
+/// Whether a DELETE would test recomputed values, and the maintenance of a global index stored ones.
+pub(crate) fn would_break_index(change: &Change, catalog: &Catalog, mode: SqlMode) -> bool {
+    mode.is_mariadb()
+        && !change.reads_others
+        && change.targets.iter().any(|target| {
+            target.assignments.is_empty()
+                && are_read(&target.table, &change.selection, mode)
+                && catalog.global_indexes_of(target.table.id).next().is_some()
+        })
+}
+
+/// The query for the fingerprints of all rows, without a WHERE clause.
+pub fn select_fingerprints(table: &Table) -> String {
     let is_timestamp = |column: &Column| column.type_name() == "timestamp";
-    let mut sql = FingerprintSql::new(&table.database, &table.name, prefix);
+    let mut sql = FingerprintSql::new(&table.database, &table.name);
     for column in table.columns.iter().filter(|it| !it.generated) {
         sql.add_column(&column.name, is_timestamp(column));
     }
     let each =
         Vec::from_iter(table.generated_columns().map(|(it, _)| sql.of(&it.name, is_timestamp(it))));
-    format!("CAST(CONCAT_WS(x'2c',{}) AS BINARY)", each.join(","))
+    format!("SELECT {} FROM {}", each.join(","), quote_qualified(&table.database, &table.name))
 }
 
-/// A write whose old values are kept.
+/// A write whose rows have been checked.
 #[derive(Debug)]
 pub struct PreparedWrite {
     /// The statement to run.
@@ -88,7 +98,7 @@ pub struct PreparedWrite {
     pub may_be_staged: bool,
 }
 
-/// Keeps the old values that a write replaces. `None` if it must run row by row.
+/// Looks for values from other zones in the rows of a write. `None` if it must run row by row.
 ///
 /// # Errors
 /// The host's.
@@ -131,7 +141,10 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<Option<PreparedWrite>, H::Failure> {
         let info = self.info(&insert.table);
         let mut may_be_staged = !self.reads_other_zones(&info, insert).await?;
-        if !insert.replaces && insert.on_duplicate.is_empty() {
+        // MariaDB's own upsert computes the old row again too.
+        if (!insert.replaces && insert.on_duplicate.is_empty())
+            || (self.settings.mode.is_mariadb() && !has_generated_index(&info.table, self.catalog))
+        {
             return Ok(may_be_staged.then(|| PreparedWrite { sql: sql.to_vec(), may_be_staged }));
         }
         let mut sources = insert.query.iter().chain(insert.rows.iter().flatten());
@@ -141,19 +154,11 @@ impl<H: Host> Run<'_, H> {
             self.upserted_rows(insert).await?.unwrap_or_default()
         };
 
-        let differs = self.needs_fingerprint(&info, "");
+        let differs = differs(&info.table, "", self.settings.mode);
         for conditions in conditions.chunks(BATCH_ROWS / 5) {
             let condition = conditions.join(" OR ");
-            if self
-                .host
-                .may_have_row(&format!("{} WHERE ({condition}) AND {differs}", info.name))
-                .await?
-            {
-                // MariaDB's own upsert computes the old row again too.
-                may_be_staged &=
-                    info.omits_old_values && !has_generated_index(&info.table, self.catalog);
-                self.keep_old_values(&info, &condition).await?;
-            }
+            let selection = format!("{} WHERE ({condition}) AND {differs}", info.name);
+            may_be_staged &= !self.host.may_have_row(&selection).await?;
         }
         Ok(Some(PreparedWrite { sql: sql.to_vec(), may_be_staged }))
     }
@@ -182,15 +187,6 @@ impl<H: Host> Run<'_, H> {
                 .is_ok_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, "SELECT")))
     }
 
-    /// The condition that neither this session nor a compensation is sure to compute a row's values.
-    fn needs_fingerprint(&mut self, info: &TableInfo, prefix: &str) -> String {
-        if !info.omits_old_values || self.host.is_in_undo_zone() {
-            differs(&info.table, prefix, self.settings.mode)
-        } else {
-            "TRUE".to_owned()
-        }
-    }
-
     /// Like [`prepare`], for an UPDATE or DELETE.
     pub(crate) async fn prepare_change(
         &mut self,
@@ -204,34 +200,23 @@ impl<H: Host> Run<'_, H> {
             }
             let info = self.info(&target.table);
             let prefix = column_prefix(&info, target);
-            if target.assignments.is_empty()
-                && info.omits_old_values
-                && !change.reads_others
-                && are_read(&info.table, &change.selection, self.settings.mode)
-            {
-                if !self.ignores && self.returning.is_none() && change.order_and_limit.is_empty() {
-                    let head = format!("DELETE {} FROM ", prefix.trim_end_matches('.'));
-                    prepared.sql = [head.as_bytes(), &change.selection].concat();
-                } else if self.catalog.global_indexes_of(info.table.id).next().is_some() {
+            if would_break_index(change, self.catalog, self.settings.mode) {
+                if self.ignores || self.returning.is_some() || !change.order_and_limit.is_empty() {
                     return Ok(None);
                 }
+                let head = format!("DELETE {} FROM ", prefix.trim_end_matches('.'));
+                prepared.sql = [head.as_bytes(), &change.selection].concat();
             }
 
             let first = [&change.selection[..], &change.order_and_limit].join(&b' ');
-            let differing = match split_limit(&change.order_and_limit) {
-                _ if !change.is_repeatable || self.opens_snapshot(&first) => 0,
-                Some((_, limit)) if limit <= PAGE_ROWS => {
-                    let is_kept = self.needs_fingerprint(&info, &prefix);
-                    self.keep_page(
-                        &info,
-                        &format!("IF({is_kept},{},NULL)", fingerprints(&info.table, &prefix)),
-                        &first,
-                    )
-                    .await?
-                }
-                _ => self.keep_selected_values(&info, &prefix, &change.selection).await?,
+            let differs = differs(&info.table, &prefix, self.settings.mode);
+            let query = match split_limit(&change.order_and_limit) {
+                _ if !change.is_repeatable || self.opens_snapshot(&first) => continue,
+                Some((_, limit)) if limit <= LIMIT_MAX => self.selecting(&differs, &first),
+                _ => self.selecting(&format!("MAX({differs})"), &change.selection),
             };
-            prepared.may_be_staged &= differing == 0;
+            let rows = self.host.query(&query).await?;
+            prepared.may_be_staged &= !rows.iter().flatten().any(|it| it.integer() == Some(1));
         }
         Ok(Some(prepared))
     }
@@ -261,61 +246,6 @@ impl<H: Host> Run<'_, H> {
         );
         Err(SqlError::not_supported(reason, "update it in that zone, or delete and insert it")
             .into())
-    }
-
-    /// Keeps the old values of the rows that match a condition.
-    pub(crate) async fn keep_old_values(
-        &mut self,
-        info: &TableInfo,
-        condition: &str,
-    ) -> Result<(), H::Failure> {
-        if !info.omits_old_values {
-            return Ok(());
-        }
-        let selection = format!("{} WHERE {condition}", info.name);
-        self.keep_selected_values(info, "", selection.as_bytes()).await.map(drop)
-    }
-
-    /// The same for table references with a WHERE clause, in which `prefix` qualifies the columns.
-    /// Returns the number of rows that may have other values than the session would compute.
-    async fn keep_selected_values(
-        &mut self,
-        info: &TableInfo,
-        prefix: &str,
-        selection: &[u8],
-    ) -> Result<u64, H::Failure> {
-        let is_kept = self.needs_fingerprint(info, prefix);
-        let query = self.selecting(&format!("COUNT(IF({is_kept},1,NULL))"), selection);
-        let count = self.host.query(&query).await?;
-        let count = count.iter().flatten().find_map(Value::integer).unwrap_or(0) as u64;
-
-        let pages = if info.omits_old_values { count.div_ceil(PAGE_ROWS) } else { 0 };
-        for page in 0..pages {
-            let row = fingerprints(&info.table, prefix);
-            let item =
-                format!("DISTINCT IF(({is_kept}) AND CRC32({row})%{pages}={page},{row},NULL)");
-            self.keep_page(info, &item, selection).await?;
-        }
-        Ok(count)
-    }
-
-    /// Keeps the [`fingerprints`] that `item` selects, and counts the rows that have some.
-    async fn keep_page(
-        &mut self,
-        info: &TableInfo,
-        item: &str,
-        selection: &[u8],
-    ) -> Result<u64, H::Failure> {
-        let mut count = 0;
-        let query = self.selecting(item, selection);
-        for value in self.host.query(&query).await?.iter().flatten() {
-            let Value::Binary(list) = value else { continue };
-            count += 1;
-            if info.omits_old_values {
-                list.split(|byte| *byte == b',').for_each(|it| self.host.keep_old_value(it));
-            }
-        }
-        Ok(count)
     }
 
     /// A query for the current rows that waits for no row which their write would skip.

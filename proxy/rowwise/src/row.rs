@@ -42,8 +42,6 @@ pub(crate) struct TableInfo {
     pub(crate) children: Vec<Reference>,
     /// The AUTO_INCREMENT column, if its explicit values must be checked across shards.
     pub(crate) checked_id: Option<usize>,
-    /// See [`crate::old_values`].
-    pub(crate) omits_old_values: bool,
     programs: Vec<TriggerProgram>,
 }
 
@@ -114,7 +112,6 @@ impl TableInfo {
             checked_id: table
                 .auto_increment
                 .filter(|_| settings.checks_ids && table.relies_on_generated_ids()),
-            omits_old_values: crate::old_values::are_omitted(table, settings.mode),
             table: table.clone(),
             locator,
             parents,

@@ -57,6 +57,11 @@ struct StagedApply<'a> {
     is_optimistic: bool,
 }
 
+/// The table on the compute node that has the rows of a plan's numbered outcome before the statement.
+fn old_rows_table(outcome: &shardline_router::plan::RowDelta, number: usize) -> String {
+    quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}"))
+}
+
 impl Executor {
     /// Runs the write on temporary copies, then applies it to the shards. `catalog` is released
     /// before the commit, which takes a newer one.
@@ -158,8 +163,7 @@ impl Executor {
         time_zone::enter(plan, scratch, &self.state)?;
         for (number, outcome) in plan.outcomes.iter().enumerate() {
             let Some(fill) = &outcome.keep else { continue };
-            let name =
-                quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}"));
+            let name = old_rows_table(outcome, number);
             scratch.copy_table(&name, &outcome.table, fill).await?;
             if let Some(statements) = &outcome.recompute {
                 scratch.name_of_copy(&outcome.table)?;

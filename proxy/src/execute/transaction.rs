@@ -12,6 +12,7 @@ mod ending;
 pub(super) mod freshness;
 pub(crate) mod multi_shard;
 pub(super) mod named_lock;
+pub(crate) mod old_values;
 mod snapshots;
 pub(crate) mod statement_timestamp;
 mod step_savepoint;

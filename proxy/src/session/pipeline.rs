@@ -14,6 +14,7 @@ pub(super) mod privileges;
 mod query;
 mod read_consistency;
 mod rejection;
+mod replaced_rows;
 mod replicas;
 mod retry;
 mod rewrite;

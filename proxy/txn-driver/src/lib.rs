@@ -240,6 +240,22 @@ impl Distributed {
         Ok(spaces)
     }
 
+    /// Whether a table is known to have no stored generated column that a compensation would restore.
+    pub async fn lacks_stored_columns(
+        &self,
+        catalog: &Catalog,
+        shard: ShardId,
+        table: &Arc<TableName>,
+    ) -> bool {
+        let undo = self.recovery.branch_resolver.checked.undo(&self.control, catalog, shard, table);
+        undo.await.is_ok_and(|it| {
+            !matches!(
+                it,
+                table_definitions::UndoRequirement::Logged { has_stored_columns: true, .. }
+            )
+        })
+    }
+
     /// Whether a table is known to use a nontransactional engine.
     pub async fn is_nontransactional(
         &self,

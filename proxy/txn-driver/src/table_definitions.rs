@@ -57,8 +57,13 @@ struct CachedUndoCheck {
 /// What it takes to compensate the changes of a table.
 #[derive(Clone, Debug)]
 pub(crate) enum UndoRequirement {
-    /// The branch must also lock these other lock spaces.
-    Locking(Vec<LockSpace>),
+    /// The changes are in the binlog.
+    Logged {
+        /// The other lock spaces that the branch must lock.
+        children: Vec<LockSpace>,
+        /// Whether the table has a stored generated column.
+        has_stored_columns: bool,
+    },
     /// The engine is nontransactional: changes remain, as after ROLLBACK on a single server.
     Nontransactional,
 }
@@ -134,7 +139,7 @@ impl UndoCheckCache {
     ) -> Result<BTreeSet<LockSpace>, TxnError> {
         let mut all = BTreeSet::new();
         for name in tables {
-            if let UndoRequirement::Locking(children) =
+            if let UndoRequirement::Logged { children, .. } =
                 self.undo(control, catalog, shard, name).await?
             {
                 all.extend(children);
@@ -157,7 +162,7 @@ impl UndoCheckCache {
         )
     }
 
-    async fn undo(
+    pub(crate) async fn undo(
         &self,
         control: &Control,
         catalog: &Catalog,
@@ -229,6 +234,8 @@ async fn check(
         found.cascades.clear();
     }
     found.check().map_err(|error| refusal(&error))?;
+    let has_stored_columns =
+        found.columns.iter().any(|it| it.generated == shardline_binlog::undo::Generated::Stored);
     let own = space_of(catalog, database, table);
     if let Some(parent) = recorded {
         // The proxy's own checks of the other foreign keys are locking reads, which wait.
@@ -236,7 +243,8 @@ async fn check(
         let children = children.filter(|(child, key)| key.is_colocated(child, parent));
         let spaces =
             children.filter_map(|(child, _)| space_of(catalog, &child.database, &child.name));
-        return Ok(UndoRequirement::Locking(spaces.filter(|space| Some(*space) != own).collect()));
+        let children = spaces.filter(|space| Some(*space) != own).collect();
+        return Ok(UndoRequirement::Logged { children, has_stored_columns });
     }
     let children = control.query(shard, &children_of(database, table)).await.map_err(lost)?;
     // Only for a broadcast table does every writer go through this check.
@@ -261,7 +269,7 @@ async fn check(
             ));
         }
     }
-    Ok(UndoRequirement::Locking(spaces))
+    Ok(UndoRequirement::Logged { children: spaces, has_stored_columns })
 }
 
 fn children_of(database: &str, table: &str) -> String {

@@ -178,10 +178,9 @@ impl Undo<'_> {
         let mut zones = row::time_zones(connection).await?;
         while let Some(changes) = changes.next().await? {
             for change in changes.iter().rev() {
-                // An overwrite would compute generated columns in UTC.
-                if !self.has_stored_columns(change)
-                    || self.undo_row(connection, change, &mut zones).await?.is_some()
-                {
+                if self.has_generated_columns(change) {
+                    self.overwrite_generated(connection, change, &mut zones).await?;
+                } else {
                     self.overwrite_row(connection, change).await?;
                 }
             }

@@ -17,7 +17,6 @@ const FINGERPRINTS_MAX: usize = 8_192;
 pub struct UndoHints {
     /// `None` for the server's default.
     zone: Option<String>,
-    has_zone: bool,
     values: BTreeMap<u64, u64>,
 }
 
@@ -32,7 +31,7 @@ impl UndoHints {
         let mut hints = Self::default();
         for name in savepoints {
             if let Some(zone) = name.as_ref().strip_prefix(ZONE_PREFIX.as_bytes()) {
-                hints.adopt_zone(Some(&String::from_utf8_lossy(zone)));
+                hints.zone = Some(String::from_utf8_lossy(zone).into_owned());
             } else if let Some(values) = name.as_ref().strip_prefix(VALUES_PREFIX.as_bytes()) {
                 values.chunks(FINGERPRINT_DIGITS).for_each(|it| hints.add_value(it));
             }
@@ -53,12 +52,19 @@ impl UndoHints {
         values.chain(zone).map(|name| format!("SAVEPOINT {}", quote_identifier(&name)))
     }
 
-    /// Keeps the first zone that is passed, and returns whether this is the same.
-    pub fn adopt_zone(&mut self, zone: Option<&str>) -> bool {
-        if !std::mem::replace(&mut self.has_zone, true) {
-            self.zone = zone.map(str::to_owned);
-        }
-        self.zone() == zone
+    /// Starts with a [zone](Self::zone), and no fingerprints.
+    pub fn in_zone(zone: Option<String>) -> Self {
+        Self { zone, values: BTreeMap::new() }
+    }
+
+    /// Makes a compensation ignore the logged generated values, as any fingerprint does.
+    pub fn distrust_images(&mut self) {
+        self.values.insert(0, 0);
+    }
+
+    /// Whether the fingerprints fill one savepoint.
+    pub fn fill_savepoint(&self) -> bool {
+        self.values.len() >= FINGERPRINTS_MAX
     }
 
     /// The zone that reproduces the values without a fingerprint; `None` for the server's default.
@@ -96,8 +102,7 @@ mod tests {
 
     #[test]
     fn logged_hints_keep_the_first_zone_and_values() {
-        let mut hints = UndoHints::default();
-        assert!(hints.adopt_zone(Some("+08:00")) && !hints.adopt_zone(None));
+        let mut hints = UndoHints::in_zone(Some("+08:00".to_owned()));
         (0..=FINGERPRINTS_MAX).for_each(|key| hints.add_value(&fingerprint(key, 1)));
         hints.add_value(&fingerprint(0, 2));
 
@@ -110,10 +115,9 @@ mod tests {
 
     #[test]
     fn the_format_does_not_change_without_a_new_version() {
-        let mut hints = UndoHints::default();
-        hints.adopt_zone(Some("+08:00"));
+        let mut hints = UndoHints::in_zone(Some("+08:00".to_owned()));
         hints.add_value(&fingerprint(1, 2));
-        let mut sql = FingerprintSql::new("d", "t", "");
+        let mut sql = FingerprintSql::new("d", "t");
         sql.add_column("at", true);
         let lines = Vec::from_iter(hints.statements().chain([sql.of("day", false)]));
         shardline_formats::layout::check("undo-hints", 1, &(lines.join("\n") + "\n"));

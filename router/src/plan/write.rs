@@ -156,8 +156,12 @@ pub struct WriteEffects {
     pub cannot_be_staged: bool,
     /// A server would run referential actions, which its binary log omits.
     pub cascades: bool,
-    /// The binary log would lack old values of generated columns, which a compensation needs.
-    pub omits_old_values: bool,
+    /// The tables in which it updates or deletes rows whose old generated values the binary log lacks.
+    pub replaced: Vec<Arc<Table>>,
+    /// The same for the triggers and functions that a server runs for it.
+    pub replaced_by_programs: Vec<Arc<Table>>,
+    /// A server would choose the rows to delete by other generated values than a global index does.
+    pub deletes_by_recomputed_values: bool,
     /// A staged write would compute generated columns again, perhaps in another time zone.
     pub recomputes_if_staged: bool,
     /// A trigger or function on a server uses tables.
@@ -171,11 +175,8 @@ pub struct WriteEffects {
 impl WriteEffects {
     /// Whether a server handles them within the rows and locks of the write itself.
     pub fn are_local(&self) -> bool {
-        !(self.fires_in_proxy
-            || self.checks_in_proxy
-            || self.needs_checks_off
-            || self.cascades
-            || self.omits_old_values)
+        !(self.fires_in_proxy || self.checks_in_proxy || self.needs_checks_off || self.cascades)
+            && self.replaced.is_empty()
             && self.related.is_empty()
             && self.colocated.is_empty()
     }

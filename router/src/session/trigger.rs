@@ -59,6 +59,8 @@ pub struct BodyTraits {
     pub needs_proxy: bool,
     /// Whether it may change or lock rows of `tables`.
     pub writes: bool,
+    /// Whether it may update or delete them.
+    pub replaces_rows: bool,
     /// The tables that it uses, also through functions.
     pub tables: Vec<Arc<Table>>,
 }
@@ -86,6 +88,12 @@ impl BodyTraits {
                 || named.iter().any(|(database, _)| is_system_schema(database))
                 || tables.iter().any(|table| table.is_view()),
             writes: effects.writes || called.uses.writes,
+            replaces_rows: called.uses.writes
+                || (0..pieces.len()).any(|at| {
+                    pieces.is_any_word(at, &["UPDATE", "DELETE"])
+                        || (pieces.is_word(at, "REPLACE")
+                            && !pieces.is(at + 1, TokenKind::LeftParen))
+                }),
             tables,
         }
     }

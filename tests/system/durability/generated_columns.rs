@@ -131,8 +131,17 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
         "REPLACE INTO t (id, n) VALUES (1, 1), (5, 1); INSERT INTO t (id) VALUES (2) ON DUPLICATE KEY UPDATE n = 1",
         "DELETE t FROM t JOIN other ON other.id = t.id - 3 WHERE t.id = 3",
         "CALL remove(2)",
-        // A trigger on the shard reads no old values, so its row must be of the session's zone.
-        "DELETE FROM other WHERE id = 3",
+        "DELETE FROM other WHERE id IN (2, 3)",
+        "DELETE FROM t WHERE id > 0 AND RAND() < 2 ORDER BY RAND() LIMIT 3",
+        "SET @n = 0; DELETE FROM t WHERE id > 0 AND (@n := @n + 1) < 3 AND id = @n",
+        "DELETE FROM t WHERE id = 2 AND id IN (SELECT id FROM other WHERE id = 2)",
+        "DELETE FROM t WHERE id BETWEEN 1 AND 2 AND n = 9 OR id = 1",
+        "PREPARE p FROM 'DELETE FROM t WHERE id + 0 = ?'; SET @k = 2; EXECUTE p USING @k",
+        "REPLACE INTO t (id, n) VALUES (1.6, 1)",
+        "REPLACE INTO t (id, n) SELECT id, 5 FROM other WHERE id > 0",
+        "/*M! ANALYZE */ DELETE FROM t WHERE id = 2",
+        "SET time_zone = '+08:00'; UPDATE t SET n = 1 WHERE id = 1; SET time_zone = '+00:00'; \
+         UPDATE t SET n = 0 WHERE id = 1; SET time_zone = '+12:00'; DELETE FROM t WHERE id = 1",
         "SET character_set_connection = utf16; DELETE FROM t; SET NAMES utf8mb4",
         "UPDATE t SET n = 1 WHERE id = 3; SET time_zone = '+08:00'; DELETE FROM t",
         "UPDATE t SET n = n WHERE id = 3; SET time_zone = '+08:00'; UPDATE t SET n = n; DELETE FROM t",
@@ -173,6 +182,9 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
         ];
         sql::run(&mut client, &writes).await?;
         ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+        if choice == "restore" {
+            sql::run(&mut branch, &["INSERT INTO d.t (id, n) VALUES (1, 7)"]).await?;
+        }
         sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
         wait::until("the stuck branch is resolved", HANG, async || {
             let mut operator = cluster.connect().await?;
@@ -390,5 +402,42 @@ async fn compensation_keeps_an_index_on_a_virtual_day() -> Result<()> {
     let query = "SELECT id FROM d.t FORCE INDEX (day) WHERE day >= '2020-01-02'";
     let rows = sql::rows(&mut bench.writer, query).await?;
     ensure!(rows == [["1"], ["2"]], "{rows:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commit_reads_only_the_written_rows() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let rows = Vec::from_iter((0..5_000).map(|it| format!("({it}, 'c{it}')")));
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE anchor (n INT) SINGLE ON s1",
+        "CREATE TABLE t (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE, n INT, at TIMESTAMP DEFAULT NOW(), \
+         day DATE AS (DATE(at)) STORED) SINGLE ON s2",
+        "CREATE TABLE entry (id INT PRIMARY KEY) SINGLE ON s2",
+        "CREATE TRIGGER audit AFTER INSERT ON entry FOR EACH ROW INSERT INTO t (id) VALUES (NEW.id)",
+        &format!("INSERT INTO t (id, code) VALUES {}", rows.join(",")),
+        "SET @k = 7",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let mut shard = cluster.connect_shard("s2").await?;
+    sql::run(&mut shard, &["SET GLOBAL userstat = 1"]).await?;
+    let rows_read =
+        "SELECT SUM(rows_read) FROM information_schema.table_statistics WHERE table_name = 't'";
+    for write in [
+        "UPDATE t AS x SET n = 1 WHERE (x.code = 'c1' AND at <= NOW())",
+        "DELETE FROM d.t WHERE d.t.id BETWEEN 2 AND 3 AND day > 0",
+        "UPDATE t SET n = 1 WHERE id = @k",
+        "INSERT INTO t (id, code) VALUES (-1, 'c9'), ('8', NULL) ON DUPLICATE KEY UPDATE n = 2",
+        "INSERT INTO entry VALUES (-2)",
+    ] {
+        let statements =
+            ["BEGIN", "DELETE FROM anchor", "INSERT INTO anchor VALUES (1)", write, "COMMIT"];
+        sql::run(&mut client, &statements).await?;
+        let count: u64 = sql::value(&mut shard, rows_read).await?.parse()?;
+        ensure!(count < 100, "{write} read {count} rows");
+    }
     Ok(())
 }

@@ -27,6 +27,8 @@ pub(super) struct Batch {
     pub(super) rows: u64,
     /// Whether new rows overwrite rows with their primary keys.
     pub(super) replaces: bool,
+    /// The condition for the existing rows, if [`Self::push_key`] is used.
+    pub(super) keys: Vec<u8>,
 }
 
 impl Batch {
@@ -66,6 +68,25 @@ impl Batch {
             None => Ok(()),
             Some(_) => Err(unreadable()),
         }
+    }
+
+    /// Adds the row with these values, as for [`Self::push`], to [`Self::keys`].
+    pub(super) fn push_key(
+        &mut self,
+        step: RowChangeKind,
+        outcome: &RowDelta,
+        values: &[Option<&[u8]>],
+    ) -> Result<(), SqlError> {
+        self.keys.extend_from_slice(if self.keys.is_empty() { b"TRUE" } else { b" OR TRUE" });
+        for (part, key) in outcome.key.iter().enumerate() {
+            let written = outcome.columns.iter().position(|it| it.name == key.column.name);
+            let at = if step == RowChangeKind::Gone { Some(part) } else { written };
+            if let Some(value @ Some(_)) = at.and_then(|at| values.get(at)) {
+                self.keys.extend_from_slice(b" AND ");
+                condition(std::slice::from_ref(key), &mut std::iter::once(*value), &mut self.keys)?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether the batch has reached its row limit.

@@ -14,7 +14,7 @@ use crate::{
     execute::{
         Executor,
         compute::scratch::{ComputeConnection, takes_strictly},
-        transaction::write_set::WriteSetEntry,
+        transaction::{old_values::ReplacedRows, write_set::WriteSetEntry},
         write::{WriteSteps, of_index},
     },
 };
@@ -170,6 +170,9 @@ impl Executor {
     ) -> Result<u64, Failure> {
         let opened = skip_columns(&mut scratch.connection).await;
         opened.map_err(|failure| scratch.failure(failure))?;
+        let omits_old_values = outcome.recompute.is_some()
+            && self.mode.is_mariadb()
+            && !self.is_temporary(&outcome.table);
         let mut batches = Batches::new();
         let (mut bytes, mut rows) = (0, 0);
         loop {
@@ -188,8 +191,11 @@ impl Executor {
                 let batch = batches.entry(shard).or_default();
                 batch.replaces = replaces;
                 let before = batch.sql.len();
-                let mut values = TextRow::new(&row).skip(1).map_while(Result::ok);
-                batch.push(step, outcome, &mut values)?;
+                let values = || TextRow::new(&row).skip(1).map_while(Result::ok);
+                batch.push(step, outcome, &mut values())?;
+                if omits_old_values && (replaces || step != RowChangeKind::New) {
+                    batch.push_key(step, outcome, &Vec::from_iter(values()))?;
+                }
                 bytes += batch.sql.len() - before;
                 let full = batch.is_full(step);
                 if full || bytes >= BATCH_BYTES {
@@ -255,6 +261,13 @@ impl Executor {
         let mut parts = Vec::with_capacity(batches.len());
         for (shard, batch) in batches {
             self.written.note(shard, writing.note)?;
+            if !batch.keys.is_empty() {
+                let keys = String::from_utf8(batch.keys.clone()).ok();
+                self.written.add_replaced(
+                    shard,
+                    &ReplacedRows::new(outcome.table.clone(), keys, &self.state),
+                );
+            }
             expected.push(batch.rows);
             parts.push(ShardStatement { shard, sql: batch.finish(step, outcome) });
         }

@@ -6,7 +6,7 @@ use crate::{
     execute::compute::scratch::ComputeConnection,
 };
 use shardline_backend::state::SessionState;
-use shardline_model::sql::{quote_identifier, quote_qualified};
+use shardline_model::sql::quote_identifier;
 use shardline_router::plan::{StagedWrite, ValueEncoding};
 
 /// Whether the statement changes a table with such a column. MariaDB computes it for DELETE too.
@@ -46,7 +46,7 @@ pub(super) async fn check_writable(
                 (scratch.name_of_copy(&outcome.table)?, outcome.columns.iter().collect())
             }
             (None, Some(_)) => (
-                quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}")),
+                super::old_rows_table(outcome, number),
                 outcome.key.iter().map(|it| &it.column).collect(),
             ),
             (None, None) => continue,

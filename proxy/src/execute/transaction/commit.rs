@@ -1,7 +1,7 @@
 //! COMMIT of a write transaction. One written shard gets a plain COMMIT, preceded by a lock check
 //! if the guard is up; several go through [`shardline_txn_driver::commit`].
 
-use super::{Chain, TransactionEnd, Verb, write_set::WriteSet};
+use super::{Chain, TransactionEnd, Verb, old_values, write_set::WriteSet};
 use crate::{
     error::{
         SqlError,
@@ -19,7 +19,6 @@ use shardline_txn::{
     lock_key::{LockCheck, LockSet},
     outcome::{AbortReason, Outcome},
     sql::{self, OUT_OF_RANGE, StatementRole},
-    undo_hints::UndoHints,
 };
 use shardline_txn_driver::{
     commit::{CommitRequest, WrittenShard},
@@ -158,12 +157,10 @@ impl Executor {
                 return Err(error.into());
             }
         };
-        if let Some(hints) = self.undo_hints(&finish.writers, &mut written, &catalog) {
-            for shard in finish.writers.iter().filter(|shard| **shard != anchor) {
-                if let Err(error) = self.log_undo_hints(*shard, &hints).await {
-                    self.roll_back(&finish).await;
-                    return Err(error.into());
-                }
+        for shard in finish.writers.iter().filter(|shard| **shard != anchor) {
+            if let Err(failure) = old_values::log_hints(self, *shard, &written, &catalog).await {
+                self.roll_back(&finish).await;
+                return Err(failure);
             }
         }
         let distributed = self.shared.distributed.clone();
@@ -208,35 +205,6 @@ impl Executor {
             }
             Outcome::Unknown => Err(SqlError::outcome_unknown(&xid.to_string()).into()),
         }
-    }
-
-    /// Returns what the branches must log. A trigger or LOAD DATA has not read its rows first, but
-    /// still needs the session's zone.
-    fn undo_hints(
-        &self,
-        writers: &[ShardId],
-        written: &mut WriteSet,
-        catalog: &Catalog,
-    ) -> Option<Box<UndoHints>> {
-        written.undo_hints.take().or_else(|| {
-            let zone = self.state.variable("time_zone").filter(|_| self.mode.is_mariadb())?;
-            let names = writers.iter().filter_map(|shard| written.tables(*shard)).flatten();
-            let mut tables = names.filter_map(|it| catalog.table(&it.database, &it.table));
-            tables.find(|table| table.depends_on_time_zone())?;
-            let mut hints = Box::<UndoHints>::default();
-            hints.adopt_zone(Some(&zone.plain_text()));
-            Some(hints)
-        })
-    }
-
-    async fn log_undo_hints(&mut self, shard: ShardId, hints: &UndoHints) -> Result<(), SqlError> {
-        let name = self.shard_name(shard);
-        let Some(connection) = self.branches.get_mut(shard) else { return Ok(()) };
-        for sql in hints.statements() {
-            let logged = connection.query_ok(sql.as_bytes()).await;
-            logged.map_err(|error| SqlError::transaction_lost(&name, &error.to_string()))?;
-        }
-        Ok(())
     }
 
     /// Whether only non-transactional tables were written, so that a rollback would undo nothing.

@@ -2,19 +2,17 @@
 //! of other locks. Statements record it only when it can matter; for anything unrecorded, the worst
 //! case is assumed.
 
+use super::old_values::{ReplacedRowSet, ReplacedRows};
 use crate::error::SqlError;
 use shardline_model::id::ShardId;
 use shardline_router::{
     access_set::{AccessSet, AccessedRows, Keys, RowKeySpace},
     plan::TableName,
 };
-use shardline_txn::{
-    lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace, TooManyLocks},
-    undo_hints::UndoHints,
-};
+use shardline_txn::lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace, TooManyLocks};
 use shardline_txn_driver::announce::{ShardChecks, UnlockedReads};
 use smallvec::SmallVec;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// A write set entry: what one statement writes or locks.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +25,7 @@ pub(crate) struct WriteSetEntry {
     pub(crate) reads: bool,
     /// See [`UnlockedReads`].
     pub(crate) unlocked: Option<Box<ShardChecks>>,
+    pub(crate) replaced: Vec<ReplacedRows>,
 }
 
 impl WriteSetEntry {
@@ -43,7 +42,7 @@ pub(crate) struct WriteSet {
     databases: SmallVec<[Arc<str>; 1]>,
     shards: SmallVec<[(ShardId, ShardWriteSet); 2]>,
     pub(crate) unlocked: UnlockedReads,
-    pub(crate) undo_hints: Option<Box<UndoHints>>,
+    replaced: BTreeMap<ShardId, ReplacedRowSet>,
 }
 
 /// A transaction's write set on one shard.
@@ -65,6 +64,7 @@ impl WriteSet {
     /// # Errors
     /// The transaction locks too many keys.
     pub(crate) fn note(&mut self, shard: ShardId, note: &WriteSetEntry) -> Result<(), SqlError> {
+        note.replaced.iter().for_each(|rows| self.add_replaced(shard, rows));
         for database in &note.databases {
             if !self.databases.contains(database) {
                 self.databases.push(database.clone());
@@ -97,6 +97,14 @@ impl WriteSet {
             on_shard.add(space, &touched)?;
         }
         Ok(())
+    }
+
+    pub(crate) fn add_replaced(&mut self, shard: ShardId, rows: &ReplacedRows) {
+        self.replaced.entry(shard).or_default().add(rows);
+    }
+
+    pub(super) fn replaced_rows(&self, shard: ShardId) -> Option<&ReplacedRowSet> {
+        self.replaced.get(&shard)
     }
 
     /// Locks a whole lock space on all of the transaction's shards, as if it had written there.

@@ -3,7 +3,7 @@
 use super::{
     import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle},
-    self_check, unlocked_reads,
+    replaced_rows, self_check, unlocked_reads,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -142,7 +142,16 @@ impl Session {
         let written = touches.as_ref().filter(|_| traits.writes);
         let unlocked = written
             .and_then(|it| unlocked_reads::of_write(&self.exec, plan, it, effects, input.catalog));
-        let note = WriteSetEntry { databases: databases.into(), touches, reads: false, unlocked };
+        let replaced = written
+            .map(|it| replaced_rows::of_write(self, (template, input), plan, it))
+            .unwrap_or_default();
+        let note = WriteSetEntry {
+            databases: databases.into(),
+            touches,
+            reads: false,
+            unlocked,
+            replaced,
+        };
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
     }
 

@@ -101,7 +101,7 @@ impl Session {
             return None;
         }
         let databases = catalog.guards.keys().map(|name| name.as_str().into()).collect();
-        Some(WriteSetEntry { databases, touches: None, reads: true, unlocked: None })
+        Some(WriteSetEntry { databases, reads: true, ..WriteSetEntry::default() })
     }
 
     /// Prepares a statement for the fast path, and returns whether that was possible.

@@ -86,6 +86,16 @@ impl Session {
         sql: &[u8],
         catalog: &Catalog,
     ) -> Option<&'t WriteEffects> {
+        self.all_effects(template, sql, catalog).filter(|_| !self.row_by_row.is_step)
+    }
+
+    /// Returns the effects of a write, even if it is a step of another.
+    pub(super) fn all_effects<'t>(
+        &self,
+        template: &'t Template,
+        sql: &[u8],
+        catalog: &Catalog,
+    ) -> Option<&'t WriteEffects> {
         let analyze = |written: &[Arc<TableName>]| {
             let own = effects::of_statement(sql, &self.view(), catalog, written);
             let Some(called) = template.side_effects().filter(|it| it.writes) else { return own };
@@ -94,13 +104,15 @@ impl Session {
                 all.fires_in_proxy |=
                     own.fires_in_proxy || own.checks_in_proxy || own.needs_checks_off;
                 all.cascades |= own.cascades;
+                all.replaced = own.replaced;
+                all.replaced_by_programs.extend(own.replaced_by_programs);
                 all.related.extend(own.related);
                 all.reads_in_triggers |= own.reads_in_triggers;
                 all.colocated.extend(own.colocated);
             }
             Some(all)
         };
-        template.effects(analyze).filter(|_| !self.row_by_row.is_step)
+        template.effects(analyze)
     }
 
     /// Refuses to plan a write as usual if the servers cannot handle its effects. `planned` is its
@@ -139,9 +151,9 @@ impl Session {
                 let is_final = !self.exec.transaction.is_transactional()
                     || (note.is_some_and(|note| note.touches.is_none())
                         && template.written_tables().iter().all(is_single));
-                let is_unlogged = (checks && effects.cascades)
-                    || (known == OldValues::Unread && effects.omits_old_values);
-                needs_proxy |= is_unlogged && !(is_final && matches!(plan, Plan::Single(_)));
+                needs_proxy |=
+                    checks && effects.cascades && !(is_final && matches!(plan, Plan::Single(_)));
+                needs_proxy |= known == OldValues::Unread && effects.deletes_by_recomputed_values;
                 needs_proxy |= matches!(plan, Plan::StagedWrite(_))
                     && (effects.cannot_be_staged
                         || (known != OldValues::Reproducible && effects.recomputes_if_staged));

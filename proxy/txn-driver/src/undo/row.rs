@@ -20,7 +20,7 @@ impl Undo<'_> {
         change: &RowChange,
         zones: &mut [UtcOffset],
     ) -> Result<Option<String>, CompensationError> {
-        if self.columns(change).iter().all(|column| column.generated == Generated::No) {
+        if !self.has_generated_columns(change) {
             let mismatch = self.try_undo(connection, change).await?;
             if !mismatch.as_ref().is_some_and(|reason| reason.contains(CHECK_VIOLATED)) {
                 return Ok(mismatch);
@@ -79,6 +79,40 @@ impl Undo<'_> {
         Ok(mismatch)
     }
 
+    /// Like [`Self::overwrite_row`], which would compute generated columns in UTC.
+    pub(super) async fn overwrite_generated(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+        zones: &mut [UtcOffset],
+    ) -> Result<(), CompensationError> {
+        if self.undo_row(connection, change, zones).await?.is_none() {
+            return Ok(());
+        }
+        let local = session_zone::enter(connection, self.hints.zone(), change).await?;
+        self.overwrite_row(connection, &local).await?;
+        // The row now matches its old image. It is removed, so that a search can insert it.
+        if local.before.is_some() {
+            let inserted = RowChange {
+                kind: ChangeKind::Insert,
+                before: None,
+                after: local.before.clone(),
+                ..local
+            };
+            self.overwrite_row(connection, &inserted).await?;
+            send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+            let deleted = RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
+            if let Some(reason) = self.undo_row(connection, &deleted, zones).await? {
+                return Err(CompensationError::Never(reason));
+            }
+        }
+        Ok(send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?)
+    }
+
+    pub(super) fn has_generated_columns(&self, change: &RowChange) -> bool {
+        self.columns(change).iter().any(|column| column.generated != Generated::No)
+    }
+
     fn columns(&self, change: &RowChange) -> &[ColumnDefinition] {
         self.lookup()(&change.table.database, &change.table.table).map_or(&[], |it| &it.columns)
     }
@@ -105,7 +139,7 @@ impl Undo<'_> {
         self.hints.has_values() && self.has_stored_columns(change)
     }
 
-    pub(super) fn has_stored_columns(&self, change: &RowChange) -> bool {
+    fn has_stored_columns(&self, change: &RowChange) -> bool {
         self.columns(change).iter().any(|column| column.generated == Generated::Stored)
     }
 

@@ -30,7 +30,7 @@ pub(super) async fn has_old_values(
 ) -> Result<bool, ControlError> {
     let columns = |kind| table.columns.iter().filter(move |it| it.generated == kind);
     let is_timestamp = |it: &ColumnDefinition| matches!(it.kind, SqlType::Timestamp { .. });
-    let mut sql = FingerprintSql::new(&table.database, &table.table, "");
+    let mut sql = FingerprintSql::new(&table.database, &table.table);
     columns(Generated::No).for_each(|it| sql.add_column(&it.name, is_timestamp(it)));
     let items =
         Vec::from_iter(columns(Generated::Stored).map(|it| sql.of(&it.name, is_timestamp(it))));

@@ -206,16 +206,6 @@ impl Host for SessionHost<'_> {
         !self.is_autocommit && exec.keeps_one_snapshot() && exec.transaction.snapshot().is_none()
     }
 
-    fn is_in_undo_zone(&mut self) -> bool {
-        let exec = &mut self.session.exec;
-        let zone = exec.state.variable("time_zone").map(SqlLiteral::plain_text);
-        exec.written.undo_hints.get_or_insert_default().adopt_zone(zone.as_deref())
-    }
-
-    fn keep_old_value(&mut self, fingerprint: &[u8]) {
-        self.session.exec.written.undo_hints.get_or_insert_default().add_value(fingerprint);
-    }
-
     fn savepoint(&mut self) -> Result<(), Self::Failure> {
         let savepoint = self.session.exec.transaction.set_step_savepoint()?;
         self.savepoints.push((savepoint, self.response.warnings.clone()));

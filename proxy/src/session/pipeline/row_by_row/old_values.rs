@@ -19,9 +19,9 @@ use shardline_wire::connection::Overflow;
 pub(super) enum OldValues {
     #[default]
     Unread,
-    /// A compensation can restore them.
-    Kept,
-    /// A staged write may also compute them again.
+    /// Some are from another time zone.
+    Differing,
+    /// A staged write may compute them again.
     Reproducible,
 }
 
@@ -43,7 +43,7 @@ pub(super) async fn run(
         session.exec.diagnostics.clear();
         let Some(PreparedWrite { sql, may_be_staged }) = prepared? else { return Ok(None) };
         session.row_by_row.old_values =
-            if may_be_staged { OldValues::Reproducible } else { OldValues::Kept };
+            if may_be_staged { OldValues::Reproducible } else { OldValues::Differing };
         // The response waits for the commit.
         let held = session.held(statement.written_as(&sql), ROWS_BYTES_MAX, Overflow::Send).await;
         session.row_by_row.old_values = OldValues::Unread;

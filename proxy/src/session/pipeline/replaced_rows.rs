@@ -1,0 +1,68 @@
+//! Derives the [`ReplacedRows`] of a write.
+
+use crate::{
+    execute::transaction::old_values::ReplacedRows,
+    session::{Session, statements::sql_prepare::with_values},
+};
+use shardline_model::{catalog::Table, sql::quote_identifier};
+use shardline_router::{
+    access_set::{AccessSet, Keys, RowKeySpace},
+    plan::{Plan, TableName},
+    template::{BindInput, Template, literal_sql},
+    write_statement::{WriteStatement, replaced_rows::WriteContext},
+};
+
+/// Returns one entry for each table whose old values the binary log would lack.
+pub(super) fn of_write(
+    session: &Session,
+    (template, input): (&Template, &BindInput<'_>),
+    plan: &Plan,
+    touches: &AccessSet,
+) -> Vec<ReplacedRows> {
+    let effects = session.all_effects(template, input.sql, input.catalog);
+    // An import writes the rows of an aborted transaction again.
+    let Some(effects) = effects.filter(|_| session.importer.is_none()) else { return Vec::new() };
+    // A staged write adds the keys of its rows.
+    let direct = effects.replaced.iter().filter(|_| !matches!(plan, Plan::StagedWrite(_)));
+    let indirect = effects.replaced_by_programs.iter().filter(|_| !session.row_by_row.is_step);
+
+    let direct = direct.map(|table| (table, condition(session, (template, input), table)));
+    let entries = direct.chain(indirect.map(|table| (table, None))).filter_map(|(table, own)| {
+        let name = TableName { database: table.database.clone(), table: table.name.clone() };
+        let parts = own.into_iter().chain(shard_keys(table, touches)).map(|it| format!("({it})"));
+        let condition = parts.reduce(|own, keys| format!("{own} AND {keys}"));
+        let is_shared = !session.exec.is_temporary(&name);
+        is_shared.then(|| ReplacedRows::new(name, condition, &session.exec.state))
+    });
+    entries.collect()
+}
+
+fn condition(
+    session: &Session,
+    (template, input): (&Template, &BindInput<'_>),
+    table: &Table,
+) -> Option<String> {
+    let mode = session.exec.mode;
+    let values = Vec::from_iter(input.params.into_iter().flatten().map(|it| literal_sql(it, mode)));
+    let sql = with_values(input.sql, mode, &values).ok()?;
+    let keeps_variables = !template.traits().assigns_variables && template.side_effects().is_none();
+    let variable = |name: &str| {
+        let value = session.exec.state.user_variable(name).filter(|_| keeps_variables)?;
+        value.as_str().parse().ok()
+    };
+    WriteStatement::of(&sql, &session.view(), input.catalog)?
+        .replaced_rows(table, &WriteContext { mode, variable: &variable })
+}
+
+/// The condition for the locked values of a shard key that is one integer.
+fn shard_keys(table: &Table, touches: &AccessSet) -> Option<String> {
+    let space = RowKeySpace::Group(table.sharding()?.group);
+    let Keys::Listed(keys) = &touches.rows.iter().find(|it| it.space == space)?.keys else {
+        return None;
+    };
+    let [name] = table.key_column_names()[..] else { return None };
+    table.column(name).filter(|it| it.type_name().ends_with("int") && !it.generated)?;
+    let values: String =
+        keys.iter().map(|it| format!(",{}", String::from_utf8_lossy(&it.canonical_text))).collect();
+    Some(format!("{0} IN ({1}) OR {0} IS NULL", quote_identifier(name), values.get(1..)?))
+}
