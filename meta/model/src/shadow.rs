@@ -14,6 +14,10 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
+/// How servers print the functions that read the time of a statement.
+pub const CLOCK_FUNCTIONS: [&str; 6] =
+    ["curdate(", "curtime(", "current_", "now(", "utc_", "unix_timestamp("];
+
 /// Session variables that affect the values of defaults and generated columns, and that the binary
 /// log omits.
 pub const UNLOGGED_EXPRESSION_VARIABLES: [&str; 3] =

@@ -3,7 +3,7 @@
 use crate::clauses::AlterClauses;
 use shardline_model::{
     catalog::{Catalog, Column, Table, TableKind},
-    shadow::{IdentityColumn, RowMapping},
+    shadow::{CLOCK_FUNCTIONS, IdentityColumn, RowMapping},
 };
 use shardline_syntax::ddl::{Key, ShownTable};
 
@@ -27,6 +27,18 @@ pub struct Shape<'a> {
 }
 
 impl Shape<'_> {
+    /// Whether a DELETE may have to run in the writers' time zone, to find a row's index entries.
+    fn has_local_virtual_index(&self) -> bool {
+        let lines = self.shown.lines(|_| true);
+        let is_virtual = |name: &str| {
+            let name = shardline_model::sql::quote_identifier(name);
+            lines.iter().any(|it| it.starts_with(&name) && it.contains(") VIRTUAL"))
+        };
+        let mut parts = self.shown.keys().into_iter().flat_map(|key| key.parts);
+        self.table.depends_on_time_zone()
+            && parts.any(|(name, _)| name.is_empty() || is_virtual(&name))
+    }
+
     /// Whether an index finds the rows with given values of these columns.
     fn has_index_on(&self, columns: &[&str]) -> bool {
         self.shown.keys().iter().any(|key| {
@@ -75,7 +87,6 @@ pub fn mappings(
     let mut forward = mapping((old, new), &pairs, is_strict)?;
     for column in new.table.columns.iter().filter(|column| pairs.iter().all(|it| it.1 != *column)) {
         let default = column.default.as_deref().unwrap_or_default().to_lowercase();
-        let reads_clock = ["curdate(", "curtime(", "current_", "now(", "utc_", "unix_timestamp("];
         if default.trim_end_matches(|it: char| "()".contains(it) || it.is_ascii_digit())
             == "current_timestamp"
         {
@@ -86,7 +97,7 @@ pub fn mappings(
             forward.constants.push((column.name.clone(), time));
         } else if old.table.kind == TableKind::Broadcast
             && !default.starts_with('\'')
-            && reads_clock.iter().any(|it| default.contains(it))
+            && CLOCK_FUNCTIONS.iter().any(|it| default.contains(it))
         {
             return Err(format!(
                 "the default of '{}' would differ between the shards",
@@ -173,7 +184,9 @@ fn mapping(
         .iter()
         .any(|(from, to)| from.type_name() != to.type_name() && (is_clock(from) || is_clock(to)));
     if identity.iter().any(|it| it.0.type_name() == "timestamp")
-        && (converts_time || target.table.columns.iter().filter(is_new).any(is_clock))
+        && (converts_time
+            || target.has_local_virtual_index()
+            || target.table.columns.iter().filter(is_new).any(is_clock))
     {
         return Err("it depends on the time zone, and the primary key has a TIMESTAMP".into());
     }

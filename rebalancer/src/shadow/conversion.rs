@@ -8,7 +8,12 @@ use shardline_codec::{
     ColumnCodec,
     definition::{ColumnSchema, TableSchema},
 };
-use shardline_model::{schema::SchemaSettings, shadow::RowMapping, sql::quote_string};
+use shardline_model::{
+    schema::SchemaSettings,
+    shadow::{CLOCK_FUNCTIONS, RowMapping},
+    sql::quote_string,
+};
+use shardline_syntax::ddl::ShownTable;
 
 /// The name of the stage in the internal database.
 pub(crate) const STAGE_NAME: &str = "shadow_stage";
@@ -26,7 +31,7 @@ pub(super) struct ColumnPair {
 }
 
 impl ColumnPair {
-    fn is_unchanged(&self) -> bool {
+    pub(super) fn is_unchanged(&self) -> bool {
         self.source.declared_type == self.target.declared_type && !self.rejects_null()
     }
 
@@ -82,6 +87,15 @@ fn capacity(column: &ColumnSchema) -> Option<(u32, u32)> {
     })
 }
 
+fn reads_clock(target: &TableSchema, mapping: &RowMapping) -> bool {
+    let written =
+        mapping.columns.iter().map(|it| &it.1).chain(mapping.constants.iter().map(|it| &it.0));
+    let written = Vec::from_iter(written.chain(&mapping.kept).map(|name| quoted(name)));
+    let lines = ShownTable::parse(&target.create).lines(|_| true);
+    let mut added = lines.iter().filter(|line| !written.iter().any(|name| line.starts_with(name)));
+    added.any(|line| CLOCK_FUNCTIONS.iter().any(|name| line.contains(name)))
+}
+
 fn declare(name: &str, column: &ColumnSchema) -> String {
     let null = if column.is_nullable { "NULL" } else { "NOT NULL" };
     format!("{} {} {null}", quoted(name), column.declared_type)
@@ -103,6 +117,8 @@ pub(super) struct Conversion {
     timestamp: String,
     /// Whether the server computes values for new columns.
     computes: bool,
+    /// Whether the default of one is an expression that reads the clock.
+    reads_clock: bool,
     /// Whether some of those values must pass the mode's checks of dates.
     checks_dates: bool,
 }
@@ -146,6 +162,7 @@ impl Conversion {
             value == "0" && find(target, name).is_some_and(|it| it.data_type.starts_with("date"))
         });
         Some(Self {
+            reads_clock: reads_clock(target, mapping),
             computes: target.columns.len() > pairs.len(),
             checks_dates: stored.is_none() || adds_zero_date,
             preserved: stored
@@ -197,18 +214,24 @@ impl Conversion {
 
     /// The settings that a session has between copies, under which it selects rows by key.
     pub(super) fn key_settings(&self) -> String {
-        self.settings(|_| false, LENIENT, self.key_zone())
+        // Replicas measure their lag by the time of the logged rows.
+        self.settings(|_| false, LENIENT, self.key_zone()) + ", timestamp = DEFAULT"
     }
 
     /// The settings of an INSERT into the target. Copied dates are not checked again.
     pub(super) fn insert_settings(&self) -> String {
+        let clock = if self.reads_clock {
+            format!(", timestamp = {}", self.timestamp)
+        } else {
+            String::new()
+        };
         if self.checks_dates {
-            return self.client_settings();
+            return self.client_settings() + &clock;
         }
         let zone = if self.is_staged() { &self.zone } else { self.key_zone() };
         let keeps =
             |mode: &str| !mode.starts_with("NO_ZERO_") && (mode != PAD_CHAR || self.is_staged());
-        self.settings(keeps, LENIENT, zone)
+        self.settings(keeps, LENIENT, zone) + &clock
     }
 
     /// The settings under which a conversion fails as the client's statement would.
@@ -239,8 +262,6 @@ impl Conversion {
         });
         statements.push(format!("SET timestamp = {}", self.timestamp));
         statements.push(alter_stage(self.changed().map(|it| declare(&it.source.name, &it.target))));
-        // Replicas measure their lag by the time of the logged rows.
-        statements.push("SET timestamp = DEFAULT".to_owned());
         statements.push(self.key_settings());
         statements
     }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{MoveError, session::Session, state::Direction, table::Table};
 use shardline_binlog::literal::quote_identifier as quoted;
-use shardline_codec::definition::ColumnSchema;
+use shardline_codec::{ColumnCodec, definition::ColumnSchema};
 use shardline_model::shadow::RowMapping;
 use shardline_mysql::connection::{Row, text};
 use shardline_replicate::chunk::Chunker;
@@ -29,7 +29,7 @@ const RECHECKS: usize = 20;
 enum Pass {
     /// Each old row must have an equal new one.
     Old,
-    /// Each new row must have an old one.
+    /// Each new row must have an old one. If both have the same key, the first pass shows that too.
     New,
     Done,
 }
@@ -73,34 +73,87 @@ impl Verification {
         replay: &mut Replay,
         job: &ShadowJob,
     ) -> Result<(), MoveError> {
-        let table = if self.pass == Pass::Old { &self.old } else { &self.new };
         let rows = (CHUNK_BYTES / replay.row_bytes).clamp(16, CHUNK_ROWS_MAX);
         // A chunk that fails is compared again.
         let mut chunker = self.chunker.clone();
         let Some(range) = chunker.next(session, rows).await? else {
-            self.pass = if self.pass == Pass::Old { Pass::New } else { Pass::Done };
+            self.pass =
+                if self.pass == Pass::Old && !self.has_same_key() { Pass::New } else { Pass::Done };
             self.chunker = Chunker::new(&self.new.rows, Vec::new());
             return Ok(());
         };
-        let rows = format!("FROM {} WHERE {}", table.rows.from, table.rows.within(&range));
-        let sql =
-            if self.pass == Pass::Old { self.differing(job, rows) } else { self.extra(job, &rows) };
+        let rows =
+            |table: &Table| format!("FROM {} WHERE {}", table.rows.from, table.rows.within(&range));
 
-        let mut suspects: Vec<Row> = session.one(WHAT, &sql).await?.rows;
+        let queries = if self.pass == Pass::New {
+            vec![self.extra(job, &rows(&self.new))]
+        } else if !self.has_same_key() {
+            vec![self.differing(job, rows(&self.old))]
+        } else {
+            let (old, new) = (rows(&self.old), rows(&self.new));
+            // Pending changes would make the shortcut fail.
+            let is_quiet = self.added.is_empty() && !job.pace.is_throttling();
+            if is_quiet
+                && session.one(WHAT, &self.any_difference(job, &old, &new)).await?.rows.is_empty()
+            {
+                Vec::new()
+            } else {
+                vec![self.differing(job, old), self.extra(job, &new)]
+            }
+        };
+        session.one(WHAT, &replay.sql.conversion.key_settings()).await?;
+        for sql in queries {
+            self.expect_no_rows(session, replay, job, &sql).await?;
+        }
+        self.chunker = chunker;
+        Ok(())
+    }
+
+    /// Whether a key range has the same rows in both tables.
+    fn has_same_key(&self) -> bool {
+        let keeps_order = |pair: &ColumnPair| {
+            let types = [&pair.source, &pair.target];
+            pair.source.name == pair.target.name
+                && (pair.is_unchanged() || types.iter().all(|it| it.codec == ColumnCodec::Number))
+        };
+        self.old.definition.primary_key == self.new.definition.primary_key
+            && self.forward.identity.iter().all(keeps_order)
+    }
+
+    /// Selects a row unless each old row has an equal new one, and there are no others.
+    fn any_difference(&self, job: &ShadowJob, old: &str, new: &str) -> String {
+        let expected = if self.forward.changes_values() {
+            "@shardline_staged".to_owned()
+        } else {
+            format!("(SELECT COUNT(*) {old})")
+        };
+        format!(
+            "{} UNION ALL SELECT NULL, NULL FROM DUAL WHERE {expected} <> (SELECT COUNT(*) {new})",
+            self.differing(job, old.to_owned())
+        )
+    }
+
+    /// Fails if the query keeps selecting one row while the changes are applied.
+    async fn expect_no_rows(
+        &self,
+        session: &mut Session,
+        replay: &mut Replay,
+        job: &ShadowJob,
+        sql: &str,
+    ) -> Result<(), MoveError> {
+        let mut suspects: Vec<Row> = session.one(WHAT, sql).await?.rows;
         for _ in 0..RECHECKS {
             session.one(WHAT, &replay.sql.conversion.key_settings()).await?;
             if suspects.is_empty() {
                 break;
             }
             replay.catch_up(session, job).await?;
-            let again = BTreeSet::from_iter(session.one(WHAT, &sql).await?.rows);
+            let again = BTreeSet::from_iter(session.one(WHAT, sql).await?.rows);
             suspects.retain(|row| again.contains(row));
         }
         if let Some(row) = suspects.first() {
             return Err(self.difference(job, replay.direction, &text(row, 0).unwrap_or_default()));
         }
-
-        self.chunker = chunker;
         Ok(())
     }
 
@@ -111,6 +164,8 @@ impl Verification {
         let mut statements = Vec::new();
         let expected = if self.forward.changes_values() {
             statements = self.forward.stage(&[rows], Errors::Ignored);
+            // MySQL cannot open a temporary table twice in one statement.
+            statements.push(format!("SELECT COUNT(*) INTO @shardline_staged FROM {STAGE}"));
             STAGE.to_owned()
         } else {
             derived(compared().map(|pair| &pair.source), &rows)

@@ -150,6 +150,7 @@ async fn conversions_equal_those_of_one_server() -> Result<()> {
         ("v TIMESTAMP NULL", "NULL", "MODIFY v TIMESTAMP NOT NULL"),
         ("n INT", "1", "ADD v DATETIME DEFAULT CURRENT_TIMESTAMP"),
         ("n INT", "1", "ADD v DATETIME(3) DEFAULT CURRENT_TIMESTAMP(3)"),
+        ("n INT", "1", "ADD v DATETIME(3) DEFAULT (NOW(3) + INTERVAL n DAY), MODIFY n BIGINT"),
         ("v MEDIUMTEXT", "REPEAT('a', 70000)", "MODIFY v TEXT"),
         ("v FLOAT", "0.3", "MODIFY v VARCHAR(30)"),
         ("v DATE, n INT", "'0000-00-00', 1", "ADD UNIQUE (n)"),
