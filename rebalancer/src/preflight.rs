@@ -97,6 +97,7 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
             findings.extend(collations::check(&mut source, &mut target, spec, types).await?);
             findings.extend(schema::check_table(table, spec));
             findings.extend(schema::check_same_definition(&mut source, &mut target, spec).await?);
+            findings.extend(schema::check_virtual_indexes(&mut source, spec).await?);
             let group = if table.units.is_reshard() { &[][..] } else { &known[..] };
             if !spec.proxies_enforce_keys {
                 findings.extend(schema::check_foreign_keys(&mut source, spec, group).await?);

@@ -11,7 +11,10 @@ use crate::{
     table::Table,
 };
 use shardline_codec::definition::TableSchema;
-use shardline_replicate::verify::{Replication, Verifier, differing_element, row_hash};
+use shardline_replicate::verify::{
+    Replication, Verifier, differing_element, row_hash,
+    virtual_index::{REMEDY, find_local_index},
+};
 use std::sync::Arc;
 
 /// How often a differing row is copied again.
@@ -100,6 +103,12 @@ where
     let mut servers = Servers { sender, receiver, drained };
     for table in tables {
         let schema = compare_definitions(&mut servers.sender, &mut servers.receiver, table).await?;
+        if let Some(problem) = find_local_index(&mut servers.sender, &schema, usize::MAX).await? {
+            return Err(MoveError::Row {
+                table: table.name.clone(),
+                reason: format!("{problem}; {REMEDY}"),
+            });
+        }
         let mut verifier = Verifier::new(table.rows.clone(), row_hash(&schema));
         while let Some(mut compared) = verifier.next(&mut servers, &flow.pace).await? {
             verified.pieces += 1;

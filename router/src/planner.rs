@@ -4,6 +4,7 @@
 
 pub(crate) mod compute;
 pub(crate) mod derived;
+mod document_subquery;
 pub(crate) mod functions;
 pub(crate) mod grouped;
 pub(crate) mod holds;

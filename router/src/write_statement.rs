@@ -190,7 +190,7 @@ fn change(context: &Context<'_>, end: usize) -> Option<Change> {
     Some(Change { targets, reads_others, selection, is_repeatable, order_and_limit })
 }
 
-fn has_side_effects(pieces: &Pieces<'_>) -> bool {
+pub(crate) fn has_side_effects(pieces: &Pieces<'_>) -> bool {
     functions::assigns_variables(pieces)
         || (0..pieces.len())
             .any(|at| pieces.is_any_word(at, &["NEXT", "NEXTVAL", "SETVAL", "GET_LOCK"]))

@@ -40,7 +40,8 @@ pub struct Constraints {
     pub foreign_keys: Vec<ForeignKey>,
     /// The unique keys with a column prefix: the key's name, and each part's length or 0.
     pub prefixes: Vec<(String, Vec<u32>)>,
-    /// The name and expression of each generated column, in table order.
+    /// The name and expression of each generated column, in table order. The hidden ones of
+    /// functional indexes follow, with empty names.
     pub generated: Vec<(String, String)>,
 }
 

@@ -13,14 +13,13 @@ impl Table {
         all.filter_map(|(name, expression)| Some((self.column(name)?, expression.as_str())))
     }
 
-    /// Whether a generated column depends on the time zone.
+    /// Whether a generated column or a functional index depends on the time zone.
     pub fn depends_on_time_zone(&self) -> bool {
-        self.generated_columns().any(|(column, expression)| {
+        self.details.iter().flat_map(|it| &it.constraints.generated).any(|(name, expression)| {
             let mut timestamps = self.columns.iter().filter(|it| it.type_name() == "timestamp");
             ["from_unixtime(", "unix_timestamp("].iter().any(|call| expression.contains(call))
-                || timestamps.any(|it| {
-                    it.name == column.name || expression.contains(&quote_identifier(&it.name))
-                })
+                || timestamps
+                    .any(|it| it.name == *name || expression.contains(&quote_identifier(&it.name)))
         })
     }
 }

@@ -35,16 +35,37 @@ pub fn kill_connection(connection: impl std::fmt::Display) -> String {
     format!("KILL /*M! SOFT */ CONNECTION {connection}")
 }
 
-/// Selects the text of a MySQL JSON value. Dates and times in it print as strings do. If it may have
-/// some, a NUL byte follows, and then the paths of the real strings that look like them.
-pub fn select_json(value: &str) -> String {
-    let strings = ["____-__-__", "%:__:__.______"]
-        .map(|pattern| format!("JSON_SEARCH({value},_utf8mb4'all',_utf8mb4'{pattern}')"));
+/// The results of `JSON_TYPE` that the text of a MySQL JSON value does not show.
+pub const JSON_TYPES: [&str; 9] = [
+    "INTEGER",
+    "UNSIGNED INTEGER",
+    "DECIMAL",
+    "DATE",
+    "TIME",
+    "DATETIME",
+    "TIMESTAMP",
+    "BIT",
+    "BLOB",
+];
+
+/// Selects a digit for each value in a MySQL document: its position in [`JSON_TYPES`] from 1, or 0.
+/// The root comes first, then the elements of all arrays, and then the members of all objects.
+pub fn json_types(document: &str) -> String {
+    let names = JSON_TYPES.map(|name| format!("_utf8mb4'{name}'")).join(",");
     format!(
-        "IF(/*M! TRUE OR */ {value}<=>JSON_EXTRACT(CONCAT({value}),_utf8mb4'$'),{value},\
-         IFNULL(CONCAT({value},_utf8mb4 x'00',JSON_ARRAY({})),{value}))",
-        strings.join(",")
+        "CONCAT_WS(_utf8mb4'',FIELD(JSON_TYPE({document}),{names}),\
+         (SELECT JSON_ARRAYAGG(FIELD(JSON_TYPE(`json node`),{names})) \
+         FROM JSON_TABLE(JSON_EXTRACT({document},_utf8mb4'$**[*]',_utf8mb4'$**.*'),\
+         '$[*]' COLUMNS(`json node` JSON PATH '$')) AS `json nodes`))"
     )
+}
+
+/// Selects the text of a JSON column. On MySQL, a NUL byte and its [`json_types`] follow.
+pub fn select_json(column: &str) -> String {
+    let types = format!(",_utf8mb4 x'00',{}", json_types(column));
+    // MariaDB skips this comment, unless the name ends it or begins another.
+    let types = if column.contains('*') { types } else { format!("/*!80000 {types}*/") };
+    format!("IFNULL(CONCAT({column}{types}),CONCAT({column}))")
 }
 
 #[cfg(test)]

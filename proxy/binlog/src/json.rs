@@ -37,8 +37,10 @@ pub enum Json {
     Date(Date),
     /// A `TIME`.
     Time(Time),
-    /// A `DATETIME` or `TIMESTAMP`.
+    /// A `DATETIME`.
     DateTime(DateTime),
+    /// A `TIMESTAMP`, in the local time of the session that wrote it.
+    Timestamp(DateTime),
     /// An opaque value of another SQL type, printed as `base64:type...:...`.
     Opaque {
         /// The MySQL column type code.
@@ -66,15 +68,17 @@ impl Json {
     /// Whether the value keeps its types and content when printed as JSON text and parsed again.
     pub fn is_plain(&self) -> bool {
         match self {
-            Self::Null | Self::Bool(_) | Self::Int(_) | Self::String(_) => true,
+            Self::Null | Self::Bool(_) | Self::String(_) => true,
+            Self::Int(number) => *number <= u32::MAX.into(),
             Self::Double(number) => is_read_exactly(*number),
-            Self::UInt(number) => *number > i64::MAX as u64,
+            Self::UInt(number) => *number > u32::MAX.into(),
             Self::Array(items) => items.iter().all(Self::is_plain),
             Self::Object(members) => members.iter().all(|(_, value)| value.is_plain()),
             Self::Decimal(_)
             | Self::Date(_)
             | Self::Time(_)
             | Self::DateTime(_)
+            | Self::Timestamp(_)
             | Self::Opaque { .. } => false,
         }
     }
@@ -228,7 +232,8 @@ fn opaque(kind: u8, bytes: Bytes) -> Result<Json, DecodeError> {
             Json::Decimal(Decimal::decode(&mut reader, precision, scale)?)
         }
         10 => Json::Date(packed_datetime(&mut reader)?.date),
-        7 | 12 => Json::DateTime(packed_datetime(&mut reader)?),
+        7 => Json::Timestamp(packed_datetime(&mut reader)?),
+        12 => Json::DateTime(packed_datetime(&mut reader)?),
         11 => {
             let packed = (reader.u64(FIELD)? as i64).checked_add(0x8000_0000_0000);
             let packed = packed.and_then(|packed| u64::try_from(packed).ok()).ok_or(INVALID)?;

@@ -60,7 +60,10 @@ fn json_part(value: &Json) -> Option<String> {
     Some(match value {
         Json::UInt(number) => format!("CAST({number} AS UNSIGNED)"),
         Json::Double(number) => double(*number),
-        Json::Decimal(number) => number.to_string(),
+        Json::Int(number) => number.to_string(),
+        Json::Decimal(number) => decimal(&number.to_string()),
+        Json::Timestamp(moment) => json_timestamp(&moment.to_string()),
+        Json::Opaque { kind, bytes } => json_opaque(*kind, bytes)?,
         Json::Date(date) => format!("CAST('{date}' AS DATE)"),
         Json::Time(time) => format!("CAST('{time}' AS TIME(6))"),
         Json::DateTime(moment) => format!("CAST('{moment}' AS DATETIME(6))"),
@@ -78,8 +81,48 @@ fn json_part(value: &Json) -> Option<String> {
             out.push(')');
             out
         }
-        _ => return None,
+        Json::Null | Json::Bool(_) | Json::String(_) => json(value)?,
     })
+}
+
+/// Formats a printed `DECIMAL`, which would be an integer without its point.
+pub fn decimal(text: &str) -> String {
+    let is_integer = text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
+    format!("{text}{}", if is_integer { "." } else { "" })
+}
+
+/// Builds a JSON value of type `TIMESTAMP`, or `DATETIME` if the session's zone has no such time.
+pub fn json_timestamp(text: &str) -> String {
+    let datetime = format!("CAST(TIMESTAMP'{text}' AS JSON)");
+    format!("IFNULL({},{datetime})", json_of_column(&datetime, "TIMESTAMP(6)"))
+}
+
+/// Builds a binary JSON value with a column type code; `None` for an unknown code.
+pub fn json_opaque(code: u8, bytes: &[u8]) -> Option<String> {
+    let column_type = match code {
+        15 => return Some(binary(bytes)),
+        16 => {
+            let number = bytes.iter().fold(0_u64, |all, byte| all << 8 | u64::from(*byte));
+            return Some(json_of_column(
+                &format!("'{number}'"),
+                &format!("BIT({})", 8 * bytes.len()),
+            ));
+        }
+        249 => "TINYBLOB",
+        250 => "MEDIUMBLOB",
+        251 => "LONGBLOB",
+        252 => "BLOB",
+        254 => &format!("BINARY({})", bytes.len()),
+        _ => return None,
+    };
+    Some(json_of_column(&format!("CAST({} AS JSON)", binary(bytes)), column_type))
+}
+
+/// No literal or CAST has these types, but a column of JSON_TABLE can.
+fn json_of_column(document: &str, column_type: &str) -> String {
+    format!(
+        "(SELECT CAST(v AS JSON) FROM JSON_TABLE({document},'$' COLUMNS(v {column_type} PATH '$')) AS j)"
+    )
 }
 
 /// Formats a stored MariaDB `UUID`. Versions 1 to 5 are stored with their segments reversed, which
@@ -140,7 +183,7 @@ mod tests {
         let number = |number| json(&Json::Array(vec![Json::Double(number)]));
         assert_eq!(number(0.25).as_deref(), Some("CAST(_utf8mb4 x'5b302e32355d' AS JSON)"));
         assert_eq!(number(1.0 / 3.0).as_deref(), Some("JSON_ARRAY(3.333333333333333e-1)"));
-        assert_eq!(json(&Json::Opaque { kind: 252, bytes: "x".into() }), None);
+        assert_eq!(json(&Json::Opaque { kind: 99, bytes: "x".into() }), None);
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
             format!("{stored}<=>({computed})")
         }
     });
-    format!("NOT({})", equal.collect::<Vec<_>>().join(" AND "))
+    format!("NOT({})", equal.chain(["TRUE".to_owned()]).collect::<Vec<_>>().join(" AND "))
 }
 
 /// Whether a DELETE would test recomputed values, and the maintenance of a global index stored ones.

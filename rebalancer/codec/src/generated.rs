@@ -6,6 +6,7 @@ use crate::{
     ColumnCodec, Query,
     definition::{ColumnSchema, PROBE_KEY, TableSchema, create_probe},
     query::text,
+    virtual_index::zone_dependent_indexes,
 };
 use shardline_binlog::undo::{
     DEFAULT_EXPRESSION_SETTINGS, Generated, UtcOffset, expression_settings,
@@ -15,7 +16,7 @@ use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
 /// The zone of [`crate::SESSION`].
 pub const UTC: &str = "+00:00";
 /// Functions that read the session's time zone without a `TIMESTAMP` column.
-const ZONE_FUNCTIONS: [&str; 2] = ["from_unixtime(", "unix_timestamp("];
+pub(crate) const ZONE_FUNCTIONS: [&str; 2] = ["from_unixtime(", "unix_timestamp("];
 
 /// Whether a copy of the table's rows needs a [`ZoneFinder`].
 pub fn depends_on_time_zone(table: &TableSchema) -> bool {
@@ -90,6 +91,8 @@ pub struct ZoneFinder {
     timestamps: Vec<(usize, String)>,
     /// The settings to try. Those that have matched come first.
     zones: Vec<RowSettings>,
+    /// How many of them stay in front.
+    preferred: usize,
 }
 
 impl ZoneFinder {
@@ -124,11 +127,20 @@ impl ZoneFinder {
         server: &mut Q,
         table: &TableSchema,
     ) -> Result<Option<Self>, Q::Error> {
+        let has_virtual_index = !zone_dependent_indexes(table).is_empty();
         let mut finder = match Self::open(server, table).await? {
             Some(finder) => finder,
-            None if depends_on_variables(table) => Self::create(server, table).await?,
+            None if has_virtual_index || depends_on_variables(table) => {
+                Self::create(server, table).await?
+            }
             None => return Ok(None),
         };
+        if has_virtual_index {
+            // Replication maintains such an index in this zone.
+            let default = server.query(b"SELECT @@global.time_zone").await?;
+            finder.zones.splice(..0, default.iter().map(|row| RowSettings::in_zone(text(row, 0))));
+            finder.preferred = default.len();
+        }
         let assignments = expression_settings().into_iter().map(Some);
         finder.zones.extend(
             assignments.map(|assignment| RowSettings { assignment, ..RowSettings::default() }),
@@ -148,7 +160,10 @@ impl ZoneFinder {
         let probe = quote_qualified(&table.database, "_shardline_zones");
         let is_needed =
             |it: &ColumnSchema| is_timestamp(it) || is_date(it) || is_computed_or_read(it);
-        let needed = || table.columns.iter().filter(|column| is_needed(column));
+        // A table needs a column, even if only a functional index reads the zone.
+        let needed = || {
+            table.columns.iter().filter(|it| is_needed(it) || !table.columns.iter().any(is_needed))
+        };
         let mut columns: Vec<String> = needed().map(|it| quote_identifier(&it.name)).collect();
         // Assigning a column to itself suppresses ON UPDATE CURRENT_TIMESTAMP.
         let assignments: Vec<String> = needed()
@@ -161,7 +176,7 @@ impl ZoneFinder {
 
         let mut names = vec![PROBE_KEY.to_owned()];
         let mut inserted = Vec::new();
-        let mut conditions = Vec::new();
+        let mut conditions = vec!["TRUE".to_owned()];
         let mut timestamps = Vec::new();
         for (at, column) in table.stored_columns().enumerate().filter(|(_, it)| is_needed(it)) {
             let name = quote_identifier(&column.name);
@@ -196,6 +211,7 @@ impl ZoneFinder {
             matches: conditions.join(" AND "),
             timestamps,
             zones: vec![RowSettings::default()],
+            preferred: 0,
             probe,
         };
         (finder, create)
@@ -222,7 +238,7 @@ impl ZoneFinder {
         let matching = format!("FROM {} WHERE {}", self.probe, self.matches);
         let timestamps: String = self.timestamps.iter().map(|(_, it)| format!(", {it}")).collect();
         let select = format!("SELECT {PROBE_KEY}{timestamps} {matching}");
-        let mut zones_matched = 0;
+        let mut zones_matched = self.preferred;
         for tried in 0..self.zones.len() {
             server.query(self.zones[tried].statement().as_bytes()).await?;
             server.query(self.compute.as_bytes()).await?;
@@ -238,8 +254,10 @@ impl ZoneFinder {
                     rows[number][*at] = ColumnCodec::Printed.literal(value.as_deref());
                 }
             }
-            self.zones[zones_matched..=tried].rotate_right(1);
-            zones_matched += 1;
+            if tried >= zones_matched {
+                self.zones[zones_matched..=tried].rotate_right(1);
+                zones_matched += 1;
+            }
             if found.iter().all(Option::is_some) {
                 break;
             }

@@ -6,6 +6,7 @@ pub mod generated;
 mod json;
 mod query;
 mod value;
+pub mod virtual_index;
 
 pub use json::push_json;
 pub use query::{Query, ReadError, Row};

@@ -21,6 +21,7 @@ use shardline_replicate::{
     verify::{
         DifferenceKind, Replication, Verifier, differing_column, has_same_foreign_keys,
         missing_constraint,
+        virtual_index::{REMEDY, find_local_index},
     },
 };
 use std::{collections::BTreeSet, slice};
@@ -108,6 +109,12 @@ impl Link {
     ) -> Result<std::result::Result<Option<TableSchema>, DifferenceKind>> {
         let wanted = self.origin.visible_schema(name).await?;
         self.catch_up(tracker).await?;
+        if let Some(schema) = &wanted
+            && self.origin.side == shardline_model::import::Side::Source
+            && let Some(problem) = find_local_index(&mut self.origin, schema, usize::MAX).await?
+        {
+            return Err(ImportError::Blocked(format!("{problem}; {REMEDY}")));
+        }
         // The cluster may have more keys, for its shard keys and global indexes.
         let needs_keys = self.target.side == shardline_model::import::Side::Cluster;
         Ok(match (wanted, self.target.visible_schema(name).await?) {

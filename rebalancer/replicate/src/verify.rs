@@ -4,6 +4,7 @@
 
 mod definition;
 mod row_hash;
+pub mod virtual_index;
 
 pub use definition::{
     differing_column, differing_element, has_same_foreign_keys, missing_constraint,

@@ -9,6 +9,7 @@ use crate::{
 };
 use shardline_binlog::{literal, undo::Generated};
 use shardline_mysql::connection::text;
+use shardline_replicate::verify::virtual_index::{REMEDY, SAMPLE_ROWS, find_local_index};
 use shardline_syntax::ddl::ShownTable;
 use std::sync::Arc;
 
@@ -80,6 +81,16 @@ pub(super) fn check_table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
         );
     }
     findings
+}
+
+/// Checks that a move would keep the entries of the indexes on expressions.
+pub(super) async fn check_virtual_indexes(
+    source: &mut Session,
+    spec: &TableSpec,
+) -> Result<Option<Finding>, MoveError> {
+    let schema = source.read_table(&spec.database, &spec.table).await?;
+    let problem = find_local_index(source, &schema, SAMPLE_ROWS).await?;
+    Ok(problem.map(|it| Finding::blocking("generated", full(spec, Side::Source), it, REMEDY)))
 }
 
 /// Checks that both servers have the same table definition.

@@ -31,6 +31,7 @@ pub(crate) fn table_of(shard_key: &[&str], unique_keys: &[&[&str]]) -> Table {
         primary_key: unique_keys[0].iter().map(|name| (*name).to_owned()).collect(),
         engine: "InnoDB".into(),
         system_versioned: false,
+        has_functional_index: false,
         triggers: Vec::new(),
         cascades: Vec::new(),
     };

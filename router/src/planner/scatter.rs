@@ -186,5 +186,7 @@ pub(crate) fn has_aggregate(
     pieces: &crate::parse::Pieces<'_>,
     range: std::ops::Range<usize>,
 ) -> bool {
-    functions::calls(pieces, range, AGGREGATES).is_some()
+    let calls = |range| functions::calls(pieces, range, AGGREGATES).is_some();
+    calls(range.clone())
+        && super::document_subquery::outside(pieces, range).any(|at| calls(at..at + 1))
 }

@@ -1,7 +1,9 @@
 //! Plans SELECT: on one shard if that is provably enough, otherwise as a scatter if the rows can be
 //! merged, otherwise as a compute plan.
 
-use super::{functions, ownership_filter::OwnershipFilter, subquery_pushdown, unparsed};
+use super::{
+    document_subquery, functions, ownership_filter::OwnershipFilter, subquery_pushdown, unparsed,
+};
 use crate::{
     access_set::{AccessSetForm, Change, RowSelection},
     bind::BoundStatement,
@@ -103,7 +105,9 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
         && shape
             .as_ref()
             .is_some_and(|shape| subquery_pushdown::can_push_down(&facts, pieces, shape));
-    let (facts, otherwise) = match apart {
+    let reads_documents = facts.selects > 1
+        && shape.as_ref().is_some_and(|shape| document_subquery::are_all(pieces, shape));
+    let (facts, otherwise) = match apart || reads_documents {
         true => {
             let form = ComputeForm::of_query(pieces, context.catalog, &statement, &facts, traits);
             (facts.without_subqueries(), Some(Box::new(form)))

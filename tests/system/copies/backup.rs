@@ -7,13 +7,17 @@ use mysql_async::prelude::Queryable;
 use shardline_tests::{UpCluster, server::is_mysql, sql, wait};
 use std::time::Duration;
 
-async fn back_up(cluster: &UpCluster, options: &[&str]) -> Result<String> {
+pub(super) async fn back_up(cluster: &UpCluster, options: &[&str]) -> Result<String> {
     let made = json(cluster, &[&["backup", "create"], options].concat()).await?;
     Ok(made["id"].as_str().context("an id")?.to_owned())
 }
 
 /// Restores a backup, and requires exactly one note with each of these texts.
-async fn restore(cluster: &UpCluster, arguments: &[&str], expected: &[&str]) -> Result<()> {
+pub(super) async fn restore(
+    cluster: &UpCluster,
+    arguments: &[&str],
+    expected: &[&str],
+) -> Result<()> {
     let done = json(cluster, &[&["restore", "start", "--yes"], arguments].concat()).await?;
     let notes = &done["notes"];
     ensure!(notes.as_array().context("notes")?.len() == expected.len(), "{notes:#}");

@@ -22,6 +22,7 @@ use super::{
     store::StoredBackup,
     target::Target,
     worker_pool::WorkerPool,
+    zones,
 };
 use crate::{empty_geometry, engines::REMOTE_ENGINES};
 use parking_lot::Mutex;
@@ -204,6 +205,7 @@ async fn load_tables(
     progress.begin("counting rows", kept.manifest.rows());
     count_and_index(&target.login, &entries).await?;
     for (entry, original) in entries.into_iter().zip(&kept.manifest.tables) {
+        notes.extend(zones::index_notes(target, &entry, &original.full_name()).await?);
         let names = entry.generated.join(", ");
         let one =
             Manifest { format: kept.manifest.format, tables: vec![entry], ..Manifest::default() };

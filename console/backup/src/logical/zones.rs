@@ -9,7 +9,10 @@ use super::{
     target::Target,
 };
 use shardline_admin::error::OperationError;
-use shardline_codec::generated::{RowSettings, UTC, ZoneFinder};
+use shardline_codec::{
+    generated::{RowSettings, UTC, ZoneFinder},
+    virtual_index::zone_dependent_indexes,
+};
 use shardline_model::sql::quote_string;
 
 /// The search for one table, on a shard's server.
@@ -29,7 +32,7 @@ impl RowZones {
         target: &Target,
         table: &TableEntry,
     ) -> Result<Option<Self>, OperationError> {
-        if table.generated.is_empty() {
+        if table.generated.is_empty() && !has_expressions(table) {
             return Ok(None);
         }
         let mut server = target.server(&target.catalog().await?, None).await?;
@@ -73,4 +76,29 @@ impl RowZones {
         }
         Ok(local)
     }
+}
+
+fn has_expressions(table: &TableEntry) -> bool {
+    !table.definition().constraints(&table.database).generated.is_empty()
+}
+
+/// Returns a note on each index whose time zone the backup does not record. `name` is for the reader.
+pub(super) async fn index_notes(
+    target: &Target,
+    table: &TableEntry,
+    name: &str,
+) -> Result<Vec<String>, OperationError> {
+    if !has_expressions(table) {
+        return Ok(Vec::new());
+    }
+    let mut server = target.server(&target.catalog().await?, None).await?;
+    let schema = server.read_table(&table.database, &table.name).await?;
+    let notes = zone_dependent_indexes(&schema).into_iter().map(|index| {
+        format!(
+            "index '{}' of {name} was computed in the servers' default time zone; if the application \
+             sets another, drop the index and create it again in that zone",
+            index.name
+        )
+    });
+    Ok(notes.collect())
 }

@@ -19,7 +19,7 @@ impl fmt::Display for Json {
             Self::Decimal(number) => write!(f, "{number}"),
             Self::Date(date) => write!(f, "\"{date}\""),
             Self::Time(time) => write!(f, "\"{time}\""),
-            Self::DateTime(moment) => write!(f, "\"{moment}\""),
+            Self::DateTime(moment) | Self::Timestamp(moment) => write!(f, "\"{moment}\""),
             Self::Opaque { kind, bytes } => {
                 write!(f, "\"base64:type{kind}:")?;
                 write_base64(f, bytes)?;
@@ -76,14 +76,7 @@ fn write_double(f: &mut fmt::Formatter<'_>, number: f64) -> fmt::Result {
 }
 
 fn write_base64(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    for group in bytes.chunks(3) {
-        let word = group.iter().fold(0u32, |word, byte| word << 8 | u32::from(*byte));
-        let word = word << (8 * (3 - group.len()));
-        for place in 0..4 {
-            let digit = DIGITS[(word >> (18 - 6 * place) & 63) as usize];
-            f.write_char(if place > group.len() { '=' } else { char::from(digit) })?;
-        }
-    }
-    Ok(())
+    const LINE_BYTES: usize = 57;
+    let lines = bytes.chunks(LINE_BYTES).map(|line| data_encoding::BASE64.encode(line));
+    f.write_str(&lines.collect::<Vec<_>>().join("\\n"))
 }

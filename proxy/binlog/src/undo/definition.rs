@@ -18,6 +18,8 @@ pub struct TableDefinition {
     pub columns: Vec<ColumnDefinition>,
     /// Names of the primary key's columns.
     pub primary_key: Vec<String>,
+    /// Whether an index has an expression for a part.
+    pub has_functional_index: bool,
     /// The storage engine; empty for a view.
     pub engine: String,
     /// Whether the table is system-versioned (MariaDB's `WITH SYSTEM VERSIONING`).
@@ -73,7 +75,7 @@ pub fn queries(database: &str, table: &str) -> [String; 5] {
         ),
         format!(
             "SELECT COLUMN_NAME FROM information_schema.STATISTICS \
-             WHERE {this} AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX"
+             WHERE {this} AND (INDEX_NAME = 'PRIMARY' OR COLUMN_NAME IS NULL) ORDER BY SEQ_IN_INDEX"
         ),
         format!(
             "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE {} \
@@ -107,12 +109,15 @@ impl TableDefinition {
                 kind: at(row, 2).to_owned(),
             })
         });
+        let (expressions, keys): (Vec<_>, Vec<_>) =
+            keys.into_iter().partition(|row| at(row, 0).is_empty());
         let first = |rows: &[TextRow]| rows.iter().map(|row| at(row, 0).to_owned()).collect();
         Ok(Self {
             database: database.to_owned(),
             table: table.to_owned(),
             columns: columns.collect::<Result<_, _>>()?,
             primary_key: first(&keys),
+            has_functional_index: !expressions.is_empty(),
             engine: at(found, 0).to_owned(),
             system_versioned: at(found, 1).eq_ignore_ascii_case("SYSTEM VERSIONED"),
             triggers: first(&triggers),

@@ -44,6 +44,7 @@ fn definition() -> TableDefinition {
         primary_key: vec!["id".to_owned()],
         engine: "InnoDB".to_owned(),
         system_versioned: false,
+        has_functional_index: false,
         triggers: Vec::new(),
         cascades: Vec::new(),
     }

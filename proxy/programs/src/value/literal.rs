@@ -16,7 +16,7 @@ pub enum Value {
     Null,
     /// A numeric literal. A floating-point number has an exponent.
     Number(String),
-    /// A document for a `JSON` column of MySQL, as the server prints it.
+    /// A document for a `JSON` column of MySQL, as [`push_json`] takes it.
     Json(String),
     /// A character string, or a date or time as servers print it.
     Text(String),

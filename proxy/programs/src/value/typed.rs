@@ -111,6 +111,7 @@ impl TypedValue {
                 (Value::Text(text()), Kind::Temporal("TIMESTAMP"))
             }
             (_, ColumnType::Time) => (Value::Text(text()), Kind::Temporal("TIME")),
+            (_, ColumnType::Json) if bytes.contains(&0) => (Value::Json(text()), Kind::BinaryJson),
             (_, ColumnType::Json) => (Value::Text(text()), Kind::BinaryJson),
             _ if column.charset == BINARY_CHARSET => (Value::Binary(bytes.to_vec()), Kind::Literal),
             _ => {
@@ -193,6 +194,11 @@ impl TypedValue {
     /// Returns what a destination takes of the value, if that is not its literal.
     pub fn converted(&self, storage: Storage) -> Option<Value> {
         use Storage::{Binary, Json, Number, Text};
+        if let Value::Json(selected) = &self.literal
+            && !matches!(storage, Json | Storage::Other)
+        {
+            return selected.split('\0').next().map(|text| Value::Text(text.to_owned()));
+        }
         let (Value::Number(text) | Value::Text(text)) = &self.literal else { return None };
         Some(match (&self.kind, storage) {
             (Kind::Member(number), Number) => Value::Number(number.to_string()),
@@ -226,7 +232,7 @@ impl TypedValue {
         let value = self.converted(declared.storage()).unwrap_or_else(|| self.literal.clone());
         let fits = match (&value, *plain) {
             (Value::Null, _) => true,
-            (Value::Json(text), _) => return Some(Value::Text(text.clone())),
+            (Value::Json(_), _) => declared.storage() == Storage::Json,
             (Value::Number(text), NativeValues::Integers(least, most)) => {
                 let number = text.parse::<i64>().ok().filter(|it| (least..=most).contains(it))?;
                 return Some(Value::Number(number.to_string()));
@@ -336,7 +342,7 @@ impl TypedValue {
     /// Returns the literal for a user variable.
     pub fn user_variable(&self) -> SqlLiteral {
         let sql = if self.kind == Kind::BinaryJson {
-            self.literal.sql()
+            self.converted(Storage::Text).as_ref().unwrap_or(&self.literal).sql()
         } else {
             self.assigned(Storage::Other)
         };

@@ -7,6 +7,7 @@ pub(crate) mod context;
 pub(crate) mod convert;
 mod inline;
 pub(crate) mod inner;
+pub(crate) mod json_types;
 mod pushdown;
 
 use crate::{
@@ -176,7 +177,7 @@ impl Session {
                 }
                 let query = frame.procedure.cursors.get(*cursor).cloned().unwrap_or_default();
                 let query = frame.written(&query);
-                let mut rows = self.rows_in(&query, self.exact_format(&query)).await?;
+                let mut rows = self.exact_rows(&query).await?;
                 rows.rows.reverse();
                 frame.cursors.insert(*cursor, rows);
             }
@@ -251,7 +252,7 @@ impl Session {
         let has_fraction = |place| matches!(into.get(place), Some(Target::Local(one)) if frame.procedure.variables[*one].kind.has_fraction());
         let query = frame.written(query);
         let query = with_digits(&query, self.exec.mode, has_fraction).unwrap_or(query);
-        let mut rows = self.rows_in(&query, self.exact_format(&query)).await?;
+        let mut rows = self.exact_rows(&query).await?;
         if rows.columns.len() != into.len() {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::of_program(1222, b"21000", text).into());

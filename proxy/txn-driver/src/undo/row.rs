@@ -110,7 +110,14 @@ impl Undo<'_> {
     }
 
     pub(super) fn has_generated_columns(&self, change: &RowChange) -> bool {
-        self.columns(change).iter().any(|column| column.generated != Generated::No)
+        self.has_stored_columns(change) || self.has_virtual_columns(change)
+    }
+
+    /// A functional index has a hidden one.
+    fn has_virtual_columns(&self, change: &RowChange) -> bool {
+        let table = self.lookup()(&change.table.database, &change.table.table);
+        self.columns(change).iter().any(|column| column.generated == Generated::Virtual)
+            || table.is_some_and(|it| it.has_functional_index)
     }
 
     fn columns(&self, change: &RowChange) -> &[ColumnDefinition] {
@@ -127,9 +134,9 @@ impl Undo<'_> {
     /// Whether a value to restore may depend on the time zone, and is not in the binlog. MariaDB
     /// 11.8 omits generated columns from before images, and no server logs the index entries of virtual ones.
     pub(super) fn needs_session_zone(&self, change: &RowChange) -> bool {
-        let is_virtual = |column: &ColumnDefinition| column.generated == Generated::Virtual;
         self.has_fingerprints(change)
-            || (self.columns(change).iter().any(is_virtual) && self.count_timestamps(change) > 0)
+            || (self.has_virtual_columns(change)
+                && (self.count_timestamps(change) > 0 || self.hints.zone().is_some()))
             || (change.before.iter().flatten().any(Option::is_none)
                 && self.has_stored_columns(change))
     }

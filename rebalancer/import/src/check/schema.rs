@@ -24,6 +24,7 @@ use shardline_model::{
     sql::quote_identifier,
     table_definition::TableSharding,
 };
+use shardline_replicate::verify::virtual_index::{REMEDY, SAMPLE_ROWS, find_local_index};
 use shardline_router::{
     clause,
     lexer::SqlMode,
@@ -84,7 +85,14 @@ pub(super) async fn check(
                 let message = format!("{name} cannot be imported: {reason}.");
                 report.add(Obstacle, "table", message, "Change the table's definition.");
             }
-            read => table.create = read?.create,
+            read => {
+                let schema = read?;
+                if let Some(problem) = find_local_index(source, &schema, SAMPLE_ROWS).await? {
+                    let message = format!("{name} cannot be imported: {problem}.");
+                    report.add(Obstacle, "table", message, format!("On the source, {REMEDY}."));
+                }
+                table.create = schema.create;
+            }
         }
         if let Err(reason) = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before)
         {
@@ -209,6 +217,11 @@ fn check_table(
             "Change the column's type.",
         ),
         Ok(_) => {}
+    }
+    for column in table.definition.columns.iter().filter(|it| it.column_type == "year(2)") {
+        let message =
+            format!("{name} cannot be imported: column {} has type YEAR(2).", column.name);
+        report.add(Obstacle, "table", message, "Change the column's type to YEAR.");
     }
     if table.listed.table_type == "SYSTEM VERSIONED" {
         let fix = format!("ALTER TABLE {} DROP SYSTEM VERSIONING", name.quoted());

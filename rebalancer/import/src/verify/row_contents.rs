@@ -37,9 +37,9 @@ impl RowContents {
                 column.generated = Generated::Stored;
             }
             // JSON counts as text, which it is on MariaDB.
-            if column.data_type == "json" {
+            if column.data_type == "json" && origin != target {
                 column.data_type = "longtext".to_owned();
-                documents.extend((origin != target).then(|| quote_identifier(&column.name)));
+                documents.push(quote_identifier(&column.name));
             }
         }
         let hash = row_hash(&schema);

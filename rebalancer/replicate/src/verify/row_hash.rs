@@ -20,13 +20,13 @@ pub fn row_hash(table: &TableSchema) -> String {
 
 fn exact(name: &str, kind: &SqlType) -> String {
     match kind {
-        // The text of a JSON value does not show the types of its parts, but its size does. The
-        // array drops the free space that an update in place has left.
-        SqlType::Json => {
-            format!(
-                "SHA2(CAST({name} AS CHAR), 256), JSON_STORAGE_SIZE(JSON_ARRAY({name})), JSON_TYPE({name})"
-            )
-        }
+        // The text of a JSON value does not show the types of its parts.
+        SqlType::Json => format!(
+            "SHA2(CAST({name} AS CHAR), 256), JSON_TYPE({name}), \
+             (SELECT BIT_XOR(CRC32(SHA2(CONCAT(`part number`, JSON_TYPE(`part value`)), 224))) \
+             FROM JSON_TABLE(JSON_EXTRACT({name}, '$**.*', '$**[*]'), '$[*]' \
+             COLUMNS (`part number` FOR ORDINALITY, `part value` JSON PATH '$')) AS `json parts`)"
+        ),
         SqlType::Text { .. } | SqlType::Binary { .. } | SqlType::Bytes => format!(
             "LENGTH({name}), IF(LENGTH({name}) > {INLINE_BYTES_MAX}, SHA2({name}, 256), CAST({name} AS BINARY))"
         ),

@@ -64,6 +64,8 @@ pub struct Index {
     pub name: String,
     /// The columns, each with its prefix length or 0. An expression has an empty name.
     pub parts: Vec<(String, u32)>,
+    /// Those expressions, with their parentheses.
+    pub expressions: Vec<Span>,
     /// The byte after the last part.
     pub parts_end: usize,
 }
@@ -200,7 +202,17 @@ impl Index {
         cursor.until(|at| at.kind() == Some(TokenKind::LeftParen));
         let list = cursor.group()?;
         let name = if kind == IndexKind::Primary { "PRIMARY".to_owned() } else { name };
-        Some(Self { kind, name, parts: key_parts(list), parts_end: list.span().end })
+        let expressions = list.items().into_iter().filter_map(|start| {
+            let mut item = start;
+            item.group().map(|_| item.span_since(start))
+        });
+        Some(Self {
+            kind,
+            name,
+            parts: key_parts(list),
+            expressions: expressions.collect(),
+            parts_end: list.span().end,
+        })
     }
 
     /// The names of its columns.

@@ -136,10 +136,13 @@ impl<'a> ShownTable<'a> {
         let generated = self
             .columns()
             .filter_map(|it| Some((it.name.clone(), self.text[it.expression()?].to_owned())));
+        let functional =
+            self.elements.iter().filter_map(Element::index).flat_map(|it| &it.expressions);
+        let functional = functional.map(|span| (String::new(), self.text[span.clone()].to_owned()));
         Constraints {
             foreign_keys: self.foreign_keys(database),
             prefixes: prefixes.collect(),
-            generated: generated.collect(),
+            generated: generated.chain(functional).collect(),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::{
     session::{
         Session,
         pipeline::{planned::PlannedStatement, unlocked_reads::shards_of},
-        statements::procedure::{ProcedureStepError, inner::Response},
+        statements::procedure::{ProcedureStepError, inner::Response, json_types::read_typed},
     },
 };
 use shardline_backend::state::SqlLiteral;
@@ -97,7 +97,7 @@ impl<'s> SessionHost<'s> {
     ) -> Result<Vec<Vec<TypedValue>>, ProcedureStepError> {
         // The privileges of the client's statement are checked, and constraints need none.
         let is_checked = replace(&mut self.session.views_inlined, true);
-        let result = self.session.rows_in(sql, format).await;
+        let result = read_typed(self.session, sql, format).await;
         self.session.views_inlined = is_checked;
         let result = result?;
         Ok(result.rows.iter().map(|row| self.session.typed_row(&result.columns, row)).collect())

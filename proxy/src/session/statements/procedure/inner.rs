@@ -189,6 +189,15 @@ impl Session {
         ResultFormat::of(sql, &self.exec.catalog(), self.exec.mode)
     }
 
+    /// Runs a query whose rows are for [`Session::typed_row`].
+    pub(super) async fn exact_rows(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<TextResult, ProcedureStepError> {
+        let format = self.exact_format(sql);
+        super::json_types::read_typed(self, sql, format).await
+    }
+
     /// Returns the values of a result row.
     pub(crate) fn typed_row(
         &self,
@@ -278,21 +287,16 @@ impl Session {
         &mut self,
         sql: &[u8],
     ) -> Result<TypedValue, ProcedureStepError> {
-        let Cell { column, value } = self.cell_in(sql, self.exact_format(sql)).await?;
+        let Cell { column, value } = Self::only_cell(self.exact_rows(sql).await?)?;
         Ok(self.typed_row(&[column], &[value]).pop().unwrap_or(Value::Null.into()))
     }
 
     /// Runs a scalar query and returns its value as UTF-8 text.
     pub(crate) async fn cell(&mut self, sql: &[u8]) -> Result<Cell, ProcedureStepError> {
-        self.cell_in(sql, ResultFormat::default()).await
+        Self::only_cell(self.rows(sql).await?)
     }
 
-    async fn cell_in(
-        &mut self,
-        sql: &[u8],
-        format: ResultFormat,
-    ) -> Result<Cell, ProcedureStepError> {
-        let mut rows = self.rows_in(sql, format).await?;
+    fn only_cell(mut rows: TextResult) -> Result<Cell, ProcedureStepError> {
         if rows.rows.len() > 1 {
             let text = "Subquery returns more than 1 row";
             return Err(SqlError::of_program(1242, b"21000", text).into());

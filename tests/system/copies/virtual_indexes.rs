@@ -1,0 +1,109 @@
+//! An index on `DATE(timestamp)` stays usable in its writers' time zone, or the copy is refused.
+
+use super::backup::{back_up, restore};
+use anyhow::{Result, ensure};
+use mysql_async::Conn;
+use shardline_tests::{
+    UpCluster,
+    import::{ImportCommand, Source},
+    released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
+    server::is_mysql,
+    sql,
+    timing::HANG,
+    wait,
+};
+
+fn create(name: &str) -> String {
+    format!(
+        "CREATE TABLE d.{name} (id INT PRIMARY KEY, n INT, at TIMESTAMP DEFAULT '2020-01-02 05:00', {})",
+        if is_mysql() {
+            "KEY by_day (n, (DATE(at)))"
+        } else {
+            "day DATE AS (DATE(at)) VIRTUAL, KEY by_day (n, day)"
+        }
+    )
+}
+
+async fn indexed_ids(client: &mut Conn, table: &str) -> Result<Vec<String>> {
+    let day = if is_mysql() { "DATE(at)" } else { "day" };
+    let query = format!(
+        "SELECT id FROM d.{table} FORCE INDEX (by_day) WHERE n IS NULL AND {day} = '2020-01-02' ORDER BY id"
+    );
+    Ok(sql::rows(client, &query).await?.concat())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_index_from_utc_is_moved_or_imported() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let source = Source::start("d").await?;
+    source
+        .run(&[
+            "CREATE DATABASE d",
+            "SET time_zone = '+09:00'",
+            &create("t"),
+            "INSERT INTO d.t (id) VALUES (1)",
+        ])
+        .await?;
+    let report = ImportCommand::of(&cluster)
+        .ends_with(5, &format!("start {} --yes", source.arguments("d")))
+        .await?;
+    ensure!(format!("{report:?}").contains("index 'by_day'"), "{report:?}");
+
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE d"]).await?;
+    for (table, zone) in [("universal", "+00:00"), ("eastern", "+09:00")] {
+        let setup = [
+            format!("SET time_zone = '{zone}'"),
+            create(table) + " SINGLE ON s1",
+            format!("INSERT INTO d.{table} (id) VALUES (1), (2)"),
+        ];
+        sql::run(&mut client, &setup).await?;
+        let moved = sql::run(&mut client, &[format!("ALTER TABLE d.{table} SINGLE ON s2")]).await;
+        match moved {
+            Ok(()) => ensure!(table == "universal"),
+            Err(error) => ensure!(
+                table == "eastern" && format!("{error:#}").contains("index 'by_day'"),
+                error
+            ),
+        }
+        ensure!(indexed_ids(&mut client, table).await? == ["1", "2"], "{table}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_compensation_and_restore_keep_the_index() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let split =
+        " SHARD BY RANGE (id) (VALUES LESS THAN (2) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)";
+    let setup = [
+        "CREATE DATABASE d",
+        "SET time_zone = '+09:00'",
+        &(create("t") + split),
+        "INSERT INTO d.t (id) VALUES (0), (1), (2)",
+        "UPDATE d.t SET id = 3 WHERE id = 0",
+    ];
+    sql::run(&mut client, &setup).await?;
+    ensure!(indexed_ids(&mut client, "t").await? == ["1", "2", "3"]);
+
+    let mut anchor = cluster.connect_shard("s1").await?;
+    sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
+    ensure!(sql::error_of(&mut client, "DELETE FROM d.t").await? == 1213);
+    sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
+    wait::until("the row is back", HANG, async || {
+        sql::value(&mut cluster.connect().await?, "SELECT at FROM d.t WHERE id = 2").await
+    })
+    .await?;
+    ensure!(indexed_ids(&mut client, "t").await? == ["1", "2", "3"]);
+
+    let backup = back_up(&cluster, &[]).await?;
+    sql::run(&mut client, &["DROP DATABASE d"]).await?;
+    for shard in ["s1", "s2"] {
+        sql::run(&mut cluster.connect_shard(shard).await?, &["SET GLOBAL time_zone = '+09:00'"])
+            .await?;
+    }
+    restore(&cluster, &[&backup], &["index 'by_day'"]).await?;
+    ensure!(indexed_ids(&mut client, "t").await? == ["1", "2", "3"]);
+    Ok(())
+}
