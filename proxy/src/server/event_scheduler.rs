@@ -22,7 +22,10 @@ const RUNNING_MAX: usize = 64;
 
 /// Runs until `stop`.
 pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
-    let Some(own) = shared.own_login().map(|login| login.address.to_string()) else { return };
+    let Some(own) = shared.own_login().map(|login| login.address.to_string()) else {
+        // A task that ends would stop the proxy.
+        return stop.triggered().await;
+    };
     if !Activity::Events.resumed(&shared.meta, &stop).await {
         return;
     }

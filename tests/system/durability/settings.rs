@@ -86,3 +86,24 @@ async fn an_early_proxy_gets_the_defaults_and_follows_every_change() -> Result<(
     ensure!(sql::run(&mut second, &long).await.is_err(), "the packet limit was not applied");
     sql::run(&mut third, &long).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_without_a_backend_password_keeps_running() -> Result<()> {
+    let (server, meta_port, port) = (Server::start().await?, Port::take()?, Port::take()?);
+    let (folder, node) = (server.folder().display(), format!("127.0.0.1:{}", meta_port.number()));
+    let _meta =
+        start(&server, "meta", &format!("--node-id 1 --listen {node} --data-dir {folder}/meta"))
+            .await?;
+    let proxy =
+        start(&server, "proxy", &format!("--meta {node} --listen 127.0.0.1:{}", port.number()))
+            .await?;
+    // Its background tasks have started by the time that it answers.
+    wait::until("it refuses an unknown account", HANG, || async {
+        let refused = Conn::new(client_options(port.number())).await.err();
+        ensure!(refused.as_ref().and_then(sql::error_number) == Some(1045));
+        Ok(())
+    })
+    .await?;
+    ensure!(!proxy.log_text().contains("essential task ended"), "{}", proxy.log_tail());
+    Ok(())
+}
