@@ -145,7 +145,9 @@ impl BackendConnection {
             self.read_option().await?;
             self.told.several = true;
         }
-        self.wire().set_sequence(1);
+        // A long command takes several sequence ids.
+        let full_packets = (packet.sql().len() + 1) / shardline_wire::packet::PAYLOAD_MAX;
+        self.wire().set_sequence((full_packets + 1) as u8);
         let mut answer = PacketResponse::default();
         let mut bounds = RemainingLimits::new(limits);
         let mut status = None;

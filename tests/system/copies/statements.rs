@@ -114,3 +114,21 @@ async fn writes_keep_digits_and_bytes(client: &mut Conn) -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_of_several_packets_changes_its_shard() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let script = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, e ENUM('a'), b LONGBLOB) \
+         SHARD BY RANGE (id) (VALUES LESS THAN (2) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "INSERT INTO d.t VALUES (1, 'a', REPEAT('ab', 9000000))",
+        "UPDATE d.t SET id = 2",
+    ];
+    sql::run(&mut client, &script).await?;
+    ensure!(
+        sql::value(&mut client, "SELECT id FROM d.t WHERE b = REPEAT('ab', 9000000)").await? == "2"
+    );
+    Ok(())
+}

@@ -204,7 +204,7 @@ impl Executor {
         let connection: &mut PooledConnection = &mut scratch.connection;
         let (answer, lines) = match std::mem::take(&mut scratch.sent) {
             PendingLoad::Nothing => return Ok(()),
-            PendingLoad::Insert => (self.read_ok_watched(connection).await, None),
+            PendingLoad::Insert => (self.read_next_ok_watched(connection).await, None),
             PendingLoad::Lines => {
                 return Err(
                     SqlError::internal("LOAD DATA on the compute node was not terminated").into()

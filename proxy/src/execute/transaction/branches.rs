@@ -382,16 +382,6 @@ impl Executor {
 impl Executor {
     /// Reads an OK or ERR packet while watching for KILL and client disconnect. A killed statement
     /// returns its error.
-    pub(crate) async fn read_ok_watched(
-        &mut self,
-        connection: &mut PooledConnection,
-    ) -> Result<Result<OkPacket, SqlError>, WatchFailure> {
-        connection.wire().set_sequence(1);
-        self.read_next_ok_watched(connection).await
-    }
-
-    /// Like [`Session::read_ok_watched`], but continues the connection's sequence numbers, as
-    /// needed after a multi-packet command or LOAD DATA contents.
     pub(crate) async fn read_next_ok_watched(
         &mut self,
         connection: &mut PooledConnection,
