@@ -266,6 +266,36 @@ impl Member {
         Ok(names.map(|name| text(value(name))))
     }
 
+    /// Whether a branch was prepared before this server was seeded, so that only the binlogs of other
+    /// servers have its changes.
+    ///
+    /// # Errors
+    /// A query fails.
+    pub async fn may_lack_undo_data(&mut self) -> Result<bool, MemberError> {
+        let table = |database: &str, name: &str| {
+            format!(
+                "information_schema.tables WHERE table_schema = '{database}' AND table_name = '{name}'"
+            )
+        };
+        let branches = table("_shardline", "branch");
+        if !self.is_busy(&format!("SELECT 1 FROM {branches}")).await?
+            || self.has_whole_log().await?
+        {
+            return Ok(false);
+        }
+        let has_clones = format!("SELECT 1 FROM {}", table("performance_schema", "clone_status"));
+        let seeded = if self.is_busy(&has_clones).await? {
+            "MAX(end_time) FROM performance_schema.clone_status".to_owned()
+        } else {
+            format!("create_time + INTERVAL 1 SECOND FROM {branches}")
+        };
+        let older = format!(
+            "SELECT 1 FROM _shardline.branch WHERE state = 1 \
+             AND prepared_at < CONVERT_TZ((SELECT {seeded}), @@time_zone, '+00:00') LIMIT 1"
+        );
+        self.is_busy(&older).await
+    }
+
     /// Whether the binlog goes back to the server's first transaction, so that an empty server can
     /// replicate from it.
     ///

@@ -192,12 +192,20 @@ impl Rebuild {
 
         // An apply error suggests changes that were never logged. Moving a directory costs little.
         let is_logged = !known.has_lost_data && (is_drained || self.local.is_none());
-        if (is_logged && shared.contains(&status.received()))
+        let has_undo_data =
+            self.supervisor.member(&self.shard.primary).may_lack_undo_data().await?;
+        if (is_logged && !has_undo_data && shared.contains(&status.received()))
             || (is_drained && salvage::databases(replica).await?.is_empty())
         {
             return Ok(Salvage::Nothing);
         }
         let directory = self.saved.create(&format!("{}-{}", self.shard.name, self.name))?;
+        if has_undo_data && let Err(error) = salvage::save_binlog(replica, &directory).await {
+            if self.local.is_some() {
+                return Ok(Salvage::DataDirectory(directory));
+            }
+            return Err(error).inspect_err(|_| drop(std::fs::remove_dir(&directory)));
+        }
         if is_logged {
             match salvage::save_transactions(replica, &shared, &directory).await {
                 Ok(()) => return Ok(Salvage::File(directory)),

@@ -19,6 +19,25 @@ use std::{
     process::Stdio,
 };
 
+const DECODING: [&str; 3] = ["--read-from-remote-server", "--to-last-log", "--verbose"];
+
+/// Writes the replica's whole binary log to `binlog.sql` in `directory`, with readable row images.
+///
+/// # Errors
+/// The tool fails.
+pub(super) async fn save_binlog(
+    replica: &mut Claim,
+    directory: &Path,
+) -> Result<(), OperationError> {
+    let first = replica.value("SHOW BINARY LOGS").await?;
+    decode_binlog(
+        replica,
+        DECODING.map(str::to_owned).into_iter().chain(first).collect(),
+        &directory.join("binlog.sql"),
+    )
+    .await
+}
+
 /// Writes the replica's transactions beyond `shared` to `transactions.sql` in `directory`.
 ///
 /// # Errors
@@ -42,7 +61,7 @@ pub(super) async fn save_transactions(
     };
     let range =
         range.ok_or_else(|| OperationError::failed("binlog", "the binary log was purged"))?;
-    let options = ["--read-from-remote-server", "--to-last-log", "--verbose"].map(str::to_owned);
+    let options = DECODING.map(str::to_owned);
     let arguments = options.into_iter().chain(range).collect();
     decode_binlog(replica, arguments, &directory.join("transactions.sql")).await
 }

@@ -58,6 +58,14 @@ mod slow {
             Ok(())
         })
         .await?;
+        // The primary now looks as if it had been seeded after the prepare.
+        let backdate = [
+            "SET sql_log_bin = 0",
+            "UPDATE _shardline.branch SET prepared_at = prepared_at - INTERVAL 1 HOUR",
+        ];
+        sql::run(&mut cluster.connect_shard("s2").await?, &backdate).await?;
+        let remove = ["shard", "remove-replica", "s2", "s2-r1", "--yes"];
+        ensure!(crate::operations::ends_with(&cluster, 5, &remove).await?.contains("unresolved"));
         sql::run(&mut anchor, &[released::ALLOW_DECISIONS]).await?;
         released::until_compensated(cluster.options()).await
     }

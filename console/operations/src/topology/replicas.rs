@@ -356,6 +356,12 @@ impl Topology {
             return Err(OperationError::precondition("refused", problem).hint(PROMOTE_FIRST));
         }
         match (status, primary) {
+            (Ok(_), Ok(_)) if self.member(&shard.primary).may_lack_undo_data().await? => {
+                let problem = "a distributed transaction is unresolved, and its compensation may need this replica's binary log";
+                let refusal = OperationError::precondition("refused", problem)
+                    .hint("resolve it first (shardline txn list), or use --force");
+                if request.force { Ok(false) } else { Err(refusal) }
+            }
             (Ok(status), Ok(primary)) => {
                 Ok(record.is_redundant(&place(&replica.address), &status, &primary))
             }
