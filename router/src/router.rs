@@ -209,9 +209,12 @@ fn prefixed(
             .table(&name.database, &name.table)
             .is_some_and(|table| catalog.has_effects(table) || table.depends_on_time_zone())
     };
+    let sets_checks = (0..statement)
+        .filter_map(|at| tokens.identifier(at))
+        .any(|it| it.eq_ignore_ascii_case("unique_checks"));
     let found = found.map(|found| {
         found.filter(|(_, touches, _)| {
-            prefix != Prefix::Set || !touches.tables.iter().any(has_effects)
+            prefix != Prefix::Set || !(sets_checks || touches.tables.iter().any(has_effects))
         })
     });
     match (found, prefix) {

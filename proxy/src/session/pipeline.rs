@@ -22,4 +22,5 @@ pub(crate) mod row_by_row;
 pub(super) mod row_counts;
 pub(super) mod sample;
 pub(crate) mod self_check;
+mod unique_checks;
 mod unlocked_reads;

@@ -7,6 +7,7 @@ use shardline_model::sql::quote_identifier;
 use std::collections::BTreeMap;
 
 const ZONE_PREFIX: &str = "_shardline_zone ";
+const TABLE_ZONE_PREFIX: &str = "_shardline_table_zone ";
 const VALUES_PREFIX: &str = "_shardline_values ";
 const FINGERPRINT_DIGITS: usize = 32;
 /// Maximum number of fingerprints in one savepoint.
@@ -17,7 +18,14 @@ const FINGERPRINTS_MAX: usize = 8_192;
 pub struct UndoHints {
     /// `None` for the server's default.
     zone: Option<String>,
+    /// The tables that were written in another zone, by [`table_key`].
+    table_zones: BTreeMap<String, Option<String>>,
     values: BTreeMap<u64, u64>,
+}
+
+/// The binlog reader returns savepoint names in lower case.
+fn table_key(database: &str, table: &str) -> String {
+    format!("{database}\0{table}").bytes().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn split(fingerprint: &[u8]) -> Option<(u64, u64)> {
@@ -32,6 +40,12 @@ impl UndoHints {
         for name in savepoints {
             if let Some(zone) = name.as_ref().strip_prefix(ZONE_PREFIX.as_bytes()) {
                 hints.zone = Some(String::from_utf8_lossy(zone).into_owned());
+            } else if let Some(entry) = name.as_ref().strip_prefix(TABLE_ZONE_PREFIX.as_bytes()) {
+                if let Some((table, zone)) = String::from_utf8_lossy(entry).split_once('=') {
+                    hints
+                        .table_zones
+                        .insert(table.to_owned(), (!zone.is_empty()).then(|| zone.to_owned()));
+                }
             } else if let Some(values) = name.as_ref().strip_prefix(VALUES_PREFIX.as_bytes()) {
                 values.chunks(FINGERPRINT_DIGITS).for_each(|it| hints.add_value(it));
             }
@@ -49,12 +63,25 @@ impl UndoHints {
             (!digits.is_empty()).then(|| format!("{VALUES_PREFIX}{digits}"))
         });
         let zone = self.zone.as_ref().map(|zone| format!("{ZONE_PREFIX}{zone}"));
-        values.chain(zone).map(|name| format!("SAVEPOINT {}", quote_identifier(&name)))
+        let tables = self.table_zones.iter().map(|(table, zone)| {
+            format!("{TABLE_ZONE_PREFIX}{table}={}", zone.as_deref().unwrap_or_default())
+        });
+        values
+            .chain(zone)
+            .chain(tables)
+            .map(|name| format!("SAVEPOINT {}", quote_identifier(&name)))
     }
 
     /// Starts with a [zone](Self::zone), and no fingerprints.
     pub fn in_zone(zone: Option<String>) -> Self {
-        Self { zone, values: BTreeMap::new() }
+        Self { zone, ..Self::default() }
+    }
+
+    /// Gives one table its own zone.
+    pub fn set_zone(&mut self, database: &str, table: &str, zone: Option<String>) {
+        if zone != self.zone {
+            self.table_zones.insert(table_key(database, table), zone);
+        }
     }
 
     /// Makes a compensation ignore the logged generated values, as any fingerprint does.
@@ -68,8 +95,8 @@ impl UndoHints {
     }
 
     /// The zone that reproduces the values without a fingerprint; `None` for the server's default.
-    pub fn zone(&self) -> Option<&str> {
-        self.zone.as_deref()
+    pub fn zone(&self, database: &str, table: &str) -> Option<&str> {
+        self.table_zones.get(&table_key(database, table)).unwrap_or(&self.zone).as_deref()
     }
 
     /// Adds a fingerprint. The first one of a column is from before the transaction, and stays.
@@ -105,10 +132,12 @@ mod tests {
         let mut hints = UndoHints::in_zone(Some("+08:00".to_owned()));
         (0..=FINGERPRINTS_MAX).for_each(|key| hints.add_value(&fingerprint(key, 1)));
         hints.add_value(&fingerprint(0, 2));
+        hints.set_zone("d", "u", None);
 
         let names = hints.statements().map(|it| it.split('`').nth(1).unwrap().to_owned());
         let read = UndoHints::read(names);
         assert_eq!(read, hints);
+        assert_eq!([read.zone("d", "t"), read.zone("d", "u")], [Some("+08:00"), None]);
         assert!(read.accepts(&fingerprint(0, 1)) && !read.accepts(&fingerprint(0, 2)));
         assert!(read.accepts(&fingerprint(usize::MAX, 2)));
     }
@@ -119,7 +148,10 @@ mod tests {
         hints.add_value(&fingerprint(1, 2));
         let mut sql = FingerprintSql::new("d", "t");
         sql.add_column("at", true);
-        let lines = Vec::from_iter(hints.statements().chain([sql.of("day", false)]));
-        shardline_formats::layout::check("undo-hints", 1, &(lines.join("\n") + "\n"));
+        for version in [1, 2] {
+            let lines = Vec::from_iter(hints.statements().chain([sql.of("day", false)]));
+            shardline_formats::layout::check("undo-hints", version, &(lines.join("\n") + "\n"));
+            hints.set_zone("d", "t", Some("+09:00".to_owned()));
+        }
     }
 }

@@ -40,3 +40,29 @@ async fn rows_that_commit_while_ddl_waits_are_kept() -> Result<()> {
     ensure!(sql::value(&mut shard, recycled).await? == "3");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_in_a_bulk_load_keeps_the_rest_of_the_transaction() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let script = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.debit (n INT) SINGLE ON s1",
+        "CREATE TABLE d.credit (n INT) SINGLE ON s2",
+        "CREATE TABLE d.loaded (id INT PRIMARY KEY) SINGLE ON s2",
+        "INSERT INTO d.credit VALUES (0)",
+        "SET unique_checks = 0, foreign_key_checks = 0",
+        "BEGIN",
+        "INSERT INTO d.debit VALUES (-10)",
+        "UPDATE d.credit SET n = 10",
+        "INSERT INTO d.loaded VALUES (1), (2)",
+    ];
+    sql::run(&mut client, &script).await?;
+    ensure!(sql::error_of(&mut client, "INSERT INTO d.loaded VALUES (3), (1)").await? == 1062);
+    sql::run(&mut client, &["COMMIT"]).await?;
+    ensure!(
+        sql::rows(&mut client, "SELECT n, @@unique_checks + 0 FROM d.credit").await?
+            == [["10", "0"]]
+    );
+    Ok(())
+}

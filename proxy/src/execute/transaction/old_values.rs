@@ -33,6 +33,9 @@ const CONDITION_VARIABLES: [&str; 3] = ["time_zone", "sql_mode", "div_precision_
 const QUERY_PREFIX: &str = "SET STATEMENT sql_big_selects = 1, max_statement_time = 0, \
      sql_select_limit = 18446744073709551615, lock_wait_timeout = 10 FOR";
 
+/// The condition of a statement whose old rows are not needed.
+pub(crate) const NO_ROWS: &str = "FALSE";
+
 /// Rows that a statement may update or delete, in a table with generated columns that depend on the
 /// time zone.
 #[derive(Clone, Debug)]
@@ -67,12 +70,16 @@ pub(crate) struct ReplacedRowSet {
 
 impl ReplacedRowSet {
     pub(crate) fn add(&mut self, rows: &ReplacedRows) {
-        self.bytes += rows.condition.as_ref().map_or(0, String::len);
-        let condition = rows.condition.as_ref().filter(|_| self.bytes <= CONDITION_BYTES_MAX);
+        self.bytes += rows.condition.as_ref().filter(|it| *it != NO_ROWS).map_or(0, String::len);
+        let condition = rows
+            .condition
+            .as_ref()
+            .filter(|it| *it == NO_ROWS || self.bytes <= CONDITION_BYTES_MAX);
         let is_alike =
             |it: &&mut ReplacedRows| it.table == rows.table && it.settings == rows.settings;
         match (self.entries.iter_mut().rfind(is_alike).map(|it| &mut it.condition), condition) {
             (Some(None), _) => {}
+            (Some(_), Some(more)) if more == NO_ROWS => {}
             (Some(Some(known)), Some(more)) if known.len() < QUERY_BYTES => {
                 known.extend([" OR ", more]);
             }
@@ -88,24 +95,28 @@ pub(super) async fn log_hints(
     written: &WriteSet,
     catalog: &Catalog,
 ) -> Result<(), Failure> {
-    let names = written.tables(shard).into_iter().flatten();
-    let mut tables = names.filter_map(|it| catalog.table(&it.database, &it.table));
-    if !tables.any(|table| table.depends_on_time_zone()) {
-        return Ok(());
-    }
-    let entries = written.replaced_rows(shard).map_or(&[][..], |it| &it.entries);
-    let zone =
-        entries.first().map_or(exec.state.variable("time_zone"), ReplacedRows::zone).cloned();
-    let mut hints = UndoHints::in_zone(zone.as_ref().map(|it| it.plain_text().to_string()));
-    if entries.iter().any(|it| it.zone() != zone.as_ref()) {
-        hints.distrust_images();
+    let Some(ReplacedRowSet { entries, .. }) = written.replaced_rows(shard) else { return Ok(()) };
+    // A compensation computes a table's values in the zone of its first write.
+    let zone_of = |rows: &ReplacedRows| entries.iter().find(|it| it.table == rows.table)?.zone();
+    let name = |zone: &SqlLiteral| zone.plain_text().into_owned();
+    let mut hints = UndoHints::in_zone(entries.first().and_then(zone_of).map(name));
+    for rows in entries {
+        hints.set_zone(&rows.table.database, &rows.table.table, zone_of(rows).map(name));
+        if exec.mode.is_mariadb() && rows.zone() != zone_of(rows) {
+            hints.distrust_images();
+        }
     }
 
-    let mut log = HintLog { exec, shard, catalog, zone, hints };
+    let mut log = HintLog { exec, shard, catalog, hints };
     let mut scanned = Vec::new();
-    let (whole, narrowed): (Vec<_>, Vec<_>) = entries.iter().partition(|it| it.condition.is_none());
+    let (whole, narrowed): (Vec<_>, Vec<_>) = entries
+        .iter()
+        .filter(|it| it.condition.as_deref() != Some(NO_ROWS))
+        .partition(|it| it.condition.is_none());
     for rows in whole.into_iter().chain(narrowed) {
-        if !scanned.contains(&&rows.table) && Box::pin(log.add(rows)).await? == Extent::Table {
+        if !scanned.contains(&&rows.table)
+            && Box::pin(log.add(rows, zone_of(rows))).await? == Extent::Table
+        {
             scanned.push(&rows.table);
         }
     }
@@ -124,13 +135,16 @@ struct HintLog<'a> {
     exec: &'a mut Executor,
     shard: ShardId,
     catalog: &'a Catalog,
-    /// The zone in which a compensation computes the values that have no fingerprint.
-    zone: Option<SqlLiteral>,
     hints: UndoHints,
 }
 
 impl HintLog<'_> {
-    async fn add(&mut self, rows: &ReplacedRows) -> Result<Extent, Failure> {
+    /// Logs the values that `zone` does not reproduce.
+    async fn add(
+        &mut self,
+        rows: &ReplacedRows,
+        zone: Option<&SqlLiteral>,
+    ) -> Result<Extent, Failure> {
         let distributed = self.exec.shared.distributed.clone();
         let is_virtual =
             distributed.lacks_stored_columns(self.catalog, self.shard, &rows.table).await;
@@ -140,7 +154,7 @@ impl HintLog<'_> {
         let select = format!("{QUERY_PREFIX} {} WHERE", select_fingerprints(table));
 
         if let Some(condition) = &rows.condition {
-            let filter = if rows.zone() == self.zone.as_ref() { &differs } else { "TRUE" };
+            let filter = if rows.zone() == zone { &differs } else { "TRUE" };
             let sql = format!("{select} ({condition}) AND {filter}");
             // A condition can fail on a row that its statement never looked at.
             if self.add_query(rows.settings.clone(), &sql).await?.is_ok() {
@@ -149,7 +163,7 @@ impl HintLog<'_> {
         }
 
         let mut settings = SessionState::new(Names::utf8mb4(), None);
-        if let Some(zone) = &self.zone {
+        if let Some(zone) = zone {
             set(&mut settings, "time_zone", zone.clone())?;
         }
         let added = self.add_query(settings, &format!("{select} {differs}")).await?;

@@ -168,7 +168,11 @@ impl Session {
         let is_small = sql.len() < large_statement::BYTES_MIN;
         let template = is_small.then(|| self.template_of_any(sql, catalog, &mut scratch))?.ok()?;
         let is_governed = super::policy::needs_attention(&self.exec, &template, sql, catalog);
-        if template.rewrite().is_some() || self.may_meet_moves(&template) || is_governed {
+        if template.rewrite().is_some()
+            || self.may_meet_moves(&template)
+            || is_governed
+            || super::unique_checks::are_off(&self.exec)
+        {
             return None;
         }
         let effects =
@@ -190,10 +194,14 @@ impl Session {
         {
             return None;
         }
-        let note = || WriteSetEntry {
-            databases: template.touched_databases().into(),
-            touches: Some(template.touches(&input)),
-            ..WriteSetEntry::default()
+        let note = || {
+            let touches = template.touches(&input);
+            WriteSetEntry {
+                databases: template.touched_databases().into(),
+                replaced: replaced_rows::of_write(self, (&template, &input), &plan, &touches),
+                touches: Some(touches),
+                ..WriteSetEntry::default()
+            }
         };
         accept(&plan, &note).map(|()| is_privileged)
     }

@@ -29,6 +29,16 @@ impl Session {
         statement: Statement<'_>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
+        if noted.note.is_some()
+            && super::unique_checks::are_off(&self.exec)
+            && !matches!(noted.plan, Plan::Session(_) | Plan::Ddl(_))
+        {
+            super::unique_checks::set(&mut self.exec, true);
+            let done = Box::pin(self.run_plan(noted, statement, catalog)).await;
+            super::unique_checks::set(&mut self.exec, false);
+            return done;
+        }
+
         let AnnotatedPlan { plan, note, lookup, check, .. } = noted;
         match plan {
             Plan::Single(single) if single.traits.locks_names => {

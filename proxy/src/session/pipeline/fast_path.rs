@@ -59,6 +59,7 @@ impl Session {
             && statement.parameters.long.is_none()
             && !traits.assigns_variables
             && !traits.locks_names
+            && note.is_none_or(|_| !super::unique_checks::are_off(&self.exec))
             && !self.exec.governed.inspects_response()
             && self.has_server_insert_id(single);
         let access = Access::of(traits);

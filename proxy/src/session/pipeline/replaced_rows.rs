@@ -1,9 +1,10 @@
 //! Derives the [`ReplacedRows`] of a write.
 
 use crate::{
-    execute::transaction::old_values::ReplacedRows,
+    execute::transaction::old_values::{NO_ROWS, ReplacedRows},
     session::{Session, statements::sql_prepare::with_values},
 };
+use shardline_backend::state::SqlLiteral;
 use shardline_model::{catalog::Table, sql::quote_identifier};
 use shardline_router::{
     access_set::{AccessSet, Keys, RowKeySpace},
@@ -12,7 +13,7 @@ use shardline_router::{
     write_statement::{WriteStatement, replaced_rows::WriteContext},
 };
 
-/// Returns one entry for each table whose old values the binary log would lack.
+/// Returns entries for the written tables that depend on the time zone.
 pub(super) fn of_write(
     session: &Session,
     (template, input): (&Template, &BindInput<'_>),
@@ -20,8 +21,23 @@ pub(super) fn of_write(
     touches: &AccessSet,
 ) -> Vec<ReplacedRows> {
     let effects = session.all_effects(template, input.sql, input.catalog);
-    // An import writes the rows of an aborted transaction again.
-    let Some(effects) = effects.filter(|_| session.importer.is_none()) else { return Vec::new() };
+    let Some(effects) = effects else { return Vec::new() };
+    let mut state = session.exec.state.clone();
+    if !session.exec.mode.is_mariadb()
+        && let Some(zone) = hinted_zone(input.sql)
+    {
+        let _ = state.set_variable("time_zone", zone);
+    }
+    let zoned = touches.tables.iter().filter(|name| {
+        input.catalog.table(&name.database, &name.table).is_some_and(|it| it.depends_on_time_zone())
+    });
+    let zones = zoned
+        .map(|name| ReplacedRows::new(TableName::clone(name), Some(NO_ROWS.to_owned()), &state));
+    if session.importer.is_some() {
+        // An import writes the rows of an aborted transaction again.
+        return zones.collect();
+    }
+
     // A staged write adds the keys of its rows.
     let direct = effects.replaced.iter().filter(|_| !matches!(plan, Plan::StagedWrite(_)));
     let indirect = effects.replaced_by_programs.iter().filter(|_| !session.row_by_row.is_step);
@@ -34,7 +50,17 @@ pub(super) fn of_write(
         let is_shared = !session.exec.is_temporary(&name);
         is_shared.then(|| ReplacedRows::new(name, condition, &session.exec.state))
     });
-    entries.collect()
+    entries.chain(zones).collect()
+}
+
+/// The zone of MySQL's optimizer hint `SET_VAR(time_zone = '..')`, which follows the first keyword.
+fn hinted_zone(sql: &[u8]) -> Option<SqlLiteral> {
+    let head = &sql[..sql.iter().position(|byte| *byte == b'(')?];
+    let hints = &sql[head.windows(3).position(|it| it == b"/*+")?..];
+    let hints = str::from_utf8(&hints[..hints.windows(2).position(|it| it == b"*/")?]).ok()?;
+    let hints = hints.to_lowercase().replace(char::is_whitespace, "");
+    let (zone, _) = hints.split_once("set_var(time_zone=")?.1.split_once(')')?;
+    SqlLiteral::text(zone.trim_matches(['\'', '"']).as_bytes(), None).ok()
 }
 
 fn condition(

@@ -2,7 +2,7 @@
 //! rows of all other transactions are skipped without being decoded.
 
 use super::{AuditedLocalTxn, ChangeChecksum, ProtocolStep, ROWS_MAX};
-use shardline_binlog::{ChangeKind, DecodeError, Event, EventBody, Row, Rows, Value};
+use shardline_binlog::{ChangeKind, DecodeError, Event, EventBody, Row, Rows, Value, json::Json};
 use shardline_meta_client::MetaClient;
 use shardline_model::id::ShardId;
 use shardline_txn::{
@@ -210,7 +210,13 @@ fn hash(table: &str, row: &Row, skipped: &[usize]) -> u128 {
     table.hash(&mut hasher);
     for (_, value) in row.iter().enumerate().filter(|(at, _)| !skipped.contains(at)) {
         value.is_some().hash(&mut hasher);
-        value.iter().for_each(|value| value.hash_bits(&mut hasher));
+        match value {
+            // One document has several binary forms.
+            Some(Value::Json(bytes)) => {
+                Json::decode(bytes).map(|it| it.to_string()).map_err(|_| bytes).hash(&mut hasher)
+            }
+            _ => value.iter().for_each(|value| value.hash_bits(&mut hasher)),
+        }
     }
     hasher.digest128()
 }

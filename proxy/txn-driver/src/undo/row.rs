@@ -34,7 +34,7 @@ impl Undo<'_> {
         // Daylight saving time may give a row's timestamps different offsets.
         let may_span_seasons = self.count_timestamps(change) > 1 && self.has_stored_columns(change);
         if may_span_seasons || self.needs_session_zone(change) {
-            let local = session_zone::enter(connection, self.hints.zone(), change).await?;
+            let local = session_zone::enter(connection, self.zone(change), change).await?;
             if self.try_undo(connection, &local).await?.is_none() {
                 send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
                 return Ok(None);
@@ -64,7 +64,7 @@ impl Undo<'_> {
 
         if mismatch.is_some() && self.may_recompute && self.has_stored_columns(change) {
             let plain = session_zone::without_generated(change, self.columns(change));
-            let local = session_zone::enter(connection, self.hints.zone(), &plain).await?;
+            let local = session_zone::enter(connection, self.zone(change), &plain).await?;
             if self.run(connection, &self.plan(&[local])?).await?.0 {
                 let RowReport { table, key, .. } = undo::report_row(change, &self.lookup())?;
                 tracing::warn!(
@@ -89,7 +89,7 @@ impl Undo<'_> {
         if self.undo_row(connection, change, zones).await?.is_none() {
             return Ok(());
         }
-        let local = session_zone::enter(connection, self.hints.zone(), change).await?;
+        let local = session_zone::enter(connection, self.zone(change), change).await?;
         self.overwrite_row(connection, &local).await?;
         // The row now matches its old image. It is removed, so that a search can insert it.
         if local.before.is_some() {
@@ -120,6 +120,10 @@ impl Undo<'_> {
             || table.is_some_and(|it| it.has_functional_index)
     }
 
+    fn zone(&self, change: &RowChange) -> Option<&str> {
+        self.hints.zone(&change.table.database, &change.table.table)
+    }
+
     fn columns(&self, change: &RowChange) -> &[ColumnDefinition] {
         self.lookup()(&change.table.database, &change.table.table).map_or(&[], |it| &it.columns)
     }
@@ -136,7 +140,7 @@ impl Undo<'_> {
     pub(super) fn needs_session_zone(&self, change: &RowChange) -> bool {
         self.has_fingerprints(change)
             || (self.has_virtual_columns(change)
-                && (self.count_timestamps(change) > 0 || self.hints.zone().is_some()))
+                && (self.count_timestamps(change) > 0 || self.zone(change).is_some()))
             || (change.before.iter().flatten().any(Option::is_none)
                 && self.has_stored_columns(change))
     }
