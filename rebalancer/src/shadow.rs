@@ -5,6 +5,7 @@
 mod compare;
 mod conversion;
 mod dropped_values;
+mod generated;
 mod link;
 mod replay;
 mod sql;

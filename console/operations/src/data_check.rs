@@ -12,6 +12,7 @@ mod confirm;
 mod definitions;
 mod replay;
 mod replicas;
+mod row_copy;
 mod scan;
 
 mod readmission;

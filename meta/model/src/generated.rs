@@ -15,12 +15,16 @@ impl Table {
 
     /// Whether a generated column or a functional index depends on the time zone.
     pub fn depends_on_time_zone(&self) -> bool {
-        self.details.iter().flat_map(|it| &it.constraints.generated).any(|(name, expression)| {
-            let mut timestamps = self.columns.iter().filter(|it| it.type_name() == "timestamp");
-            ["from_unixtime(", "unix_timestamp("].iter().any(|call| expression.contains(call))
-                || timestamps
-                    .any(|it| it.name == *name || expression.contains(&quote_identifier(&it.name)))
-        })
+        let mut all = self.details.iter().flat_map(|it| &it.constraints.generated);
+        all.any(|(name, expression)| self.reads_time_zone(name, expression))
+    }
+
+    /// Whether the generated column with this name and expression does so directly.
+    pub fn reads_time_zone(&self, name: &str, expression: &str) -> bool {
+        let mut timestamps = self.columns.iter().filter(|it| it.type_name() == "timestamp");
+        ["from_unixtime(", "unix_timestamp("].iter().any(|call| expression.contains(call))
+            || timestamps
+                .any(|it| it.name == name || expression.contains(&quote_identifier(&it.name)))
     }
 }
 

@@ -89,7 +89,8 @@ impl Column {
             "enum" | "set" if self.column_type.contains(['?', '\\']) => "longtext",
             "enum" | "set" => &self.column_type,
             "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring"
-            | "multipolygon" | "geometrycollection" | "geomcollection" | "vector" => "longblob",
+            | "multipolygon" | "geometrycollection" | "geomcollection" => "geometry",
+            "vector" => "longblob",
             _ => self.column_type.split(" /*").next().unwrap_or_default(),
         };
         match &self.collation {

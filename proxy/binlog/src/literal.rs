@@ -65,7 +65,7 @@ fn json_part(value: &Json) -> Option<String> {
         Json::Timestamp(moment) => json_timestamp(&moment.to_string()),
         Json::Opaque { kind, bytes } => json_opaque(*kind, bytes)?,
         Json::Date(date) => format!("CAST('{date}' AS DATE)"),
-        Json::Time(time) => format!("CAST('{time}' AS TIME(6))"),
+        Json::Time(time) => json_time(&time.to_string()),
         Json::DateTime(moment) => format!("CAST('{moment}' AS DATETIME(6))"),
         Json::Array(items) => {
             let items: Option<Vec<_>> = items.iter().map(json_part).collect();
@@ -95,6 +95,23 @@ pub fn decimal(text: &str) -> String {
 pub fn json_timestamp(text: &str) -> String {
     let datetime = format!("CAST(TIMESTAMP'{text}' AS JSON)");
     format!("IFNULL({},{datetime})", json_of_column(&datetime, "TIMESTAMP(6)"))
+}
+
+/// Builds a JSON value of type `TIME`. MySQL 8.4 takes each 32 hours of one for a day.
+pub fn json_time(text: &str) -> String {
+    const HOURS_MAX: i32 = 838;
+    let plain = format!("TIME'{text}'");
+    let (hours, rest) = text.split_once(':').unwrap_or_default();
+    let hours = hours.parse::<i16>().map_or(0, i32::from);
+    let stretched = hours / 24 * 32 + hours % 24;
+    if hours.abs() < 32 || stretched.abs() > HOURS_MAX {
+        return plain;
+    }
+    let is_correct = "LOCATE('32',CAST(TIME'32:00:00' AS JSON))";
+    json_of_column(
+        &format!("CAST(IF({is_correct},{plain},TIME'{stretched}:{rest}') AS JSON)"),
+        "JSON",
+    )
 }
 
 /// Builds a binary JSON value with a column type code; `None` for an unknown code.

@@ -36,7 +36,7 @@ pub fn create_sql(name: &str, table: &Table, index: &GlobalIndex) -> Option<Stri
     ))
 }
 
-/// Returns the backfill of an index of `table`, whose own table is `own`. It must run in UTC.
+/// Returns the backfill of an index of `table`, whose own table is `own`.
 pub fn fill(
     catalog: &Catalog,
     table: &Table,

@@ -2,6 +2,7 @@
 
 mod charset;
 mod data_type;
+mod json_type;
 mod literal;
 mod result_format;
 #[cfg(test)]

@@ -144,7 +144,8 @@ fn sql_value(token: &str, kind: Option<&str>) -> Option<String> {
     };
     let is_temporal = || text.bytes().all(|it| it.is_ascii_digit() || b"-:. ".contains(&it));
     match kind? {
-        keyword @ ("DATE" | "TIME") if is_temporal() => Some(format!("{keyword}'{text}'")),
+        "DATE" if is_temporal() => Some(format!("DATE'{text}'")),
+        "TIME" if is_temporal() => Some(literal::json_time(text)),
         "DATETIME" if is_temporal() => Some(format!("TIMESTAMP'{text}'")),
         "TIMESTAMP" if is_temporal() => Some(literal::json_timestamp(text)),
         "BIT" | "BLOB" => {

@@ -10,6 +10,10 @@ pub mod virtual_index;
 
 pub use json::push_json;
 pub use query::{Query, ReadError, Row};
+pub use shardline_binlog::{
+    literal::{json_opaque, json_timestamp},
+    undo::Generated,
+};
 pub use value::{ColumnCodec, is_ascii, push_hex, push_quoted};
 
 /// The settings of a session that selects values for a [`ColumnCodec`], or writes its literals.

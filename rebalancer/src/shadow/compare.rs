@@ -2,7 +2,7 @@
 
 use shardline_binlog::literal::quote_identifier as quoted;
 use shardline_codec::definition::ColumnSchema;
-use shardline_model::sql::quote_string;
+use shardline_model::sql::{json_types, quote_string};
 
 /// The condition that two values of the column's type are the same, whatever its collation.
 pub(super) fn is_identical(column: &ColumnSchema, left: &str, right: &str) -> String {
@@ -13,8 +13,15 @@ pub(super) fn is_identical(column: &ColumnSchema, left: &str, right: &str) -> St
         "enum" | "set" => {
             format!("{} AND {}", both("", " + 0"), both("CONVERT(", " USING binary)"))
         }
-        "float" | "double" => both("", " * 1e0"),
-        "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" | "json" => {
+        // A point has the bits, with the sign of zero.
+        "float" | "double" => both("HEX(POINT(", ", 0))"),
+        "json" => format!(
+            "{} AND {} <=> {}",
+            both("CONVERT(", " USING binary)"),
+            json_types(left),
+            json_types(right)
+        ),
+        "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
             both("CONVERT(", " USING binary)")
         }
         _ => both("", ""),

@@ -108,6 +108,8 @@ pub(super) struct Conversion {
     pub(super) pairs: Vec<ColumnPair>,
     /// The stored generated columns that the server's ALTER TABLE would not compute again.
     pub(super) preserved: Vec<ColumnPair>,
+    /// The stored generated columns that depend on the time zone.
+    local: Vec<ColumnPair>,
     /// The columns of [`RowMapping::identity`].
     pub(super) identity: Vec<ColumnPair>,
     /// The `sql_mode` and the `time_zone` expression of the conversion.
@@ -162,6 +164,7 @@ impl Conversion {
             value == "0" && find(target, name).is_some_and(|it| it.data_type.starts_with("date"))
         });
         Some(Self {
+            local: super::generated::unchanged(source, target),
             reads_clock: reads_clock(target, mapping),
             computes: target.columns.len() > pairs.len(),
             checks_dates: stored.is_none() || adds_zero_date,
@@ -186,6 +189,21 @@ impl Conversion {
             format!("CAST({} AS UNSIGNED)", quoted(name))
         } else {
             quoted(name)
+        }
+    }
+
+    /// The generated columns whose values a session with [`Self::key_settings`] can check.
+    pub(super) fn local_columns(&self) -> &[ColumnPair] {
+        if self.key_zone() == self.zone { &self.local } else { &[] }
+    }
+
+    /// MySQL adds NOT NULL in place, which rejects a NULL. The stage is copied instead, which would
+    /// give a TIMESTAMP the current time. So the INSERT into the target must get the NULL.
+    pub(super) fn keep_nulls_if_in_place(&mut self) {
+        if self.mode.contains("STRICT_")
+            && self.pairs.iter().all(|it| it.source.declared_type == it.target.declared_type)
+        {
+            self.pairs.iter_mut().for_each(|it| it.target.is_nullable |= it.source.is_nullable);
         }
     }
 

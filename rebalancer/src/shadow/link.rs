@@ -362,10 +362,15 @@ async fn read_conversion(
 ) -> Result<Conversion, MoveError> {
     let source = session.read_table(&names[0].0, &names[0].1).await?;
     let target = session.read_table(&names[1].0, &names[1].1).await?;
-    Conversion::new(&source, &target, mapping, mode, &job.settings).ok_or_else(|| MoveError::Row {
-        table: job.sql_name(),
-        reason: "a column is missing on this shard; cancel the job".to_owned(),
-    })
+    let mut conversion = Conversion::new(&source, &target, mapping, mode, &job.settings)
+        .ok_or_else(|| MoveError::Row {
+            table: job.sql_name(),
+            reason: "a column is missing on this shard; cancel the job".to_owned(),
+        })?;
+    if session.family() == Family::Mysql {
+        conversion.keep_nulls_if_in_place();
+    }
+    Ok(conversion)
 }
 
 /// The settings that the copy needs beyond [`WRITING`].

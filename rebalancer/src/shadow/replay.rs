@@ -5,6 +5,7 @@
 use super::{
     ShadowJob,
     conversion::Errors,
+    generated::find_stale,
     sql::{CopySql, RowCopy, RowKey},
 };
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
     session::Session,
     state::Direction,
 };
-use shardline_binlog::{RowChange, TableMap, literal, undo::image::ColumnMapping};
+use shardline_binlog::{Family, RowChange, TableMap, literal, undo::image::ColumnMapping};
 use shardline_codec::Query;
 use shardline_mysql::connection::QueryResult;
 use shardline_replicate::{
@@ -35,6 +36,9 @@ pub(super) const POSITIONS: &str = "CREATE TABLE IF NOT EXISTS _shardline.shadow
 
 const WHAT: &str = "copying rows to the shadow table";
 const DUPLICATE: u16 = 1062;
+/// The errors for a NULL, of an INSERT and of MySQL's ALTER TABLE.
+const BAD_NULL: u16 = 1048;
+const INVALID_USE_OF_NULL: (u16, [u8; 5]) = (1138, *b"22004");
 /// Changed keys are applied early when there are this many.
 const PENDING_MAX: usize = 50_000;
 /// A duplicate is real if the same one recurs this often in a row; a stale copy causes only one.
@@ -106,7 +110,7 @@ impl Replay {
         copy: RowCopy,
     ) -> Result<Result<u64, MoveError>, MoveError> {
         let conversion = &self.sql.conversion;
-        if self.direction == Direction::Reverse && conversion.changes_values() {
+        if self.direction == Direction::Reverse {
             self.check_revertible(session, &copy.sources).await?;
         }
         // Altering the stage commits, so it comes first.
@@ -121,6 +125,12 @@ impl Replay {
             Err(MoveError::Refused { error, side, what }) if error.code == DUPLICATE => {
                 session.one(WHAT, "ROLLBACK").await?;
                 Err(MoveError::Refused { error, side, what })
+            }
+            Err(MoveError::Refused { mut error, side, what })
+                if error.code == BAD_NULL && session.family() == Family::Mysql =>
+            {
+                (error.code, error.sql_state) = INVALID_USE_OF_NULL;
+                return Err(MoveError::Refused { error, side, what });
             }
             written => Ok(written?.affected),
         };
@@ -138,8 +148,21 @@ impl Replay {
         session: &mut Session,
         sources: &[String],
     ) -> Result<(), MoveError> {
-        let loss = run_all(session, &self.sql.conversion.find_loss(sources)).await?;
-        let Some((key, column)) = loss.text(0).zip(loss.text(1)) else { return Ok(()) };
+        let conversion = &self.sql.conversion;
+        let mut checks =
+            Vec::from_iter(conversion.changes_values().then(|| conversion.find_loss(sources)));
+        for pair in conversion.local_columns() {
+            let key = || conversion.identity.iter().map(|it| &it.source);
+            checks.extend(
+                sources.iter().map(|rows| vec![find_stale(&pair.source, key(), (rows, "s"))]),
+            );
+        }
+        let mut found = None;
+        for statements in checks {
+            let loss = run_all(session, &statements).await?;
+            found = found.or(loss.text(0).zip(loss.text(1)));
+        }
+        let Some((key, column)) = found else { return Ok(()) };
         let reason = format!(
             "a revert would change the value of column '{column}' in row {key}; correct the row \
              and resume the job, or finish the job to keep the new definition"

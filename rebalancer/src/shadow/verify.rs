@@ -5,6 +5,7 @@ use super::{
     ShadowJob,
     compare::{is_identical, key_text},
     conversion::{ColumnPair, Conversion, Errors, STAGE},
+    generated::find_stale,
     replay::Replay,
     sql::is_copy,
 };
@@ -85,7 +86,7 @@ impl Verification {
         let rows =
             |table: &Table| format!("FROM {} WHERE {}", table.rows.from, table.rows.within(&range));
 
-        let queries = if self.pass == Pass::New {
+        let mut queries = if self.pass == Pass::New {
             vec![self.extra(job, &rows(&self.new))]
         } else if !self.has_same_key() {
             vec![self.differing(job, rows(&self.old))]
@@ -101,6 +102,18 @@ impl Verification {
                 vec![self.differing(job, old), self.extra(job, &new)]
             }
         };
+        if replay.direction == Direction::Forward
+            && self.forward.preserved.is_empty()
+            && (self.pass == Pass::New || self.has_same_key())
+        {
+            let key = || self.forward.identity.iter().map(|it| &it.target);
+            let columns = self.forward.local_columns().iter();
+            queries.extend(
+                columns.map(|it| {
+                    find_stale(&it.target, key(), (&rows(&self.new), &self.new.sql_name))
+                }),
+            );
+        }
         session.one(WHAT, &replay.sql.conversion.key_settings()).await?;
         for sql in queries {
             self.expect_no_rows(session, replay, job, &sql).await?;

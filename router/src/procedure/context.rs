@@ -176,7 +176,8 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
                 _ => None,
             });
-            (arguments.collect(), form)
+            let keys = usize::from(name == "JSON_OBJECT");
+            (arguments.skip(keys).step_by(keys + 1).collect(), form)
         }
         _ => return None,
     })

@@ -190,6 +190,14 @@ fn with_places(
     };
     // This visitor never breaks.
     let _ = parsed.statement.walk(&mut finder);
+    // The tree omits the document of JSON_TABLE.
+    let tables =
+        (0..pieces.len()).filter_map(|at| Some(at + 2..parse::json_table(pieces, at)? - 1));
+    let documents = tables.filter_map(|inside| pieces.split_commas(inside).into_iter().next());
+    for at in documents.flatten().filter(|at| named(*at)) {
+        let variable = pieces.identifier(at).and_then(|name| names(&name));
+        finder.found.extend(variable.map(|it| (at, (it, ValueForm::Typed))));
+    }
     let aliases = match which {
         AliasScope::All => finder.aliases(&parsed.statement, pieces),
         // Skip the expression itself, which directly follows SELECT.
@@ -221,6 +229,15 @@ struct VariableFinder<'a> {
     converted: BTreeMap<usize, ValueForm>,
     /// Pieces that are assigned to a column.
     destinations: BTreeMap<usize, Destination>,
+}
+
+/// The call that replaces `->` or `->>` after the variable at `index`, since they accept no literal.
+fn extraction(pieces: &Pieces<'_>, index: usize) -> Option<(&'static str, &'static str)> {
+    match (pieces.kind(index + 1)?, pieces.kind(index + 2)?) {
+        (TokenKind::Arrow, TokenKind::String) => Some((" JSON_EXTRACT(", ")")),
+        (TokenKind::LongArrow, TokenKind::String) => Some((" JSON_UNQUOTE(JSON_EXTRACT(", "))")),
+        _ => None,
+    }
 }
 
 fn place(expr: &Expr) -> Option<usize> {
@@ -292,8 +309,14 @@ impl VariableFinder<'_> {
             let start = pieces.start_of(index);
             sql.extend_from_slice(pieces.sql.get(copied..start).unwrap_or_default());
             copied = pieces.end_of(index + 1);
+            let extraction = extraction(pieces, index);
+            sql.extend(extraction.iter().flat_map(|(before, _)| before.bytes()));
             parts.push(Part::Sql(std::mem::take(&mut sql)));
             parts.push(Part::Value(*variable, form));
+            if let Some((_, after)) = extraction {
+                sql = [b",", pieces.text(index + 2), after.as_bytes()].concat();
+                copied = pieces.end_of(index + 3);
+            }
         }
         sql.extend_from_slice(pieces.sql.get(copied..).unwrap_or_default());
         parts.push(Part::Sql(sql));

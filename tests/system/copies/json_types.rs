@@ -13,7 +13,8 @@ use shardline_tests::{
     wait,
 };
 
-const VALUES: [(&str, &str); 14] = [
+const VALUES: [(&str, &str); 15] = [
+    ("TIME", "'-838:59:59'"),
     ("INT UNSIGNED", "40000"),
     ("BIGINT", "5000000000"),
     ("BIGINT UNSIGNED", "5000000000"),
@@ -119,4 +120,43 @@ async fn every_copy_keeps_the_types() -> Result<()> {
     sql::run(&mut client, &["DROP DATABASE d"]).await?;
     restore(&cluster, &[&backup], &[]).await?;
     check("t", "restore").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn programs_build_and_read_documents_as_a_server_does() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let sides = [
+        (cluster.connect().await?, "d", "SHARD BY HASH (id)"),
+        (cluster.connect_shard("s1").await?, "plain", ""),
+    ];
+    let only_mysql = if is_mysql() { ", NEW.flag, NEW.place, NEW.j->>'$[0]'" } else { "" };
+    let mut results = Vec::new();
+    for (mut client, name, clause) in sides {
+        let script = [
+            &format!("CREATE DATABASE {name}"),
+            &format!("USE {name}"),
+            &format!(
+                "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP, b BLOB, flag BIT(1), place POINT, j JSON) {clause}"
+            ),
+            "CREATE TABLE audit (id INT PRIMARY KEY, j JSON)",
+            &format!(
+                "CREATE TRIGGER added AFTER INSERT ON t FOR EACH ROW INSERT INTO audit \
+                 SELECT n, JSON_ARRAY(NEW.at, NEW.b{only_mysql}) FROM JSON_TABLE(NEW.j, '$[*]' COLUMNS (n INT PATH '$')) AS ids"
+            ),
+            "INSERT INTO t VALUES (1, '2020-01-01', 'x', 1, ST_GeomFromText('POINT(1 2)', 4326), '[1, 2]'), (2, '2020-01-01', NULL, 0, POINT(1, 2), '[3]')",
+            "CREATE PROCEDURE total() BEGIN DECLARE v INT; SELECT SQL_CALC_FOUND_ROWS id INTO v FROM t LIMIT 1; \
+             SET v = FOUND_ROWS(); INSERT INTO audit VALUES (-v, NULL); END",
+            "CALL total()",
+        ];
+        sql::run(&mut client, &script).await?;
+        results.push(
+            sql::rows(
+                &mut client,
+                "SELECT *, JSON_TYPE(JSON_EXTRACT(j, '$[0]')) FROM audit ORDER BY id",
+            )
+            .await?,
+        );
+    }
+    ensure!(results[0] == results[1], "{results:?}");
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! An index on `DATE(timestamp)` stays usable in its writers' time zone, or the copy is refused.
 
 use super::backup::{back_up, restore};
+use crate::operations::ends_with;
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
 use shardline_tests::{
@@ -81,6 +82,7 @@ async fn writes_compensation_and_restore_keep_the_index() -> Result<()> {
         "CREATE DATABASE d",
         "SET time_zone = '+09:00'",
         &(create("t") + split),
+        &(create("u") + split),
         "INSERT INTO d.t (id) VALUES (0), (1), (2)",
         "UPDATE d.t SET id = 3 WHERE id = 0",
     ];
@@ -89,7 +91,15 @@ async fn writes_compensation_and_restore_keep_the_index() -> Result<()> {
 
     let mut anchor = cluster.connect_shard("s1").await?;
     sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
-    ensure!(sql::error_of(&mut client, "DELETE FROM d.t").await? == 1213);
+    let writes = [
+        "SET time_zone = '+00:00'",
+        "BEGIN",
+        "DELETE FROM d.u",
+        "/*M! SET STATEMENT time_zone = '+09:00' FOR */ DELETE /*+ SET_VAR(time_zone = '+09:00') */ FROM d.t",
+    ];
+    sql::run(&mut client, &writes).await?;
+    ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+    sql::run(&mut client, &["SET time_zone = '+09:00'"]).await?;
     sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
     wait::until("the row is back", HANG, async || {
         sql::value(&mut cluster.connect().await?, "SELECT at FROM d.t WHERE id = 2").await
@@ -97,6 +107,7 @@ async fn writes_compensation_and_restore_keep_the_index() -> Result<()> {
     .await?;
     ensure!(indexed_ids(&mut client, "t").await? == ["1", "2", "3"]);
 
+    sql::run(&mut client, &["DROP TABLE d.u"]).await?;
     let backup = back_up(&cluster, &[]).await?;
     sql::run(&mut client, &["DROP DATABASE d"]).await?;
     for shard in ["s1", "s2"] {
@@ -105,5 +116,44 @@ async fn writes_compensation_and_restore_keep_the_index() -> Result<()> {
     }
     restore(&cluster, &[&backup], &["index 'by_day'"]).await?;
     ensure!(indexed_ids(&mut client, "t").await? == ["1", "2", "3"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backfill_and_repair_keep_local_days() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let columns = "id INT PRIMARY KEY, j JSON, at TIMESTAMP DEFAULT '2020-01-02 05:00', day DATE AS (DATE(at))";
+    let setup = [
+        "CREATE DATABASE d",
+        "SET time_zone = '+09:00'",
+        &format!("CREATE TABLE d.b ({columns} STORED) BROADCAST"),
+        "INSERT INTO d.b (id, j) VALUES (1, JSON_ARRAY(1.25)), (2, JSON_ARRAY(1.25)), (3, NULL)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let mut copy = cluster.connect_shard("s2").await?;
+    let state = "SELECT id, day, JSON_TYPE(JSON_EXTRACT(j, '$[0]')) FROM d.b ORDER BY id";
+    let before = sql::rows(&mut copy, state).await?;
+    let damage = [
+        "SET time_zone = '+09:00'",
+        "UPDATE d.b SET j = CONCAT(j) WHERE id = 1",
+        "DELETE FROM d.b WHERE id > 1",
+        "SET time_zone = '+00:00'",
+        "INSERT INTO d.b (id) VALUES (3)",
+    ];
+    sql::run(&mut copy, &damage).await?;
+    ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s1"]).await?;
+    ensure!(sql::rows(&mut copy, state).await? == before);
+
+    let indexed = [
+        &format!("CREATE TABLE d.t ({columns} VIRTUAL) SHARD BY HASH (id)"),
+        "INSERT INTO d.t (id) VALUES (1)",
+        "ALTER TABLE d.t ADD UNIQUE by_day (day)",
+    ];
+    sql::run(&mut client, &indexed).await?;
+    let report = ends_with(&cluster, 1, &["inspect", "data", "repair"]).await?;
+    ensure!(report.contains("time zone"), "{report}");
+    ensure!(sql::value(&mut client, "SELECT id FROM d.t WHERE day = '2020-01-02'").await? == "1");
+    ensure!(sql::error_of(&mut client, "INSERT INTO d.t (id) VALUES (2)").await? == 1062);
     Ok(())
 }

@@ -254,3 +254,43 @@ async fn a_changed_copy_or_a_lossy_revert_stops_the_cutover() -> Result<()> {
     steer(&mut pair.proxy, "rollback", &job).await?;
     reach(&mut pair.proxy, &job, "rolled back").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extra_rows_and_days_of_other_zones_stop_the_cutover() -> Result<()> {
+    let mut pair = Pair::start().await?;
+    let columns = "id INT PRIMARY KEY, n INT, f FLOAT DEFAULT 0, j JSON DEFAULT (JSON_ARRAY(1.25)), \
+                   at TIMESTAMP DEFAULT '2020-01-02 02:00', day DATE AS (DATE(at)) STORED";
+    pair.fill(columns, "(id) VALUES (1)").await?;
+    let job = start(&mut pair.proxy, "ALTER TABLE t MODIFY n BIGINT ASYNC UNTIL READY").await?;
+    reach(&mut pair.proxy, &job, "ready").await?;
+    let copy = sql::value(&mut pair.plain, "SHOW TABLES FROM _shardline LIKE 'shadow%new'").await?;
+    let fill = |zone: &str, rows: &str| {
+        [
+            format!("SET time_zone = '{zone}'"),
+            format!("DELETE FROM _shardline.{copy}"),
+            format!("INSERT INTO _shardline.{copy} {rows}"),
+        ]
+    };
+    let mut verb = "cutover";
+    for damage in [
+        fill("+08:00", "(id) VALUES (1), (2)"),
+        fill("+08:00", "(id, f) VALUES (1, -1e-300)"),
+        fill("+08:00", "(id, j) VALUES (1, '[1.25 ]')"),
+        fill("+00:00", "(id) VALUES (1)"),
+    ] {
+        sql::run(&mut pair.plain, &damage).await?;
+        steer(&mut pair.proxy, std::mem::replace(&mut verb, "resume"), &job).await?;
+        let outcome = pair.job(&job, &["watching", "failed"]).await?;
+        ensure!(outcome.contains("differs from its copy"), "{damage:?}: {outcome}");
+    }
+    sql::run(&mut pair.plain, &fill("+08:00", "(id) VALUES (1)")).await?;
+    steer(&mut pair.proxy, "resume", &job).await?;
+    reach(&mut pair.proxy, &job, "watching").await?;
+
+    sql::run(&mut pair.proxy, &["SET time_zone = '+00:00'", "INSERT INTO t (id) VALUES (7)"])
+        .await?;
+    steer(&mut pair.proxy, "rollback", &job).await?;
+    let outcome = pair.job(&job, &["rolled back", "failed"]).await?;
+    ensure!(outcome.contains("column 'day' in row id=7"), "{outcome}");
+    Ok(())
+}

@@ -400,6 +400,8 @@ async fn prepare_tables(
 /// Verifies row counts, and builds the global indexes.
 async fn count_and_index(login: &Login, entries: &[TableEntry]) -> Result<(), OperationError> {
     let mut session = Session::open(login).await?;
+    // The shards' own indexes on virtual columns are in this zone.
+    session.run("SET time_zone = DEFAULT").await?;
     for table in entries.iter().filter(|table| has_own_rows(table)) {
         let name = quote_qualified(&table.database, &table.name);
         let versions = if table.history { " FOR SYSTEM_TIME ALL" } else { "" };

@@ -6,6 +6,7 @@
 
 use super::{
     plan::{Comparison, Repair},
+    row_copy::RowSource,
     scan::Connections,
     sql::{SourceRow, Value, describe, equal, list},
 };
@@ -55,9 +56,11 @@ pub(super) async fn run(
     suspects: &[SourceRow],
 ) -> Result<Vec<Outcome>, OperationError> {
     let scan = readers.scan;
+    scan.require_utc_indexes(comparison).await?;
     let confirmed = async {
         prepare_repair(readers, comparison).await?;
-        let mut batch = Batch { locks: Connections::new(scan, LOCKING), comparison, shard };
+        let mut batch =
+            Batch { locks: Connections::new(scan, LOCKING), comparison, shard, source: None };
         let mut outcomes = Vec::new();
         for suspect in suspects {
             outcomes.push(batch.decide(&suspect.key).await?);
@@ -92,7 +95,7 @@ async fn prepare_repair(
 ) -> Result<(), OperationError> {
     let side = match comparison.repair {
         Some(Repair::DeleteCopy) => &comparison.source,
-        Some(Repair::ReplaceCopy(_)) => &comparison.target,
+        Some(Repair::ReplaceCopy) => &comparison.target,
         Some(Repair::DeleteEntry | Repair::InsertEntry { .. }) | None => return Ok(()),
     };
     for shard in &side.shards {
@@ -142,12 +145,22 @@ struct Batch<'a> {
     comparison: &'a Comparison,
     /// The source's shard.
     shard: ShardId,
+    /// Opened for the first row that is copied.
+    source: Option<RowSource>,
 }
 
 impl Batch<'_> {
     /// Returns the row of a query with a shared lock; empty if there is none.
     async fn lock(&mut self, shard: ShardId, select: &str) -> Result<Vec<String>, OperationError> {
         Ok(self.locks.query(shard, &format!("{select} LOCK IN SHARE MODE")).await?.concat())
+    }
+
+    async fn source(&mut self) -> Result<&mut RowSource, OperationError> {
+        let scan = self.locks.scan;
+        match &mut self.source {
+            Some(source) => Ok(source),
+            none => Ok(none.insert(RowSource::open(scan, self.shard, &*scan.base_table()?).await?)),
+        }
     }
 
     async fn has_match(&mut self, row: &SourceRow) -> Result<bool, OperationError> {
@@ -183,7 +196,7 @@ impl Batch<'_> {
         let name = format!("{} on {}", describe(shown, &texts), self.locks.scan.shard(shard)?.name);
         let finding = format!("{name}: {problem}");
         let to = row.route.or(target.shards.first().copied()).unwrap_or(shard);
-        let (verb, columns, literals) = match &comparison.repair {
+        let statements = match &comparison.repair {
             None => return Ok(Outcome::Inconsistent(finding)),
             Some(repair @ (Repair::DeleteEntry | Repair::DeleteCopy)) => {
                 if *repair == Repair::DeleteCopy {
@@ -207,20 +220,21 @@ impl Batch<'_> {
                         "{name}: duplicate of the row {other}"
                     )));
                 }
-                ("INSERT", &target.values, row.values.clone())
+                let (names, literals) =
+                    (list(&target.values, |it| it.sql.clone()), row.values.join(","));
+                let insert = format!("INSERT INTO {} ({names}) VALUES ({literals})", target.table);
+                Vec::from_iter(row.values.iter().all(|it| !it.is_empty()).then_some(insert))
             }
-            Some(Repair::ReplaceCopy(columns)) => {
+            Some(Repair::ReplaceCopy) => {
                 self.locks.query(to, MARK).await?;
-                let select = format!("SELECT {} {from}", list(columns, Value::literal));
-                ("REPLACE", columns, self.lock(shard, &select).await?)
+                self.source().await?.statements(&condition).await?
             }
         };
-        if literals.iter().all(|literal| !literal.is_empty()) {
-            let (names, literals) = (list(columns, |it| it.sql.clone()), literals.join(","));
+        if !statements.is_empty() {
             self.locks.query(to, "SAVEPOINT unrepaired").await?;
-            self.locks
-                .query(to, &format!("{verb} INTO {} ({names}) VALUES ({literals})", target.table))
-                .await?;
+            for sql in statements {
+                self.locks.query(to, &sql).await?;
+            }
             if self.has_match(&row).await? {
                 return Ok(Outcome::Repaired(finding));
             }

@@ -18,6 +18,9 @@ use std::{
     sync::Arc,
 };
 
+/// Parts of the calls that give a virtual column of MariaDB another value in each query.
+const VOLATILE: [&str; 7] = ["()", "current_", "curtime(", "utc_", "sysdate(", "rand(", "@"];
+
 /// What is checked. The repair of each kind affects the later ones.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
@@ -68,8 +71,8 @@ pub(super) enum Repair {
     InsertEntry { unique: usize },
     /// The source is an outdated copy of a row, and is deleted.
     DeleteCopy,
-    /// These columns of the source replace the row of an outdated broadcast copy.
-    ReplaceCopy(Vec<Value>),
+    /// The source replaces the row of an outdated broadcast copy.
+    ReplaceCopy,
 }
 
 /// Each row of `source` must have a match in `target`.
@@ -345,8 +348,12 @@ impl Planner<'_> {
     /// right answer only if those agree.
     fn broadcast(&self, table: &Table) -> Option<Vec<Comparison>> {
         let (key, copies) = (row_key(table)?, self.copies());
-        let stored: Vec<_> =
-            table.columns.iter().filter(|it| !it.generated).map(Value::of).collect();
+        let local = table.generated_columns().filter(|(it, expression)| {
+            table.reads_time_zone(&it.name, expression)
+                && !VOLATILE.iter().any(|call| expression.contains(call))
+        });
+        let written = table.columns.iter().filter(|it| !it.generated);
+        let stored = Vec::from_iter(written.chain(local.map(|it| it.0)).map(Value::of));
         let whole = [key.clone(), vec![Value::digest(&stored)]].concat();
         let compare = |from: ShardId, to: ShardId, values: &[Value], verb: &str, repair| {
             let side = self.side(table, values.to_vec())?;
@@ -374,7 +381,7 @@ impl Planner<'_> {
                 "is missing",
                 repairs.then_some(Repair::DeleteCopy),
             )?);
-            let replace = repairs.then(|| Repair::ReplaceCopy(stored.clone()));
+            let replace = repairs.then_some(Repair::ReplaceCopy);
             all.push(compare(first, other, &whole, "differs or is missing", replace)?);
         }
         Some(all)

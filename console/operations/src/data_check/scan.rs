@@ -5,6 +5,7 @@ use super::{
     confirm::{self, BATCH_ROWS, Outcome},
     plan::{Authority, Comparison, Repair, Subject},
     report::ObjectReport,
+    row_copy::RowSource,
     serves,
     sql::{PAGE_ROWS, SourceRow, equal},
 };
@@ -16,12 +17,13 @@ use shardline_admin::{
 use shardline_backup::server_dump::RowSelection;
 use shardline_failover::Supervisor;
 use shardline_model::{
-    catalog::{Catalog, Shard},
+    catalog::{Catalog, Shard, Table},
     id::ShardId,
 };
 use shardline_repair::lost_commits::{self, Stage};
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -46,6 +48,8 @@ pub(super) struct Scan<'a> {
     comparisons: Vec<Comparison>,
     /// The shards whose rows have been saved.
     saved: tokio::sync::Mutex<BTreeSet<ShardId>>,
+    /// The result of [`Scan::require_utc_indexes`].
+    indexes: tokio::sync::OnceCell<Result<(), OperationError>>,
 }
 
 /// Connections to the primaries, opened on first use.
@@ -102,6 +106,7 @@ pub(super) async fn check(
         authority,
         comparisons,
         saved: Default::default(),
+        indexes: Default::default(),
     };
     let mut is_disputed = false;
     for mut comparison in scan.comparisons.iter().cloned() {
@@ -119,6 +124,42 @@ impl Scan<'_> {
     pub(super) fn shard(&self, id: ShardId) -> Result<&Shard, OperationError> {
         let shard = self.catalog.shards.get(&id).map(AsRef::as_ref);
         shard.ok_or_else(|| OperationError::not_found("shard", id))
+    }
+
+    /// The subject's table, or the one that it is an index of.
+    pub(super) fn base_table(&self) -> Result<Arc<Table>, OperationError> {
+        let table = self.subject.table(&self.catalog).and_then(|table| {
+            match self.catalog.global_indexes.get(&table.id) {
+                Some(index) => self.catalog.table_by_id(index.of).cloned(),
+                None => Some(table),
+            }
+        });
+        table.ok_or_else(|| OperationError::precondition("changed_meanwhile", "the table is gone"))
+    }
+
+    /// Fails if the comparison or its repair would compute index entries in the wrong time zone.
+    pub(super) async fn require_utc_indexes(
+        &self,
+        comparison: &Comparison,
+    ) -> Result<(), OperationError> {
+        let table = self.base_table()?;
+        let is_generated = |name: &str| table.column(name).is_some_and(|it| it.generated);
+        let computes_entries = match self.subject {
+            Subject::GlobalIndex(_) => {
+                comparison.source.values.iter().any(|it| is_generated(&it.name))
+            }
+            _ => comparison.repair.is_some(),
+        };
+        if !computes_entries || !table.depends_on_time_zone() {
+            return Ok(());
+        }
+        let check = async || {
+            for shard in comparison.source.shards.union(&comparison.target.shards) {
+                RowSource::open(self, *shard, &table).await?.require_utc_indexes().await?;
+            }
+            Ok(())
+        };
+        self.indexes.get_or_init(check).await.clone()
     }
 
     /// Fails unless the plan is still right, and the comparison's primaries still serve.
@@ -150,7 +191,7 @@ impl Scan<'_> {
     async fn save_rows(&self, comparison: &Comparison) -> Result<(), OperationError> {
         let side = match comparison.repair {
             Some(Repair::DeleteCopy) => &comparison.source,
-            Some(Repair::ReplaceCopy(_)) => &comparison.target,
+            Some(Repair::ReplaceCopy) => &comparison.target,
             Some(Repair::DeleteEntry | Repair::InsertEntry { .. }) | None => return Ok(()),
         };
         let table = self.subject.table(&self.catalog);

@@ -2,7 +2,11 @@
 //! and no encoder of the write path or of a copy takes part. No I/O.
 
 use super::plan::Comparison;
-use shardline_model::{catalog::Column, id::ShardId, sql::quote_identifier};
+use shardline_model::{
+    catalog::Column,
+    id::ShardId,
+    sql::{json_types, quote_identifier},
+};
 
 /// Rows per page of a scan.
 pub(super) const PAGE_ROWS: usize = 200;
@@ -61,7 +65,10 @@ impl Value {
     pub(super) fn digest(values: &[Self]) -> Self {
         let parts =
             list(values, |it| format!("IFNULL(SHA2(CAST({} AS BINARY),256),'')", it.exact()));
-        let sql = format!("UNHEX(SHA2(CONCAT_WS(',',{parts}),256))");
+        let documents = values.iter().filter(|it| it.kind == ValueKind::Json);
+        let types: String =
+            documents.map(|it| format!(",SHA2({},256)", json_types(&it.sql))).collect();
+        let sql = format!("UNHEX(SHA2(CONCAT_WS(',',{parts}{types}),256))");
         Self { name: String::new(), sql, kind: ValueKind::Bytes }
     }
 

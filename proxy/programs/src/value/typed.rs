@@ -1,7 +1,7 @@
 //! A value with its type. Many types have no literal: an `ENUM` is a string or a number, and a
 //! `FLOAT` has 6 digits or 17, depending on where it is used. So each context gets its own SQL.
 
-use super::{DataType, Storage, Value, charset};
+use super::{DataType, Storage, Value, charset, json_type::JsonType};
 use data_encoding::HEXLOWER;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::catalog::{Catalog, Column};
@@ -24,6 +24,8 @@ pub struct TypedValue {
     kind: Kind,
     /// The collation of a string, unless that of its literal will do.
     collation: Option<String>,
+    /// The type that MySQL's JSON functions would record, if no literal has it.
+    json_type: Option<JsonType>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +62,7 @@ enum Kind {
 
 impl From<Value> for TypedValue {
     fn from(literal: Value) -> Self {
-        Self { literal, kind: Kind::Literal, collation: None }
+        Self { literal, kind: Kind::Literal, collation: None, json_type: None }
     }
 }
 
@@ -127,7 +129,7 @@ impl TypedValue {
                 )
             }
         };
-        Self { literal, kind, collation: None }
+        Self { literal, kind, collation: None, json_type: None }
     }
 
     /// Returns the value of a variable, given a literal that it stores unchanged.
@@ -166,7 +168,7 @@ impl TypedValue {
             Charset::Written { collation } => collation.clone(),
             Charset::None | Charset::Database => None,
         };
-        Self { literal, kind, collation }
+        Self { literal, kind, collation, json_type: JsonType::of(declared).filter(|_| !is_mariadb) }
     }
 
     /// Gives a string a collation.
@@ -326,7 +328,12 @@ impl TypedValue {
                 format!("JSON_QUERY({},'$')", self.bare())
             }
             (_, Kind::TextJson) => format!("JSON_EXTRACT({},'$')", self.bare()),
-            _ => self.typed(),
+            _ => self
+                .json_type
+                .and_then(|it| {
+                    it.sql(self.converted(Storage::Binary).as_ref().unwrap_or(&self.literal))
+                })
+                .unwrap_or_else(|| self.typed()),
         }
     }
 

@@ -3,6 +3,7 @@
 pub(super) mod checkpoint;
 mod chunk;
 mod connection;
+mod zone;
 
 use super::{
     in_doubt,
@@ -85,9 +86,10 @@ impl Backfill<'_> {
         let fills: Vec<&SchemaFill> =
             change.work.fill.iter().chain(&change.work.more_fills).collect();
         let shards = open_shards(&shared.meta.catalog());
+        let zone = Box::pin(zone::choose(shared, change, &fills)).await?;
         let mut targets = Vec::new();
         for shard in shards {
-            targets.push(Connection::open(shared, &change.work, shard).await?);
+            targets.push(Connection::open(shared, &change.work, shard, zone).await?);
         }
 
         let saved = Checkpoint::read(shared, change.id)
@@ -104,7 +106,7 @@ impl Backfill<'_> {
             fills.iter().flat_map(|fill| fill.from.iter().map(|shard| (*fill, *shard))).collect();
         let mut saved_at = Instant::now();
         for (parts, (fill, shard)) in parts.into_iter().enumerate().skip(done) {
-            let mut source = Connection::open(shared, &change.work, shard).await?;
+            let mut source = Connection::open(shared, &change.work, shard, zone).await?;
             let table = self.source_table(&mut source, fill).await?;
             let mut copy = IndexCopy {
                 shared,

@@ -69,6 +69,9 @@ pub(super) async fn run(shared: &Shared, correction: &Change, again: bool) -> Re
     let mut servers = Servers::open(shared, &after).await?;
     let mut duplicates = Vec::new();
     for table in &tables {
+        if !again {
+            servers.check_generated(table).await?;
+        }
         let found = servers.duplicates(table, again).await;
         let is_final = |failure: &ShardFailure| matches!(failure, ShardFailure::ServerError(error) if error.number == NO_OWNER);
         duplicates.extend(found.map_err(|failed| {
@@ -113,6 +116,28 @@ impl<'a> Servers<'a> {
 
     fn shards(&self) -> Vec<ShardId> {
         self.writers.keys().copied().collect()
+    }
+
+    /// Fails if a row has generated values that its copy, which is written in UTC, would not get.
+    async fn check_generated(&mut self, table: &Table) -> Result<(), Failed> {
+        let differs = shardline_rowwise::old_values::differs(table, "", Default::default());
+        for shard in self.shards().into_iter().filter(|_| table.depends_on_time_zone()) {
+            let sql = format!(
+                "SELECT 1 FROM {} WHERE {} <> {} AND {differs} LIMIT 1",
+                full_name(table),
+                self.owner_sql(table),
+                shard.0
+            );
+            if !self.query(shard, &sql).await?.is_empty() {
+                let reason = format!(
+                    "moving rows of '{}' would compute their generated columns in another time zone",
+                    table.name
+                );
+                let error = SqlError::not_supported(reason, "make them ordinary columns first");
+                return Err((shard, ShardFailure::ServerError(error)));
+            }
+        }
+        Ok(())
     }
 
     /// Describes the values that occur twice in each unique key. With `again`, identical rows are

@@ -262,7 +262,10 @@ impl Session {
             return Err(SqlError::of_program(1172, b"42000", text).into());
         }
         let found = !rows.rows.is_empty();
-        (self.exec.values.found_rows, self.exec.values.row_count) = (found.into(), found.into());
+        self.exec.values.row_count = found.into();
+        if !inner::calculates_found_rows(&query) {
+            self.exec.values.found_rows = found.into();
+        }
         let Some(row) = rows.rows.pop() else {
             self.exec.diagnostics.push(Level::Warning, NO_DATA, NO_DATA_TEXT);
             return self.warned();

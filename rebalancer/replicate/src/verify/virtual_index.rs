@@ -1,4 +1,4 @@
-//! Checks that UTC, in which copies write and delete, gives the entries of a table's
+//! Checks that the time zone in which a copy writes and deletes gives the entries of a table's
 //! [virtual indexes](shardline_codec::virtual_index).
 
 use crate::{
@@ -40,7 +40,12 @@ pub async fn find_local_index<Q: Query>(
         for _ in 0..rows / KEYS_MAX {
             let Some(range) = chunker.next(server, KEYS_MAX as u64).await? else { break };
             if misses_rows(server, (schema, &table), &index, &range).await? {
-                let problem = "has values that were computed in another time zone than UTC, which a copy would change";
+                let zone =
+                    server.query(b"SELECT @@time_zone").await?.pop().and_then(|it| text(&it, 0));
+                let problem = format!(
+                    "has values that time zone {} would compute differently",
+                    zone.unwrap_or_default()
+                );
                 return Ok(Some(format!("index '{}' {problem}", index.name)));
             }
         }

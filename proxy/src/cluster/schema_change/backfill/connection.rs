@@ -13,13 +13,21 @@ use shardline_codec::{Query, Row};
 use shardline_model::{id::ShardId, schema::SchemaWork};
 
 /// A lock holder may itself be waiting for the backfill, so it waits only briefly.
-const SETTINGS: [(&str, &str); 4] = [
+const SETTINGS: [(&str, &str); 3] = [
     ("innodb_lock_wait_timeout", "1"),
-    ("time_zone", "'+00:00'"),
     ("sql_mode", "'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'"),
     ("sql_safe_updates", "0"),
 ];
 const LIMITS: TextLimits = TextLimits { rows_max: 10_000, bytes_max: 64 << 20 };
+
+/// The time zone of a backfill.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Zone {
+    /// It has no ambiguous times.
+    Utc,
+    /// The statement's, for an index on a virtual column that depends on it.
+    Client,
+}
 
 pub(super) struct Connection {
     pub(super) shard: ShardId,
@@ -31,13 +39,15 @@ impl Connection {
         shared: &Shared,
         work: &SchemaWork,
         shard: ShardId,
+        zone: Zone,
     ) -> Result<Self, Failed> {
         let lost = |error: &dyn std::fmt::Display| (shard, ShardFailure::Lost(error.to_string()));
         // The client's limits and transaction settings must not apply.
         let mut own = work.settings.clone();
-        own.variables.clear();
+        own.variables.retain(|(name, _)| name == "time_zone");
         let mut state = settings::state_for_undo(&own);
-        for (name, value) in SETTINGS {
+        let utc = (zone == Zone::Utc).then_some(("time_zone", "'+00:00'"));
+        for (name, value) in SETTINGS.into_iter().chain(utc) {
             state.set_variable(name, SqlLiteral::from_trusted(value)).map_err(|it| lost(&it))?;
         }
         let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };

@@ -35,6 +35,12 @@ pub(crate) const ROWS_BYTES_MAX: usize = 64 << 20;
 /// A larger result starts streaming to the client before it is known to be complete.
 const RESULT_BYTES_MAX: usize = 1 << 20;
 
+/// Whether one of a query's first words is the modifier SQL_CALC_FOUND_ROWS.
+pub(super) fn calculates_found_rows(sql: &[u8]) -> bool {
+    let words = sql.split(u8::is_ascii_whitespace).filter(|it| !it.is_empty());
+    words.take(8).any(|word| word.eq_ignore_ascii_case(b"SQL_CALC_FOUND_ROWS"))
+}
+
 /// The response to a statement.
 pub(crate) enum Response {
     Ok(OkPacket),
@@ -237,9 +243,12 @@ impl Session {
         sql: &[u8],
         protocol: Protocol,
     ) -> Result<TextResult, ProcedureStepError> {
-        let counts = (self.exec.values.row_count, self.exec.values.found_rows);
+        let (row_count, found_rows) = (self.exec.values.row_count, self.exec.values.found_rows);
         let response = self.response_in(sql, protocol).await;
-        (self.exec.values.row_count, self.exec.values.found_rows) = counts;
+        self.exec.values.row_count = row_count;
+        if !calculates_found_rows(sql) {
+            self.exec.values.found_rows = found_rows;
+        }
         Ok(match response? {
             Response::Rows(result) => result,
             Response::Ok(_) => TextResult::default(),

@@ -1,0 +1,101 @@
+//! Copies a row of a broadcast table with the shared codec. The comparison does not use that, so it
+//! can reject the copy.
+
+use super::scan::Scan;
+use shardline_admin::error::OperationError;
+use shardline_codec::{
+    ColumnCodec, Query, SESSION,
+    definition::{TableSchema, read_table},
+    generated::{RowSettings, ZoneFinder},
+    push_hex,
+};
+use shardline_model::{catalog::Table, id::ShardId, sql::quote_identifier};
+use shardline_mysql::{account::endpoint, connection::Connection};
+use shardline_replicate::verify::virtual_index::find_local_index;
+
+/// One table on one shard, outside the transactions that lock its rows.
+pub(super) struct RowSource {
+    server: Connection,
+    schema: TableSchema,
+}
+
+fn failed(error: impl std::fmt::Display) -> OperationError {
+    OperationError::failed("data_check", error.to_string())
+}
+
+impl RowSource {
+    pub(super) async fn open(
+        scan: &Scan<'_>,
+        shard: ShardId,
+        table: &Table,
+    ) -> Result<Self, OperationError> {
+        let endpoint = endpoint(&scan.shard(shard)?.primary, &scan.control.account);
+        let mut server = Connection::open(&endpoint).await.map_err(failed)?;
+        server.one(SESSION).await.map_err(failed)?;
+        let schema = read_table(&mut server, &table.database, &table.name).await.map_err(failed)?;
+        Ok(Self { server, schema })
+    }
+
+    /// Fails if a check or a write in UTC would miss entries of an index.
+    pub(super) async fn require_utc_indexes(&mut self) -> Result<(), OperationError> {
+        let found = find_local_index(&mut self.server, &self.schema, usize::MAX).await;
+        let Some(problem) = found.map_err(failed)? else { return Ok(()) };
+        let text =
+            format!("{problem}; drop it, repair again, and create it in the application's zone");
+        Err(OperationError::precondition("data_check", text))
+    }
+
+    /// The statements that replace the row on another shard; none if no settings reproduce it.
+    pub(super) async fn statements(
+        &mut self,
+        condition: &str,
+    ) -> Result<Vec<String>, OperationError> {
+        let Self { server, schema } = self;
+        let table = schema.qualified();
+        let selected = Vec::from_iter(
+            schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name))),
+        );
+        let select = format!("SELECT {} FROM {table} WHERE {condition}", selected.join(","));
+        let Some(row) = Query::query(server, select.as_bytes()).await.map_err(failed)?.pop() else {
+            return Ok(Vec::new());
+        };
+        let mut rows = [Vec::from_iter(
+            schema
+                .stored_columns()
+                .zip(&row)
+                .map(|(it, value)| literal(&it.codec, value.as_deref())),
+        )];
+
+        let settings = match ZoneFinder::open(server, schema).await.map_err(failed)? {
+            Some(mut finder) => {
+                finder.localize(server, &mut rows).await.map_err(failed)?.pop().flatten()
+            }
+            None => Some(RowSettings::default()),
+        };
+        let Some(settings) = settings else { return Ok(Vec::new()) };
+        let written = schema
+            .stored_columns()
+            .zip(&rows[0])
+            .filter(|(it, _)| it.expression.is_empty() && !it.is_period);
+        let (names, values): (Vec<_>, Vec<_>) = written
+            .map(|(it, value)| (quote_identifier(&it.name), String::from_utf8_lossy(value)))
+            .unzip();
+        Ok(vec![
+            // MariaDB's REPLACE sees no change in a row that differs only in a generated value.
+            format!("DELETE FROM {table} WHERE {condition}"),
+            settings.statement(),
+            format!("REPLACE INTO {table} ({}) VALUES ({})", names.join(","), values.join(",")),
+            RowSettings::default().statement(),
+        ])
+    }
+}
+
+/// A literal that is valid UTF-8.
+fn literal(codec: &ColumnCodec, value: Option<&[u8]>) -> Vec<u8> {
+    let (ColumnCodec::String(charset), Some(value)) = (codec, value) else {
+        return codec.literal(value);
+    };
+    let mut sql = Vec::new();
+    push_hex(&mut sql, charset, value);
+    sql
+}
