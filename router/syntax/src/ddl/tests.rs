@@ -27,7 +27,10 @@ fn names_and_comments_are_not_taken_for_syntax() {
     assert_eq!(table.next_id(), Some(42));
     assert_eq!(table.without_counter(), TABLE.replace(" AUTO_INCREMENT=42", ""));
     assert!(table.without_name_and_counter().starts_with("(\n  `a\n) b`"));
-    assert_eq!(table.constraints("d").generated, [("g".into(), r"(concat(`e`,'\''))".into())]);
+    assert_eq!(
+        table.constraints("d").generated,
+        [("g".into(), r"(concat(`e`,'\''))".into()), (String::new(), "(`a` + 1)".into())]
+    );
     assert!(table.without_backslash_escapes().contains(r"it''s \',"));
 }
 
