@@ -3,6 +3,7 @@
 //! on tokens, because sqlparser supports too few of them.
 
 pub(crate) mod account;
+mod body_assignments;
 mod lock;
 mod maintain;
 mod operations;

@@ -96,8 +96,8 @@ impl Executor {
         others.retain(|shard| !self.transaction.is_branch(*shard));
         let mut connections = Vec::with_capacity(needed.len());
         // Every statement takes its connections in the same order.
-        for shard in needed {
-            connections.push(self.connection(shard).await?);
+        for shard in &needed {
+            connections.push(self.connection(*shard).await?);
         }
         let snapshot = match self.open_under_hold(&mut connections, &others, (rows, scope)).await {
             Ok(Some(snapshot)) => Ok(snapshot),
@@ -108,7 +108,9 @@ impl Executor {
         for connection in connections {
             match outcome {
                 Ok(()) => outcome = self.adopt(connection).await.map(|it| self.branches.put(it)),
-                Err(_) => self.take_back(connection).await,
+                Err(_) if needed.contains(&connection.shard()) => self.take_back(connection).await,
+                // A spare connection, whose shard may have a branch on another.
+                Err(_) => connection.discard(),
             }
         }
         outcome

@@ -16,6 +16,7 @@ pub(crate) mod old_values;
 mod snapshots;
 pub(crate) mod statement_timestamp;
 mod step_savepoint;
+mod substatement;
 pub(crate) mod temporary;
 pub(crate) mod write_set;
 
@@ -34,6 +35,8 @@ pub(crate) struct Transaction {
     autocommit: bool,
     next: Characteristics,
     open: Option<OpenTransaction>,
+    /// For each running trigger or stored function, the number of savepoints set before it.
+    substatements: Vec<usize>,
 }
 
 /// Isolation level and access mode, as SQL text.
@@ -111,8 +114,9 @@ pub(crate) enum BranchAction {
     Release,
     /// The connection is a branch of the open transaction.
     Hold,
-    /// The server ended the transaction by itself (an implicit commit, or a rollback
-    /// such as after a deadlock): the same is done on the other branches.
+    /// The server rolled the branch back, as after a deadlock, and the other branches must follow.
+    /// Its response may be OK: `DO` hides errors. No statement that commits implicitly reaches a
+    /// branch.
     Ended(TransactionEnd),
 }
 
@@ -151,7 +155,12 @@ impl Verb {
 
 impl Default for Transaction {
     fn default() -> Self {
-        Transaction { autocommit: true, next: Characteristics::default(), open: None }
+        Transaction {
+            autocommit: true,
+            next: Characteristics::default(),
+            open: None,
+            substatements: Vec::new(),
+        }
     }
 }
 
@@ -306,9 +315,7 @@ impl Transaction {
         }
         let Some(open) = &mut self.open else { return BranchAction::Release };
         if answer.in_transaction {
-            open.savepoints
-                .iter_mut()
-                .for_each(|point| point.unsent.retain(|other| *other != shard));
+            open.mark_savepoints_sent(shard);
             if !open.branches.contains(&shard) {
                 open.branches.push(shard);
             }
@@ -326,8 +333,7 @@ impl Transaction {
         }
         open.branches.retain(|branch| *branch != shard);
         open.writers.retain(|writer| *writer != shard);
-        let verb = if answer.failed { Verb::Rollback } else { Verb::Commit };
-        BranchAction::Ended(self.finish(verb, Chain::No))
+        BranchAction::Ended(self.finish(Verb::Rollback, Chain::No))
     }
 
     /// Handles a lost connection. If the shard was a branch, the transaction ends, and the result
@@ -409,6 +415,7 @@ impl Transaction {
     /// # Errors
     /// Too many savepoints.
     pub(crate) fn savepoint(&mut self, name: &str) -> Result<bool, SqlError> {
+        let name = self.savepoint_name(name);
         if self.open.is_none() {
             if self.autocommit {
                 return Ok(false);
@@ -417,7 +424,7 @@ impl Transaction {
             self.open = Some(OpenTransaction { characteristics, ..OpenTransaction::default() });
         }
         let Some(open) = &mut self.open else { return Ok(false) };
-        open.savepoints.retain(|point| !same_name(&point.name, name));
+        open.savepoints.retain(|point| !same_name(&point.name, &name));
         if open.savepoints.len() >= SAVEPOINTS_MAX {
             return Err(SqlError::not_supported(
                 format!("the transaction has reached the limit of {SAVEPOINTS_MAX} savepoints"),
@@ -425,7 +432,7 @@ impl Transaction {
             ));
         }
         open.savepoints.push(Savepoint {
-            name: name.to_owned(),
+            name,
             writers: open.writers.len(),
             unsent: SmallVec::new(),
         });
@@ -455,8 +462,9 @@ impl Transaction {
 
     fn find_savepoint(&mut self, name: &str) -> Result<(&mut OpenTransaction, usize), SqlError> {
         let missing = || SqlError::no_such_savepoint(name);
+        let name = self.savepoint_name(name);
         let open = self.open.as_mut().ok_or_else(missing)?;
-        let at = open.savepoints.iter().position(|point| same_name(&point.name, name));
+        let at = open.savepoints.iter().position(|point| same_name(&point.name, &name));
         let at = at.ok_or_else(missing)?;
         Ok((open, at))
     }
@@ -472,6 +480,10 @@ pub(crate) enum Chain {
 }
 
 impl OpenTransaction {
+    fn mark_savepoints_sent(&mut self, shard: ShardId) {
+        self.savepoints.iter_mut().for_each(|point| point.unsent.retain(|other| *other != shard));
+    }
+
     fn unsent(&self, shard: ShardId) -> impl Iterator<Item = &Savepoint> {
         self.savepoints.iter().filter(move |point| point.unsent.contains(&shard))
     }

@@ -1,7 +1,7 @@
 //! Parses CREATE and DROP of functions and procedures. Every shard has every function, and the
 //! catalog records what each one reads. Servers only store procedures; sessions run them.
 
-use super::trigger;
+use super::{body_assignments::sets_system_variable, trigger};
 use crate::{
     bind::is_system_schema,
     call_dependencies,
@@ -274,7 +274,8 @@ impl SideEffects {
         Self {
             variables,
             writes: (from..tokens.len()).any(writes),
-            needs_proxy: (from..tokens.len()).any(needs_proxy),
+            needs_proxy: (from..tokens.len()).any(needs_proxy)
+                || sets_system_variable(tokens, from),
         }
     }
 }

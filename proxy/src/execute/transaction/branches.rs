@@ -361,8 +361,17 @@ impl Executor {
     pub(crate) async fn on_branches(&mut self, sql: &[u8]) -> Result<(), Failure> {
         for shard in self.transaction.branches() {
             let Some(mut connection) = self.branches.take(shard) else { continue };
-            match connection.query_ok(sql).await {
-                Ok(_) => self.branches.put(connection),
+            // A rollback to a savepoint drops the later ones, so their order must be kept.
+            let mut statements = shardline_backend::StatementBatch::default();
+            for unsent in self.transaction.preamble(shard) {
+                statements.push(&unsent);
+            }
+            statements.push(sql);
+            match connection.run_batch(statements).await {
+                Ok(()) => {
+                    self.transaction.open.iter_mut().for_each(|it| it.mark_savepoints_sent(shard));
+                    self.branches.put(connection);
+                }
                 Err(BackendError::Server { error, .. }) => {
                     self.branches.put(connection);
                     return Err(server_error(&error).into());

@@ -293,6 +293,7 @@ fn allows_distributed(catalog: &Catalog, databases: &[Arc<str>]) -> bool {
 impl Executor {
     /// Commits the open transaction, as DDL does before it runs.
     pub(crate) async fn commit_implicitly(&mut self) -> Result<(), Failure> {
+        self.transaction.check_may_end()?;
         let finish = self.transaction.finish(Verb::Commit, Chain::No);
         self.finish(finish).await
     }

@@ -131,6 +131,18 @@ fn without_autocommit_the_server_says_when_a_transaction_is_open() {
 }
 
 #[test]
+fn rollback_behind_an_ok_response_rolls_back_the_other_branches() {
+    let mut transaction = Transaction::default();
+    transaction.begin(false, false);
+    transaction.answered(S1, Access::WRITE, INSIDE);
+    transaction.answered(S2, Access::WRITE, INSIDE);
+    let hidden = BranchStatus { in_transaction: false, failed: false };
+    let next = transaction.answered(S2, Access::READ, hidden);
+    let BranchAction::Ended(finish) = next else { panic!("{next:?}") };
+    assert_eq!((finish.verb, finish.writers.as_slice()), (Verb::Rollback, [S1].as_slice()));
+}
+
+#[test]
 fn a_deadlock_on_one_shard_rolls_the_others_back() {
     let mut transaction = Transaction::default();
     transaction.begin(false, false);

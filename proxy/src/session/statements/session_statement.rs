@@ -40,6 +40,7 @@ impl Session {
             }
             SessionStatement::Set { assignments } => Box::pin(self.set(&assignments)).await?,
             SessionStatement::Begin { read_only, consistent_snapshot } => {
+                self.exec.transaction.check_may_end()?;
                 self.unlock_for_transaction().await?;
                 self.check_isolation()?;
                 let finish = self.exec.transaction.begin(read_only, consistent_snapshot);
@@ -57,16 +58,19 @@ impl Session {
             }
             SessionStatement::Savepoint { name } => {
                 if self.exec.transaction.savepoint(&name)? {
+                    let name = self.exec.transaction.savepoint_name(&name);
                     self.exec.on_branches(&savepoint_sql(&name)).await?;
                 }
             }
             SessionStatement::RollbackTo { name } => {
                 self.exec.transaction.rollback_to(&name)?;
                 self.exec.written.keep(self.exec.transaction.writers());
+                let name = self.exec.transaction.savepoint_name(&name);
                 self.exec.on_branches(&rollback_to_sql(&name)).await?;
             }
             SessionStatement::ReleaseSavepoint { name } => {
                 self.exec.transaction.release_savepoint(&name)?;
+                let name = self.exec.transaction.savepoint_name(&name);
                 self.exec.on_branches(&release_sql(&name)).await?;
             }
             SessionStatement::Prepare { name, text } => {
@@ -262,6 +266,7 @@ impl Session {
         release: bool,
         position: Position,
     ) -> Result<(), Failure> {
+        self.exec.transaction.check_may_end()?;
         let finish = self.exec.transaction.finish(verb, if chain { Chain::Yes } else { Chain::No });
         self.exec.finish(finish).await?;
         self.exec.values.row_count = 0;

@@ -81,6 +81,7 @@ impl Session {
                     Some(on) => on,
                     None => self.evaluate_boolean(name, value).await?,
                 };
+                self.exec.transaction.check_may_set_autocommit()?;
                 self.exec.track_autocommit(on);
                 self.set_autocommit(on).await
             }

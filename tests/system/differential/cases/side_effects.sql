@@ -58,4 +58,55 @@ SET sql_safe_updates = 0;
 SELECT * FROM counter ORDER BY name;
 #! refused
 SELECT SUM(draw('a')) AS n FROM item;
+
+-- Functions and triggers have their own savepoints, and cannot end the transaction.
+CREATE FUNCTION fails() RETURNS INT READS SQL DATA BEGIN UPDATE item SET price = 77; SAVEPOINT s; SIGNAL SQLSTATE '45000'; RETURN 1; END;
+CREATE FUNCTION undoes() RETURNS INT READS SQL DATA BEGIN SAVEPOINT s; UPDATE item SET price = 78; ROLLBACK TO s; UPDATE item SET price = 79; SAVEPOINT own; RETURN 1; END;
+CREATE FUNCTION undoes_and_fails() RETURNS INT READS SQL DATA RETURN undoes() + fails();
+CREATE FUNCTION reaches_out() RETURNS INT READS SQL DATA BEGIN UPDATE item SET price = 80; ROLLBACK TO s; RETURN 1; END;
+CREATE PROCEDURE rolls_back() ROLLBACK;
+CREATE PROCEDURE begins() START TRANSACTION;
+CREATE PROCEDURE truncates() TRUNCATE TABLE lone;
+CREATE PROCEDURE autocommits() SET autocommit = 1;
+CREATE FUNCTION ends(how INT) RETURNS INT READS SQL DATA BEGIN CASE how WHEN 1 THEN CALL rolls_back(); WHEN 2 THEN CALL begins(); WHEN 3 THEN CALL truncates(); ELSE CALL autocommits(); END CASE; RETURN 1; END;
+CREATE FUNCTION scratches() RETURNS INT READS SQL DATA BEGIN CREATE TEMPORARY TABLE scratch (n INT); DROP TEMPORARY TABLE scratch; RETURN 1; END;
+CREATE TRIGGER ending AFTER DELETE ON item FOR EACH ROW CALL rolls_back();
+SELECT scratches() AS n;
+BEGIN;
+UPDATE item SET price = 5;
+SAVEPOINT s;
+#! error 1644
+SELECT fails() AS n;
+#! error 1644
+SELECT undoes_and_fails() AS n;
+#! error 1305
+SELECT reaches_out() AS n;
+SELECT id, price FROM item ORDER BY id;
+SELECT undoes() AS n;
+#! error 1305
+ROLLBACK TO own;
+SELECT id, price FROM item ORDER BY id;
+ROLLBACK TO s;
+#! error 1422
+SELECT ends(1) AS n;
+#! error 1422
+SELECT ends(2) AS n;
+#! error 1422
+SELECT ends(3) AS n;
+#! error 1445
+SELECT ends(4) AS n;
+#! error 1422
+DELETE FROM item WHERE id = 1;
+SELECT id, price FROM item ORDER BY id;
+ROLLBACK;
+SELECT id, price FROM item ORDER BY id;
+
+-- A system variable that a function or trigger sets belongs to the session, on every shard.
+CREATE FUNCTION moves_east() RETURNS INT READS SQL DATA BEGIN SET time_zone = '+03:00'; RETURN 1; END;
+CREATE TRIGGER moving BEFORE UPDATE ON item FOR EACH ROW SET SESSION time_zone = '+05:00';
+SELECT moves_east() AS n FROM item WHERE id = 1;
+SELECT id, FROM_UNIXTIME(id) AS shown FROM item ORDER BY id;
+UPDATE item SET price = 6 WHERE id = 1;
+SELECT id, FROM_UNIXTIME(id) AS shown FROM item ORDER BY id;
+SET time_zone = DEFAULT;
 DROP DATABASE side_effects;

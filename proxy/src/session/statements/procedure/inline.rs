@@ -44,7 +44,9 @@ impl Session {
         self.row_by_row
             .in_use
             .push(TableName { database: table.database.clone(), table: table.name.clone() });
+        self.exec.transaction.enter_substatement();
         let run = self.run_inline(&definition, &name, &mut frame, Vec::new()).await;
+        self.exec.transaction.leave_substatement();
         self.row_by_row.in_use.pop();
         run?;
         let mut results = vec![None; program.variables.len()];
@@ -196,7 +198,9 @@ impl Session {
         }
         let given = (0..).map(Target::Local).zip(arguments).collect();
         self.functions.push(name.clone());
+        self.exec.transaction.enter_substatement();
         let run = self.run_inline(&definition, name, &mut frame, given).await;
+        self.exec.transaction.leave_substatement();
         self.functions.pop();
         run?;
         if frame.at != RETURNED {

@@ -325,7 +325,13 @@ impl Session {
         overflow: Overflow,
     ) -> Result<HeldOutput, ProcedureStepError> {
         self.exec.client.connection.hold(max, overflow);
+        let transaction = &self.exec.transaction;
+        let needs_transaction = transaction.is_in_substatement() && transaction.has_begun();
         let mut done = Box::pin(self.statement(statement, None, Instant::now())).await;
+        if done.is_ok() && needs_transaction && !self.exec.transaction.has_begun() {
+            // `DO` has hidden a rollback. The rest of the outer statement would commit by itself.
+            done = Err(SqlError::deadlock().into());
+        }
         if done.is_err() && self.exec.registration.kill.is_deadlock() {
             done = Box::pin(self.exec.handle_deadlock(done)).await;
             self.exec.registration.kill.rearm();

@@ -1,0 +1,101 @@
+//! Finds assignments to system variables in the body of a trigger or stored function. On a shard,
+//! they would change a pooled connection instead of the client's session.
+
+use crate::lexer::{TokenKind, Tokens};
+use std::collections::BTreeSet;
+
+/// The statements that have a SET clause.
+const WITH_SET_CLAUSE: [&str; 5] = ["UPDATE", "INSERT", "REPLACE", "SIGNAL", "RESIGNAL"];
+
+/// Whether the tokens from index `from`, a body after any parameters, set a system variable.
+pub(super) fn sets_system_variable(tokens: &Tokens<'_>, from: usize) -> bool {
+    let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let opens = |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen);
+    let name = |at: usize| {
+        String::from_utf8_lossy(tokens.text(at)).trim_matches(['`', '"']).to_lowercase()
+    };
+
+    let mut locals = BTreeSet::new();
+    if opens(from) {
+        let skip_mode = |at: usize| at + usize::from(is(at, &["IN", "OUT", "INOUT"]));
+        locals.extend(list_items(tokens, from + 1).into_iter().map(skip_mode).map(name));
+    }
+
+    let mut has_set_clause = false;
+    for at in from..tokens.len() {
+        let before = at.wrapping_sub(1);
+        if tokens.kind(at) == Some(TokenKind::Semicolon) {
+            has_set_clause = false;
+        } else if is(at, &WITH_SET_CLAUSE) && !opens(at + 1) && !is(before, &["FOR"]) {
+            has_set_clause = true;
+        } else if is(at, &["DECLARE"]) {
+            locals.extend(list_items(tokens, at + 1).into_iter().map(name));
+        } else if is(at, &["SET"])
+            && !(has_set_clause || opens(at + 1))
+            && !(is(before, &["CHARACTER", "CHAR"]) || is(at + 1, &["STATEMENT"]))
+        {
+            let is_system = |at: usize| match tokens.kind(at) {
+                Some(TokenKind::SystemVariable) => true,
+                Some(TokenKind::Word | TokenKind::QuotedIdentifier) => {
+                    tokens.kind(at + 1) != Some(TokenKind::Dot) && !locals.contains(&name(at))
+                }
+                _ => false,
+            };
+            if list_items(tokens, at + 1).into_iter().any(is_system) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// Returns the first token of each item of a list that ends at `;` or a closing parenthesis.
+fn list_items(tokens: &Tokens<'_>, first: usize) -> Vec<usize> {
+    let (mut items, mut depth) = (vec![first], 0_usize);
+    for at in first..tokens.len() {
+        match tokens.kind(at) {
+            Some(TokenKind::LeftParen) => depth += 1,
+            Some(TokenKind::RightParen) if depth > 0 => depth -= 1,
+            Some(TokenKind::RightParen | TokenKind::Semicolon) => break,
+            Some(TokenKind::Comma) if depth == 0 => items.push(at + 1),
+            _ => {}
+        }
+    }
+    items
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lexer::{Lexer, SqlMode};
+
+    fn sets(body: &str) -> bool {
+        sets_system_variable(&Lexer::tokenize(body.as_bytes(), SqlMode::default()).unwrap(), 0)
+    }
+
+    #[test]
+    fn finds_every_spelling_of_a_system_variable() {
+        for body in [
+            "SET time_zone = '+05:00'",
+            "SET SESSION sql_select_limit = 1",
+            "SET NEW.a = IF(1, 2, 3), @@session.timestamp = 1",
+            "SET NAMES latin1",
+            "(a INT) RETURNS INT BEGIN UPDATE t SET b = 1; SET a = 1, `time_zone` = 'UTC'; END",
+            "IF (SELECT REPLACE(a, 1, 2) FROM t FOR UPDATE) THEN SET timestamp = 1; END IF",
+        ] {
+            assert!(sets(body), "{body}");
+        }
+    }
+
+    #[test]
+    fn ignores_local_variables_columns_and_types() {
+        for body in [
+            "SET NEW.a = @@time_zone, NEW.b = CONCAT(x, y), @c = 1",
+            "(a DECIMAL(5, 2), OUT `B` SET('x')) RETURNS TEXT CHARACTER SET utf8 SET A = 1, b = 2",
+            "BEGIN DECLARE a, timestamp INT; SET timestamp = 1; INSERT t SET b = 1, c = 2; END",
+            "BEGIN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'x'; UPDATE t SET b = 1; END",
+        ] {
+            assert!(!sets(body), "{body}");
+        }
+    }
+}
