@@ -53,6 +53,16 @@ pub enum LocalError {
         /// The paths that were searched, separated by colons.
         searched: String,
     },
+    /// The server binary must not open the cluster's data directories.
+    #[error("the cluster was created with {creator}, and cannot run on {server} ({version})")]
+    IncompatibleServer {
+        /// Path of the server binary.
+        server: PathBuf,
+        /// Its version.
+        version: String,
+        /// The server that created the data directories.
+        creator: String,
+    },
     /// A binary could not be run.
     #[error("cannot run {program}")]
     Run {
@@ -135,6 +145,8 @@ impl From<LocalError> for Failure {
                      (mariadb-server-core starts no service), or pass its path with --mariadbd",
                 )
             }
+            LocalError::IncompatibleServer { .. } => Self::new(ExitReason::Precondition, message)
+                .hint("pass the path of the cluster's server binary with --mariadbd"),
             _ => Self::new(ExitReason::Failed, message),
         }
     }

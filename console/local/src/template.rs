@@ -26,6 +26,10 @@ impl Template {
         account: &Account,
         places: &[&str],
     ) -> Result<Self, LocalError> {
+        if let Some(creator) = incompatible_creator(path, &programs.version) {
+            let (server, version) = (programs.server.clone(), programs.version.clone());
+            return Err(LocalError::IncompatibleServer { server, version, creator });
+        }
         if !path.is_dir() {
             let draft = path.with_extension("draft");
             remove_if_there(&draft)?;
@@ -62,6 +66,20 @@ impl Template {
 /// Returns whether this process is root, in which case servers need `--user=root` to start.
 pub fn running_as_root() -> bool {
     rustix::process::geteuid().is_root()
+}
+
+/// Names the server that created a data directory, if it is a later release series of MariaDB than
+/// `version`, or the other product.
+fn incompatible_creator(data: &Path, version: &str) -> Option<String> {
+    let is_mariadb = version.contains("MariaDB");
+    if data.join("mysql.ibd").exists() {
+        return is_mariadb.then(|| "MySQL".to_owned());
+    }
+    let files = ["mariadb_upgrade_info", "mysql_upgrade_info"];
+    let text = files.iter().find_map(|name| fs::read_to_string(data.join(name)).ok())?;
+    let creator = text.trim_end_matches(['\0', '\n']);
+    let series = |it: &str| Vec::from_iter(it.split('.').take(2).flat_map(str::parse::<u32>));
+    (!is_mariadb || series(creator) > series(version)).then(|| creator.to_owned())
 }
 
 fn initialize(
@@ -162,6 +180,18 @@ mod tests {
         fs::write(target.join("mysql/a"), "2").expect("file");
         template.copy_to(&target).expect("left alone");
         assert_eq!(fs::read_to_string(target.join("mysql/a")).expect("file"), "2");
+    }
+
+    #[test]
+    fn an_older_series_or_another_product_is_incompatible() {
+        let data = tempfile::tempdir().unwrap();
+        let fits = |version| incompatible_creator(data.path(), version).is_none();
+        assert!(fits("8.4.3"));
+        fs::write(data.path().join("mariadb_upgrade_info"), "11.8.3-MariaDB").unwrap();
+        assert!(fits("11.8.2-MariaDB") && fits("12.0.1-MariaDB"));
+        assert!(!fits("10.11.19-MariaDB") && !fits("8.4.3"));
+        fs::write(data.path().join("mysql.ibd"), "").unwrap();
+        assert!(fits("8.4.3") && !fits("11.8.3-MariaDB"));
     }
 
     #[test]
