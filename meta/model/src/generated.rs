@@ -6,6 +6,20 @@ use crate::{
 };
 use data_encoding::HEXLOWER;
 
+/// How the servers print the operations that convert a string to a date.
+const DATE_OPERATIONS: [&str; 10] = [
+    " as date",
+    "date(",
+    "day(",
+    "days(",
+    "dayof",
+    "week(",
+    "month(",
+    "quarter(",
+    "year(",
+    " interval ",
+];
+
 impl Table {
     /// Each generated column, with its expression as the servers print it.
     pub fn generated_columns(&self) -> impl Iterator<Item = (&Column, &str)> {
@@ -13,19 +27,42 @@ impl Table {
         all.filter_map(|(name, expression)| Some((self.column(name)?, expression.as_str())))
     }
 
-    /// Whether a generated column or a functional index depends on the time zone.
-    pub fn depends_on_time_zone(&self) -> bool {
+    /// Whether a generated column or a functional index depends on the time zone or the SQL mode.
+    pub fn depends_on_session(&self) -> bool {
         let mut all = self.details.iter().flat_map(|it| &it.constraints.generated);
-        all.any(|(name, expression)| self.reads_time_zone(name, expression))
+        all.any(|(name, expression)| self.reads_time_zone(name, expression)) || self.parses_dates()
     }
 
-    /// Whether the generated column with this name and expression does so directly.
+    /// Whether a generated column makes a date of a string. The SQL mode decides which are valid.
+    pub fn parses_dates(&self) -> bool {
+        self.generated_columns().any(|(column, expression)| {
+            let mut strings = self.columns.iter().filter(|it| it.collation.is_some());
+            // Every other part is a quoted name.
+            let mut code = expression.split('`').step_by(2);
+            (column.type_name().starts_with("date")
+                || code.any(|part| DATE_OPERATIONS.iter().any(|it| part.contains(it))))
+                && strings.any(|it| reads_value(expression, &it.name))
+        })
+    }
+
+    /// Whether the generated column with this name and expression reads the time zone directly.
     pub fn reads_time_zone(&self, name: &str, expression: &str) -> bool {
         let mut timestamps = self.columns.iter().filter(|it| it.type_name() == "timestamp");
         ["from_unixtime(", "unix_timestamp("].iter().any(|call| expression.contains(call))
-            || timestamps
-                .any(|it| it.name == name || expression.contains(&quote_identifier(&it.name)))
+            || timestamps.any(|it| it.name == name || reads_value(expression, &it.name))
     }
+}
+
+/// Whether an expression, as the servers print it, does more with a column than test it for NULL.
+pub fn reads_value(expression: &str, column: &str) -> bool {
+    let name = quote_identifier(column);
+    expression.match_indices(&name).any(|(at, _)| {
+        let (before, after) = (&expression[..at], &expression[at + name.len()..]);
+        // MariaDB prints `(a + b) IS NULL` without parentheses.
+        let is_operand = before.is_empty()
+            || ["(", ",", " and ", " or ", " when "].iter().any(|it| before.ends_with(it));
+        !(is_operand && (after.starts_with(" is null") || after.starts_with(" is not null")))
+    })
 }
 
 /// Builds the SQL for *fingerprints*, which are the same in every session. One has 32 hexadecimal
@@ -62,5 +99,20 @@ impl FingerprintSql {
         let value = if is_timestamp { format!("UNIX_TIMESTAMP({column})") } else { column };
         // PAD_CHAR_TO_FULL_LENGTH adds spaces.
         format!("CONVERT(IFNULL(MD5(RTRIM(CAST({value} AS BINARY))),REPEAT('0',32)) USING ascii)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::reads_value;
+
+    #[test]
+    fn a_null_test_does_not_read_the_value() {
+        for expression in ["`at` is null", "if((`at` is not null),`id`,NULL)", "`other`"] {
+            assert!(!reads_value(expression, "at"), "{expression}");
+        }
+        for expression in ["if(`at` is null,0,hour(`at`))", "1 / `at` is null", "`at`"] {
+            assert!(reads_value(expression, "at"), "{expression}");
+        }
     }
 }

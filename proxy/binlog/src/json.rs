@@ -84,13 +84,13 @@ impl Json {
     }
 }
 
-/// Whether every server parses the number exactly: at most 15 digits, with an exponent within 15 of
-/// zero. MySQL 8.4 parses longer numbers in JSON text with a 1-bit error.
+/// Whether every server parses the number exactly: at most 15 digits, all within 15 places of the
+/// units. MySQL 8.4 parses longer numbers in JSON text with a 1-bit error.
 fn is_read_exactly(number: f64) -> bool {
     let text = format!("{number:e}");
     let Some((digits, exponent)) = text.split_once('e') else { return false };
-    digits.bytes().filter(u8::is_ascii_digit).count() <= 15
-        && exponent.parse().is_ok_and(|exponent: i32| exponent.abs() <= 15)
+    let count: i32 = digits.bytes().map(|it| i32::from(it.is_ascii_digit())).sum();
+    count <= 15 && exponent.parse().is_ok_and(|it: i32| it <= 15 && count - 1 - it <= 15)
 }
 
 struct JsonDecoder {

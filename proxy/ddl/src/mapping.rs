@@ -35,7 +35,7 @@ impl Shape<'_> {
             lines.iter().any(|it| it.starts_with(&name) && it.contains(") VIRTUAL"))
         };
         let mut parts = self.shown.keys().into_iter().flat_map(|key| key.parts);
-        self.table.depends_on_time_zone()
+        self.table.depends_on_session()
             && parts.any(|(name, _)| name.is_empty() || is_virtual(&name))
     }
 
@@ -86,6 +86,12 @@ pub fn mappings(
     check_attachments(catalog, (old, new), &pairs)?;
     let mut forward = mapping((old, new), &pairs, is_strict)?;
     for column in new.table.columns.iter().filter(|column| pairs.iter().all(|it| it.1 != *column)) {
+        if lacks_valid_default(column, new) {
+            return Err(format!(
+                "no statement can write the implicit default of '{}'",
+                column.name
+            ));
+        }
         let default = column.default.as_deref().unwrap_or_default().to_lowercase();
         if default.trim_end_matches(|it: char| "()".contains(it) || it.is_ascii_digit())
             == "current_timestamp"
@@ -236,6 +242,14 @@ pub(crate) fn keeps_values(from: &Column, to: &Column, is_strict: bool) -> bool 
         || ([from, to].map(Column::type_name) == ["varchar"; 2] && to.collation.iter().all(pads));
     let is_checked = (is_integer(from) && is_integer(to)) || (is_text && is_uncut);
     !from.generated && !to.generated && (to.covers(from) || (is_strict && is_checked))
+}
+
+/// Whether ALTER TABLE gives the existing rows a value in this new column that INSERT would reject.
+fn lacks_valid_default(column: &Column, shape: Shape<'_>) -> bool {
+    let types = ["geometry", "point", "linestring", "polygon", "collection", "vector"];
+    !(column.nullable || column.generated || column.default.is_some())
+        && (types.iter().any(|it| column.type_name().ends_with(it))
+            || shape.shown.column_line(&column.name).is_some_and(|it| it.contains("json_valid(")))
 }
 
 /// The value that ALTER TABLE gives the existing rows in a new NOT NULL column without a default.

@@ -241,6 +241,12 @@ impl SqlError {
         )
     }
 
+    /// COMMIT needed a metadata lock that DDL, which waits for the transaction, had requested first.
+    pub fn deadlock_with_ddl(table: &str) -> Self {
+        let why = format!("its commit deadlocked with a schema change of table '{table}'");
+        Self::rolled_back("transaction_aborted", &why)
+    }
+
     /// The proxy's limit on in-doubt distributed transactions is reached.
     pub fn too_many_in_doubt() -> Self {
         Self::rolled_back(

@@ -35,7 +35,7 @@ pub fn of_statement(
         return Some(WriteEffects { fires_in_proxy: true, ..WriteEffects::default() });
     }
     let tables: Vec<_> =
-        tables.filter(|table| catalog.has_effects(table) || table.depends_on_time_zone()).collect();
+        tables.filter(|table| catalog.has_effects(table) || table.depends_on_session()).collect();
     tables.first()?;
     let mut analysis = Analysis::new(catalog, view.sql_mode);
     let assigned = |list: &[(usize, Vec<u8>)]| list.iter().map(|it| it.0).collect::<Vec<_>>();
@@ -81,7 +81,7 @@ pub fn of_statement(
         tables.iter().filter(|it| replaces_rows && old_values::are_omitted(it, view.sql_mode));
     effects.replaced = replaced.map(|it| Arc::clone(it)).collect();
     if let Some(WriteStatement { body, .. }) = &statement
-        && tables.iter().any(|it| it.depends_on_time_zone())
+        && tables.iter().any(|it| it.depends_on_session())
     {
         let inserted = match body {
             WriteBody::Insert(it) if !it.replaces && it.on_duplicate.is_empty() => Some(&it.table),

@@ -181,7 +181,7 @@ impl<H: Host> Run<'_, H> {
             && rows.iter().any(|row| !self.generates_id(info, row));
         if !info.table.triggers().is_empty()
             || has_two_keys
-            || (info.table.depends_on_time_zone()
+            || (info.table.depends_on_session()
                 && (insert.replaces || !insert.on_duplicate.is_empty()))
             || (rows.len() > 1 && info.references_itself())
             || (insert.replaces && !info.children.is_empty())

@@ -28,12 +28,12 @@ const QUERY_ONLY_ERRORS: [u16; 7] = [1052, 1054, 1064, 1104, 1136, 1235, 1242];
 
 /// Whether the binary log may lack the values that an UPDATE or DELETE of the table replaces.
 pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
-    mode.is_mariadb() && table.depends_on_time_zone()
+    mode.is_mariadb() && table.depends_on_session()
 }
 
 /// Whether SQL may name a generated column of a table that depends on the time zone.
 pub(crate) fn are_read(table: &Table, sql: &[u8], mode: SqlMode) -> bool {
-    table.depends_on_time_zone() && has_name(sql, mode, |name| is_generated(table, name))
+    table.depends_on_session() && has_name(sql, mode, |name| is_generated(table, name))
 }
 
 fn has_name(sql: &[u8], mode: SqlMode, matches: impl Fn(&str) -> bool) -> bool {
@@ -195,7 +195,7 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<Option<PreparedWrite>, H::Failure> {
         let mut prepared = PreparedWrite { sql: sql.to_vec(), may_be_staged: true };
         for target in &change.targets {
-            if !target.table.depends_on_time_zone() {
+            if !target.table.depends_on_session() {
                 continue;
             }
             let info = self.info(&target.table);
@@ -229,7 +229,7 @@ impl<H: Host> Run<'_, H> {
         assigns_key: bool,
     ) -> Result<(), H::Failure> {
         let table = &info.table;
-        if !table.depends_on_time_zone()
+        if !table.depends_on_session()
             || !(table.key_column_names().into_iter().any(|it| is_generated(table, it))
                 || (assigns_key && has_generated_index(table, self.catalog)))
         {

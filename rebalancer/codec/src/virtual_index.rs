@@ -6,7 +6,7 @@ use crate::{
     generated::ZONE_FUNCTIONS,
 };
 use shardline_binlog::undo::Generated;
-use shardline_model::sql::quote_identifier;
+use shardline_model::{generated::reads_value, sql::quote_identifier};
 use shardline_syntax::ddl::{Element, ShownTable};
 
 /// The longest chain of virtual columns that is followed.
@@ -23,8 +23,7 @@ pub struct VirtualIndex {
 
 /// Whether an expression reads a `TIMESTAMP` or the zone, also through `depth` generated columns.
 fn reads_zone(table: &TableSchema, expression: &str, depth: usize) -> bool {
-    let mut read =
-        table.columns.iter().filter(|it| expression.contains(&quote_identifier(&it.name)));
+    let mut read = table.columns.iter().filter(|it| reads_value(expression, &it.name));
     ZONE_FUNCTIONS.iter().any(|name| expression.contains(name))
         || read.any(|it| {
             it.data_type == "timestamp"

@@ -110,7 +110,6 @@ impl Link {
         let wanted = self.origin.visible_schema(name).await?;
         self.catch_up(tracker).await?;
         if let Some(schema) = &wanted
-            && self.origin.side == shardline_model::import::Side::Source
             && let Some(problem) = find_local_index(&mut self.origin, schema, usize::MAX).await?
         {
             return Err(ImportError::Blocked(format!("{problem}; {REMEDY}")));

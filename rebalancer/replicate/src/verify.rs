@@ -7,7 +7,8 @@ mod row_hash;
 pub mod virtual_index;
 
 pub use definition::{
-    differing_column, differing_element, has_same_foreign_keys, missing_constraint,
+    differing_column, differing_element, differing_members, has_same_foreign_keys,
+    missing_constraint,
 };
 pub use row_hash::row_hash;
 

@@ -110,6 +110,8 @@ pub(super) struct Conversion {
     pub(super) preserved: Vec<ColumnPair>,
     /// The stored generated columns that depend on the time zone.
     local: Vec<ColumnPair>,
+    /// Such columns that the source lacks.
+    added_local: Vec<ColumnSchema>,
     /// The columns of [`RowMapping::identity`].
     pub(super) identity: Vec<ColumnPair>,
     /// The `sql_mode` and the `time_zone` expression of the conversion.
@@ -165,6 +167,7 @@ impl Conversion {
         });
         Some(Self {
             local: super::generated::unchanged(source, target),
+            added_local: super::generated::added(source, target),
             reads_clock: reads_clock(target, mapping),
             computes: target.columns.len() > pairs.len(),
             checks_dates: stored.is_none() || adds_zero_date,
@@ -195,6 +198,11 @@ impl Conversion {
     /// The generated columns whose values a session with [`Self::key_settings`] can check.
     pub(super) fn local_columns(&self) -> &[ColumnPair] {
         if self.key_zone() == self.zone { &self.local } else { &[] }
+    }
+
+    /// The same for the columns that only the target has.
+    pub(super) fn added_local_columns(&self) -> &[ColumnSchema] {
+        if self.key_zone() == self.zone { &self.added_local } else { &[] }
     }
 
     /// MySQL adds NOT NULL in place, which rejects a NULL. The stage is copied instead, which would

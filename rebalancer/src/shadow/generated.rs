@@ -24,6 +24,13 @@ pub(super) fn unchanged(source: &TableSchema, target: &TableSchema) -> Vec<Colum
     pairs.collect()
 }
 
+/// Those that only the target has, with this definition.
+pub(super) fn added(source: &TableSchema, target: &TableSchema) -> Vec<ColumnSchema> {
+    let kept = unchanged(source, target);
+    let stored = zone_dependent_columns(target, Generated::Stored).into_iter();
+    stored.filter(|column| kept.iter().all(|it| it.target.name != column.name)).cloned().collect()
+}
+
 /// Statements that select the key and the column's name, for the rows in which the session computes
 /// another value. `rows` is a FROM clause in which the table is `alias`.
 pub(super) fn find_stale<'a>(

@@ -24,6 +24,7 @@ use shardline_binlog::{
     literal::{self, quote_identifier},
     position::Position,
 };
+use shardline_codec::virtual_index::zone_dependent_indexes;
 use shardline_model::{
     id::ShardId,
     shadow::{RowMapping, UNLOGGED_EXPRESSION_VARIABLES, Version},
@@ -31,6 +32,7 @@ use shardline_model::{
     swap::INTERNAL_DATABASE,
 };
 use shardline_mysql::account::Endpoint;
+use shardline_replicate::verify::virtual_index::{SAMPLE_ROWS, is_from_other_zone};
 use shardline_replicate::{checkpoint::CopyProgress, copy::Copier};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -219,6 +221,12 @@ impl ShardLink {
         }
         session.one(WHAT, &copy_settings(&job, session.family())).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
+        if direction == Direction::Forward
+            && !copied.done
+            && conversion.pairs.iter().all(|it| it.is_unchanged())
+        {
+            check_expression_indexes(&mut session, &names).await?;
+        }
         let target = job.versions(direction).0;
         let dropped =
             DroppedValues::open(&mut session, &job, &names[1], mapping, source.primary.len())
@@ -371,6 +379,32 @@ async fn read_conversion(
         conversion.keep_nulls_if_in_place();
     }
     Ok(conversion)
+}
+
+/// Fails if the copy would rebuild an index in another time zone than its writers'. The server's
+/// own ALTER TABLE would leave the index alone.
+async fn check_expression_indexes(
+    session: &mut Session,
+    [old, new]: &[(String, String); 2],
+) -> Result<(), MoveError> {
+    let kept = zone_dependent_indexes(&session.read_table(&new.0, &new.1).await?);
+    if kept.is_empty() {
+        return Ok(());
+    }
+    let schema = session.read_table(&old.0, &old.1).await?;
+    for index in zone_dependent_indexes(&schema) {
+        if kept.iter().any(|it| it.parts == index.parts)
+            && is_from_other_zone(session, &schema, &index, SAMPLE_ROWS).await? == Some(true)
+        {
+            let reason = format!(
+                "index '{}' has values of another time zone; set time_zone to the one that wrote \
+                 the rows, or use LOCK=EXCLUSIVE",
+                index.name
+            );
+            return Err(MoveError::Row { table: format!("{}.{}", old.0, old.1), reason });
+        }
+    }
+    Ok(())
 }
 
 /// The settings that the copy needs beyond [`WRITING`].

@@ -112,6 +112,7 @@ impl Replay {
         let conversion = &self.sql.conversion;
         if self.direction == Direction::Reverse {
             self.check_revertible(session, &copy.sources).await?;
+            self.check_recomputable(session, &copy.replaced).await?;
         }
         // Altering the stage commits, so it comes first.
         if conversion.is_staged() {
@@ -168,6 +169,30 @@ impl Replay {
              and resume the job, or finish the job to keep the new definition"
         );
         Err(MoveError::Row { table: self.sql.source.name.clone(), reason })
+    }
+
+    /// Fails if a generated column that the change has dropped or redefined has values of another
+    /// time zone in these old rows.
+    async fn check_recomputable(
+        &self,
+        session: &mut Session,
+        replaced: &[String],
+    ) -> Result<(), MoveError> {
+        let conversion = &self.sql.conversion;
+        for column in conversion.added_local_columns() {
+            for rows in replaced {
+                let key = conversion.identity.iter().map(|it| &it.target);
+                let stale = session.one(WHAT, &find_stale(column, key, (rows, "s"))).await?;
+                let Some(key) = stale.text(0) else { continue };
+                let reason = format!(
+                    "a revert would compute column '{}' of row {key} in another time zone; finish \
+                     the job, and define the column again in the zone that wrote the rows",
+                    column.name
+                );
+                return Err(MoveError::Row { table: self.sql.source.name.clone(), reason });
+            }
+        }
+        Ok(())
     }
 
     /// Copies the next chunk. Returns false if it collides with a stale copy, or the job is paused.

@@ -27,7 +27,9 @@ pub(super) struct CopySql {
 pub(super) struct RowCopy {
     /// The `FROM .. WHERE` clauses of the source rows, for the stage.
     pub(super) sources: Vec<String>,
-    /// The statements that remove earlier copies.
+    /// The same for the earlier copies.
+    pub(super) replaced: Vec<String>,
+    /// The statements that remove them.
     pub(super) deletes: Vec<String>,
     pub(super) inserts: Vec<String>,
     /// The statements that follow them in the same transaction.
@@ -128,11 +130,13 @@ impl CopySql {
     pub(super) fn refresh(&self, keys: &[RowKey], copied: &str) -> RowCopy {
         let mut statements = Vec::new();
         let mut bookkeeping = Vec::new();
+        let mut replaced = Vec::new();
         for condition in keys.chunks(KEYS_MAX).map(|keys| self.copies_of(keys)) {
             if let Some(dropped) = &self.dropped {
                 statements.push(dropped.before_delete(&condition));
                 bookkeeping.push(dropped.after_insert(&condition));
             }
+            replaced.push(format!("FROM {} AS s WHERE {condition}", self.target));
             statements.push(format!("DELETE FROM {} WHERE {condition}", self.target));
         }
         let mut rows: Vec<RowKey> =
@@ -141,6 +145,7 @@ impl CopySql {
         let condition =
             |rows: &[RowKey]| format!("{} AND {copied}", self.source.rows.key.any_of(rows.iter()));
         RowCopy {
+            replaced,
             deletes: statements,
             bookkeeping,
             ..self.copy(rows.chunks(KEYS_MAX).map(condition).collect())

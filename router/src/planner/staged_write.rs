@@ -237,7 +237,7 @@ impl WriteTarget {
         Ok(RowDelta {
             table: TableName { database: table.database.clone(), table: table.name.clone() },
             id: table.id,
-            recompute: table.depends_on_time_zone().then(|| copies.restore()),
+            recompute: table.depends_on_session().then(|| copies.restore()),
             shards: self.shards(catalog),
             key: self.key(&columns),
             ids: self.ids(&copies, allows_ids),

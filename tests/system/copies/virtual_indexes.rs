@@ -157,3 +157,25 @@ async fn backfill_and_repair_keep_local_days() -> Result<()> {
     ensure!(sql::error_of(&mut client, "INSERT INTO d.t (id) VALUES (2)").await? == 1062);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_is_not_rolled_back_with_an_index_from_another_zone() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let source = Source::start("d").await?;
+    source.run(&["CREATE DATABASE d", &create("t")]).await?;
+    let import = ImportCommand::of(&cluster);
+    import.ends_with(0, &format!("start {} --yes", source.arguments("d"))).await?;
+    import.ends_with(0, "cutover 1 --yes --old-server unchanged").await?;
+    let mut client = cluster.connect().await?;
+    let writes = [
+        "SET time_zone = '+00:00'",
+        "INSERT INTO d.t (id) VALUES (2), (3), (4)",
+        "SET time_zone = '+09:00'",
+        "INSERT INTO d.t (id, at) VALUES (1, '2020-01-02 05:00')",
+    ];
+    sql::run(&mut client, &writes).await?;
+    let (code, out, error) = import.output("rollback 1 --yes").await?;
+    ensure!(code != Some(0) && error.contains("index 'by_day' has values"), "{out}{error}");
+    sql::run(&mut client, &["DELETE FROM d.t WHERE id = 1"]).await?;
+    import.ends_with(0, "rollback 1 --yes").await.map(drop)
+}

@@ -207,3 +207,20 @@ async fn concurrent_writes_cause_no_findings_and_no_repairs() -> Result<()> {
     };
     tokio::try_join!(writes, checks).map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_waits_for_equal_members() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "3", "--compute", "0"], None).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.b (id INT PRIMARY KEY, v ENUM('a', 'b')) BROADCAST",
+        "INSERT INTO d.b VALUES (1, 'a')",
+    ];
+    sql::run(&mut cluster.connect().await?, &setup).await?;
+    let mut copy = cluster.connect_shard("s3").await?;
+    sql::run(&mut copy, &["ALTER TABLE d.b MODIFY v ENUM('b', 'a')"]).await?;
+    let report = ends_with(&cluster, 2, &["inspect", "data", "repair", "--from", "s1"]).await?;
+    ensure!(report.contains("different members"), "{report}");
+    ensure!(sql::value(&mut copy, "SELECT v FROM d.b").await? == "a");
+    Ok(())
+}

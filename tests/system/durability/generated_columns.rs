@@ -441,3 +441,39 @@ async fn commit_reads_only_the_written_rows() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compensation_restores_dates_parsed_in_other_sql_modes() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, n INT, text VARCHAR(20), day DATE AS (CAST(text AS DATE)) STORED) \
+         SHARD BY RANGE (id) (VALUES LESS THAN (1) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "SET sql_mode = 'ALLOW_INVALID_DATES'",
+        "INSERT INTO d.t (id, text) VALUES (0, '2020-01-01'), (1, '2020-02-31')",
+        "SET sql_mode = ''",
+        "INSERT INTO d.t (id, text) VALUES (2, '2020-02-31'), (3, '2020-01-01')",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let mut anchor = cluster.connect_shard("s1").await?;
+    let state = "SELECT * FROM d.t ORDER BY id";
+    let before = sql::rows(&mut client, state).await?;
+    for write in ["UPDATE d.t SET n = 1 WHERE id < 3", "UPDATE d.t SET n = 1", "DELETE FROM d.t"] {
+        sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
+        sql::run(&mut client, &["BEGIN", "UPDATE d.t SET n = 2 WHERE id = 0", write]).await?;
+        ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213, "{write}");
+        sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
+        let read = async || sql::rows(&mut cluster.connect().await?, state).await;
+        let after = wait::until(write, HANG, read).await?;
+        ensure!(after == before, "{write}: {before:?} became {after:?}");
+    }
+
+    // The query for the old values must not wait behind DDL that waits for its own transaction.
+    let mut other = cluster.connect().await?;
+    let index = ["CREATE INDEX by_n ON d.t (n)", "DROP INDEX by_n ON d.t"].repeat(3);
+    let writes = ["UPDATE d.t SET n = IFNULL(n, 0) + 1 WHERE id IN (0, 3)"; 200];
+    tokio::try_join!(sql::run(&mut other, &index), sql::run(&mut client, &writes))?;
+    ensure!(sql::value(&mut client, "SELECT SUM(n) FROM d.t").await? == "400");
+    Ok(())
+}

@@ -2,6 +2,7 @@
 
 use super::{check_no_shadow_is_left, reach, start, steer};
 use crate::copies::hostile::{Hostile, connect};
+use crate::operations::ends_with;
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, sql};
 
@@ -61,4 +62,51 @@ async fn a_revert_restores_dropped_values_of_rows_that_changed_their_shard() -> 
     reach(&mut client, &job, "rolled back").await?;
     ensure!(sql::rows(&mut client, values).await? == before);
     check_no_shadow_is_left(cluster.connect_shard("s1").await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shadow_table_in_another_zone_changes_no_day() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+    for (table, zone) in [("same", "+09:00"), ("other", "+00:00")] {
+        let setup = [
+            "SET time_zone = '+09:00'",
+            &format!(
+                "CREATE TABLE {table} (id INT PRIMARY KEY, n INT, at TIMESTAMP DEFAULT '2020-01-02 05:00', \
+                 kept DATE AS (DATE(at)) STORED) SHARD BY HASH (id)"
+            ),
+            &format!(
+                "CREATE TABLE indexed_{table} (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '2020-01-02 05:00', \
+                 day DATE AS (DATE(at)), KEY (day)) SHARD BY HASH (id)"
+            ),
+            &format!("INSERT INTO {table} (id) VALUES (1)"),
+            &format!("INSERT INTO indexed_{table} (id) VALUES (1)"),
+            &format!("SET time_zone = '{zone}'"),
+        ];
+        sql::run(&mut client, &setup).await?;
+        let add = format!("ALTER TABLE indexed_{table} ADD u CHAR(36) DEFAULT (UUID())");
+        match sql::run(&mut client, &[add]).await {
+            Ok(()) => ensure!(table == "same"),
+            Err(error) => ensure!(table == "other" && format!("{error:#}").contains("index 'day'")),
+        }
+
+        let job = start(&mut client, &format!("ALTER TABLE {table} DROP kept ASYNC")).await?;
+        reach(&mut client, &job, "watching").await?;
+        sql::run(&mut client, &["SET time_zone = '+09:00'", &format!("UPDATE {table} SET n = 1")])
+            .await?;
+        let find = format!("SELECT id FROM indexed_{table} WHERE day = '2020-01-02'");
+        ensure!(sql::value(&mut client, &find).await? == "1");
+        if table == "same" {
+            steer(&mut client, "rollback", &job).await?;
+            reach(&mut client, &job, "rolled back").await?;
+            ensure!(sql::value(&mut client, "SELECT kept FROM same").await? == "2020-01-02");
+        } else {
+            let report = ends_with(&cluster, 1, &["rebalance", "rollback", &job, "--yes"]).await?;
+            ensure!(report.contains("column 'kept'"), "{report}");
+        }
+    }
+    let geometry = "ALTER TABLE same ADD place POINT NOT NULL ASYNC";
+    ensure!(sql::error_of(&mut client, geometry).await? == 1846);
+    Ok(())
 }

@@ -56,7 +56,7 @@ pub(super) async fn run(
     suspects: &[SourceRow],
 ) -> Result<Vec<Outcome>, OperationError> {
     let scan = readers.scan;
-    scan.require_utc_indexes(comparison).await?;
+    scan.require_comparable(comparison).await?;
     let confirmed = async {
         prepare_repair(readers, comparison).await?;
         let mut batch =

@@ -11,7 +11,7 @@ use shardline_codec::{
 };
 use shardline_model::{catalog::Table, id::ShardId, sql::quote_identifier};
 use shardline_mysql::{account::endpoint, connection::Connection};
-use shardline_replicate::verify::virtual_index::find_local_index;
+use shardline_replicate::verify::{differing_members, virtual_index::find_local_index};
 
 /// One table on one shard, outside the transactions that lock its rows.
 pub(super) struct RowSource {
@@ -42,6 +42,15 @@ impl RowSource {
         let Some(problem) = found.map_err(failed)? else { return Ok(()) };
         let text =
             format!("{problem}; drop it, repair again, and create it in the application's zone");
+        Err(OperationError::precondition("data_check", text))
+    }
+
+    /// Fails if the numbers of `ENUM` or `SET` values mean something else in `other`.
+    pub(super) fn require_same_members(&self, other: &Self) -> Result<(), OperationError> {
+        let Some(column) = differing_members(&self.schema, &other.schema) else { return Ok(()) };
+        let text = format!(
+            "column '{column}' has different members on the shards; correct its definition first"
+        );
         Err(OperationError::precondition("data_check", text))
     }
 

@@ -137,8 +137,9 @@ impl Scan<'_> {
         table.ok_or_else(|| OperationError::precondition("changed_meanwhile", "the table is gone"))
     }
 
-    /// Fails if the comparison or its repair would compute index entries in the wrong time zone.
-    pub(super) async fn require_utc_indexes(
+    /// Fails if the comparison or its repair would compute index entries in the wrong time zone, or
+    /// take one `ENUM` member for another.
+    pub(super) async fn require_comparable(
         &self,
         comparison: &Comparison,
     ) -> Result<(), OperationError> {
@@ -150,12 +151,19 @@ impl Scan<'_> {
             }
             _ => comparison.repair.is_some(),
         };
-        if !computes_entries || !table.depends_on_time_zone() {
+        let has_members = table.columns.iter().any(|it| matches!(it.type_name(), "enum" | "set"));
+        if !computes_entries || !(has_members || table.depends_on_session()) {
             return Ok(());
         }
         let check = async || {
-            for shard in comparison.source.shards.union(&comparison.target.shards) {
-                RowSource::open(self, *shard, &table).await?.require_utc_indexes().await?;
+            let mut previous = None;
+            let sides = self.comparisons.iter().flat_map(|it| [&it.source, &it.target]);
+            let shards = std::collections::BTreeSet::from_iter(sides.flat_map(|it| &it.shards));
+            for shard in shards {
+                let mut source = RowSource::open(self, *shard, &table).await?;
+                source.require_utc_indexes().await?;
+                previous.iter().try_for_each(|it| source.require_same_members(it))?;
+                previous = Some(source);
             }
             Ok(())
         };

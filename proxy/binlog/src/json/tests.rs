@@ -72,3 +72,9 @@ fn a_value_that_contains_itself_ends() {
     }
     assert!(text(&deep).is_err());
 }
+
+#[test]
+fn doubles_with_distant_digits_are_not_written_as_text() {
+    assert!(Json::Double(0.25).is_plain() && Json::Double(1e-15).is_plain());
+    assert!(!Json::Double(8.090_854_685_838_2e-10).is_plain());
+}

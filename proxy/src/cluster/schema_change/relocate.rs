@@ -121,7 +121,7 @@ impl<'a> Servers<'a> {
     /// Fails if a row has generated values that its copy, which is written in UTC, would not get.
     async fn check_generated(&mut self, table: &Table) -> Result<(), Failed> {
         let differs = shardline_rowwise::old_values::differs(table, "", Default::default());
-        for shard in self.shards().into_iter().filter(|_| table.depends_on_time_zone()) {
+        for shard in self.shards().into_iter().filter(|_| table.depends_on_session()) {
             let sql = format!(
                 "SELECT 1 FROM {} WHERE {} <> {} AND {differs} LIMIT 1",
                 full_name(table),

@@ -9,6 +9,7 @@ use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
+        number,
     },
     execute::Executor,
 };
@@ -29,9 +30,9 @@ const QUERY_BYTES: usize = 64 << 10;
 const CONDITION_BYTES_MAX: usize = 8 << 20;
 /// The variables that affect a condition.
 const CONDITION_VARIABLES: [&str; 3] = ["time_zone", "sql_mode", "div_precision_increment"];
-/// The lock timeout ends a wait behind DDL that itself waits for the transaction.
+/// A wait for the metadata lock would be behind DDL that itself waits for the transaction.
 const QUERY_PREFIX: &str = "SET STATEMENT sql_big_selects = 1, max_statement_time = 0, \
-     sql_select_limit = 18446744073709551615, lock_wait_timeout = 10 FOR";
+     sql_select_limit = 18446744073709551615, lock_wait_timeout = 0 FOR";
 
 /// The condition of a statement whose old rows are not needed.
 pub(crate) const NO_ROWS: &str = "FALSE";
@@ -153,8 +154,13 @@ impl HintLog<'_> {
         let differs = differs(table, "", self.exec.mode);
         let select = format!("{QUERY_PREFIX} {} WHERE", select_fingerprints(table));
 
+        if table.parses_dates() {
+            self.hints.distrust_images();
+        }
+
         if let Some(condition) = &rows.condition {
-            let filter = if rows.zone() == zone { &differs } else { "TRUE" };
+            let filter =
+                if rows.zone() == zone && !table.parses_dates() { &differs } else { "TRUE" };
             let sql = format!("{select} ({condition}) AND {filter}");
             // A condition can fail on a row that its statement never looked at.
             if self.add_query(rows.settings.clone(), &sql).await?.is_ok() {
@@ -163,12 +169,17 @@ impl HintLog<'_> {
         }
 
         let mut settings = SessionState::new(Names::utf8mb4(), None);
+        // The mode that a compensation tries first.
+        set(&mut settings, "sql_mode", SqlLiteral::from_trusted("'ALLOW_INVALID_DATES'"))?;
         if let Some(zone) = zone {
             set(&mut settings, "time_zone", zone.clone())?;
         }
         let added = self.add_query(settings, &format!("{select} {differs}")).await?;
         added.map(|()| Extent::Table).map_err(|failure| {
             let reason = match failure {
+                BackendFailure::Told(error) if error.number == number::LOCK_WAIT_TIMEOUT => {
+                    return SqlError::deadlock_with_ddl(&table.name).into();
+                }
                 BackendFailure::Told(error) => error.message_text().to_string(),
                 BackendFailure::Lost(reason) => reason,
             };

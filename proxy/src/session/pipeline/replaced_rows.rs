@@ -29,7 +29,7 @@ pub(super) fn of_write(
         let _ = state.set_variable("time_zone", zone);
     }
     let zoned = touches.tables.iter().filter(|name| {
-        input.catalog.table(&name.database, &name.table).is_some_and(|it| it.depends_on_time_zone())
+        input.catalog.table(&name.database, &name.table).is_some_and(|it| it.depends_on_session())
     });
     let zones = zoned
         .map(|name| ReplacedRows::new(TableName::clone(name), Some(NO_ROWS.to_owned()), &state));

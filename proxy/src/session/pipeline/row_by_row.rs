@@ -222,7 +222,7 @@ impl Session {
         };
         let reads_old_values = std::mem::take(&mut self.row_by_row.old_values) == OldValues::Unread
             && !calls_functions
-            && tables.iter().any(|it| it.depends_on_time_zone());
+            && tables.iter().any(|it| it.depends_on_session());
         // Row by row, parts of the statement may never run, so a server must check it as a whole.
         let needs_validation = !matches!(&write.body,
             WriteBody::Insert(it) if it.query.is_none() && it.on_duplicate.is_empty());
@@ -252,7 +252,7 @@ impl Session {
         }
         let observed = self.exec.observed.clone();
         let is_pinned =
-            tables.iter().any(|it| !it.triggers().is_empty() || it.depends_on_time_zone())
+            tables.iter().any(|it| !it.triggers().is_empty() || it.depends_on_session())
                 && self.exec.pin_timestamp()?;
         let scope = self.begin_scope()?;
         let mut host = SessionHost::new(self, &scope);

@@ -3,13 +3,45 @@
 
 use shardline_codec::definition::{ColumnSchema, TableSchema};
 use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
+use std::ops::Range;
 
 /// Describes the first column or constraint in which two servers' tables differ.
 pub fn differing_element(source: &TableSchema, target: &TableSchema) -> Option<String> {
-    let column = differing_column(source, target).map(|name| format!("column '{name}'"));
-    column
+    differing_column(source, target)
+        .or_else(|| differing_members(source, target))
+        .or_else(|| differing_literals(source, target, inexactly_printed_default))
+        .map(|name| format!("column '{name}'"))
         .or_else(|| missing_constraint(&source.create, &target.create))
         .or_else(|| missing_constraint(&target.create, &source.create))
+}
+
+/// Returns the first `ENUM` or `SET` column in which a number denotes different members.
+pub fn differing_members(source: &TableSchema, target: &TableSchema) -> Option<String> {
+    differing_literals(source, target, |column| column.members().to_vec())
+}
+
+fn inexactly_printed_default(column: &Column) -> Vec<Range<usize>> {
+    let is_inexact = column.type_name == "float" || column.type_name.ends_with("binary");
+    Vec::from_iter(column.default_literal().filter(|_| is_inexact))
+}
+
+/// Returns the first column whose `literals` differ. Versions disagree on which need hexadecimal
+/// digits, so only those in the same notation are compared.
+fn differing_literals(
+    source: &TableSchema,
+    target: &TableSchema,
+    literals: fn(&Column) -> Vec<Range<usize>>,
+) -> Option<String> {
+    let (wanted, found) = (ShownTable::parse(&source.create), ShownTable::parse(&target.create));
+    let notation = |text: &str| (text.starts_with('\''), text.starts_with("0x"));
+    let differ = |(one, other): (Range<usize>, Range<usize>)| {
+        let (one, other) = (&wanted.text[one], &found.text[other]);
+        notation(one) == notation(other) && one != other
+    };
+    let mut pairs = wanted.columns().zip(found.columns());
+    let pair =
+        pairs.find(|(one, other)| literals(one).into_iter().zip(literals(other)).any(differ));
+    pair.map(|(column, _)| column.name.clone())
 }
 
 /// Describes a unique or foreign key of the `CREATE TABLE` `wanted` that `found` lacks.
@@ -122,6 +154,11 @@ mod tests {
             ),
             ("a int DEFAULT 1", "a int DEFAULT NULL", Some("column 'a'")),
             ("a enum('x')", "a enum('x','y')", Some("column 'a'")),
+            ("a enum('x','y')", "a enum('y','x')", Some("column 'a'")),
+            ("a set(x'f09f9880')", "a set(x'f09f9881')", Some("column 'a'")),
+            ("a set(x'f09f9880')", "a set('😀')", None),
+            ("a binary(1) DEFAULT x'ff'", "a binary(1) DEFAULT x'fe'", Some("column 'a'")),
+            ("a float DEFAULT 0.1234567", "a float DEFAULT 0.1234568", Some("column 'a'")),
             ("a int", "a int, UNIQUE KEY u (a)", Some("key 'u'")),
             (
                 "CONSTRAINT f FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE",

@@ -17,6 +17,8 @@ use shardline_syntax::ddl::ShownTable;
 
 /// The number of rows that a check before a copy looks at.
 pub const SAMPLE_ROWS: usize = 20_000;
+/// A row that changes and changes back between two counts looks missing, so they are repeated.
+const ATTEMPTS: usize = 5;
 /// What to do about the result of [`find_local_index`].
 pub const REMEDY: &str =
     "drop the index until the copy has finished, or index a STORED column instead";
@@ -31,26 +33,43 @@ pub async fn find_local_index<Q: Query>(
     rows: usize,
 ) -> Result<Option<String>, Q::Error> {
     for index in zone_dependent_indexes(schema) {
-        let table = KeyedTable::read(server, &schema.database, &schema.name).await?;
-        let Some(table) = table.filter(|_| is_searchable(schema, &index)) else {
-            let problem = "depends on the time zone, and its entries cannot be verified";
-            return Ok(Some(format!("index '{}' {problem}", index.name)));
-        };
-        let mut chunker = Chunker::new(&table, Key::new());
-        for _ in 0..rows / KEYS_MAX {
-            let Some(range) = chunker.next(server, KEYS_MAX as u64).await? else { break };
-            if misses_rows(server, (schema, &table), &index, &range).await? {
+        let problem = match is_from_other_zone(server, schema, &index, rows).await? {
+            Some(false) => continue,
+            Some(true) => {
                 let zone =
                     server.query(b"SELECT @@time_zone").await?.pop().and_then(|it| text(&it, 0));
-                let problem = format!(
-                    "has values that time zone {} would compute differently",
-                    zone.unwrap_or_default()
-                );
-                return Ok(Some(format!("index '{}' {problem}", index.name)));
+                let zone = zone.unwrap_or_default();
+                format!("has values that time zone {zone} would compute differently")
             }
-        }
+            None => "depends on the time zone, and only a visible, single-valued B-tree index can \
+                     be verified"
+                .to_owned(),
+        };
+        return Ok(Some(format!("index '{}' {problem}", index.name)));
     }
     Ok(None)
+}
+
+/// Whether the session misses one of the first `rows` rows in an index; `None` if it cannot search it.
+///
+/// # Errors
+/// A query fails.
+pub async fn is_from_other_zone<Q: Query>(
+    server: &mut Q,
+    schema: &TableSchema,
+    index: &VirtualIndex,
+    rows: usize,
+) -> Result<Option<bool>, Q::Error> {
+    let table = KeyedTable::read(server, &schema.database, &schema.name).await?;
+    let Some(table) = table.filter(|_| is_searchable(schema, index)) else { return Ok(None) };
+    let mut chunker = Chunker::new(&table, Key::new());
+    for _ in 0..rows / KEYS_MAX {
+        let Some(range) = chunker.next(server, KEYS_MAX as u64).await? else { break };
+        if misses_rows(server, (schema, &table), index, &range).await? {
+            return Ok(Some(true));
+        }
+    }
+    Ok(Some(false))
 }
 
 fn is_searchable(schema: &TableSchema, index: &VirtualIndex) -> bool {
@@ -89,12 +108,16 @@ async fn misses_rows<Q: Query>(
         parts.collect::<String>() + &table.key.equal(&table.key.of_row(row))
     };
     let condition = Vec::from_iter(rows.iter().map(condition)).join(" OR ");
-    let [stored, indexed] = ["PRIMARY", &index.name].map(|name| {
+    // A proxy passes the hint on only in a simple query. A concurrent write lowers the later count.
+    let mut counts = Vec::new();
+    for name in [index.name.as_str(), "PRIMARY"].repeat(ATTEMPTS) {
         let (table, name) = (schema.qualified(), quote_identifier(name));
-        format!("(SELECT COUNT(*) FROM {table} FORCE INDEX ({name}) WHERE {condition})")
-    });
-    Ok(!server
-        .query(format!("SELECT 1 FROM DUAL WHERE {stored} > {indexed}").as_bytes())
-        .await?
-        .is_empty())
+        let count = format!("SELECT COUNT(*) FROM {table} FORCE INDEX ({name}) WHERE {condition}");
+        let row = server.query(count.as_bytes()).await?.pop();
+        counts.push(row.and_then(|it| text(&it, 0)?.parse::<u64>().ok()));
+        if counts.chunks_exact(2).any(|pair| pair[0] >= pair[1]) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

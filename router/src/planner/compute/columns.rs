@@ -103,7 +103,7 @@ impl NeededColumns {
 
 /// All generated columns, if one depends on the time zone. A copy could compute other values.
 pub(crate) fn zone_dependent(table: &Table) -> Vec<&Column> {
-    let reads_zone = table.depends_on_time_zone();
+    let reads_zone = table.depends_on_session();
     table.generated_columns().filter(|_| reads_zone).map(|(column, _)| column).collect()
 }
 

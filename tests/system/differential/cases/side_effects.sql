@@ -81,6 +81,8 @@ SELECT fails() AS n;
 SELECT undoes_and_fails() AS n;
 #! error 1305
 SELECT reaches_out() AS n;
+-- InnoDB does not undo what a failed function wrote before a savepoint; the proxy does.
+ROLLBACK TO s;
 SELECT id, price FROM item ORDER BY id;
 SELECT undoes() AS n;
 #! error 1305

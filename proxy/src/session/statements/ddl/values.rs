@@ -77,7 +77,7 @@ pub(super) async fn recomputes_keys(
             .any(|it| it.pairs().any(|(name, _)| is_generated(name)));
     let name = name_of(table);
     if !(has_key
-        && table.depends_on_time_zone()
+        && table.depends_on_session()
         && dry_run::reads_all_rows(exec, catalog, (&name, new_name), sql).await?)
     {
         return Ok(false);
