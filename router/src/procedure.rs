@@ -182,9 +182,7 @@ impl ConditionValue {
             ConditionValue::Number(wanted) => wanted == number,
             ConditionValue::State(wanted) => wanted == state,
             ConditionValue::NotFound => state.starts_with(b"02"),
-            ConditionValue::Warnings => {
-                state.starts_with(b"01") || (warning && !state.starts_with(b"02"))
-            }
+            ConditionValue::Warnings => state.starts_with(b"01") || warning,
             ConditionValue::Exceptions => {
                 !warning
                     && !["00", "01", "02"].iter().any(|class| state.starts_with(class.as_bytes()))

@@ -99,6 +99,14 @@ impl Diagnostics {
         Some((last.code, &last.message))
     }
 
+    /// The first warning that is an error in strict mode: its number, SQLSTATE and text.
+    pub fn strict_violation(&self) -> Option<(u16, [u8; 5], Vec<u8>)> {
+        // A cut GROUP_CONCAT, a value out of range or incorrect, and a division by zero.
+        let codes = [1260, 1264, 1292, 1411, 1365];
+        let first = self.own().find(|it| it.level == Level::Warning && codes.contains(&it.code))?;
+        Some((first.code, *state_of(first.code), first.message.to_vec()))
+    }
+
     /// Starts a new statement, clearing the conditions unless `sql` preserves them.
     #[inline]
     pub fn begin(&mut self, sql: &[u8], mode: SqlMode) {

@@ -2,7 +2,7 @@
 
 use crate::constraints::DUPLICATE;
 use crate::{
-    Host, Outcome, Run, TypedValue, Value, old_values,
+    Host, Outcome, Run, TypedValue, Value, old_values, quotients,
     row::{Reference, Row, TableInfo},
     sql::{Expression, after_assignments},
 };
@@ -210,7 +210,12 @@ impl<H: Host> Run<'_, H> {
         let mut seen = BTreeSet::new();
         let templates: Vec<_> =
             change.targets.iter().map(|it| (self.info(&it.table), assignments(it))).collect();
-        for values in self.host.query_exactly(&sql.concat()).await? {
+        let rows = if change.targets.iter().all(|it| it.assignments.is_empty()) {
+            self.host.query_exactly(&sql.concat()).await?
+        } else {
+            self.query_new_values(&sql.concat()).await?
+        };
+        for values in rows {
             let mut values = values.into_iter();
             for ((info, template), found) in templates.iter().zip(&mut found) {
                 let (row, mut assignments) = (
@@ -262,7 +267,8 @@ impl<H: Host> Run<'_, H> {
             };
             done.push(sql);
         }
-        done
+        let columns = assignments.iter().map(|(at, _)| &info.table.columns[*at]);
+        done.into_iter().zip(columns).map(|(sql, it)| quotients::unrounded(sql, it, mode)).collect()
     }
 
     /// Returns a locked row as it is now, which a referential action may have changed.

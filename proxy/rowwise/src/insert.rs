@@ -4,6 +4,7 @@
 use crate::{
     BATCH_ROWS, Host, Outcome, Run, TypedValue, Value,
     constraints::{DUPLICATE, is_violation},
+    quotients,
     row::{Row, TableInfo, key_of, positions},
     source_columns::SourceColumns,
     sql::{Expression, after_assignments, with_new_row},
@@ -38,6 +39,8 @@ impl<H: Host> Run<'_, H> {
     pub(crate) async fn insert(&mut self, insert: &Insert) -> Result<Outcome, H::Failure> {
         let info = self.info(&insert.table);
         let mode = self.settings.mode;
+        let unrounded = quotients::with_unrounded_query(insert, mode);
+        let insert = unrounded.as_ref().unwrap_or(insert);
         let source = SourceColumns::of(insert, self.catalog, mode);
         let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
         let Some(query) = source.as_ref().map(|it| &it.query).or(insert.query.as_ref()) else {
@@ -107,12 +110,8 @@ impl<H: Host> Run<'_, H> {
                     let others = row.iter().enumerate().filter(|(other, _)| *other != at);
                     let others =
                         others.filter_map(|(other, it)| Some((other, it.as_ref()?.sql.as_slice())));
-                    expressions.push(after_assignments(
-                        &open.sql,
-                        (table, &table.name),
-                        others,
-                        mode,
-                    ));
+                    let sql = after_assignments(&open.sql, (table, &table.name), others, mode);
+                    expressions.push(quotients::unrounded(sql, &table.columns[at], mode));
                     places.push((number, at));
                 }
             }
@@ -444,7 +443,7 @@ impl<H: Host> Run<'_, H> {
             .iter()
             .any(|end| query.to_ascii_uppercase().ends_with(end));
         let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
-        self.host.query_exactly(&[query, lock].concat()).await
+        self.query_new_values(&[query, lock].concat()).await
     }
 
     /// Runs ON DUPLICATE KEY UPDATE on an existing row.

@@ -16,6 +16,7 @@ pub mod handler;
 mod insert;
 mod local_parents;
 pub mod old_values;
+mod quotients;
 mod row;
 mod same_key;
 mod source_columns;
@@ -60,6 +61,9 @@ pub trait Host {
 
     /// Runs a query with expressions of the client, whose values may be stored.
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure>;
+
+    /// Fails if the last query had a warning that strict mode makes an error in a write.
+    async fn check_strict_mode(&mut self) -> Result<(), Self::Failure>;
 
     /// Whether a table with a WHERE clause has a row now. It takes no lock and opens no snapshot.
     async fn may_have_row(&mut self, selection: &str) -> Result<bool, Self::Failure>;

@@ -1,7 +1,7 @@
 //! Reading and identifying the rows of a table.
 
-use crate::sql::after_assignments;
 use crate::{Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
+use crate::{quotients::unrounded, sql::after_assignments};
 use shardline_codec::ColumnCodec;
 use shardline_error::SqlError;
 use shardline_model::{
@@ -328,8 +328,13 @@ impl<H: Host> Run<'_, H> {
                 }
             }
         }
-        for (at, value) in places.into_iter().zip(self.evaluate(&casts, "").await?) {
-            row[at] = Some(value.into_literal());
+        // The write itself reports a value that does not fit.
+        for (places, casts) in places.chunks(EXPRESSIONS_MAX).zip(casts.chunks(EXPRESSIONS_MAX)) {
+            let rows =
+                self.host.query_exactly(&[b"SELECT ", &casts.join(&b',')[..]].concat()).await?;
+            for (at, value) in places.iter().zip(rows.into_iter().flatten()) {
+                row[*at] = Some(value.into_literal());
+            }
         }
         Ok(())
     }
@@ -349,8 +354,10 @@ impl<H: Host> Run<'_, H> {
                 row.iter().map(|value| value.as_ref().unwrap_or(&Value::Null).sql()).collect();
             let values = values.iter().map(String::as_bytes).enumerate();
             let sql = after_assignments(expression.as_bytes(), (table, &table.name), values, mode);
-            row[at] =
-                self.evaluate(&[sql], "").await?.pop().map(|it| it.assigned_to(&table.columns[at]));
+            // A BEFORE trigger may yet replace a divisor of zero.
+            let sql = [b"SELECT ", &unrounded(sql, &table.columns[at], mode)[..]].concat();
+            let value = self.host.query_exactly(&sql).await?.into_iter().flatten().next();
+            row[at] = value.map(|it| it.assigned_to(&table.columns[at]));
             self.convert(info, row, &[at]).await?;
         }
         Ok(())
@@ -366,7 +373,7 @@ impl<H: Host> Run<'_, H> {
         for chunk in expressions.chunks(EXPRESSIONS_MAX) {
             let sql = [b"SELECT ", &chunk.join(&b',')[..], from.as_bytes()].concat();
             let row =
-                self.host.query_exactly(&sql).await?.pop().filter(|row| row.len() == chunk.len());
+                self.query_new_values(&sql).await?.pop().filter(|row| row.len() == chunk.len());
             values
                 .extend(row.ok_or_else(|| SqlError::internal("an expression returned no value"))?);
         }

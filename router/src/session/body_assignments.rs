@@ -1,11 +1,25 @@
 //! Finds assignments to system variables in the body of a trigger or stored function. On a shard,
 //! they would change a pooled connection instead of the client's session.
 
+use super::routine::COMPOUND;
 use crate::lexer::{TokenKind, Tokens};
-use std::collections::BTreeSet;
 
 /// The statements that have a SET clause.
 const WITH_SET_CLAUSE: [&str; 5] = ["UPDATE", "INSERT", "REPLACE", "SIGNAL", "RESIGNAL"];
+
+/// A server restores these when the program ends.
+const RESTORED: [&str; 6] = [
+    "sql_mode",
+    "foreign_key_checks",
+    "sql_big_selects",
+    "sql_notes",
+    "sql_safe_updates",
+    "sql_warnings",
+];
+/// Limits that functions commonly raise. Such a function must stay usable in a WHERE clause, where
+/// the proxy cannot run it, so its value stays on the pooled connection.
+const LIMITS: [&str; 3] =
+    ["group_concat_max_len", "cte_max_recursion_depth", "max_recursive_iterations"];
 
 /// Whether the tokens from index `from`, a body after any parameters, set a system variable.
 pub(super) fn sets_system_variable(tokens: &Tokens<'_>, from: usize) -> bool {
@@ -15,12 +29,14 @@ pub(super) fn sets_system_variable(tokens: &Tokens<'_>, from: usize) -> bool {
         String::from_utf8_lossy(tokens.text(at)).trim_matches(['`', '"']).to_lowercase()
     };
 
-    let mut locals = BTreeSet::new();
+    let mut locals = Vec::new();
     if opens(from) {
         let skip_mode = |at: usize| at + usize::from(is(at, &["IN", "OUT", "INOUT"]));
         locals.extend(list_items(tokens, from + 1).into_iter().map(skip_mode).map(name));
     }
 
+    // For each open block, the number of variables declared before it.
+    let mut blocks = Vec::new();
     let mut has_set_clause = false;
     for at in from..tokens.len() {
         let before = at.wrapping_sub(1);
@@ -28,13 +44,26 @@ pub(super) fn sets_system_variable(tokens: &Tokens<'_>, from: usize) -> bool {
             has_set_clause = false;
         } else if is(at, &WITH_SET_CLAUSE) && !opens(at + 1) && !is(before, &["FOR"]) {
             has_set_clause = true;
+        } else if is(at, &["BEGIN"]) {
+            blocks.push(locals.len());
+        } else if is(at, &["END"])
+            && (tokens.kind(before) == Some(TokenKind::Semicolon) || is(before, &["BEGIN"]))
+            && !is(at + 1, &COMPOUND)
+        {
+            locals.truncate(blocks.pop().unwrap_or(usize::MAX));
         } else if is(at, &["DECLARE"]) {
             locals.extend(list_items(tokens, at + 1).into_iter().map(name));
         } else if is(at, &["SET"])
             && !(has_set_clause || opens(at + 1))
             && !(is(before, &["CHARACTER", "CHAR"]) || is(at + 1, &["STATEMENT"]))
         {
+            let is_allowed = |at: usize| {
+                let name = name(at + usize::from(is(at, &["SESSION", "LOCAL"])));
+                let name = name.trim_start_matches('@').trim_start_matches("session.");
+                RESTORED.contains(&name) || LIMITS.contains(&name)
+            };
             let is_system = |at: usize| match tokens.kind(at) {
+                _ if is_allowed(at) => false,
                 Some(TokenKind::SystemVariable) => true,
                 Some(TokenKind::Word | TokenKind::QuotedIdentifier) => {
                     tokens.kind(at + 1) != Some(TokenKind::Dot) && !locals.contains(&name(at))
@@ -80,6 +109,7 @@ mod tests {
             "SET SESSION sql_select_limit = 1",
             "SET NEW.a = IF(1, 2, 3), @@session.timestamp = 1",
             "SET NAMES latin1",
+            "BEGIN BEGIN DECLARE time_zone INT; END; SET time_zone = 'UTC'; END",
             "(a INT) RETURNS INT BEGIN UPDATE t SET b = 1; SET a = 1, `time_zone` = 'UTC'; END",
             "IF (SELECT REPLACE(a, 1, 2) FROM t FOR UPDATE) THEN SET timestamp = 1; END IF",
         ] {
@@ -93,6 +123,8 @@ mod tests {
             "SET NEW.a = @@time_zone, NEW.b = CONCAT(x, y), @c = 1",
             "(a DECIMAL(5, 2), OUT `B` SET('x')) RETURNS TEXT CHARACTER SET utf8 SET A = 1, b = 2",
             "BEGIN DECLARE a, timestamp INT; SET timestamp = 1; INSERT t SET b = 1, c = 2; END",
+            "BEGIN DECLARE a INT; IF 1 THEN BEGIN END; END IF; SET a = CASE WHEN 1 THEN 2 END; SET a = 1; END",
+            "SET SESSION group_concat_max_len = 9999, @@foreign_key_checks = 0, sql_mode = ''",
             "BEGIN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'x'; UPDATE t SET b = 1; END",
         ] {
             assert!(!sets(body), "{body}");

@@ -21,7 +21,7 @@ const HEAD_TOKENS_MAX: usize = 12;
 /// The types of stored program.
 const PROGRAMS: [&str; 4] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
 /// Keywords that start a compound statement.
-const COMPOUND: [&str; 6] = ["IF", "CASE", "LOOP", "REPEAT", "WHILE", "FOR"];
+pub(super) const COMPOUND: [&str; 6] = ["IF", "CASE", "LOOP", "REPEAT", "WHILE", "FOR"];
 /// Keywords that make a body use something local to one server.
 const OUTSIDE: &[&str] = &[
     "CALL", "LOAD", "OUTFILE", "DUMPFILE", "PREPARE", "EXECUTE", "TABLE", "CREATE", "ALTER",

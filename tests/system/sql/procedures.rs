@@ -80,6 +80,36 @@ async fn a_procedure_that_does_not_end_is_killed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn handlers_catch_no_kill_and_no_lock_timeout_in_a_function() -> Result<()> {
+    let database = start().await?;
+    let (mut client, mut holder) = (database.connect(0).await?, database.connect(0).await?);
+    let setup = [
+        "CREATE TABLE held (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
+        "INSERT INTO held VALUES (1, 0), (2, 0)",
+        "CREATE PROCEDURE transfer() BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; \
+         DO GET_LOCK(DATABASE(), 0); UPDATE held SET n = n - 1 WHERE id = 1; \
+         UPDATE held SET n = n + 1 WHERE id = 2; END",
+        "CREATE FUNCTION transfers() RETURNS INT READS SQL DATA BEGIN CALL transfer(); RETURN 1; END",
+    ];
+    sql::run(&mut client, &setup).await?;
+    sql::run(&mut holder, &["BEGIN", "UPDATE held SET n = 5 WHERE id = 1"]).await?;
+
+    let kill = format!("KILL QUERY {}", sql::value(&mut client, "SELECT CONNECTION_ID()").await?);
+    let killing =
+        shardline_tests::wait::until("the call runs", shardline_tests::timing::HANG, async || {
+            let mut other = database.connect(0).await?;
+            ensure!(sql::value(&mut other, "SELECT IS_FREE_LOCK(DATABASE())").await? == "0");
+            sql::run(&mut other, &[&kill]).await
+        });
+    ensure!(tokio::try_join!(sql::error_of(&mut client, "CALL transfer()"), killing)?.0 == 1317);
+
+    sql::run(&mut client, &["SET innodb_lock_wait_timeout = 1"]).await?;
+    ensure!(sql::error_of(&mut client, "SELECT transfers()").await? == 1205);
+    ensure!(sql::value(&mut client, "SELECT n FROM held WHERE id = 2").await? == "0");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_invoker_procedure_has_its_callers_privileges() -> Result<()> {
     let database = start().await?;
     let mut client = database.connect(0).await?;

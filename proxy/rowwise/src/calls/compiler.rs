@@ -96,7 +96,10 @@ impl<'c> Compiler<'c> {
 
     /// Compiles a complete expression.
     pub(super) fn expression(&mut self, range: Range<usize>) -> Option<()> {
-        if self.has_call(&range) || self.has_variable(&range) {
+        // The row would supply a rounded quotient.
+        let divides =
+            self.columns.is_some() && range.clone().any(|at| self.is(at, TokenKind::Slash));
+        if self.has_call(&range) || self.has_variable(&range) || divides {
             return self.fragment(range);
         }
         if !range.clone().all(|at| self.tokens.kind(at).is_some_and(TokenKind::is_literal)) {

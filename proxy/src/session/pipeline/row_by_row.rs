@@ -42,6 +42,9 @@ pub(crate) struct RowByRow {
     pub(crate) in_use: Vec<TableName>,
     /// How many [`StatementScope`]s are open.
     pub(crate) scopes: usize,
+    /// The `time_zone` that a trigger has set. It applies once the write ends, whose timestamps are
+    /// local times of the earlier zone. The inner `None` is the default zone.
+    pub(crate) next_zone: Option<Option<shardline_backend::state::SqlLiteral>>,
 }
 
 /// Makes several statements as atomic as one.
@@ -255,9 +258,13 @@ impl Session {
             tables.iter().any(|it| !it.triggers().is_empty() || it.depends_on_session())
                 && self.exec.pin_timestamp()?;
         let scope = self.begin_scope()?;
+        let outer_zone = self.row_by_row.next_zone.take();
         let mut host = SessionHost::new(self, &scope);
         let done = shardline_rowwise::run(&mut host, &known, settings, (&write, &sql)).await;
         let response = host.finish();
+        if let Some(zone) = std::mem::replace(&mut self.row_by_row.next_zone, outer_zone) {
+            self.restore_variable("time_zone", zone);
+        }
         let now = self.exec.catalog();
         let is_same = |table: &&Arc<shardline_model::catalog::Table>| {
             let keys = |catalog: &Catalog| {

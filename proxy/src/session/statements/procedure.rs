@@ -90,9 +90,15 @@ impl Session {
     async fn run_program(&mut self, frame: &mut Frame, protocol: Protocol) -> Result<(), Failure> {
         let procedure = frame.procedure.clone();
         let mut steps = 0_u32;
+        let mut zone = self.exec.state.variable("time_zone").cloned();
         while let Some(instruction) = procedure.code.get(frame.at) {
             steps = steps.wrapping_add(1);
-            if steps.is_multiple_of(STEPS) {
+            // A killed SLEEP() returns no error.
+            let kill = &self.exec.registration.kill;
+            let is_killed = kill.state().is_some() && !kill.is_deadlock();
+            if steps.is_multiple_of(STEPS)
+                || (is_killed && matches!(instruction, Instruction::Run(_)))
+            {
                 self.look_up().await?;
             }
             frame.at += 1;
@@ -100,8 +106,25 @@ impl Session {
                 Instruction::Unless { after, .. } => *after,
                 _ => frame.at,
             };
-            let raised = match Box::pin(self.step(frame, instruction, protocol)).await {
+            let done = Box::pin(self.step(frame, instruction, protocol)).await;
+            let now = self.exec.state.variable("time_zone");
+            if now != zone.as_ref() {
+                let old = std::mem::replace(&mut zone, now.cloned());
+                // Other instructions may have assigned values in the new zone already.
+                if done.is_ok() && matches!(instruction, Instruction::Run(_)) {
+                    Box::pin(self.follow_time_zone(frame, old.as_ref().map(|it| it.as_str())))
+                        .await?;
+                }
+            }
+            let raised = match done {
                 Ok(()) => continue,
+                // InnoDB lets no handler inside a trigger or function catch this.
+                Err(ProcedureStepError::Raised(Condition { error, is_warning: false }))
+                    if error.number == number::LOCK_WAIT_TIMEOUT
+                        && self.exec.transaction.is_in_substatement() =>
+                {
+                    return Err(error.into());
+                }
                 Err(ProcedureStepError::Ended(failure)) => return Err(failure),
                 Err(ProcedureStepError::Raised(condition)) => frame.raise(condition, back),
             };
@@ -249,9 +272,10 @@ impl Session {
         query: &SqlTemplate,
         into: &[Target],
     ) -> Result<(), ProcedureStepError> {
-        let has_fraction = |place| matches!(into.get(place), Some(Target::Local(one)) if frame.procedure.variables[*one].kind.has_fraction());
+        let has_fraction = |target: &Target| matches!(target, Target::Local(one) if frame.procedure.variables[*one].kind.has_fraction());
         let query = frame.written(query);
-        let query = with_digits(&query, self.exec.mode, has_fraction).unwrap_or(query);
+        let wanted = Vec::from_iter(into.iter().map(has_fraction));
+        let query = with_digits(&query, self.exec.mode, &wanted).unwrap_or(query);
         let mut rows = self.exact_rows(&query).await?;
         if rows.columns.len() != into.len() {
             let text = "The used SELECT statements have a different number of columns";

@@ -68,7 +68,7 @@ CREATE PROCEDURE rolls_back() ROLLBACK;
 CREATE PROCEDURE begins() START TRANSACTION;
 CREATE PROCEDURE truncates() TRUNCATE TABLE lone;
 CREATE PROCEDURE autocommits() SET autocommit = 1;
-CREATE FUNCTION ends(how INT) RETURNS INT READS SQL DATA BEGIN CASE how WHEN 1 THEN CALL rolls_back(); WHEN 2 THEN CALL begins(); WHEN 3 THEN CALL truncates(); ELSE CALL autocommits(); END CASE; RETURN 1; END;
+CREATE FUNCTION finishes(how INT) RETURNS INT READS SQL DATA BEGIN CASE how WHEN 1 THEN CALL rolls_back(); WHEN 2 THEN CALL begins(); WHEN 3 THEN CALL truncates(); ELSE CALL autocommits(); END CASE; RETURN 1; END;
 CREATE FUNCTION scratches() RETURNS INT READS SQL DATA BEGIN CREATE TEMPORARY TABLE scratch (n INT); DROP TEMPORARY TABLE scratch; RETURN 1; END;
 CREATE TRIGGER ending AFTER DELETE ON item FOR EACH ROW CALL rolls_back();
 SELECT scratches() AS n;
@@ -90,13 +90,13 @@ ROLLBACK TO own;
 SELECT id, price FROM item ORDER BY id;
 ROLLBACK TO s;
 #! error 1422
-SELECT ends(1) AS n;
+SELECT finishes(1) AS n;
 #! error 1422
-SELECT ends(2) AS n;
+SELECT finishes(2) AS n;
 #! error 1422
-SELECT ends(3) AS n;
+SELECT finishes(3) AS n;
 #! error 1445
-SELECT ends(4) AS n;
+SELECT finishes(4) AS n;
 #! error 1422
 DELETE FROM item WHERE id = 1;
 SELECT id, price FROM item ORDER BY id;
@@ -110,5 +110,46 @@ SELECT moves_east() AS n FROM item WHERE id = 1;
 SELECT id, FROM_UNIXTIME(id) AS shown FROM item ORDER BY id;
 UPDATE item SET price = 6 WHERE id = 1;
 SELECT id, FROM_UNIXTIME(id) AS shown FROM item ORDER BY id;
+CREATE TABLE stamped (id INT PRIMARY KEY, at TIMESTAMP(2) NULL, other TIMESTAMP NULL) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER stamping BEFORE INSERT ON stamped FOR EACH ROW BEGIN DECLARE zone VARCHAR(9) DEFAULT @@time_zone; SET time_zone = '-02:00'; SET NEW.at = IFNULL(NEW.other, '2020-01-01 12:00:00.25'); SET time_zone = zone; END;
+INSERT INTO stamped (id, other) VALUES (1, NULL);
 SET time_zone = DEFAULT;
+INSERT INTO stamped (id, other) VALUES (2, '2021-01-01'), (3, NULL);
+CREATE TRIGGER leaving BEFORE INSERT ON stamped FOR EACH ROW SET time_zone = '+04:00';
+INSERT INTO stamped (id, other) VALUES (4, '2021-01-01');
+SELECT * FROM stamped ORDER BY id;
+SET time_zone = DEFAULT;
+CREATE PROCEDURE warned() BEGIN DECLARE found INT; DECLARE EXIT HANDLER FOR SQLWARNING SET @step = 1; SELECT id INTO found FROM item WHERE id < 0; SET @step = 2; END;
+CALL warned();
+SELECT @step + 0 AS n;
+CREATE FUNCTION unchecks() RETURNS INT READS SQL DATA BEGIN SET foreign_key_checks = 0; UPDATE counter SET n = n; RETURN 1; END;
+SELECT unchecks() AS n;
+SELECT @@foreign_key_checks + 0 AS n;
+
+-- A stored quotient has more digits than a selected one, and strict mode rejects a division by zero.
+CREATE TABLE interest (id INT PRIMARY KEY, exact DECIMAL(30,10), cents DECIMAL(9,2), whole INT, text VARCHAR(30)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER accruing BEFORE INSERT ON interest FOR EACH ROW UPDATE lone SET n = n + ISNULL(NEW.exact + NEW.cents + NEW.whole) WHERE id = 1;
+CREATE TRIGGER correcting BEFORE UPDATE ON interest FOR EACH ROW BEGIN UPDATE lone SET n = n + ISNULL(NEW.exact) WHERE id = 1; IF NEW.whole = 9 THEN SET NEW.cents = 1 / 0; END IF; END;
+CREATE FUNCTION booked(rate DECIMAL(30,10)) RETURNS DECIMAL(30,10) READS SQL DATA BEGIN UPDATE counter SET n = n + 1; RETURN rate; END;
+INSERT INTO interest (id, exact, cents, whole) SELECT id, id / 3, id / 201 AS c, 10000 / (20000 + id) FROM item;
+INSERT INTO interest (id, exact, cents, whole) VALUES (50, 100 / 36500, 1 / 201, 10000 / 20001), (102 / 2, 1 / 3, 1, 1);
+INSERT INTO interest (text, id, exact) SELECT c.*, 2 / 3 FROM (SELECT name, 60 FROM counter WHERE name = 'a') c;
+SELECT * FROM interest ORDER BY id;
+UPDATE interest SET exact = id / 7 WHERE id > 2;
+UPDATE interest JOIN item USING (id) SET exact = id / 11 WHERE id = 1;
+UPDATE interest SET exact = (SELECT SUM(id) / 13 FROM item) WHERE id = 2;
+SELECT booked(1 / 3) AS rate;
+SELECT id, booked(id / 3) AS rate FROM item ORDER BY id;
+#! error 1365
+UPDATE interest SET whole = 9 WHERE id = 1;
+#! error 1365
+UPDATE interest SET exact = id / 0;
+#! error 1365
+INSERT INTO interest (id, exact) SELECT id + 70, id / 0 FROM item;
+#! error 1292
+UPDATE interest SET exact = 0 WHERE text = 0;
+#! error 1264
+INSERT INTO interest (id, exact) SELECT id + 70, CAST(id * 100 AS DECIMAL(3,2)) FROM item;
+INSERT IGNORE INTO interest (id, exact) VALUES (80, 1 / 0);
+SELECT * FROM interest ORDER BY id;
 DROP DATABASE side_effects;

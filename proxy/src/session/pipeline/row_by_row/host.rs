@@ -126,6 +126,10 @@ impl Host for SessionHost<'_> {
         Box::pin(self.read(sql, self.session.exact_format(sql))).await
     }
 
+    async fn check_strict_mode(&mut self) -> Result<(), Self::Failure> {
+        self.session.check_strict_mode().await
+    }
+
     async fn may_have_row(&mut self, selection: &str) -> Result<bool, Self::Failure> {
         let session = &mut *self.session;
         // Other connections do not see temporary tables.

@@ -109,11 +109,8 @@ impl Session {
                     }
                 }
                 Step::Call(slot, name, arguments) => {
-                    let mut cells = Vec::new();
-                    for argument in arguments {
-                        cells.push(self.cell_of(argument, slots).await?);
-                    }
-                    let value = Box::pin(self.call_function(name, cells)).await?;
+                    let arguments = Vec::from_iter(arguments.iter().map(|it| it.fill(slots)));
+                    let value = Box::pin(self.call_function(name, &arguments)).await?;
                     slots[*slot] = typed(&conversions[*slot], &value);
                 }
             }

@@ -107,11 +107,59 @@ impl Session {
         {
             return Ok(number.into());
         }
-        let query = as_query(&expression, self.exec.mode);
-        self.exact_value(
-            &with_digits(&query, self.exec.mode, |_| kind.has_fraction()).unwrap_or(query),
-        )
-        .await
+        let value = self.evaluate_as(kind, &expression).await?;
+        if *kind != VariableType::Any {
+            self.check_strict_mode().await?;
+        }
+        Ok(value)
+    }
+
+    /// Evaluates SQL with as many digits as a variable of this type can take.
+    pub(super) async fn evaluate_as(
+        &mut self,
+        kind: &VariableType,
+        expression: &[u8],
+    ) -> Result<TypedValue, ProcedureStepError> {
+        let query = as_query(expression, self.exec.mode);
+        let query = with_digits(&query, self.exec.mode, &[kind.has_fraction()]).unwrap_or(query);
+        self.exact_value(&query).await
+    }
+
+    /// Fails if the last query had a warning that strict mode forbids for a value to be stored.
+    pub(crate) async fn check_strict_mode(&mut self) -> Result<(), ProcedureStepError> {
+        let Some((number, state, text)) = self.exec.diagnostics.strict_violation() else {
+            return Ok(());
+        };
+        let is_strict = b"SELECT 1 FROM DUAL WHERE LOCATE('STRICT_', @@sql_mode) LIMIT 1";
+        let found = Box::pin(self.query_any_shard(is_strict)).await;
+        if found.map_err(ProcedureStepError::Ended)?.rows.is_empty() {
+            return Ok(());
+        }
+        Err(SqlError::from_server(number, state, text).into())
+    }
+
+    /// Keeps the instants of `TIMESTAMP` variables, which hold local times, after the session has left
+    /// the time zone `old`.
+    pub(super) async fn follow_time_zone(
+        &mut self,
+        frame: &mut Frame,
+        old: Option<&str>,
+    ) -> Result<(), ProcedureStepError> {
+        let old = old.unwrap_or("@@global.time_zone");
+        for (at, variable) in frame.procedure.clone().variables.iter().enumerate() {
+            if let VariableType::Declared { text, .. } = &variable.kind
+                && text.to_ascii_lowercase().starts_with("timestamp")
+            {
+                let time = frame.values[at].typed();
+                let sql = format!("SELECT CONVERT_TZ({time}, {old}, @@time_zone)");
+                let moved = self.exact_value(sql.as_bytes()).await?;
+                // The zero value is the same in every zone.
+                if moved.clone().into_literal() != Value::Null {
+                    self.store(frame, at, moved, true).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Evaluates a CALL's arguments for the numbered parameters. Their subqueries share a snapshot.

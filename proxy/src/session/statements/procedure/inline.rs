@@ -7,6 +7,7 @@ use crate::{
     execute::answer::Protocol,
     session::Session,
 };
+use shardline_backend::state::SqlLiteral;
 use shardline_model::event::Event;
 use shardline_model::{catalog::Table, definer::Definer, details::Trigger, sql::quote_identifier};
 use shardline_programs::value::{TypedValue, Value};
@@ -17,7 +18,46 @@ use shardline_router::{
 use shardline_rowwise::trigger::{Argument, TriggerProgram};
 use std::mem::replace;
 
+/// The variables that a server restores when a trigger or function ends.
+const RESTORED_VARIABLES: [&str; 11] = [
+    "check_constraint_checks",
+    "foreign_key_checks",
+    "sql_auto_is_null",
+    "sql_big_selects",
+    "sql_buffer_result",
+    "sql_if_exists",
+    "sql_notes",
+    "sql_quote_show_create",
+    "sql_safe_updates",
+    "sql_warnings",
+    "unique_checks",
+];
+
+/// The caller's values of the [`RESTORED_VARIABLES`].
+type CallerOptions = Vec<Option<SqlLiteral>>;
+
 impl Session {
+    fn enter_substatement(&mut self) -> CallerOptions {
+        self.exec.transaction.enter_substatement();
+        RESTORED_VARIABLES.iter().map(|name| self.exec.state.variable(name).cloned()).collect()
+    }
+
+    fn leave_substatement(&mut self, options: CallerOptions) {
+        self.exec.transaction.leave_substatement();
+        for (name, value) in RESTORED_VARIABLES.into_iter().zip(options) {
+            self.restore_variable(name, value);
+        }
+    }
+
+    /// Gives a system variable a value that it has had before, and that therefore fits.
+    pub(crate) fn restore_variable(&mut self, name: &str, value: Option<SqlLiteral>) {
+        match value {
+            _ if self.exec.state.variable(name) == value.as_ref() => {}
+            Some(value) => drop(self.exec.state.set_variable(name, value)),
+            None => self.exec.state.set_variable_default(name),
+        }
+    }
+
     /// Runs a trigger for one row. Returns the new value of each argument that it assigned.
     pub(crate) async fn fire_trigger(
         &mut self,
@@ -41,14 +81,22 @@ impl Session {
             }
         }
 
+        let zone = self.exec.state.variable("time_zone").cloned();
         self.row_by_row
             .in_use
             .push(TableName { database: table.database.clone(), table: table.name.clone() });
-        self.exec.transaction.enter_substatement();
+        let options = self.enter_substatement();
         let run = self.run_inline(&definition, &name, &mut frame, Vec::new()).await;
-        self.exec.transaction.leave_substatement();
+        self.leave_substatement(options);
         self.row_by_row.in_use.pop();
         run?;
+        let new_zone = self.exec.state.variable("time_zone").cloned();
+        if new_zone != zone {
+            self.restore_variable("time_zone", zone);
+            Box::pin(self.follow_time_zone(&mut frame, new_zone.as_ref().map(SqlLiteral::as_str)))
+                .await?;
+            self.row_by_row.next_zone = Some(new_zone);
+        }
         let mut results = vec![None; program.variables.len()];
         for at in frame.assigned.range(..results.len()) {
             let column = &table.columns[program.variables[*at].column];
@@ -176,11 +224,11 @@ impl Session {
         Ok(frame.conversions.pop().flatten().map(|conversion| conversion.function))
     }
 
-    /// Interprets a function, and returns its result as SQL.
+    /// Evaluates the arguments, interprets a function, and returns its result as SQL.
     pub(super) async fn call_function(
         &mut self,
         name: &TableName,
-        arguments: Vec<TypedValue>,
+        arguments: &[Vec<u8>],
     ) -> Result<String, ProcedureStepError> {
         let definition = self.function(name).await?;
         let mut frame = Frame::new(definition.procedure.clone());
@@ -196,11 +244,15 @@ impl Session {
             let text = "Recursive stored functions and triggers are not allowed";
             return Err(SqlError::of_program(1424, b"HY000", text).into());
         }
-        let given = (0..).map(Target::Local).zip(arguments).collect();
+        let mut given = Vec::new();
+        for (at, argument) in arguments.iter().enumerate() {
+            let value = self.evaluate_as(&frame.procedure.variables[at].kind, argument).await?;
+            given.push((Target::Local(at), value));
+        }
         self.functions.push(name.clone());
-        self.exec.transaction.enter_substatement();
+        let options = self.enter_substatement();
         let run = self.run_inline(&definition, name, &mut frame, given).await;
-        self.exec.transaction.leave_substatement();
+        self.leave_substatement(options);
         self.functions.pop();
         run?;
         if frame.at != RETURNED {

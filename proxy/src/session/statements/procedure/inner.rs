@@ -342,6 +342,9 @@ impl Session {
             Ok(()) => Ok(held),
             Err(Failure::Forwarded) if !held.overflown => match last_error(held.packets) {
                 Some(error) => match server_error(&error) {
+                    error if self.is_interrupted(&error) => {
+                        Err(ProcedureStepError::Ended(error.into()))
+                    }
                     error if self.can_continue_after(&error) || self.row_by_row.scopes == 0 => {
                         Err(error.into())
                     }
