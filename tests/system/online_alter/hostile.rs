@@ -85,10 +85,13 @@ async fn a_shadow_table_in_another_zone_changes_no_day() -> Result<()> {
             &format!("SET time_zone = '{zone}'"),
         ];
         sql::run(&mut client, &setup).await?;
-        let add = format!("ALTER TABLE indexed_{table} ADD u CHAR(36) DEFAULT (UUID())");
-        match sql::run(&mut client, &[add]).await {
+        let job =
+            start(&mut client, &format!("ALTER TABLE indexed_{table} ADD u INT ASYNC")).await?;
+        match reach(&mut client, &job, "watching").await {
             Ok(()) => ensure!(table == "same"),
-            Err(error) => ensure!(table == "other" && format!("{error:#}").contains("index 'day'")),
+            Err(error) => {
+                ensure!(table == "other" && error.to_string().contains("index 'day'"), error)
+            }
         }
 
         let job = start(&mut client, &format!("ALTER TABLE {table} DROP kept ASYNC")).await?;
