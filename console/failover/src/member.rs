@@ -134,11 +134,15 @@ impl Member {
 
     /// Probes the server. Reconnects once if the existing connection is dead.
     pub async fn look(&mut self) -> ServerProbe {
+        self.probe_within(LOOK_MAX).await
+    }
+
+    async fn probe_within(&mut self, timeout: Duration) -> ServerProbe {
         let had_connection = self.connection.is_some();
-        let mut answer = self.look_once().await;
+        let mut answer = self.look_once(timeout).await;
         if had_connection && matches!(answer, ProbeOutcome::Gone(_)) {
             self.connection = None;
-            answer = self.look_once().await;
+            answer = self.look_once(timeout).await;
         }
         if !matches!(answer, ProbeOutcome::Status(_)) {
             self.connection = None;
@@ -146,7 +150,7 @@ impl Member {
         ServerProbe { address: self.address.clone(), answer, near: false }
     }
 
-    async fn look_once(&mut self) -> ProbeOutcome {
+    async fn look_once(&mut self, timeout: Duration) -> ProbeOutcome {
         let asked = async {
             self.connected().await?;
             let dialect = self.dialect;
@@ -164,7 +168,7 @@ impl Member {
                 connection.query_first::<Row, _>(dialect.translate(REPLICATION)).await?;
             Ok::<_, mysql_async::Error>((state, counters, replication))
         };
-        match tokio::time::timeout(LOOK_MAX, asked).await {
+        match tokio::time::timeout(timeout, asked).await {
             Ok(Ok((Some(state), counters, replication))) => {
                 match status_of(self.dialect, self.instance.clone(), state, counters, replication) {
                     Some(status) => ProbeOutcome::Status(Box::new(status)),
@@ -179,17 +183,23 @@ impl Member {
             }
             Ok(Err(error @ mysql_async::Error::Server(_))) => ProbeOutcome::Strange(chain(&error)),
             Ok(Err(error)) => ProbeOutcome::Gone(chain(&error)),
-            Err(_) => ProbeOutcome::Silent(format!("no response within {LOOK_MAX:?}")),
+            Err(_) => ProbeOutcome::Silent(format!("no response within {timeout:?}")),
         }
     }
 
-    /// Queries the server's current status.
+    /// Queries the server's current status as a step of an operation, which a busy server must not fail.
     ///
     /// # Errors
     /// The probe fails.
     pub async fn status(&mut self) -> Result<ServerStatus, MemberError> {
-        let seen = self.look().await;
-        match seen.answer {
+        self.status_within(ORDER_MAX).await
+    }
+
+    pub(super) async fn status_within(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<ServerStatus, MemberError> {
+        match self.probe_within(timeout).await.answer {
             ProbeOutcome::Status(status) => Ok(*status),
             ProbeOutcome::Gone(reason)
             | ProbeOutcome::Silent(reason)

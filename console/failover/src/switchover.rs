@@ -174,7 +174,7 @@ impl Supervisor {
         let mut reasons = Vec::new();
         for replica in shard.replicas.iter().filter(|replica| is_wanted(replica)) {
             let mut member = self.member(replica);
-            match member.status().await {
+            match member.status_within(crate::member::LOOK_MAX).await {
                 Ok(status)
                     if status.follows(&source) && record.server(&place(replica)).fork.is_none() =>
                 {
