@@ -2,6 +2,7 @@
 //! converts them, so no row passes through this process. The binlog supplies only the keys of
 //! changed rows, which are copied again.
 
+mod column_pair;
 mod compare;
 mod conversion;
 mod dropped_values;

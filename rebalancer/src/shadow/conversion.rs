@@ -2,12 +2,12 @@
 //! TEXT without an error, and prints a FLOAT with other digits. So rows go through a temporary
 //! table, the stage, which is itself altered. No I/O.
 
-use super::compare::{is_identical, key_text};
-use shardline_binlog::{literal::quote_identifier as quoted, undo::Generated};
-use shardline_codec::{
-    ColumnCodec,
-    definition::{ColumnSchema, TableSchema},
+use super::{
+    column_pair::ColumnPair,
+    compare::{is_identical, key_text},
 };
+use shardline_binlog::{literal::quote_identifier as quoted, undo::Generated};
+use shardline_codec::definition::{ColumnSchema, TableSchema};
 use shardline_model::{
     schema::SchemaSettings,
     shadow::{CLOCK_FUNCTIONS, RowMapping},
@@ -22,70 +22,6 @@ pub(super) const STAGE: &str = "_shardline.shadow_stage";
 const LENIENT: &str = "ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO";
 const PAD_CHAR: &str = "PAD_CHAR_TO_FULL_LENGTH";
 const UTC: &str = "'+00:00'";
-
-/// A column in both versions of the table.
-#[derive(Clone, Debug)]
-pub(super) struct ColumnPair {
-    pub(super) source: ColumnSchema,
-    pub(super) target: ColumnSchema,
-}
-
-impl ColumnPair {
-    pub(super) fn is_unchanged(&self) -> bool {
-        self.source.declared_type == self.target.declared_type && !self.rejects_null()
-    }
-
-    fn rejects_null(&self) -> bool {
-        self.source.is_nullable && !self.target.is_nullable
-    }
-
-    /// Whether the target type holds every value as it is, so that any statement copies it exactly.
-    fn is_widened(&self) -> bool {
-        let (from, to) = (&self.source, &self.target);
-        let is_unsigned = |it: &ColumnSchema| it.declared_type.contains("unsigned");
-        let is_wider = match (capacity(from), capacity(to)) {
-            (Some(old), Some(new)) => {
-                old.0 < new.0 && old.1 <= new.1 && (is_unsigned(from) || !is_unsigned(to))
-            }
-            _ => holds_all_strings(from, to),
-        };
-        self.is_unchanged() || (is_wider && !self.rejects_null())
-    }
-}
-
-/// Whether a string type stores each value of another with the same bytes.
-fn holds_all_strings(from: &ColumnSchema, to: &ColumnSchema) -> bool {
-    const TEXTS: [&str; 4] = ["tinytext", "text", "mediumtext", "longtext"];
-    let (ColumnCodec::String(old), ColumnCodec::String(new)) = (&from.codec, &to.codec) else {
-        return false;
-    };
-    let rank = |name: &str| TEXTS.iter().position(|it| *it == name);
-    let is_long_enough = match (from.data_type.as_str(), to.data_type.as_str()) {
-        ("varchar", "varchar") | ("char", "char") => sizes(from) <= sizes(to),
-        ("varchar", to) => rank("text") <= rank(to),
-        (from, to) => rank(from).is_some() && rank(from) <= rank(to),
-    };
-    is_long_enough && (old == new || (old.starts_with("utf8") && new == "utf8mb4"))
-}
-
-/// The numbers in a type's parentheses.
-fn sizes(column: &ColumnSchema) -> Vec<u32> {
-    let inside = column.declared_type.split(['(', ')']).nth(1).unwrap_or_default();
-    inside.split(',').filter_map(|size| size.parse().ok()).collect()
-}
-
-/// The most digits that an exact number has before and after its point.
-fn capacity(column: &ColumnSchema) -> Option<(u32, u32)> {
-    Some(match (column.data_type.as_str(), &sizes(column)[..]) {
-        ("tinyint", _) => (3, 0),
-        ("smallint", _) => (5, 0),
-        ("mediumint", _) => (7, 0),
-        ("int", _) => (10, 0),
-        ("bigint", _) => (19, 0),
-        ("decimal", [precision, scale]) => (precision - scale, *scale),
-        _ => return None,
-    })
-}
 
 fn reads_clock(target: &TableSchema, mapping: &RowMapping) -> bool {
     let written =
@@ -125,6 +61,8 @@ pub(super) struct Conversion {
     reads_clock: bool,
     /// Whether some of those values must pass the mode's checks of dates.
     checks_dates: bool,
+    /// Whether this is for the rows of [`Self::for_fitting_rows`].
+    rows_fit: bool,
 }
 
 impl Conversion {
@@ -174,6 +112,7 @@ impl Conversion {
             preserved: stored
                 .filter(|_| pairs.iter().all(ColumnPair::is_unchanged))
                 .unwrap_or_default(),
+            rows_fit: false,
             pairs,
             identity,
             mode: mode.to_owned(),
@@ -223,7 +162,17 @@ impl Conversion {
 
     /// Whether a copy may differ from its source, so that only the stage shows the right value.
     pub(super) fn changes_values(&self) -> bool {
-        !self.pairs.iter().all(ColumnPair::is_widened)
+        !self.rows_fit && !self.pairs.iter().all(ColumnPair::is_widened)
+    }
+
+    /// The condition for the rows that keep all their values, and their conversion, which needs no
+    /// stage. `None` if there is no such condition, or no row needs the stage.
+    pub(super) fn for_fitting_rows(&self) -> Option<(String, Self)> {
+        let narrowed = self.pairs.iter().filter(|it| !it.is_widened());
+        let conditions = narrowed.map(ColumnPair::fits).collect::<Option<Vec<_>>>()?;
+        let direct = Self { rows_fit: true, ..self.clone() };
+        (self.changes_values() && !direct.is_staged() && !self.mode.contains(PAD_CHAR))
+            .then(|| (conditions.join(" AND "), direct))
     }
 
     /// Whether rows go through the stage.

@@ -1,6 +1,6 @@
 //! Checks the stored generated columns that depend on the time zone. No I/O.
 
-use super::{compare::key_text, conversion::ColumnPair};
+use super::{column_pair::ColumnPair, compare::key_text};
 use shardline_binlog::{literal::quote_identifier as quoted, undo::Generated};
 use shardline_codec::{
     definition::{ColumnSchema, TableSchema},

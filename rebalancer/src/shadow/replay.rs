@@ -4,7 +4,7 @@
 
 use super::{
     ShadowJob,
-    conversion::Errors,
+    conversion::{Conversion, Errors},
     generated::find_stale,
     sql::{CopySql, RowCopy, RowKey},
 };
@@ -107,9 +107,9 @@ impl Replay {
     async fn write(
         &self,
         session: &mut Session,
+        conversion: &Conversion,
         copy: RowCopy,
     ) -> Result<Result<u64, MoveError>, MoveError> {
-        let conversion = &self.sql.conversion;
         if self.direction == Direction::Reverse {
             self.check_revertible(session, &copy.sources).await?;
             self.check_recomputable(session, &copy.replaced).await?;
@@ -277,7 +277,10 @@ impl Replay {
         let keys: Vec<RowKey> = std::mem::take(&mut self.pending).into_iter().collect();
         let mut collided = Vec::new();
         for batch in keys.chunks(KEYS_MAX) {
-            match self.write(session, self.sql.refresh(batch, &copied)).await? {
+            match self
+                .write(session, &self.sql.conversion, self.sql.refresh(batch, &copied))
+                .await?
+            {
                 Ok(_) => drop(session.one(WHAT, "COMMIT").await?),
                 Err(_) => collided.extend_from_slice(batch),
             }
@@ -286,7 +289,10 @@ impl Replay {
             return Ok(None);
         }
         // They may have exchanged unique values across batches.
-        match self.write(session, self.sql.refresh(&collided, &copied)).await? {
+        match self
+            .write(session, &self.sql.conversion, self.sql.refresh(&collided, &copied))
+            .await?
+        {
             Ok(_) => session.one(WHAT, "COMMIT").await.map(|_| None),
             Err(duplicate) => {
                 self.pending.extend(collided);
@@ -315,8 +321,22 @@ impl ChunkCopy for ShadowCopy<'_> {
         before: &CopyProgress,
     ) -> Result<Option<CopyProgress>, MoveError> {
         let Self { replay, session, job } = self;
-        let copy = replay.sql.copy(vec![replay.sql.source.rows.within(&range)]);
-        let rows = match replay.write(session, copy).await? {
+        let table = &replay.sql.source.rows;
+        let mut condition = table.within(&range);
+        let mut conversion = &replay.sql.conversion;
+        let fitting = conversion.for_fitting_rows();
+        if let Some((fits, direct)) = &fitting {
+            let misfit =
+                format!("SELECT 1 FROM {} WHERE {condition} AND NOT ({fits}) LIMIT 1", table.from);
+            if session.one(WHAT, &misfit).await?.rows.is_empty() {
+                // A row that stops fitting meanwhile is copied when the binlog names it.
+                condition = format!("{condition} AND {fits}");
+                conversion = direct;
+            }
+        }
+
+        let copy = replay.sql.copy(conversion, vec![condition]);
+        let rows = match replay.write(session, conversion, copy).await? {
             Ok(rows) => rows,
             Err(duplicate) => return replay.duplicates[1].note(duplicate).map(|()| None),
         };

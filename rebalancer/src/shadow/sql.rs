@@ -57,14 +57,18 @@ impl CopySql {
         &self.mapping.identity[..self.source.primary.len().min(self.mapping.identity.len())]
     }
 
-    fn insert_with(&self, more: &[(String, String)], rest: &str) -> String {
+    fn insert_with(
+        &self,
+        conversion: &Conversion,
+        more: &[(String, String)],
+        rest: &str,
+    ) -> String {
         let columns = self.mapping.columns.iter();
-        let columns: Vec<_> =
-            columns.map(|(from, to)| (to, self.conversion.select(from))).collect();
+        let columns: Vec<_> = columns.map(|(from, to)| (to, conversion.select(from))).collect();
         let all =
             || columns.iter().map(|it| (it.0, &it.1)).chain(more.iter().map(|it| (&it.0, &it.1)));
         let from =
-            if self.conversion.is_staged() { format!("{STAGE} AS s") } else { self.source_table() };
+            if conversion.is_staged() { format!("{STAGE} AS s") } else { self.source_table() };
         format!(
             "INSERT INTO {} ({}) SELECT {} FROM {from} {rest}",
             self.target,
@@ -78,20 +82,21 @@ impl CopySql {
     }
 
     /// Copies the source rows that match one of `conditions`.
-    pub(super) fn copy(&self, mut conditions: Vec<String>) -> RowCopy {
+    pub(super) fn copy(&self, conversion: &Conversion, mut conditions: Vec<String>) -> RowCopy {
         let source = |condition| format!("FROM {} WHERE {condition}", self.source_table());
         let sources = conditions.iter().map(source).collect();
-        if self.conversion.is_staged() {
+        if conversion.is_staged() {
             conditions = vec!["TRUE".to_owned()];
         }
-        let inserts = conditions.iter().flat_map(|it| self.insert_keeping(it)).collect();
+        let inserts =
+            conditions.iter().flat_map(|it| self.insert_keeping(conversion, it)).collect();
         RowCopy { sources, inserts, ..RowCopy::default() }
     }
 
     /// Inserts rows with the values of [`RowMapping::kept`] that their earlier copies had.
-    fn insert_keeping(&self, condition: &str) -> Vec<String> {
+    fn insert_keeping(&self, conversion: &Conversion, condition: &str) -> Vec<String> {
         let Some(DroppedValues { table, .. }) = &self.dropped else {
-            return vec![self.insert(condition)];
+            return vec![self.insert(conversion, condition)];
         };
         let same = self.primary().iter().enumerate().map(|(at, key)| {
             is_copy(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
@@ -100,15 +105,20 @@ impl CopySql {
         let kept = self.mapping.kept.iter().enumerate();
         let kept: Vec<_> = kept.map(|(at, name)| (name.clone(), format!("`value {at}`"))).collect();
         vec![
-            self.insert_with(&kept, &format!("JOIN {table} ON {same} WHERE {condition}")),
-            self.insert(&format!(
-                "{condition} AND NOT EXISTS (SELECT 1 FROM {table} WHERE {same})"
-            )),
+            self.insert_with(
+                conversion,
+                &kept,
+                &format!("JOIN {table} ON {same} WHERE {condition}"),
+            ),
+            self.insert(
+                conversion,
+                &format!("{condition} AND NOT EXISTS (SELECT 1 FROM {table} WHERE {same})"),
+            ),
         ]
     }
 
-    fn insert(&self, condition: &str) -> String {
-        self.insert_with(&self.mapping.constants, &format!("WHERE {condition}"))
+    fn insert(&self, conversion: &Conversion, condition: &str) -> String {
+        self.insert_with(conversion, &self.mapping.constants, &format!("WHERE {condition}"))
     }
 
     fn copies_of(&self, keys: &[RowKey]) -> String {
@@ -148,7 +158,7 @@ impl CopySql {
             replaced,
             deletes: statements,
             bookkeeping,
-            ..self.copy(rows.chunks(KEYS_MAX).map(condition).collect())
+            ..self.copy(&self.conversion, rows.chunks(KEYS_MAX).map(condition).collect())
         }
     }
 }

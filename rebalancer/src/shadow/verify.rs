@@ -3,8 +3,9 @@
 
 use super::{
     ShadowJob,
+    column_pair::ColumnPair,
     compare::{is_identical, key_text},
-    conversion::{ColumnPair, Conversion, Errors, STAGE},
+    conversion::{Conversion, Errors, STAGE},
     generated::find_stale,
     replay::Replay,
     sql::is_copy,
@@ -33,6 +34,14 @@ enum Pass {
     /// Each new row must have an old one. If both have the same key, the first pass shows that too.
     New,
     Done,
+}
+
+/// The parts of a query that compares rows with their copies.
+struct Joined {
+    /// What must run before it.
+    statements: Vec<String>,
+    from: String,
+    is_equal: String,
 }
 
 /// A verification in progress on one shard.
@@ -135,15 +144,15 @@ impl Verification {
 
     /// Selects a row unless each old row has an equal new one, and there are no others.
     fn any_difference(&self, job: &ShadowJob, old: &str, new: &str) -> String {
-        let expected = if self.forward.changes_values() {
-            "@shardline_staged".to_owned()
-        } else {
-            format!("(SELECT COUNT(*) {old})")
-        };
-        format!(
-            "{} UNION ALL SELECT NULL, NULL FROM DUAL WHERE {expected} <> (SELECT COUNT(*) {new})",
-            self.differing(job, old.to_owned())
-        )
+        // A new value that equals the old one did fit.
+        let direct = self.forward.for_fitting_rows().map(|(_, it)| it);
+        let Joined { mut statements, from, is_equal } =
+            self.join(job, direct.as_ref().unwrap_or(&self.forward), old.to_owned());
+        statements.push(format!(
+            "SELECT 1 FROM (SELECT COUNT(*) AS total, COUNT(IF({is_equal}, 1, NULL)) AS equal {from}) AS counts \
+             WHERE equal <> total OR total <> (SELECT COUNT(*) {new})"
+        ));
+        statements.join("; ")
     }
 
     /// Fails if the query keeps selecting one row while the changes are applied.
@@ -170,32 +179,37 @@ impl Verification {
         Ok(())
     }
 
+    /// Joins converted old rows, as `o`, with their copies, as `n`.
+    fn join(&self, job: &ShadowJob, conversion: &Conversion, rows: String) -> Joined {
+        let compared = || conversion.pairs.iter().chain(&conversion.preserved);
+        let (statements, expected) = if conversion.changes_values() {
+            (conversion.stage(&[rows], Errors::Ignored), STAGE.to_owned())
+        } else {
+            (Vec::new(), derived(compared().map(|pair| &pair.source), &rows))
+        };
+
+        let keys = job.shadow.forward.identity.iter().zip(&conversion.identity);
+        let keys = keys.map(|(key, pair)| is_copy(key, &new_value(pair), &old_value(pair)));
+        let equal =
+            compared().map(|pair| is_identical(&pair.target, &old_value(pair), &new_value(pair)));
+        let from = format!(
+            "FROM {expected} AS o LEFT JOIN {} AS n ON {}",
+            self.new.sql_name,
+            join(keys, " AND ")
+        );
+        Joined { statements, from, is_equal: join(equal, " AND ") }
+    }
+
     /// Selects the old rows without an equal new one, each with a checksum of both.
     fn differing(&self, job: &ShadowJob, rows: String) -> String {
         let Conversion { pairs, preserved, identity, .. } = &self.forward;
-        let compared = || pairs.iter().chain(preserved);
-        let mut statements = Vec::new();
-        let expected = if self.forward.changes_values() {
-            statements = self.forward.stage(&[rows], Errors::Ignored);
-            // MySQL cannot open a temporary table twice in one statement.
-            statements.push(format!("SELECT COUNT(*) INTO @shardline_staged FROM {STAGE}"));
-            STAGE.to_owned()
-        } else {
-            derived(compared().map(|pair| &pair.source), &rows)
-        };
-
-        let keys = job.shadow.forward.identity.iter().zip(identity);
-        let joined = keys.map(|(key, pair)| is_copy(key, &new_value(pair), &old_value(pair)));
-        let equal =
-            compared().map(|pair| is_identical(&pair.target, &old_value(pair), &new_value(pair)));
-        let values = compared().flat_map(|pair| [old_value(pair), new_value(pair)]);
+        let Joined { mut statements, from, is_equal } = self.join(job, &self.forward, rows);
+        let values =
+            pairs.iter().chain(preserved).flat_map(|pair| [old_value(pair), new_value(pair)]);
         statements.push(format!(
-            "SELECT {}, CRC32(CONCAT_WS(',', {})) FROM {expected} AS o LEFT JOIN {} AS n ON {} WHERE NOT ({})",
+            "SELECT {}, CRC32(CONCAT_WS(',', {})) {from} WHERE NOT ({is_equal})",
             key_text(identity.iter().map(|pair| &pair.source), "o"),
             join(values.map(|value| format!("SHA2({value}, 224)")), ", "),
-            self.new.sql_name,
-            join(joined, " AND "),
-            join(equal, " AND ")
         ));
         statements.join("; ")
     }
