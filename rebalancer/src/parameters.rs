@@ -12,7 +12,7 @@ pub(crate) fn parameter_type(column: &ColumnDefinition) -> ParameterType {
         SqlType::Int { unsigned, .. } => (ColumnType::LongLong, *unsigned),
         SqlType::Bit | SqlType::Enum | SqlType::Set => (ColumnType::LongLong, true),
         SqlType::Float | SqlType::Double => (ColumnType::Double, false),
-        SqlType::Text { charset } if charset == "utf8mb4" => (ColumnType::VarString, false),
+        SqlType::Text { charset, .. } if charset == "utf8mb4" => (ColumnType::VarString, false),
         // The server would convert any other string type from the session's character set.
         SqlType::Text { .. }
         | SqlType::Binary { .. }

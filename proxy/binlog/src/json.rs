@@ -226,7 +226,8 @@ fn opaque(kind: u8, bytes: Bytes) -> Result<Json, DecodeError> {
     let value = match kind {
         0 | 246 => {
             let [precision, scale] = reader.array(FIELD)?;
-            if !(1..=65).contains(&precision) || scale > precision {
+            // The result of an expression may have more digits than a column.
+            if !(1..=81).contains(&precision) || scale > precision {
                 return Err(INVALID);
             }
             Json::Decimal(Decimal::decode(&mut reader, precision, scale)?)

@@ -87,6 +87,10 @@ fn json_part(value: &Json) -> Option<String> {
 
 /// Formats a printed `DECIMAL`, which would be an integer without its point.
 pub fn decimal(text: &str) -> String {
+    // A server has room for 9 groups of 9 digits, and a zero before the point takes one.
+    if text.trim_start_matches('-').strip_prefix("0.").is_some_and(|it| it.len() > 8 * 9) {
+        return text.replacen("0.", ".", 1);
+    }
     let is_integer = text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
     format!("{text}{}", if is_integer { "." } else { "" })
 }

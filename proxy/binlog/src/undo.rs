@@ -24,7 +24,9 @@ use crate::{rows::ChangeKind, transaction::RowChange};
 use thiserror::Error;
 
 pub use definition::{ColumnDefinition, Generated, TableDefinition};
-pub use expression_settings::{DEFAULT_EXPRESSION_SETTINGS, expression_settings};
+pub use expression_settings::{
+    DEFAULT_EXPRESSION_SETTINGS, SIGNED_SUBTRACTION, expression_settings,
+};
 pub use long_values::UserVariable;
 pub use sql_type::SqlType;
 pub use utc_offset::UtcOffset;
@@ -39,6 +41,9 @@ pub const SESSION: [&str; 4] = [
     "SET SESSION time_zone = '+00:00'",
     "SET SESSION sql_safe_updates = 0, foreign_key_checks = 0, unique_checks = 1",
 ];
+
+/// The `sql_mode` of [`SESSION`].
+pub const SQL_MODE: &str = "ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO";
 
 /// The statement that undoes one row change.
 #[derive(Clone, Debug, PartialEq, Eq)]

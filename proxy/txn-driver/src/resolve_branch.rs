@@ -22,7 +22,7 @@ use shardline_txn::{
     lock_key::LockSet,
     outcome::{BranchResolution, DecisionState},
     sql::{self, FENCED, PREPARED, TxnParticipants},
-    undo_hints::UndoHints,
+    undo_hints::{ExpressionSettings, UndoHints},
     xid::Xid,
 };
 use std::{sync::Arc, time::Duration};
@@ -277,7 +277,10 @@ impl BranchResolver {
                 Err(DefinitionError::Control(error)) => return Err(error.into()),
                 Err(DefinitionError::Undo(error)) => return Err(error.into()),
             };
+        let mode = held.connection.query("SELECT @@global.sql_mode").await?.rows.pop();
+        let mode = shardline_mysql::connection::text(&mode.unwrap_or_default(), 0);
         let undo = Undo {
+            server_settings: ExpressionSettings::parse(&mode.unwrap_or_default()),
             control: &self.control,
             shard,
             definitions,

@@ -23,7 +23,7 @@ use shardline_binlog::{
 use shardline_model::id::ShardId;
 use shardline_txn::{
     sql::{Packet, StatementRole},
-    undo_hints::UndoHints,
+    undo_hints::{ExpressionSettings, UndoHints},
 };
 use std::{
     collections::{BTreeSet, HashSet},
@@ -86,6 +86,8 @@ pub(super) struct Undo<'a> {
     /// The number of packets sent so far.
     pub(super) packets: AtomicU64,
     pub(super) hints: UndoHints,
+    /// What a session that sets nothing gets from the server's `sql_mode`.
+    pub(super) server_settings: ExpressionSettings,
     /// Whether an operator accepts other generated values where no settings give the old ones.
     pub(super) may_recompute: bool,
 }
@@ -101,7 +103,7 @@ pub(super) struct PartialUndo {
 }
 
 impl Undo<'_> {
-    /// Undoes and counts all changes. `None` if a row differs or needs another time zone; the
+    /// Undoes and counts all changes. `None` if a row differs or needs other settings; the
     /// caller must then roll back.
     pub(super) async fn all(
         &self,
@@ -111,7 +113,10 @@ impl Undo<'_> {
         let mut undone = 0;
         while let Some(changes) = changes.next().await? {
             fault::point("settle.undo_batch", self.shard).await.map_err(ControlError::from)?;
-            if changes.iter().any(|change| self.needs_session_zone(change)) {
+            if changes
+                .iter()
+                .any(|change| self.needs_session_zone(change) || self.needs_settings(change))
+            {
                 return Ok(None);
             }
             let statements = self.plan(&changes)?;

@@ -1,13 +1,18 @@
 //! What a compensation needs beyond the row images. MariaDB logs the old value of a stored generated
 //! column as the writing session computes it, or not at all. A branch therefore logs that session's
 //! time zone, and the [fingerprints](shardline_model::generated::FingerprintSql) of the values that
-//! the zone does not reproduce. Both are names of savepoints, which replicas and archives keep.
+//! the zone does not reproduce. It also logs the session's [`ExpressionSettings`]. All are names of
+//! savepoints, which replicas and archives keep.
 
+mod settings;
+
+pub use settings::ExpressionSettings;
 use shardline_model::sql::quote_identifier;
 use std::collections::BTreeMap;
 
 const ZONE_PREFIX: &str = "_shardline_zone ";
 const TABLE_ZONE_PREFIX: &str = "_shardline_table_zone ";
+const SETTINGS_PREFIX: &str = "_shardline_table_settings ";
 const VALUES_PREFIX: &str = "_shardline_values ";
 const FINGERPRINT_DIGITS: usize = 32;
 /// Maximum number of fingerprints in one savepoint.
@@ -20,6 +25,7 @@ pub struct UndoHints {
     zone: Option<String>,
     /// The tables that were written in another zone, by [`table_key`].
     table_zones: BTreeMap<String, Option<String>>,
+    table_settings: BTreeMap<String, ExpressionSettings>,
     values: BTreeMap<u64, u64>,
 }
 
@@ -46,6 +52,10 @@ impl UndoHints {
                         .table_zones
                         .insert(table.to_owned(), (!zone.is_empty()).then(|| zone.to_owned()));
                 }
+            } else if let Some(entry) = name.as_ref().strip_prefix(SETTINGS_PREFIX.as_bytes()) {
+                if let Some((table, list)) = String::from_utf8_lossy(entry).split_once('=') {
+                    hints.table_settings.insert(table.to_owned(), ExpressionSettings::parse(list));
+                }
             } else if let Some(values) = name.as_ref().strip_prefix(VALUES_PREFIX.as_bytes()) {
                 values.chunks(FINGERPRINT_DIGITS).for_each(|it| hints.add_value(it));
             }
@@ -69,6 +79,11 @@ impl UndoHints {
         values
             .chain(zone)
             .chain(tables)
+            .chain(
+                self.table_settings
+                    .iter()
+                    .map(|(table, it)| format!("{SETTINGS_PREFIX}{table}={it}")),
+            )
             .map(|name| format!("SAVEPOINT {}", quote_identifier(&name)))
     }
 
@@ -82,6 +97,18 @@ impl UndoHints {
         if zone != self.zone {
             self.table_zones.insert(table_key(database, table), zone);
         }
+    }
+
+    /// Records the settings of a write. The first ones of a table stay.
+    pub fn add_settings(&mut self, database: &str, table: &str, settings: ExpressionSettings) {
+        if !settings.is_empty() {
+            self.table_settings.entry(table_key(database, table)).or_insert(settings);
+        }
+    }
+
+    /// The settings with which a table was written.
+    pub fn settings(&self, database: &str, table: &str) -> ExpressionSettings {
+        self.table_settings.get(&table_key(database, table)).cloned().unwrap_or_default()
     }
 
     /// Makes a compensation ignore the logged generated values, as any fingerprint does.
@@ -133,6 +160,11 @@ mod tests {
         (0..=FINGERPRINTS_MAX).for_each(|key| hints.add_value(&fingerprint(key, 1)));
         hints.add_value(&fingerprint(0, 2));
         hints.set_zone("d", "u", None);
+        hints.add_settings(
+            "d",
+            "u",
+            ExpressionSettings::parse("lc_time_names:de_DE,TIME_ROUND_FRACTIONAL"),
+        );
 
         let names = hints.statements().map(|it| it.split('`').nth(1).unwrap().to_owned());
         let read = UndoHints::read(names);
@@ -148,7 +180,16 @@ mod tests {
         hints.add_value(&fingerprint(1, 2));
         let mut sql = FingerprintSql::new("d", "t");
         sql.add_column("at", true);
-        for version in [1, 2] {
+        for version in [1, 2, 3] {
+            if version == 3 {
+                hints.add_settings(
+                    "d",
+                    "t",
+                    ExpressionSettings::parse(
+                        "div_precision_increment:8,ANSI,NO_UNSIGNED_SUBTRACTION",
+                    ),
+                );
+            }
             let lines = Vec::from_iter(hints.statements().chain([sql.of("day", false)]));
             shardline_formats::layout::check("undo-hints", version, &(lines.join("\n") + "\n"));
             hints.set_zone("d", "t", Some("+09:00".to_owned()));

@@ -9,7 +9,7 @@ use crate::{
     virtual_index::zone_dependent_indexes,
 };
 use shardline_binlog::undo::{
-    DEFAULT_EXPRESSION_SETTINGS, Generated, UtcOffset, expression_settings,
+    DEFAULT_EXPRESSION_SETTINGS, Generated, SIGNED_SUBTRACTION, UtcOffset, expression_settings,
 };
 use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
 
@@ -30,11 +30,20 @@ pub fn depends_on_time_zone(table: &TableSchema) -> bool {
 
 /// Whether a stored column may depend on one of the [`expression_settings`].
 fn depends_on_variables(table: &TableSchema) -> bool {
-    let parts = [" / ", "date", "day", "week", "month", "year", "interval"];
-    let is_affected =
-        |it: &ColumnSchema| parts.iter().any(|part| it.expression.contains(part)) || is_date(it);
+    let parts = [" / ", "date", "time", "day", "week", "month", "year", "interval"];
+    let is_affected = |it: &ColumnSchema| match it.generated {
+        Generated::No => it.is_read && (it.data_type == "char" || it.data_type.contains("time")),
+        Generated::Virtual | Generated::Stored => {
+            parts.iter().any(|part| it.expression.contains(part)) || is_date(it)
+        }
+    };
     table.columns.iter().any(|it| it.generated == Generated::Stored)
-        && table.columns.iter().any(|it| it.generated != Generated::No && is_affected(it))
+        && table.columns.iter().any(is_affected)
+}
+
+fn subtracts_unsigned(table: &TableSchema) -> bool {
+    table.columns.iter().any(|it| it.expression.contains(" - "))
+        && table.columns.iter().any(|it| it.is_read && it.declared_type.contains("unsigned"))
 }
 
 /// The settings under which to write a row.
@@ -93,6 +102,8 @@ pub struct ZoneFinder {
     zones: Vec<RowSettings>,
     /// How many of them stay in front.
     preferred: usize,
+    /// Whether [`SIGNED_SUBTRACTION`] is still to be tried if a value cannot be computed.
+    may_overflow: bool,
 }
 
 impl ZoneFinder {
@@ -130,7 +141,10 @@ impl ZoneFinder {
         let has_virtual_index = !zone_dependent_indexes(table).is_empty();
         let mut finder = match Self::open(server, table).await? {
             Some(finder) => finder,
-            None if has_virtual_index || depends_on_variables(table) => {
+            None if has_virtual_index
+                || depends_on_variables(table)
+                || subtracts_unsigned(table) =>
+            {
                 Self::create(server, table).await?
             }
             None => return Ok(None),
@@ -141,6 +155,7 @@ impl ZoneFinder {
             finder.zones.splice(..0, default.iter().map(|row| RowSettings::in_zone(text(row, 0))));
             finder.preferred = default.len();
         }
+        finder.may_overflow = subtracts_unsigned(table);
         let assignments = expression_settings().into_iter().map(Some);
         finder.zones.extend(
             assignments.map(|assignment| RowSettings { assignment, ..RowSettings::default() }),
@@ -212,6 +227,7 @@ impl ZoneFinder {
             timestamps,
             zones: vec![RowSettings::default()],
             preferred: 0,
+            may_overflow: false,
             probe,
         };
         (finder, create)
@@ -234,6 +250,14 @@ impl ZoneFinder {
         }
         server.query(format!("DELETE FROM {}", self.probe).as_bytes()).await?;
         server.query(&self.insert_statement(rows)).await?;
+        // Any other error recurs below.
+        if self.may_overflow && server.query(self.compute.as_bytes()).await.is_err() {
+            self.may_overflow = false;
+            for RowSettings { assignment, .. } in &mut self.zones {
+                let before = assignment.as_ref().map(|it| format!("{it}, ")).unwrap_or_default();
+                *assignment = Some(before + SIGNED_SUBTRACTION);
+            }
+        }
 
         let matching = format!("FROM {} WHERE {}", self.probe, self.matches);
         let timestamps: String = self.timestamps.iter().map(|(_, it)| format!(", {it}")).collect();

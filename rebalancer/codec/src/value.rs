@@ -44,7 +44,7 @@ impl ColumnCodec {
             | SqlType::Uuid
             | SqlType::Inet4
             | SqlType::Inet6 => Self::Printed,
-            SqlType::Text { charset } => Self::String(charset.clone()),
+            SqlType::Text { charset, .. } => Self::String(charset.clone()),
             SqlType::Binary { .. } | SqlType::Bytes | SqlType::Geometry | SqlType::Vector => {
                 Self::String("binary".to_owned())
             }

@@ -18,7 +18,7 @@ pub(crate) fn table(unique_keys: &[&[&str]]) -> Table {
 }
 
 pub(crate) fn table_of(shard_key: &[&str], unique_keys: &[&[&str]]) -> Table {
-    let text = SqlType::Text { charset: "latin1".into() };
+    let text = SqlType::Text { charset: "latin1".into(), is_fixed: false };
     let definition = TableDefinition {
         database: "d".into(),
         table: "t".into(),

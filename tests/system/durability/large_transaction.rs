@@ -92,7 +92,8 @@ async fn large_rows_are_compensated(mut bench: Bench, updates: usize) -> Result<
          w LONGTEXT CHARSET utf16, j JSON, g GEOMETRY)",
         "CREATE TABLE d.plain (id INT) ENGINE=MyISAM",
         "INSERT INTO d.t SELECT id, 0, REPEAT(x'00ff27', 330000), REPEAT(_latin1 x'e9', 990000), \
-         REPEAT(_utf8mb4 x'f09f9880', 900), JSON_ARRAY(REPEAT('j', 300000), 1), \
+         REPEAT(_utf8mb4 x'f09f9880', 900), JSON_ARRAY(REPEAT('j', 300000), 1, \
+         JSON_OBJECT('', 1.5/3/7/7/7/7/7/7/7/7/7, 'a.\"', DATE'2020-01-01')), \
          ST_GeomFromText(CONCAT('LINESTRING(', REPEAT('1 2,3 4,', 200), '5 6)')) \
          FROM (SELECT 1 AS id UNION SELECT 2) AS ids",
         "SET GLOBAL max_allowed_packet = 1048576",

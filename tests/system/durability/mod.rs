@@ -10,6 +10,7 @@ mod definitions;
 mod destructive_alters;
 mod dry_runs;
 pub(crate) mod exact_moves;
+mod expression_settings;
 mod first_rows;
 mod generated_columns;
 mod in_doubt;

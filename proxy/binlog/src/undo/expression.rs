@@ -59,6 +59,10 @@ pub(super) fn exact_predicate(
         (SqlType::Time { .. }, Value::Time(time)) => as_text(time),
         (SqlType::DateTime { .. }, Value::DateTime(moment)) => as_text(moment),
         (SqlType::Timestamp { .. }, Value::Timestamp(moment)) => as_text(moment),
+        // PAD_CHAR_TO_FULL_LENGTH adds spaces.
+        (SqlType::Text { is_fixed: true, .. }, Value::Bytes(bytes)) => {
+            format!("CAST(RTRIM({name}) AS BINARY) <=> {}", literal::binary(bytes))
+        }
         (SqlType::Text { .. } | SqlType::Binary { .. } | SqlType::Bytes, Value::Bytes(bytes)) => {
             as_bytes(bytes)
         }
@@ -87,7 +91,7 @@ pub(super) fn exact_predicate(
 pub(super) fn index_predicate(column: &ColumnDefinition, value: &Value) -> Option<String> {
     let name = literal::quote_identifier(&column.name);
     let literal = match (&column.kind, value) {
-        (SqlType::Text { charset }, Value::Bytes(bytes)) => {
+        (SqlType::Text { charset, .. }, Value::Bytes(bytes)) => {
             // A malformed string literal would cause an error.
             let unicode = charset.starts_with("utf8");
             if unicode && std::str::from_utf8(bytes).is_err() {
@@ -131,7 +135,7 @@ pub(super) fn to_sql(column: &ColumnDefinition, value: &Value) -> Result<String,
         (SqlType::Time { .. }, Value::Time(time)) => format!("'{time}'"),
         (SqlType::DateTime { .. }, Value::DateTime(moment)) => format!("'{moment}'"),
         (SqlType::Timestamp { .. }, Value::Timestamp(moment)) => format!("'{moment}'"),
-        (SqlType::Text { charset }, Value::Bytes(bytes)) => literal::text(charset, bytes),
+        (SqlType::Text { charset, .. }, Value::Bytes(bytes)) => literal::text(charset, bytes),
         (
             SqlType::Binary { .. } | SqlType::Bytes | SqlType::Geometry | SqlType::Vector,
             Value::Bytes(bytes),

@@ -34,7 +34,45 @@ impl UserVariable {
 
 /// The distinct long values of one change, each with its variable.
 #[derive(Clone, Default)]
-pub(super) struct LongValues(Vec<(Value, UserVariable)>);
+pub(super) struct LongValues(Vec<LongValue>);
+
+#[derive(Clone)]
+struct LongValue {
+    value: Value,
+    variable: UserVariable,
+    /// The further arguments of a JSON_REPLACE that gives a document its typed values.
+    replacements: String,
+}
+
+/// Splits a document into text, and the replacements for the values whose types text would lose.
+/// `None` if a literal is shorter, or there is none.
+fn split_document(bytes: &Bytes) -> Option<(Bytes, String)> {
+    let mut document = Json::decode(bytes).ok()?;
+    let literal_bytes = literal::json(&document)?.len();
+    let mut replacements = String::new();
+    let mut open = vec![("$".to_owned(), &mut document)];
+    while let Some((path, part)) = open.pop() {
+        match part {
+            Json::Array(items) => {
+                let typed = items.iter_mut().enumerate().filter(|(_, it)| !it.is_plain());
+                open.extend(typed.map(|(at, it)| (format!("{path}[{at}]"), it)));
+            }
+            Json::Object(members) => {
+                let typed = members.iter_mut().filter(|(_, it)| !it.is_plain());
+                open.extend(
+                    typed.map(|(key, it)| (format!("{path}.{}", Json::String(key.clone())), it)),
+                );
+            }
+            _ if part.is_plain() => {}
+            _ => {
+                let value = literal::json(&std::mem::replace(part, Json::Null))?;
+                replacements.extend([",", &literal::text("utf8mb4", path.as_bytes()), ",", &value]);
+                (replacements.len() < literal_bytes).then_some(())?;
+            }
+        }
+    }
+    Some((document.to_string().into(), replacements))
+}
 
 impl LongValues {
     /// Returns `None` if the change is small enough for literals.
@@ -49,30 +87,35 @@ impl LongValues {
         }
         let mut all = Self::default();
         for (value, bytes) in long {
-            let bytes = match value {
-                _ if all.variable(value).is_some() => continue,
-                // Text would lose the types of JSON that is not plain.
-                Value::Json(_) => match Json::decode(bytes) {
-                    Ok(json) if json.is_plain() => json.to_string().into(),
-                    Ok(_) | Err(_) => continue,
-                },
-                _ => bytes.clone(),
+            let parts = match value {
+                _ if all.find(value).is_some() => None,
+                Value::Json(_) => split_document(bytes),
+                _ => Some((bytes.clone(), String::new())),
             };
-            let name = format!("@shardline_{}_value", all.0.len());
-            all.0.push((value.clone(), UserVariable { name, value: bytes }));
+            let Some((bytes, replacements)) = parts else { continue };
+            let variable =
+                UserVariable { name: format!("@shardline_{}_value", all.0.len()), value: bytes };
+            all.0.push(LongValue { value: value.clone(), variable, replacements });
         }
         Some(all)
     }
 
+    fn find(&self, value: &Value) -> Option<&LongValue> {
+        self.0.iter().find(|it| it.value == *value)
+    }
+
     pub(super) fn variable(&self, value: &Value) -> Option<&UserVariable> {
-        self.0.iter().find(|(known, _)| known == value).map(|(_, variable)| variable)
+        Some(&self.find(value)?.variable)
     }
 
     /// The expression that stores a long value.
     pub(super) fn to_sql(&self, column: &ColumnDefinition, value: &Value) -> Option<String> {
-        let name = &self.variable(value)?.name;
+        let LongValue { variable: UserVariable { name, .. }, replacements, .. } =
+            self.find(value)?;
+        let document = format!("CAST(CONVERT({name} USING utf8mb4) AS JSON)");
         Some(match column.kind {
-            SqlType::Json => format!("CAST(CONVERT({name} USING utf8mb4) AS JSON)"),
+            SqlType::Json if replacements.is_empty() => document,
+            SqlType::Json => format!("JSON_REPLACE({document}{replacements})"),
             _ => name.clone(),
         })
     }
@@ -90,7 +133,7 @@ impl LongValues {
 
     /// The variables that `sql` reads.
     pub(super) fn read_by(&self, sql: &str) -> Vec<UserVariable> {
-        let variables = self.0.iter().map(|(_, variable)| variable);
+        let variables = self.0.iter().map(|it| &it.variable);
         variables.filter(|variable| sql.contains(&variable.name)).cloned().collect()
     }
 }

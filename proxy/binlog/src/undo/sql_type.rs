@@ -43,6 +43,8 @@ pub enum SqlType {
     Text {
         /// The character set name.
         charset: String,
+        /// Whether it is `CHAR`, which stores no trailing spaces.
+        is_fixed: bool,
     },
     /// `BINARY(n)`.
     Binary {
@@ -104,7 +106,10 @@ impl SqlType {
                 if charset.is_empty() || !charset.chars().all(name) {
                     return None;
                 }
-                Self::Text { charset: charset.to_owned() }
+                Self::Text {
+                    charset: charset.to_owned(),
+                    is_fixed: data_type.eq_ignore_ascii_case("char"),
+                }
             }
             "enum" => Self::Enum,
             "set" => Self::Set,

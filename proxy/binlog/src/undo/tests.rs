@@ -37,7 +37,7 @@ fn definition() -> TableDefinition {
         table: "t".to_owned(),
         columns: vec![
             column("id", SqlType::Int { bytes: 4, unsigned: true }),
-            column("name", SqlType::Text { charset: "utf8mb4".to_owned() }),
+            column("name", SqlType::Text { charset: "utf8mb4".to_owned(), is_fixed: false }),
             column("v", SqlType::Int { bytes: 4, unsigned: false }),
             column("at", SqlType::Timestamp { digits: 0 }),
         ],

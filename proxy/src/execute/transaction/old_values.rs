@@ -20,7 +20,7 @@ use shardline_backend::{
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::TableName;
 use shardline_rowwise::old_values::{differs, select_fingerprints};
-use shardline_txn::undo_hints::UndoHints;
+use shardline_txn::undo_hints::{ExpressionSettings, UndoHints};
 use shardline_wire::row::TextRow;
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ const QUERY_BYTES: usize = 64 << 10;
 /// Beyond this size of all conditions on a shard, their tables are scanned instead.
 const CONDITION_BYTES_MAX: usize = 8 << 20;
 /// The variables that affect a condition.
-const CONDITION_VARIABLES: [&str; 3] = ["time_zone", "sql_mode", "div_precision_increment"];
+const CONDITION_VARIABLES: [&str; 5] =
+    ["time_zone", "sql_mode", "div_precision_increment", "default_week_format", "lc_time_names"];
 /// A wait for the metadata lock would be behind DDL that itself waits for the transaction.
 const QUERY_PREFIX: &str = "SET STATEMENT sql_big_selects = 1, max_statement_time = 0, \
      sql_select_limit = 18446744073709551615, lock_wait_timeout = 0 FOR";
@@ -60,6 +61,10 @@ impl ReplacedRows {
     fn zone(&self) -> Option<&SqlLiteral> {
         self.settings.variable("time_zone")
     }
+}
+
+pub(crate) fn expression_settings(session: &SessionState) -> ExpressionSettings {
+    ExpressionSettings::of_session(|name| session.variable(name).map(SqlLiteral::plain_text))
 }
 
 /// The [`ReplacedRows`] of one branch.
@@ -103,6 +108,11 @@ pub(super) async fn log_hints(
     let mut hints = UndoHints::in_zone(entries.first().and_then(zone_of).map(name));
     for rows in entries {
         hints.set_zone(&rows.table.database, &rows.table.table, zone_of(rows).map(name));
+        hints.add_settings(
+            &rows.table.database,
+            &rows.table.table,
+            expression_settings(&rows.settings),
+        );
         if exec.mode.is_mariadb() && rows.zone() != zone_of(rows) {
             hints.distrust_images();
         }

@@ -1,7 +1,7 @@
 //! Derives the [`ReplacedRows`] of a write.
 
 use crate::{
-    execute::transaction::old_values::{NO_ROWS, ReplacedRows},
+    execute::transaction::old_values::{NO_ROWS, ReplacedRows, expression_settings},
     session::{Session, statements::sql_prepare::with_values},
 };
 use shardline_backend::state::SqlLiteral;
@@ -13,7 +13,7 @@ use shardline_router::{
     write_statement::{WriteStatement, replaced_rows::WriteContext},
 };
 
-/// Returns entries for the written tables that depend on the time zone.
+/// Returns entries for the written tables that depend on the time zone or other session settings.
 pub(super) fn of_write(
     session: &Session,
     (template, input): (&Template, &BindInput<'_>),
@@ -21,22 +21,33 @@ pub(super) fn of_write(
     touches: &AccessSet,
 ) -> Vec<ReplacedRows> {
     let effects = session.all_effects(template, input.sql, input.catalog);
-    let Some(effects) = effects else { return Vec::new() };
+    let has_settings = !expression_settings(&session.exec.state).is_empty();
+    if effects.is_none() && !has_settings {
+        return Vec::new();
+    }
+
     let mut state = session.exec.state.clone();
     if !session.exec.mode.is_mariadb()
         && let Some(zone) = hinted_zone(input.sql)
     {
         let _ = state.set_variable("time_zone", zone);
     }
+    // MySQL evaluates CHECK constraints in a compensation too, and the catalog does not list them.
+    let has_expressions = |table: &Table| {
+        !session.exec.mode.is_mariadb() || table.generated_columns().next().is_some()
+    };
     let zoned = touches.tables.iter().filter(|name| {
-        input.catalog.table(&name.database, &name.table).is_some_and(|it| it.depends_on_session())
+        input
+            .catalog
+            .table(&name.database, &name.table)
+            .is_some_and(|it| it.depends_on_session() || (has_settings && has_expressions(it)))
     });
     let zones = zoned
         .map(|name| ReplacedRows::new(TableName::clone(name), Some(NO_ROWS.to_owned()), &state));
-    if session.importer.is_some() {
-        // An import writes the rows of an aborted transaction again.
+    // An import writes the rows of an aborted transaction again.
+    let Some(effects) = effects.filter(|_| session.importer.is_none()) else {
         return zones.collect();
-    }
+    };
 
     // A staged write adds the keys of its rows.
     let direct = effects.replaced.iter().filter(|_| !matches!(plan, Plan::StagedWrite(_)));

@@ -6,15 +6,45 @@ use shardline_binlog::{
     ChangeKind, RowChange,
     undo::{self, ColumnDefinition, Generated, RowReport, SqlType, UtcOffset},
 };
+use shardline_txn::undo_hints::ExpressionSettings;
 
 /// The number of ER_CHECK_CONSTRAINT_VIOLATED. MySQL cannot turn those checks off.
 const CHECK_VIOLATED: &str = "3819";
 
 impl Undo<'_> {
-    /// Undoes one change, or returns why its row does not match. Generated columns and CHECK constraints
-    /// may depend on the time zone, so it tries `zones` in turn,
-    /// and moves the one that restores the row to the front.
+    /// Undoes one change, or returns why its row does not match. The settings of the transaction come
+    /// first, since its index entries were computed with them.
     pub(super) async fn undo_row(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+        zones: &mut [UtcOffset],
+    ) -> Result<Option<String>, CompensationError> {
+        let settings = self.settings(change);
+        if !settings.is_empty() {
+            send(connection, &settings.statement(undo::SQL_MODE)).await?;
+            let mismatch = self.search_settings(connection, change, zones).await?;
+            send(connection, &ExpressionSettings::default().statement(undo::SQL_MODE)).await?;
+            if mismatch.is_none() {
+                return Ok(None);
+            }
+        }
+        self.search_settings(connection, change, zones).await
+    }
+
+    fn settings(&self, change: &RowChange) -> ExpressionSettings {
+        let logged = self.hints.settings(&change.table.database, &change.table.table);
+        logged.with_modes_of(&self.server_settings)
+    }
+
+    /// Whether an undo without the transaction's settings could store wrong values unnoticed.
+    pub(super) fn needs_settings(&self, change: &RowChange) -> bool {
+        self.has_generated_columns(change) && !self.settings(change).is_empty()
+    }
+
+    /// Generated columns and CHECK constraints may depend on the time zone, so this tries `zones` in
+    /// turn, and moves the one that restores the row to the front.
+    async fn search_settings(
         &self,
         connection: &mut ControlConnection,
         change: &RowChange,
