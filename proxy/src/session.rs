@@ -84,6 +84,8 @@ pub(crate) struct Session {
     called: Vec<TableName>,
     /// The stored functions that the proxy is interpreting.
     functions: Vec<TableName>,
+    /// `None` until the running statement evaluates an expression or interprets a function.
+    subquery_reads: Option<statements::procedure::subqueries::SubqueryReads>,
     row_by_row: pipeline::row_by_row::RowByRow,
     /// For an import's own session, the proxy's incarnation in which it began.
     importer: Option<Incarnation>,
@@ -149,6 +151,7 @@ impl Session {
             table_lock: None,
             called: Vec::new(),
             functions: Vec::new(),
+            subquery_reads: None,
             row_by_row: Default::default(),
             importer: None,
             discards_results: false,

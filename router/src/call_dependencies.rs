@@ -80,6 +80,7 @@ impl CallDependencies {
             || called.needs_one_server()
             || !called.uses.tables.is_empty()
             || called.uses.is_volatile
+            || !called.uses.variables.is_empty()
             || called.uses.has_side_effects();
         is_any.then(|| Box::new(called))
     }

@@ -41,6 +41,7 @@ pub mod search;
 mod session;
 mod table_refs;
 pub use session::trigger;
+pub mod shared_locks;
 pub mod side_effects;
 mod splice;
 pub use splice::{literal_text, utf8_literal};

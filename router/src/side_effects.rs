@@ -36,6 +36,8 @@ pub struct SideEffects {
     pub writes: bool,
     /// The user variables that they name.
     pub variables: Vec<String>,
+    /// The system variables that they set.
+    pub system_variables: Vec<String>,
 }
 
 impl SideEffects {
@@ -44,9 +46,18 @@ impl SideEffects {
         pieces: &Pieces<'_>,
         called: Option<&CallDependencies>,
     ) -> Result<Option<Box<Self>>, Refusal> {
-        let Some(called) = called.filter(|called| called.uses.has_side_effects()) else {
-            return Ok(None);
-        };
+        let Some(called) = called else { return Ok(None) };
+        let uses = &called.uses;
+        let effects = Box::new(Self {
+            tables: called.tables.clone(),
+            writes: uses.writes,
+            variables: uses.variables.iter().filter(|it| !it.starts_with("@@")).cloned().collect(),
+            system_variables: uses.system_variables().map(str::to_owned).collect(),
+        });
+        if !uses.has_side_effects() {
+            return Ok(Some(effects).filter(|it| !it.system_variables.is_empty()));
+        }
+
         let is_conditional = |at| {
             pieces.is_any_word(at, &CONDITIONAL) || [&b"&&"[..], b"||"].contains(&pieces.text(at))
         };
@@ -57,9 +68,12 @@ impl SideEffects {
         if called.uses.needs_proxy || !called.views.is_empty() {
             return Err(refusal());
         }
-        let (tables, variables) =
-            (called.tables.clone(), called.uses.variables.iter().cloned().collect());
-        Ok(Some(Box::new(Self { tables, writes: called.uses.writes, variables })))
+        Ok(Some(effects))
+    }
+
+    /// Whether any number of shards can run the functions, because they only set system variables.
+    pub fn are_settings_only(&self) -> bool {
+        !self.writes && self.variables.is_empty()
     }
 
     /// Adds the side effects to a plan.
@@ -75,10 +89,12 @@ impl SideEffects {
             }
             Plan::Single(single) => &mut single.traits,
             Plan::Compute(compute) if !self.writes => &mut compute.statement.traits,
+            _ if self.are_settings_only() => return Ok(plan),
             _ => return Err(refusal()),
         };
         traits.writes |= self.writes;
-        traits.assigns_variables |= !self.variables.is_empty();
+        traits.assigns_variables |=
+            !(self.variables.is_empty() && self.system_variables.is_empty());
         (traits.opens_no_snapshot, traits.inserts_one_row) = (false, false);
         Ok(plan)
     }

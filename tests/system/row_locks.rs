@@ -304,3 +304,75 @@ async fn locking_a_row_by_a_global_key_leaves_the_next_gap_free() -> Result<()> 
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subqueries_of_expressions_lock_as_on_one_server() -> Result<()> {
+    let cluster = with_jobs(9).await?;
+    let (mut client, mut other) = (cluster.connect(0).await?, cluster.connect(0).await?);
+    let state = "(SELECT state FROM jobs WHERE id = 1)";
+    let setup = [
+        "USE d",
+        "CREATE TABLE log (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "CREATE TABLE copy (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        &format!(
+            "CREATE TRIGGER checks BEFORE INSERT ON log FOR EACH ROW IF {state} < 0 THEN SET @n = 1; END IF"
+        ),
+        "CREATE TRIGGER counts AFTER INSERT ON copy FOR EACH ROW SET @n = NEW.id",
+        "CREATE PROCEDURE takes(n INT) SET @n = n",
+        &format!(
+            "CREATE PROCEDURE declares() BEGIN DECLARE n INT DEFAULT {state}; SET @n = n; END"
+        ),
+        "CREATE PROCEDURE selects() SELECT state INTO @n FROM jobs WHERE id = 1",
+        &format!(
+            "CREATE FUNCTION f() RETURNS INT READS SQL DATA BEGIN SET @n = {state}; RETURN 1; END"
+        ),
+    ];
+    sql::run(&mut client, &setup).await?;
+    for (statement, locks) in [
+        (format!("SET @n = {state}").as_str(), true),
+        ("SET @n = (SELECT SUM(state) FROM (SELECT * FROM jobs ORDER BY id LIMIT 5) AS j)", true),
+        (&format!("CALL takes({state})"), true),
+        ("CALL declares()", true),
+        ("INSERT INTO log VALUES (5)", true),
+        ("INSERT INTO copy SELECT id FROM jobs WHERE id = 1 UNION ALL SELECT 0", true),
+        ("SET @m = f()", true),
+        ("SELECT f()", false),
+        ("CALL selects()", false),
+    ] {
+        sql::run(&mut client, &["BEGIN", statement]).await?;
+        let probe = other.query_drop("SELECT * FROM d.jobs WHERE id = 1 FOR UPDATE NOWAIT").await;
+        ensure!(probe.is_err() == locks, "{statement}: {probe:?}");
+        client.query_drop("ROLLBACK").await?;
+    }
+
+    // A locking read sees what was committed after the snapshot.
+    sql::run(&mut client, &["BEGIN", "SELECT * FROM jobs"]).await?;
+    other.query_drop("UPDATE d.jobs SET state = 7 WHERE id = 1").await?;
+    client.query_drop(format!("SET @n = {state}")).await?;
+    ensure!(sql::value(&mut client, "SELECT @n").await? == "7");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_of_a_function_reaches_no_other_session() -> Result<()> {
+    let cluster = with_jobs(30).await?;
+    let mut other = cluster.connect(0).await?;
+    let function = "CREATE FUNCTION d.f(n INT) RETURNS INT DETERMINISTIC BEGIN \
+        SET time_zone = '+05:00', group_concat_max_len = 4; \
+        IF n < 0 THEN SIGNAL SQLSTATE '45000'; END IF; RETURN n; END";
+    other.query_drop(function).await?;
+    let settings = "SELECT id, FROM_UNIXTIME(id), @@group_concat_max_len FROM d.jobs ORDER BY id";
+    let before = sql::rows(&mut other, settings).await?;
+    for (statement, succeeds) in [
+        ("SELECT d.f(1)", true),
+        ("SELECT SUM(d.f(id)) FROM d.jobs WHERE d.f(id) > 0", true),
+        ("UPDATE d.jobs SET state = state + 1 WHERE d.f(id) > 0", true),
+        ("UPDATE d.jobs SET state = d.f(-id)", false),
+        ("SELECT d.f(-id) FROM d.jobs WHERE id = 1", false),
+    ] {
+        let done = sql::rows(&mut cluster.connect(0).await?, statement).await;
+        ensure!(done.is_ok() == succeeds, "{statement}: {done:?}");
+        ensure!(sql::rows(&mut other, settings).await? == before, "{statement}");
+    }
+    Ok(())
+}

@@ -29,7 +29,8 @@ pub struct FunctionDependencies {
     /// Whether the function uses session functions, procedures or something else that only a proxy has.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_proxy: bool,
-    /// The user variables that the function names, as written.
+    /// The user variables that the function names, as written, and the system variables that it sets,
+    /// as `@@name`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub variables: BTreeSet<String>,
     /// None while it is being replaced, and if Shardline 0.2 or earlier created it. The invoker's
@@ -53,7 +54,12 @@ impl FunctionDependencies {
 
     /// Whether it cannot run on copies of its tables' rows.
     pub fn has_side_effects(&self) -> bool {
-        self.writes || self.needs_proxy || !self.variables.is_empty()
+        self.writes || self.needs_proxy || self.variables.len() > self.system_variables().count()
+    }
+
+    /// The names of the system variables that it sets on a shard.
+    pub fn system_variables(&self) -> impl Iterator<Item = &str> {
+        self.variables.iter().filter_map(|it| it.strip_prefix("@@"))
     }
 }
 

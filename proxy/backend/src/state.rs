@@ -149,7 +149,19 @@ pub struct Settings {
     /// User variables, by name.
     pub user_variables: BTreeMap<Box<str>, SqlLiteral>,
     pub(crate) next_transaction: Option<Box<str>>,
+    volatile: Option<VolatileVariables>,
     bytes: usize,
+}
+
+/// The system variables that the stored functions of one statement may set. Those of two statements
+/// never compare equal, so that a connection is restored between them.
+#[derive(Clone, Debug, Eq)]
+struct VolatileVariables(Arc<[String]>);
+
+impl PartialEq for VolatileVariables {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 impl PartialEq for SessionState {
@@ -169,6 +181,7 @@ impl SessionState {
             variables: BTreeMap::new(),
             user_variables: BTreeMap::new(),
             next_transaction: None,
+            volatile: None,
             bytes: 0,
         };
         SessionState(Arc::new(settings), false)
@@ -216,6 +229,21 @@ impl SessionState {
     /// lowercase.
     pub fn variable(&self, name: &str) -> Option<&SqlLiteral> {
         self.0.variables.get(name)
+    }
+
+    /// Names the system variables that the next statement may set. Each connection that it uses gets
+    /// them assigned again before any other statement.
+    #[inline]
+    pub fn set_volatile_variables(&mut self, names: &[String]) {
+        if !names.is_empty() || self.0.volatile.is_some() {
+            let names = (!names.is_empty()).then(|| VolatileVariables(names.into()));
+            Arc::make_mut(&mut self.0).volatile = names;
+        }
+    }
+
+    /// See [`Self::set_volatile_variables`].
+    pub fn volatile_variables(&self) -> &[String] {
+        self.0.volatile.as_ref().map_or(&[], |it| &it.0)
     }
 
     /// All session variables that were changed.

@@ -199,6 +199,10 @@ impl<'a> Query<'a> {
     }
 }
 
+/// The reserved words that end a select list.
+const AFTER_ITEMS: [&str; 10] =
+    ["FROM", "INTO", "WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "UNION", "EXCEPT", "INTERSECT"];
+
 /// Returns the token range of each item in the select list.
 fn items(tokens: &Tokens<'_>) -> Vec<Range<usize>> {
     let (mut items, mut depth) = (Vec::new(), 0_usize);
@@ -216,7 +220,11 @@ fn items(tokens: &Tokens<'_>) -> Vec<Range<usize>> {
                 items.push(first..index);
                 first = index + 1;
             }
-            Some(_) | None if depth == 0 && tokens.is_keyword(index, "FROM") => break,
+            Some(_) | None
+                if depth == 0 && AFTER_ITEMS.iter().any(|word| tokens.is_keyword(index, word)) =>
+            {
+                break;
+            }
             Some(_) | None => {}
         }
         index += 1;

@@ -210,7 +210,9 @@ impl<H: Host> Run<'_, H> {
         let mut seen = BTreeSet::new();
         let templates: Vec<_> =
             change.targets.iter().map(|it| (self.info(&it.table), assignments(it))).collect();
-        let rows = if change.targets.iter().all(|it| it.assignments.is_empty()) {
+        // MariaDB's strict mode does not apply to DELETE.
+        let rows = if mode.is_mariadb() && change.targets.iter().all(|it| it.assignments.is_empty())
+        {
             self.host.query_exactly(&sql.concat()).await?
         } else {
             self.query_new_values(&sql.concat()).await?

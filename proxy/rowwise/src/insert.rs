@@ -11,6 +11,7 @@ use crate::{
 };
 use shardline_error::SqlError;
 use shardline_model::{catalog::Column, details::RowEvent, sql::quote_identifier};
+use shardline_router::shared_locks::with_shared_locks;
 use shardline_router::write_statement::{Insert, Sql};
 
 /// The expression for each column of a new row; `None` for its default.
@@ -439,11 +440,7 @@ impl<H: Host> Run<'_, H> {
 
     /// Reads and locks the rows of an INSERT .. SELECT.
     async fn read_source(&mut self, query: &[u8]) -> Result<Vec<Vec<TypedValue>>, H::Failure> {
-        let is_locking = [&b"FOR UPDATE"[..], b"SHARE MODE", b"FOR SHARE"]
-            .iter()
-            .any(|end| query.to_ascii_uppercase().ends_with(end));
-        let lock: &[u8] = if is_locking { b"" } else { b" LOCK IN SHARE MODE" };
-        self.query_new_values(&[query, lock].concat()).await
+        self.query_new_values(&with_shared_locks(query, self.settings.mode, None)).await
     }
 
     /// Runs ON DUPLICATE KEY UPDATE on an existing row.

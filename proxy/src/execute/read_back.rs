@@ -364,13 +364,14 @@ impl Executor {
             .unsure(&state)
     }
 
-    /// Reads back the user variables that a statement assigned on its connection.
+    /// Reads back the variables that a statement assigned on its connection.
     pub(crate) async fn read_back_variables(
         &mut self,
         connection: &mut BackendConnection,
         sql: &[u8],
     ) -> Result<(), Failure> {
-        let mut server = ServerPart::default();
+        let variables = self.state.volatile_variables().to_vec();
+        let mut server = ServerPart { variables, ..ServerPart::default() };
         let of_functions = std::mem::take(&mut self.function_variables);
         for text in [sql, of_functions.as_bytes()] {
             server.user_variables.extend(user_variables_of(text, self.mode));
@@ -379,7 +380,7 @@ impl Executor {
         if let Err(error) = self.read_back_numbers(connection, sql).await {
             return Err(self.lost(shard, super::transaction::Access::READ, error).await);
         }
-        if server.user_variables.is_empty() {
+        if server.user_variables.is_empty() && server.variables.is_empty() {
             return Ok(());
         }
         match server.read_back(connection, self.state.clone()).await {

@@ -7,6 +7,7 @@ pub(crate) mod ddl;
 mod event;
 mod explain;
 mod handler;
+mod implicit_commit;
 mod load;
 pub(super) mod lock_tables;
 mod maintain;

@@ -76,7 +76,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
             && facts.instances.len() == 1
             && functions::locks_all_it_reads(pieces, 1),
         returns_rows: !functions::has_into(pieces),
-        assigns_variables: functions::leaves_values(pieces),
+        assigns_variables: functions::leaves_values(pieces)
+            || called.is_some_and(|it| it.uses.system_variables().next().is_some()),
         locks_names: called.is_some_and(|called| called.locks_names),
         ..StatementTraits::default()
     };

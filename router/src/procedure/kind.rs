@@ -19,12 +19,13 @@ pub enum VariableType {
 }
 
 impl VariableType {
-    /// Whether it is a decimal or floating-point type.
-    pub fn has_fraction(&self) -> bool {
-        let VariableType::Declared { text, .. } = self else { return false };
-        DECIMALS.iter().chain(&["FLOAT", "DOUBLE", "REAL"]).any(|name| {
-            text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name))
-        })
+    /// Whether it is an integer, decimal or floating-point type.
+    pub fn is_numeric(&self) -> bool {
+        let VariableType::Declared { text, plain, .. } = self else { return false };
+        matches!(plain, NativeValues::Integers(..))
+            || DECIMALS.iter().chain(&["FLOAT", "DOUBLE", "REAL"]).any(|name| {
+                text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name))
+            })
     }
 }
 

@@ -1,5 +1,5 @@
 //! Finds assignments to system variables in the body of a trigger or stored function. On a shard,
-//! they would change a pooled connection instead of the client's session.
+//! they change a pooled connection instead of the client's session.
 
 use super::routine::COMPOUND;
 use crate::lexer::{TokenKind, Tokens};
@@ -16,13 +16,39 @@ const RESTORED: [&str; 6] = [
     "sql_safe_updates",
     "sql_warnings",
 ];
-/// Limits that functions commonly raise. Such a function must stay usable in a WHERE clause, where
-/// the proxy cannot run it, so its value stays on the pooled connection.
-const LIMITS: [&str; 3] =
-    ["group_concat_max_len", "cte_max_recursion_depth", "max_recursive_iterations"];
+/// Variables that only affect how a server evaluates SQL, so that a function may set them there.
+const EVALUATION_SETTINGS: [&str; 20] = [
+    "block_encryption_mode",
+    "cte_max_recursion_depth",
+    "default_regex_flags",
+    "default_week_format",
+    "div_precision_increment",
+    "group_concat_max_len",
+    "innodb_lock_wait_timeout",
+    "join_buffer_size",
+    "lc_messages",
+    "lc_time_names",
+    "max_heap_table_size",
+    "max_recursive_iterations",
+    "max_sort_length",
+    "max_sp_recursion_depth",
+    "optimizer_search_depth",
+    "optimizer_switch",
+    "sort_buffer_size",
+    "sql_select_limit",
+    "time_zone",
+    "tmp_table_size",
+];
 
-/// Whether the tokens from index `from`, a body after any parameters, set a system variable.
-pub(super) fn sets_system_variable(tokens: &Tokens<'_>, from: usize) -> bool {
+/// Whether a shard may run a function that sets this variable.
+pub(super) fn is_evaluation_setting(name: &str) -> bool {
+    EVALUATION_SETTINGS.contains(&name)
+}
+
+/// The system variables that the tokens from index `from`, a body after any parameters, leave set.
+/// Other forms of SET appear with their first word, such as `names`.
+pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec<String> {
+    let mut assigned = Vec::new();
     let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let opens = |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen);
     let name = |at: usize| {
@@ -57,25 +83,22 @@ pub(super) fn sets_system_variable(tokens: &Tokens<'_>, from: usize) -> bool {
             && !(has_set_clause || opens(at + 1))
             && !(is(before, &["CHARACTER", "CHAR"]) || is(at + 1, &["STATEMENT"]))
         {
-            let is_allowed = |at: usize| {
+            let variable = |at: usize| {
                 let name = name(at + usize::from(is(at, &["SESSION", "LOCAL"])));
-                let name = name.trim_start_matches('@').trim_start_matches("session.");
-                RESTORED.contains(&name) || LIMITS.contains(&name)
+                name.trim_start_matches('@').trim_start_matches("session.").to_owned()
             };
-            let is_system = |at: usize| match tokens.kind(at) {
-                _ if is_allowed(at) => false,
+            let is_system = |&at: &usize| match tokens.kind(at) {
                 Some(TokenKind::SystemVariable) => true,
                 Some(TokenKind::Word | TokenKind::QuotedIdentifier) => {
                     tokens.kind(at + 1) != Some(TokenKind::Dot) && !locals.contains(&name(at))
                 }
                 _ => false,
             };
-            if list_items(tokens, at + 1).into_iter().any(is_system) {
-                return true;
-            }
+            assigned.extend(list_items(tokens, at + 1).into_iter().filter(is_system).map(variable));
         }
     }
-    false
+    assigned.retain(|name| !RESTORED.contains(&name.as_str()));
+    assigned
 }
 
 /// Returns the first token of each item of a list that ends at `;` or a closing parenthesis.
@@ -99,7 +122,8 @@ mod tests {
     use crate::lexer::{Lexer, SqlMode};
 
     fn sets(body: &str) -> bool {
-        sets_system_variable(&Lexer::tokenize(body.as_bytes(), SqlMode::default()).unwrap(), 0)
+        let tokens = Lexer::tokenize(body.as_bytes(), SqlMode::default()).unwrap();
+        !assigned_system_variables(&tokens, 0).is_empty()
     }
 
     #[test]
@@ -124,7 +148,7 @@ mod tests {
             "(a DECIMAL(5, 2), OUT `B` SET('x')) RETURNS TEXT CHARACTER SET utf8 SET A = 1, b = 2",
             "BEGIN DECLARE a, timestamp INT; SET timestamp = 1; INSERT t SET b = 1, c = 2; END",
             "BEGIN DECLARE a INT; IF 1 THEN BEGIN END; END IF; SET a = CASE WHEN 1 THEN 2 END; SET a = 1; END",
-            "SET SESSION group_concat_max_len = 9999, @@foreign_key_checks = 0, sql_mode = ''",
+            "SET SESSION sql_notes = 0, @@foreign_key_checks = 0, sql_mode = ''",
             "BEGIN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'x'; UPDATE t SET b = 1; END",
         ] {
             assert!(!sets(body), "{body}");

@@ -1,7 +1,10 @@
 //! Parses CREATE and DROP of functions and procedures. Every shard has every function, and the
 //! catalog records what each one reads. Servers only store procedures; sessions run them.
 
-use super::{body_assignments::sets_system_variable, trigger};
+use super::{
+    body_assignments::{assigned_system_variables, is_evaluation_setting},
+    trigger,
+};
 use crate::{
     bind::is_system_schema,
     call_dependencies,
@@ -239,7 +242,7 @@ pub(super) struct SideEffects {
     pub(super) writes: bool,
     /// It uses the session, or something else that no single server has.
     pub(super) needs_proxy: bool,
-    /// The user variables that it names.
+    /// See [`FunctionDependencies::variables`].
     pub(super) variables: BTreeSet<String>,
 }
 
@@ -269,13 +272,14 @@ impl SideEffects {
         };
         let variables =
             (from..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::UserVariable));
-        let variables =
-            variables.map(|at| String::from_utf8_lossy(tokens.text(at)).into_owned()).collect();
+        let variables = variables.map(|at| String::from_utf8_lossy(tokens.text(at)).into_owned());
+        let (settings, others): (Vec<_>, Vec<_>) = assigned_system_variables(tokens, from)
+            .into_iter()
+            .partition(|it| is_evaluation_setting(it));
         Self {
-            variables,
+            variables: variables.chain(settings.iter().map(|name| format!("@@{name}"))).collect(),
             writes: (from..tokens.len()).any(writes),
-            needs_proxy: (from..tokens.len()).any(needs_proxy)
-                || sets_system_variable(tokens, from),
+            needs_proxy: (from..tokens.len()).any(needs_proxy) || !others.is_empty(),
         }
     }
 }

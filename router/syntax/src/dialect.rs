@@ -94,6 +94,14 @@ impl Dialect for ServerDialect {
             parser.advance_token();
             return Some(Ok(Expr::Identifier(name)));
         }
+        if starts_set_operation(parser) {
+            parser.advance_token();
+            let query = parser.parse_query();
+            return Some(
+                query
+                    .and_then(|it| parser.expect_token(&Token::RParen).map(|_| Expr::Subquery(it))),
+            );
+        }
         let op = match &parser.peek_token_ref().token {
             Token::ExclamationMark => UnaryOperator::BangNot,
             Token::Tilde => UnaryOperator::BitwiseNot,
@@ -248,4 +256,26 @@ fn plain_name(parser: &Parser) -> Option<Ident> {
             span: next.span,
         }),
     }
+}
+
+/// Whether `((SELECT ..) UNION ..` follows, which sqlparser takes for a nested expression.
+fn starts_set_operation(parser: &Parser) -> bool {
+    let is = |token: Option<&Token>, words: &[Keyword]| matches!(token, Some(Token::Word(word)) if words.contains(&word.keyword));
+    let mut tokens = (parser.index()..)
+        .map(|at| &parser.token_at(at).token)
+        .filter(|it| !matches!(it, Token::Whitespace(_)))
+        .take_while(|it| **it != Token::EOF);
+    if !tokens.by_ref().take(2).all(|it| *it == Token::LParen)
+        || !is(tokens.next(), &[Keyword::SELECT])
+    {
+        return false;
+    }
+
+    let mut depth = 1;
+    while depth > 0
+        && let Some(token) = tokens.next()
+    {
+        depth += i32::from(*token == Token::LParen) - i32::from(*token == Token::RParen);
+    }
+    is(tokens.next(), &[Keyword::UNION, Keyword::EXCEPT, Keyword::INTERSECT])
 }

@@ -54,6 +54,7 @@ const FILES: &[(&str, &str)] = &[
     ("pushed", include_str!("cases/pushed.sql")),
     ("schemas", include_str!("cases/schemas.sql")),
     ("programs", include_str!("cases/programs.sql")),
+    ("program_context", include_str!("cases/program_context.sql")),
     ("side_effects", include_str!("cases/side_effects.sql")),
     ("migrations", include_str!("cases/migrations.sql")),
     ("key_types", include_str!("cases/key_types.sql")),

@@ -115,18 +115,20 @@ pub fn diff(applied: &SessionState, wanted: &SessionState) -> Result<Restore, No
 /// an alias of the same variable wins.
 fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
     let mut list = String::new();
+    let volatile = applied.volatile_variables();
     let (applied, wanted) = (applied.settings(), wanted.settings());
-    for name in applied.variables.keys() {
+    for name in applied.variables.keys().map(|it| &**it).chain(volatile.iter().map(String::as_str))
+    {
         if wanted.variables.contains_key(name) {
             continue;
         }
-        match OFF_BY_DEFAULT.contains(&&**name) {
+        match OFF_BY_DEFAULT.contains(&name) {
             true => push_assignment(&mut list, format_args!("@@session.{name}=@@global.{name}")),
             false => push_assignment(&mut list, format_args!("@@session.{name}=DEFAULT")),
         }
     }
     for (name, value) in &wanted.variables {
-        if applied.variables.get(name) != Some(value) {
+        if applied.variables.get(name) != Some(value) || volatile.iter().any(|it| **it == **name) {
             push_assignment(&mut list, format_args!("@@session.{name}={value}"));
         }
     }

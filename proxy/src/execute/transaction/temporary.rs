@@ -16,6 +16,8 @@ use shardline_model::{
 };
 use shardline_router::{
     access_set::RowKeySpace,
+    call_dependencies::reads_tables,
+    lexer::{Lexer, Tokens},
     plan::{Fetch, TableName},
 };
 use std::sync::{
@@ -28,6 +30,9 @@ pub(crate) const OWN: u64 = 1 << 63;
 
 /// Maximum number of temporary tables per session.
 pub(crate) const TABLES_MAX: usize = 1_000;
+
+/// The statements that can fire a trigger.
+const WRITES: [&str; 6] = ["INSERT", "REPLACE", "UPDATE", "DELETE", "LOAD", "WITH"];
 
 /// A session's temporary tables.
 #[derive(Default)]
@@ -163,19 +168,29 @@ impl Executor {
             {
                 self.temporary.over(catalog)
             }
-            // A stored function may use a temporary table.
             None if !self.temporary.tables.is_empty()
-                && shardline_router::call_dependencies::reads_tables(
-                    sql,
-                    self.mode,
-                    self.state.database(),
-                    &catalog,
-                ) =>
+                && self.may_reach_temporary(sql, &catalog) =>
             {
                 self.temporary.over(catalog)
             }
             None => catalog,
         }
+    }
+
+    /// Whether a stored function or a trigger of the statement may use a temporary table.
+    fn may_reach_temporary(&self, sql: &[u8], catalog: &Catalog) -> bool {
+        let is_write = |tokens: Tokens<'_>| WRITES.iter().any(|verb| tokens.is_keyword(0, verb));
+        let has_trigger = |table: &Arc<Table>| {
+            let mut bodies = table.triggers().iter().map(|it| it.body.as_bytes());
+            bodies.any(|body| {
+                self.temporary.home_of(body).is_some()
+                    || (catalog.has_functions()
+                        && reads_tables(body, self.mode, Some(&table.database), catalog))
+            })
+        };
+        reads_tables(sql, self.mode, self.state.database(), catalog)
+            || (Lexer::tokenize(sql, self.mode).is_ok_and(is_write)
+                && catalog.databases.values().flat_map(|it| it.tables.values()).any(has_trigger))
     }
 
     /// Makes the pinned connection see the shadowed base tables, within the same transaction. A

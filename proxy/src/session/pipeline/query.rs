@@ -361,8 +361,12 @@ impl Session {
             self.check_effects((template, statement.sql, catalog), None)?;
             self.exec.values.id_series = self.exec.id_series();
         }
-        if let Some(called) = template.side_effects() {
-            self.exec.function_variables = called.variables.join(",");
+        match template.side_effects() {
+            Some(called) => {
+                self.exec.function_variables = called.variables.join(",");
+                self.exec.state.set_volatile_variables(&called.system_variables);
+            }
+            None => self.exec.state.set_volatile_variables(&[]),
         }
         self.exec.shared.statistics.read_trace_comment(&mut self.exec.observed, statement.sql);
         let limit = self.exec.state.variable("sql_select_limit");

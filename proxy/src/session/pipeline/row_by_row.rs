@@ -74,6 +74,11 @@ fn restore_checks(exec: &mut Executor, before: Option<SqlLiteral>) {
     }
 }
 
+/// Copies a catalog, and the one below any temporary tables.
+fn detached(catalog: &Catalog) -> Catalog {
+    Catalog { under: catalog.under.as_deref().map(|it| Arc::new(detached(it))), ..catalog.clone() }
+}
+
 /// The obstacle for a write that needs a rewrite. Its error applies if that cannot be done.
 fn obstacle(rewrite: Rewrite) -> PlanObstacle {
     let reason = "the proxy must enforce this statement's foreign keys or fire its triggers, but \
@@ -170,10 +175,12 @@ impl Session {
             }
         }
         match needs_proxy {
-            true if template.side_effects().is_some() => Err(PlanObstacle::Rewrite(
-                Rewrite::CallFunctions,
-                SqlError::refused(&side_effects::refusal()),
-            )),
+            true if template.side_effects().is_some_and(|it| !it.are_settings_only()) => {
+                Err(PlanObstacle::Rewrite(
+                    Rewrite::CallFunctions,
+                    SqlError::refused(&side_effects::refusal()),
+                ))
+            }
             true => Err(obstacle(Rewrite::RowByRow)),
             false if checks && effects.needs_checks_off => Err(obstacle(Rewrite::SkipChecks)),
             false => Ok(()),
@@ -236,7 +243,7 @@ impl Session {
             safe_updates::check(self, change, &sql).await?;
         }
         // Each step takes the current catalog. This copy does not delay changes to it.
-        let known = Catalog::clone(&catalog);
+        let known = detached(&catalog);
         drop(catalog);
         let settings = Settings {
             mode: self.exec.mode,

@@ -26,7 +26,7 @@ mod reshard_keys;
 
 pub(super) use dry_run::dry_run_program;
 
-use super::audit_log::AuditCategory;
+use super::{audit_log::AuditCategory, implicit_commit::commit_before};
 use crate::{
     cluster::schema::{self, Definition, full_name, texts},
     error::{SqlError, failure::Failure, number},
@@ -64,7 +64,16 @@ impl Session {
         sql: &[u8],
         position: Position,
     ) -> Result<(), Failure> {
-        self.exec.commit_implicitly().await?;
+        match ddl.kind {
+            DdlKind::CreateDatabase { .. }
+            | DdlKind::AlterDatabase { .. }
+            | DdlKind::CreateTable { .. }
+            | DdlKind::CreateTableAs { .. }
+            | DdlKind::AlterTable { .. }
+            | DdlKind::CreateView { .. } => commit_before(self, &ddl.sql).await?,
+            // The router has parsed all of the statement.
+            _ => self.exec.commit_implicitly().await?,
+        }
         if let Some(changed) = self.change_temporary(&ddl.kind, &ddl.sql).await? {
             self.exec.note_affected(changed.affected_rows);
             let (status, warnings) = (self.exec.status(position), self.exec.diagnostics.count());

@@ -36,7 +36,7 @@ pub(super) async fn run(
         Ok(())
     };
     if event::is_definition(sql, context.mode) {
-        session.exec.commit_implicitly().await?;
+        super::implicit_commit::commit_before(session, sql).await?;
         session.run_audited(AuditCategory::Routines, sql, run).await?;
     } else {
         run(session).await?;

@@ -9,6 +9,7 @@ mod inline;
 pub(crate) mod inner;
 pub(crate) mod json_types;
 mod pushdown;
+pub(crate) mod subqueries;
 
 use crate::{
     cluster::memos::SchemaVersion,
@@ -272,9 +273,14 @@ impl Session {
         query: &SqlTemplate,
         into: &[Target],
     ) -> Result<(), ProcedureStepError> {
-        let has_fraction = |target: &Target| matches!(target, Target::Local(one) if frame.procedure.variables[*one].kind.has_fraction());
+        let is_numeric = |target: &Target| matches!(target, Target::Local(one) if frame.procedure.variables[*one].kind.is_numeric());
         let query = frame.written(query);
-        let wanted = Vec::from_iter(into.iter().map(has_fraction));
+        if let Some(sql) = convert::into_user_variables(&query, into, self.exec.mode) {
+            self.response(&sql).await?;
+            self.affected += u64::try_from(self.exec.values.row_count).unwrap_or(0);
+            return self.warned();
+        }
+        let wanted = Vec::from_iter(into.iter().map(is_numeric));
         let query = with_digits(&query, self.exec.mode, &wanted).unwrap_or(query);
         let mut rows = self.exact_rows(&query).await?;
         if rows.columns.len() != into.len() {
@@ -334,7 +340,7 @@ impl Session {
             return Ok(value.is_some_and(|value| value != 0));
         }
         let sql = [b"SELECT (", frame.written(condition).as_slice(), b") IS TRUE"].concat();
-        let cell = self.cell(&sql).await?;
+        let cell = subqueries::evaluate(self, &sql, async |it, sql| it.cell(sql).await).await?;
         Ok(cell.value.as_deref() == Some(b"1"))
     }
 

@@ -38,7 +38,7 @@ impl Session {
         statement: &RoutineStatement,
         sql: &[u8],
     ) -> Result<(), Failure> {
-        self.exec.commit_implicitly().await?;
+        super::implicit_commit::commit_before(self, sql).await?;
         let changed = self.change_routine(statement, sql).await;
         // A failed statement may have replaced the routine on some shards.
         announce_routine_change(&self.exec.shared).await;
@@ -88,6 +88,10 @@ impl Session {
                         "run `shardline cluster finalize`",
                     )
                     .into());
+                }
+                let mut uses = uses.clone();
+                if self.exec.catalog().version < DETAILS_VERSION {
+                    uses.variables.clear();
                 }
                 let create = [verb.as_bytes(), text].concat();
                 // A function with this name may already exist, and may remain.

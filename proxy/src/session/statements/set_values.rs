@@ -1,7 +1,7 @@
 //! SET with values that depend on tables, session state, sequences or locks. An arbitrary server
 //! cannot evaluate them, so they are planned as a query. Also `SET STATEMENT .. FOR`.
 
-use super::procedure::inner::inner;
+use super::procedure::{inner::inner, subqueries};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{answer::Protocol, statement::Statement},
@@ -61,12 +61,10 @@ impl Session {
             names.iter().map(|name| format!("@{}", quote_identifier(name))).collect();
         let sql = format!("SELECT ({}) INTO {} LIMIT 1", values.join("), ("), names.join(", "));
         let (observed, found_rows) = (self.exec.observed.clone(), self.exec.values.found_rows);
-        let held = Box::pin(self.held(
-            inner(sql.as_bytes(), Protocol::Text),
-            ANSWER_BYTES_MAX,
-            Overflow::Drop,
-        ))
-        .await;
+        let run = async |session: &mut Self, sql: &[u8]| {
+            session.held(inner(sql, Protocol::Text), ANSWER_BYTES_MAX, Overflow::Drop).await
+        };
+        let held = Box::pin(subqueries::evaluate(self, sql.as_bytes(), run)).await;
         self.exec.observed.counts_as(&observed);
         self.exec.values.found_rows = found_rows;
         held.map(drop).map_err(Failure::from)
@@ -95,13 +93,7 @@ impl Session {
         };
         for assignment in assignments {
             let Assignment::Session { name, .. } = assignment else { continue };
-            match before.variable(name) {
-                Some(value) => {
-                    // The value was stored before, so it fits.
-                    let _ = self.exec.state.set_variable(name, value.clone());
-                }
-                None => self.exec.state.set_variable_default(name),
-            }
+            self.restore_variable(name, before.variable(name).cloned());
         }
         self.exec.mode = mode;
         self.keep_settings(settings);

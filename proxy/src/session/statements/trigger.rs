@@ -44,7 +44,7 @@ impl Session {
         statement: &TriggerStatement,
         sql: &[u8],
     ) -> Result<(), Failure> {
-        self.exec.commit_implicitly().await?;
+        super::implicit_commit::commit_before(self, sql).await?;
         record_details(&self.exec.shared).await?;
         let catalog = self.exec.catalog();
         if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {

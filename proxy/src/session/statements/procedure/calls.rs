@@ -4,6 +4,7 @@ use super::{
     ProcedureStepError,
     convert::{Cell, as_query},
     inner::ROWS_BYTES_MAX,
+    subqueries::SubqueryReads,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::catalog::Catalog;
 use shardline_programs::value::{TypedValue, Value};
-use shardline_router::naming;
+use shardline_router::{lexer::Lexer, naming};
 use shardline_rowwise::calls::{self, Evaluation, MARKER, Program, RowItem, Step, Template};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
@@ -37,6 +38,23 @@ fn nulls(conversions: &Conversions) -> Vec<String> {
 impl Session {
     /// Runs the statement as one unit. `error` applies if the proxy cannot make its calls.
     pub(crate) async fn call_functions(
+        &mut self,
+        statement: Statement<'_>,
+        error: SqlError,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let outer = self.subquery_reads;
+        let is_query = Lexer::tokenize(statement.sql, self.exec.mode)
+            .is_ok_and(|tokens| tokens.is_keyword(0, "SELECT"));
+        if is_query && self.row_by_row.scopes == 0 {
+            self.subquery_reads.get_or_insert(SubqueryReads::Snapshot);
+        }
+        let done = self.run_with_calls(statement, error, catalog).await;
+        self.subquery_reads = outer;
+        done
+    }
+
+    async fn run_with_calls(
         &mut self,
         statement: Statement<'_>,
         error: SqlError,

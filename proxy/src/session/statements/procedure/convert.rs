@@ -12,6 +12,7 @@ use crate::{
 use bytes::Bytes;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
+use shardline_model::sql::quote_identifier;
 use shardline_programs::value::{DataType, ResultFormat, TypedValue, Value};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
@@ -87,6 +88,17 @@ pub(crate) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
     }
 }
 
+/// Has a server assign a query's quotients to user variables, which keep more digits than a result.
+pub(super) fn into_user_variables(query: &[u8], into: &[Target], mode: SqlMode) -> Option<Vec<u8>> {
+    let names = into.iter().map(|target| match target {
+        Target::User(name) => Some(format!("@{}", quote_identifier(name))),
+        Target::Local(_) => None,
+    });
+    let names = names.collect::<Option<Vec<_>>>()?;
+    with_digits(query, mode, &vec![true; into.len()])?;
+    Some([query, b"\nINTO ", names.join(", ").as_bytes()].concat())
+}
+
 impl Session {
     /// Evaluates an expression for a variable of this type.
     pub(super) async fn value_for(
@@ -121,8 +133,8 @@ impl Session {
         expression: &[u8],
     ) -> Result<TypedValue, ProcedureStepError> {
         let query = as_query(expression, self.exec.mode);
-        let query = with_digits(&query, self.exec.mode, &[kind.has_fraction()]).unwrap_or(query);
-        self.exact_value(&query).await
+        let query = with_digits(&query, self.exec.mode, &[kind.is_numeric()]).unwrap_or(query);
+        super::subqueries::evaluate(self, &query, async |it, sql| it.exact_value(sql).await).await
     }
 
     /// Fails if the last query had a warning that strict mode forbids for a value to be stored.
