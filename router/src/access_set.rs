@@ -14,6 +14,7 @@ use crate::{
     conjunct::{KeySlot, of_primary_key},
     parse::Pieces,
     plan::TableName,
+    planner::modify::may_change_by_itself,
     route::{KEYS_MAX, KeyPredicates, Values},
 };
 use shardline_model::{
@@ -456,6 +457,8 @@ impl RowSelection<'_> {
             Change::Update(Some(changed)) => uncovered.any(|name| {
                 column_index(table, name).is_none_or(|column| {
                     table.columns[column].generated
+                        || (table.sharding().is_none()
+                            && may_change_by_itself(&table.columns[column]))
                         || changed.contains(&BoundColumn { instance, column })
                 })
             }),
@@ -483,7 +486,7 @@ fn has_other_unique_keys(table: &Table) -> bool {
 
 /// Returns the primary key's column types, if all can be compared as the server compares them.
 fn primary_key_types(table: &Table) -> Option<SmallVec<[KeyType; 1]>> {
-    let key = primary_key(table)?;
+    let key = primary_key(table).filter(|_| table.has_exact_primary_key())?;
     let key_type = |name: &String| KeyType::of_column(table.column(name)?).ok();
     key.columns.iter().map(key_type).collect()
 }

@@ -90,6 +90,16 @@ impl Catalog {
 }
 
 impl Table {
+    /// Whether rows conflict on the primary key only if their values are equal. They do not with a
+    /// prefix, or `WITHOUT OVERLAPS`, of which the catalog shows only the period's two columns.
+    pub fn has_exact_primary_key(&self) -> bool {
+        let mut prefixes = self.details.iter().flat_map(|it| &it.constraints.prefixes);
+        let type_of = |name: &String| self.column(name).map(Column::type_name);
+        let may_have_period = matches!(self.primary_key(), [_, .., end, start]
+            if type_of(end) == type_of(start) && matches!(type_of(end), Some("date" | "datetime" | "timestamp")));
+        !may_have_period && !prefixes.any(|(name, _)| name == "PRIMARY")
+    }
+
     /// Whether a lock key identifies one row, so that the table's rows need no locks of their own.
     pub fn has_one_row_per_key(&self) -> bool {
         let Some(sharding) = self.sharding() else { return true };

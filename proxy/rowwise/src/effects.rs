@@ -238,6 +238,10 @@ impl<'c> Analysis<'c> {
             let is_checked = is_changed(&key.columns) || has_clock(&key.columns);
             self.touches_keys |= is_checked;
             self.effects.cannot_be_staged |= is_checked && key.references(table);
+            // The parent row has a lock key of its own.
+            if is_checked && key.references(table) && table.sharding().is_none() {
+                self.relate(table);
+            }
             if !catalog.is_enforced_by_servers(table, key) {
                 // InnoDB checks a key whenever it writes an entry of that key's index.
                 self.effects.needs_checks_off = true;
@@ -335,6 +339,11 @@ impl<'c> Analysis<'c> {
         self.effects.reads_in_triggers |= is_native && !body.tables.is_empty();
         self.effects.cannot_be_staged |=
             !body.is_row_only() || !assigned.is_empty() && !table.foreign_keys().is_empty();
+        // The statement's text then does not show which keys it takes or frees.
+        let mut keys = table.unique_keys.iter().flat_map(|key| positions(table, &key.columns));
+        if table.sharding().is_none() && keys.any(|at| assigned.contains(&at)) {
+            self.relate(table);
+        }
         for other in body.tables.iter().filter(|_| is_native) {
             match other.sharding() {
                 Some(_) => self.effects.colocated.push(other.clone()),

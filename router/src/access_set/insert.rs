@@ -14,6 +14,7 @@ use crate::{
         ids::{RowId, row_ids},
         listed_columns, syntax,
     },
+    planner::modify::may_change_by_itself,
     route::Values,
     template::BindInput,
 };
@@ -46,7 +47,9 @@ impl PrimaryKeyPositions {
         let columns = columns.map(|name| column_index(table, name));
         let columns = columns.collect::<Option<SmallVec<[usize; 1]>>>()?;
         let has_other_keys = table.sharding().is_none() && has_other_unique_keys(table);
-        if has_other_keys || reassigns(table, pieces, tail, &columns) {
+        let follows_clock = tail.clone().any(|at| pieces.is_word(at, "DUPLICATE"))
+            && columns.iter().any(|at| may_change_by_itself(&table.columns[*at]));
+        if has_other_keys || follows_clock || reassigns(table, pieces, tail, &columns) {
             return None;
         }
         let places = columns.into_iter().map(place).collect();

@@ -166,7 +166,7 @@ pub struct WriteEffects {
     pub recomputes_if_staged: bool,
     /// A trigger or function on a server uses tables.
     pub reads_in_triggers: bool,
-    /// The other tables whose rows a server's triggers and foreign keys use.
+    /// The tables in which a server's triggers and foreign keys may use any row.
     pub related: Vec<Arc<Table>>,
     /// The other tables of which a server's triggers use only rows with the written rows' shard keys.
     pub colocated: Vec<Arc<Table>>,

@@ -193,7 +193,8 @@ pub(super) fn recognise(
 /// Returns the `NEW` columns that a body assigns.
 fn assigned(tokens: &Tokens<'_>) -> Vec<String> {
     let is_new = |index: usize| {
-        tokens.is_keyword(index, "NEW") && tokens.kind(index + 1) == Some(TokenKind::Dot)
+        tokens.identifier(index).is_some_and(|it| it.eq_ignore_ascii_case("NEW"))
+            && tokens.kind(index + 1) == Some(TokenKind::Dot)
     };
     let begins = |index: usize| {
         index.checked_sub(1).is_some_and(|before| {

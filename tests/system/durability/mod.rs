@@ -5,6 +5,7 @@ mod archive;
 mod archived_triggers;
 mod bucket;
 mod cancelled_commits;
+mod conflicting_keys;
 mod data_check;
 mod definitions;
 mod destructive_alters;

@@ -76,6 +76,13 @@ CREATE PROCEDURE divides() BEGIN DECLARE whole INT; SELECT SUM(id) / 11 INTO @a 
 CALL divides();
 SELECT CAST(CONCAT_WS(',', @a, @b, @c) AS CHAR(99)) AS found;
 
+-- A trigger may quote the name of its row.
+CREATE TRIGGER moving BEFORE INSERT ON log FOR EACH ROW SET `NEW`.`id` = `NEW`.`id` + 100;
+INSERT INTO log VALUES (1), (2), (3), (4);
+SELECT * FROM log WHERE id = 101;
+SELECT * FROM log WHERE id = 102;
+SELECT * FROM log WHERE id = 103;
+
 -- Strict mode applies to a DELETE that runs row by row.
 CREATE TRIGGER deleting AFTER DELETE ON account FOR EACH ROW SET @deleted = OLD.id;
 DELETE FROM account WHERE id = 1 AND name = 0;
