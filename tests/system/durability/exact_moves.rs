@@ -97,3 +97,24 @@ async fn a_changed_copy_stops_the_cutover_and_the_rollback() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resharded_table_reuses_no_deleted_id() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let create = "CREATE TABLE d.t (id INT AUTO_INCREMENT PRIMARY KEY) SINGLE ON s1";
+    sql::run(&mut client, &["CREATE DATABASE d", create]).await?;
+    let split =
+        "SHARD BY RANGE (id) (VALUES LESS THAN (1) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)";
+    for (id, sharding) in [(10_000, "SINGLE ON s2"), (20_000, split), (30_000, "SINGLE ON s1")] {
+        let steps = [
+            &format!("INSERT INTO d.t VALUES ({id})"),
+            &format!("DELETE FROM d.t WHERE id = {id}"),
+            &format!("ALTER TABLE d.t {sharding}"),
+            "INSERT INTO d.t VALUES (NULL)",
+        ];
+        sql::run(&mut client, &steps).await?;
+        ensure!(client.last_insert_id() > Some(id), "{sharding}: {:?}", client.last_insert_id());
+    }
+    Ok(())
+}
