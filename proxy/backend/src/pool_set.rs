@@ -132,6 +132,8 @@ pub struct PoolSet {
     sources: ImportSources,
     /// The epoch of the last applied catalog. Locked while the pools are updated.
     changing: Mutex<Epoch>,
+    /// The highest shard id that the applied catalogs have assigned.
+    last_shard: Mutex<ShardId>,
     changed: Notify,
     logins: SharedLoginProvider,
     reserve: OverflowPermits,
@@ -150,11 +152,19 @@ impl PoolSet {
             readers: ReadReplicas::default(),
             sources: ImportSources::default(),
             changing: Mutex::default(),
+            last_shard: Mutex::new(ShardId(0)),
             changed: Notify::new(),
             logins: SharedLoginProvider::default(),
             orphans,
             orphans_queue: Mutex::new(Some(queue)),
         })
+    }
+
+    /// Whether a shard has left the cluster, as opposed to being too new for this proxy to know.
+    pub fn was_removed(&self, shard: ShardId) -> bool {
+        let _unchanged = self.changing.lock();
+        shard <= *self.last_shard.lock()
+            && self.pools.load().get(shard.0 as usize).is_none_or(Option::is_none)
     }
 
     /// Applies a catalog's new shards, changed addresses and removed shards. Cheap if there are
@@ -165,6 +175,7 @@ impl PoolSet {
             return;
         }
         *followed = catalog.epoch;
+        *self.last_shard.lock() = ShardId(catalog.last_ids.shard);
         let current = self.pools.load_full();
         let mut pools: Vec<Option<Arc<ShardPool>>> = Vec::new();
         let mut same = true;

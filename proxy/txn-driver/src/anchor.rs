@@ -22,6 +22,7 @@ impl Control {
     pub(crate) async fn insert_aborted(&self, names: TxnParticipants<'_>) -> AbortResult {
         match self.try_insert_aborted(names).await {
             Ok(answer) => answer,
+            Err(_) if self.pools.was_removed(names.anchor) => AbortResult::Forgotten,
             Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => AbortResult::Waiting,
             Err(error) => {
                 tracing::debug!(xid = %names.xid, anchor = %names.anchor, %error, "cannot record an abort on the anchor yet");
@@ -89,7 +90,9 @@ impl Control {
 
     /// Reads a transaction's state from its anchor; `None` if the anchor does not respond.
     pub(crate) async fn standing(&self, xid: Xid, anchor: ShardId) -> Option<DecisionState> {
-        let rows = self.query(anchor, &sql::read_decision(xid)).await.ok()?;
+        let Ok(rows) = self.query(anchor, &sql::read_decision(xid)).await else {
+            return self.pools.was_removed(anchor).then_some(DecisionState::Finished);
+        };
         reading(&rows).map(|reading| decision_state(xid, reading))
     }
 

@@ -261,7 +261,12 @@ impl Recovery {
                 }
             }
             Resolution::Aborted => tracing::info!(%xid, "rolled back an abandoned transaction"),
-            Resolution::Stuck(_) | Resolution::Forgotten | Resolution::Later => {}
+            Resolution::Forgotten => {
+                let names =
+                    TxnParticipants { xid, anchor: in_doubt.anchor, branches: &in_doubt.branches };
+                self.branch_resolver.report_without_outcome(names).await;
+            }
+            Resolution::Stuck(_) | Resolution::Later => {}
         }
         resolution
     }

@@ -68,7 +68,7 @@ pub enum ResolveStuckError {
         /// The shard.
         shard: ShardId,
     },
-    /// Only a transaction whose anchor confirms the abort may be compensated.
+    /// Only a transaction whose anchor confirms the abort, or has forgotten it, may be compensated.
     #[error(
         "cannot confirm on its anchor shard that transaction {xid} is aborted (state: \
          {standing:?})"
@@ -191,6 +191,20 @@ impl BranchResolver {
         }
     }
 
+    /// Marks the remaining branches of a forgotten transaction as stuck. Only an outdated disk has any.
+    pub(crate) async fn report_without_outcome(&self, names: TxnParticipants<'_>) {
+        let key = sql::hex(&names.xid.to_bytes());
+        let sql =
+            format!("SELECT 1 FROM _shardline.branch WHERE xid = {key} AND state = {PREPARED}");
+        for shard in names.branches {
+            if self.control.query(*shard, &sql).await.is_ok_and(|it| !it.rows.is_empty()) {
+                let reason = "its outcome is no longer recorded; choose 'keep' if the other shards \
+                              have its changes, or else 'merge'";
+                self.found_stuck(names, *shard, reason.to_owned(), PartialUndo::default());
+            }
+        }
+    }
+
     fn found_stuck(
         &self,
         names: TxnParticipants<'_>,
@@ -203,7 +217,7 @@ impl BranchResolver {
         if self.stuck.add(names, shard, reason.clone(), differing, rows.clone()) {
             tracing::error!(
                 %xid, %shard, %reason, differing, ?rows,
-                "a branch of an aborted transaction is stuck; its keys stay locked until an \
+                "a branch of a transaction is stuck; its keys stay locked until an \
                  operator runs CALL shardline.txn_resolve"
             );
         }
@@ -356,7 +370,7 @@ impl BranchResolver {
         let branch =
             self.stuck.get(xid, shard).ok_or(ResolveStuckError::NotStuck { xid, shard })?;
         match self.control.standing(xid, branch.anchor).await {
-            Some(DecisionState::Aborted) => {}
+            Some(DecisionState::Aborted | DecisionState::Finished) => {}
             standing => return Err(ResolveStuckError::NotAborted { xid, standing }),
         }
         let Some(mut held) = self.hold(xid, shard).await? else {

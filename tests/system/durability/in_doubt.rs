@@ -178,3 +178,27 @@ mod slow {
         Ok(())
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_resolves_a_branch_whose_outcome_is_forgotten() -> Result<()> {
+    let cluster = start("", 3).await?;
+    leave_in_doubt(&cluster).await?;
+    // What an outdated disk finds on the anchor after the sweep.
+    let incarnation = "SELECT CONV(HEX(LEFT(MAX(xid), 8)), 16, 10) FROM _shardline.branch";
+    let incarnation = sql::value(&mut cluster.shards[1].connect().await?, incarnation).await?;
+    let sweep =
+        format!("REPLACE _shardline.forgotten (incarnation, below) VALUES ({incarnation}, ~0)");
+    sql::run(&mut cluster.shards[0].connect().await?, &[&sweep, ALLOW_DECISIONS]).await?;
+
+    let rows = wait::until("the branch is resolved", HANG, async || {
+        let mut operator = cluster.connect(0).await?;
+        for row in sql::rows(&mut operator, "SHOW TRANSACTIONS").await? {
+            ensure!(row.concat().contains("no longer recorded"), "{row:?}");
+            sql::run(&mut operator, &[format!("CALL shardline.txn_resolve('{}', 'keep')", row[0])])
+                .await?;
+        }
+        sql::rows(&mut operator, ROWS).await
+    });
+    ensure!(rows.await? == [["m1", "1"], ["aborted", "2"]]);
+    Ok(())
+}
