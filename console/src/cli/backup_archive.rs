@@ -20,13 +20,16 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
             print_output(&archive, api.output, || text(&archive))
         }
         ArchiveVerb::Set(arguments) => {
+            let current: ArchiveView = client(&arguments.api)?.get(PATH).await?;
+            let kept = current.settings.filter(|_| !arguments.reset).unwrap_or_default();
+            let keys = Some(arguments.encrypt_for.clone()).filter(|it| !it.is_empty());
             let settings = ArchiveSettings {
-                to: arguments.to.clone(),
-                dump_every_h: arguments.dump_every_h,
-                keep_days: arguments.keep_days,
-                files: arguments.files,
-                copy_to: arguments.copy_to.clone(),
-                encrypt_for: arguments.encrypt_for.clone(),
+                to: arguments.to.clone().or(kept.to),
+                dump_every_h: arguments.dump_every_h.unwrap_or(kept.dump_every_h),
+                keep_days: arguments.keep_days.unwrap_or(kept.keep_days),
+                files: arguments.files || kept.files,
+                copy_to: arguments.copy_to.clone().or(kept.copy_to),
+                encrypt_for: keys.unwrap_or(kept.encrypt_for),
             };
             let archive: ArchiveView = client(&arguments.api)?.post(PATH, &settings).await?;
             print_output(&archive, arguments.api.output, || text(&archive))

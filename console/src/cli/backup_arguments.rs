@@ -71,12 +71,15 @@ pub struct ArchiveSetArguments {
     /// `archive` in the backup directory]
     #[arg(long, env = "SHARDLINE_TO", value_name = "DIR")]
     pub to: Option<String>,
-    /// Hours between full dumps of each shard
-    #[arg(long, env = "SHARDLINE_DUMP_EVERY_H", value_name = "HOURS", default_value = "24")]
-    pub dump_every_h: u32,
-    /// Number of days to retain for point-in-time recovery
-    #[arg(long, env = "SHARDLINE_KEEP_DAYS", value_name = "DAYS", default_value = "7")]
-    pub keep_days: u32,
+    /// Hours between full dumps of each shard [default: 24]
+    #[arg(long, env = "SHARDLINE_DUMP_EVERY_H", value_name = "HOURS")]
+    pub dump_every_h: Option<u32>,
+    /// Number of days to retain for point-in-time recovery [default: 7]
+    #[arg(long, env = "SHARDLINE_KEEP_DAYS", value_name = "DAYS")]
+    pub keep_days: Option<u32>,
+    /// Give omitted options their defaults, instead of keeping the current settings
+    #[arg(long, env = "SHARDLINE_RESET", value_parser = BoolishValueParser::new())]
+    pub reset: bool,
     /// Take physical copies of the servers on that host (mariadb-backup or MySQL clone) instead of
     /// logical dumps; they restore faster
     #[arg(long, env = "SHARDLINE_FILES", value_parser = BoolishValueParser::new())]

@@ -444,7 +444,7 @@ pub struct StartArguments {
 #[derive(Args, Clone, Debug)]
 pub struct JobArguments {
     /// Job id
-    #[arg(env = "SHARDLINE_JOB")]
+    #[arg(env = "SHARDLINE_JOB", value_parser = job_id)]
     pub id: u64,
     /// Connection and output options.
     #[command(flatten)]
@@ -466,7 +466,7 @@ pub struct CutoverJobArguments {
 #[derive(Args, Clone, Debug)]
 pub struct ConsentedJobArguments {
     /// Job id
-    #[arg(env = "SHARDLINE_JOB")]
+    #[arg(env = "SHARDLINE_JOB", value_parser = job_id)]
     pub id: u64,
     /// Waiting options.
     #[command(flatten)]
@@ -483,7 +483,7 @@ pub struct ConsentedJobArguments {
 #[derive(Args, Clone, Debug)]
 pub struct WatchArguments {
     /// Job id
-    #[arg(env = "SHARDLINE_JOB")]
+    #[arg(env = "SHARDLINE_JOB", value_parser = job_id)]
     pub id: u64,
     /// Stop waiting after this many seconds
     #[arg(long, env = "SHARDLINE_TIMEOUT_S", value_name = "SECONDS")]
@@ -497,7 +497,7 @@ pub struct WatchArguments {
 #[derive(Args, Clone, Debug)]
 pub struct ThrottleJobArguments {
     /// Job id
-    #[arg(env = "SHARDLINE_JOB")]
+    #[arg(env = "SHARDLINE_JOB", value_parser = job_id)]
     pub id: u64,
     /// Throttling options.
     #[command(flatten)]
@@ -518,4 +518,9 @@ pub enum JobVerbArguments {
     Wait(WatchArguments),
     /// Show a job's events since the process that runs it started
     Logs(JobArguments),
+}
+
+/// Messages print a job as `j4`, and lists as `4`.
+fn job_id(text: &str) -> Result<u64, std::num::ParseIntError> {
+    text.strip_prefix('j').unwrap_or(text).parse()
 }

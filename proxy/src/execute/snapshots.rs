@@ -85,8 +85,17 @@ impl Executor {
         let mut others = Vec::new();
         for shard in catalog.shards.keys().copied().filter(|_| scope == SnapshotScope::Transaction)
         {
+            let is_dispensable = || {
+                catalog.is_compute_node(shard)
+                    && self
+                        .shared
+                        .pools
+                        .status()
+                        .iter()
+                        .any(|it| it.shard == shard && it.down.is_some())
+            };
             // No other connection can stand in for the one with the temporary tables.
-            if self.reads_strictly() || self.temporary.is_at(shard) {
+            if (self.reads_strictly() && !is_dispensable()) || self.temporary.is_at(shard) {
                 needed.insert(shard);
             } else if !needed.contains(&shard) && !catalog.is_compute_node(shard) {
                 others.push(shard);

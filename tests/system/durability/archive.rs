@@ -26,8 +26,12 @@ struct Fixture {
 
 impl Fixture {
     async fn start(statements: &[&str]) -> Result<Self> {
+        Self::start_with(&["--shards", "1"], statements).await
+    }
+
+    async fn start_with(arguments: &[&str], statements: &[&str]) -> Result<Self> {
         let bucket = Bucket::start().await?;
-        let cluster = UpCluster::start_with(&["--shards", "1"], None, &bucket.variables()).await?;
+        let cluster = UpCluster::start_with(arguments, None, &bucket.variables()).await?;
         let create = ["CREATE DATABASE d", "USE d", "CREATE TABLE t (id INT PRIMARY KEY)"];
         sql::run(&mut cluster.connect().await?, &[&create, statements].concat()).await?;
         json(&cluster, &["backup", "archive", "set", "--copy-to", COPY]).await?;
@@ -286,5 +290,38 @@ mod slow {
         .await?;
         fixture.insert().await?;
         fixture.recover(3).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_second_cluster_cannot_use_a_running_archive() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        fixture.insert().await?;
+        let archive = fixture.archive().display().to_string();
+        let variables = fixture.bucket.variables();
+        let drill = UpCluster::start_with(&["--archive", &archive], None, &variables).await?;
+        for location in [["--to", &archive], ["--copy-to", COPY]] {
+            let set = json(&drill, &[&["backup", "archive", "set"], &location[..]].concat()).await;
+            ensure!(format!("{set:?}").contains("another cluster is archiving"), "{set:?}");
+        }
+
+        let changed =
+            json(&fixture.cluster, &["backup", "archive", "set", "--keep-days", "35"]).await?;
+        ensure!(changed["settings"]["copy_to"] == COPY, "{changed}");
+        let reset = json(&fixture.cluster, &["backup", "archive", "set", "--reset"]).await?;
+        ensure!(reset["settings"]["keep_days"] == 7 && reset["settings"]["copy_to"].is_null());
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_hung_compute_node_stops_neither_archive_nor_backup() -> Result<()> {
+        let mut fixture = Fixture::start_with(&["--shards", "2", "--compute", "1"], &[]).await?;
+        fixture.insert().await?;
+        let pid = fs::read_to_string(fixture.cluster.dir().join("shards/c1/data/server.pid"))?;
+        ensure!(std::process::Command::new("kill").args(["-STOP", pid.trim()]).status()?.success());
+        fixture.insert().await?;
+        fixture.recover(1).await?;
+        let backup = json(&fixture.cluster, &["backup", "create"]).await?;
+        ensure!(backup["rows"] == 2, "{backup}");
+        Ok(())
     }
 }

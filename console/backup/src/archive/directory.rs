@@ -111,6 +111,12 @@ impl ArchiveDir {
         Ok(lock)
     }
 
+    /// Whether an archiver is writing to the directory.
+    pub fn is_in_use(&self) -> bool {
+        File::open(self.root.join("lock"))
+            .is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+    }
+
     /// Reads the archive header; `None` if the directory holds no archive.
     ///
     /// # Errors
@@ -214,8 +220,8 @@ impl ArchiveDir {
         self.shard(shard).join(format!("dump-{began_ms}.json"))
     }
 
-    pub(super) fn catalog_file(&self, epoch: u64) -> PathBuf {
-        self.root.join(format!("catalog-{epoch}.json"))
+    pub(super) fn catalog_file(&self, number: u64) -> PathBuf {
+        self.root.join(format!("catalog-{number}.json"))
     }
 
     /// The path of a dump file.
@@ -232,27 +238,31 @@ impl ArchiveDir {
         self.write(&self.base_file(shard, base.began_ms), base)
     }
 
-    /// Stores a catalog snapshot.
-    pub(super) fn add_catalog(&self, catalog: &Catalog) -> Result<(), OperationError> {
-        let path = self.catalog_file(catalog.epoch.0);
-        // Replacing the file would look like a loss.
-        if fs::read(&path).is_ok_and(|text| serde_json::to_vec(catalog).ok() == Some(text)) {
-            return Ok(());
+    /// Stores a catalog snapshot, and returns its number. That is its epoch, unless a recovered or a new
+    /// cluster has taken over the directory: numbers only rise, so that none gets a second meaning.
+    pub(super) fn add_catalog(&self, catalog: &Catalog) -> Result<u64, OperationError> {
+        let stored = numbered(&self.root, "catalog-", ".json").pop();
+        let newest = stored.max(self.ends()?.map(|(_, last)| last.catalog)).unwrap_or(0);
+        if fs::read(self.catalog_file(newest))
+            .is_ok_and(|text| serde_json::to_vec(catalog).ok() == Some(text))
+        {
+            return Ok(newest);
         }
-        self.write(&path, catalog)
+        let number = catalog.epoch.0.max(newest + 1);
+        self.write(&self.catalog_file(number), catalog).map(|()| number)
     }
 
-    /// Reads the catalog snapshot of `epoch`.
+    /// Reads the catalog snapshot with this number.
     ///
     /// # Errors
     /// An I/O error occurs, or the file is corrupt.
-    pub fn catalog(&self, epoch: u64) -> Result<Catalog, OperationError> {
+    pub fn catalog(&self, number: u64) -> Result<Catalog, OperationError> {
         /// A catalog's format version is its cluster version.
         #[derive(Deserialize)]
         struct Mark {
             version: u32,
         }
-        let path = self.catalog_file(epoch);
+        let path = self.catalog_file(number);
         let text = read_record(&path)?;
         if let Ok(Mark { version }) = serde_json::from_slice(&text) {
             NewerFormat::check(path.display(), version, ClusterVersion::CURRENT.0)?;
@@ -428,6 +438,21 @@ mod tests {
 
     fn point((at_ms, seen_ms): (u64, u64)) -> RecoveryPoint {
         RecoveryPoint { at_ms, seen_ms, ..RecoveryPoint::default() }
+    }
+
+    #[test]
+    fn a_repeated_epoch_replaces_no_catalog() {
+        let folder = tempfile::tempdir().expect("folder");
+        let place = ArchiveDir::at(folder.path()).expect("a place");
+        let all = [(5, "old", 5), (7, "old", 7), (5, "new", 8), (5, "new", 8), (20, "new", 20)];
+        for (epoch, name, number) in all {
+            let epoch = shardline_model::id::Epoch(epoch);
+            let catalog = Catalog { epoch, cluster: name.to_owned(), ..Catalog::default() };
+            assert_eq!(place.add_catalog(&catalog).expect("stored"), number);
+        }
+        for (_, name, number) in all {
+            assert_eq!(place.catalog(number).expect("kept").cluster, name);
+        }
     }
 
     #[test]

@@ -30,6 +30,8 @@ use std::{
 
 /// Interval between upload rounds.
 const PAUSE: Duration = Duration::from_secs(5);
+/// A copy that is older, by any sane clock, has no archiver.
+const RECENT_MS: u64 = 300_000;
 const CHUNK_BYTES_MAX: u64 = 8 << 20;
 /// A final chunk with fewer bytes is uploaded again together with the newly appended data.
 const CHUNK_BYTES_MIN: u64 = 256 << 10;
@@ -170,6 +172,36 @@ impl ArchiveMirror {
         }
     }
 
+    /// Whether an archiver is uploading to the destination. If one did lately, this waits to find out.
+    ///
+    /// # Errors
+    /// The bucket cannot be read.
+    pub async fn is_in_use(&self) -> Result<bool, OperationError> {
+        let chunks = list_chunks(&self.bucket).await?.0;
+        let ids = BTreeSet::from_iter(chunks.keys().map(|path| GenerationId::split(path).0));
+        if self.updated_ms(&ids).await? + RECENT_MS < now_ms() {
+            return Ok(false);
+        }
+        // An archiver that was just stopped may finish its round. An idle one skips at most one.
+        tokio::time::sleep(PAUSE).await;
+        let before = self.updated_ms(&ids).await?;
+        tokio::time::sleep(3 * PAUSE).await;
+        Ok(self.updated_ms(&ids).await? != before)
+    }
+
+    async fn updated_ms(&self, ids: &BTreeSet<GenerationId>) -> Result<u64, OperationError> {
+        let mut newest = 0;
+        for id in ids {
+            newest = newest.max(self.read_index(*id).await?.updated_ms);
+        }
+        Ok(newest)
+    }
+
+    async fn read_index(&self, id: GenerationId) -> Result<GenerationIndex, OperationError> {
+        let text = self.bucket.read(&id.path(INDEX[0]), INDEX[1], INDEX_BYTES_MAX).await?;
+        Ok(text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
+    }
+
     async fn round(
         &self,
         place: &ArchiveDir,
@@ -220,9 +252,7 @@ impl ArchiveMirror {
         let new = GenerationId(ids.last().map_or(0, |last| now_ms().max(last.0 + 1)));
         let (mut chosen, mut others) = (None, BTreeMap::new());
         for id in ids.into_iter().rev() {
-            let text = self.bucket.read(&id.path(INDEX[0]), INDEX[1], INDEX_BYTES_MAX).await?;
-            let index = text.and_then(|text| serde_json::from_slice(&text).ok());
-            let index: GenerationIndex = index.unwrap_or_default();
+            let index = self.read_index(id).await?;
             if chosen.is_none()
                 && index.format == INDEX_FORMAT
                 && continues(place, index.files.iter())

@@ -10,11 +10,12 @@ use shardline_binlog::gtid::executed::ExecutedGtids;
 use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
+    change::Change,
     id::{Epoch, ShardId},
 };
 use shardline_mysql::account::Account;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -35,11 +36,13 @@ pub(super) struct PointRecorder {
     /// Unix milliseconds up to which the cluster still matched the last point.
     seen_ms: u64,
     kept: Option<StoredCatalog>,
+    /// The shards that the previous sample lacked.
+    missed: BTreeSet<ShardId>,
 }
 
 /// The last catalog snapshot stored in the archive.
 struct StoredCatalog {
-    epoch: Epoch,
+    number: u64,
     /// The latest epoch whose catalog is equivalent to the snapshot.
     same_until: Epoch,
     essence: Catalog,
@@ -109,18 +112,18 @@ impl PointRecorder {
         account: &Account,
         followers: &BTreeMap<ShardId, Arc<Follower>>,
     ) -> Result<(Option<RecoveryPoint>, Catalog), OperationError> {
-        let catalog = Catalog::clone(&meta.catalog());
+        let mut catalog = Catalog::clone(&meta.catalog());
         let at_ms = now_ms();
         let asked = catalog.shards.values().map(|shard| {
             let known = self.servers.remove(&shard.id);
-            query_position(shard.clone(), known, account)
+            tokio::time::timeout(ASK_MAX, query_position(shard.clone(), known, account))
         });
-        let asked = tokio::time::timeout(ASK_MAX, futures_util::future::join_all(asked)).await;
+        let asked = futures_util::future::join_all(asked).await;
         let late =
             |_| OperationError::timed_out("shards", "timed out reading the shards' GTID positions");
         let (mut point, mut failed) = (RecoveryPoint { at_ms, ..RecoveryPoint::default() }, None);
-        for one in asked.map_err(late)? {
-            match one {
+        for one in asked {
+            match one.map_err(late).flatten() {
                 Ok((shard, server, id, gtid)) => {
                     self.servers.insert(shard, server);
                     let run = followers.get(&shard).and_then(|one| one.copied.lock().run.clone());
@@ -131,14 +134,26 @@ impl PointRecorder {
                 Err(error) => failed = Some(error),
             }
         }
-        if let Some(error) = failed {
-            return Err(error);
-        }
         // Discard the sample if a data move or schema change happened during it.
         let after = meta.catalog();
         let same = after.epoch == catalog.epoch || essence(&after) == essence(&catalog);
-        let whole = point.shards.len() == catalog.shards.len() && same;
-        Ok((Some(point).filter(|_| whole), catalog))
+
+        // A compute node owns no rows, so a point may describe the cluster without it.
+        let missed = catalog.shards.keys().filter(|id| !point.shards.contains_key(id));
+        let before = std::mem::replace(&mut self.missed, missed.copied().collect());
+        let epoch = catalog.epoch;
+        for &id in self.missed.intersection(&before) {
+            if catalog.is_compute_node(id) && catalog.apply(&Change::RemoveShard { id }).is_ok() {
+                self.waiting.retain(|it| !it.shards.contains_key(&id));
+            }
+        }
+        (catalog.epoch, catalog.planned) = (epoch, catalog.planned.min(epoch));
+
+        let whole = point.shards.len() == catalog.shards.len();
+        match failed.filter(|_| !whole) {
+            Some(error) => Err(error),
+            None => Ok((Some(point).filter(|_| whole && same), catalog)),
+        }
     }
 
     fn add(
@@ -148,21 +163,21 @@ impl PointRecorder {
         catalog: &Catalog,
     ) -> Result<(), OperationError> {
         let (now, same) = (catalog.epoch, |kept: &StoredCatalog| {
-            kept.same_until == catalog.epoch || kept.essence == essence(catalog)
+            (kept.same_until == catalog.epoch && kept.essence.shards == catalog.shards)
+                || kept.essence == essence(catalog)
         });
-        let epoch = match &mut self.kept {
+        point.catalog = match &mut self.kept {
             Some(kept) if same(kept) => {
                 kept.same_until = now;
-                kept.epoch
+                kept.number
             }
             _ => {
-                place.add_catalog(catalog)?;
+                let number = place.add_catalog(catalog)?;
                 let essence = essence(catalog);
-                self.kept = Some(StoredCatalog { epoch: now, same_until: now, essence });
-                now
+                self.kept = Some(StoredCatalog { number, same_until: now, essence });
+                number
             }
         };
-        point.catalog = epoch.0;
         let still = self.last.as_ref().is_some_and(|last| {
             last.shards == point.shards
                 && last.catalog == point.catalog

@@ -85,7 +85,7 @@ pub struct RecoveryPoint {
     pub at_ms: u64,
     /// Unix milliseconds up to which the cluster still matched the previous point.
     pub seen_ms: u64,
-    /// Epoch of the catalog snapshot that applies.
+    /// Number of the catalog snapshot that applies.
     pub catalog: u64,
     /// Each shard's position.
     pub shards: BTreeMap<ShardId, ShardPosition>,

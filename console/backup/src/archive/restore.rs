@@ -101,6 +101,15 @@ impl RecoveryPlan {
         }
         found.sort_by_key(|(_, point)| point.at_ms);
         while let Some((place, point)) = found.pop() {
+            for (other, earlier) in &found {
+                if *earlier != point && other.last()?.at_ms > point.at_ms {
+                    let [one, other] = [&place, other].map(|it| it.root().display());
+                    let message =
+                        format!("{one} and {other} are from two clusters that ran at that time");
+                    return Err(OperationError::precondition("occupied", message)
+                        .hint("move the generation-* directories elsewhere, and name the archive that you want"));
+                }
+            }
             match plan_point(&place, &point, check) {
                 Ok(routes) => {
                     return Ok(Self {

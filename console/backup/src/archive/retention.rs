@@ -33,7 +33,7 @@ fn obsolete(
     let first = place.edges(day)?.map_or(0, |(first, _)| first.catalog);
     let newest = place.last()?.catalog;
     let epochs = numbered(place.root(), "catalog-", ".json").into_iter();
-    // Epochs start again if a new cluster takes over the name and the directory.
+    // Earlier releases start the numbers again if another cluster takes over the directory.
     let epochs = epochs.filter(|it| *it < first && first <= oldest.catalog.min(newest));
     files.extend(epochs.map(|epoch| place.catalog_file(epoch)));
     for (shard, plan) in plans {

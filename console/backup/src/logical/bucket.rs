@@ -81,7 +81,7 @@ impl Bucket {
     }
 
     /// The location's URL, without a trailing slash.
-    pub(crate) fn url(&self) -> &str {
+    pub fn url(&self) -> &str {
         &self.url
     }
 

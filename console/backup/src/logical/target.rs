@@ -43,7 +43,10 @@ impl Target {
     ) -> Result<Session, OperationError> {
         let shard = match table.map(|table| &table.kind) {
             Some(TableKind::Single { shard }) => catalog.shards.get(shard),
-            _ => catalog.shards.values().find(|shard| !catalog.is_joining(shard.id)),
+            _ => catalog
+                .shards
+                .values()
+                .find(|shard| !catalog.is_joining(shard.id) && !catalog.is_compute_node(shard.id)),
         };
         let missing = || OperationError::precondition("no_shards", "the cluster has no shards");
         Session::on_server(&shard.ok_or_else(missing)?.primary, &self.account).await

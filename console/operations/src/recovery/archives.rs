@@ -30,12 +30,15 @@ use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 const ARCHIVE: &str = "archive";
 /// Interval between checks for changed archive settings.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
+/// How long this cluster's own archiver may take to leave a directory.
+const STOP_MAX: Duration = Duration::from_secs(10);
+const BUCKET_CHECK_MAX: Duration = Duration::from_secs(60);
 /// Maximum interval between base backups, in hours (31 days).
 const DUMP_EVERY_H_MAX: u32 = 744;
 const KEEP_DAYS_MAX: u32 = 366;
@@ -217,17 +220,49 @@ impl Recovery {
     /// Enables archiving or changes its settings.
     ///
     /// # Errors
-    /// The settings are invalid.
+    /// The settings are invalid, or another cluster is using their locations.
     pub async fn set_archive(
         &self,
         settings: ArchiveSettings,
     ) -> Result<ArchiveView, OperationError> {
         settings.check()?;
-        ArchiveDir::at(&self.archive_folder(&settings)?)?;
+        self.check_vacant(&settings).await?;
         let known = self.archive_settings().map(|kept| kept.version);
         let noted = StoredArchiveSettings { settings, since_unix_s: unix_s() };
         self.control.keep(ARCHIVE, ARCHIVE, known, &noted).await?;
         self.archive().await
+    }
+
+    /// Refuses a new location that is in use. A recovered cluster has the name of its original, so the
+    /// archive's header does not tell them apart.
+    async fn check_vacant(&self, settings: &ArchiveSettings) -> Result<(), OperationError> {
+        let occupied = |place: &dyn std::fmt::Display| {
+            let message =
+                format!("another cluster is archiving to {place}; choose another location");
+            Err(OperationError::precondition("occupied", message))
+        };
+        let current = self.archive_settings().map(|kept| kept.value.settings);
+
+        let place = ArchiveDir::at(&self.archive_folder(settings)?)?;
+        let own = current.as_ref().and_then(|it| self.archive_folder(it).ok()?.canonicalize().ok());
+        let deadline = Instant::now() + STOP_MAX;
+        while own != place.root().canonicalize().ok() && place.is_in_use() {
+            if Instant::now() > deadline {
+                return occupied(&place.root().display());
+            }
+            tokio::time::sleep(LOOK_PAUSE / 10).await;
+        }
+
+        let own = current.and_then(|it| it.copies().ok()?);
+        let copy = settings
+            .copies()?
+            .filter(|new| own.is_none_or(|it| it.bucket.url() != new.bucket.url()));
+        let Some(copy) = copy else { return Ok(()) };
+        // The archiver reports a bucket that it cannot reach, and keeps trying.
+        match tokio::time::timeout(BUCKET_CHECK_MAX, copy.is_in_use()).await {
+            Ok(Ok(true)) => occupied(&copy.bucket.url()),
+            Ok(Ok(false) | Err(_)) | Err(_) => Ok(()),
+        }
     }
 
     /// Disables archiving and keeps the existing files.

@@ -374,7 +374,9 @@ impl Recovery {
              WHERE table_type <> 'VIEW' AND table_schema NOT IN {NOT_OURS}"
         );
         let (mut found, mut unasked) = (BTreeSet::new(), Vec::new());
-        for shard in self.control.catalog().shards.values() {
+        let mut shards = self.control.catalog().shards.clone();
+        shards.retain(|id, _| !self.control.catalog().is_compute_node(*id));
+        for shard in shards.values() {
             let asked =
                 async { self.control.server(&shard.name, &shard.primary).await?.texts(&sql).await };
             let Ok(rows) = asked.await else {

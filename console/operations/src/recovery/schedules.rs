@@ -135,7 +135,18 @@ impl Schedule {
         complete.sort_by_key(|one| one.began_unix_s);
         let mut good = (0..complete.len()).rev().filter(|at| self.is_good(complete[*at]));
         let oldest_kept = good.nth((self.keep as usize).saturating_sub(1));
+        // Nothing will replace the last backup of a database that the schedule no longer names.
+        let mut covered = std::collections::BTreeSet::from_iter(&self.databases);
+        let mut last_copies = Vec::new();
+        for one in complete.iter().rev().filter(|it| !self.databases.is_empty() && self.is_good(it))
+        {
+            if !one.databases.iter().all(|it| covered.contains(it)) {
+                covered.extend(&one.databases);
+                last_copies.push(*one);
+            }
+        }
         complete.truncate(oldest_kept.unwrap_or(0));
+        complete.retain(|it| !last_copies.contains(it));
         complete
     }
 }
@@ -355,6 +366,17 @@ mod tests {
         let gone: Vec<u64> =
             schedule.surplus(&own).iter().map(|one| one.began_unix_s / DAY).collect();
         assert_eq!(gone, [1, 3]);
+    }
+
+    #[test]
+    fn the_last_backup_of_a_deselected_database_stays() {
+        let schedule =
+            Schedule { keep: 1, check: false, databases: vec!["b".into()], ..Schedule::default() };
+        let all = [(1, "a"), (2, "a"), (3, "b"), (4, "b")].map(|(day, name)| BackupView {
+            databases: vec![name.into()],
+            ..backup(day * DAY, COMPLETE)
+        });
+        assert_eq!(schedule.surplus(&all.each_ref()), [&all[0], &all[2]]);
     }
 
     #[test]

@@ -246,7 +246,10 @@ impl Executor {
                 return Err(SqlError::guard_not_up());
             }
         }
-        let Some(anchor) = written.anchor(writers) else {
+        // A compute node may lose its disk unnoticed, so it must not record a decision.
+        let mut candidates = smallvec::SmallVec::<[ShardId; 8]>::from_slice(writers);
+        candidates.sort_by_key(|shard| catalog.is_compute_node(*shard));
+        let Some(anchor) = written.anchor(&candidates) else {
             return Err(SqlError::internal("the write set is unknown on two written shards"));
         };
         for shard in writers {

@@ -96,7 +96,7 @@ impl Session {
     async fn figures(&mut self, of: &str) -> Result<Vec<Vec<Option<Vec<u8>>>>, Failure> {
         let catalog = self.exec.catalog();
         let mut merged = MergedTableStatus::default();
-        for shard in catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)) {
+        for shard in super::table_status::counted_shards(&catalog) {
             let told = self.exec.query_shard(shard, &status_of(of)).await?;
             merged.add(told, &|name| {
                 let mut names = name.split('\0');

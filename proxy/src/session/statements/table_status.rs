@@ -33,7 +33,7 @@ pub(super) async fn show_table_status(
     let catalog = exec.catalog();
     let database = database.or(exec.state.database()).unwrap_or_default().to_owned();
     let mut merged = MergedTableStatus::default();
-    for shard in catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)) {
+    for shard in counted_shards(&catalog) {
         let result = exec.query_shard_bytes(shard, sql).await?;
         merged.add(result, &|name| counts(&catalog, &database, name, shard));
     }
@@ -41,12 +41,21 @@ pub(super) async fn show_table_status(
     exec.answer_table(&table, protocol, position)
 }
 
+/// The shards that may own rows.
+pub(super) fn counted_shards(catalog: &Catalog) -> impl Iterator<Item = ShardId> + Send {
+    catalog
+        .shards
+        .keys()
+        .copied()
+        .filter(|it| !catalog.is_joining(*it) && !catalog.is_compute_node(*it))
+}
+
 /// Whether this shard's rows count toward a table's totals. A broadcast table counts once.
 pub(super) fn counts(catalog: &Catalog, database: &str, name: &str, shard: ShardId) -> bool {
     match catalog.table(database, name).map(|table| &table.kind) {
         Some(TableKind::Sharded(_)) => true,
         Some(TableKind::Single { shard: home }) => *home == shard,
-        Some(TableKind::Broadcast) | None => catalog.shards.keys().next() == Some(&shard),
+        Some(TableKind::Broadcast) | None => counted_shards(catalog).next() == Some(shard),
     }
 }
 
