@@ -13,6 +13,17 @@ pub enum Dialect {
     Mysql,
 }
 
+/// The columns of the replica status that are empty unless the replica skips changes.
+pub const REPLICATION_FILTERS: [&str; 7] = [
+    "Replicate_Do_DB",
+    "Replicate_Ignore_DB",
+    "Replicate_Do_Table",
+    "Replicate_Ignore_Table",
+    "Replicate_Wild_Do_Table",
+    "Replicate_Wild_Ignore_Table",
+    "Replicate_Rewrite_DB",
+];
+
 /// MariaDB terms and their MySQL equivalents.
 const WORDS: [(&str, &str); 7] = [
     ("CHANGE MASTER", "CHANGE REPLICATION SOURCE"),

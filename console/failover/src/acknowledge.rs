@@ -5,6 +5,7 @@ use crate::{
     member::{Member, MemberError, ORDER_MAX, PAUSE},
 };
 use shardline_admin::dialect::Dialect;
+use shardline_backend::RECONNECT_LOCK;
 use shardline_model::{catalog::ServerAddress, sql::quote_string};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,9 @@ const HEARTBEATS: &str = "SELECT variable_value FROM information_schema.global_s
 /// On a MySQL primary, finds dump threads that have started sending from binlog coordinates.
 const SENT_FROM_A_PLACE: &str = "SELECT id FROM information_schema.processlist \
      WHERE command = 'Binlog Dump' AND state LIKE '%binlog%'";
+/// Finds dump threads that send by GTID and are younger than this connection.
+const SENT_BY_GTID: &str = "SELECT id FROM information_schema.processlist \
+     WHERE command = 'Binlog Dump GTID' AND id > CONNECTION_ID()";
 /// An applier whose position is unchanged for this long is waiting for the rest of a transaction.
 /// MySQL's parallel applier updates its position every 300 ms.
 const APPLIER_STALL: Duration = Duration::from_secs(1);
@@ -34,10 +38,35 @@ impl Claim {
             self.execute_translated("STOP SLAVE").await?;
         }
         self.set_acknowledges(on).await?;
+        let mut locked = None;
         if on && between {
+            if self.dialect == Dialect::Mysql {
+                let source = locked.insert(self.source().await?);
+                source.value(&format!("SELECT GET_LOCK('{RECONNECT_LOCK}', 1)")).await?;
+            }
             self.acknowledge_received().await?;
         }
-        self.execute_translated("START SLAVE").await
+        self.execute_translated("START SLAVE").await?;
+        match locked {
+            Some(source) => self.wait_for_dump_thread(source, SENT_BY_GTID).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Waits until the query `threads` finds this replica's connection on a MySQL primary.
+    async fn wait_for_dump_thread(
+        &mut self,
+        mut source: Member,
+        threads: &str,
+    ) -> Result<(), MemberError> {
+        let deadline = Instant::now() + ORDER_MAX;
+        while !source.is_busy(threads).await? {
+            if Instant::now() >= deadline {
+                return Err(self.error("replica cannot connect to its primary"));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Whether the stopped I/O thread has received only whole transactions, all of them applied.
@@ -72,13 +101,8 @@ impl Claim {
         match dialect {
             Dialect::Mariadb => self.hear_from([file, at], deadline).await?,
             Dialect::Mysql => {
-                let mut source = self.source().await?;
-                while !source.is_busy(SENT_FROM_A_PLACE).await? {
-                    if Instant::now() >= deadline {
-                        return Err(self.error("replica cannot connect to its primary"));
-                    }
-                    tokio::time::sleep(PAUSE).await;
-                }
+                let source = self.source().await?;
+                self.wait_for_dump_thread(source, SENT_FROM_A_PLACE).await?;
             }
         }
         self.stop_between_transactions().await?;

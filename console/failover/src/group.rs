@@ -508,6 +508,12 @@ impl GroupState {
                      {REMEDY}"
                 ));
             }
+            if replica.status().is_some_and(ServerStatus::is_filtered) {
+                return Err(format!(
+                    "cannot promote a replica: {place} has a replication filter, and may have \
+                     skipped writes that it acknowledged; bring the primary back online, {REMEDY}"
+                ));
+            }
             let known = self.record().server(&place);
             if !known.is_trusted || (known.has_restarted && !self.history.is_nothing_missing(look))
             {

@@ -28,6 +28,7 @@ pub mod member;
 mod outage;
 mod relay_log;
 
+pub mod data_marks;
 mod failover;
 pub mod forced;
 pub mod provision;
@@ -289,7 +290,8 @@ impl Supervisor {
                             let watcher = ShardWatcher::new(supervisor.clone(), id);
                             tokio::join!(
                                 watcher.run(stop.clone()),
-                                supervisor.keep_witnesses(id, &stop)
+                                supervisor.keep_witnesses(id, &stop),
+                                supervisor.keep_data_marks(id, &stop)
                             );
                         }
                     }
@@ -360,11 +362,15 @@ impl Supervisor {
     /// Drops the records of removed shards.
     async fn drop_unused_records(&self) {
         let catalog = self.catalog();
-        for (name, stored) in catalog.records.get(record::KIND).into_iter().flatten() {
-            if catalog.shards.values().all(|shard| shard.id.to_string() != *name) {
-                let (kind, name) = (record::KIND.to_owned(), name.clone());
-                // The next round tries again.
-                drop(self.propose(Change::DropRecord { kind, name, from: stored.version }).await);
+        for kind in [record::KIND, data_marks::KIND] {
+            for (name, stored) in catalog.records.get(kind).into_iter().flatten() {
+                if catalog.shards.values().all(|shard| shard.id.to_string() != *name) {
+                    let (kind, name) = (kind.to_owned(), name.clone());
+                    // The next round tries again.
+                    drop(
+                        self.propose(Change::DropRecord { kind, name, from: stored.version }).await,
+                    );
+                }
             }
         }
     }

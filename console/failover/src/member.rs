@@ -8,7 +8,7 @@ use crate::{
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_admin::{
-    dialect::Dialect,
+    dialect::{Dialect, REPLICATION_FILTERS},
     error::OperationError,
     server::{login, number, place},
 };
@@ -415,6 +415,7 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
         error,
         broken,
         apply_failed,
+        is_filtered: REPLICATION_FILTERS.iter().any(|name| !text(name).is_empty()),
     })
 }
 

@@ -112,6 +112,8 @@ pub struct Replication {
     pub broken: bool,
     /// Whether the SQL thread has stopped at an error.
     pub apply_failed: bool,
+    /// Whether a replication filter is set, so that it may have GTIDs without their rows.
+    pub is_filtered: bool,
 }
 
 impl ServerProbe {
@@ -202,6 +204,11 @@ impl ServerStatus {
     /// Whether the I/O thread is connected to its source.
     pub fn is_connected(&self) -> bool {
         self.replication.as_ref().is_some_and(|one| one.connected)
+    }
+
+    /// Whether the server is a replica with a replication filter.
+    pub(crate) fn is_filtered(&self) -> bool {
+        self.replication.as_ref().is_some_and(|one| one.is_filtered)
     }
 
     /// Whether every received transaction has been applied.

@@ -175,6 +175,9 @@ impl Supervisor {
         for replica in shard.replicas.iter().filter(|replica| is_wanted(replica)) {
             let mut member = self.member(replica);
             match member.status_within(crate::member::LOOK_MAX).await {
+                Ok(status) if status.is_filtered() => {
+                    reasons.push(format!("{} has a replication filter; remove it", place(replica)));
+                }
                 Ok(status)
                     if status.follows(&source) && record.server(&place(replica)).fork.is_none() =>
                 {

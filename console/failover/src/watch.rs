@@ -3,6 +3,7 @@
 use crate::{
     Supervisor, SupervisorError, SupervisorRole,
     claim::{Claim, Premise},
+    data_marks,
     group::{Command, FailoverLimits, GroupState},
     member::Member,
     probe::{ServerProbe, ShardProbe},
@@ -82,8 +83,10 @@ impl ShardWatcher {
     async fn observe(&mut self) {
         let catalog = self.supervisor.catalog();
         let Some(shard) = catalog.shards.get(&self.shard).cloned() else { return };
-        let look = self.look(&catalog, &shard).await;
-        self.group.remember(Instant::now(), &look);
+        let mut look = self.look(&catalog, &shard).await;
+        if data_marks::check(&catalog, shard.id, &mut self.members, &mut look).await.is_none() {
+            self.group.remember(Instant::now(), &look);
+        }
     }
 
     /// Probes once and executes the resulting commands. `policy` overrides the catalog's.
@@ -92,7 +95,15 @@ impl ShardWatcher {
         let catalog = self.supervisor.catalog();
         let shard = catalog.shards.get(&self.shard).filter(|shard| !shard.replicas.is_empty());
         let Some(shard) = shard.cloned() else { return };
-        let look = self.look(&catalog, &shard).await;
+        let mut look = self.look(&catalog, &shard).await;
+        if let Some(record) =
+            data_marks::check(&catalog, shard.id, &mut self.members, &mut look).await
+        {
+            if let Err(error) = self.supervisor.propose(record.change(&catalog, shard.id)).await {
+                tracing::warn!(shard = %shard.name, %error, "cannot record that a server has lost data");
+            }
+            return;
+        }
         let policy = policy.unwrap_or(catalog.supervision.policy);
         let handover = catalog.handovers.get(&self.shard).copied();
         let commands = self.group.step(Instant::now(), &look, handover, policy);

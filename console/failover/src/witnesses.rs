@@ -5,7 +5,7 @@
 use crate::{
     Supervisor,
     group::history::POSITION_INTERVAL,
-    member::{MemberError, ORDER_MAX},
+    member::{Member, MemberError, ORDER_MAX},
     record,
 };
 use futures_util::future::join_all;
@@ -17,7 +17,7 @@ use shardline_admin::{
 use shardline_base::Shutdown;
 use shardline_meta_client::generation::ClusterIdentity;
 use shardline_model::{
-    catalog::{Catalog, ServerAddress},
+    catalog::Catalog,
     id::{Epoch, ShardId},
     record::Record,
 };
@@ -51,36 +51,59 @@ impl Supervisor {
         written: Option<Epoch>,
     ) -> Option<Epoch> {
         let catalog = self.catalog();
-        let Record { version, text } = catalog.records.get(record::KIND)?.get(&id.to_string())?;
-        if written == Some(*version) {
+        let (version, sql) = statement(&catalog, id)?;
+        if written == Some(version) {
             return written;
         }
-        let sql = format!(
-            "REPLACE INTO mysql.shardline_history VALUES (x'{}', {}, {}, x'{}')",
-            hex(ClusterIdentity::of(&catalog)?.id.as_bytes()),
-            id.0,
-            version.0,
-            hex(text.as_bytes())
-        );
         let mut writes = Vec::new();
         for shard in catalog.shards.values() {
             if shard.id != id && !catalog.is_joining(shard.id) && writes.len() < WITNESSES_MAX {
-                writes.push(timeout(WRITE_MAX, self.write_witness(&shard.primary, &sql)));
+                writes.push(timeout(WRITE_MAX, write(self.member(&shard.primary), &sql)));
             }
         }
-        join_all(writes).await.iter().all(|it| matches!(it, Ok(Ok(())))).then_some(*version)
+        join_all(writes).await.iter().all(|it| matches!(it, Ok(Ok(())))).then_some(version)
     }
+}
 
-    async fn write_witness(&self, server: &ServerAddress, sql: &str) -> Result<(), MemberError> {
-        let mut member = self.member(server);
-        member.connect().await?;
-        member.pin();
-        member.ask("SET sql_log_bin = 0, lock_wait_timeout = 1, autocommit = 1", ORDER_MAX).await?;
-        if !member.is_busy(EXISTS).await? {
-            member.ask(CREATE, ORDER_MAX).await?;
-        }
-        member.ask(sql, ORDER_MAX).await.map(drop)
+/// The version of a shard's record, and the statement that stores it.
+pub(crate) fn statement(catalog: &Catalog, id: ShardId) -> Option<(Epoch, String)> {
+    let Record { version, text } = catalog.records.get(record::KIND)?.get(&id.to_string())?;
+    let sql = format!(
+        "REPLACE INTO mysql.shardline_history VALUES (x'{}', {}, {}, x'{}')",
+        hex(ClusterIdentity::of(catalog)?.id.as_bytes()),
+        id.0,
+        version.0,
+        hex(text.as_bytes())
+    );
+    Some((*version, sql))
+}
+
+/// Runs a [`statement`].
+pub(crate) async fn write(mut member: Member, sql: &str) -> Result<(), MemberError> {
+    member.connect().await?;
+    member.pin();
+    member.ask("SET sql_log_bin = 0, lock_wait_timeout = 1, autocommit = 1", ORDER_MAX).await?;
+    if !member.is_busy(EXISTS).await? {
+        member.ask(CREATE, ORDER_MAX).await?;
     }
+    member.ask(sql, ORDER_MAX).await.map(drop)
+}
+
+/// The version of a shard's record that a server has; 0 if it has none.
+pub(crate) async fn read_version(
+    member: &mut Member,
+    catalog: &Catalog,
+    id: ShardId,
+) -> Result<Epoch, MemberError> {
+    if !member.is_busy(EXISTS).await? {
+        return Ok(Epoch(0));
+    }
+    let cluster = ClusterIdentity::of(catalog).map(|it| hex(it.id.as_bytes())).unwrap_or_default();
+    let sql = format!(
+        "SELECT epoch FROM mysql.shardline_history WHERE cluster = x'{cluster}' AND shard = {}",
+        id.0
+    );
+    Ok(Epoch(member.texts(&sql).await?.concat().first().map_or(0, |it| number(it))))
 }
 
 const EXISTS: &str = "SELECT 1 FROM information_schema.tables \

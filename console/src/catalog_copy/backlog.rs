@@ -18,7 +18,7 @@ const CHANGES_MAX: usize = 4_096;
 const BYTES_MAX: usize = 8 << 20;
 /// The kinds of records that only describe what was observed. Writing the copy for them would be
 /// wasted, or would itself change what they observe.
-const OBSERVATIONS: [&str; 10] = [
+const OBSERVATIONS: [&str; 11] = [
     "alarm",
     "disk-use",
     "distant-replicas",
@@ -28,6 +28,7 @@ const OBSERVATIONS: [&str; 10] = [
     "panics",
     "self-check",
     "server_history",
+    "data_marks",
     "unsubscribed",
 ];
 

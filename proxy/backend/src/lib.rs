@@ -175,3 +175,7 @@ impl BackendError {
         }
     }
 }
+
+/// A named lock on a MySQL primary, held while a replica connects only to disconnect again. An account
+/// statement that counted on that replica would block its next login.
+pub const RECONNECT_LOCK: &str = "shardline.replica_reconnect";

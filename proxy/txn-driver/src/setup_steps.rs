@@ -7,7 +7,7 @@ use crate::{
     restricted::{self, Restriction},
     setup::{IncarnationCredentials, SetupError},
 };
-use shardline_backend::TextResult;
+use shardline_backend::{RECONNECT_LOCK, TextResult};
 use shardline_meta_client::generation::{Generation, NEWEST_INCARNATION};
 use shardline_model::{id::Incarnation, sql::quote_string};
 use shardline_txn::sql::{self, SCHEMA_VERSION, SETUP};
@@ -243,7 +243,10 @@ pub(super) async fn run_account_statement(
 
 async fn wait_for_replica(connection: &mut ControlConnection) -> Result<(), ControlError> {
     let deadline = Instant::now() + CONTROL_TIMEOUT;
-    while lacks_semi_sync_replica(texts(connection.query(ACKNOWLEDGING).await?)) {
+    let holder = format!("SELECT IS_USED_LOCK('{RECONNECT_LOCK}')");
+    while lacks_semi_sync_replica(texts(connection.query(ACKNOWLEDGING).await?))
+        || first(connection.query(&holder).await?).is_some()
+    {
         if Instant::now() >= deadline {
             return Err(ControlError::Unreachable(
                 "no semisynchronous replica is connected to acknowledge commits".into(),

@@ -300,3 +300,104 @@ async fn switchover_and_failover_succeed_after_a_transaction_that_replicas_do_no
     write(&group, "b").await?;
     expect_rows(&mut group, "a,b").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_tables_with_a_current_binary_log_are_fenced() -> Result<()> {
+    let mut group = start(&[]).await?;
+    write(&group, "a").await?;
+    group.wait_redundant().await?;
+    group.server(0, 0).take_image()?;
+    let imaged = group.cluster.catalog().await?.epoch.0;
+    write(&group, "b").await?;
+    wait::until("the servers have later marks", HANG, async || {
+        let catalog = group.cluster.catalog().await?;
+        let record = catalog.records.get("data_marks").and_then(|it| it.values().next());
+        let marks: std::collections::BTreeMap<String, u64> =
+            serde_json::from_str(&record.context("no marks")?.text)?;
+        ensure!(marks.into_values().min() > Some(imaged));
+        Ok(())
+    })
+    .await?;
+
+    group.cut_power(&[0]).await?;
+    let folder = group.server(0, 0).folder().to_owned();
+    for file in fs::read_dir(folder.join("data"))?.flatten() {
+        if file.file_name().to_string_lossy().starts_with("binlog") {
+            fs::copy(file.path(), folder.join("image/data").join(file.file_name()))?;
+        }
+    }
+    group.server(0, 0).restore_image().await?;
+    for server in 0..3 {
+        group.server(0, server).restart().await?;
+    }
+    group.wait_journal(0, "older than its binary log").await?;
+    group.wait_journal(0, "may have lost writes").await?;
+    run_runbook(&group).await?;
+    write(&group, "c").await?;
+    expect_rows(&mut group, "a,b,c").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_with_a_filter_is_not_promoted() -> Result<()> {
+    let mut group = start(&[]).await?;
+    write(&group, "a").await?;
+    group.wait_redundant().await?;
+    let ignore = async |group: &mut ReplicatedCluster, tables: &str| {
+        let set = match is_mysql() {
+            true => format!("CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = ({tables})"),
+            false => format!("SET GLOBAL replicate_ignore_table = '{tables}'"),
+        };
+        group.cluster.proxies[0].process.freeze()?;
+        let mut replica = group.server(0, 1).connect().await?;
+        sql::run(&mut replica, &["STOP REPLICA", &set, "START REPLICA"]).await?;
+        group.cluster.proxies[0].process.thaw()
+    };
+    ignore(&mut group, "d.t").await?;
+    write(&group, "b").await?;
+    let complete = group.server(0, 2);
+    wait::until("the other replica has the row", HANG, || async {
+        ensure!(
+            sql::value(&mut complete.connect().await?, "SELECT COUNT(*) FROM d.t").await? == "2"
+        );
+        Ok(())
+    })
+    .await?;
+
+    group.server(0, 0).kill().await?;
+    group.wait_journal(0, "has a replication filter").await?;
+    run_runbook(&group).await?;
+    ensure!(group.primary(0).await? == 2);
+    write(&group, "c").await?;
+    group.server(0, 0).restart().await?;
+    ignore(&mut group, "").await?;
+    let rebuilding = format!("rebuilding replica 127.0.0.1:{}", group.server(0, 1).port());
+    group.wait_journal(0, &rebuilding).await?;
+    expect_rows(&mut group, "a,b,c").await
+}
+
+/// The new proxy creates its account while the first rebuilt replica starts to acknowledge.
+#[tokio::test(flavor = "multi_thread")]
+async fn last_copy_serves_after_a_forced_switchover() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "1", "--replicas", "1"], None).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        "INSERT INTO d.t VALUES (1)",
+    ];
+    sql::run(&mut cluster.connect().await?, &setup).await?;
+    let dir = cluster.dir().display().to_string();
+    let stopped = up::run_shardline(["down", "--dir", &dir]).await?;
+    ensure!(stopped.status.success(), "{stopped:?}");
+    fs::remove_dir_all(cluster.dir().join("shards/s1/data"))?;
+
+    cluster.restart(&[]).await?;
+    let forced =
+        up::run_shardline(["shard", "switchover", "s1", "--force", "--yes", "--dir", &dir]).await?;
+    ensure!(forced.status.success(), "{forced:?}");
+    wait::until("the shard serves", HANG, || async {
+        sql::run(&mut cluster.connect().await?, &["REPLACE INTO d.t VALUES (2)"]).await
+    })
+    .await?;
+    ensure!(sql::value(&mut cluster.connect().await?, "SELECT SUM(id) FROM d.t").await? == "3");
+    Ok(())
+}

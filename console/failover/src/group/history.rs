@@ -120,7 +120,7 @@ impl HistoryTracker {
         let server = self.record.server_mut(name);
         let progress = self.replicas.entry(name.to_owned()).or_default();
         let has_restarted = server.instance.started_unix_s != status.instance.started_unix_s;
-        let has_lost_data = server.shortfall(status).is_some();
+        let has_lost_data = server.shortfall(status).is_some() || status.is_filtered();
         let is_receiving = status.replication.as_ref().is_some_and(|one| one.receiving);
         let has_lost_relay_log = !status.has_source(primary)
             || (has_restarted && !status.durable_relay_log)
@@ -133,7 +133,7 @@ impl HistoryTracker {
             server.has_restarted = true;
             progress.target = None;
         }
-        if server.has_other_identity(status) {
+        if server.has_other_identity(status) || status.is_filtered() {
             server.fork = Some(GtidHistory::default());
         }
         if has_lost_data {

@@ -20,6 +20,11 @@ pub(super) fn reconcile(
     let address = || replica.address.clone();
     let rebuild = |reason: String| Some(Command::Rebuild(address(), reason));
     let follows = status.follows(&record.primary);
+    let is_silent = probe.distant && replica.near;
+    if status.is_filtered() {
+        // A rebuild is futile until the filter is removed, and commits may need its acknowledgement.
+        return (!follows).then(|| Command::Follow(address(), !is_silent));
+    }
 
     let replication = status.replication.as_ref();
     if known.fork.is_some() || !follows {
@@ -52,7 +57,6 @@ pub(super) fn reconcile(
     {
         return rebuild("its data directory was replaced or rolled back".to_owned());
     }
-    let is_silent = probe.distant && replica.near;
     Some(Command::Follow(address(), !is_silent))
 }
 

@@ -118,5 +118,7 @@ mod tests {
         let records =
             Walker::json(&[("gtids", "0-1-1"), ("fork", "0-1-1")]).layout::<StoredRecords>();
         layout::check("catalog-records", ClusterVersion::CURRENT.0, &records);
+        let marks = Walker::json(&[]).layout::<shardline_failover::data_marks::DataMarks>();
+        layout::check("data-marks", 1, &marks);
     }
 }

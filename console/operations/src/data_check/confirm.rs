@@ -102,8 +102,8 @@ async fn prepare_repair(
         let definition =
             readers.query(*shard, &format!("SHOW CREATE TABLE {}", side.table)).await?;
         if !ShownTable::parse(&definition.concat().pop().unwrap_or_default()).has_engine("InnoDB") {
-            let text =
-                "the copies differ, and only InnoDB tables can be repaired; change its engine";
+            let text = "the copies differ, and only InnoDB tables can be repaired; change its engine \
+                 (after --serve-unrepaired, if the shard does not serve)";
             return Err(OperationError::precondition("data_check", text));
         }
         readers.query(*shard, CREATE_MARK).await?;

@@ -6,6 +6,7 @@ use crate::{recovery::backups::COMPLETE, statistics::live::DigestOrder};
 use futures_util::future::join_all;
 use shardline_accounts::login::PEER_USER;
 use shardline_admin::{
+    dialect::REPLICATION_FILTERS,
     error::OperationError,
     server::{Server, number, place},
 };
@@ -294,9 +295,14 @@ pub(crate) async fn replication(
         found.cloned().flatten()
     };
     let runs = |old, new| text(old, new).as_deref() == Some("Yes");
-    let errors = [text("last_sql_error", ""), text("last_io_error", "")];
+    let mut filters = REPLICATION_FILTERS.iter().map(|name| name.to_lowercase());
+    let filter = filters.find(|name| text(name, "").is_some_and(|value| !value.is_empty()));
+    let skips =
+        filter.as_ref().map(|name| format!("{name} makes it skip changes; remove that filter"));
+    let errors = [skips, text("last_sql_error", ""), text("last_io_error", "")];
     Ok(Some(ReplicationFacts {
-        runs: runs("slave_io_running", "replica_io_running")
+        runs: filter.is_none()
+            && runs("slave_io_running", "replica_io_running")
             && runs("slave_sql_running", "replica_sql_running"),
         lag_s: text("seconds_behind_master", "seconds_behind_source")
             .and_then(|text| text.parse().ok()),
