@@ -78,3 +78,35 @@ async fn an_event_runs_once_and_survives_a_proxy() -> Result<()> {
     ensure!(others == [["once+05:30", "8"]], "{others:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_waits_for_its_shard() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    sql::run(&mut client, &["SET GLOBAL event_scheduler = OFF"]).await?;
+    for shard in ["s1", "s2"] {
+        let setup = [
+            format!("CREATE DATABASE {shard}"),
+            format!("CREATE TABLE {shard}.t (n INT) SINGLE ON {shard}"),
+            format!(
+                "CREATE EVENT {shard}.e ON SCHEDULE AT NOW() + INTERVAL 3 SECOND DO INSERT INTO t VALUES (1)"
+            ),
+        ];
+        sql::run(&mut client, &setup).await?;
+    }
+    let has_run = async |shard: &str| {
+        wait::until("the event has run", shardline_tests::timing::HANG, async || {
+            sql::value(&mut cluster.connect(0).await?, &format!("SELECT n FROM {shard}.t")).await
+        })
+        .await
+    };
+
+    let mut first = cluster.shards[0].connect().await?;
+    sql::run(&mut first, &["SET GLOBAL read_only = ON"]).await?;
+    sql::run(&mut client, &["SET GLOBAL event_scheduler = ON"]).await?;
+    has_run("s2").await?;
+    ensure!(sql::rows(&mut client, "SHOW EVENTS FROM s1").await?.len() == 1);
+    sql::run(&mut first, &["SET GLOBAL read_only = OFF"]).await?;
+    has_run("s1").await.map(drop)
+}
