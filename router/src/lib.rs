@@ -48,6 +48,7 @@ pub use splice::{literal_text, utf8_literal};
 pub mod access_set;
 use shardline_lexer::statement_digest;
 pub mod template;
+pub mod variable_hints;
 pub mod view;
 mod word;
 pub mod write_statement;

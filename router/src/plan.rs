@@ -286,6 +286,8 @@ pub enum Rewrite {
     SkipChecks,
     /// Run the stored functions with side effects first: [`crate::side_effects`].
     CallFunctions,
+    /// Set the variables that its hints name: [`crate::variable_hints`].
+    SetVariables,
 }
 
 /// A schema change. The sharding clauses are already removed from `sql`.

@@ -41,7 +41,10 @@ impl Refusal {
             Rewrite::ExpandSearch => 1191,
             Rewrite::InlineParameters => 1210,
             Rewrite::ConvertNames => 1300,
-            Rewrite::RowByRow | Rewrite::SkipChecks | Rewrite::CallFunctions => NOT_SUPPORTED,
+            Rewrite::RowByRow
+            | Rewrite::SkipChecks
+            | Rewrite::SetVariables
+            | Rewrite::CallFunctions => NOT_SUPPORTED,
         };
         Self { rewrite: Some(rewrite), ..Self::new(code, reason, hint) }
     }

@@ -88,6 +88,7 @@ impl Session {
                 Rewrite::ExpandSearch
                 | Rewrite::RowByRow
                 | Rewrite::SkipChecks
+                | Rewrite::SetVariables
                 | Rewrite::CallFunctions,
                 _,
             )) => {

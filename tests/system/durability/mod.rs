@@ -14,6 +14,7 @@ pub(crate) mod exact_moves;
 mod expression_settings;
 mod first_rows;
 mod generated_columns;
+mod hidden_tables;
 mod in_doubt;
 mod large_binlog;
 mod large_transaction;

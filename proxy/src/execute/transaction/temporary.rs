@@ -61,7 +61,7 @@ impl TemporaryTables {
         self.tables.iter().any(is)
     }
 
-    fn hide_any(&self, catalog: &Catalog) -> bool {
+    pub(crate) fn hide_any(&self, catalog: &Catalog) -> bool {
         self.tables.iter().any(|table| catalog.table(&table.database, &table.name).is_some())
     }
 

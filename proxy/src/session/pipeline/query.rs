@@ -19,10 +19,11 @@ use crate::{
 use shardline_backend::config::ReadFrom;
 use shardline_model::{catalog::Catalog, id::TableId};
 use shardline_router::{
-    plan::{Plan, SessionStatement},
+    plan::{Plan, Rewrite, SessionStatement},
     router::Scratch,
     sequence_values::SequenceCalls,
     template::{BindError, BindInput, Template},
+    variable_hints::VariableHints,
     view::SessionView,
 };
 use shardline_stats::Phase;
@@ -309,6 +310,12 @@ impl Session {
         known: Option<&mut Option<CachedTemplate>>,
         catalog: &Arc<Catalog>,
     ) -> Result<AnnotatedPlan, PlanObstacle> {
+        if VariableHints::of(statement.sql, self.exec.mode).is_some() {
+            let error =
+                SqlError::not_supported("SET_VAR hint", "SET the variable before the statement");
+            return Err(PlanObstacle::Rewrite(Rewrite::SetVariables, error));
+        }
+
         let may_everything = self.is_exempt_from_checks(catalog);
         let view = SessionView {
             database: self.exec.state.database(),

@@ -4,7 +4,6 @@ use crate::{
     execute::transaction::old_values::{NO_ROWS, ReplacedRows, expression_settings},
     session::{Session, statements::sql_prepare::with_values},
 };
-use shardline_backend::state::SqlLiteral;
 use shardline_model::{catalog::Table, sql::quote_identifier};
 use shardline_router::{
     access_set::{AccessSet, Keys, RowKeySpace},
@@ -26,12 +25,7 @@ pub(super) fn of_write(
         return Vec::new();
     }
 
-    let mut state = session.exec.state.clone();
-    if !session.exec.mode.is_mariadb()
-        && let Some(zone) = hinted_zone(input.sql)
-    {
-        let _ = state.set_variable("time_zone", zone);
-    }
+    let state = &session.exec.state;
     // MySQL evaluates CHECK constraints in a compensation too, and the catalog does not list them.
     let has_expressions = |table: &Table| {
         !session.exec.mode.is_mariadb() || table.generated_columns().next().is_some()
@@ -43,7 +37,7 @@ pub(super) fn of_write(
             .is_some_and(|it| it.depends_on_session() || (has_settings && has_expressions(it)))
     });
     let zones = zoned
-        .map(|name| ReplacedRows::new(TableName::clone(name), Some(NO_ROWS.to_owned()), &state));
+        .map(|name| ReplacedRows::new(TableName::clone(name), Some(NO_ROWS.to_owned()), state));
     // An import writes the rows of an aborted transaction again.
     let Some(effects) = effects.filter(|_| session.importer.is_none()) else {
         return zones.collect();
@@ -59,19 +53,9 @@ pub(super) fn of_write(
         let parts = own.into_iter().chain(shard_keys(table, touches)).map(|it| format!("({it})"));
         let condition = parts.reduce(|own, keys| format!("{own} AND {keys}"));
         let is_shared = !session.exec.is_temporary(&name);
-        is_shared.then(|| ReplacedRows::new(name, condition, &session.exec.state))
+        is_shared.then(|| ReplacedRows::new(name, condition, state))
     });
     entries.chain(zones).collect()
-}
-
-/// The zone of MySQL's optimizer hint `SET_VAR(time_zone = '..')`, which follows the first keyword.
-fn hinted_zone(sql: &[u8]) -> Option<SqlLiteral> {
-    let head = &sql[..sql.iter().position(|byte| *byte == b'(')?];
-    let hints = &sql[head.windows(3).position(|it| it == b"/*+")?..];
-    let hints = str::from_utf8(&hints[..hints.windows(2).position(|it| it == b"*/")?]).ok()?;
-    let hints = hints.to_lowercase().replace(char::is_whitespace, "");
-    let (zone, _) = hints.split_once("set_var(time_zone=")?.1.split_once(')')?;
-    SqlLiteral::text(zone.trim_matches(['\'', '"']).as_bytes(), None).ok()
 }
 
 fn condition(

@@ -14,6 +14,7 @@ use shardline_router::{
     search::QueryExpansion,
     sequence_values::SequenceCalls,
     template::literal_sql,
+    variable_hints::VariableHints,
 };
 use std::{borrow::Cow, sync::Arc, time::Instant};
 
@@ -35,6 +36,12 @@ impl Session {
             Rewrite::SkipChecks => {
                 drop(catalog);
                 Box::pin(self.run_unchecked(statement)).await
+            }
+            Rewrite::SetVariables => {
+                drop(catalog);
+                let hints = VariableHints::of(statement.sql, self.exec.mode).ok_or(error)?;
+                let plain = Statement { sql: &hints.sql, ..statement };
+                Box::pin(self.set_for(&hints.assignments, plain)).await
             }
             Rewrite::ExpandSearch => Box::pin(self.search_twice(statement, catalog)).await,
             Rewrite::InlineParameters if statement.literals.is_none() => {

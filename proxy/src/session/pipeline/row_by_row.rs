@@ -1,6 +1,7 @@
 //! Writes whose foreign keys, triggers or explicit ids the proxy must handle itself. The statement
 //! runs as many statements in one transaction; see [`shardline_rowwise`].
 
+mod hidden_tables;
 mod host;
 mod old_values;
 mod safe_updates;
@@ -137,7 +138,12 @@ impl Session {
         {
             return Err(PlanObstacle::Refused(SqlError::table_in_use(&table.table)));
         }
-        let Some(effects) = self.effects(template, sql, catalog) else { return Ok(()) };
+        let effects = self.effects(template, sql, catalog);
+        if self.exec.temporary.is_any() && checks_foreign_keys(&self.exec) {
+            hidden_tables::check(&self.exec, (template, sql), effects)
+                .map_err(PlanObstacle::Refused)?;
+        }
+        let Some(effects) = effects else { return Ok(()) };
         let checks = checks_foreign_keys(&self.exec)
             && self.row_by_row.has_local_parents != Some(catalog.planned);
         let mut needs_proxy = effects.fires_in_proxy || (checks && effects.checks_in_proxy);

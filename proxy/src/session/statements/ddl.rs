@@ -64,11 +64,18 @@ impl Session {
         sql: &[u8],
         position: Position,
     ) -> Result<(), Failure> {
-        match ddl.kind {
+        match &ddl.kind {
+            DdlKind::CreateTableAs { table, .. } if self.exec.is_temporary(table) => {
+                let what =
+                    format!("a temporary table would hide '{}' while it is filled", table.table);
+                return Err(SqlError::not_supported(what, "give one of them another name").into());
+            }
+            DdlKind::CreateTableAs { query, .. } => {
+                commit_before(self, &[&ddl.sql, &b"\n"[..], &sql[query.clone()]].concat()).await?;
+            }
             DdlKind::CreateDatabase { .. }
             | DdlKind::AlterDatabase { .. }
             | DdlKind::CreateTable { .. }
-            | DdlKind::CreateTableAs { .. }
             | DdlKind::AlterTable { .. }
             | DdlKind::CreateView { .. } => commit_before(self, &ddl.sql).await?,
             // The router has parsed all of the statement.

@@ -37,7 +37,6 @@ pub(super) async fn maintain_tables(
     protocol: Protocol,
     position: Position,
 ) -> Result<(), Failure> {
-    exec.commit_implicitly().await?;
     if Lexer::tokenize(sql, exec.mode).is_ok_and(|tokens| tokens.is_keyword(0, "REPAIR")) {
         let mut repaired = Table::of_text(&COLUMNS);
         for name in tables {

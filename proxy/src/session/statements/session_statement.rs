@@ -144,6 +144,7 @@ impl Session {
                 .await;
             }
             SessionStatement::MaintainTables { tables } => {
+                Box::pin(super::implicit_commit::commit_before(self, sql)).await?;
                 return Box::pin(maintain::maintain_tables(
                     &mut self.exec,
                     &tables,

@@ -9,7 +9,9 @@ use crate::{
 };
 use shardline_backend::state::SqlLiteral;
 use shardline_model::sql::quote_identifier;
-use shardline_router::{call_dependencies::is_plain_value, plan::Assignment};
+use shardline_router::{
+    call_dependencies::is_plain_value, plan::Assignment, variable_hints::parse_alike,
+};
 use shardline_wire::connection::Overflow;
 use std::time::Instant;
 
@@ -71,7 +73,7 @@ impl Session {
     }
 
     /// Runs a statement with temporary variable values, which are restored even on failure.
-    pub(super) async fn set_for(
+    pub(crate) async fn set_for(
         &mut self,
         assignments: &[Assignment],
         statement: Statement<'_>,
@@ -79,8 +81,7 @@ impl Session {
         let (before, mode, settings) =
             (self.exec.state.clone(), self.exec.mode, self.exec.settings.clone());
         let done = match self.set(assignments).await {
-            // A server parses the whole text before it applies the new sql_mode.
-            Ok(()) if self.exec.mode != mode => Err(SqlError::not_supported(
+            Ok(()) if !parse_alike(self.exec.mode, mode) => Err(SqlError::not_supported(
                 "SET STATEMENT sets an sql_mode that changes how the statement is parsed",
                 "SET SESSION sql_mode before the statement and restore it afterwards",
             )

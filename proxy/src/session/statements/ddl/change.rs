@@ -263,6 +263,10 @@ impl Session {
         };
         let (mut there, missing): (Vec<_>, Vec<_>) = tables.iter().partition(known);
         drop(catalog);
+        if !missing.is_empty() && !if_exists && !self.exec.mode.is_mariadb() {
+            // MySQL then drops none.
+            there.clear();
+        }
         while !there.is_empty() {
             let count = there.len();
             let mut left = Vec::new();
