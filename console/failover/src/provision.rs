@@ -43,12 +43,8 @@ pub async fn provision(
     let (from, to) = (place(source), place(&target.address));
     tracing::info!(from, to, "provisioning server from a full copy");
     let mut server = Server::connect(&from, source, &target.account).await?;
-    if target.dialect == Dialect::Mysql
-        && let Some(table) = uncloned_table(&mut server).await?
-    {
-        let message = format!("a clone would lack the rows of {table}, which is not InnoDB");
-        return Err(OperationError::precondition("clone", message)
-            .hint("convert it with ALTER TABLE ... ENGINE = InnoDB"));
+    if target.dialect == Dialect::Mysql {
+        require_clonable(&mut server).await?;
     }
     mark_incomplete(&mut target).await?;
     match target.dialect {
@@ -182,6 +178,14 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
         target.execute(&format!("GRANT {role} TO {user}@{host}{option}")).await?;
     }
     Ok(())
+}
+
+/// Fails unless a clone of a MySQL server would have all of its rows.
+pub(crate) async fn require_clonable(source: &mut Server) -> Result<(), OperationError> {
+    let Some(table) = uncloned_table(source).await? else { return Ok(()) };
+    let message = format!("a clone would lack the rows of {table}, which is not InnoDB");
+    Err(OperationError::precondition("clone", message)
+        .hint("convert it with ALTER TABLE ... ENGINE = InnoDB"))
 }
 
 /// Provisions a MySQL server with the clone plugin. The target's process manager restarts it.

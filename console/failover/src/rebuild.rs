@@ -5,11 +5,15 @@ use crate::{
     Supervisor,
     blocked_copy::break_deadlocks,
     claim::{Claim, Premise},
-    provision::{empty, provision},
+    provision::{empty, provision, require_clonable},
     record::GroupRecord,
     salvage,
 };
-use shardline_admin::{error::OperationError, server::place};
+use shardline_admin::{
+    dialect::Dialect,
+    error::OperationError,
+    server::{Server, place},
+};
 use shardline_local::{
     saved::{KEEP_DAYS, SavedData},
     servers::LocalShards,
@@ -28,6 +32,10 @@ use tokio::task::JoinHandle;
 
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
+
+/// Finds a table for which a clone would log an errant `TRUNCATE`, and be rebuilt again.
+const MEMORY_TABLE: &str = "SELECT table_schema, table_name FROM information_schema.tables \
+     WHERE engine = 'MEMORY' AND table_type = 'BASE TABLE' LIMIT 1";
 
 /// The rebuilds of one shard. Only one runs at a time, so that the other replicas keep their data.
 #[derive(Default)]
@@ -132,9 +140,14 @@ impl Rebuild {
             let text = "that requires the auto policy: shardline shard failover auto";
             return Err(OperationError::precondition("policy", text));
         }
+        let replays_log = self.local.is_some()
+            && !self.is_repeated
+            && supervisor.member(&shard.primary).has_whole_log().await?;
+        if !replays_log && replica.dialect == Dialect::Mysql {
+            self.check_clone(&mut replica).await?;
+        }
         let salvage = self.save(&mut replica).await?;
 
-        let has_whole_log = supervisor.member(&shard.primary).has_whole_log().await?;
         let kept = match &salvage {
             Salvage::Nothing => "it has no data that the primary lacks".to_owned(),
             Salvage::File(path) | Salvage::DataDirectory(path) => format!(
@@ -164,7 +177,7 @@ impl Rebuild {
         }
         supervisor.update_record(shard, |record| record.forget_data(name)).await?;
 
-        if self.local.is_some() && has_whole_log && !self.is_repeated {
+        if replays_log {
             // With a new server id it accepts all events. The next probe decides who acknowledges.
             replica.follow(&shard.primary, false).await?;
             return Ok("the primary's binary log");
@@ -174,6 +187,23 @@ impl Rebuild {
             done = provision(&shard.primary, replica, &catalog) => done.map(|()| "a copy of the primary"),
             never = break_deadlocks(supervisor.member(&shard.primary)) => match never {},
         }
+    }
+
+    /// Fails if a clone would be no better than the replica, before that is erased.
+    async fn check_clone(&self, replica: &mut Claim) -> Result<(), OperationError> {
+        let primary = &self.shard.primary;
+        let mut source = Server::connect(&place(primary), primary, &replica.account).await?;
+        // One that has stopped is rebuilt anyway: commits may be waiting for it.
+        if replica.status().await?.is_connected()
+            && let Some(table) = source.texts(MEMORY_TABLE).await?.pop()
+        {
+            let text = format!(
+                "every restart empties {}; convert it from MEMORY to InnoDB",
+                table.join(".")
+            );
+            return Err(OperationError::precondition("clone", text));
+        }
+        require_clonable(&mut source).await
     }
 
     /// Stops the replica's replication, and saves what the primary may lack.

@@ -5,7 +5,8 @@ use crate::{cursor::Cursor, plan::Refusal};
 const ROUTINES: &str = "it would see only one shard's rows";
 const ROUTINES_HINT: &str =
     "create a procedure and CALL it, or run the statements from the application";
-const MAINTENANCE_HINT: &str = "run it on each server; SHOW SHARDS lists them";
+const MAINTENANCE_HINT: &str =
+    "run it on each server, on replicas with sql_log_bin = 0; SHOW SHARDS lists them";
 const ADMIN: &str = "it administers a single server, and the cluster has several";
 const XA: &str = "the cluster coordinates its own transactions";
 

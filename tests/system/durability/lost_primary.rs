@@ -401,3 +401,46 @@ async fn last_copy_serves_after_a_forced_switchover() -> Result<()> {
     ensure!(sql::value(&mut cluster.connect().await?, "SELECT SUM(id) FROM d.t").await? == "3");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_with_an_errant_transaction_is_not_promoted() -> Result<()> {
+    let mut group = start(&[]).await?;
+    write(&group, "a").await?;
+    group.wait_redundant().await?;
+    group.checksums(0, "d.t").await?;
+
+    group.cluster.proxies[0].process.freeze()?;
+    let errant = ["SET GLOBAL read_only = OFF", "DELETE FROM d.t", "SET GLOBAL read_only = ON"];
+    sql::run(&mut group.server(0, 1).connect().await?, &errant).await?;
+    group.server(0, 0).kill().await?;
+    group.cluster.proxies[0].process.thaw()?;
+
+    group.wait_journal(0, "cannot promote a replica").await?;
+    run_runbook(&group).await?;
+    ensure!(group.primary(0).await? == 2);
+    group.server(0, 0).restart().await?;
+    group.wait_journal(0, "which the primary lacks").await?;
+    expect_rows(&mut group, "a").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_rejoins_after_its_memory_table_was_emptied() -> Result<()> {
+    let mut group = start(&[]).await?;
+    let mut client = group.cluster.connect(0).await?;
+    let setup =
+        ["CREATE TABLE d.m (id INT PRIMARY KEY) ENGINE = MEMORY", "INSERT INTO d.m VALUES (1)"];
+    sql::run(&mut client, &setup).await?;
+    group.checksums(0, "d.m").await?;
+    group.server(0, 1).kill().await?;
+    group.server(0, 1).restart().await?;
+    group.wait_redundant().await?;
+
+    sql::run(&mut client, &["UPDATE d.m SET id = 2"]).await?;
+    if is_mysql() {
+        group.wait_journal(0, "convert it from MEMORY").await?;
+        sql::run(&mut client, &["ALTER TABLE d.m ENGINE = InnoDB"]).await?;
+    }
+    group.wait_journal(0, "rebuilding replica").await?;
+    group.wait_redundant().await?;
+    group.checksums(0, "d.m").await.map(drop)
+}

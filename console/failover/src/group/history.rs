@@ -65,6 +65,7 @@ impl HistoryTracker {
         if let Some(status) = probe.primary.status() {
             self.verify_primary(now, probe, status);
         }
+        self.detect_errant_transactions(probe);
         let Some(serving) = self.serving(probe) else { return };
         for replica in &probe.replicas {
             let Some(status) = replica.status() else { continue };
@@ -152,6 +153,25 @@ impl HistoryTracker {
         }
         if !status.has_unread_relay_log() && !status.has_waiting_commit {
             server.fork.take_if(|fork| fork.contains(&status.received()));
+        }
+    }
+
+    /// Marks the replicas that someone has written to. They would seem to be the most advanced ones.
+    fn detect_errant_transactions(&mut self, probe: &ShardProbe) {
+        let serving = self.serving(probe);
+        for replica in &probe.replicas {
+            let Some(status) = replica.status() else { continue };
+            let follows = status.follows(&self.record.primary);
+            let server = self.record.server_mut(&replica.place());
+            // A trusted replica's position has all that it wrote as a former primary.
+            let known =
+                serving.map(|it| &it.history).or(server.is_trusted.then_some(&server.position));
+            let Some(known) = known.filter(|_| follows && server.fork.is_none()) else { continue };
+            if status.history.has_more_of(status.writer, known) {
+                let replicated = status.received().except_from(status.writer);
+                server.fork = Some(replicated.with(&status.history.intersection(known)));
+                self.distrust(&replica.place());
+            }
         }
     }
 
