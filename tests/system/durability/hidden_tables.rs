@@ -18,6 +18,7 @@ async fn a_write_that_needs_a_hidden_table_is_refused() -> Result<()> {
     for (hidden, allowed, refused) in [
         ("leaf", "INSERT INTO top VALUES (1)", "DELETE FROM top"),
         ("middle", "INSERT INTO middle VALUES (1)", "INSERT INTO leaf VALUES (1)"),
+        ("top", "DO 0", "ALTER TABLE leaf ADD FOREIGN KEY (id) REFERENCES d.top (id)"),
         ("fresh", "DELETE FROM top", "CREATE TABLE fresh SELECT 1 AS id"),
     ] {
         sql::run(&mut client, &[&format!("CREATE TEMPORARY TABLE {hidden} (id INT)"), allowed])

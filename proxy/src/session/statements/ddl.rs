@@ -49,6 +49,7 @@ use shardline_model::{
     table_definition::TableSharding,
 };
 use shardline_router::{
+    lexer::Lexer,
     plan::{Ddl, DdlKind, DuplicateHandling, ShardingClause, TableName},
     rule,
 };
@@ -69,6 +70,10 @@ impl Session {
                 let what =
                     format!("a temporary table would hide '{}' while it is filled", table.table);
                 return Err(SqlError::not_supported(what, "give one of them another name").into());
+            }
+            DdlKind::AlterTable { table, .. } if names_temporary_parent(self, table, &ddl.sql) => {
+                let what = "a temporary table hides the parent of the foreign key";
+                return Err(SqlError::not_supported(what, "give it another name").into());
             }
             DdlKind::CreateTableAs { query, .. } => {
                 commit_before(self, &[&ddl.sql, &b"\n"[..], &sql[query.clone()]].concat()).await?;
@@ -467,4 +472,17 @@ pub(crate) fn insert(
     };
     let head = format!("{verb} INTO {} ({}) ", full_name(table), names.join(", "));
     [head.as_bytes(), query].concat()
+}
+
+/// Whether an ALTER TABLE of `child` references a name that a temporary table has.
+fn names_temporary_parent(session: &Session, child: &TableName, sql: &[u8]) -> bool {
+    let Ok(tokens) = Lexer::tokenize(sql, session.exec.mode) else { return false };
+    let name = |at: usize| tokens.identifier(at).unwrap_or_default().into_owned();
+    (0..tokens.len()).filter(|at| tokens.is_keyword(*at, "REFERENCES")).any(|at| {
+        let (database, table) = match tokens.text(at + 2) {
+            b"." => (name(at + 1), name(at + 3)),
+            _ => (child.database.clone(), name(at + 1)),
+        };
+        session.exec.is_temporary(&TableName { database, table })
+    })
 }
