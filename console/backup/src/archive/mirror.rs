@@ -120,6 +120,13 @@ fn parse_chunk_name(name: &str) -> Option<ChunkRange> {
     Some((start.parse().ok()?, end.parse().ok()?))
 }
 
+/// Finds a chunk that is missing before another one, as after a lifecycle rule, and its index.
+fn first_gap(chunks: &[ChunkRange]) -> Option<(usize, ChunkRange)> {
+    let ends = [0].into_iter().chain(chunks.iter().map(|it| it.1));
+    let gaps = ends.zip(chunks).map(|(end, next)| (end, next.0.min(end + CHUNK_BYTES_MAX)));
+    gaps.enumerate().find(|(_, (start, end))| start < end)
+}
+
 /// Lists the current chunks in a bucket, and those superseded by a longer one at the same offset.
 async fn list_chunks(
     bucket: &Bucket,
@@ -345,6 +352,13 @@ impl ArchiveMirror {
         fingerprint: &Fingerprint,
         pieces: &mut Vec<ChunkRange>,
     ) -> Result<(), OperationError> {
+        while let Some((at, gap)) = first_gap(pieces) {
+            let bytes =
+                self.read(path, fingerprint, gap).map_err(|it| failed("read", path, &it))?;
+            self.bucket.write(file, &name(gap), bytes).await?;
+            pieces.insert(at, gap);
+        }
+
         let length = fingerprint.length;
         while pieces.last().map_or(0, |last| last.1) < length {
             let last = pieces.last().copied().unwrap_or_default();
@@ -456,6 +470,13 @@ async fn download(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn finds_deleted_chunks() {
+        assert_eq!(first_gap(&[(0, 5), (5, 9)]), None);
+        assert_eq!(first_gap(&[(0, 5), (7, 9)]), Some((1, (5, 7))));
+        assert_eq!(first_gap(&[(1 << 30, 1 << 31)]), Some((0, (0, CHUNK_BYTES_MAX))));
+    }
 
     #[test]
     fn pieces_are_called_by_their_places() {
