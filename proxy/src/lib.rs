@@ -17,5 +17,6 @@ pub mod error;
 
 pub mod operations;
 
+pub use cluster::peers::peer_password;
 pub use config::{ClientTls, Limits, ProxyConfig};
 pub use server::{Proxy, ProxyError};

@@ -144,7 +144,7 @@ impl ProxyConfig {
         distributed.begin(lease.incarnation()).map_err(ProxyError::Incarnation)?;
         let socket = self.socket.as_deref().map(|path| path.display().to_string());
         let statistics = Statistics::new(self.workers, config.traces_to.is_some());
-        let peer = peer_password(&self.backend);
+        let peer = peer_password(&self.backend.password);
         let peer = peer.map(|password| Verifiers::of_password(password.as_bytes())).transpose();
         let peer = peer.map_err(|error| ProxyError::Login(error.into()))?;
         let registry = Arc::new(Registry::new(limits.client_connections_max));

@@ -19,6 +19,7 @@ pub mod clone;
 mod dump;
 pub mod follow;
 mod points;
+mod recovered_catalog;
 
 pub mod archiver;
 pub mod generation;

@@ -10,7 +10,7 @@ use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
 use shardline_base::chain;
-use shardline_config::{Seed, rotation::Rotations};
+use shardline_config::{Seed, SharedSettings};
 use shardline_local::{
     Account, ServerBinaries,
     directory::{ClusterDir, ClusterDirState},
@@ -101,11 +101,12 @@ pub(super) async fn restore_servers(
     };
     past.bring(&homes, &login).await?;
     let mut catalog = relocate_catalog(&past.catalog, &homes);
-    // Once resumed, rotation and events continue as they were configured.
-    let rotations = Rotations::of(&past.catalog).change(&catalog);
-    for change in
-        rotations.into_iter().chain(catalog.with_event_scheduler(past.catalog.runs_events()))
-    {
+    // These name files and hosts of the original.
+    let mut shared = SharedSettings::of(&catalog);
+    shared.settings.client_authority = None;
+    shared.settings.proxy_protocol_from = None;
+    shared.settings.traces_to = None;
+    if let Some(change) = shared.change(&catalog) {
         catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
     }
     let mut brought = RestoredState { catalog, lives: BTreeSet::new(), numbers: BTreeMap::new() };

@@ -30,11 +30,11 @@ const LIMITS: TextLimits = TextLimits { rows_max: 100_000, bytes_max: 64 << 20 }
 const PURPOSE: &[u8] = b"shardline: from proxy to proxy";
 
 /// Derives [`PEER_USER`]'s password. `None` (no backend password) disables peer logins.
-pub(crate) fn peer_password(account: &BackendAccount) -> Option<String> {
-    if account.password.is_empty() {
+pub fn peer_password(backend_password: &str) -> Option<String> {
+    if backend_password.is_empty() {
         return None;
     }
-    let key = hmac::Key::new(hmac::HMAC_SHA256, account.password.as_bytes());
+    let key = hmac::Key::new(hmac::HMAC_SHA256, backend_password.as_bytes());
     let tag = hmac::sign(&key, PURPOSE);
     Some(tag.as_ref().iter().fold(String::new(), |mut text, byte| {
         // Writing to a String does not fail.
@@ -80,7 +80,7 @@ impl Shared {
             host => host,
         };
         let address = SocketAddr::new(host, self.port);
-        let password = peer_password(&self.startup.backend)?;
+        let password = peer_password(&self.startup.backend.password)?;
         Some(OwnLogin { address, user: PEER_USER.to_owned(), password })
     }
 
@@ -115,7 +115,7 @@ impl Shared {
 
     async fn log_in_to_peer(&self, address: &str) -> Result<BackendConnection, String> {
         let own = &self.startup.backend;
-        let password = peer_password(own).ok_or("the backend account has no password")?;
+        let password = peer_password(&own.password).ok_or("the backend account has no password")?;
         let (host, port) = address
             .rsplit_once(':')
             .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)))
@@ -166,11 +166,9 @@ mod tests {
 
     #[test]
     fn a_password_of_its_own_and_none_of_nothing() {
-        let account =
-            |password: &str| BackendAccount { user: "u".into(), password: password.into() };
-        let first = peer_password(&account("a")).unwrap();
+        let first = peer_password("a").unwrap();
         assert_eq!(first.len(), 64);
-        assert_ne!(Some(first), peer_password(&account("b")));
-        assert_eq!(peer_password(&account("")), None);
+        assert_ne!(Some(first), peer_password("b"));
+        assert_eq!(peer_password(""), None);
     }
 }

@@ -36,6 +36,7 @@ async fn an_overdue_event_runs_neither_in_a_recovery_nor_when_it_is_resumed() ->
         "CREATE EVENT d.tick ON SCHEDULE EVERY 1 SECOND DO REPLACE INTO d.ticks VALUES (1)",
     ];
     sql::run(&mut client, &statements).await?;
+    json(&original, &["rule", "set", "r", "--account", "sandbox", "--action", "block"]).await?;
     json(&original, &["backup", "archive", "set"]).await?;
     let at = archived_after(&original, shardline_base::unix_s()).await? + 1;
     archived_after(&original, at).await?;
@@ -69,4 +70,48 @@ async fn an_overdue_event_runs_neither_in_a_recovery_nor_when_it_is_resumed() ->
     let (nightly, _) = recovered.catalog().await?.event("d", "nightly").context("the event")?;
     ensure!(nightly.last_executed.is_none(), "{nightly:?}");
     until_count(&recovered, "d.t", "3").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_has_the_programs_users_and_policies_of_its_time() -> Result<()> {
+    let original = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let run = async |command: &str| json(&original, &Vec::from_iter(command.split(' '))).await;
+    let mut client = original.connect().await?;
+    let before = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "INSERT INTO d.t VALUES (1), (2), (3), (4), (5), (6), (7), (8)",
+        "CREATE EVENT d.dropped ON SCHEDULE AT '2036-01-01' DO DELETE FROM d.t",
+    ];
+    sql::run(&mut client, &before).await?;
+    let password = original.dir().join("leaver-password");
+    std::fs::write(&password, "Abcdef123456!xyz")?;
+    run(&format!("user add leaver --role dba --password-file {}", password.display())).await?;
+    run("backup archive set").await?;
+    archived_after(&original, shardline_base::unix_s()).await?;
+
+    let after = [
+        "DROP EVENT d.dropped",
+        "CREATE EVENT d.added ON SCHEDULE AT '2036-01-01' DO DO 1",
+        "CREATE FUNCTION d.total() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM d.t)",
+        "SET GLOBAL event_scheduler = OFF",
+    ];
+    sql::run(&mut client, &after).await?;
+    run("rule set one --account app --action refuse_scatter").await?;
+    run("policy set passwords failed_logins_max=3").await?;
+    ends_with(&original, 0, &["user", "remove", "leaver", "--yes"]).await?;
+    let at = archived_after(&original, shardline_base::unix_s() + 1).await?;
+    let at =
+        sql::value(&mut client, &format!("SELECT '1970-01-01 00:00:00' + INTERVAL {at} SECOND"))
+            .await?;
+
+    let archive = original.dir().join("backups/archive").display().to_string();
+    let recovered = UpCluster::start(&["--archive", &archive, "--at", &at], None).await?;
+    ensure!(sql::value(&mut recovered.connect().await?, "SELECT d.total()").await? == "8");
+    let catalog = recovered.catalog().await?;
+    ensure!(catalog.events().iter().map(|it| &it.0.name).eq(["added"]) && !catalog.runs_events());
+    ensure!(!catalog.access.users.contains_key("leaver"));
+    ensure!(catalog.records.contains_key(shardline_policy::RULES));
+    ensure!(json(&recovered, &["policy", "show"]).await? == run("policy show").await?);
+    Ok(())
 }

@@ -4,6 +4,7 @@ use super::{
     directory::ArchiveDir,
     follow::Follower,
     record::{RecoveryPoint, ShardPosition},
+    recovered_catalog::essence,
 };
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
 use shardline_binlog::gtid::executed::ExecutedGtids;
@@ -46,21 +47,6 @@ struct StoredCatalog {
     /// The latest epoch whose catalog is equivalent to the snapshot.
     same_until: Epoch,
     essence: Catalog,
-}
-
-/// Strips a catalog down to the parts that a restored cluster needs.
-fn essence(catalog: &Catalog) -> Catalog {
-    Catalog {
-        epoch: Epoch::default(),
-        planned: Epoch::default(),
-        barrier: None,
-        table_locks: BTreeMap::new(),
-        access: Arc::default(),
-        records: Arc::default(),
-        supervision: Arc::default(),
-        under: None,
-        ..catalog.clone()
-    }
 }
 
 /// Queries the `server_id` and GTID position of a shard's primary.

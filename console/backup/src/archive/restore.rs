@@ -9,6 +9,7 @@ use super::{
     large_statements::split,
     log_file::{files_after, start},
     record::{DumpFormat, RecoveryPoint},
+    recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
     replay_plan::{BinlogRange, ReplayPlan},
     tools::{LoginFile, Tool, Toolset},
@@ -25,7 +26,6 @@ use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::{Incarnation, ShardId},
 };
-use shardline_model::{event, function};
 use shardline_mysql::account::Account;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -442,18 +442,9 @@ pub fn relocate_catalog(past: &Catalog, homes: &BTreeMap<ShardId, RestoreTarget>
         }),
         None => shard.clone(),
     };
-    // Schedules, alarm receivers and other records belong to the old cluster.
-    let mut records = past.records.as_ref().clone();
-    records.retain(|kind, _| {
-        [function::KIND, event::KIND, shardline_admin::records::DEFAULTS].contains(&kind.as_str())
-    });
     Catalog {
         shards: past.shards.iter().map(|(id, shard)| (*id, moved(shard))).collect(),
-        barrier: None,
-        table_locks: BTreeMap::new(),
-        handovers: BTreeMap::new(),
-        records: Arc::new(records),
-        ..past.clone()
+        ..inherited(past)
     }
 }
 

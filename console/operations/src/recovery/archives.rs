@@ -6,6 +6,7 @@ use crate::control::records::VersionedRecord;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use shardline_accounts::login::PEER_USER;
 use shardline_admin::{error::OperationError, time::parse_ms};
 use shardline_backup::{
     archive::{
@@ -26,6 +27,7 @@ use shardline_backup::{
 };
 use shardline_base::{Shutdown, unix_s};
 use shardline_model::id::ShardId;
+use shardline_proxy::peer_password;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -391,7 +393,11 @@ impl RecoveryPoint {
         let arguments = ["--archive".into(), self.folder.into(), "--at".into(), at.into()];
         let sandbox = Sandbox::start(&dir, &arguments, self.server.as_deref(), BACK_MAX).await?;
         let taken = async {
-            let wanted = BackupOptions { source: sandbox.target().await?, ..wanted };
+            // Like any backup, it is exempt from the cluster's statement rules and time limits.
+            let mut source = sandbox.target().await?;
+            source.login.user = PEER_USER.to_owned();
+            source.login.password = peer_password(&source.account.password).unwrap_or_default();
+            let wanted = BackupOptions { source, ..wanted };
             let taken = take(&wanted, progress).await;
             wanted.source.meta.stop().await;
             taken
