@@ -3,7 +3,7 @@
 use crate::error::OperationError;
 use mysql_async::{Conn, OptsBuilder, Row, SslOpts, Value, prelude::Queryable};
 use shardline_base::chain;
-use shardline_model::catalog::{ServerAddress, Shard};
+use shardline_model::catalog::{Catalog, ServerAddress, Shard};
 use shardline_mysql::{account::Account, version::unsupported_server};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -85,6 +85,33 @@ impl Server {
             let message = format!("the server of shard {} is not supported: {reason}", self.name);
             Err(OperationError::precondition("unsupported_server", message))
         })
+    }
+
+    /// Returns the cluster's databases that `binlog_do_db` or `binlog_ignore_db` keeps out of the binlog.
+    pub async fn unlogged_databases(
+        &mut self,
+        catalog: &Catalog,
+    ) -> Result<Vec<String>, OperationError> {
+        let status = match self.texts("SHOW MASTER STATUS").await {
+            Ok(status) => status,
+            Err(_) => self.texts("SHOW BINARY LOG STATUS").await?,
+        };
+        let [_, _, only, ignored, ..] = &status.concat()[..] else { return Ok(Vec::new()) };
+        let lists = |list: &str, name: &str| format!(",{list},").contains(&format!(",{name},"));
+        let is_unlogged = |name: &&String| {
+            if only.is_empty() { lists(ignored, name) } else { !lists(only, name) }
+        };
+        Ok(catalog.databases.keys().filter(is_unlogged).cloned().collect())
+    }
+
+    /// Refuses a primary whose replicas or archive would lack a database's changes.
+    pub async fn refuse_binlog_filter(&mut self, catalog: &Catalog) -> Result<(), OperationError> {
+        let Some(database) = self.unlogged_databases(catalog).await?.pop() else { return Ok(()) };
+        let message = format!(
+            "shard {} does not log database {database}; remove binlog_do_db and binlog_ignore_db",
+            self.name
+        );
+        Err(OperationError::precondition("no_log", message))
     }
 
     /// Connects to a shard's primary, provided that it serves. A read-only primary is fenced or not

@@ -6,7 +6,10 @@ use crate::{
 };
 use shardline_admin::dialect::Dialect;
 use shardline_backend::RECONNECT_LOCK;
-use shardline_model::{catalog::ServerAddress, sql::quote_string};
+use shardline_model::{
+    catalog::ServerAddress,
+    sql::{kill_connection, quote_string},
+};
 use std::time::{Duration, Instant};
 
 /// Counts the heartbeats that a MariaDB replica has received.
@@ -33,23 +36,37 @@ impl Claim {
         // Resuming from coordinates inside a transaction would skip its first events. Such a
         // transaction is fetched again by GTID, and its acknowledgement covers all earlier ones.
         let between = self.is_between_transactions().await?;
+        let locked = match on && between && self.dialect == Dialect::Mysql {
+            true => Some(self.lock_reconnect().await?),
+            false => None,
+        };
         // MySQL's applier cannot stop inside one, but rolls it back when the I/O thread restarts.
         if between || self.dialect == Dialect::Mariadb {
             self.execute_translated("STOP SLAVE").await?;
         }
         self.set_acknowledges(on).await?;
-        let mut locked = None;
         if on && between {
-            if self.dialect == Dialect::Mysql {
-                let source = locked.insert(self.source().await?);
-                source.value(&format!("SELECT GET_LOCK('{RECONNECT_LOCK}', 1)")).await?;
-            }
             self.acknowledge_received().await?;
         }
         self.execute_translated("START SLAVE").await?;
         match locked {
             Some(source) => self.wait_for_dump_thread(source, SENT_BY_GTID).await,
             None => Ok(()),
+        }
+    }
+
+    /// Returns a connection to the primary that holds [`RECONNECT_LOCK`].
+    async fn lock_reconnect(&mut self) -> Result<Member, MemberError> {
+        let mut source = self.source().await?;
+        let lock = quote_string(RECONNECT_LOCK);
+        let holder =
+            format!("SELECT IF(GET_LOCK({lock}, 1), NULL, IFNULL(IS_USED_LOCK({lock}), 0))");
+        let Some(other) = source.value(&holder).await? else { return Ok(source) };
+        // A shard's commands run one at a time, so the holder is a former supervisor.
+        source.ask(&kill_connection(other), ORDER_MAX).await?;
+        match source.value(&holder).await? {
+            Some(other) => Err(source.error(format!("connection {other} still holds {lock}"))),
+            None => Ok(source),
         }
     }
 

@@ -1,8 +1,7 @@
 //! Finds a server whose tables were rolled back while its binary log, on another volume, was not. Its
 //! GTIDs then claim transactions that it lacks.
 //!
-//! Each server of a group stores the group's record in InnoDB, as a [witness](crate::witnesses) does.
-//! The catalog has the version that each data directory is known to have: its *mark*.
+//! The catalog has a number that only grows in each data directory: its *mark*.
 
 use crate::{
     Supervisor, SupervisorError,
@@ -15,7 +14,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use shardline_admin::server::place;
+use shardline_admin::server::{number, place};
 use shardline_base::Shutdown;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
@@ -24,23 +23,70 @@ use shardline_model::{
 };
 use std::collections::BTreeMap;
 
-/// The kind of these records. A record's name is its shard's id.
-pub const KIND: &str = "data_marks";
+/// Returns no row on MariaDB.
+const REDO_POSITION: &str = "SHOW GLOBAL STATUS LIKE 'Innodb_redo_log_flushed_to_disk_lsn'";
+
+/// What a mark counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MarkKind {
+    /// The version of the group's record that the server stores, as a [witness](witnesses) does.
+    RecordVersion,
+    /// MySQL's redo log position, because its replicas accept no write. A restart advances it too, which
+    /// hides a loss of less redo than that.
+    RedoPosition,
+}
+
+impl MarkKind {
+    /// The kind of the catalog records. A record's name is its shard's id.
+    pub(crate) fn record_kind(self) -> &'static str {
+        match self {
+            Self::RecordVersion => "data_marks",
+            Self::RedoPosition => "redo_marks",
+        }
+    }
+
+    async fn read(
+        self,
+        member: &mut Member,
+        catalog: &Catalog,
+        shard: ShardId,
+    ) -> Result<Option<u64>, MemberError> {
+        Ok(match self {
+            Self::RecordVersion => Some(witnesses::read_version(member, catalog, shard).await?.0),
+            Self::RedoPosition => read_redo_position(member).await?,
+        })
+    }
+}
+
+async fn read_redo_position(member: &mut Member) -> Result<Option<u64>, MemberError> {
+    Ok(member.texts(REDO_POSITION).await?.concat().last().map(|it| number(it)))
+}
+
+/// Every kind of mark.
+pub(crate) const KINDS: [MarkKind; 2] = [MarkKind::RecordVersion, MarkKind::RedoPosition];
+
+/// A mark that a server has, but the catalog does not yet.
+struct Mark {
+    kind: MarkKind,
+    identity: String,
+    value: u64,
+}
 
 /// The marks of one shard, by data identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DataMarks(BTreeMap<String, Epoch>);
+pub struct DataMarks(BTreeMap<String, u64>);
 
 impl DataMarks {
     /// Returns them with the version of their record.
-    fn read(catalog: &Catalog, shard: ShardId) -> (Self, Option<Epoch>) {
-        let record = catalog.records.get(KIND).and_then(|all| all.get(&shard.to_string()));
+    fn read(catalog: &Catalog, kind: MarkKind, shard: ShardId) -> (Self, Option<Epoch>) {
+        let record =
+            catalog.records.get(kind.record_kind()).and_then(|all| all.get(&shard.to_string()));
         let marks = record.and_then(|it| serde_json::from_str(&it.text).ok());
         (marks.unwrap_or_default(), record.map(|it| it.version))
     }
 
     /// The mark to look for on a server that has just restarted, and seems intact by its GTIDs.
-    fn expected(&self, record: &GroupRecord, name: &str, status: &ServerStatus) -> Option<Epoch> {
+    fn expected(&self, record: &GroupRecord, name: &str, status: &ServerStatus) -> Option<u64> {
         let known = record.servers.get(name)?;
         let has_restarted = known.instance.started_unix_s != status.instance.started_unix_s;
         let mark = self.0.get(known.instance.identity.as_ref()?)?;
@@ -70,17 +116,21 @@ pub(crate) async fn check(
     members: &mut [Member],
     probe: &mut ShardProbe,
 ) -> Option<GroupRecord> {
-    let (marks, _) = DataMarks::read(catalog, shard);
+    let marks = KINDS.map(|kind| (kind, DataMarks::read(catalog, kind, shard).0));
     let mut record = probe.record.clone();
     for (member, seen) in
         members.iter_mut().zip([&mut probe.primary].into_iter().chain(&mut probe.replicas))
     {
-        let Some(status) = seen.status() else { continue };
-        let Some(expected) = marks.expected(&record, &seen.place(), status) else { continue };
-        match witnesses::read_version(member, catalog, shard).await {
-            Ok(found) if found < expected => record.note_outdated_tables(&seen.place(), status),
-            Ok(_) => {}
-            Err(error) => seen.answer = ProbeOutcome::Strange(error.to_string()),
+        for (kind, marks) in &marks {
+            let Some(status) = seen.status() else { continue };
+            let Some(expected) = marks.expected(&record, &seen.place(), status) else { continue };
+            match kind.read(member, catalog, shard).await {
+                Ok(Some(found)) if found < expected => {
+                    record.note_outdated_tables(&seen.place(), status)
+                }
+                Ok(_) => {}
+                Err(error) => seen.answer = ProbeOutcome::Strange(error.to_string()),
+            }
         }
     }
     (record != probe.record).then_some(record)
@@ -90,15 +140,17 @@ impl Supervisor {
     /// Advances the marks while this process leads. They enter the catalog one interval after they
     /// were written, so that a power cut cannot undo one.
     pub(crate) async fn keep_data_marks(&self, id: ShardId, stop: &Shutdown) {
-        let mut written = DataMarks::default();
+        let mut written = Vec::new();
         let mut attempted = None;
         while stop.or(tokio::time::sleep(POSITION_INTERVAL)).await.is_some() {
             if !self.leads() {
-                written = DataMarks::default();
+                written.clear();
                 continue;
             }
-            if let Err(error) = self.store_marks(id, &written).await {
-                tracing::debug!(shard = %id, %error, "cannot record the data marks");
+            for kind in KINDS {
+                if let Err(error) = self.store_marks(id, kind, &written).await {
+                    tracing::debug!(shard = %id, %error, "cannot record the data marks");
+                }
             }
 
             let catalog = self.catalog();
@@ -109,44 +161,63 @@ impl Supervisor {
             }
             let record = GroupRecord::of(&catalog, shard);
             let servers = [&shard.primary].into_iter().chain(&shard.replicas);
-            let writes = Vec::from_iter(servers.map(|it| self.write_mark(it, &record, &sql)));
-            // A server that fails keeps its earlier mark, as does a read-only MySQL replica.
-            let marked = stop.or(join_all(writes)).await.into_iter().flatten().flatten().flatten();
-            written = DataMarks(marked.map(|identity| (identity, version)).collect());
+            let writes =
+                Vec::from_iter(servers.map(|it| self.write_mark(it, &record, version, &sql)));
+            // A server that fails keeps its earlier mark.
+            written =
+                stop.or(join_all(writes)).await.into_iter().flatten().flatten().flatten().collect();
         }
     }
 
-    /// Returns the server's identity, or `None` if it is not a process that has passed [`check`].
+    /// Returns `None` if the server is not a process that has passed [`check`].
     async fn write_mark(
         &self,
         address: &ServerAddress,
         record: &GroupRecord,
+        version: Epoch,
         sql: &str,
-    ) -> Result<Option<String>, MemberError> {
+    ) -> Result<Option<Mark>, MemberError> {
         let known = record.server(&place(address));
+        let Some(identity) = known.instance.identity.clone().filter(|_| known.is_consistent())
+        else {
+            return Ok(None);
+        };
         let mut member = self.member(address);
-        if !known.is_consistent() || member.status().await?.instance != known.instance {
+        let status = member.status().await?;
+        if status.instance != known.instance {
             return Ok(None);
         }
-        witnesses::write(member, sql).await.map(|()| known.instance.identity.clone())
+        if status.read_only
+            && let Some(value) = read_redo_position(&mut member).await?
+        {
+            return Ok(Some(Mark { kind: MarkKind::RedoPosition, identity, value }));
+        }
+        witnesses::write(member, sql).await?;
+        Ok(Some(Mark { kind: MarkKind::RecordVersion, identity, value: version.0 }))
     }
 
-    async fn store_marks(&self, id: ShardId, written: &DataMarks) -> Result<(), SupervisorError> {
+    async fn store_marks(
+        &self,
+        id: ShardId,
+        kind: MarkKind,
+        written: &[Mark],
+    ) -> Result<(), SupervisorError> {
         let catalog = self.catalog();
-        let (old, from) = DataMarks::read(&catalog, id);
+        let (old, from) = DataMarks::read(&catalog, kind, id);
         let GroupRecord { primary, mut servers, .. } = GroupRecord::stored(&catalog, id);
         // A rebuild replaces the mark.
         servers.retain(|name, server| *name == primary || server.is_consistent());
         let marks = servers.into_values().filter_map(|server| {
             let identity = server.instance.identity?;
-            let mark = *written.0.get(&identity).or(old.0.get(&identity))?;
+            let newer = written.iter().find(|it| it.kind == kind && it.identity == identity);
+            let mark = *newer.map(|it| &it.value).or(old.0.get(&identity))?;
             Some((identity, mark))
         });
         let new = DataMarks(marks.collect());
         if new != old {
             let text = serde_json::to_string(&new).expect("all map keys are strings");
             self.propose(Change::PutRecord {
-                kind: KIND.to_owned(),
+                kind: kind.record_kind().to_owned(),
                 name: id.to_string(),
                 from,
                 text,

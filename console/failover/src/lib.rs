@@ -362,7 +362,11 @@ impl Supervisor {
     /// Drops the records of removed shards.
     async fn drop_unused_records(&self) {
         let catalog = self.catalog();
-        for kind in [record::KIND, data_marks::KIND] {
+        for kind in data_marks::KINDS
+            .map(data_marks::MarkKind::record_kind)
+            .into_iter()
+            .chain([record::KIND])
+        {
             for (name, stored) in catalog.records.get(kind).into_iter().flatten() {
                 if catalog.shards.values().all(|shard| shard.id.to_string() != *name) {
                     let (kind, name) = (kind.to_owned(), name.clone());

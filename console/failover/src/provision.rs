@@ -1,5 +1,5 @@
-//! Provisions an empty server from a running one, for when the primary's binlog no longer goes back
-//! to the beginning. MariaDB uses dump and load; MySQL uses the clone plugin.
+//! Provisions an empty server from a running one, for when the primary's binlog may not have all
+//! of its data. MariaDB uses dump and load; MySQL uses the clone plugin.
 
 use crate::{
     claim::{Claim, LOCK},
@@ -29,6 +29,21 @@ const STATEMENT_MAX: Duration = Duration::from_secs(3_600);
 /// Timeout for a server to restart after cloning.
 const BACK_MAX: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// Finds a table that a freshly installed server does not have.
+pub const USER_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
+     ('mysql', 'sys', 'information_schema', 'performance_schema', '_shardline') LIMIT 1";
+
+/// Whether a replica that this process does not run is empty, and must get a copy. A binlog that starts
+/// at its first file proves nothing: the rows may be older, or loaded with `sql_log_bin = 0`.
+///
+/// # Errors
+/// A query fails.
+pub async fn needs_copy(primary: &mut Member, replica: &mut Member) -> Result<bool, MemberError> {
+    Ok(replica.status().await?.history.is_empty()
+        && !replica.is_busy(USER_TABLES).await?
+        && primary.is_busy(USER_TABLES).await?)
+}
 
 /// Copies all data from `source` to the empty `target`, which gets later changes by replication.
 /// Takes as long as reading all rows.
@@ -209,7 +224,7 @@ async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), Operatio
     loop {
         let has = member.status().await.map(|status| status.history);
         match (has, &cloned) {
-            (Ok(has), _) if !has.is_empty() && !has.is_incomplete() => return Ok(()),
+            (Ok(has), _) if !has.is_incomplete() => return Ok(()),
             (_, Err(error)) if Instant::now() >= deadline => {
                 let reason = error.to_string().replace(&account.password, "...");
                 return Err(OperationError::failed("clone", reason)

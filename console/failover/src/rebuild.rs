@@ -5,7 +5,7 @@ use crate::{
     Supervisor,
     blocked_copy::break_deadlocks,
     claim::{Claim, Premise},
-    provision::{empty, provision, require_clonable},
+    provision::{USER_TABLES, empty, provision, require_clonable},
     record::GroupRecord,
     salvage,
 };
@@ -136,7 +136,17 @@ impl Rebuild {
     /// Returns where the replica gets its data from.
     async fn rebuild(&self, mut replica: Claim) -> Result<&'static str, OperationError> {
         let Self { supervisor, shard, name, .. } = self;
-        if self.local.is_none() && supervisor.catalog().supervision.policy != FailoverPolicy::Auto {
+        // A former primary must take no writes, even if it cannot be rebuilt.
+        let status = replica.status().await?;
+        if !status.read_only {
+            replica.step_down().await?;
+        }
+        let has_data = !status.history.is_incomplete()
+            && (!status.history.is_empty() || replica.is_busy(USER_TABLES).await?);
+        if has_data
+            && self.local.is_none()
+            && supervisor.catalog().supervision.policy != FailoverPolicy::Auto
+        {
             let text = "that requires the auto policy: shardline shard failover auto";
             return Err(OperationError::precondition("policy", text));
         }

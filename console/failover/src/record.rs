@@ -9,7 +9,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use shardline_admin::server::place;
 use shardline_model::{
-    catalog::{Catalog, Shard},
+    catalog::{Catalog, ServerAddress, Shard},
     change::Change,
     id::ShardId,
 };
@@ -122,6 +122,12 @@ impl GroupRecord {
         }
         record.set_topology(&place(&shard.primary), shard.replicas.iter().map(place).collect());
         record
+    }
+
+    /// Whether a replica has caught up since its last restart, and has neither lost data nor diverged.
+    pub fn is_sound_replica(catalog: &Catalog, shard: &Shard, replica: &ServerAddress) -> bool {
+        let known = Self::of(catalog, shard).servers.remove(&place(replica));
+        known.is_some_and(|it| it.is_consistent() && !it.has_restarted && !it.position.is_empty())
     }
 
     /// The change that stores this record, unless another one has been stored since `catalog`.

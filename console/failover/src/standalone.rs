@@ -9,6 +9,7 @@ use crate::{
     group::history::POSITION_INTERVAL,
     member::{Member, ORDER_MAX},
     probe::ServerStatus,
+    provision::USER_TABLES,
     record::{GroupRecord, PrimaryState},
 };
 use shardline_admin::server::place;
@@ -31,9 +32,6 @@ const ADMIT_MAX: Duration = Duration::from_secs(10);
 const RECORD_MAX: Duration = Duration::from_millis(1_500);
 /// The pause after a statement that a concurrent fence may have ended.
 const FENCE_PAUSE: Duration = Duration::from_millis(100);
-/// Finds a table that a blank server does not have.
-const CLIENT_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
-     ('mysql', 'sys', 'information_schema', 'performance_schema', '_shardline') LIMIT 1";
 
 /// A connection to a verified server process. While it responds, the server has not restarted.
 pub(crate) struct VerifiedServer {
@@ -143,7 +141,7 @@ impl Supervisor {
             // The operator has named another server, and has loaded it.
             let is_replacement = record.primary != place(&shard.primary)
                 && record.is_other_directory(&status)
-                && member.is_busy(CLIENT_TABLES).await?;
+                && member.is_busy(USER_TABLES).await?;
             if catalog.is_compute_node(shard.id) {
                 // It has only copies of broadcast tables, which the data check repairs.
                 self.mark_lost_commits(shard.id).await?;

@@ -7,6 +7,7 @@ use crate::{
     group::{Command, FailoverLimits, GroupState},
     member::Member,
     probe::{ServerProbe, ShardProbe},
+    provision::needs_copy,
     rebuild::Rebuilds,
     record::GroupRecord,
 };
@@ -196,6 +197,23 @@ impl ShardWatcher {
         }
     }
 
+    /// Starts a rebuild, if one is due.
+    async fn rebuild(
+        &mut self,
+        shard: &Arc<Shard>,
+        replica: &ServerAddress,
+        premise: &Premise,
+        reason: &str,
+    ) -> Result<(), SupervisorError> {
+        if let Some(saved) = self.supervisor.saved.get()
+            && self.rebuilds.is_due(replica)
+        {
+            let claim = self.claim(replica, premise).await?;
+            self.rebuilds.begin(&self.supervisor, shard, saved, claim, reason);
+        }
+        Ok(())
+    }
+
     async fn execute(
         &mut self,
         catalog: &Catalog,
@@ -236,6 +254,13 @@ impl ShardWatcher {
                 let mut claim = self.claim(replica, &premise).await?;
                 // The relay log is discarded, so the primary must still have its transactions.
                 self.supervisor.verified_primary(shard).await?;
+                let is_local = self.supervisor.local.get().is_some_and(|it| it.runs(replica));
+                if !is_local
+                    && needs_copy(&mut self.supervisor.member(&shard.primary), &mut claim).await?
+                {
+                    drop(claim);
+                    return self.rebuild(shard, replica, &premise, "it is empty").await;
+                }
                 claim.follow(&shard.primary, *acknowledges).await?;
                 let (replica, source) = (place(replica), place(&shard.primary));
                 tracing::info!(shard = %shard.name, replica, source, "replication started");
@@ -257,14 +282,7 @@ impl ShardWatcher {
                 };
                 self.supervisor.note(shard, NoteKind::Done, text).await;
             }
-            Command::Rebuild(replica, why) => {
-                if let Some(saved) = self.supervisor.saved.get()
-                    && self.rebuilds.is_due(replica)
-                {
-                    let claim = self.claim(replica, &premise).await?;
-                    self.rebuilds.begin(&self.supervisor, shard, saved, claim, why);
-                }
-            }
+            Command::Rebuild(replica, why) => self.rebuild(shard, replica, &premise, why).await?,
             Command::BeginFailover(reason) => {
                 let (id, primary) = (shard.id, shard.primary.clone());
                 let kind = HandoverKind::Failover;

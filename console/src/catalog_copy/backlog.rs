@@ -18,7 +18,7 @@ const CHANGES_MAX: usize = 4_096;
 const BYTES_MAX: usize = 8 << 20;
 /// The kinds of records that only describe what was observed. Writing the copy for them would be
 /// wasted, or would itself change what they observe.
-const OBSERVATIONS: [&str; 11] = [
+const OBSERVATIONS: [&str; 12] = [
     "alarm",
     "disk-use",
     "distant-replicas",
@@ -29,6 +29,7 @@ const OBSERVATIONS: [&str; 11] = [
     "self-check",
     "server_history",
     "data_marks",
+    "redo_marks",
     "unsubscribed",
 ];
 

@@ -114,6 +114,8 @@ pub struct ServerFacts {
     pub indexes: Vec<ServerIndex>,
     /// Indexes used since startup, as database, table and index; `None` if usage is not tracked.
     pub used_indexes: Option<Vec<[String; 3]>>,
+    /// The cluster's databases that its binlog filter omits.
+    pub unlogged_databases: Vec<String>,
 }
 
 /// Capacity of a disk.

@@ -11,7 +11,7 @@ use shardline_failover::{
     claim::{Claim, Premise},
     member::{Member, MemberError},
     probe::ServerStatus,
-    provision::provision,
+    provision::{USER_TABLES, needs_copy, provision},
     record::GroupRecord,
     switchover::is_called,
 };
@@ -32,9 +32,6 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(6 * 3_600);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 const PROMOTE_FIRST: &str = "choose a primary first: shardline shard switchover --force --dry-run";
-/// Finds a table that a freshly installed server does not have.
-const USER_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
-     ('mysql', 'sys', 'information_schema', 'performance_schema') LIMIT 1";
 
 /// A request to add a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -230,9 +227,16 @@ impl Topology {
             return Err(OperationError::precondition("refused", problem).hint(PROMOTE_FIRST));
         }
         if shard.replicas.is_empty() {
+            self.control
+                .server(&shard.name, &shard.primary)
+                .await?
+                .refuse_binlog_filter(&self.control.catalog())
+                .await?;
             self.control.propose(joining_replica::mark(&self.control.catalog(), shard.id)).await?;
         }
         let new = status_with_retry(&mut replica).await?;
+        // A server that replaces a former primary would skip the events with its `server_id`.
+        let reuses_id = primary.status().await?.history.has_more_of(new.writer, &new.history);
         if new.history.is_empty() {
             // Both a copy and a replay of the binary log would overwrite its tables.
             if replica.is_busy(USER_TABLES).await? {
@@ -240,12 +244,21 @@ impl Topology {
                 return Err(OperationError::precondition("diverged", message)
                     .hint("use an empty server, or a copy of the primary with its GTID state"));
             }
-            // A server that replaces a former primary would skip the events with its `server_id`.
-            let reuses_id = primary.status().await?.history.has_more_of(new.writer, &new.history);
-            if reuses_id || !primary.has_whole_log().await? {
+            let is_local = self.local.get().is_some_and(|it| it.runs(address));
+            if reuses_id
+                || !primary.has_whole_log().await?
+                || (!is_local && needs_copy(&mut primary, &mut replica).await?)
+            {
                 let target = self.claim(shard, address).await?;
                 provision(&shard.primary, target, &self.control.catalog()).await?;
             }
+        } else if reuses_id {
+            let message = format!(
+                "{} lacks transactions that have its own server id, and would skip them",
+                place(address)
+            );
+            return Err(OperationError::precondition("diverged", message)
+                .hint("give it a new server id, or use an empty server"));
         }
         let (has, all) =
             (status_with_retry(&mut replica).await?.history, primary.status().await?.history);

@@ -26,6 +26,26 @@ pub(super) const CHECKS: &[Check] = &[
         },
     },
     Check {
+        id: "binlog_filter",
+        level: High,
+        title: LocalizedText("The binlog omits a database", "binlog 未记录某个数据库"),
+        impact: LocalizedText(
+            "Replicas and the archive lack its changes, so a failover loses them.",
+            "从库和归档缺少它的变更，故障切换会丢失这些数据。",
+        ),
+        look: |facts| {
+            let filtered = facts.reachable_servers().filter(|it| !it.unlogged_databases.is_empty());
+            let fix = || {
+                Fix::file(
+                    "# Remove binlog_do_db and binlog_ignore_db, then seed the replicas again.",
+                )
+            };
+            filtered
+                .map(|it| RawFinding::new(it.name(), it.unlogged_databases.join(", "), fix()))
+                .collect()
+        },
+    },
+    Check {
         id: "binlog_format",
         level: High,
         title: LocalizedText("binlog_format is not ROW", "binlog_format 不是 ROW"),

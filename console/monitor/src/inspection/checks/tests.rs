@@ -165,6 +165,7 @@ const SETTINGS: &[Case] = &[
         set_everywhere_but_first(facts, "explicit_defaults_for_timestamp");
     }),
     ("binlog_off", |facts| set(facts, "log_bin", "OFF")),
+    ("binlog_filter", |facts| facts.servers[0].unlogged_databases.push("d".into())),
     ("binlog_format", |facts| set(facts, "binlog_format", "MIXED")),
     ("binlog_row_image", |facts| set(facts, "binlog_row_image", "MINIMAL")),
     ("binlog_row_metadata", |facts| set(facts, "binlog_row_metadata", "NO_LOG")),
