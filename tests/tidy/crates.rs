@@ -52,7 +52,7 @@ const ALLOWED: [(&str, &str); 51] = [
     ("config", "BASE policy wire router mysql admin monitor"),
     ("advisor", "lexer config syntax"),
     ("import", "BASE wire binlog mysql codec replicate router ddl passthrough advisor syntax"),
-    ("backup", "BASE policy binlog mysql codec replicate ddl router txn admin local syntax"),
+    ("backup", "BASE policy binlog mysql codec replicate ddl router txn admin local syntax repair"),
     ("failover", "BASE wire binlog mysql backend admin local backup repair"),
     ("monitor", "BASE wire admin local"),
     ("operations", "BASE SERVICES cdc cdc-merger passthrough import repair syntax"),

@@ -1,4 +1,16 @@
-//! Kinds of the catalog records that hold settings.
+//! Kinds of the catalog records that several crates use.
+
+/// Limits and settings.
+pub const SETTINGS: &str = "config";
+
+/// Rotation rules.
+pub const ROTATION: &str = "rotation";
+
+/// Tables that were restored under another name.
+pub const RESTORED_TABLES: &str = "restored-table";
+
+/// High-water marks of counters. A record's name is its shard's number.
+pub const COUNTER_MARKS: &str = "counter-marks";
 
 /// The settings that a cluster was created with, and uses where none is set.
 pub const DEFAULTS: &str = "config-defaults";

@@ -17,6 +17,7 @@ mod retention;
 
 pub mod clone;
 mod dump;
+mod dump_scheduler;
 pub mod follow;
 mod points;
 mod recovered_catalog;
@@ -28,6 +29,7 @@ pub mod mirror;
 mod accounts;
 mod binlog_window;
 mod consistent_cut;
+pub mod fetch;
 mod files;
 mod large_statements;
 mod unresolved;

@@ -33,6 +33,7 @@ mod checkpoint;
 mod create_table;
 mod foreign_keys;
 mod insert_pool;
+pub mod leftover;
 mod load;
 mod orphans;
 pub mod replace;

@@ -4,6 +4,7 @@
 use crate::{ClusterFile, TableSpec, notation::scalar};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use shardline_admin::records::ROTATION;
 use shardline_model::{
     catalog::{Catalog, ColocationGroup, Table},
     change::Change,
@@ -13,7 +14,6 @@ use shardline_model::{
 };
 use std::{collections::BTreeMap, fmt};
 
-const RECORD_KIND: &str = "rotation";
 const RECORD_NAME: &str = "rules";
 /// Maximum number of ranges ahead of time.
 const AHEAD_MAX: u16 = 366;
@@ -152,7 +152,7 @@ impl Rotations {
     pub fn change(&self, catalog: &Catalog) -> Option<Change> {
         let stored = self.0.iter().map(|((database, table), rule)| (database, table, rule));
         (Self::of(catalog) != *self).then(|| Change::PutRecord {
-            kind: RECORD_KIND.to_owned(),
+            kind: ROTATION.to_owned(),
             name: RECORD_NAME.to_owned(),
             from: record(catalog).map(|record| record.version),
             text: serde_json::json!(Vec::from_iter(stored)).to_string(),
@@ -161,7 +161,7 @@ impl Rotations {
 }
 
 fn record(catalog: &Catalog) -> Option<&Record> {
-    catalog.records.get(RECORD_KIND)?.get(RECORD_NAME)
+    catalog.records.get(ROTATION)?.get(RECORD_NAME)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::step::StepKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
-use shardline_admin::records::DEFAULTS;
+use shardline_admin::records::{DEFAULTS, SETTINGS};
 use shardline_model::{
     catalog::Catalog, change::Change, record::Record, supervision::FailoverPolicy,
 };
@@ -15,8 +15,6 @@ use shardline_policy::{
 use shardline_wire::proxy_protocol::Network;
 use std::collections::BTreeMap;
 
-/// Kind of the catalog record that stores limits and settings.
-pub const RECORD_KIND: &str = "config";
 /// Name of the catalog record that stores limits and settings.
 pub const RECORD_NAME: &str = "settings";
 
@@ -265,7 +263,7 @@ impl SharedSettings {
         }
         let text = json!({"limits": self.limits, "settings": self.settings}).to_string();
         let from = record(catalog).map(|record| record.version);
-        let (kind, name) = (RECORD_KIND.to_owned(), RECORD_NAME.to_owned());
+        let (kind, name) = (SETTINGS.to_owned(), RECORD_NAME.to_owned());
         Some(Change::PutRecord { kind, name, from, text })
     }
 
@@ -326,7 +324,7 @@ fn known<T: DeserializeOwned + Default>(written: &Value) -> T {
 }
 
 fn record(catalog: &Catalog) -> Option<&Record> {
-    catalog.records.get(RECORD_KIND)?.get(RECORD_NAME)
+    catalog.records.get(SETTINGS)?.get(RECORD_NAME)
 }
 
 #[cfg(test)]
@@ -341,7 +339,7 @@ mod tests {
         catalog.apply(&wanted.change(&catalog).expect("a change")).expect("valid");
         assert_eq!((SharedSettings::of(&catalog), wanted.change(&catalog)), (wanted.clone(), None));
         let newer = Change::PutRecord {
-            kind: RECORD_KIND.to_owned(),
+            kind: SETTINGS.to_owned(),
             name: RECORD_NAME.to_owned(),
             from: record(&catalog).map(|record| record.version),
             text:

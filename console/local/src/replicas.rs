@@ -32,7 +32,11 @@ impl LocalShards {
     }
 
     /// Moves a stopped server's data directory into `keep_in`, if that is given.
-    fn keep_data(&self, name: &str, keep_in: Option<&Path>) -> Result<(), OperationError> {
+    pub(crate) fn keep_data(
+        &self,
+        name: &str,
+        keep_in: Option<&Path>,
+    ) -> Result<(), OperationError> {
         let data = self.folder.shard_data(name);
         let Some(keep_in) = keep_in.filter(|_| data.exists()) else { return Ok(()) };
         rename_durably(&data, &keep_in.join("data")).map_err(|error| {

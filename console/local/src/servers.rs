@@ -303,11 +303,12 @@ impl LocalShards {
         self.folder.save(&state).map_err(failed)
     }
 
-    /// Stops a removed shard's servers and deletes their files. Does nothing if it is not local.
+    /// Stops a removed shard's servers and deletes their files, after saving their data directories if it
+    /// `keeps_data`. Does nothing if it is not local.
     ///
     /// # Errors
     /// The cluster directory cannot be written.
-    pub async fn remove(&self, name: &str) -> Result<(), OperationError> {
+    pub async fn remove(&self, name: &str, keeps_data: bool) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
         if !state.shards.iter().any(|shard| shard.name == name) {
@@ -325,7 +326,11 @@ impl LocalShards {
             run.shards.retain(|shard| shard != name);
             self.folder.publish(&run).map_err(failed)?;
         }
-        gone.iter().try_for_each(|server| self.remove_files(&server.name))
+        gone.iter().try_for_each(|server| {
+            let keep_in = keeps_data.then(|| self.saved_data().create(&server.name)).transpose()?;
+            self.keep_data(&server.name, keep_in.as_deref())?;
+            self.remove_files(&server.name)
+        })
     }
 
     pub(super) fn remove_files(&self, name: &str) -> Result<(), OperationError> {

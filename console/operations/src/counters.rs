@@ -4,7 +4,9 @@
 
 use crate::{Operations, control::ControlPlane};
 use futures_util::future::join_all;
-use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
+use shardline_admin::{
+    dialect::Dialect, error::OperationError, records::COUNTER_MARKS, server::Server,
+};
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     id::{ShardId, TableId},
@@ -18,8 +20,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The kind of the catalog records. Each has the [`Marks`] of the shard whose number names it.
-const KIND: &str = "counter-marks";
 /// The interval between readings, and the timeout of one.
 const INTERVAL: Duration = Duration::from_secs(5);
 const READING_MAX: Duration = Duration::from_secs(30);
@@ -93,7 +93,7 @@ fn tables(catalog: &Catalog, shard: ShardId) -> Vec<Arc<Table>> {
 
 /// The marks of all shards, since a table may have moved.
 fn marks(catalog: &Catalog) -> Marks {
-    let records = catalog.records.get(KIND).into_iter().flat_map(BTreeMap::values);
+    let records = catalog.records.get(COUNTER_MARKS).into_iter().flat_map(BTreeMap::values);
     let mut all = Marks::new();
     for (id, mark) in records.flat_map(|it| serde_json::from_str::<Marks>(&it.text)).flatten() {
         all.entry(id).and_modify(|known| *known = mark.max(*known)).or_insert(mark);
@@ -204,7 +204,9 @@ impl ControlPlane {
         let own =
             tables(&catalog, shard).into_iter().filter_map(|it| Some((it.id, *all.get(&it.id)?)));
         let text = serde_json::json!(own.chain(raised).collect::<Marks>()).to_string();
-        self.propose(lost_commits::put(&catalog, KIND, shard.0.to_string(), text)).await.map(drop)
+        self.propose(lost_commits::put(&catalog, COUNTER_MARKS, shard.0.to_string(), text))
+            .await
+            .map(drop)
     }
 
     /// Reads all counters now. A restored table has no mark until then.

@@ -50,8 +50,7 @@ pub(super) async fn user(verb: &UserVerb) -> Result<(), Failure> {
             confirm::ask(&format!("remove user {name}"), name, arguments.consent)?;
             let path = format!("/api/v1/users/{}:remove", percent_encode(name));
             let Empty {} = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            println!("✓ user {name} removed");
-            Ok(())
+            print_output(&Empty {}, arguments.api.output, || format!("✓ user {name} removed"))
         }
     }
 }
@@ -144,8 +143,9 @@ pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
         TokenVerb::Revoke(arguments) => {
             let path = format!("/api/v1/tokens/{}:revoke", percent_encode(&arguments.id));
             let Empty {} = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            println!("✓ token {} revoked", arguments.id);
-            Ok(())
+            print_output(&Empty {}, arguments.api.output, || {
+                format!("✓ token {} revoked", arguments.id)
+            })
         }
     }
 }

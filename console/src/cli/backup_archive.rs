@@ -6,7 +6,10 @@ use shardline_admin::{
     time::format_utc,
 };
 use shardline_backup::{
-    archive::{mirror::fetch, record::DumpFormat},
+    archive::{
+        fetch::{Fetched, fetch},
+        record::DumpFormat,
+    },
     logical::{bucket::Bucket, encryption::Identities},
 };
 use shardline_operations::recovery::archives::{ArchiveSettings, ArchiveView};
@@ -22,6 +25,9 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
         ArchiveVerb::Set(arguments) => {
             let current: ArchiveView = client(&arguments.api)?.get(PATH).await?;
             let kept = current.settings.filter(|_| !arguments.reset).unwrap_or_default();
+            if let (None, Some(copy)) = (&arguments.copy_to, &kept.copy_to) {
+                eprintln!("note: the copy to {copy} continues; to end it, add --reset");
+            }
             let keys = Some(arguments.encrypt_for.clone()).filter(|it| !it.is_empty());
             let settings = ArchiveSettings {
                 to: arguments.to.clone().or(kept.to),
@@ -48,7 +54,10 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
             }
             let bucket = Bucket::at(&arguments.from)?;
             let keys = arguments.identity.as_deref().map(Identities::read).transpose()?;
-            let bytes = fetch(&bucket, &keys.unwrap_or_default(), to).await?;
+            let Fetched { bytes, warnings } = fetch(&bucket, &keys.unwrap_or_default(), to).await?;
+            for warning in warnings {
+                eprintln!("warning: an earlier generation is incomplete: {warning}");
+            }
             println!("✓ downloaded {} to {}", show::bytes(bytes), to.display());
             println!("  shardline up --dir NEW --archive {}", to.display());
             Ok(())

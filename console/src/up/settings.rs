@@ -1,10 +1,8 @@
 //! Maps the limits and settings of `cluster.yaml` to a proxy's configuration.
 
-use shardline_admin::records::DEFAULTS;
+use shardline_admin::records::{DEFAULTS, SETTINGS};
 use shardline_backend::config::ReadFrom;
-use shardline_config::{
-    NetworkSpec, ReadLevel, ReadSource, SettingsSpec, SharedSettings, settings::RECORD_KIND,
-};
+use shardline_config::{NetworkSpec, ReadLevel, ReadSource, SettingsSpec, SharedSettings};
 use shardline_model::{catalog::Catalog, record::Records};
 use shardline_proxy::config::{ProxyConfig, ReadConsistency, SettingsSource};
 use std::time::Duration;
@@ -18,7 +16,7 @@ pub struct ClusterSettings {
 
 impl SettingsSource for ClusterSettings {
     fn is_unchanged(&self, before: &Records, now: &Records) -> bool {
-        [DEFAULTS, RECORD_KIND].iter().all(|kind| before.get(*kind) == now.get(*kind))
+        [DEFAULTS, SETTINGS].iter().all(|kind| before.get(*kind) == now.get(*kind))
     }
 
     fn apply(&self, config: &mut ProxyConfig, catalog: &Catalog) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The record kind of events.
 pub const KIND: &str = "events";
 /// The kind and name of the record that exists while `event_scheduler` is OFF.
-const STOPPED: &str = "event scheduler stopped";
+pub const STOPPED: &str = "event scheduler stopped";
 
 /// An event. Its times are `YYYY-MM-DD HH:MM:SS` in its time zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

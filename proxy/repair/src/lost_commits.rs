@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const KIND: &str = "lost-commits";
 /// The kind and name of the record with the [`IndexState`].
 const INDEXES: &str = "index-state";
+/// The kinds of all records that say what is still to be repaired.
+pub const KINDS: [&str; 4] = [KIND, INDEXES, Stage::Schema.kind(), Stage::Rows.kind()];
 /// From this cluster version on, every supervisor completes the [`Stage`]s.
 pub const REPAIR_VERSION: ClusterVersion = ClusterVersion(11);
 
@@ -35,6 +37,11 @@ pub fn marked(catalog: &Catalog) -> BTreeMap<ShardId, Epoch> {
     records.filter_map(|(name, it)| Some((ShardId(name.parse().ok()?), it.version))).collect()
 }
 
+/// Returns the epoch at which a shard was last readmitted after a loss.
+pub fn last_repaired(catalog: &Catalog, shard: ShardId) -> Option<Epoch> {
+    Some(catalog.records.get(Stage::Rows.kind())?.get(&shard.0.to_string())?.version)
+}
+
 /// Returns the change that removes a mark, unless the shard was marked again after `from`.
 pub fn unmark(shard: ShardId, from: Epoch) -> Change {
     Change::DropRecord { kind: KIND.to_owned(), name: shard.0.to_string(), from }
@@ -52,7 +59,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    fn kind(self) -> &'static str {
+    const fn kind(self) -> &'static str {
         match self {
             Self::Schema => "schema-repaired",
             Self::Rows => "readmitted",

@@ -56,7 +56,14 @@ mod slow {
             sql::run(&mut client, &["DROP DATABASE d"]).await?;
             cancel(&cluster, &restore, "status", "loading rows", 5_001).await?;
             sql::run(&mut client, &[change]).await?;
-            ends_with(&cluster, 0, &restore).await?;
+            let mut again = restore.to_vec();
+            if restarts {
+                let changed = checksums(&mut client, "d").await?;
+                ensure!(ends_with(&cluster, 1, &restore).await?.contains("not from the backup"));
+                ensure!(checksums(&mut client, "d").await? == changed);
+                again.push("--overwrite");
+            }
+            ends_with(&cluster, 0, &again).await?;
             ensure!(checksums(&mut client, "d").await? == before);
             let log = cluster.process().log_text();
             ensure!(

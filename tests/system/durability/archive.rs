@@ -47,6 +47,10 @@ impl Fixture {
         fs::remove_dir_all(&to).ok();
         let mut command = tokio::process::Command::new(process::shardline()?);
         command.args(["backup", "archive", "fetch", COPY, "--to"]).arg(&to);
+        let key = self.scratch.path().join("key");
+        if key.exists() {
+            command.arg("--identity").arg(key);
+        }
         let output = command.envs(self.bucket.variables()).output().await?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(to)
@@ -290,6 +294,71 @@ mod slow {
         .await?;
         fixture.insert().await?;
         fixture.recover(3).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_current_key_alone_recovers_the_whole_history() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        fixture.insert().await?;
+        for _ in 0..2 {
+            let (secret, public) = shardline_backup::logical::encryption::Identities::generate();
+            fs::write(fixture.scratch.path().join("key"), secret)?;
+            json(&fixture.cluster, &["backup", "archive", "set", "--encrypt-for", &public]).await?;
+            wait::until("the new generation is complete", LIMIT, async || {
+                let generation = files(&fixture.fetch().await?, "generation-")?.pop();
+                Ok(RecoveryPlan::find(&generation.context("none")?, Some(fixture.points[0]))?)
+            })
+            .await?;
+        }
+        for (key, bytes) in fixture.bucket.objects.lock().iter_mut() {
+            if key.starts_with("archive/shard-") {
+                bytes.truncate(1);
+            }
+        }
+        fixture.recover(0).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stalled_copy_raises_the_alarm() -> Result<()> {
+        let fixture = Fixture::start(&[]).await?;
+        fixture.bucket.objects.lock().insert("archive/about/cluster".into(), "another".into());
+        json(&fixture.cluster, &["backup", "archive", "set", "--keep-days", "8"]).await?;
+        json(&fixture.cluster, &["alarm", "rule", "set", "archive_behind", "--limit", "1"]).await?;
+        wait::until("the alarm", 2 * LIMIT, async || {
+            ensure!(
+                json(&fixture.cluster, &["alarm", "list"])
+                    .await?
+                    .to_string()
+                    .contains("archive_behind")
+            );
+            Ok(())
+        })
+        .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_lacks_rows_is_not_dumped() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--replicas", "2"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"])
+            .await?;
+        wait::until("the filter is set", LIMIT, async || {
+            let filter =
+                ["STOP REPLICA", "SET GLOBAL replicate_ignore_table = 'd.t'", "START REPLICA"];
+            sql::run(&mut cluster.connect_shard("s1-r1").await?, &filter).await
+        })
+        .await?;
+        sql::run(&mut client, &["INSERT INTO d.t VALUES (1)"]).await?;
+
+        json(&cluster, &["backup", "archive", "set"]).await?;
+        let archive = cluster.dir().join("backups/archive");
+        wait::until("there is a dump", LIMIT, async || Ok(RecoveryPlan::find(&archive, None)?))
+            .await?;
+        let recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+        ensure!(
+            sql::value(&mut recovered.connect().await?, "SELECT COUNT(*) FROM d.t").await? == "1"
+        );
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

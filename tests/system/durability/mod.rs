@@ -3,6 +3,7 @@
 mod accepted_loss;
 mod archive;
 mod archived_triggers;
+mod backup_conflicts;
 mod bucket;
 mod cancelled_commits;
 mod conflicting_keys;

@@ -99,7 +99,7 @@ async fn recovery_has_the_programs_users_and_policies_of_its_time() -> Result<()
     sql::run(&mut client, &after).await?;
     run("rule set one --account app --action refuse_scatter").await?;
     run("policy set passwords failed_logins_max=3").await?;
-    ends_with(&original, 0, &["user", "remove", "leaver", "--yes"]).await?;
+    run("user remove leaver --yes").await?;
     let at = archived_after(&original, shardline_base::unix_s() + 1).await?;
     let at =
         sql::value(&mut client, &format!("SELECT '1970-01-01 00:00:00' + INTERVAL {at} SECOND"))

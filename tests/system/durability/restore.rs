@@ -111,7 +111,16 @@ async fn an_overwrite_that_is_refused_fails_or_is_killed_keeps_the_old_data() ->
     ensure!(ends_with(&cluster, 5, &overwrite[..3]).await?.contains("--overwrite"));
 
     // A kill just after the exchange leaves `other.t` referencing the displaced table.
-    sql::run(&mut client, &["RENAME TABLE d.t TO d._shardline_old_1_0_t"]).await?;
+    let interrupted = [
+        "ALTER TABLE other.t ADD CONSTRAINT _shardline_restore_1 FOREIGN KEY (id) REFERENCES d.t (id)",
+        "RENAME TABLE d.t TO d._shardline_old_1_0_t",
+    ];
+    sql::run(&mut client, &interrupted).await?;
+    wait::until("an alarm names the restore", LIMIT, async || {
+        ensure!(json(&cluster, &["alarm", "list"]).await?.to_string().contains("did not finish"));
+        Ok(())
+    })
+    .await?;
     let done = json(&cluster, &overwrite).await?;
     ensure!(done["notes"] == serde_json::json!([]), "{done}");
     ensure!(state(&mut client, &all).await? == saved);

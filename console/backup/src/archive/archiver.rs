@@ -1,41 +1,32 @@
 //! The archiver: streams binlogs, records recovery points, takes dumps and applies retention.
 
 use super::{
-    clone::uncloned_table,
     directory::ArchiveDir,
-    dump::{DumpSource, dump},
-    follow::{Follower, position},
+    dump_scheduler::DumpScheduler,
+    follow::Follower,
     inventory,
     mirror::ArchiveMirror,
     points::{PointRecorder, now_ms},
-    record::{BaseDump, DumpFormat},
-    replay_check::reaches_head,
     retention::purge_before,
-    tools::Toolset,
-    unresolved::wait_for_resolution,
 };
-use crate::{logical::worker_pool::WorkerPool, server_dump::DumpPosition};
+use crate::logical::worker_pool::WorkerPool;
 use parking_lot::Mutex;
-use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
+use shardline_admin::error::OperationError;
 use shardline_base::Shutdown;
-use shardline_binlog::{Position, gtid::executed::ExecutedGtids};
 use shardline_meta_client::MetaClient;
 use shardline_model::{
-    catalog::{Catalog, ServerAddress},
+    catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
 };
 use shardline_mysql::account::Account;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 /// Interval between recovery points.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// Delay before a failed dump is retried.
-const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const CLEAN_PAUSE: Duration = Duration::from_secs(3_600);
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -62,7 +53,21 @@ pub struct ArchiverHealth {
     pub copies: Option<String>,
     /// Start of the last successful upload round, in Unix milliseconds.
     pub copied_ms: Option<u64>,
+    /// Since when the mirror may lack data, in Unix milliseconds.
+    pub(super) uncopied_since_ms: Option<u64>,
+    /// Since when some shard has had no dump that leads to its binlog, in Unix milliseconds.
+    pub(super) undumped_since_ms: Option<u64>,
 }
+
+impl ArchiverHealth {
+    /// The Unix time in milliseconds after which a recorded point may not be recoverable from every copy.
+    pub fn protected_until_ms(&self) -> Option<u64> {
+        self.uncopied_since_ms.into_iter().chain(self.undumped_since_ms).min()
+    }
+}
+
+/// Whether the supervisor knows a server of a shard to have the shard's data.
+pub type IsSound = fn(&Catalog, &Shard, &ServerAddress) -> bool;
 
 /// The archiver.
 pub struct Archiver {
@@ -78,6 +83,8 @@ pub struct Archiver {
     pub health: Arc<Mutex<ArchiverHealth>>,
     /// The mirror in object storage, if any.
     pub copies: Option<ArchiveMirror>,
+    /// Decides which replicas may be dumped.
+    pub is_sound: IsSound,
 }
 
 impl Archiver {
@@ -178,113 +185,8 @@ impl Archiver {
             account: self.account.clone(),
             every_ms: u64::from(self.habits.dump_every_h) * HOUR_MS,
             files: self.habits.files,
-            checked: BTreeMap::new(),
+            is_sound: self.is_sound,
             health: self.health.clone(),
         }
-    }
-}
-
-/// Takes dumps, one shard at a time.
-struct DumpScheduler {
-    place: ArchiveDir,
-    meta: Arc<MetaClient>,
-    account: Account,
-    every_ms: u64,
-    files: bool,
-    /// The run of each shard to which a dump is known to lead.
-    checked: BTreeMap<ShardId, u32>,
-    health: Arc<Mutex<ArchiverHealth>>,
-}
-
-impl DumpScheduler {
-    async fn run(mut self, stop: Shutdown) {
-        while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
-            let shards: Vec<ShardId> = self.meta.catalog().shards.keys().copied().collect();
-            for shard in shards {
-                let kept = self.keep_up(shard).await;
-                self.health.lock().dumps = kept.as_ref().err().map(|error| error.message.clone());
-                if let Err(error) = kept {
-                    tracing::warn!(%shard, %error, "cannot dump shard into the archive");
-                    if stop.or(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {
-                        return;
-                    }
-                }
-            }
-        }
-    }
-
-    async fn is_replicating(
-        &self,
-        shard: &str,
-        replica: &ServerAddress,
-    ) -> Result<bool, OperationError> {
-        let mut server = Server::connect(shard, replica, &self.account).await?;
-        let columns = server.named("SHOW REPLICA STATUS").await?.into_iter().flatten();
-        let threads = columns.filter(|(name, _)| name.ends_with("_running"));
-        Ok(threads.filter(|(_, state)| state.as_deref() == Some("Yes")).count() == 2)
-    }
-
-    /// Dumps a shard when a dump is due, or at once if no dump connects to the current run.
-    async fn keep_up(&mut self, shard: ShardId) -> Result<(), OperationError> {
-        let (runs, bases) = (self.place.runs(shard)?, self.place.bases(shard)?);
-        let Some(run) = runs.last() else { return Ok(()) };
-        let connects = self.checked.get(&shard) == Some(&run.number)
-            || tokio::task::block_in_place(|| reaches_head(&self.place, shard, run));
-        let newest = bases.last().filter(|_| connects);
-        let began_ms = now_ms();
-        if newest.is_some_and(|base| began_ms.saturating_sub(base.began_ms) < self.every_ms) {
-            self.checked.insert(shard, run.number);
-            return Ok(());
-        }
-        let catalog = self.meta.catalog();
-        let Some(about) = catalog.shards.get(&shard).cloned() else { return Ok(()) };
-        drop(catalog);
-        Server::connect_primary(&about, &self.account).await?;
-        // Prefer a replica: it has spare capacity and the same GTIDs. One that does not replicate
-        // may have diverged, or be half rebuilt.
-        let mut replicas = Vec::new();
-        for replica in &about.replicas {
-            if self.is_replicating(&about.name, replica).await.unwrap_or(false) {
-                replicas.push(replica);
-            }
-        }
-        let servers = || replicas.iter().copied().chain([&about.primary]);
-        let is_here = |address: &&ServerAddress| {
-            address.socket.as_ref().is_some_and(|socket| Path::new(socket).exists())
-        };
-        let here = servers().find(is_here).filter(|_| self.files);
-        let address = here.or(servers().next()).unwrap_or(&about.primary).clone();
-        let mut server = Server::connect(&about.name, &address, &self.account).await?;
-        let kit = Toolset::of(&mut server).await?;
-        let is_physical = here.is_some()
-            && (kit.dialect == Dialect::Mariadb || uncloned_table(&mut server).await?.is_none());
-        let form = if is_physical { DumpFormat::Files } else { DumpFormat::Statements };
-        let catalog = Catalog::clone(&self.meta.catalog());
-        let (place, account) = (self.place.clone(), self.account.clone());
-        let dumped = tokio::task::spawn_blocking(move || {
-            let source =
-                DumpSource { kit: &kit, address: &address, account: &account, catalog: &catalog };
-            dump(&place, shard, began_ms, form, &source)
-        });
-        let broken = |error| OperationError::failed("broken", format!("dump task failed: {error}"));
-        let (base, stood) = dumped.await.map_err(broken)??;
-        let has = match stood {
-            DumpPosition::At(Position { file, offset }) => ExecutedGtids::Mariadb(
-                position(&mut server, &file, offset).await?.unwrap_or_default(),
-            ),
-            DumpPosition::Had(has) => has,
-        };
-        if !has.has(&run.start) {
-            drop(std::fs::remove_file(self.place.dump(shard, began_ms, form)));
-            let message = "the dumped replica is behind the start of the archived binlog";
-            return Err(OperationError::precondition("behind", message));
-        }
-        if newest.is_none() && !wait_for_resolution(&mut server).await {
-            tracing::warn!(%shard, "the dump has an in-doubt transaction, which is stuck in a recovery to a time before its end");
-        }
-        tracing::info!(%shard, ?form, bytes = base.bytes, %has, "dumped shard into the archive");
-        self.place.add_base(shard, &BaseDump { run: run.number, has, ..base })?;
-        self.checked.insert(shard, run.number);
-        Ok(())
     }
 }

@@ -20,7 +20,7 @@ use std::{
 pub(super) const DAY_MS: u64 = 86_400_000;
 /// How long a recovery point stays valid after a sample: the sampling interval plus a margin.
 const LOOK_MS: u64 = 2_500;
-/// Bytes searched for the last line. A recovery point of 1,000 shards is smaller.
+/// Bytes searched for the first or the last point. A recovery point of 1,000 shards is smaller.
 const TAIL_BYTES: u64 = 1 << 20;
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 /// The file that names what retention has removed, as a JSON array.
@@ -297,9 +297,9 @@ impl ArchiveDir {
             Err(error) => return Err(failed("open", &path, &error)),
         };
         let mut points = Vec::new();
-        for line in BufReader::new(file).lines() {
+        for line in BufReader::new(file).split(b'\n') {
             let line = line.map_err(|error| failed("read", &path, &error))?;
-            points.extend(serde_json::from_str::<RecoveryPoint>(&line).ok());
+            points.extend(serde_json::from_slice::<RecoveryPoint>(&line).ok());
         }
         Ok(points)
     }
@@ -312,8 +312,8 @@ impl ArchiveDir {
         let path = self.points_file(day);
         let read = || {
             let mut file = File::open(&path)?;
-            let (mut first, mut end) = (String::new(), Vec::new());
-            BufReader::new(&file).read_line(&mut first)?;
+            let (mut first, mut end) = (Vec::new(), Vec::new());
+            (&file).take(TAIL_BYTES).read_to_end(&mut first)?;
             let length = file.metadata()?.len();
             file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
             file.read_to_end(&mut end)?;
@@ -324,9 +324,9 @@ impl ArchiveDir {
             Err(error) if io::Error::kind(&error) == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed("read", &path, &error)),
         };
-        let last =
-            end.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok());
-        Ok(serde_json::from_str(&first).ok().zip(last))
+        let parse = |line| serde_json::from_slice(line).ok();
+        let is_end = |byte: &u8| *byte == b'\n';
+        Ok(first.split(is_end).find_map(parse).zip(end.rsplit(is_end).find_map(parse)))
     }
 
     /// Reads the oldest and the newest recovery point.
@@ -335,8 +335,9 @@ impl ArchiveDir {
     /// An I/O error occurs.
     pub fn ends(&self) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
         let days = numbered(&self.root, "points-", ".jsonl");
-        let (Some(first), Some(last)) = (days.first(), days.last()) else { return Ok(None) };
-        let (first, last) = (self.edges(*first)?, self.edges(*last)?);
+        // A power cut or a full disk can leave a day without a complete line.
+        let edges = || days.iter().filter_map(|day| self.edges(*day).transpose());
+        let (first, last) = (edges().next().transpose()?, edges().next_back().transpose()?);
         Ok(first.zip(last).map(|((first, _), (_, last))| (first, last)))
     }
 
@@ -476,6 +477,18 @@ mod tests {
         place.add_points(&[point((day + 30_000, 0))]).expect("kept");
         assert_eq!(found(day + 9_000), Some(day + 9_000), "also when nobody looked for long");
         assert_eq!(found(day - 501), None, "before the first");
+    }
+
+    #[test]
+    fn torn_lines_hide_no_other_point() {
+        let folder = tempfile::tempdir().expect("folder");
+        let place = ArchiveDir::at(folder.path()).expect("a place");
+        fs::write(place.points_file(0), b"{\"at_\xff\0\n").expect("written");
+        fs::write(place.points_file(1), b"").expect("written");
+        place.add_points(&[(5, 0), (9, 5)].map(point)).expect("stored");
+
+        assert_eq!(place.ends().expect("read"), Some((point((5, 0)), point((9, 5)))));
+        assert_eq!(place.point(6).expect("found").at_ms, 5);
     }
 
     #[test]

@@ -203,7 +203,7 @@ impl Follower {
         let old = self.place.runs(self.shard)?.pop().filter(|old| old.number + 1 == number);
         // A server that cannot resume its own run, or lacks what was dumped, has lost history. It
         // may use the same GTIDs for other transactions, so only a new dump leads to its binlog.
-        let has_dumped = self.has_last_dump(server, dialect).await?;
+        let has_dumped = self.has_archived_history(server).await?;
         let old = old.filter(|old| old.server_id != server_id && has_dumped);
         let mut found = None;
         for (file, _) in files(server).await?.into_iter().rev() {
@@ -228,26 +228,19 @@ impl Follower {
         Ok(RunStart { run, at: Position { file, offset: MAGIC.len() as u64 }, reached })
     }
 
-    /// Whether the server has every transaction of the shard's newest dump.
-    async fn has_last_dump(
-        &self,
-        server: &mut Server,
-        dialect: Dialect,
-    ) -> Result<bool, OperationError> {
+    /// Whether the server has all that a recovery would load before its binlog: the newest dump, and
+    /// each later run up to the next one's start.
+    async fn has_archived_history(&self, server: &mut Server) -> Result<bool, OperationError> {
         let Some(dump) = self.place.bases(self.shard)?.pop() else { return Ok(true) };
-        if dialect == Dialect::Mysql {
-            let subset = format!("SELECT GTID_SUBSET('{}', @@global.gtid_executed)", dump.has);
-            return Ok(server.texts(&subset).await?.concat() == ["1"]);
+        for run in self.place.runs(self.shard)? {
+            if run.number > dump.run
+                && !dump.has.has(&run.start)
+                && !has_transactions(server, &run.start).await?
+            {
+                return Ok(false);
+            }
         }
-        // The state has the last sequence number of each domain and server.
-        fn split(gtid: &str) -> Option<(&str, u64)> {
-            let (origin, sequence) = gtid.rsplit_once('-')?;
-            Some((origin, sequence.parse().ok()?))
-        }
-        let state = server.texts("SELECT @@global.gtid_binlog_state").await?.concat().concat();
-        Ok(dump.has.to_string().split(',').filter_map(split).all(|(origin, sequence)| {
-            state.split(',').filter_map(split).any(|own| own.0 == origin && own.1 >= sequence)
-        }))
+        has_transactions(server, &dump.has).await
     }
 
     /// Whether `run` contains the exact transactions at `start`. Sequence numbers are not enough: a
@@ -298,6 +291,26 @@ struct RunStart {
     run: BinlogRun,
     at: Position,
     reached: ExecutedGtids,
+}
+
+/// Whether a server has these very transactions, and not others under the same sequence numbers.
+pub(super) async fn has_transactions(
+    server: &mut Server,
+    wanted: &ExecutedGtids,
+) -> Result<bool, OperationError> {
+    if Dialect::of_server(server).await? == Dialect::Mysql {
+        let subset = format!("SELECT GTID_SUBSET('{wanted}', @@global.gtid_executed)");
+        return Ok(server.texts(&subset).await?.concat() == ["1"]);
+    }
+    // The state has the last sequence number of each domain and server.
+    fn split(gtid: &str) -> Option<(&str, u64)> {
+        let (origin, sequence) = gtid.rsplit_once('-')?;
+        Some((origin, sequence.parse().ok()?))
+    }
+    let state = server.texts("SELECT @@global.gtid_binlog_state").await?.concat().concat();
+    Ok(wanted.to_string().split(',').filter_map(split).all(|(origin, sequence)| {
+        state.split(',').filter_map(split).any(|own| own.0 == origin && own.1 >= sequence)
+    }))
 }
 
 async fn server_id(server: &mut Server) -> Result<u32, OperationError> {

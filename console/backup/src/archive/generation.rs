@@ -5,10 +5,15 @@ use super::directory::GENERATION;
 use crate::logical::part::to_hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::{collections::BTreeMap, fs::File, io, os::unix::fs::FileExt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io,
+    os::unix::fs::FileExt,
+};
 
 /// The current format version of a [`GenerationIndex`].
-pub const INDEX_FORMAT: u32 = 1;
+pub const INDEX_FORMAT: u32 = 2;
 /// Number of bytes that a fingerprint covers.
 const TAIL_BYTES: u64 = 4 << 10;
 
@@ -36,6 +41,9 @@ pub struct GenerationIndex {
     /// When a file last changed, in Unix milliseconds.
     pub(super) updated_ms: u64,
     pub(super) files: BTreeMap<String, Fingerprint>,
+    /// The public keys for which all its chunks are encrypted. Format 1 lacks them.
+    #[serde(default)]
+    pub(super) recipients: BTreeSet<String>,
 }
 
 /// Identifies the first `length` bytes of a file that is only appended to.
@@ -72,6 +80,13 @@ pub(super) fn expired(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn format_1_still_gives_the_time_for_retention() {
+        let text =
+            r#"{"format":1,"updated_ms":7,"files":{"a.json":{"length":2,"tail_sha256":"00"}}}"#;
+        assert_eq!(serde_json::from_str::<GenerationIndex>(text).expect("an index").updated_ms, 7);
+    }
 
     #[test]
     fn a_generation_expires_only_when_its_successor_covers_the_period() {

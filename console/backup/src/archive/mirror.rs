@@ -10,19 +10,14 @@ use super::{
     points::now_ms,
     replay_check::{DumpCheck, plan_point},
 };
-use crate::logical::{
-    bucket::Bucket,
-    encryption::{Identities, Recipients},
-    store::failed,
-};
+use crate::logical::{bucket::Bucket, encryption::Recipients, store::failed};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_base::Shutdown;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{DirBuilder, File, OpenOptions},
-    io::{self, Read, Seek, SeekFrom, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -32,11 +27,9 @@ use std::{
 const PAUSE: Duration = Duration::from_secs(5);
 /// A copy that is older, by any sane clock, has no archiver.
 const RECENT_MS: u64 = 300_000;
-const CHUNK_BYTES_MAX: u64 = 8 << 20;
+pub(super) const CHUNK_BYTES_MAX: u64 = 8 << 20;
 /// A final chunk with fewer bytes is uploaded again together with the newly appended data.
 const CHUNK_BYTES_MIN: u64 = 256 << 10;
-/// Maximum size of a downloaded chunk, in bytes. Leaves room for encryption overhead.
-const READ_MAX: u64 = 2 * CHUNK_BYTES_MAX;
 /// Path of the unencrypted object that holds the cluster name.
 const ABOUT: [&str; 2] = ["about", "cluster"];
 /// Path of a generation's index, which is not encrypted.
@@ -44,11 +37,9 @@ const INDEX: [&str; 2] = ["about", "index"];
 const INDEX_BYTES_MAX: u64 = 1 << 30;
 /// Interval between listings of the bucket, each followed by a search for expired generations.
 const LIST_PAUSE: Duration = Duration::from_secs(3_600);
-/// Maximum attempts to download a chunk that an upload replaces meanwhile.
-const FETCH_ATTEMPTS_MAX: usize = 5;
 
 /// The byte range of a chunk; the end is exclusive.
-type ChunkRange = (u64, u64);
+pub(super) type ChunkRange = (u64, u64);
 /// Each file's chunks in order, by file name.
 type ChunksByFile = BTreeMap<String, Vec<ChunkRange>>;
 
@@ -111,7 +102,7 @@ fn replaced() -> io::Error {
     io::Error::other("a file was lost or replaced; the copy continues in a new generation")
 }
 
-fn name(piece: ChunkRange) -> String {
+pub(super) fn name(piece: ChunkRange) -> String {
     format!("{:015}-{:015}", piece.0, piece.1)
 }
 
@@ -128,7 +119,7 @@ fn first_gap(chunks: &[ChunkRange]) -> Option<(usize, ChunkRange)> {
 }
 
 /// Lists the current chunks in a bucket, and those superseded by a longer one at the same offset.
-async fn list_chunks(
+pub(super) async fn list_chunks(
     bucket: &Bucket,
 ) -> Result<(ChunksByFile, Vec<(String, ChunkRange)>), OperationError> {
     let (mut all, mut replaced) = (ChunksByFile::new(), Vec::new());
@@ -152,6 +143,14 @@ async fn list_chunks(
     Ok((all, replaced))
 }
 
+pub(super) async fn read_index(
+    bucket: &Bucket,
+    id: GenerationId,
+) -> Result<GenerationIndex, OperationError> {
+    let text = bucket.read(&id.path(INDEX[0]), INDEX[1], INDEX_BYTES_MAX).await?;
+    Ok(text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
+}
+
 impl ArchiveMirror {
     /// Uploads new data periodically until shutdown. `keep_ms` is the retention period.
     pub async fn run(
@@ -163,13 +162,17 @@ impl ArchiveMirror {
         stop: Shutdown,
     ) {
         let mut known = None;
+        health.lock().uncopied_since_ms = Some(now_ms());
         while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
             let began = now_ms();
             let copied = stop.or(self.round(&place, &cluster, keep_ms, &mut known)).await;
             let Some(copied) = copied else { return };
             let mut health = health.lock();
             match copied {
-                Ok(()) => (health.copies, health.copied_ms) = (None, Some(began)),
+                Ok(()) => {
+                    (health.copies, health.copied_ms) = (None, Some(began));
+                    health.uncopied_since_ms = Some(began);
+                }
                 Err(error) => {
                     // List the bucket again in the next round.
                     known = None;
@@ -199,14 +202,9 @@ impl ArchiveMirror {
     async fn updated_ms(&self, ids: &BTreeSet<GenerationId>) -> Result<u64, OperationError> {
         let mut newest = 0;
         for id in ids {
-            newest = newest.max(self.read_index(*id).await?.updated_ms);
+            newest = newest.max(read_index(&self.bucket, *id).await?.updated_ms);
         }
         Ok(newest)
-    }
-
-    async fn read_index(&self, id: GenerationId) -> Result<GenerationIndex, OperationError> {
-        let text = self.bucket.read(&id.path(INDEX[0]), INDEX[1], INDEX_BYTES_MAX).await?;
-        Ok(text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
     }
 
     async fn round(
@@ -224,7 +222,9 @@ impl ArchiveMirror {
         let files = tokio::task::block_in_place(|| survey(place, &state.index));
         let files = files.map_err(|error| failed("read", place.root(), &error))?;
         if files != state.index.files {
-            state.index = GenerationIndex { format: INDEX_FORMAT, updated_ms: now_ms(), files };
+            let recipients = self.recipients.texts().into_iter().collect();
+            state.index =
+                GenerationIndex { format: INDEX_FORMAT, updated_ms: now_ms(), files, recipients };
             let text = serde_json::to_vec(&state.index)
                 .map_err(|error| OperationError::failed("record", error.to_string()))?;
             self.bucket.write(&state.current.path(INDEX[0]), INDEX[1], text).await?;
@@ -244,7 +244,7 @@ impl ArchiveMirror {
     }
 
     /// Lists the bucket, and chooses the newest generation that the directory continues, or a new
-    /// one. Copies by releases before 0.11 have no index, and are not continued.
+    /// one. A generation has one set of keys, so one whose index does not name them is not continued.
     async fn attach(
         &self,
         place: &ArchiveDir,
@@ -259,9 +259,10 @@ impl ArchiveMirror {
         let new = GenerationId(ids.last().map_or(0, |last| now_ms().max(last.0 + 1)));
         let (mut chosen, mut others) = (None, BTreeMap::new());
         for id in ids.into_iter().rev() {
-            let index = self.read_index(id).await?;
+            let index = read_index(&self.bucket, id).await?;
             if chosen.is_none()
                 && index.format == INDEX_FORMAT
+                && index.recipients == BTreeSet::from_iter(self.recipients.texts())
                 && continues(place, index.files.iter())
             {
                 chosen = Some((id, index));
@@ -392,79 +393,6 @@ impl ArchiveMirror {
             false => Err(replaced()),
         }
     }
-}
-
-/// Downloads a mirror into a new directory and returns the number of bytes written.
-///
-/// # Errors
-/// The mirror is missing or incomplete, no key matches, or an I/O error occurs.
-pub async fn fetch(
-    bucket: &Bucket,
-    keys: &Identities,
-    folder: &Path,
-) -> Result<u64, OperationError> {
-    let (all, _) = list_chunks(bucket).await?;
-    if all.is_empty() {
-        return Err(OperationError::not_found("archive in", bucket.url()));
-    }
-    let make = |path: &Path| {
-        let made = DirBuilder::new().mode(0o700).recursive(true).create(path);
-        made.map_err(|error| failed("create", path, &error))
-    };
-    make(folder)?;
-    let mut bytes = 0;
-    for (file, pieces) in all {
-        let path = folder.join(&file);
-        path.parent().map_or(Ok(()), make)?;
-        let open = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let mut out = open.map_err(|error| failed("create", &path, &error))?;
-        let mut at = 0;
-        for piece in pieces {
-            let missing = || {
-                let message =
-                    format!("{}/{file} is missing the chunk at offset {at}", bucket.url());
-                OperationError::precondition("damaged", message)
-            };
-            if piece.0 != at {
-                return Err(missing());
-            }
-            let listed = piece;
-            let (piece, found) = download(bucket, &file, listed).await?.ok_or_else(missing)?;
-            let written = match keys.is_empty() {
-                true => out.write_all(&found).map(|()| found.len() as u64),
-                false => keys.open(&found[..]).and_then(|mut found| io::copy(&mut found, &mut out)),
-            };
-            let written = written.map_err(|error| failed("write", &path, &error))?;
-            if written != piece.1 - piece.0 {
-                let message = format!("{}/{file} is corrupt or encrypted", bucket.url());
-                return Err(OperationError::precondition("damaged", message)
-                    .hint("if it is encrypted, pass the secret key file with --identity"));
-            }
-            (at, bytes) = (piece.1, bytes + written);
-            // Later recovery points would refer to data that was not listed.
-            if FileKind::of(GenerationId::split(&file).1) == Some(FileKind::Points) {
-                out.set_len(listed.1).map_err(|error| failed("write", &path, &error))?;
-            }
-        }
-    }
-    Ok(bytes)
-}
-
-/// Reads a chunk, or the longer one by which a running archiver has replaced it.
-async fn download(
-    bucket: &Bucket,
-    file: &str,
-    mut piece: ChunkRange,
-) -> Result<Option<(ChunkRange, Vec<u8>)>, OperationError> {
-    for _ in 0..FETCH_ATTEMPTS_MAX {
-        if let Some(found) = bucket.read(file, &name(piece), READ_MAX).await? {
-            return Ok(Some((piece, found)));
-        }
-        let now = list_chunks(bucket).await?.0.remove(file).unwrap_or_default();
-        let Some(longer) = now.into_iter().find(|other| other.0 == piece.0) else { break };
-        piece = longer;
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! What a recovered cluster takes from the original's catalog. The archive stores a snapshot whenever
 //! any of that changes. No I/O.
 
-use shardline_admin::records::{APPROVAL_POLICY, DEFAULTS, RULE_SETTINGS};
+use shardline_admin::records::{
+    APPROVAL_POLICY, COUNTER_MARKS, DEFAULTS, RESTORED_TABLES, ROTATION, RULE_SETTINGS, SETTINGS,
+};
 use shardline_model::{
     access::Access,
     catalog::Catalog,
@@ -9,16 +11,18 @@ use shardline_model::{
     function,
     id::Epoch,
 };
+use shardline_repair::lost_commits;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The inherited kinds of records. Schedules, alarm receivers and the rest belong to the original.
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
     function::KIND,
     event::KIND,
-    "event scheduler stopped",
-    "rotation",
-    "restored-table",
-    "config",
+    event::STOPPED,
+    ROTATION,
+    RESTORED_TABLES,
+    COUNTER_MARKS,
+    SETTINGS,
     DEFAULTS,
     APPROVAL_POLICY,
     RULE_SETTINGS,
@@ -28,7 +32,9 @@ const KINDS: [&str; 11] = [
 
 /// Returns the catalog without what belongs to the original cluster alone.
 pub(super) fn inherited(catalog: &Catalog) -> Catalog {
-    let records = catalog.records.iter().filter(|(kind, _)| KINDS.contains(&kind.as_str()));
+    // The recovered data needs the repairs that were pending at its time.
+    let is_inherited = |kind: &str| KINDS.contains(&kind) || lost_commits::KINDS.contains(&kind);
+    let records = catalog.records.iter().filter(|(kind, _)| is_inherited(kind));
     Catalog {
         barrier: None,
         table_locks: BTreeMap::new(),
@@ -59,4 +65,25 @@ pub(super) fn essence(catalog: &Catalog) -> Catalog {
         record.version = Epoch::default();
     }
     essence
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shardline_model::{id::ShardId, record::Record};
+    use shardline_repair::lost_commits::{REPAIR_VERSION, Stage};
+
+    #[test]
+    fn a_pending_repair_is_archived_and_inherited() {
+        let intact = Catalog { version: REPAIR_VERSION, ..Catalog::default() };
+        let mut marked = intact.clone();
+        for (kind, text) in [("lost-commits", "{}"), ("schema-repaired", "7")] {
+            let record = Record { version: Epoch(7), text: text.into() };
+            Arc::make_mut(&mut marked.records).insert(kind.into(), [("1".into(), record)].into());
+        }
+
+        assert_ne!(essence(&marked), essence(&intact));
+        assert!(Stage::Rows.is_pending(&inherited(&marked), ShardId(1)));
+        assert!(!Stage::Schema.is_pending(&inherited(&marked), ShardId(1)));
+    }
 }

@@ -3,7 +3,8 @@
 
 use futures_util::TryStreamExt;
 use object_store::{
-    ObjectStore, ObjectStoreExt, PutPayload, aws::AmazonS3Builder, path::Path as ObjectPath,
+    ObjectStore, ObjectStoreExt, PutMode, PutPayload, aws::AmazonS3Builder,
+    path::Path as ObjectPath,
 };
 use shardline_admin::error::OperationError;
 use shardline_base::chain;
@@ -130,6 +131,23 @@ impl Bucket {
     pub async fn write(&self, id: &str, name: &str, bytes: Vec<u8>) -> Result<(), OperationError> {
         let (store, path) = (self.store.clone(), self.path(id, name));
         let asked = async move { store.put(&path, PutPayload::from(bytes)).await.map(|_| ()) };
+        self.run_request("write", &format!("{id}/{name}"), asked).await
+    }
+
+    /// Creates an empty object. Returns false if it exists. That is atomic if the store has conditional writes.
+    pub(super) async fn claim(&self, id: &str, name: &str) -> Result<bool, OperationError> {
+        let (store, path) = (self.store.clone(), self.path(id, name));
+        let asked = async move {
+            match store.head(&path).await {
+                Err(object_store::Error::NotFound { .. }) => {}
+                found => return found.map(|_| false),
+            }
+            match store.put_opts(&path, PutPayload::new(), PutMode::Create.into()).await {
+                Ok(_) => Ok(true),
+                Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+                Err(_) => store.put(&path, PutPayload::new()).await.map(|_| true),
+            }
+        };
         self.run_request("write", &format!("{id}/{name}"), asked).await
     }
 

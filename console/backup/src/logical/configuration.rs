@@ -121,21 +121,24 @@ pub async fn bring(kept: &StoredBackup, meta: &MetaClient) -> Result<Vec<String>
     let items = read(kept, part).map_err(|error| {
         OperationError::failed("configuration", format!("cannot read {}: {error}", part.file))
     })?;
-    let mut there = Vec::new();
+    let (mut there, mut notes) = (Vec::new(), Vec::new());
     for item in items {
         let Some(change) = missing(item, &meta.catalog(), &mut there) else { continue };
         match meta.propose(change).await {
-            // A rejection means that a concurrent change won.
-            Ok(_) | Err(ProposeError::Rejected(_)) => {}
+            Ok(_) => {}
+            Err(error @ ProposeError::Rejected(_)) => {
+                notes.push(format!("cannot restore an account or a setting: {error}"))
+            }
             Err(error) => {
                 let reason = shardline_base::chain(&error);
                 return Err(OperationError::unavailable("metadata", reason));
             }
         }
     }
-    let note =
-        |names: &Vec<String>| format!("already present and left unchanged: {}", names.join(", "));
-    Ok(if there.is_empty() { Vec::new() } else { vec![note(&there)] })
+    if !there.is_empty() {
+        notes.push(format!("already present and left unchanged: {}", there.join(", ")));
+    }
+    Ok(notes)
 }
 
 /// The change that creates `item`; if it already exists, adds its name to `there` instead.

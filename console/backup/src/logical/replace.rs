@@ -21,10 +21,13 @@ use shardline_model::{
     swap::Constraint,
 };
 use shardline_syntax::ddl::{Element, ShownTable};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Name prefix of a table that a restore has replaced.
-pub(super) const DISPLACED_PREFIX: &str = "_shardline_old_";
+pub const DISPLACED_PREFIX: &str = "_shardline_old_";
 /// Maximum characters in such a name. Servers derive constraint names of up to 64 from it.
 const NAME_CHARS_MAX: usize = 52;
 /// How long a statement waits for open transactions and for jobs, in seconds.
@@ -54,7 +57,7 @@ pub fn check_replaceable(catalog: &Catalog, databases: &[String]) -> Result<(), 
 }
 
 /// The tables and views of a database, without those of global indexes.
-fn tables_of<'c>(
+pub(super) fn tables_of<'c>(
     catalog: &'c Catalog,
     database: &str,
 ) -> impl Iterator<Item = &'c Arc<Table>> + use<'c> {
@@ -270,8 +273,18 @@ impl<'a> Replacement<'a> {
         let mut session = self.session().await?;
         // Again, for the writes that the exchange waited for.
         self.carry_counters(&mut session, displaced).await?;
+        // An interrupted restore may have left a key's copy beside it.
+        let is_copy = |key: &Constraint| key.drop.contains(&format!("`{STAGED_PREFIX}"));
+        let unnamed =
+            |key: &Constraint| (key.table.clone(), key.line.replacen(foreign_key_name(key), "", 1));
+        let mut kept =
+            BTreeSet::from_iter(displaced.references.iter().filter(|it| !is_copy(it)).map(unnamed));
         for key in &displaced.references {
-            self.repoint(&mut session, key).await?;
+            if is_copy(key) && !kept.insert(unnamed(key)) {
+                session.run(&format!("ALTER TABLE {} {}", key.table, key.drop)).await?;
+            } else {
+                self.repoint(&mut session, key).await?;
+            }
         }
         for database in &self.manifest.databases {
             if self.databases.contains(&database.name) {
@@ -295,7 +308,7 @@ impl<'a> Replacement<'a> {
     /// Recreates a foreign key. It is in no backup, so a copy stands in while it is dropped.
     async fn repoint(&self, session: &mut Session, key: &Constraint) -> Result<(), OperationError> {
         let Constraint { table, drop, line, .. } = key;
-        let name = drop.trim_start_matches("DROP FOREIGN KEY ");
+        let name = foreign_key_name(key);
         let copy = format!("`{STAGED_PREFIX}{}`", self.target.meta.catalog().epoch.0);
         let add = format!("ADD {line}");
         for clause in [&add.replacen(name, &copy, 1), drop, &add, &drop.replacen(name, &copy, 1)] {
@@ -354,6 +367,10 @@ impl<'a> Replacement<'a> {
             format!("replaced tables that are not in the recycle bin: {}", erased.join(", "))
         }))
     }
+}
+
+fn foreign_key_name(key: &Constraint) -> &str {
+    key.drop.trim_start_matches("DROP FOREIGN KEY ")
 }
 
 async fn read_foreign_keys(

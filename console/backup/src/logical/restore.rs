@@ -274,7 +274,7 @@ async fn loader(
 }
 
 /// Loading a MERGE table, for example, would write its rows to another table a second time.
-fn has_own_rows(table: &TableEntry) -> bool {
+pub(super) fn has_own_rows(table: &TableEntry) -> bool {
     let definition = table.definition();
     !REMOTE_ENGINES.iter().any(|engine| definition.has_engine(engine))
 }

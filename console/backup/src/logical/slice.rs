@@ -11,9 +11,10 @@ use super::{
 use shardline_admin::error::OperationError;
 use shardline_codec::ColumnCodec;
 use shardline_model::{
-    catalog::Catalog,
+    catalog::{Catalog, Table},
     sql::{quote_identifier, quote_qualified},
 };
+use std::sync::Arc;
 
 /// Target size of a slice, based on the servers' estimates.
 const SLICE_BYTES: u64 = 32 << 20;
@@ -57,6 +58,7 @@ impl Encoding {
 /// The SQL used to dump and load one table.
 #[derive(Clone, Debug)]
 pub(super) struct TableReader {
+    table: Arc<Table>,
     /// The qualified table name, in backticks.
     name: String,
     /// The quoted names of the columns that a restore writes.
@@ -121,7 +123,21 @@ impl TableReader {
         };
         let key =
             first.filter(|it| is_integer(&it.column_type)).map(|it| quote_identifier(&it.name));
-        Ok(Self { name, columns, encodings, select, key })
+        Ok(Self { table: table.clone(), name, columns, encodings, select, key })
+    }
+
+    /// Fails if its name, or a column's, now denotes another. A snapshot reads that without an error.
+    pub(super) fn check_unchanged(&self, catalog: &Catalog) -> Result<(), OperationError> {
+        let now = catalog
+            .table(&self.table.database, &self.table.name)
+            .filter(|it| it.id == self.table.id);
+        let mut columns = now.into_iter().flat_map(|it| &it.columns);
+        if self.table.columns.iter().all(|old| columns.any(|it| it.name == old.name)) {
+            return Ok(());
+        }
+        let message =
+            format!("{} was replaced or altered during the backup; run it again", self.name);
+        Err(OperationError::precondition("columns", message))
     }
 
     /// The INSERT prefix, up to `VALUES`.

@@ -167,7 +167,8 @@ impl Store {
     ) -> Result<DraftBackup, OperationError> {
         let is_there = match &self.place {
             StorageLocation::Folder(root) => root.join(id).exists(),
-            bucket @ StorageLocation::Bucket(_) => bucket.read(id, MANIFEST).await?.is_some(),
+            // Ids are times, so another cluster with the same schedule may choose the same.
+            StorageLocation::Bucket(bucket) => !bucket.claim(id, MANIFEST_CHECKSUM).await?,
         };
         if is_there {
             let message = format!("{}/{id} already exists", self.text());

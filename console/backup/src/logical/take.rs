@@ -16,6 +16,7 @@ use super::{
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
+use shardline_meta_client::MetaClient;
 use shardline_model::{catalog::Catalog, sql::quote_identifier, version::ClusterVersion};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -51,6 +52,7 @@ pub struct BackupOptions {
 struct DumpState {
     draft: DraftBackup,
     tables: Vec<TableReader>,
+    meta: Arc<MetaClient>,
     slices: Mutex<VecDeque<(usize, Slice)>>,
     parts: Mutex<Vec<(usize, PartEntry)>>,
     numbers: AtomicU64,
@@ -91,6 +93,7 @@ pub async fn take(
     let work = Arc::new(DumpState {
         draft,
         tables,
+        meta: source.meta.clone(),
         slices: Mutex::new(slices),
         parts: Mutex::default(),
         numbers: AtomicU64::new(1),
@@ -248,6 +251,7 @@ impl DumpState {
                 part.push(row).map_err(|error| disk(&error))
             })
             .await?;
+        reading.check_unchanged(&self.meta.catalog())?;
         open.map_or(Ok(()), |part| self.keep(table, part))
     }
 

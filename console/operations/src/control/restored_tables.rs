@@ -3,11 +3,10 @@
 
 use super::{ControlPlane, records::numeric_record_name};
 use serde::{Deserialize, Serialize};
-use shardline_admin::error::OperationError;
+use shardline_admin::{error::OperationError, records::RESTORED_TABLES};
 use shardline_base::unix_s;
 use shardline_model::catalog::{Catalog, Table};
 
-const KIND: &str = "restored-table";
 /// How long a record is kept without its table, which a restore may still be about to create.
 const PENDING_MAX_S: u64 = 86_400;
 
@@ -32,12 +31,13 @@ impl ControlPlane {
             unix_s: unix_s(),
         };
         let record = numeric_record_name(self.meta.catalog().epoch.0);
-        self.keep(KIND, &record, None, &table).await
+        self.keep(RESTORED_TABLES, &record, None, &table).await
     }
 
     /// Whether a table was restored under its name, and no rule names it exactly.
     pub(crate) fn is_exempt_from_rotation(&self, catalog: &Catalog, table: &Table) -> bool {
-        let mut restored = self.read_records::<RestoredTable>(KIND).into_iter().map(|it| it.value);
+        let mut restored =
+            self.read_records::<RestoredTable>(RESTORED_TABLES).into_iter().map(|it| it.value);
         restored.any(|it| it.database == table.database && it.name == table.name)
             && catalog
                 .rule_for(&table.database, &table.name)
@@ -46,13 +46,13 @@ impl ControlPlane {
 
     /// Drops the records of tables that no longer exist.
     pub(crate) async fn prune_restored_tables(&self, catalog: &Catalog) {
-        for record in self.read_records::<RestoredTable>(KIND) {
+        for record in self.read_records::<RestoredTable>(RESTORED_TABLES) {
             let table = &record.value;
             if catalog.table(&table.database, &table.name).is_none()
                 && table.unix_s + PENDING_MAX_S < unix_s()
             {
                 // The next round tries again.
-                drop(self.forget(KIND, &record.name, record.version).await);
+                drop(self.forget(RESTORED_TABLES, &record.name, record.version).await);
             }
         }
     }

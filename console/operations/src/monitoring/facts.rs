@@ -111,6 +111,7 @@ impl Monitoring {
         let checked = self.control.data_check().report.unwrap_or_default().objects;
         facts.inconsistent_data =
             checked.iter().filter_map(|it| Some((it.object.clone(), it.problem()?))).collect();
+        facts.inconsistent_data.extend(self.recovery.half_restored_databases().await);
         facts.found_anew = self.inspection_news();
         facts.binlog_behind_s = self.control.binlog_behind_s().await;
         facts.archive_behind_s = self.recovery.archive_behind_s().await;
@@ -178,6 +179,13 @@ impl Monitoring {
         facts.disk = disk(&mut server, address, facts).await;
         if depth == FactDepth::Whole {
             super::schema_facts::ask(&mut server, facts).await?;
+            // The statement blocks while commits wait for a replica.
+            let catalog = self.control.catalog();
+            if let Ok(Ok(names)) =
+                tokio::time::timeout(OTHERS_MAX, server.unlogged_databases(&catalog)).await
+            {
+                facts.unlogged_databases = names;
+            }
         }
         Ok(())
     }

@@ -26,6 +26,7 @@ use shardline_backup::{
     },
 };
 use shardline_base::{Shutdown, unix_s};
+use shardline_failover::record::GroupRecord;
 use shardline_model::id::ShardId;
 use shardline_proxy::peer_password;
 use std::{
@@ -162,12 +163,14 @@ impl Recovery {
         self.control.read_records(ARCHIVE).pop()
     }
 
-    /// Returns the archive lag in seconds; `None` if archiving is disabled.
+    /// Returns the lag of the archive or of its S3 copy, in seconds; `None` if archiving is disabled.
     pub(crate) async fn archive_behind_s(&self) -> Option<u64> {
         let StoredArchiveSettings { settings, since_unix_s } = self.archive_settings()?.value;
         let place = ArchiveDir::at(&self.archive_folder(&settings).ok()?).ok()?;
-        let ends = tokio::task::spawn_blocking(move || place.ends()).await.ok()?.ok()?;
-        let last = ends.map_or(0, |(_, last)| last.at_ms / 1_000);
+        let ends = tokio::task::spawn_blocking(move || place.ends()).await.ok()?;
+        let recorded_ms = ends.ok().flatten().map_or(0, |(_, last)| last.at_ms);
+        let protected_ms = self.archive_health.lock().protected_until_ms().filter(|_| self.leads());
+        let last = recorded_ms.min(protected_ms.unwrap_or(u64::MAX)) / 1_000;
         Some(unix_s().saturating_sub(last.max(since_unix_s)))
     }
 
@@ -322,6 +325,7 @@ impl Recovery {
             },
             health: health.clone(),
             copies,
+            is_sound: GroupRecord::is_sound_replica,
         };
         let until = stop.clone();
         let task = self.runtime.spawn(async move {

@@ -494,7 +494,9 @@ impl Recovery {
             return Err(OperationError::precondition("busy", message).hint("retry when it is idle"));
         }
         let store = self.store(&backup.place)?;
-        let removed = store.remove(id).await?;
+        // A backup fails if another cluster's has its id. Those files are not its own.
+        let is_foreign = backup.state == FAILED && store.open(id).await.is_ok();
+        let removed = !is_foreign && store.remove(id).await?;
         let elsewhere = store.folder().is_some_and(|folder| !folder.is_dir());
         if !removed && backup.state == COMPLETE && elsewhere {
             let message = format!("directory {} does not exist on this host", backup.place);

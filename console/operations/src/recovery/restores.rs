@@ -1,5 +1,6 @@
 //! Plans, starts and monitors restores. A database with tables is replaced only with `overwrite`
-//! and a confirmation. Databases left by a failed restore are replaced without either.
+//! and a confirmation. Databases left by a failed restore are replaced without either, unless they
+//! have been written to.
 
 use super::{
     Recovery,
@@ -13,8 +14,9 @@ use shardline_backup::logical::{
     check::check,
     configuration::{bring, no_configuration},
     definitions::missing_definers,
+    leftover::check_unused,
     progress::{Progress, ProgressView},
-    replace::check_replaceable,
+    replace::{DISPLACED_PREFIX, check_replaceable},
     restore::{nonempty_databases, restore},
     selection::select,
     store,
@@ -22,7 +24,7 @@ use shardline_backup::logical::{
 };
 use shardline_base::unix_s;
 use shardline_model::catalog::Catalog;
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 /// Maximum number of restore records.
 const RESTORES_MAX: usize = 100;
@@ -185,6 +187,34 @@ impl Recovery {
         Ok(kept)
     }
 
+    /// Opens the backup from which a database was last loaded, if it is still there.
+    async fn source_of_leftover(
+        &self,
+        database: &String,
+        request: &RestoreRequest,
+    ) -> Option<store::StoredBackup> {
+        let last = self
+            .task_records::<RestoreView>()
+            .into_iter()
+            .rfind(|it| it.databases.contains(database))?;
+        self.source(&RestoreRequest { backup: last.backup, ..request.clone() }).await.ok()
+    }
+
+    /// Describes each database in which the last restore has exchanged the tables, and not finished.
+    pub(crate) async fn half_restored_databases(&self) -> BTreeMap<String, String> {
+        let last = self.restores().await.into_iter().next();
+        let Some(last) = last.filter(|it| it.state != COMPLETE && it.state != RUNNING) else {
+            return BTreeMap::new();
+        };
+        let problem = format!(
+            "restore {} did not finish, so constraints and triggers may be missing; run it again",
+            last.id
+        );
+        let catalog = self.control.catalog();
+        let displaced = catalog.tables().filter(|it| it.name.starts_with(DISPLACED_PREFIX));
+        displaced.map(|it| (format!("database {}", it.database), problem.clone())).collect()
+    }
+
     /// Previews a restore without changing anything.
     ///
     /// # Errors
@@ -295,8 +325,7 @@ impl Recovery {
         }
         self.put_task_record(&view).await?;
         let target = self.target(login);
-        let work =
-            RestoreTask { plan, kept, target, workers, configuration: request.configuration };
+        let work = RestoreTask { plan, kept, target, workers, request };
         let work = self.clone().run_restore(view.clone(), work, running);
         self.runtime.spawn(work);
         Ok(view)
@@ -308,10 +337,23 @@ impl Recovery {
         work: RestoreTask,
         running: TaskGuard,
     ) {
-        let RestoreTask { plan, kept, target, workers, configuration } = work;
+        let RestoreTask { plan, kept, target, workers, request } = work;
         let begun = Instant::now();
         let restored = async {
             refuse_damaged(&kept, workers, &running.control.progress).await?;
+            for name in plan.leftover.iter().filter(|_| !request.overwrite) {
+                let source = self
+                    .source_of_leftover(name, &request)
+                    .await
+                    .map_or_else(|| kept.clone(), Arc::new);
+                check_unused(
+                    source,
+                    target.clone(),
+                    name.clone(),
+                    running.control.progress.clone(),
+                )
+                .await?;
+            }
             // From here on the databases belong to this restore, even if it fails. The occupied
             // ones keep their data until it is complete.
             view.databases.clone_from(&plan.databases);
@@ -321,7 +363,7 @@ impl Recovery {
             let mut notes =
                 restore(&kept, &target, &replaced, workers, &running.control.progress).await?;
             Box::pin(self.control.record_all_counters()).await;
-            if configuration {
+            if request.configuration {
                 notes.extend(bring(&kept, &target.meta).await?);
             }
             notes.extend(missing_definers(&kept.manifest, &self.control.catalog()));
@@ -349,7 +391,7 @@ struct RestoreTask {
     kept: Arc<store::StoredBackup>,
     target: Target,
     workers: usize,
-    configuration: bool,
+    request: RestoreRequest,
 }
 
 fn work_name(id: &str) -> String {

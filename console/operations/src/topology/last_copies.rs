@@ -40,11 +40,12 @@ fn needs(entry: &RecycledTable, shard: ShardId, catalog: &Catalog) -> bool {
 }
 
 impl Topology {
+    /// Returns false if the shard's server could not be checked.
     pub(super) async fn refuse_last_copies(
         &self,
         catalog: &Catalog,
         shard: &Shard,
-    ) -> Result<(), OperationError> {
+    ) -> Result<bool, OperationError> {
         let recycled = catalog.recycle_bin.tables.iter().filter(|it| needs(it, shard.id, catalog));
         let names: Vec<_> =
             recycled.map(|it| format!("{}.{}", it.table.database, it.table.name)).collect();
@@ -53,7 +54,7 @@ impl Topology {
         refuse(shard, "some rows of these tables in the recycle bin", &names, hint)?;
         // A server that is gone for good must remain removable.
         let Ok(mut server) = self.control.server(&shard.name, &shard.primary).await else {
-            return Ok(());
+            return Ok(false);
         };
         // Only a server that this process runs loses its files.
         if self.local.get().is_some() && shard.primary.socket.is_some() {
@@ -77,7 +78,7 @@ impl Topology {
                 refuse(shard, "the decisions of these unfinished transactions", &xids, hint)?;
             }
         }
-        Ok(())
+        Ok(true)
     }
 }
 

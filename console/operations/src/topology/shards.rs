@@ -131,6 +131,12 @@ impl Topology {
     /// # Errors
     /// The shard does not exist, is not empty, or has the only copy of something.
     pub async fn check_shard_removal(&self, name: &str) -> Result<ShardView, OperationError> {
+        self.check_removable(name).await?;
+        self.shard(name).await
+    }
+
+    /// Returns whether the shard's server is known to have no last copy.
+    async fn check_removable(&self, name: &str) -> Result<bool, OperationError> {
         let catalog = self.control.catalog();
         let shard = named(&catalog, name)?;
         if catalog.shards.len() == 1 {
@@ -141,11 +147,12 @@ impl Topology {
             return Err(OperationError::rejected(&(&error).into())
                 .hint(format!("drain it first: shardline shard drain {name}")));
         }
-        if !catalog.is_joining(shard.id) {
-            self.refuse_last_copies(&catalog, shard).await?;
-            self.control.check_release_from_binlog(shard.id).await?;
+        if catalog.is_joining(shard.id) {
+            return Ok(true);
         }
-        self.shard(name).await
+        let is_checked = self.refuse_last_copies(&catalog, shard).await?;
+        self.control.check_release_from_binlog(shard.id).await?;
+        Ok(is_checked)
     }
 
     /// Removes an empty shard, and its server if this process started it.
@@ -156,7 +163,8 @@ impl Topology {
         let _alone = self.membership.start_alone(()).map_err(|_| {
             OperationError::precondition("busy", "another shard is being added or removed")
         })?;
-        let view = self.check_shard_removal(name).await?;
+        let is_checked = self.check_removable(name).await?;
+        let view = self.shard(name).await?;
         let id = ShardId(view.id);
         let catalog = self.control.catalog();
         if !catalog.is_joining(id) {
@@ -178,7 +186,7 @@ impl Topology {
         };
         self.control.wait_for_acknowledgement(epoch).await?;
         if let Some(local) = self.local.get() {
-            local.remove(&view.name).await?;
+            local.remove(&view.name, !is_checked).await?;
         }
         Ok(view)
     }

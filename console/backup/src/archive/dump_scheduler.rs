@@ -1,0 +1,251 @@
+//! Decides when each shard is dumped and from which server, and whether the result may be kept.
+
+use super::{
+    archiver::{ArchiverHealth, IsSound},
+    clone::uncloned_table,
+    directory::ArchiveDir,
+    dump::{DumpSource, dump},
+    follow::{has_transactions, position},
+    points::now_ms,
+    record::{BaseDump, BinlogRun, DumpFormat},
+    replay_check::reaches_head,
+    tools::Toolset,
+    unresolved::wait_for_resolution,
+};
+use crate::server_dump::DumpPosition;
+use parking_lot::Mutex;
+use shardline_admin::{
+    dialect::Dialect,
+    error::OperationError,
+    server::{Server, place},
+};
+use shardline_base::Shutdown;
+use shardline_binlog::{Position, gtid::executed::ExecutedGtids};
+use shardline_meta_client::MetaClient;
+use shardline_model::{
+    catalog::{Catalog, ServerAddress, Shard},
+    id::{Epoch, ShardId},
+};
+use shardline_mysql::account::Account;
+use shardline_repair::lost_commits;
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+const POLL_PERIOD: Duration = Duration::from_secs(1);
+/// The first and the longest delay before a failed dump is retried.
+const RETRY_MIN: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// Takes dumps, one shard at a time.
+pub(super) struct DumpScheduler {
+    pub(super) place: ArchiveDir,
+    pub(super) meta: Arc<MetaClient>,
+    pub(super) account: Account,
+    pub(super) every_ms: u64,
+    pub(super) files: bool,
+    pub(super) is_sound: IsSound,
+    pub(super) health: Arc<Mutex<ArchiverHealth>>,
+}
+
+/// What the scheduler knows about one shard.
+#[derive(Default)]
+struct ShardDumps {
+    /// The run to which a dump is known to lead.
+    checked: Option<u32>,
+    /// The last loss of commits that precedes a dump. After another, the shard's rows may differ from
+    /// what its binlog gives.
+    loss: Option<Epoch>,
+    /// Since when no dump has led to the current run, in Unix milliseconds.
+    missing_since_ms: Option<u64>,
+    failure: Option<Failure>,
+}
+
+struct Failure {
+    message: String,
+    at: Instant,
+    delay: Duration,
+}
+
+/// The server that is dumped.
+struct Source {
+    address: ServerAddress,
+    server: Server,
+    /// Whether its files are to be copied.
+    is_local: bool,
+}
+
+impl DumpScheduler {
+    pub(super) async fn run(self, stop: Shutdown) {
+        let mut all = BTreeMap::<ShardId, ShardDumps>::new();
+        while stop.or(tokio::time::sleep(POLL_PERIOD)).await.is_some() {
+            let shards: Vec<ShardId> = self.meta.catalog().shards.keys().copied().collect();
+            all.retain(|id, _| shards.contains(id));
+            for shard in shards {
+                let state = all.entry(shard).or_insert_with(|| ShardDumps {
+                    loss: lost_commits::last_repaired(&self.meta.catalog(), shard),
+                    ..ShardDumps::default()
+                });
+                if state.failure.as_ref().is_none_or(|it| it.at.elapsed() >= it.delay) {
+                    let delay =
+                        state.failure.as_ref().map_or(RETRY_MIN, |it| RETRY_MAX.min(2 * it.delay));
+                    state.failure = self.keep_up(shard, state).await.err().map(|error| {
+                        tracing::warn!(%shard, %error, "cannot dump shard into the archive");
+                        Failure { message: error.message, at: Instant::now(), delay }
+                    });
+                }
+
+                let mut health = self.health.lock();
+                health.dumps =
+                    all.values().find_map(|it| Some(it.failure.as_ref()?.message.clone()));
+                health.undumped_since_ms = all.values().filter_map(|it| it.missing_since_ms).min();
+            }
+        }
+    }
+
+    /// Dumps a shard when a dump is due, or at once if no dump connects to the current run.
+    async fn keep_up(&self, id: ShardId, state: &mut ShardDumps) -> Result<(), OperationError> {
+        let (runs, bases) = (self.place.runs(id)?, self.place.bases(id)?);
+        let shard = self.meta.catalog().shards.get(&id).cloned();
+        let Some((run, shard)) = runs.last().zip(shard) else { return Ok(()) };
+        let connects = state.checked == Some(run.number)
+            || tokio::task::block_in_place(|| reaches_head(&self.place, id, run));
+        let newest = bases.last().filter(|_| connects);
+        let loss = lost_commits::last_repaired(&self.meta.catalog(), id);
+
+        if newest.is_none() {
+            let since_ms = *state.missing_since_ms.get_or_insert_with(now_ms);
+            self.health.lock().undumped_since_ms.get_or_insert(since_ms);
+        }
+        if loss > state.loss
+            || newest.is_none_or(|it| now_ms().saturating_sub(it.began_ms) >= self.every_ms)
+        {
+            self.add_dump(&shard, run, newest.is_none()).await?;
+        }
+        *state = ShardDumps { checked: Some(run.number), loss, ..ShardDumps::default() };
+        Ok(())
+    }
+
+    /// Prefers a replica: it has spare capacity and the same GTIDs.
+    async fn choose_source(
+        &self,
+        shard: &Shard,
+        run: &BinlogRun,
+    ) -> Result<Source, OperationError> {
+        let catalog = Catalog::clone(&self.meta.catalog());
+        Server::connect_primary(shard, &self.account).await?.refuse_binlog_filter(&catalog).await?;
+        let mut servers = Vec::new();
+        for replica in &shard.replicas {
+            let is_sound = (self.is_sound)(&catalog, shard, replica);
+            if is_sound && self.is_following(shard, replica, run).await.unwrap_or(false) {
+                servers.push(replica);
+            }
+        }
+        servers.push(&shard.primary);
+
+        let is_local = |it: &ServerAddress| {
+            it.socket.as_ref().is_some_and(|socket| Path::new(socket).exists())
+        };
+        let local = servers.iter().position(|it| self.files && is_local(it));
+        let address = servers[local.unwrap_or(0)].clone();
+        let server = Server::connect(&shard.name, &address, &self.account).await?;
+        Ok(Source { address, server, is_local: local.is_some() })
+    }
+
+    /// Whether a replica replicates, and has reached the archived binlog.
+    async fn is_following(
+        &self,
+        shard: &Shard,
+        replica: &ServerAddress,
+        run: &BinlogRun,
+    ) -> Result<bool, OperationError> {
+        let mut server = Server::connect(&shard.name, replica, &self.account).await?;
+        let columns = server.named("SHOW REPLICA STATUS").await?.into_iter().flatten();
+        let threads = columns.filter(|(name, _)| name.ends_with("_running"));
+        let is_running = threads.filter(|(_, state)| state.as_deref() == Some("Yes")).count() == 2;
+
+        let dialect = Dialect::of_server(&mut server).await?;
+        let reached = server.texts(dialect.reached()).await?.concat().pop();
+        let reached = reached.and_then(|it| it.parse::<ExecutedGtids>().ok());
+        Ok(is_running && reached.is_some_and(|it| it.has(&run.start)))
+    }
+
+    async fn add_dump(
+        &self,
+        shard: &Shard,
+        run: &BinlogRun,
+        is_first: bool,
+    ) -> Result<(), OperationError> {
+        let (id, began_ms) = (shard.id, now_ms());
+        let mut source = self.choose_source(shard, run).await?;
+        let kit = Toolset::of(&mut source.server).await?;
+        let is_physical = source.is_local
+            && (kit.dialect == Dialect::Mariadb
+                || uncloned_table(&mut source.server).await?.is_none());
+        let form = if is_physical { DumpFormat::Files } else { DumpFormat::Statements };
+
+        let catalog = Catalog::clone(&self.meta.catalog());
+        let (place, account, address) =
+            (self.place.clone(), self.account.clone(), source.address.clone());
+        let dumped = tokio::task::spawn_blocking(move || {
+            let source =
+                DumpSource { kit: &kit, address: &address, account: &account, catalog: &catalog };
+            dump(&place, id, began_ms, form, &source)
+        });
+        let broken = |error| OperationError::failed("broken", format!("dump task failed: {error}"));
+        let (base, at) = dumped.await.map_err(broken)??;
+        if is_first && !wait_for_resolution(&mut source.server).await {
+            tracing::warn!(shard = %id, "the dump has an in-doubt transaction, which is stuck in a recovery to a time before its end");
+        }
+
+        let has = self.check(shard, run, &mut source, at).await;
+        let has =
+            has.inspect_err(|_| drop(std::fs::remove_file(self.place.dump(id, began_ms, form))))?;
+        tracing::info!(shard = %id, ?form, bytes = base.bytes, %has, "dumped shard into the archive");
+        self.place.add_base(id, &BaseDump { run: run.number, has, ..base })
+    }
+
+    /// Returns a dump's transactions, if they are still the shard's history. Retention will rely on it.
+    async fn check(
+        &self,
+        shard: &Shard,
+        run: &BinlogRun,
+        source: &mut Source,
+        at: DumpPosition,
+    ) -> Result<ExecutedGtids, OperationError> {
+        let has = match at {
+            DumpPosition::At(Position { file, offset }) => {
+                // The first connection has been idle for the whole dump.
+                source.server =
+                    Server::connect(&shard.name, &source.address, &self.account).await?;
+                ExecutedGtids::Mariadb(
+                    position(&mut source.server, &file, offset).await?.unwrap_or_default(),
+                )
+            }
+            DumpPosition::Had(has) => has,
+        };
+        if !has.has(&run.start) {
+            let message = "the dumped replica is behind the start of the archived binlog";
+            return Err(OperationError::precondition("behind", message));
+        }
+
+        let catalog = Catalog::clone(&self.meta.catalog());
+        let Some(now) = catalog.shards.get(&shard.id) else { return Ok(has) };
+        let mut primary = Server::connect_primary(now, &self.account).await?;
+        if source.address == now.primary
+            || ((self.is_sound)(&catalog, now, &source.address)
+                && has_transactions(&mut primary, &has).await?)
+        {
+            return Ok(has);
+        }
+        let message = format!(
+            "{} may have diverged from shard {} while it was dumped",
+            place(&source.address),
+            now.name
+        );
+        Err(OperationError::precondition("behind", message))
+    }
+}
