@@ -14,7 +14,7 @@ pub enum Dialect {
 }
 
 /// The columns of the replica status that are empty unless the replica skips changes.
-pub const REPLICATION_FILTERS: [&str; 7] = [
+const REPLICATION_FILTERS: [&str; 10] = [
     "Replicate_Do_DB",
     "Replicate_Ignore_DB",
     "Replicate_Do_Table",
@@ -22,7 +22,16 @@ pub const REPLICATION_FILTERS: [&str; 7] = [
     "Replicate_Wild_Do_Table",
     "Replicate_Wild_Ignore_Table",
     "Replicate_Rewrite_DB",
+    "Replicate_Ignore_Server_Ids",
+    "Replicate_Do_Domain_Ids",
+    "Replicate_Ignore_Domain_Ids",
 ];
+
+/// Returns the column of the replica status that shows it to skip changes, if there is one.
+pub fn replication_filter(mut column: impl FnMut(&str) -> String) -> Option<&'static str> {
+    let counter = Some("Skip_Counter").filter(|name| crate::server::number(&column(name)) > 0);
+    counter.or_else(|| REPLICATION_FILTERS.into_iter().find(|name| !column(name).is_empty()))
+}
 
 /// MariaDB terms and their MySQL equivalents.
 const WORDS: [(&str, &str); 7] = [

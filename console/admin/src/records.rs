@@ -9,6 +9,9 @@ pub const ROTATION: &str = "rotation";
 /// Tables that were restored under another name.
 pub const RESTORED_TABLES: &str = "restored-table";
 
+/// The last accepted loss of commits. A record's name is its shard's number.
+pub const ACCEPTED_LOSSES: &str = "accepted-loss";
+
 /// High-water marks of counters. A record's name is its shard's number.
 pub const COUNTER_MARKS: &str = "counter-marks";
 

@@ -30,7 +30,7 @@ pub mod configuration;
 pub mod take;
 
 mod checkpoint;
-mod create_table;
+pub(crate) mod create_table;
 mod foreign_keys;
 mod insert_pool;
 pub mod leftover;

@@ -48,8 +48,12 @@ impl Candidate {
 /// # Errors
 /// None qualifies; the message lists each history and the remedy.
 pub(crate) fn choose<'a>(all: &[&'a Candidate]) -> Result<&'a Candidate, String> {
-    all.iter().copied().find(|one| all.iter().all(|other| one.has_all_of(other))).ok_or_else(|| {
-        let listed = all.iter().map(|one| format!("{} has {}", one.name, one.status.received()));
+    let mut ready = all.iter().copied().filter(|one| !one.status.is_delaying());
+    ready.find(|one| all.iter().all(|other| one.has_all_of(other))).ok_or_else(|| {
+        let listed = all.iter().map(|one| {
+            let delay = if one.status.is_delaying() { ", but is delayed" } else { "" };
+            format!("{} has {}{delay}", one.name, one.status.received())
+        });
         format!(
             "cannot promote a replica: none has all transactions of the others ({}); bring the \
              primary back online, or choose one with shardline shard switchover --force --to",
@@ -82,10 +86,16 @@ pub(crate) fn choose_by_force<'a>(
     let chosen = complete().find(|one| one.name == wanted).ok_or_else(|| {
         format!("cannot promote {wanted}: it is not responding, or has an incomplete copy")
     })?;
+    if chosen.status.is_delaying() {
+        return Err(format!("cannot promote {wanted} until its MASTER_DELAY has passed"));
+    }
     // Naming the primary accepts its data, as after it was restored on purpose.
     match usable.iter().find(|other| {
         let can_apply = other.status.replication.as_ref().is_none_or(|it| !it.apply_failed);
-        can_apply && other.has_all_of(chosen) && !chosen.has_all_of(other)
+        can_apply
+            && !other.status.is_delaying()
+            && other.has_all_of(chosen)
+            && !chosen.has_all_of(other)
     }) {
         Some(better) if wanted != record.primary => Err(format!(
             "cannot promote {wanted}: {} has more transactions; promote that server, or omit --to",

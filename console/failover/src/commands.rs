@@ -2,7 +2,7 @@
 //! are made here. The SQL uses MariaDB's terms; [`Dialect`] translates them.
 
 use crate::{
-    claim::Claim,
+    claim::{Claim, LOCK},
     gtid::GtidHistory,
     member::{IDENTITY_TABLE, Member, MemberError, ORDER_MAX, PAUSE},
     probe::ServerStatus,
@@ -12,10 +12,15 @@ use shardline_model::{
     catalog::ServerAddress,
     sql::{kill_connection, quote_string},
 };
-use std::time::{Duration, Instant};
+use std::{
+    convert::Infallible,
+    time::{Duration, Instant},
+};
 
 /// Timeout for a replica to apply its relay log.
 const APPLY_MAX: Duration = Duration::from_secs(120);
+/// How long a promotion lets a replica's clients block its SQL thread.
+const BLOCKED_MAX: Duration = Duration::from_secs(1);
 /// Enables lossless semi-synchronous commits, with MySQL's maximum timeout of 49 days.
 const WAITING_COMMITS: [&str; 4] = [
     "SET GLOBAL rpl_semi_sync_master_timeout = 4294967295",
@@ -69,6 +74,23 @@ impl Member {
             self.close_connection(&id).await?;
         }
         Ok(())
+    }
+
+    /// Closes all clients whenever replication stands still, for as long as the connection `claim` holds
+    /// the claim.
+    async fn unblock_applier(&mut self, claim: u32) -> Infallible {
+        let clients = format!("{CLIENTS} AND id <> {claim} AND IS_USED_LOCK({LOCK}) = {claim}");
+        let mut before = None;
+        loop {
+            tokio::time::sleep(BLOCKED_MAX).await;
+            let now = self.status().await.ok().map(|it| it.history);
+            if now == before {
+                for id in self.texts(&clients).await.unwrap_or_default().concat() {
+                    drop(self.close_connection(&id).await);
+                }
+            }
+            before = now;
+        }
     }
 
     /// Closes a connection, unless it is gone.
@@ -167,6 +189,21 @@ impl Claim {
         self.start_applier(&status).await?;
         self.execute_translated("STOP SLAVE IO_THREAD").await?;
         self.wait_for_applier(ServerStatus::has_applied_all).await
+    }
+
+    /// Like [`Self::apply_all`], but closes the sessions that block the SQL thread, and does not wait
+    /// for a delay. What a delayed replica has received is known, and another may have all of that.
+    pub(super) async fn drain(&mut self) -> Result<(), MemberError> {
+        let status = self.status().await?;
+        if status.is_delaying() && !status.has_unread_relay_log() {
+            return self.execute_translated("STOP SLAVE IO_THREAD").await;
+        }
+        let mut other = Member::new(self.address.clone(), self.account.clone());
+        let own = self.connection_id().unwrap_or(0);
+        tokio::select! {
+            applied = self.apply_all() => applied.map(drop),
+            never = other.unblock_applier(own) => match never {},
+        }
     }
 
     /// Waits until `is_done`, for as long as the SQL thread runs. Returns the GTID history.

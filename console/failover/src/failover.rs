@@ -68,7 +68,7 @@ impl ShardWatcher {
         let premise = Premise::new(shard, Some(since));
         let applied = join_all(counted.iter().map(|replica| async {
             let mut claim = self.claim(replica, &premise).await?;
-            claim.apply_all().await?;
+            claim.drain().await?;
             let candidate = Candidate { name: place(replica), status: claim.status().await? };
             Ok::<_, SupervisorError>((candidate, claim))
         }));

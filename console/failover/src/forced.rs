@@ -147,7 +147,7 @@ impl ForcedSwitchover {
         fence(supervisor, &shard.primary, &premise).await;
         let drained = try_join_all(usable(probe).map(|server| async {
             let mut claim = supervisor.claim(&server.address, &premise).await?;
-            let applied = claim.apply_all().await;
+            let applied = claim.drain().await;
             let candidate = Candidate { name: server.place(), status: claim.status().await? };
             if apply_failure(&candidate).is_none() {
                 applied?;

@@ -34,6 +34,8 @@ const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 const STAMP_RETRY: Duration = Duration::from_secs(3);
 /// How a refusal to promote ends.
 const REMEDY: &str = "or see what may be lost with shardline shard switchover --force --dry-run";
+const OUTSIDER: &str =
+    "a semisynchronous replica outside the shard may have the only copy of a commit";
 
 /// Timeouts and limits for failure detection.
 #[derive(Clone, Copy, Debug)]
@@ -364,6 +366,12 @@ impl GroupState {
         self.said.remove("failover");
         self.said.remove("verdict");
         self.said.remove("history");
+        if self.history.has_outsider {
+            let text = format!("{OUTSIDER}; make it asynchronous, or failover stays blocked");
+            self.note_once("outsider", NoteKind::Seen, text, commands);
+        } else {
+            self.said.remove("outsider");
+        }
         let leads = !primary.read_only
             && primary.replication.is_none()
             && primary.semi_sync
@@ -495,6 +503,11 @@ impl GroupState {
     /// # Errors
     /// Promotion is unsafe; the message gives the reason and the remedy.
     pub fn check_promotable(&self, look: &ShardProbe) -> Result<(), String> {
+        if self.history.has_outsider {
+            return Err(format!(
+                "cannot promote a replica: {OUTSIDER}; bring the primary back online, {REMEDY}"
+            ));
+        }
         let mut any = false;
         for replica in &look.replicas {
             let place = replica.place();

@@ -8,7 +8,7 @@ use crate::{
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_admin::{
-    dialect::{Dialect, REPLICATION_FILTERS},
+    dialect::{Dialect, replication_filter},
     error::OperationError,
     server::{login, number, place},
 };
@@ -415,7 +415,8 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
         error,
         broken,
         apply_failed,
-        is_filtered: REPLICATION_FILTERS.iter().any(|name| !text(name).is_empty()),
+        is_delayed: number(&text("SQL_Delay")) > 0,
+        is_filtered: replication_filter(text).is_some(),
     })
 }
 

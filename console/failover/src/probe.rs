@@ -114,6 +114,8 @@ pub struct Replication {
     pub apply_failed: bool,
     /// Whether a replication filter is set, so that it may have GTIDs without their rows.
     pub is_filtered: bool,
+    /// Whether `MASTER_DELAY` is set.
+    pub is_delayed: bool,
 }
 
 impl ServerProbe {
@@ -209,6 +211,11 @@ impl ServerStatus {
     /// Whether the server is a replica with a replication filter.
     pub(crate) fn is_filtered(&self) -> bool {
         self.replication.as_ref().is_some_and(|one| one.is_filtered)
+    }
+
+    /// Whether `MASTER_DELAY` keeps it from applying what it has received.
+    pub(crate) fn is_delaying(&self) -> bool {
+        self.replication.as_ref().is_some_and(|one| one.is_delayed) && !self.has_applied_all()
     }
 
     /// Whether every received transaction has been applied.

@@ -16,7 +16,7 @@ use shardline_admin::server::place;
 use shardline_backend::gate::{Admission, ServerGate};
 use shardline_base::Shutdown;
 use shardline_model::{
-    catalog::{Catalog, Shard},
+    catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
     supervision::NoteKind,
 };
@@ -59,6 +59,11 @@ impl ServerGate for Supervisor {
 
     fn admit_clients(self: Arc<Self>, shard: ShardId) -> Admission {
         Box::pin(async move { self.wait_until_readmitted(shard).await })
+    }
+
+    fn has_diverged(&self, shard: ShardId, replica: &ServerAddress) -> bool {
+        let record = GroupRecord::stored(&self.meta.catalog(), shard);
+        record.servers.get(&place(replica)).is_some_and(|it| !it.is_consistent())
     }
 }
 

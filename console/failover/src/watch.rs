@@ -240,7 +240,7 @@ impl ShardWatcher {
             Command::Drain(replica) => {
                 let mut claim = self.claim(replica, &premise).await?;
                 claim.step_down().await?;
-                if let Err(error) = claim.apply_all().await {
+                if let Err(error) = claim.drain().await {
                     let text = format!("cannot apply the relay log of {error}");
                     self.supervisor.note(shard, NoteKind::Refused, &text).await;
                 }

@@ -2,7 +2,7 @@
 
 use crate::{Operations, control::ControlPlane, counters, topology::replicas::SwitchoverRequest};
 use serde::{Deserialize, Serialize};
-use shardline_admin::{error::OperationError, time::format_utc};
+use shardline_admin::{error::OperationError, records::ACCEPTED_LOSSES, time::format_utc};
 use shardline_failover::{
     Supervisor, SupervisorError, SwitchoverResult, lost_commits::CERTAIN_LOSS,
 };
@@ -24,8 +24,6 @@ const LISTED_MAX: usize = 20;
 const REPLICA_AGE: Duration = Duration::from_secs(86_400);
 /// A change that began this long before a disk's stamp may have reached the disk after it.
 const STAMP_SLACK: Duration = Duration::from_secs(60);
-/// The kind of the records with an [`AcceptedLoss`], which are named by their shard's number.
-const KIND: &str = "accepted-loss";
 
 /// The last loss of commits that was accepted for a shard.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -40,7 +38,8 @@ pub struct AcceptedLoss {
 
 impl AcceptedLoss {
     pub(crate) fn of(catalog: &Catalog, shard: ShardId) -> Option<Self> {
-        serde_json::from_str(&catalog.records.get(KIND)?.get(&shard.0.to_string())?.text).ok()
+        serde_json::from_str(&catalog.records.get(ACCEPTED_LOSSES)?.get(&shard.0.to_string())?.text)
+            .ok()
     }
 }
 
@@ -75,7 +74,13 @@ impl ControlPlane {
             let loss =
                 AcceptedLoss { unix_s: shardline_base::unix_s(), current_unix_s, is_outdated };
             let text = serde_json::json!(loss).to_string();
-            self.propose(lost_commits::put(&catalog, KIND, shard.id.0.to_string(), text)).await?;
+            self.propose(lost_commits::put(
+                &catalog,
+                ACCEPTED_LOSSES,
+                shard.id.0.to_string(),
+                text,
+            ))
+            .await?;
         }
         let mut result = if request.dry_run { preview } else { switchover.await? };
         if !result.may_lose.is_empty() {

@@ -6,7 +6,7 @@ use shardline_admin::{
     exit::{ExitReason, Failure},
     time::parse_ms,
 };
-use shardline_backup::archive::restore::RecoveryPlan;
+use shardline_backup::{archive::restore::RecoveryPlan, logical::losses::unfinished_imports};
 use shardline_config as config;
 use shardline_local::{
     ServerBinaries,
@@ -82,7 +82,11 @@ fn find_recovery_point(arguments: &UpArguments) -> Result<Option<RecoveryPlan>, 
         })?),
         None => None,
     };
-    Ok(Some(RecoveryPlan::find(&folder, at_ms)?))
+    let plan = RecoveryPlan::find(&folder, at_ms)?;
+    for loss in unfinished_imports(&plan.catalog, &[]) {
+        eprintln!("warning: not in the archive: {loss}");
+    }
+    Ok(Some(plan))
 }
 
 fn find_programs(arguments: &UpArguments) -> Result<ServerBinaries, Failure> {

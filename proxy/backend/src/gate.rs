@@ -1,7 +1,7 @@
 //! The checks of a new connection that `read_only` cannot express. A shard without replicas starts
 //! writable whether or not it still has its data, and one that has lost data is writable for repair.
 
-use shardline_model::id::ShardId;
+use shardline_model::{catalog::ServerAddress, id::ShardId};
 use std::{fmt::Debug, future::Future, pin::Pin, sync::Arc};
 
 /// The result of [`ServerGate::admit`]; an error explains why the server must not be used.
@@ -15,4 +15,7 @@ pub trait ServerGate: Debug + Send + Sync {
 
     /// Waits, for a limited time, until clients may use the shard. Cancel-safe.
     fn admit_clients(self: Arc<Self>, shard: ShardId) -> Admission;
+
+    /// Whether a replica is known to have other rows than its GTIDs imply.
+    fn has_diverged(&self, shard: ShardId, replica: &ServerAddress) -> bool;
 }

@@ -287,7 +287,9 @@ async fn poll_replica(
     };
     let all = value(&mut sides.primary, &format!("SELECT @@global.{position}")).await?;
     let waited = format!("SELECT {wait}('{all}', {WAIT_S})");
-    Ok(value(&mut sides.replica, &waited).await? == "0")
+    let has_reached = value(&mut sides.replica, &waited).await? == "0";
+    let gate = reader.pool.config().gate.clone();
+    Ok(has_reached && !gate.is_some_and(|it| it.has_diverged(reader.pool.home(), &reader.address)))
 }
 
 async fn value(connection: &mut BackendConnection, sql: &str) -> Result<String, BackendError> {

@@ -407,6 +407,56 @@ async fn empty_replicas_get_rows_that_were_never_logged() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn failover_passes_over_a_delayed_replica_and_unblocks_a_locked_one() -> Result<()> {
+    let mut group = start(&[]).await?;
+    let delay = if is_mysql() {
+        "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600"
+    } else {
+        "CHANGE MASTER TO MASTER_DELAY = 3600"
+    };
+    group.checksums(0, "d.t").await?;
+    group.cluster.proxies[0].process.freeze()?;
+    sql::run(&mut group.server(0, 1).connect().await?, &["STOP REPLICA", delay, "START REPLICA"])
+        .await?;
+    group.cluster.proxies[0].process.thaw()?;
+    let mut locker = group.server(0, 2).connect().await?;
+    sql::run(&mut locker, &["LOCK TABLES d.t READ"]).await?;
+    // Only the locked replica acknowledges this.
+    group.server(0, 1).process()?.freeze()?;
+    write(&group, "a").await?;
+    group.server(0, 1).process()?.thaw()?;
+
+    group.server(0, 0).kill().await?;
+    write(&group, "b").await?;
+    ensure!(group.primary(0).await? == 2);
+    ensure!(
+        sql::value(&mut group.cluster.connect(0).await?, "SELECT COUNT(*) FROM d.t").await? == "2"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_replica_that_still_acknowledges_blocks_failover() -> Result<()> {
+    let mut group = start(&[]).await?;
+    let remove = format!("shard remove-replica s1 {} --force --yes", group.server(0, 2).port());
+    group.server(0, 2).process()?.freeze()?;
+    group.run(&remove).await?;
+    group.server(0, 2).process()?.thaw()?;
+    group.wait_journal(0, "make it asynchronous").await?;
+
+    write(&group, "a").await?;
+    group.server(0, 0).kill().await?;
+    group.wait_journal(0, "cannot promote a replica: a semisynchronous replica outside").await?;
+    group.server(0, 2).kill().await?;
+    group.server(0, 0).restart().await?;
+    write(&group, "b").await?;
+    ensure!(
+        sql::value(&mut group.cluster.connect(0).await?, "SELECT COUNT(*) FROM d.t").await? == "2"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn replica_with_a_filter_is_not_promoted() -> Result<()> {
     let mut group = start(&[]).await?;
     write(&group, "a").await?;
@@ -431,6 +481,20 @@ async fn replica_with_a_filter_is_not_promoted() -> Result<()> {
         Ok(())
     })
     .await?;
+
+    wait::until("the supervisor has seen the filter", HANG, async || {
+        let records = &group.cluster.catalog().await?.records["server_history"];
+        ensure!(records.values().any(|it| it.text.contains("\"has_lost_data\":true")));
+        Ok(())
+    })
+    .await?;
+    for _ in 0..4 {
+        let mut client = group.cluster.connect(0).await?;
+        sql::run(&mut client, &["SET shardline_read_from = replica"]).await?;
+        for _ in 0..100 {
+            ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await? == "2");
+        }
+    }
 
     group.server(0, 0).kill().await?;
     group.wait_journal(0, "has a replication filter").await?;

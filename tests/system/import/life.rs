@@ -29,6 +29,9 @@ async fn clients_notice_neither_the_cutover_nor_the_rollback() -> Result<()> {
         "{view}"
     );
 
+    let backup = crate::operations::json(&cluster, &["backup", "create", "--workers", "1"]).await?;
+    ensure!(backup["omitted"].to_string().contains("had not copied yet"), "{backup}");
+
     // The application's own account works, with its own privileges, on the old server's rows.
     let options = cluster.options().user(Some("app")).pass(Some("app secret"));
     let mut checker = Checker::start(vec![options.clone(), options.clone()], "shop");

@@ -78,6 +78,16 @@ struct Source {
     is_local: bool,
 }
 
+async fn can_copy_files(server: &mut Server, dialect: Dialect) -> Result<bool, OperationError> {
+    // A server recovered from files would open a `DATA DIRECTORY` that the original still uses.
+    let outside = "SELECT 1 FROM information_schema.innodb_sys_tablespaces \
+                   WHERE filename LIKE '/%.ibd' AND INSTR(filename, @@datadir) <> 1 LIMIT 1";
+    Ok(match dialect {
+        Dialect::Mariadb => server.rows(outside).await?.is_empty(),
+        Dialect::Mysql => uncloned_table(server).await?.is_none(),
+    })
+}
+
 impl DumpScheduler {
     pub(super) async fn run(self, stop: Shutdown) {
         let mut all = BTreeMap::<ShardId, ShardDumps>::new();
@@ -182,9 +192,8 @@ impl DumpScheduler {
         let (id, began_ms) = (shard.id, now_ms());
         let mut source = self.choose_source(shard, run).await?;
         let kit = Toolset::of(&mut source.server).await?;
-        let is_physical = source.is_local
-            && (kit.dialect == Dialect::Mariadb
-                || uncloned_table(&mut source.server).await?.is_none());
+        let is_physical =
+            source.is_local && can_copy_files(&mut source.server, kit.dialect).await?;
         let form = if is_physical { DumpFormat::Files } else { DumpFormat::Statements };
 
         let catalog = Catalog::clone(&self.meta.catalog());

@@ -2,7 +2,8 @@
 //! any of that changes. No I/O.
 
 use shardline_admin::records::{
-    APPROVAL_POLICY, COUNTER_MARKS, DEFAULTS, RESTORED_TABLES, ROTATION, RULE_SETTINGS, SETTINGS,
+    ACCEPTED_LOSSES, APPROVAL_POLICY, COUNTER_MARKS, DEFAULTS, RESTORED_TABLES, ROTATION,
+    RULE_SETTINGS, SETTINGS,
 };
 use shardline_model::{
     access::Access,
@@ -10,18 +11,20 @@ use shardline_model::{
     event::{self, Event},
     function,
     id::Epoch,
+    import::ROUTES,
 };
 use shardline_repair::lost_commits;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The inherited kinds of records. Schedules, alarm receivers and the rest belong to the original.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 13] = [
     function::KIND,
     event::KIND,
     event::STOPPED,
     ROTATION,
     RESTORED_TABLES,
     COUNTER_MARKS,
+    ACCEPTED_LOSSES,
     SETTINGS,
     DEFAULTS,
     APPROVAL_POLICY,
@@ -55,6 +58,11 @@ pub(super) fn essence(catalog: &Catalog) -> Catalog {
         under: None,
         ..inherited(catalog)
     };
+
+    // A recovery warns of databases that were still being imported.
+    if let Some(routes) = catalog.records.get(ROUTES) {
+        Arc::make_mut(&mut essence.records).insert(ROUTES.to_owned(), routes.clone());
+    }
 
     // An execution needs no snapshot, because a recovered cluster skips all that are overdue.
     let events = Arc::make_mut(&mut essence.records).get_mut(event::KIND);

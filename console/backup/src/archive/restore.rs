@@ -72,12 +72,13 @@ impl RecoveryPlan {
         Self::find_checked(folder, at_ms, DumpCheck::Checksum)
     }
 
-    /// The time of the point that [`RecoveryPlan::find`] would choose. Reads no dump.
+    /// The time and catalog of the point that [`RecoveryPlan::find`] would choose. Reads no dump.
     ///
     /// # Errors
     /// See [`RecoveryPlan::find`].
-    pub fn time_ms(folder: &Path, at_ms: u64) -> Result<u64, OperationError> {
-        Self::find_checked(folder, Some(at_ms), DumpCheck::Size).map(|plan| plan.at_ms())
+    pub fn preview(folder: &Path, at_ms: u64) -> Result<(u64, Catalog), OperationError> {
+        Self::find_checked(folder, Some(at_ms), DumpCheck::Size)
+            .map(|plan| (plan.at_ms(), plan.catalog))
     }
 
     fn find_checked(

@@ -39,7 +39,7 @@ pub(super) fn shorten_damaged_defaults(create: &str) -> String {
 
 /// MySQL prints the table's collation on each column that inherits it. A copy would take that as
 /// explicit, and print differently from the original.
-pub(super) fn without_inherited_collations(create: &str) -> String {
+pub(crate) fn without_inherited_collations(create: &str) -> String {
     let shown = ShownTable::parse(create);
     shown.with_replaced(|element| {
         let inherited = AttributeKind::Collate(shown.option("COLLATE")?.value.clone());

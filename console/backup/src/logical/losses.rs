@@ -1,6 +1,7 @@
-//! Names what a backup lacks of its tables, from its manifest alone. No I/O.
+//! Names what a backup lacks of its tables. No I/O.
 
 use super::manifest::{Manifest, TableEntry};
+use shardline_model::{catalog::Catalog, import::Side};
 use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
 
 /// Character sets whose text survives a conversion to UTF-8 and back, by prefix.
@@ -39,6 +40,16 @@ pub fn losses(manifest: &Manifest) -> Vec<String> {
         (!lost.is_empty()).then(|| format!("{} ({})", table.full_name(), lost.join("; ")))
     };
     manifest.tables.iter().filter_map(of_table).collect()
+}
+
+/// One such entry for each of `databases` (all if empty) that an import's source still serves.
+pub fn unfinished_imports(catalog: &Catalog, databases: &[String]) -> Vec<String> {
+    let routes = catalog.import_routes().filter(|(route, _)| route.serving == Side::Source);
+    let names = routes.flat_map(|(route, _)| route.databases);
+    names
+        .filter(|name| databases.is_empty() || databases.contains(name))
+        .map(|name| format!("{name} (any rows that its import had not copied yet)"))
+        .collect()
 }
 
 /// Whether rebuilding a table may change its stored generated columns.

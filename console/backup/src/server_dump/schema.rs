@@ -4,7 +4,7 @@ use super::{
     programs,
     source::{Source, texts},
 };
-use crate::engines::REMOTE_ENGINES;
+use crate::{engines::REMOTE_ENGINES, logical::create_table::without_inherited_collations};
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
@@ -92,7 +92,10 @@ impl Schema {
     /// The statements that create the databases and the empty tables.
     pub(super) fn create_tables(&self) -> Vec<String> {
         let tables = self.children_first().into_iter().flat_map(|schema| {
-            [format!("USE {}", quote_identifier(&schema.database)), schema.create.clone()]
+            [
+                format!("USE {}", quote_identifier(&schema.database)),
+                without_inherited_collations(&schema.create),
+            ]
         });
         self.databases.iter().cloned().chain(tables).collect()
     }

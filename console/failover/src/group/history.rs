@@ -15,6 +15,8 @@ use std::{
 pub(crate) const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between catalog changes that only advance positions.
 pub(crate) const POSITION_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a surplus semisynchronous connection may be one that a member has just replaced.
+const OUTSIDER_GRACE: Duration = Duration::from_secs(1);
 
 /// A supervisor's working copy of the record.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +27,10 @@ pub(super) struct HistoryTracker {
     stored_at: Option<Instant>,
     unverified_since: Option<Instant>,
     replicas: BTreeMap<String, ReplicaProgress>,
+    /// Since when the primary has had more semisynchronous replicas than the shard.
+    surplus_since: Option<Instant>,
+    /// Whether a server outside the shard could acknowledge commits when the primary last served.
+    pub(super) has_outsider: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -49,6 +55,7 @@ impl HistoryTracker {
         let primary = probe.primary.place();
         if self.record.primary != primary {
             self.replicas.clear();
+            (self.surplus_since, self.has_outsider) = (None, false);
         }
         let has_shrunk = self.record.servers.len() > probe.replicas.len() + 1;
         self.record.set_topology(&primary, probe.replicas.iter().map(ServerProbe::place).collect());
@@ -77,6 +84,21 @@ impl HistoryTracker {
                 let written = server.shared_with(&serving.history);
                 server.has_lost_data |= written.has_more_of(status.writer, &status.history);
             }
+        }
+        self.detect_outsider(now, probe, serving);
+    }
+
+    /// A commit returns after one acknowledgement, so no member need have what an outsider has.
+    fn detect_outsider(&mut self, now: Instant, probe: &ShardProbe, primary: &ServerStatus) {
+        // The primary may still count the lost connection of any other replica.
+        let is_silent = |it: &ServerStatus| it.is_connected() && !it.acknowledges;
+        let members =
+            probe.replicas.iter().filter(|it| !it.status().is_some_and(is_silent)).count();
+        self.surplus_since =
+            (primary.acknowledging as usize > members).then(|| self.surplus_since.unwrap_or(now));
+        self.has_outsider = self.surplus_since.is_some_and(|since| now - since >= OUTSIDER_GRACE);
+        if self.has_outsider {
+            probe.replicas.iter().for_each(|it| self.distrust(&it.place()));
         }
     }
 

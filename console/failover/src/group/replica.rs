@@ -35,7 +35,10 @@ pub(super) fn reconcile(
             && primary.has_waiting_commit;
         let has = if is_early { has.except_from(primary.writer) } else { has };
         if let Some(gtid) = has.missing_in(&known.shared_with(&primary.history)) {
-            return rebuild(format!("it has transaction {gtid}, which the primary lacks"));
+            return rebuild(match known.has_lost_data && primary.history.contains(&has) {
+                true => "it has lost or skipped changes".to_owned(),
+                false => format!("it has transaction {gtid}, which the primary lacks"),
+            });
         }
     }
     if let Some(one) = replication

@@ -105,7 +105,9 @@ pub const RULES: &[Rule] = &[
                     state.map_or("replication is not configured", |state| state.error.as_str());
                 stands.then(|| Signal::new(one.name(), error))
             };
-            facts.reachable_servers().filter_map(broken).collect()
+            let text = "a semisynchronous replica outside the shard blocks failover";
+            let blocked = facts.primaries_with_outsiders().map(|it| Signal::new(it.name(), text));
+            facts.reachable_servers().filter_map(broken).chain(blocked).collect()
         },
     },
     Rule {

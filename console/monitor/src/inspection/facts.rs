@@ -354,6 +354,18 @@ impl ServerFacts {
 }
 
 impl Facts {
+    /// The primaries of replica groups that have more semisynchronous replicas than their shards.
+    pub fn primaries_with_outsiders(&self) -> impl Iterator<Item = &ServerFacts> {
+        self.reachable_servers().filter(|server| {
+            let members =
+                self.servers.iter().filter(|it| it.shard == server.shard && !it.primary).count();
+            let names = ["rpl_semi_sync_master_clients", "rpl_semi_sync_source_clients"];
+            let connected =
+                names.iter().find_map(|name| server.status.get(*name)?.parse::<usize>().ok());
+            server.primary && members > 0 && connected > Some(members)
+        })
+    }
+
     /// The reachable servers.
     pub fn reachable_servers(&self) -> impl Iterator<Item = &ServerFacts> {
         self.servers.iter().filter(|server| server.problem.is_none())

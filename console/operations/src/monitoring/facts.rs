@@ -6,7 +6,7 @@ use crate::{recovery::backups::COMPLETE, statistics::live::DigestOrder};
 use futures_util::future::join_all;
 use shardline_accounts::login::PEER_USER;
 use shardline_admin::{
-    dialect::REPLICATION_FILTERS,
+    dialect::replication_filter,
     error::OperationError,
     server::{Server, number, place},
 };
@@ -37,6 +37,8 @@ const AT_ONCE: usize = 16;
 const DIGESTS_MAX: usize = 200;
 /// Window for statement metrics.
 const MINUTE: Duration = Duration::from_secs(60);
+/// Timeout for reading the binlog filter, which blocks while commits wait for a replica.
+const BINLOG_STATUS_MAX: Duration = Duration::from_secs(2);
 /// Timeout for statistics from other proxies.
 const OTHERS_MAX: Duration = Duration::from_secs(4);
 
@@ -53,7 +55,8 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version'
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Threads_connected', \
      'Max_used_connections', 'Innodb_buffer_pool_read_requests', 'Innodb_buffer_pool_reads', \
      'Questions', 'Threads_running', 'Innodb_buffer_pool_pages_total', 'Innodb_buffer_pool_pages_free', \
-     'Innodb_row_lock_waits', 'Innodb_row_lock_current_waits', 'Ssl_server_not_after')";
+     'Innodb_row_lock_waits', 'Innodb_row_lock_current_waits', 'Ssl_server_not_after', \
+     'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_source_clients')";
 /// Reads the age of the oldest transaction and lock wait. Their times are in the system time zone.
 const OLDEST: &str = "SELECT COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_started, NOW())), 0), \
      COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_wait_started, NOW())), 0) \
@@ -179,10 +182,9 @@ impl Monitoring {
         facts.disk = disk(&mut server, address, facts).await;
         if depth == FactDepth::Whole {
             super::schema_facts::ask(&mut server, facts).await?;
-            // The statement blocks while commits wait for a replica.
             let catalog = self.control.catalog();
             if let Ok(Ok(names)) =
-                tokio::time::timeout(OTHERS_MAX, server.unlogged_databases(&catalog)).await
+                tokio::time::timeout(BINLOG_STATUS_MAX, server.unlogged_databases(&catalog)).await
             {
                 facts.unlogged_databases = names;
             }
@@ -303,8 +305,7 @@ pub(crate) async fn replication(
         found.cloned().flatten()
     };
     let runs = |old, new| text(old, new).as_deref() == Some("Yes");
-    let mut filters = REPLICATION_FILTERS.iter().map(|name| name.to_lowercase());
-    let filter = filters.find(|name| text(name, "").is_some_and(|value| !value.is_empty()));
+    let filter = replication_filter(|name| text(&name.to_lowercase(), "").unwrap_or_default());
     let skips =
         filter.as_ref().map(|name| format!("{name} makes it skip changes; remove that filter"));
     let errors = [skips, text("last_sql_error", ""), text("last_io_error", "")];

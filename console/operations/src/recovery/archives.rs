@@ -27,7 +27,7 @@ use shardline_backup::{
 };
 use shardline_base::{Shutdown, unix_s};
 use shardline_failover::record::GroupRecord;
-use shardline_model::id::ShardId;
+use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_proxy::peer_password;
 use std::{
     collections::BTreeMap,
@@ -352,10 +352,15 @@ impl Recovery {
         })?;
         let folder = self.archive_folder(&settings.value.settings)?;
         let place = folder.clone();
-        let found = tokio::task::spawn_blocking(move || RecoveryPlan::time_ms(&place, at_ms));
+        let found = tokio::task::spawn_blocking(move || RecoveryPlan::preview(&place, at_ms));
         let broken = |error| OperationError::failed("broken", format!("scan failed: {error}"));
-        let at_ms = found.await.map_err(broken)??;
-        Ok(RecoveryPoint { folder, at_ms, server: self.server_program().map(Path::to_owned) })
+        let (at_ms, catalog) = found.await.map_err(broken)??;
+        Ok(RecoveryPoint {
+            folder,
+            at_ms,
+            catalog,
+            server: self.server_program().map(Path::to_owned),
+        })
     }
 }
 
@@ -372,6 +377,7 @@ impl ArchiverTask {
 pub(crate) struct RecoveryPoint {
     folder: PathBuf,
     at_ms: u64,
+    pub(super) catalog: Catalog,
     server: Option<PathBuf>,
 }
 

@@ -13,7 +13,7 @@ use shardline_admin::error::OperationError;
 use shardline_backup::logical::{
     check::check,
     encryption::{Identities, Recipients},
-    losses::losses,
+    losses::{losses, unfinished_imports},
     manifest::Manifest,
     progress::ProgressView,
     sandbox::test_restore,
@@ -281,7 +281,7 @@ impl Recovery {
         let began_unix_s = unix_s();
         let id = self.fresh_name::<BackupView>(began_unix_s);
         let running = self.begin_work(&id)?;
-        let backup = BackupView {
+        let mut backup = BackupView {
             id: id.clone(),
             state: RUNNING.to_owned(),
             place: store.text(),
@@ -297,6 +297,8 @@ impl Recovery {
             Some(at) => Some(self.find_recovery_point(at).await?),
             None => None,
         };
+        let catalog = past.as_ref().map_or_else(|| self.control.catalog(), |it| it.catalog.clone());
+        backup.omitted.extend(bounded(unfinished_imports(&catalog, &request.databases)));
         let (source, databases) = (self.target(login), request.databases);
         let moment_unix_s = past.as_ref().map(|past| past.at_ms() / 1_000);
         let wanted =

@@ -194,6 +194,8 @@ impl Topology {
                 let address = super::joining::address(text)?;
                 self.refuse_known_server(&self.control.catalog(), &address)?;
                 self.member(&address).status().await?;
+                let mut server = self.control.server(&shard.name, &address).await?;
+                self.refuse_same_server(&self.control.catalog(), &mut server).await?;
                 self.join_replica(name, &address).await?;
             }
             (true, Some(_)) | (false, None) => {
