@@ -1,6 +1,7 @@
 //! An exact logical dump of one server, for the archive and for seeding replicas. The servers' own
 //! dump tools round `FLOAT` values, and change `ENUM` members, defaults and generated columns.
 
+pub mod environment;
 mod programs;
 mod rows;
 mod schema;

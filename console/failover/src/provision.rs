@@ -13,7 +13,10 @@ use shardline_admin::{
 };
 use shardline_backup::{
     archive::{clone::uncloned_table, follow::position},
-    server_dump::{DumpPosition, dump, is_dumped, sink::Sink, views::resolve_placeholders},
+    server_dump::{
+        DumpPosition, dump, environment::dump_time_zones, is_dumped, sink::Sink,
+        views::resolve_placeholders,
+    },
 };
 use shardline_binlog::Position;
 use shardline_model::{
@@ -123,6 +126,7 @@ async fn load(
     let before = server.texts(state).await?.concat().concat();
     copy_accounts(&mut server, &mut target).await?;
     let mut loader = open_loader(&target).await?;
+    dump_time_zones(source, &target.account, &mut loader).await?;
     let dumped = dump(source, &target.account, catalog, &mut loader).await?;
     let DumpPosition::At(Position { file, offset }) = dumped else {
         return Err(OperationError::precondition("dialect", "cannot seed MariaDB from MySQL"));

@@ -156,6 +156,37 @@ impl GroupRecord {
         record.change(catalog, shard.id)
     }
 
+    /// Adds to `changes` those that keep each server's record when it gets another address.
+    pub fn follow_addresses(catalog: &Catalog, changes: Vec<Change>) -> Vec<Change> {
+        let rename = |change: &Change| {
+            let Change::UpdateShard { id, primary, replicas, .. } = change else { return None };
+            let old = catalog.shards.get(id).filter(|it| !it.replicas.is_empty())?;
+            let pairs = old.replicas.iter().zip(replicas).chain([(&old.primary, primary)]);
+            let names = pairs.map(|(old, new)| (place(old), place(new))).collect();
+            Some(Self::stored(catalog, *id).renamed(&names).change(catalog, *id))
+        };
+        changes.into_iter().flat_map(|it| rename(&it).into_iter().chain([it])).collect()
+    }
+
+    fn renamed(self, names: &BTreeMap<String, String>) -> Self {
+        let one = |name: &String| names.get(name).unwrap_or(name).clone();
+        let all = |old: &BTreeSet<String>| old.iter().map(one).collect();
+        let servers = self.servers.into_iter().map(|(name, it)| {
+            (one(&name), ServerRecord { acknowledges_to: all(&it.acknowledges_to), ..it })
+        });
+        let promotion = self.promotion.map(|it| Promotion {
+            primary: one(&it.primary),
+            followers: all(&it.followers),
+            ..it
+        });
+        Self {
+            primary: one(&self.primary),
+            state: self.state,
+            servers: servers.collect(),
+            promotion,
+        }
+    }
+
     /// Whether the primary has lost history.
     pub fn is_fenced(&self) -> bool {
         matches!(self.state, PrimaryState::Fenced(_))

@@ -90,6 +90,14 @@ pub struct ReservedPorts {
 }
 
 impl ReservedPorts {
+    /// Reserves a loopback port if it is free, and returns whether it was.
+    pub fn reserve(&mut self, port: u16) -> bool {
+        let lock = self
+            .lock(port, false)
+            .filter(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
+        lock.map(|lock| self.held.insert(port, lock)).is_some()
+    }
+
     /// Chooses and reserves a free loopback port. A pinned port is chosen even if another cluster
     /// has reserved it, provided nothing listens on it.
     ///

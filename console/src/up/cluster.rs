@@ -19,7 +19,7 @@ use shardline_backend::config::BackendAccount;
 use shardline_backup::{archive::restore::RecoveryPlan, logical::session::wait_for_snapshot};
 use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
 use shardline_config::{ClusterFile, bootstrap as sow, seed};
-use shardline_failover::Supervisor;
+use shardline_failover::{Supervisor, record::GroupRecord};
 use shardline_local::{
     Account, ServerBinaries,
     directory::{CONSOLE_TOKEN, ClusterDir, ClusterDirState, RunState},
@@ -30,7 +30,7 @@ use shardline_meta_client::{
     ClientConfig, MetaClient,
     pause::{pause_all, paused},
 };
-use shardline_model::sql::quote_identifier;
+use shardline_model::{catalog::Catalog, sql::quote_identifier};
 use shardline_operations::{Operations, control::pause::describe};
 use shardline_proxy::config::{ClientTls, ProxyConfig};
 use std::{
@@ -155,6 +155,7 @@ impl Cluster {
             Some(past) => Some(restore::restore_servers(past, folder, &mut seed, &account).await?),
             None => None,
         };
+        let warning = brought.as_ref().and_then(restore::RestoredState::warning);
         let meta = self.start_meta(running, &state).await?;
         if let Some(brought) = brought {
             brought.plant(&meta).await?;
@@ -202,7 +203,8 @@ impl Cluster {
                 (None, false) => "new cluster".to_owned(),
             },
         );
-        run.headline.extend(describe(&paused(&meta.catalog())).map(|text| format!("\n! {text}")));
+        let warnings = describe(&paused(&meta.catalog())).into_iter().chain(warning);
+        run.headline.extend(warnings.map(|text| format!("\n! {text}")));
         folder.publish(&run)?;
         let link = api.map(|api| api.login_link()).transpose()?;
         crate::terminal::announce(&summary::lines(folder, &run, link.as_deref()));
@@ -221,7 +223,9 @@ impl Cluster {
         seed: &seed::Seed,
         account: &Account,
     ) -> Result<(), Failure> {
-        sow::apply_seed(meta, seed).await?;
+        let catalog = Catalog::clone(&meta.catalog());
+        sow::propose(meta, GroupRecord::follow_addresses(&catalog, sow::changes(&catalog, seed)?))
+            .await?;
         ownership::check(meta, &login(account)).await?;
         if self.paused || self.past.is_some() {
             let changes = pause_all(&meta.catalog());

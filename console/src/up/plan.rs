@@ -200,11 +200,13 @@ fn choose_ports(
             )
         })?;
     }
-    for shard in &mut state.shards {
-        shard.port = choose(PortRequest { port: shard.port, pinned: false })?;
-    }
-    for replica in state.shards.iter_mut().flat_map(|shard| &mut shard.replicas) {
-        replica.port = choose(PortRequest { port: replica.port, pinned: false })?;
+    let (mut ports, replicas): (Vec<_>, Vec<_>) =
+        state.shards.iter_mut().map(|it| (&mut it.port, &mut it.replicas)).unzip();
+    ports.extend(replicas.into_iter().flatten().map(|it| &mut it.port));
+    // No server may take another's port: replicas and the catalog know them by address.
+    ports.retain(|port| !known || !held.reserve(**port));
+    for port in ports {
+        *port = held.choose(PortRequest { port: *port, pinned: false })?;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use shardline_admin::{
 use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
+use shardline_backup::server_dump::environment::VARIABLES;
 use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
 use shardline_local::{
@@ -28,6 +29,8 @@ use std::{
 /// The restored state to write to the metadata service.
 pub(super) struct RestoredState {
     catalog: Catalog,
+    /// The settings that the servers have taken from the original's.
+    options: BTreeSet<String>,
     lives: BTreeSet<Incarnation>,
     /// The next AUTO_INCREMENT value of each table.
     numbers: BTreeMap<TableId, u64>,
@@ -99,7 +102,9 @@ pub(super) async fn restore_servers(
         password: account.password.clone(),
         roots: None,
     };
+    let own = server_options(&homes, &login).await?;
     past.bring(&homes, &login).await?;
+    let options = &server_options(&homes, &login).await? - &own;
     let mut catalog = relocate_catalog(&past.catalog, &homes);
     // These name files and hosts of the original.
     let mut shared = SharedSettings::of(&catalog);
@@ -109,7 +114,8 @@ pub(super) async fn restore_servers(
     if let Some(change) = shared.change(&catalog) {
         catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
     }
-    let mut brought = RestoredState { catalog, lives: BTreeSet::new(), numbers: BTreeMap::new() };
+    let mut brought =
+        RestoredState { catalog, options, lives: BTreeSet::new(), numbers: BTreeMap::new() };
     for home in homes.values() {
         let mut server = Server::connect("restored", &home.address, &login).await?;
         brought.lives.extend(read_incarnations(&mut server).await?);
@@ -120,7 +126,35 @@ pub(super) async fn restore_servers(
     Ok(brought)
 }
 
+/// The settings that an archive keeps, as command-line options.
+async fn server_options(
+    homes: &BTreeMap<ShardId, RestoreTarget>,
+    login: &shardline_mysql::account::Account,
+) -> Result<BTreeSet<String>, Failure> {
+    let query =
+        format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ('{}')", VARIABLES.join("', '"));
+    let mut options = BTreeSet::new();
+    for home in homes.values() {
+        for row in Server::connect("restored", &home.address, login).await?.texts(&query).await? {
+            options.insert(
+                format!("--{}", row.join("=")).replace("--time_zone", "--default_time_zone"),
+            );
+        }
+    }
+    Ok(options)
+}
+
 impl RestoredState {
+    /// Names the settings that a restart would lose, if there are any.
+    pub(super) fn warning(&self) -> Option<String> {
+        let options = Vec::from_iter(self.options.iter().cloned()).join(" ");
+        (!options.is_empty()).then(|| {
+            format!(
+                "to keep the original's settings after a restart, add to local.options: {options}"
+            )
+        })
+    }
+
     /// Writes the restored state to a new metadata service.
     pub(super) async fn plant(self, meta: &MetaClient) -> Result<(), Failure> {
         let failed = |error: &dyn std::error::Error| {

@@ -30,6 +30,7 @@ mod rebuilds;
 mod restarted_history;
 mod restore;
 mod server_dump;
+mod server_environment;
 mod settings;
 mod shard_removal;
 mod standalone;

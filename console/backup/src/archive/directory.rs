@@ -233,6 +233,11 @@ impl ArchiveDir {
         self.shard(shard).join(format!("dump-{began_ms}.{kind}.zst"))
     }
 
+    /// The path of the script with a dumped server's settings. Earlier releases wrote none.
+    pub(super) fn environment(&self, shard: ShardId, began_ms: u64) -> PathBuf {
+        self.shard(shard).join(format!("dump-{began_ms}.environment"))
+    }
+
     /// Records a dump whose file is complete.
     pub(super) fn add_base(&self, shard: ShardId, base: &BaseDump) -> Result<(), OperationError> {
         self.write(&self.base_file(shard, base.began_ms), base)

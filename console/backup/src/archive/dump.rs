@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     logical::part::to_hex,
-    server_dump::{DumpPosition, write_script},
+    server_dump::{DumpPosition, environment, write_script},
 };
 use sha2::{Digest, Sha256};
 use shardline_admin::{dialect::Dialect, error::OperationError};
@@ -70,7 +70,23 @@ pub(super) fn dump(
         (DumpFormat::Files, Dialect::Mariadb) => dump_files(place, &path, began_ms, source),
         (DumpFormat::Files, Dialect::Mysql) => super::clone::take(place, shard, began_ms, source),
     };
-    dumped.inspect_err(|_| drop(fs::remove_file(&path)))
+    let dumped = dumped.and_then(|dumped| {
+        let write = |out: &mut dyn Write| {
+            Ok(environment::write_script(source.address, source.account, out))
+        };
+        write_compressed(place, &place.environment(shard, began_ms), began_ms, form, write)?
+            .1
+            .map(|()| dumped)
+    });
+    dumped.inspect_err(|_| discard(place, shard, began_ms, form))
+}
+
+/// Removes the files of a dump that is not recorded.
+pub(super) fn discard(place: &ArchiveDir, shard: ShardId, began_ms: u64, form: DumpFormat) {
+    drop(
+        [place.dump(shard, began_ms, form), place.environment(shard, began_ms)]
+            .map(fs::remove_file),
+    );
 }
 
 fn dump_statements(
@@ -135,6 +151,7 @@ pub(super) fn write_compressed<T>(
     };
     let out = Hashed { inner: place.create(path)?, hash: Sha256::new(), bytes: 0 };
     let mut encoder = zstd::Encoder::new(out, LEVEL).map_err(disk)?;
+    encoder.include_checksum(true).map_err(disk)?;
     let written = write(&mut encoder).map_err(disk)?;
     let Hashed { inner, hash, bytes } = encoder.finish().map_err(disk)?;
     inner.sync_all().map_err(disk)?;
@@ -149,11 +166,18 @@ fn copied_place(line: &str) -> Option<Position> {
     Some(Position { file: file.to_owned(), offset: digits.parse().ok()? })
 }
 
-/// Verifies the SHA-256 checksum of a dump file.
-pub(super) fn check(path: &Path, base: &BaseDump) -> Result<(), OperationError> {
+/// Verifies the checksums of a dump's files.
+pub(super) fn check(
+    place: &ArchiveDir,
+    shard: ShardId,
+    base: &BaseDump,
+) -> Result<(), OperationError> {
+    let path = place.dump(shard, base.began_ms, base.form);
+    let environment = File::open(place.environment(shard, base.began_ms)).ok();
     let mut hashed = Hashed { inner: io::sink(), hash: Sha256::new(), bytes: 0 };
     let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hashed));
-    let sound = to_hex(&hashed.hash.finalize()) == base.sha256;
+    let sound = to_hex(&hashed.hash.finalize()) == base.sha256
+        && environment.is_none_or(|it| zstd::stream::copy_decode(it, io::sink()).is_ok());
     match read {
         Ok(_) if sound => Ok(()),
         Ok(_) => {

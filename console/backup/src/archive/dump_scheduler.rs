@@ -4,7 +4,7 @@ use super::{
     archiver::{ArchiverHealth, IsSound},
     clone::uncloned_table,
     directory::ArchiveDir,
-    dump::{DumpSource, dump},
+    dump::{DumpSource, discard, dump},
     follow::{has_transactions, position},
     points::now_ms,
     record::{BaseDump, BinlogRun, DumpFormat},
@@ -211,8 +211,7 @@ impl DumpScheduler {
         }
 
         let has = self.check(shard, run, &mut source, at).await;
-        let has =
-            has.inspect_err(|_| drop(std::fs::remove_file(self.place.dump(id, began_ms, form))))?;
+        let has = has.inspect_err(|_| discard(&self.place, id, began_ms, form))?;
         tracing::info!(shard = %id, ?form, bytes = base.bytes, %has, "dumped shard into the archive");
         self.place.add_base(id, &BaseDump { run: run.number, has, ..base })
     }

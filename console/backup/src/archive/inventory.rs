@@ -41,7 +41,9 @@ impl FileKind {
         match name.split('/').collect::<Vec<_>>()[..] {
             [file] if file.ends_with(".jsonl") => Some(Self::Points),
             [file] | [_, file] if file.ends_with(".json") => Some(Self::Record),
-            [_, file] if file.ends_with(".zst") => Some(Self::Dump),
+            [_, file] if file.ends_with(".zst") || file.ends_with(".environment") => {
+                Some(Self::Dump)
+            }
             [_, run, _] if run.starts_with("log-") => Some(Self::Binlog),
             _ => None,
         }

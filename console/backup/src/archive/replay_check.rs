@@ -58,8 +58,7 @@ fn plan_shard(
         .hint("choose a later time: shardline backup archive show");
     while let Some(plan) = plan_replay(&bases, &runs, at) {
         plan.stretches.iter().try_for_each(|range| check_range(place, shard, range))?;
-        let path = place.dump(shard, plan.base.began_ms, plan.base.form);
-        match (check == DumpCheck::Checksum).then(|| dump::check(&path, &plan.base)) {
+        match (check == DumpCheck::Checksum).then(|| dump::check(place, shard, &plan.base)) {
             Some(Err(damage)) => error = damage,
             Some(Ok(())) => {
                 let earlier = bases.chunks(1).filter(|it| it[0].began_ms < plan.base.began_ms);
@@ -86,10 +85,9 @@ fn before_unresolved(
     if unresolved.are_replayed_by(plan) {
         return None;
     }
-    earlier.into_iter().rfind(|it| {
-        let path = place.dump(shard, it.base.began_ms, it.base.form);
-        unresolved.are_replayed_by(it) && dump::check(&path, &it.base).is_ok()
-    })
+    earlier
+        .into_iter()
+        .rfind(|it| unresolved.are_replayed_by(it) && dump::check(place, shard, &it.base).is_ok())
 }
 
 fn check_range(

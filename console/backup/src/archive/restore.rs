@@ -8,7 +8,7 @@ use super::{
     files::unpack,
     large_statements::split,
     log_file::{files_after, start},
-    record::{DumpFormat, RecoveryPoint},
+    record::{BaseDump, DumpFormat, RecoveryPoint},
     recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
     replay_plan::{BinlogRange, ReplayPlan},
@@ -224,10 +224,12 @@ impl RecoveryPlan {
             LoginFile::write(&home.scratch, &home.address, login, kit.dialect)?,
             home.scratch.with_extension("said"),
         );
+        let BaseDump { began_ms, form, bytes, .. } = route.base;
+        tracing::info!(%shard, bytes, "loading shard dump");
+        let environment = Some(self.place.environment(shard, began_ms)).filter(|it| it.exists());
         // A physical dump has already been unpacked.
-        if route.base.form == DumpFormat::Statements {
-            let path = self.place.dump(shard, route.base.began_ms, DumpFormat::Statements);
-            tracing::info!(%shard, bytes = route.base.bytes, "loading shard dump");
+        let dump = (form == DumpFormat::Statements).then(|| self.place.dump(shard, began_ms, form));
+        for path in environment.into_iter().chain(dump) {
             self.run_client(kit, &login, &log, &["--force"], |mut stdin| {
                 stdin.write_all(b"SET SESSION sql_log_bin = 0;\n")?;
                 let dump = zstd::Decoder::new(open(&path).map_err(io::Error::other)?);

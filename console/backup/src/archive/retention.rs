@@ -41,6 +41,7 @@ fn obsolete(
         for base in place.bases(shard)?.iter().filter(|base| base.began_ms < kept.began_ms) {
             files.push(place.base_file(shard, base.began_ms));
             files.push(place.dump(shard, base.began_ms, base.form));
+            files.extend(Some(place.environment(shard, base.began_ms)).filter(|it| it.exists()));
         }
         for run in place.runs(shard)?.iter().filter(|run| run.number < kept.run) {
             files.extend(place.logs(shard, run.number));

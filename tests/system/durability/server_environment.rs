@@ -1,0 +1,61 @@
+//! A server keeps its time zones in a copy, and its identity on another port.
+
+use super::restarted_history::wait_until_archived;
+use crate::operations::json;
+use anyhow::{Context, Result, ensure};
+use shardline_tests::{UpCluster, sql, timing::HANG, wait};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recoveries_and_replicas_have_the_time_zones() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let zone = [
+        "INSERT INTO mysql.time_zone VALUES (1, 'N')",
+        "INSERT INTO mysql.time_zone_name VALUES ('East', 1)",
+        "INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 32400, 0, 'E')",
+        "SET GLOBAL time_zone = 'East'",
+    ];
+    sql::run(&mut cluster.connect_shard("s1").await?, &zone).await?;
+    let archive = cluster.dir().join("backups/archive");
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    wait_until_archived(&archive).await?;
+    let writes = [
+        "SET time_zone = 'East'",
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at)) STORED)",
+        "INSERT INTO d.t (id, at) VALUES (1, '2020-01-01 01:00')",
+    ];
+    sql::run(&mut cluster.connect().await?, &writes).await?;
+    wait_until_archived(&archive).await?;
+
+    let mut recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+    let row = sql::rows(&mut recovered.connect().await?, "SELECT at, day FROM d.t").await?;
+    ensure!(row == [["2020-01-01 01:00:00", "2020-01-01"]], "{row:?}");
+    ensure!(recovered.process().log_text().contains("--default_time_zone=East"));
+
+    json(&recovered, &["shard", "add-replica", "s1", "--local"]).await?;
+    let hour = "SELECT HOUR(CONVERT_TZ('2020-01-01', '+00:00', 'East'))";
+    ensure!(sql::value(&mut recovered.connect_shard("s1-r1").await?, hour).await? == "9");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_serves_after_its_primary_has_lost_its_port() -> Result<()> {
+    let mut cluster =
+        UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;
+    sql::run(
+        &mut cluster.connect().await?,
+        &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"],
+    )
+    .await?;
+    let before = cluster.catalog().await?.shard_named("s1").context("a shard")?.clone();
+    cluster.stop().await?;
+
+    let _taken = std::net::TcpListener::bind(("127.0.0.1", before.primary.port))?;
+    cluster.restart(&[]).await?;
+    wait::until("a write", HANG, async || {
+        sql::run(&mut cluster.connect().await?, &["REPLACE INTO d.t VALUES (1)"]).await
+    })
+    .await?;
+    ensure!(cluster.catalog().await?.shards[&before.id].replicas == before.replicas);
+    Ok(())
+}
