@@ -108,7 +108,7 @@ impl Server {
     pub async fn refuse_binlog_filter(&mut self, catalog: &Catalog) -> Result<(), OperationError> {
         let Some(database) = self.unlogged_databases(catalog).await?.pop() else { return Ok(()) };
         let message = format!(
-            "shard {} does not log database {database}; remove binlog_do_db and binlog_ignore_db",
+            "a server of shard {} does not log database {database}; remove binlog_do_db and binlog_ignore_db",
             self.name
         );
         Err(OperationError::precondition("no_log", message))

@@ -77,14 +77,14 @@ async fn a_binlog_filter_is_refused() -> Result<()> {
     sql::run(&mut cluster.connect(0).await?, &["CREATE DATABASE d"]).await?;
     cluster.shards[0].restart_with("--binlog-ignore-db=d").await?;
     let api = cluster.serve_api(0).await?;
-    let replica = shardline_tests::Server::start_in_group(Default::default(), 19).await?;
+    let mut replica = shardline_tests::Server::start_in_group(Default::default(), 19).await?;
 
     let add = format!("shard add-replica s1 --server 127.0.0.1:{}", replica.port());
-    let output =
-        shardline_tests::up::run_shardline(add.split(' ').map(Into::into).chain(api)).await?;
-    ensure!(
-        String::from_utf8_lossy(&output.stderr).contains("does not log database d"),
-        "{output:?}"
-    );
+    let refusal = || super::standalone::run(&api, 5, &add);
+    ensure!(refusal().await?.contains("does not log database d"));
+    replica.restart_with("--log-slave-updates=OFF").await?;
+    ensure!(refusal().await?.contains("could never be promoted"));
+    replica.restart_with("--binlog-ignore-db=d").await?;
+    ensure!(refusal().await?.contains("does not log database d"));
     Ok(())
 }

@@ -32,18 +32,27 @@ async fn recovery_does_not_replay_a_new_history_on_an_old_dump() -> Result<()> {
     ensure!(up::run_shardline(set.into_iter().chain(api.clone())).await?.status.success());
     wait_until_archived(&archive).await?;
 
+    let earlier = Vec::from_iter((0..60).map(|_| "UPDATE d.t SET id = id + 1"));
+    sql::run(&mut client, &earlier).await?;
+    wait_until_archived(&archive).await?;
+    let at_ms = RecoveryPlan::find(&archive, None)?.at_ms();
+    let second = shardline_admin::time::format_utc(at_ms / 1_000);
+    let before_loss = format!("{}.{:03}", second.trim_end_matches('Z'), at_ms % 1_000);
+
     super::standalone::wait_until_recorded(&cluster, 0).await?;
     cluster.shards[0].restore_image().await?;
     cluster.shards[0].restart().await?;
     let accept = ["shard", "switchover", "s1", "--force", "--yes"].map(OsString::from);
     ensure!(up::run_shardline(accept.into_iter().chain(api)).await?.status.success());
-    let inserts = Vec::from_iter((1..=40).map(|id| format!("INSERT INTO d.t VALUES ({id})")));
+    let inserts = Vec::from_iter((1..=100).map(|id| format!("INSERT INTO d.t VALUES ({id})")));
     sql::run(&mut cluster.shards[0].connect().await?, &inserts).await?;
     wait_until_archived(&archive).await?;
     cluster.proxies[0].process.kill().await?;
 
     let recovered = UpCluster::start(&["--archive", &path], None).await?;
     let sum = sql::value(&mut recovered.connect().await?, "SELECT SUM(id) FROM d.t").await?;
-    ensure!(sum == "820", "{sum}");
+    ensure!(sum == "5050", "{sum}");
+    let recovered = UpCluster::start(&["--archive", &path, "--at", &before_loss], None).await?;
+    ensure!(sql::rows(&mut recovered.connect().await?, "SELECT id FROM d.t").await? == [["1060"]]);
     Ok(())
 }

@@ -13,6 +13,8 @@ async fn recoveries_and_replicas_have_the_time_zones() -> Result<()> {
         "INSERT INTO mysql.time_zone_name VALUES ('East', 1)",
         "INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 32400, 0, 'E')",
         "SET GLOBAL time_zone = 'East'",
+        "CREATE DATABASE own",
+        "CREATE EVENT own.daily ON SCHEDULE EVERY 1 DAY DO DO 1",
     ];
     sql::run(&mut cluster.connect_shard("s1").await?, &zone).await?;
     let archive = cluster.dir().join("backups/archive");
@@ -33,6 +35,12 @@ async fn recoveries_and_replicas_have_the_time_zones() -> Result<()> {
     ensure!(recovered.process().log_text().contains("--default_time_zone=East"));
 
     json(&recovered, &["shard", "add-replica", "s1", "--local"]).await?;
+    let status = "SELECT status FROM information_schema.events";
+    ensure!(
+        sql::value(&mut recovered.connect_shard("s1-r1").await?, status)
+            .await?
+            .ends_with("DISABLED")
+    );
     let hour = "SELECT HOUR(CONVERT_TZ('2020-01-01', '+00:00', 'East'))";
     ensure!(sql::value(&mut recovered.connect_shard("s1-r1").await?, hour).await? == "9");
     Ok(())

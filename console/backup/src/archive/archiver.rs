@@ -120,9 +120,12 @@ impl Archiver {
         let (mut followers, mut points) = (BTreeMap::new(), PointRecorder::default());
         let (mut dumped, mut cleaned) = (BTreeSet::new(), None::<Instant>);
         let mut purge = None;
-        let dumps = tokio::spawn(self.dumps().run(stop.clone()));
+        let scheduler = self.dumps();
+        let followed = scheduler.followers.clone();
+        let dumps = tokio::spawn(scheduler.run(stop.clone()));
         while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
             self.follow_all(&mut followers, stop);
+            followed.lock().clone_from(&followers);
             let looked = match self.is_dumped(&mut dumped) {
                 true => points.look(&self.place, &self.meta, &self.account, &followers).await,
                 false => Ok(()),
@@ -186,6 +189,7 @@ impl Archiver {
             every_ms: u64::from(self.habits.dump_every_h) * HOUR_MS,
             files: self.habits.files,
             is_sound: self.is_sound,
+            followers: Arc::default(),
             health: self.health.clone(),
         }
     }

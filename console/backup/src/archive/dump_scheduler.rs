@@ -5,7 +5,7 @@ use super::{
     clone::uncloned_table,
     directory::ArchiveDir,
     dump::{DumpSource, discard, dump},
-    follow::{has_transactions, position},
+    follow::{Follower, has_transactions, position, server_id},
     points::now_ms,
     record::{BaseDump, BinlogRun, DumpFormat},
     replay_check::reaches_head,
@@ -48,6 +48,7 @@ pub(super) struct DumpScheduler {
     pub(super) every_ms: u64,
     pub(super) files: bool,
     pub(super) is_sound: IsSound,
+    pub(super) followers: Arc<Mutex<BTreeMap<ShardId, Arc<Follower>>>>,
     pub(super) health: Arc<Mutex<ArchiverHealth>>,
 }
 
@@ -133,10 +134,22 @@ impl DumpScheduler {
         if loss > state.loss
             || newest.is_none_or(|it| now_ms().saturating_sub(it.began_ms) >= self.every_ms)
         {
+            if !self.is_current(&shard, run).await? {
+                return Ok(());
+            }
             self.add_dump(&shard, run, newest.is_none()).await?;
         }
         *state = ShardDumps { checked: Some(run.number), loss, ..ShardDumps::default() };
         Ok(())
+    }
+
+    /// Whether `run` is being copied from the serving primary. Otherwise the shard may have begun another
+    /// history under the same sequence numbers, and its dump would be replayed with the old one.
+    async fn is_current(&self, shard: &Shard, run: &BinlogRun) -> Result<bool, OperationError> {
+        let primary = server_id(&mut Server::connect_primary(shard, &self.account).await?).await?;
+        let follower = self.followers.lock().get(&shard.id).cloned();
+        Ok(primary == run.server_id
+            && follower.is_some_and(|it| it.copied.lock().run.as_ref() == Some(run)))
     }
 
     /// Prefers a replica: it has spare capacity and the same GTIDs.

@@ -313,7 +313,7 @@ pub(super) async fn has_transactions(
     }))
 }
 
-async fn server_id(server: &mut Server) -> Result<u32, OperationError> {
+pub(super) async fn server_id(server: &mut Server) -> Result<u32, OperationError> {
     let rows = server.texts("SELECT @@global.server_id").await?;
     Ok(rows.first().and_then(|row| row.first()?.parse().ok()).unwrap_or(0))
 }

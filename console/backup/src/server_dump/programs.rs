@@ -41,7 +41,7 @@ pub(super) async fn read(
             ("EVENT", _) => {
                 // A server drops or disables a new event whose time has passed.
                 script.push("SET timestamp = 1".to_owned());
-                script.create(program);
+                script.create(&disabled(program));
                 script.push("SET timestamp = DEFAULT".to_owned());
             }
             _ => script.create(program),
@@ -55,6 +55,18 @@ pub(super) async fn read(
         }
     }
     Ok(script.statements)
+}
+
+/// A copy must not run a server's own events. Replication disables them too.
+fn disabled(event: &DefinitionEntry) -> DefinitionEntry {
+    let mut event = event.clone();
+    event.edit(|text| match text.split_once(" PRESERVE ") {
+        Some((head, tail)) if tail.starts_with("ENABLE") => {
+            format!("{head} PRESERVE {}", tail.replacen("ENABLE", "DISABLE ON SLAVE", 1))
+        }
+        Some(_) | None => text.to_owned(),
+    });
+    event
 }
 
 struct ProgramScript {

@@ -32,6 +32,9 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(6 * 3_600);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 const PROMOTE_FIRST: &str = "choose a primary first: shardline shard switchover --force --dry-run";
+/// Returns a row if a server would not log what it replicates.
+const LOGS_NO_UPDATES: &str = "SHOW GLOBAL VARIABLES WHERE value = 'OFF' \
+     AND variable_name IN ('log_bin', 'log_slave_updates', 'log_replica_updates')";
 
 /// A request to add a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -196,6 +199,13 @@ impl Topology {
                 self.member(&address).status().await?;
                 let mut server = self.control.server(&shard.name, &address).await?;
                 self.refuse_same_server(&self.control.catalog(), &mut server).await?;
+                server.refuse_binlog_filter(&self.control.catalog()).await?;
+                if !server.rows(LOGS_NO_UPDATES).await?.is_empty() {
+                    let message = format!(
+                        "{text} could never be promoted; start it with log_bin and log_slave_updates"
+                    );
+                    return Err(OperationError::precondition("no_log", message));
+                }
                 self.join_replica(name, &address).await?;
             }
             (true, Some(_)) | (false, None) => {
