@@ -87,8 +87,8 @@ impl Dialect {
 
     /// The query for a server's state: its id, `read_only`, `rpl_semi_sync_master_enabled`,
     /// `.._timeout`, `.._wait_point`, `.._wait_no_slave`, its executed GTIDs,
-    /// `rpl_semi_sync_slave_enabled`, the number of writes waiting for disk space, and whether its
-    /// relay log is durable.
+    /// `rpl_semi_sync_slave_enabled`, the number of writes waiting for disk space, whether its
+    /// relay log is durable, and whether it logs what it replicates.
     pub fn state(self) -> String {
         let (writer, history, waiting) = match self {
             Self::Mariadb => ("server_id", "gtid_binlog_state", WAIT_FOR_ROOM),
@@ -99,7 +99,7 @@ impl Dialect {
                    @@rpl_semi_sync_master_timeout, @@rpl_semi_sync_master_wait_point, \
                    @@rpl_semi_sync_master_wait_no_slave, @@HISTORY, @@rpl_semi_sync_slave_enabled, (ROOM), \
                    @@sync_relay_log = 1 AND NOT @@relay_log_recovery AND @@sync_binlog = 1 \
-                   AND @@innodb_flush_log_at_trx_commit = 1",
+                   AND @@innodb_flush_log_at_trx_commit = 1, @@log_bin AND @@log_slave_updates",
         )
         .replace("ROOM", waiting)
         .replace("WRITER", writer)

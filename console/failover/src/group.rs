@@ -523,11 +523,18 @@ impl GroupState {
             }
             if replica.status().is_some_and(ServerStatus::is_filtered) {
                 return Err(format!(
-                    "cannot promote a replica: {place} has a replication filter, and may have \
-                     skipped writes that it acknowledged; bring the primary back online, {REMEDY}"
+                    "cannot promote a replica: {place} has a replication filter or lacks \
+                     log_slave_updates, and may have skipped writes that it acknowledged; \
+                     bring the primary back online, {REMEDY}"
                 ));
             }
             let known = self.record().server(&place);
+            if !known.is_trusted && known.fork.is_some() && !known.has_lost_data {
+                return Err(format!(
+                    "cannot promote a replica: {place} may have transactions that the primary \
+                     lacks; bring the primary back online, {REMEDY}"
+                ));
+            }
             if !known.is_trusted || (known.has_restarted && !self.history.is_nothing_missing(look))
             {
                 return Err(format!(

@@ -382,13 +382,13 @@ fn status_of(
             || named("rpl_semi_sync_slave_status").is_some_and(|text| text == "ON"),
         history: GtidHistory::parse(&state.take::<String, _>(6)?)?,
         replication: match replication {
-            Some(row) => Some(replication_of(dialect, row)?),
+            Some(row) => Some(replication_of(dialect, row, state.take::<u8, _>(10)? != 0)?),
             None => None,
         },
     })
 }
 
-fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
+fn replication_of(dialect: Dialect, mut row: Row, logs_updates: bool) -> Option<Replication> {
     let mut text = |name: &str| text(row.take(&*dialect.translate(name)));
     let io = text("Slave_IO_Running");
     let (io_errno, sql_errno) = (text("Last_IO_Errno"), text("Last_SQL_Errno"));
@@ -416,7 +416,7 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
         broken,
         apply_failed,
         is_delayed: number(&text("SQL_Delay")) > 0,
-        is_filtered: replication_filter(text).is_some(),
+        is_filtered: !logs_updates || replication_filter(text).is_some(),
     })
 }
 

@@ -112,7 +112,7 @@ pub struct Replication {
     pub broken: bool,
     /// Whether the SQL thread has stopped at an error.
     pub apply_failed: bool,
-    /// Whether a replication filter is set, so that it may have GTIDs without their rows.
+    /// Whether its GTIDs may not describe its rows: it has a replication filter, or logs no updates.
     pub is_filtered: bool,
     /// Whether `MASTER_DELAY` is set.
     pub is_delayed: bool,

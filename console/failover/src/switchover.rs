@@ -11,9 +11,9 @@ use crate::{
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use shardline_admin::server::place;
+use shardline_admin::server::{Server, place};
 use shardline_model::{
-    catalog::{ServerAddress, Shard},
+    catalog::{Catalog, ServerAddress, Shard},
     change::Change,
     id::{Epoch, ShardId},
     sql::kill_connection,
@@ -176,12 +176,24 @@ impl Supervisor {
             let mut member = self.member(replica);
             match member.status_within(crate::member::LOOK_MAX).await {
                 Ok(status) if status.is_filtered() => {
-                    reasons.push(format!("{} has a replication filter; remove it", place(replica)));
+                    reasons.push(format!(
+                        "{} has a replication filter or lacks log_slave_updates",
+                        place(replica)
+                    ));
                 }
                 Ok(status)
                     if status.follows(&source) && record.server(&place(replica)).fork.is_none() =>
                 {
-                    return Ok((primary, member));
+                    let catalog = Catalog::clone(&self.meta.catalog());
+                    let logs_all = async {
+                        let mut server =
+                            Server::connect(&shard.name, replica, &member.account).await?;
+                        server.refuse_binlog_filter(&catalog).await
+                    };
+                    match logs_all.await {
+                        Ok(()) => return Ok((primary, member)),
+                        Err(error) => reasons.push(error.message),
+                    }
                 }
                 Ok(_) => {
                     reasons.push(format!("{} is not replicating from the primary", place(replica)))

@@ -107,7 +107,7 @@ async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Re
             .await?;
     }
     world.command(&["failover", "auto"]).await?;
-    let refusal = "none has all transactions of the others";
+    let refusal = "may have transactions that the primary lacks";
     world.journal_says(refusal).await?;
     // It is tried twice a second.
     tokio::time::sleep(Duration::from_secs(2)).await;

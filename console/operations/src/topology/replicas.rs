@@ -247,6 +247,13 @@ impl Topology {
             self.control.propose(joining_replica::mark(&self.control.catalog(), shard.id)).await?;
         }
         let new = status_with_retry(&mut replica).await?;
+        for other in shard.replicas.iter().chain([&shard.primary]).filter(|it| *it != address) {
+            if self.member(other).look().await.status().is_some_and(|it| it.writer == new.writer) {
+                let message = format!("{} has the server id of {}", place(address), place(other));
+                return Err(OperationError::precondition("diverged", message)
+                    .hint("give it a new server id"));
+            }
+        }
         // A server that replaces a former primary would skip the events with its `server_id`.
         let reuses_id = primary.status().await?.history.has_more_of(new.writer, &new.history);
         if new.history.is_empty() {
