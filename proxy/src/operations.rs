@@ -4,7 +4,8 @@
 use std::{fmt, future::Future, pin::Pin, sync::Arc};
 
 /// The future result of an operation.
-pub type Answer = Pin<Box<dyn Future<Output = Result<OperationTable, OperationRefusal>> + Send>>;
+pub type Answer<T = OperationTable> =
+    Pin<Box<dyn Future<Output = Result<T, OperationRefusal>> + Send>>;
 
 /// The operations of a cluster.
 pub trait Operations: Send + Sync + fmt::Debug {
@@ -13,6 +14,9 @@ pub trait Operations: Send + Sync + fmt::Debug {
 
     /// Returns the current rows of a table in the `shardline` database.
     fn table(self: Arc<Self>, table: VirtualTable) -> Answer;
+
+    /// Registers the stored programs that a server has in `database`. Returns warnings.
+    fn register_programs(self: Arc<Self>, database: String) -> Answer<Vec<String>>;
 
     /// Returns the columns of a table in the `shardline` database, without rows.
     fn columns(&self, table: VirtualTable) -> OperationTable;

@@ -15,6 +15,7 @@ use std::{fmt, sync::Arc};
 mod collations;
 mod schema;
 mod server;
+mod server_programs;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +78,7 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     for (session, side) in [(&mut source, Side::Source), (&mut target, Side::Target)] {
         findings.extend(server::check_privileges(session, side, spec).await?);
     }
+    findings.extend(server_programs::check(&mut source, &spec.tables).await?);
     let mut known = Vec::new();
     for (number, table) in spec.tables.iter().enumerate() {
         match Table::read(&mut source, Side::Source, number, table).await {

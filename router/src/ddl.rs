@@ -9,10 +9,12 @@ mod view;
 use crate::{
     clause,
     cursor::Cursor,
-    lexer::{Span, TokenKind, Tokens},
+    lexer::{Lexer, Span, SqlMode, TokenKind, Tokens},
     plan::{Ddl, DdlKind, Plan, Refusal, ShardingClause, TableName},
 };
 use shardline_model::catalog::Catalog;
+use shardline_syntax::ddl::{AttributeKind, ShownTable};
+use std::ops::Range;
 
 /// Maximum number of tables in one statement.
 const TABLES_MAX: usize = 1_000;
@@ -72,6 +74,21 @@ fn refuse_calls(tokens: &Tokens<'_>, end: usize) -> Result<(), Refusal> {
         "a table or view definition cannot use a sequence, whose values are on one shard only",
         "use AUTO_INCREMENT, or SELECT NEXTVAL() and pass the value to the INSERT",
     ))
+}
+
+/// The defaults that a proxy would refuse, with their columns. A server may have had them earlier.
+pub fn unsupported_defaults(table: &ShownTable<'_>) -> Vec<(String, Range<usize>)> {
+    let is_refused = |span: &Range<usize>| {
+        Lexer::tokenize(table.text[span.clone()].as_bytes(), SqlMode::default())
+            .is_ok_and(|tokens| refuse_calls(&tokens, span.len()).is_err())
+    };
+    let defaults = table.columns().filter_map(|column| {
+        let mut attributes = column.attributes.iter();
+        let default =
+            attributes.find(|it| matches!(it.kind, AttributeKind::DefaultExpression(_)))?;
+        Some((column.name.clone(), default.span.clone()))
+    });
+    defaults.filter(|(_, span)| is_refused(span)).collect()
 }
 
 /// Stops DROP SEQUENCE from dropping a table. Servers store a sequence as a table of these columns.

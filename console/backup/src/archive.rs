@@ -26,12 +26,13 @@ pub mod archiver;
 pub mod generation;
 pub mod mirror;
 
-mod accounts;
 mod binlog_window;
 mod consistent_cut;
+mod definers;
 pub mod fetch;
 mod files;
 mod large_statements;
+mod replay_filter;
 mod unresolved;
 
 pub mod restore;

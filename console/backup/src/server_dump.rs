@@ -7,6 +7,7 @@ mod rows;
 mod schema;
 pub mod sink;
 mod source;
+pub(crate) mod system_zone;
 pub mod views;
 
 use schema::{Rows, Schema, Table};

@@ -1,5 +1,6 @@
 //! What every part of the operations uses: the catalog, and connections to the shards' servers.
 
+pub(crate) mod existing_programs;
 pub mod pause;
 pub(crate) mod records;
 pub mod restored_tables;

@@ -560,6 +560,10 @@ impl ProxyOperations for Operations {
         Box::pin(async move { read.await.map_err(|error| broken(&error)) })
     }
 
+    fn register_programs(self: Arc<Self>, database: String) -> Answer<Vec<String>> {
+        Box::pin(async move { self.control.register_programs(database).await.map_err(refusal) })
+    }
+
     fn columns(&self, table: VirtualTable) -> OperationTable {
         match table {
             VirtualTable::Jobs => table_of(&JOBS, Vec::new()),

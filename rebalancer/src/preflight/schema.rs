@@ -111,7 +111,7 @@ pub(super) async fn check_same_definition(
         )]);
     };
     if ours == theirs {
-        return Ok(Vec::new());
+        return Ok(Vec::from_iter(super::server_programs::check_defaults(ours, spec)));
     }
     let lines = |text: &str| {
         text.lines().map(|line| line.trim_end_matches(',').trim().to_owned()).collect::<Vec<_>>()

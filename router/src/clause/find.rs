@@ -62,6 +62,8 @@ pub(crate) fn find(
             found.add(clause, "in an executable comment")?;
         }
     }
+    // SHOW CREATE TABLE prints the current clause there, beside a COMMENT that may be outdated.
+    let is_printed = found.clause.is_some() && tokens.is_keyword(0, "CREATE");
     let mut cursor = Cursor { tokens, index: first };
     while let Some(kind) = cursor.kind() {
         if kind == TokenKind::LeftParen {
@@ -77,7 +79,7 @@ pub(crate) fn find(
             found.cuts.push(with_comma(tokens, start, &mut cursor));
         } else if cursor.accept("COMMENT") {
             cursor.accept_kind(TokenKind::Equal);
-            let Some(text) = cursor.string() else { continue };
+            let Some(text) = cursor.string().filter(|_| !is_printed) else { continue };
             if let Some(clause) = of_comment(&text, database)? {
                 found.add(clause, "in the table COMMENT")?;
                 found.in_comment = true;

@@ -220,6 +220,15 @@ pub(super) fn recognise(
     })
 }
 
+/// The dependencies of a function in `database`, from a server's SHOW CREATE FUNCTION.
+pub fn function_dependencies(create: &str, mode: SqlMode, database: &str) -> FunctionDependencies {
+    let read = Lexer::tokenize(create.as_bytes(), mode)
+        .ok()
+        .and_then(|tokens| uses_of(&tokens, find_routine_keyword(&tokens)?.0 + 2, database).ok());
+    // A proxy checks each statement of a body that it runs itself.
+    read.unwrap_or_else(|| FunctionDependencies { needs_proxy: true, ..Default::default() })
+}
+
 /// Validates a function whose parameters start at token `from` and returns its dependencies.
 fn uses_of(
     tokens: &Tokens<'_>,

@@ -67,3 +67,31 @@ async fn a_group_serves_after_its_primary_has_lost_its_port() -> Result<()> {
     ensure!(cluster.catalog().await?.shards[&before.id].replicas == before.replicas);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_on_another_machine_keeps_the_system_zone_and_definers() -> Result<()> {
+    let zone = [("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")];
+    let cluster = UpCluster::start_with(&["--shards", "1", "--compute", "0"], None, &zone).await?;
+    let existing = [
+        "CREATE USER own@localhost",
+        "GRANT ALL ON d.* TO own@localhost",
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, at DATETIME)",
+        "CREATE DEFINER = own@localhost VIEW d.v AS SELECT id, at FROM d.t",
+        "INSERT INTO d.t VALUES (1, '2020-03-29 01:59:59'), (2, '2020-03-29 03:00:00')",
+    ];
+    sql::run(&mut cluster.connect_shard("s1").await?, &existing).await?;
+    let archive = cluster.dir().join("backups/archive");
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    wait_until_archived(&archive).await?;
+    let changes = ["CREATE DATABASE IF NOT EXISTS d", "ALTER TABLE d.t MODIFY at TIMESTAMP NULL"];
+    sql::run(&mut cluster.connect().await?, &changes).await?;
+    wait_until_archived(&archive).await?;
+
+    let arguments = ["--archive", &archive.to_string_lossy()];
+    let recovered = UpCluster::start_with(&arguments, None, &[("TZ", "UTC")]).await?;
+    let times = "SELECT UNIX_TIMESTAMP(at), HOUR(at) FROM d.v ORDER BY id";
+    let rows = sql::rows(&mut recovered.connect().await?, times).await?;
+    ensure!(rows == [["1585443599", "1"], ["1585443600", "3"]], "{rows:?}");
+    Ok(())
+}

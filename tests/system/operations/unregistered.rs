@@ -2,7 +2,7 @@
 
 use super::{ends_with, json};
 use anyhow::{Result, ensure};
-use shardline_tests::{UpCluster, server, sql};
+use shardline_tests::{UpCluster, server, sql, timing::HANG, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_are_refused_by_name_until_their_database_is_created() -> Result<()> {
@@ -48,4 +48,101 @@ async fn they_are_refused_by_name_until_their_database_is_created() -> Result<()
     let backup = json(&cluster, &["backup", "create"]).await?;
     ensure!(backup["rows"] == 4 && backup["omitted"] == serde_json::json!([]), "{backup}");
     cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn existing_programs_are_checked_and_backed_up() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut existing = vec![
+        "CREATE USER own@localhost",
+        "GRANT ALL ON old.* TO own@localhost",
+        "CREATE DATABASE old CHARACTER SET utf8mb4",
+        "USE old",
+        "CREATE TABLE t (id INT PRIMARY KEY)",
+        "CREATE TABLE log (id INT PRIMARY KEY)",
+        "CREATE PROCEDURE note(id INT) INSERT INTO log VALUES (id)",
+        "CREATE DEFINER = own@localhost TRIGGER noted AFTER INSERT ON t FOR EACH ROW CALL note(NEW.id)",
+        "CREATE FUNCTION total() RETURNS INT SQL SECURITY INVOKER RETURN (SELECT SUM(id) FROM log)",
+        "CREATE SQL SECURITY INVOKER VIEW invoked AS SELECT id FROM log",
+        "CREATE DEFINER = own@localhost VIEW defined AS SELECT total() AS total",
+        "CREATE EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM t",
+        "INSERT INTO t VALUES (7)",
+    ];
+    if !server::is_mysql() {
+        existing.push("CREATE SEQUENCE ids");
+        existing.push("CREATE TABLE numbered (id INT PRIMARY KEY DEFAULT NEXTVAL(ids), who TEXT DEFAULT USER())");
+    }
+    sql::run(&mut cluster.connect_shard("s2").await?, &existing).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE IF NOT EXISTS old"]).await?;
+    let warnings = sql::rows(&mut client, "SHOW WARNINGS").await?.concat().concat();
+    ensure!(warnings.contains("EVENT nightly") && !warnings.contains("cannot"), "{warnings}");
+    sql::run(
+        &mut client,
+        &["USE old", "CREATE USER u IDENTIFIED BY 'secret'", "GRANT SELECT ON invoked TO u"],
+    )
+    .await?;
+
+    let mut user =
+        mysql_async::Conn::new(cluster.options().user(Some("u")).pass(Some("secret"))).await?;
+    sql::run(&mut user, &["USE old"]).await?;
+    ensure!(sql::error_of(&mut user, "SELECT total()").await? == 1370);
+    sql::run(&mut client, &["GRANT EXECUTE ON old.* TO u"]).await?;
+    ensure!(sql::error_of(&mut client, "ALTER TABLE log SHARD BY HASH (id)").await? == 1235);
+    if !server::is_mysql() {
+        ensure!(
+            sql::error_of(&mut client, "ALTER TABLE numbered SHARD BY HASH (id)").await? == 1235
+        );
+    }
+    wait::until("the jobs to end", HANG, async || {
+        ensure!(cluster.catalog().await?.moves.is_empty());
+        Ok(())
+    })
+    .await?;
+
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    for is_restored in [false, true] {
+        if is_restored {
+            let id = backup["id"].as_str().unwrap_or_default();
+            let said =
+                ends_with(&cluster, 0, &["restore", "start", id, "--overwrite", "--yes"]).await?;
+            ensure!(
+                server::is_mysql() || said.contains("DEFAULT user() of old.numbered.who"),
+                "{said}"
+            );
+        }
+        ensure!(sql::error_of(&mut user, "SELECT total()").await? == 1142);
+        ensure!(sql::error_of(&mut user, "SELECT id FROM invoked").await? == 1356);
+        sql::run(&mut client, &["INSERT INTO t VALUES (1)"]).await?;
+        ensure!(sql::value(&mut client, "SELECT total FROM defined").await? == "8");
+    }
+    let status = "SELECT status FROM information_schema.events";
+    ensure!(sql::value(&mut client, status).await? == "DISABLED");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outdated_sharding_declarations_do_not_stop_a_restore() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let schema = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE a (id INT PRIMARY KEY) COMMENT 'shardline: hash(id)'",
+        "CREATE TABLE b (id INT PRIMARY KEY) COMMENT 'shardline: hash(id) colocate a'",
+        "ALTER TABLE a RENAME COLUMN id TO k",
+        "CREATE TABLE c (id BIGINT PRIMARY KEY) SHARD BY RANGE (id) \
+         (VALUES LESS THAN (99999999999) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "INSERT INTO c VALUES (5)",
+        "ALTER TABLE c MODIFY id INT",
+    ];
+    sql::run(&mut client, &schema).await?;
+    let before = sql::rows(&mut client, "SHOW CREATE TABLE b").await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    let id = backup["id"].as_str().unwrap_or_default();
+    let said = ends_with(&cluster, 0, &["restore", "start", id, "--overwrite", "--yes"]).await?;
+    ensure!(said.contains("d.c is a single table"), "{said}");
+    ensure!(sql::rows(&mut client, "SHOW CREATE TABLE b").await? == before);
+    ensure!(sql::value(&mut client, "SELECT id FROM c").await? == "5");
+    Ok(())
 }

@@ -19,13 +19,16 @@ use shardline_model::{
 use shardline_mysql::account::Account;
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Write},
     path::Path,
     process::Stdio,
 };
 
 /// zstd compression level.
 const LEVEL: i32 = 3;
+
+/// An empty skippable zstd frame. It starts a dump that needs its environment file, in format 1.
+const HAS_ENVIRONMENT: [u8; 8] = [0x51, 0x2a, 0x4d, 0x18, 0, 0, 0, 0];
 
 /// Counts and hashes what is written through it.
 struct Hashed<W> {
@@ -149,7 +152,8 @@ pub(super) fn write_compressed<T>(
     let disk = |error: io::Error| {
         OperationError::failed("disk", format!("cannot write {}: {error}", path.display()))
     };
-    let out = Hashed { inner: place.create(path)?, hash: Sha256::new(), bytes: 0 };
+    let mut out = Hashed { inner: place.create(path)?, hash: Sha256::new(), bytes: 0 };
+    out.write_all(&HAS_ENVIRONMENT).map_err(disk)?;
     let mut encoder = zstd::Encoder::new(out, LEVEL).map_err(disk)?;
     encoder.include_checksum(true).map_err(disk)?;
     let written = write(&mut encoder).map_err(disk)?;
@@ -174,6 +178,13 @@ pub(super) fn check(
 ) -> Result<(), OperationError> {
     let path = place.dump(shard, base.began_ms, base.form);
     let environment = File::open(place.environment(shard, base.began_ms)).ok();
+    let mut head = [0; 8];
+    drop(File::open(&path).and_then(|mut file| file.read_exact(&mut head)));
+    if head == HAS_ENVIRONMENT && environment.is_none() {
+        let message = format!("dump {} lacks its environment file", base.began_ms);
+        return Err(OperationError::precondition("damaged", message)
+            .hint("restore to an earlier point in time"));
+    }
     let mut hashed = Hashed { inner: io::sink(), hash: Sha256::new(), bytes: 0 };
     let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hashed));
     let sound = to_hex(&hashed.hash.finalize()) == base.sha256

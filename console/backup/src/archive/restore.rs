@@ -1,9 +1,9 @@
 //! Point-in-time recovery onto new servers: loads each shard's dump, then replays its binlog.
 
 use super::{
-    accounts::without_accounts,
     binlog_window::read_window,
     consistent_cut::compute_cut,
+    definers,
     directory::ArchiveDir,
     files::unpack,
     large_statements::split,
@@ -11,6 +11,7 @@ use super::{
     record::{BaseDump, DumpFormat, RecoveryPoint},
     recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
+    replay_filter::adapt,
     replay_plan::{BinlogRange, ReplayPlan},
     tools::{LoginFile, Tool, Toolset},
 };
@@ -157,6 +158,7 @@ impl RecoveryPlan {
             let Some(home) = homes.get(&shard) else { continue };
             let mut server = Server::connect("restored", &home.address, login).await?;
             past.check(shard, &mut server).await?;
+            definers::create_missing(&mut server).await?;
             resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }
@@ -323,7 +325,7 @@ impl RecoveryPlan {
                 b"SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */;\n",
             )?;
             if let Some(text) = text {
-                without_accounts(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
+                adapt(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
             }
             match kit.dialect {
                 Dialect::Mariadb => stdin.write_all(CONSUME_LAST_GTID.as_bytes()),

@@ -1,7 +1,10 @@
 //! Rewrites a backup's `CREATE TABLE` statements for the cluster that they are restored into. They
 //! are `SHOW CREATE TABLE` output. No I/O.
 
-use super::manifest::{GlobalIndexEntry, TableEntry};
+use super::{
+    definitions::LOST,
+    manifest::{GlobalIndexEntry, TableEntry},
+};
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_syntax::ddl::{AttributeKind, ElementKind, ShownTable};
 
@@ -35,6 +38,16 @@ pub(super) fn shorten_damaged_defaults(create: &str) -> String {
             .ends_with("binary")
             .then(|| shown.line(it).replace(char::REPLACEMENT_CHARACTER, "?"))
     })
+}
+
+/// Removes the defaults that no table of a cluster can be created with. Returns a note on each.
+pub(super) fn omit_unsupported_defaults(table: &mut TableEntry, name: &str) -> Vec<String> {
+    let defaults = shardline_router::unsupported_defaults(&table.definition());
+    let notes = defaults.into_iter().rev().map(|(column, span)| {
+        let default: String = table.create.drain(span).collect();
+        format!("{LOST} {default} of {name}.{column}: a cluster does not support it; INSERT must give the value")
+    });
+    notes.collect()
 }
 
 /// MySQL prints the table's collation on each column that inherits it. A copy would take that as

@@ -13,6 +13,7 @@ use shardline_model::{
     account::AccountName,
     catalog::Catalog,
     event::{Event, EventStatus},
+    id::ShardId,
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::{definer::Clauses, lexer::SqlMode, trigger::unwrap_body, utf8_literal};
@@ -23,14 +24,24 @@ const EVENT_SETTINGS: &str = "EVENT SETTINGS";
 /// Maximum number of objects that one note names.
 const NAMES_MAX: usize = 20;
 
-/// Reads the definitions for `manifest` from a shard's server and the catalog.
+/// Reads the definitions for `manifest` from the catalog and from all `servers`, because one may
+/// have objects from before the cluster.
 pub(super) async fn read(
-    server: &mut Session,
+    servers: &mut BTreeMap<ShardId, Session>,
     catalog: &Catalog,
     manifest: &Manifest,
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
     let databases = manifest.database_names();
-    let mut all = objects::read(server, &databases).await?;
+    let mut all: Vec<DefinitionEntry> = Vec::new();
+    for server in servers.values_mut() {
+        let known = BTreeSet::from_iter(all.iter().map(|it| (&*it.kind, &*it.database, &*it.name)));
+        let is_new = |kind: &str, database: &str, name: &str| {
+            !known.contains(&(kind, database, name))
+                && (kind != "EVENT" || catalog.event(database, name).is_none())
+        };
+        let more = objects::read_verbatim(server, &databases, is_new).await?;
+        all.extend(more);
+    }
     all.iter_mut().for_each(|entry| declare(entry, catalog));
     let events = catalog.events().into_iter().filter(|it| databases.contains(&it.0.database));
     all.extend(events.map(|(event, _)| event_entry(event)));
@@ -45,8 +56,13 @@ fn declare(entry: &mut DefinitionEntry, catalog: &Catalog) {
         "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),
         _ => None,
     };
-    if let Some(definer) = definer {
-        entry.edit(|text| definer.rewrite_show_create(text));
+    match (definer, entry.kind.as_str()) {
+        (Some(definer), _) => entry.edit(|text| definer.rewrite_show_create(text)),
+        (None, "PROCEDURE") => {}
+        // The server may have no scheduler, or still run it after a restore.
+        (None, "EVENT") => entry.disable("DISABLE"),
+        // That is an account of the server, not of the cluster.
+        (None, _) => entry.set_definer(""),
     }
     if entry.kind == "TRIGGER" {
         entry.edit(|text| unwrap_body(text).into_owned());

@@ -42,7 +42,8 @@ pub fn list_sql(kind: &str, database: &str) -> String {
     )
 }
 
-/// Reads the objects of `databases` from a server, in the order for [`create`].
+/// Reads the objects of `databases` from a server, in the order for [`create`]. Omits its events,
+/// which belong to that server alone.
 ///
 /// # Errors
 /// A query fails, or the account may not see a definition.
@@ -50,16 +51,17 @@ pub async fn read(
     server: &mut Session,
     databases: &[String],
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
-    let mut all = read_verbatim(server, databases).await?;
+    let mut all = read_verbatim(server, databases, |kind, _, _| kind != "EVENT").await?;
     // A trigger runs as the backend account, whose host may differ between servers.
     all.iter_mut().filter(|it| it.kind == "TRIGGER").for_each(|it| it.set_definer(""));
     Ok(all)
 }
 
-/// Like [`read`], with the definers of triggers.
+/// Reads the objects whose kind, database and name `is_wanted` accepts, as the server prints them.
 pub(crate) async fn read_verbatim(
     server: &mut Session,
     databases: &[String],
+    is_wanted: impl Fn(&str, &str, &str) -> bool,
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
     // A view's definition omits the current database.
     server.run("USE information_schema").await?;
@@ -68,7 +70,9 @@ pub(crate) async fn read_verbatim(
     for kind in KINDS {
         for database in databases {
             for name in server.texts(&list_sql(kind, database)).await?.concat() {
-                all.push(read_one(server, kind, database, name).await?);
+                if is_wanted(kind, database, &name) {
+                    all.push(read_one(server, kind, database, name).await?);
+                }
             }
         }
     }
@@ -207,8 +211,18 @@ impl DefinitionEntry {
         self.set_statement(&bytes);
     }
 
+    /// Gives an event that is enabled another status.
+    pub(crate) fn disable(&mut self, status: &str) {
+        self.edit(|text| match text.split_once(" PRESERVE ") {
+            Some((head, tail)) if tail.starts_with("ENABLE") => {
+                format!("{head} PRESERVE {}", tail.replacen("ENABLE", status, 1))
+            }
+            Some(_) | None => text.to_owned(),
+        });
+    }
+
     /// The statement up to its kind, which has the `DEFINER` clause and lexes in any SQL mode.
-    pub(super) fn head(&self) -> &str {
+    pub fn head(&self) -> &str {
         let kind = format!(" {} ", self.kind);
         let mut heads =
             self.create.match_indices(&kind).map(|it| &self.create[..it.0 + kind.len()]);
@@ -216,7 +230,7 @@ impl DefinitionEntry {
     }
 
     /// Adds, replaces or removes the `DEFINER` clause.
-    pub(super) fn set_definer(&mut self, clause: &str) {
+    pub fn set_definer(&mut self, clause: &str) {
         let head = self.head();
         let ends = [" SQL SECURITY ", " AGGREGATE ", &format!(" {} ", self.kind)];
         let Some(end) = ends.iter().find_map(|word| head.rfind(word)) else { return };

@@ -6,8 +6,8 @@ use super::{
     compare::compare,
     counters,
     create_table::{
-        adapt_create_table, colocation, declare_period, global_indexes, set_clause,
-        shorten_damaged_defaults,
+        adapt_create_table, colocation, declare_period, global_indexes, omit_unsupported_defaults,
+        set_clause, shorten_damaged_defaults,
     },
     definitions, foreign_keys,
     insert_pool::InsertPool,
@@ -38,6 +38,9 @@ use std::sync::{Arc, atomic::Ordering};
 
 /// The distribution clause of an unsharded table.
 pub(super) const SINGLE: &str = "SINGLE";
+
+/// Marks the message of a statement that a proxy does not support.
+const REFUSED: &str = "ERROR 1235 ";
 
 /// The code of the error after which a resumed restore starts again from its beginning.
 const NOT_RESUMABLE: &str = "not_resumable";
@@ -299,6 +302,9 @@ async fn define(
     let is_mariadb = session.is_mariadb().await?;
     // Retry tables that refer to a table created later.
     let mut left: Vec<_> = entries.iter_mut().zip(&manifest.tables).collect();
+    for (table, original) in &mut left {
+        notes.extend(omit_unsupported_defaults(table, &original.full_name()));
+    }
     while !left.is_empty() {
         let (before, mut failed) = (left.len(), Vec::new());
         for (table, original) in left {
@@ -323,7 +329,10 @@ async fn define(
         }
         if failed.len() == before {
             let (table, original, error) = &mut failed[0];
-            if table.clause.as_deref() == Some(SINGLE) || has_own_placement(original, manifest) {
+            // ALTER TABLE can lead to a sharding that CREATE TABLE refuses, as with a narrowed key.
+            let is_misplaced =
+                error.message.contains(REFUSED) || !has_own_placement(original, manifest);
+            if table.clause.as_deref() == Some(SINGLE) || !is_misplaced {
                 return Err(error.clone());
             }
             set_clause(table, SINGLE);

@@ -14,31 +14,31 @@ use shardline_codec::definition::TableSchema;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     global_index::GlobalIndex,
+    id::ShardId,
     reserved_names::{is_index_table, is_staged},
 };
 use shardline_router::clause::of_table::clause_text;
 use shardline_syntax::ddl::{AttributeKind, ShownTable};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-/// Describes the tables of the manifest's databases. `server` is any shard's.
+/// Describes the tables of the manifest's databases.
 pub(super) async fn read(
     source: &Target,
-    server: &mut Session,
+    servers: &mut BTreeMap<ShardId, Session>,
     catalog: &Catalog,
     manifest: &Manifest,
 ) -> Result<Vec<TableEntry>, OperationError> {
     let variable = "SHOW VARIABLES LIKE 'system_versioning_insert_history'";
-    let can_insert_history = !server.texts(variable).await?.is_empty();
     let mut entries = Vec::new();
     for table in tables_of(catalog, manifest) {
         let (database, name) = (table.database.clone(), table.name.clone());
         // Only its own server has a single table's counter.
-        let schema =
-            if matches!(table.kind, TableKind::Single { .. }) && table.auto_increment.is_some() {
-                source.server(catalog, Some(&table)).await?.read_table(&database, &name).await?
-            } else {
-                server.read_table(&database, &name).await?
-            };
+        let server = match &table.kind {
+            TableKind::Single { shard } => servers.get_mut(shard),
+            TableKind::Broadcast | TableKind::Sharded(_) => servers.values_mut().next(),
+        };
+        let server = server.ok_or_else(|| OperationError::not_found("shard of table", &name))?;
+        let schema = server.read_table(&database, &name).await?;
         if !schema.columns.iter().map(|it| &it.name).eq(table.columns.iter().map(|it| &it.name)) {
             let message =
                 format!("the columns of {database}.{name} on the shards differ from the catalog");
@@ -64,7 +64,10 @@ pub(super) async fn read(
         if manifest.is_exact() {
             let stored = schema.columns.iter().filter(|it| it.generated == Generated::Stored);
             entry.generated = stored.map(|column| column.name.clone()).collect();
-            let period = period(&schema).filter(|_| can_insert_history);
+            let mut period = period(&schema);
+            if period.is_some() && server.texts(variable).await?.is_empty() {
+                period = None;
+            }
             entry.history = period.is_some();
             entry.columns.extend(period.into_iter().flatten());
         }

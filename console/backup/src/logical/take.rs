@@ -80,10 +80,12 @@ pub async fn take(
     let Some(first) = sessions.pop() else {
         return Err(OperationError::failed("sessions", "no session was opened"));
     };
-    let mut server = source.server(&catalog, None).await?;
-    manifest.tables = tables::read(source, &mut server, &catalog, &manifest).await?;
-    manifest.definitions = definitions::read(&mut server, &catalog, &manifest).await?;
-    server.close().await;
+    let mut servers = source.servers(&catalog).await?;
+    manifest.tables = tables::read(source, &mut servers, &catalog, &manifest).await?;
+    manifest.definitions = definitions::read(&mut servers, &catalog, &manifest).await?;
+    for server in servers.into_values() {
+        server.close().await;
+    }
     let readings = manifest.tables.iter().map(|entry| TableReader::of(entry, &manifest, &catalog));
     let readings = readings.collect::<Result<_, _>>()?;
     let planned = crew.run(plan(first, manifest, readings)).await?;

@@ -3,9 +3,12 @@
 use super::session::{Login, Session};
 use shardline_admin::error::OperationError;
 use shardline_meta_client::MetaClient;
-use shardline_model::catalog::{Catalog, Table, TableKind};
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    id::ShardId,
+};
 use shardline_mysql::account::Account;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Timeout for a change to appear in this process's catalog.
 const SEEN_MAX: Duration = Duration::from_secs(30);
@@ -33,6 +36,20 @@ impl Target {
             return Err(OperationError::timed_out("catalog", message));
         }
         Ok(Catalog::clone(&self.meta.catalog()))
+    }
+
+    /// Connects to the primaries of all shards that may own rows.
+    pub(super) async fn servers(
+        &self,
+        catalog: &Catalog,
+    ) -> Result<BTreeMap<ShardId, Session>, OperationError> {
+        let mut all = BTreeMap::new();
+        for shard in catalog.shards.values() {
+            if !catalog.is_joining(shard.id) && !catalog.is_compute_node(shard.id) {
+                all.insert(shard.id, Session::on_server(&shard.primary, &self.account).await?);
+            }
+        }
+        Ok(all)
     }
 
     /// Connects to the primary that stores `table` if that is a single table, or else to any.

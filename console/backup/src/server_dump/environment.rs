@@ -5,6 +5,7 @@ use super::{
     schema::{Rows, Table},
     sink::{Script, Sink},
     source::{Source, texts},
+    system_zone,
 };
 use shardline_admin::error::OperationError;
 use shardline_model::catalog::ServerAddress;
@@ -26,9 +27,6 @@ pub const VARIABLES: [&str; 6] = [
     "default_storage_engine",
     "innodb_default_row_format",
 ];
-/// Identifies the machine's time zone by its winter and summer time.
-const SYSTEM_ZONE: &str = "CONCAT(CONVERT_TZ('2024-01-15', '+00:00', 'SYSTEM'), \
-     CONVERT_TZ('2024-07-15', '+00:00', 'SYSTEM'))";
 
 /// Sends the named time zones to `sink`, if the server has any.
 ///
@@ -74,24 +72,10 @@ pub(crate) fn write_script(
             if value.bytes().all(|it| it.is_ascii_digit()) {
                 literal = value;
             } else if value == "SYSTEM" {
-                literal = system_zone(&mut source).await?;
+                literal = system_zone::dump(&mut source, sink).await?;
             }
             sink.execute(format!("SET GLOBAL {name} = {literal}").as_bytes()).await?;
         }
         Ok(())
     })
-}
-
-/// An expression for the machine's zone. On a machine with another one, it gives the current offset.
-async fn system_zone(source: &mut Source) -> Result<String, OperationError> {
-    let offset = "TIMESTAMPDIFF(MINUTE, NOW(), CONVERT_TZ(NOW(), '+00:00', 'SYSTEM'))";
-    let [zone, minutes] =
-        texts(&source.row(&format!("SELECT QUOTE({SYSTEM_ZONE}), {offset}")).await?);
-    let minutes: i32 = minutes.parse().map_err(|error| source.failed(error))?;
-    let sign = if minutes < 0 { '-' } else { '+' };
-    Ok(format!(
-        "IF({SYSTEM_ZONE} = {zone}, 'SYSTEM', '{sign}{:02}:{:02}')",
-        minutes.abs() / 60,
-        minutes.abs() % 60
-    ))
 }

@@ -24,7 +24,8 @@ pub(super) async fn read(
     let collations = list(source, "schema_name, default_collation_name", "schemata", "1").await?;
     let collations: BTreeMap<_, _> = collations.into_iter().map(Into::into).collect();
     let databases: Vec<String> = collations.keys().cloned().collect();
-    let all = objects::read_verbatim(&mut source.session().await?, &databases).await?;
+    let all =
+        objects::read_verbatim(&mut source.session().await?, &databases, |_, _, _| true).await?;
     let triggers =
         list(source, "trigger_schema, trigger_name, event_object_table", "triggers", "1").await?;
     let table_of = |trigger: &DefinitionEntry| {
@@ -60,12 +61,7 @@ pub(super) async fn read(
 /// A copy must not run a server's own events. Replication disables them too.
 fn disabled(event: &DefinitionEntry) -> DefinitionEntry {
     let mut event = event.clone();
-    event.edit(|text| match text.split_once(" PRESERVE ") {
-        Some((head, tail)) if tail.starts_with("ENABLE") => {
-            format!("{head} PRESERVE {}", tail.replacen("ENABLE", "DISABLE ON SLAVE", 1))
-        }
-        Some(_) | None => text.to_owned(),
-    });
+    event.disable("DISABLE ON SLAVE");
     event
 }
 

@@ -235,7 +235,7 @@ impl<'a> Definitions<'a> {
     }
 
     fn has_programs_of(&self, other: &Self) -> bool {
-        other.objects.iter().all(|it| ["VIEW", "EVENT"].contains(&it.kind.as_str()) || self.has(it))
+        other.objects.iter().all(|it| it.kind == "VIEW" || self.has(it))
     }
 
     fn table_differences(&self, catalog: &Catalog, first: &Self) -> Vec<String> {

@@ -171,13 +171,11 @@ impl Session {
                 self.change_schema(ddl, deadline).await?;
             }
             DdlKind::CreateDatabase { name, .. } => {
+                let is_new = !self.exec.catalog().databases.contains_key(name);
                 // MySQL counts a database that exists already, too.
-                affected_rows = u64::from(
-                    !self.exec.mode.is_mariadb()
-                        || !self.exec.catalog().databases.contains_key(name),
-                );
+                affected_rows = u64::from(is_new || !self.exec.mode.is_mariadb());
                 self.change_schema(ddl, deadline).await?;
-                for problem in existing::register(&self.exec.shared, name).await {
+                for problem in existing::register(&self.exec.shared, name, is_new).await {
                     self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, problem);
                 }
             }

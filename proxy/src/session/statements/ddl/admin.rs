@@ -52,8 +52,8 @@ pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<
     wanted.logged = Some(Logged::Statement { sql, user: String::new() });
     let state = SessionState::new(Names::utf8mb4(), None);
     make(shared, &state, wanted, |catalog| catalog.databases.contains_key(name)).await?;
-    for problem in existing::register(shared, name).await {
-        tracing::warn!(database = name, problem, "cannot register an existing table");
+    for problem in existing::register(shared, name, true).await {
+        tracing::warn!(database = name, problem, "an existing object needs attention");
     }
     Ok(())
 }

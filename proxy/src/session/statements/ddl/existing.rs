@@ -6,18 +6,23 @@ use super::{admin, change::SchemaChangeSpec, prepare, view};
 use crate::{
     cluster::{
         context::Shared,
+        exact_definition::correct_on_shard,
         schema::{self, Definition, TextRow, full_name, texts},
     },
-    error::{SqlError, number},
+    error::{SqlError, failure::Failure, number},
 };
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::{
-    binlog::Logged, catalog::Catalog, change::Change, id::ShardId, schema::ApplyDetection,
-    sql::quote_identifier, table_definition::TableSharding, version::ClusterVersion,
+    binlog::Logged, catalog::Catalog, change::Change, definer::SqlSecurity, id::ShardId,
+    schema::ApplyDetection, sql::quote_identifier, table_definition::TableSharding,
+    version::ClusterVersion,
 };
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
 use shardline_syntax::ddl::ShownTable;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+/// Maps each unregistered object, as (is a view, name), to the shards that have it.
+type Unregistered = BTreeMap<(bool, String), Vec<ShardId>>;
 
 /// A no-op rollback statement.
 const NOTHING: &str = "DO 0";
@@ -43,33 +48,81 @@ pub(super) async fn database(shared: &Shared, name: &str, sql: &[u8]) -> SchemaC
     prepare::new_database(name, sql)
 }
 
-/// Registers the tables and views of a database that the catalog lacks. Returns a message for each
-/// one that stays unregistered.
-pub(super) async fn register(shared: &Arc<Shared>, database: &str) -> Vec<String> {
-    let mut waiting = match unregistered(shared, database).await {
-        Ok(found) => found.into_iter().collect::<Vec<_>>(),
+/// Registers the objects of a database that the catalog lacks. Returns a message for each one that
+/// stays unregistered, or does not work as it did. `is_new` says that the catalog lacked the database.
+pub(super) async fn register(shared: &Arc<Shared>, database: &str, is_new: bool) -> Vec<String> {
+    let found = async {
+        let tables = unregistered(shared, database).await?;
+        let has_any = !tables.is_empty() || has_programs(shared, database, is_new).await?;
+        Ok::<_, SqlError>(has_any.then_some(tables))
+    };
+    let (views, tables) = match found.await {
+        Ok(Some(found)) => found.into_iter().partition(|((is_view, _), _)| *is_view),
+        Ok(None) => return Vec::new(),
         Err(error) => {
             return vec![format!("Cannot list the existing tables: {}", error.message_text())];
         }
     };
-    // Tables come first. A view that uses a later one is tried again.
+    // Triggers need their tables, and views their functions.
+    let mut problems = register_all(shared, database, tables).await;
+    if let Some(operations) = shared.startup.operations.clone() {
+        match operations.register_programs(database.to_owned()).await {
+            Ok(more) => problems.extend(more),
+            Err(error) => {
+                problems.push(format!("Cannot register the stored programs: {}", error.reason))
+            }
+        }
+    }
+    problems.extend(register_all(shared, database, views).await);
+    problems
+}
+
+/// A view that uses a later one is tried again.
+async fn register_all(
+    shared: &Arc<Shared>,
+    database: &str,
+    mut waiting: Unregistered,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
     loop {
         let (count, mut problems) = (waiting.len(), Vec::new());
         for ((is_view, table), shards) in std::mem::take(&mut waiting) {
             let name = TableName { database: database.to_owned(), table: table.clone() };
-            if let Err(error) = register_one(shared, &name, is_view, &shards).await {
-                problems.push(format!(
-                    "{} is not registered: {}",
-                    full_name(&name),
-                    error.message_text()
-                ));
-                waiting.push(((is_view, table), shards));
+            match register_one(shared, &name, is_view, &shards).await {
+                Ok(more) => warnings.extend(more),
+                Err(error) => {
+                    problems.push(format!(
+                        "{} is not registered: {}",
+                        full_name(&name),
+                        error.message_text()
+                    ));
+                    waiting.insert((is_view, table), shards);
+                }
             }
         }
         if waiting.is_empty() || waiting.len() == count {
-            return problems;
+            return [problems, warnings].concat();
         }
     }
+}
+
+/// Whether a shard has a routine that no proxy has created. The catalog lists only functions.
+async fn has_programs(shared: &Shared, database: &str, is_new: bool) -> Result<bool, SqlError> {
+    let sql = format!(
+        "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = {}",
+        utf8_literal(database)
+    );
+    for shard in shards(shared) {
+        for row in query(shared, shard, &sql).await? {
+            let [Some(kind), Some(name)] = row.as_slice() else { continue };
+            if is_new
+                || (kind == "FUNCTION" && shared.meta.catalog().function(database, name).is_none())
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Whether a shard has a table or view of this name that the catalog lacks.
@@ -77,11 +130,7 @@ pub(super) async fn is_unregistered(shared: &Shared, name: &TableName) -> Result
     Ok(unregistered(shared, &name.database).await?.keys().any(|(_, table)| *table == name.table))
 }
 
-/// Maps each unregistered object, as (is a view, name), to the shards that have it.
-async fn unregistered(
-    shared: &Shared,
-    database: &str,
-) -> Result<BTreeMap<(bool, String), Vec<ShardId>>, SqlError> {
+async fn unregistered(shared: &Shared, database: &str) -> Result<Unregistered, SqlError> {
     let sql = format!(
         "SELECT table_schema, table_name, table_type FROM information_schema.tables WHERE table_schema = {}",
         utf8_literal(database)
@@ -103,12 +152,13 @@ async fn unregistered(
     Ok(found)
 }
 
+/// Returns warnings.
 async fn register_one(
     shared: &Arc<Shared>,
     name: &TableName,
     is_view: bool,
     shards: &[ShardId],
-) -> Result<(), SqlError> {
+) -> Result<Vec<String>, SqlError> {
     let TableName { database, table } = name;
     let missing = || SqlError::no_such_table(database, table);
     let shard = if is_view { shards[0] } else { owner(shared, name, shards).await? };
@@ -117,6 +167,11 @@ async fn register_one(
     let definition = schema::definition(columns, keys).ok_or_else(missing)?;
     let shown = query(shared, shard, &format!("SHOW CREATE TABLE {}", full_name(name))).await?;
     let create = shown.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
+    let create =
+        correct_on_shard(shared, shard, name, create).await.map_err(|failure| match failure {
+            Failure::Sql(error) => error,
+            Failure::Forwarded | Failure::Client(_) => missing(),
+        })?;
     let (sql, change) = match is_view {
         true => view_change(&shared.meta.catalog(), name, definition, &create)?,
         false => {
@@ -139,7 +194,16 @@ async fn register_one(
         let set = state.set_variable(variable, SqlLiteral::from_trusted(value));
         set.map_err(|error| SqlError::internal(error.to_string()))?;
     }
-    admin::make(shared, &state, wanted, |catalog| catalog.table(database, table).is_some()).await
+    admin::make(shared, &state, wanted, |catalog| catalog.table(database, table).is_some()).await?;
+    let defaults = shardline_router::unsupported_defaults(&ShownTable::parse(&create));
+    let warning = |(column, span): (String, Range<usize>)| {
+        format!(
+            "{} of {}.{column} is not supported: it sees only the proxy's session on one shard, and a restore omits it",
+            &create[span],
+            full_name(name)
+        )
+    };
+    Ok(defaults.into_iter().map(warning).collect())
 }
 
 /// The shard that has a table's rows. `shard add` has copied its definition to the others.
@@ -187,7 +251,12 @@ fn view_change(
         )
     })?;
     // Server accounts are not cluster accounts: keep the definer only if the cluster has it.
-    let definer = Some(Clauses::of(create.as_bytes(), SqlMode::default()).or_default(""));
+    let clauses = Clauses::of(create.as_bytes(), SqlMode::default()).in_catalog(catalog);
+    let head = create.split(" VIEW ").next().unwrap_or_default();
+    let definer = Some(match head.ends_with(" INVOKER") {
+        true => Clauses { security: Some(SqlSecurity::Invoker), ..clauses }.or_default("root"),
+        false => clauses.or_default(""),
+    });
     let definer = definer.filter(|definer| {
         catalog.version >= ClusterVersion(3)
             && definer.runs_as().is_none_or(|account| catalog.users.contains_key(account))

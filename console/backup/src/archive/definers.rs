@@ -1,0 +1,33 @@
+//! An archive has no server accounts, but triggers, and objects from before the cluster, run as one.
+
+use shardline_admin::{error::OperationError, server::Server};
+use shardline_model::sql::quote_identifier;
+use std::collections::BTreeSet;
+
+const DEFINERS: [&str; 3] = [
+    "triggers",
+    "views WHERE security_type = 'DEFINER'",
+    "routines WHERE security_type = 'DEFINER'",
+];
+
+/// Creates each definer that a recovered server lacks, as an account that cannot log in.
+pub(super) async fn create_missing(server: &mut Server) -> Result<(), OperationError> {
+    let mut missing = BTreeSet::new();
+    for objects in DEFINERS {
+        let query = format!("SELECT DISTINCT definer FROM information_schema.{objects}");
+        missing.extend(server.texts(&query).await?.concat());
+    }
+    for account in server.texts("SELECT user, host FROM mysql.user").await? {
+        missing.remove(&account.join("@"));
+    }
+    for (user, host) in missing.iter().filter_map(|it| it.rsplit_once('@')) {
+        let (account, create) = match [user, host].map(quote_identifier) {
+            [role, _] if host.is_empty() => (role.clone(), format!("CREATE ROLE {role}")),
+            names => (names.join("@"), format!("CREATE USER {} ACCOUNT LOCK", names.join("@"))),
+        };
+        server.run(&create).await?;
+        let privileges = "SELECT, INSERT, UPDATE, DELETE, EXECUTE, TRIGGER";
+        server.run(&format!("GRANT {privileges} ON *.* TO {account}")).await?;
+    }
+    Ok(())
+}
