@@ -35,7 +35,7 @@ use shardline_model::id::{Epoch, Incarnation};
 use shardline_router::router::{Router, RouterConfig};
 use shardline_stats::{self as stats, Statistics};
 use shardline_txn_driver::{
-    Distributed, announce::upkeep, deadlock, isolation, janitor, setup::SetupError,
+    Distributed, announce::upkeep, deadlock, janitor, server_defaults, setup::SetupError,
 };
 use shardline_wire::{auth::Verifiers, server::ServerConfigError, tls::TlsError};
 use std::{
@@ -310,8 +310,8 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         ("blocked writes", |shared, stop| {
             Box::pin(crate::cluster::guard_waiters::restart_unchecked(shared, stop))
         }),
-        ("isolation level", |shared, stop| {
-            Box::pin(isolation::follow(shared.distributed.clone(), stop))
+        ("server defaults", |shared, stop| {
+            Box::pin(server_defaults::follow(shared.distributed.clone(), stop))
         }),
         ("auditor", |shared, stop| Box::pin(settings::run_auditor(shared, stop))),
         ("statistics", |shared, stop| Box::pin(record_points(shared, stop))),

@@ -22,8 +22,7 @@ const SETTINGS: &str = "configuring the session";
 /// violate the current modes; checksums verify that every value arrived intact.
 pub(crate) const WRITING: &str = "SET NAMES utf8mb4; \
     SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00', \
-    sql_safe_updates = 0, foreign_key_checks = 0, unique_checks = 1, autocommit = 1, \
-    innodb_lock_wait_timeout = 20; \
+    foreign_key_checks = 0, unique_checks = 1, innodb_lock_wait_timeout = 20; \
     SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /// Settings for sessions that read rows unconverted, in each column's own character set.
 pub(crate) const READING: &str = "SET NAMES utf8mb4; \

@@ -70,6 +70,7 @@ pub(crate) fn plan(
     let calls = session_call::all(&pieces, catalog, view.database);
     functions::check(&pieces)?;
     search::check(&context)?;
+    sequence::check_known(&pieces, catalog, view.database)?;
     let called = context.called();
     if let Some(called) = &called {
         called.home(catalog)?;

@@ -32,6 +32,10 @@ pub fn login(address: &ServerAddress, account: &Account) -> OptsBuilder {
         .pass(Some(&account.password))
         .prefer_socket(false)
         .stmt_cache_size(0)
+        .init(vec![
+            shardline_model::session_defaults::internal_session()
+                + ", NAMES utf8mb4 COLLATE utf8mb4_general_ci",
+        ])
         .tcp_nodelay(true);
     let socket = address.socket.as_deref().filter(|path| std::path::Path::new(path).exists());
     if let Some(socket) = socket {

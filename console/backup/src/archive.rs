@@ -28,11 +28,11 @@ pub mod mirror;
 
 mod binlog_window;
 mod consistent_cut;
-mod definers;
 pub mod fetch;
 mod files;
 mod large_statements;
 mod replay_filter;
+mod server_programs;
 mod unresolved;
 
 pub mod restore;

@@ -56,7 +56,7 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
             let keys = arguments.identity.as_deref().map(Identities::read).transpose()?;
             let Fetched { bytes, warnings } = fetch(&bucket, &keys.unwrap_or_default(), to).await?;
             for warning in warnings {
-                eprintln!("warning: an earlier generation is incomplete: {warning}");
+                eprintln!("warning: {warning}");
             }
             println!("✓ downloaded {} to {}", show::bytes(bytes), to.display());
             println!("  shardline up --dir NEW --archive {}", to.display());
@@ -72,7 +72,7 @@ fn text(archive: &ArchiveView) -> String {
     let moments = match (archive.first_unix_s, archive.last_unix_s) {
         (Some(first), Some(last)) => {
             let behind = archive.behind_s.unwrap_or(0);
-            format!("{} to {} ({behind} s ago)", format_utc(first), format_utc(last))
+            format!("{} to {} ({behind} s ago)", format_utc(first), format_utc(last.max(first)))
         }
         _ => "not yet: waiting for the first dump of each shard".to_owned(),
     };

@@ -138,10 +138,12 @@ impl Cluster {
         folder.publish(&run_state(&state, false))?;
         let account = Account::load_or_create(&folder.path("backend.password"))?;
 
+        let mut tuning = plan::tuning(file);
         if let Some(past) = &self.past {
             restore::unpack(past, folder, &self.programs, &account).await?;
+            // A server's own events must not run before the recovery has disabled them.
+            tuning.options.push("--event-scheduler=OFF".to_owned());
         }
-        let tuning = plan::tuning(file);
         let servers = Servers::start(folder, &state, &self.programs, &account, &tuning).await?;
         let local = Arc::new(LocalShards::new(folder.clone(), servers, held));
         running.servers.insert(local.clone()).ready().await?;
@@ -151,14 +153,14 @@ impl Cluster {
         if !state.progress.seeded {
             refuse_unsupported(&seed, &account).await?;
         }
-        let brought = match &self.past {
+        let restored = match &self.past {
             Some(past) => Some(restore::restore_servers(past, folder, &mut seed, &account).await?),
             None => None,
         };
-        let warning = brought.as_ref().and_then(restore::RestoredState::warning);
+        let warning = restored.as_ref().and_then(restore::RestoredState::warning);
         let meta = self.start_meta(running, &state).await?;
-        if let Some(brought) = brought {
-            brought.plant(&meta).await?;
+        if let Some(restored) = restored {
+            restored.plant(&meta).await?;
         }
         self.prepare_catalog(running, &meta, &seed, &account).await?;
         let operations = self.start_proxy(running, &state, &account, meta.clone(), data).await?;

@@ -114,16 +114,16 @@ pub(super) async fn restore_servers(
     if let Some(change) = shared.change(&catalog) {
         catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
     }
-    let mut brought =
+    let mut restored =
         RestoredState { catalog, options, lives: BTreeSet::new(), numbers: BTreeMap::new() };
     for home in homes.values() {
         let mut server = Server::connect("restored", &home.address, &login).await?;
-        brought.lives.extend(read_incarnations(&mut server).await?);
-        sequences::raise(&mut brought.numbers, &brought.catalog, &mut server).await?;
+        restored.lives.extend(read_incarnations(&mut server).await?);
+        sequences::raise(&mut restored.numbers, &restored.catalog, &mut server).await?;
         // This copy describes the original cluster, and names its servers.
         server.run(table::DROP).await?;
     }
-    Ok(brought)
+    Ok(restored)
 }
 
 /// The settings that an archive keeps, as command-line options.

@@ -7,7 +7,7 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     while let Some(cause) = source {
         let said = cause.to_string();
         // Some errors already include their cause in their message.
-        if !text.ends_with(&said) {
+        if !text.trim_end_matches('\'').ends_with(said.trim_end_matches('\'')) {
             text += &format!(": {said}");
         }
         source = cause.source();

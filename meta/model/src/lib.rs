@@ -45,6 +45,7 @@ pub mod rule;
 pub mod sample;
 pub mod schema;
 pub mod server_collation;
+pub mod session_defaults;
 pub mod shadow;
 pub mod sql;
 pub mod supervision;

@@ -9,7 +9,11 @@ use crate::{
     pool_set::PoolConfig,
 };
 use shardline_base::chain;
-use shardline_model::{catalog::ServerAddress, id::ShardId};
+use shardline_model::{
+    catalog::ServerAddress,
+    id::ShardId,
+    session_defaults::{baseline_assignments, is_proxy},
+};
 use shardline_wire::{
     Capabilities,
     client::{self, Address, Backend, ClientTls, ConnectError, ConnectOptions},
@@ -25,7 +29,7 @@ use std::{
 
 /// Establishes `Names::utf8mb4` even if the server is configured to override the character set of
 /// the handshake.
-const FIRST_STATEMENT: &[u8] = b"SET NAMES utf8mb4 COLLATE utf8mb4_general_ci";
+const FIRST_STATEMENT: &str = "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci";
 
 /// Delay between connection attempts while the server's listen backlog is full.
 const QUEUE_FULL_WAIT: Duration = Duration::from_millis(5);
@@ -72,7 +76,11 @@ pub async fn connect(
     };
     let mut connection =
         BackendConnection::new(shard, name.clone(), class, opened, config.statements_max);
-    connection.query_ok(FIRST_STATEMENT).await?;
+    let mut settings = FIRST_STATEMENT.to_owned();
+    if !is_proxy(connection.server_version()) {
+        settings += &format!(", {}", baseline_assignments());
+    }
+    connection.query_ok(settings.as_bytes()).await?;
     Ok(connection)
 }
 

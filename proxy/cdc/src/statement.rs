@@ -59,7 +59,13 @@ impl Session {
     async fn read(primary: &mut Primary, settings: &SchemaSettings) -> Result<Self, CdcError> {
         let variable = |name: &str| {
             let set = settings.variables.iter().rfind(|(known, _)| known == name);
-            set.map_or_else(|| format!("@@global.{name}"), |(_, literal)| literal.clone())
+            match set {
+                Some((_, literal)) => literal.clone(),
+                None if name == "sql_mode" => {
+                    shardline_model::session_defaults::PLAIN_SQL_MODE.clone()
+                }
+                None => format!("@@global.{name}"),
+            }
         };
         let id = |condition: String| {
             format!("(SELECT MIN(id) FROM information_schema.collations WHERE {condition})")

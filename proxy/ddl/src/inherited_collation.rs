@@ -1,10 +1,10 @@
-//! Writes the collation that a new table inherits from its database into its CREATE TABLE, so that
-//! a dry run in another database gives the same columns. No I/O.
+//! Keeps the collations that a table and its columns inherit, when it is created elsewhere. No I/O.
 
 use shardline_lexer::SqlMode;
-use shardline_syntax::ddl::{Statement, splice};
+use shardline_syntax::ddl::{AttributeKind, ShownTable, Statement, splice};
 
-/// Returns the statement with a COLLATE option, or None if it inherits nothing.
+/// Returns the statement with a COLLATE option, so that a dry run in another database gives the same
+/// columns. None if it inherits nothing.
 pub fn with_collation(sql: &[u8], mode: SqlMode, collation: &str) -> Option<Vec<u8>> {
     let Statement::Create(table) = Statement::parse(sql, mode)? else { return None };
     let has_own = table.option("CHARSET").or(table.option("COLLATE")).is_some();
@@ -13,6 +13,23 @@ pub fn with_collation(sql: &[u8], mode: SqlMode, collation: &str) -> Option<Vec<
     }
     let end = table.body.unwrap_or(table.name.span).end;
     Some(splice(sql, [(end..end, format!(" COLLATE {collation} "))]))
+}
+
+/// MySQL prints the table's collation on each column that inherits it. A copy would take that as
+/// explicit, and print differently from the original.
+pub fn without_inherited_collations(create: &str) -> String {
+    let shown = ShownTable::parse(create);
+    shown.with_replaced(|element| {
+        let inherited = AttributeKind::Collate(shown.option("COLLATE")?.value.clone());
+        let clause = &element.column()?.attributes.first().filter(|it| it.kind == inherited)?.span;
+        Some(
+            [
+                create[element.span.start..clause.start].trim_end(),
+                &create[clause.end..element.span.end],
+            ]
+            .concat(),
+        )
+    })
 }
 
 #[cfg(test)]

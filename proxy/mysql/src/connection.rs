@@ -5,6 +5,7 @@ use crate::account::Endpoint;
 use bytes::{Bytes, BytesMut};
 use shardline_base::chain;
 use shardline_binlog::Family;
+use shardline_model::session_defaults;
 use shardline_wire::{
     Capabilities, ErrPacket, OkPacket, Status, bulk,
     client::{self, Backend},
@@ -114,7 +115,11 @@ impl Connection {
             .union(Capabilities::FOUND_ROWS)
             .union(Capabilities::BULK_OPERATIONS);
         let backend = client::connect(&options).await.map_err(connection_error)?;
-        Ok(Self { backend, timeout: PACKET_MAX })
+        let mut connection = Self { backend, timeout: PACKET_MAX };
+        if !session_defaults::is_proxy(connection.version()) {
+            connection.one(&session_defaults::internal_session()).await?;
+        }
+        Ok(connection)
     }
 
     /// Whether the server is MariaDB or MySQL.

@@ -113,7 +113,7 @@ impl Executor {
             None => match self.state.isolation() {
                 Some(chosen) => Isolation::of(&chosen),
                 None if self.settings.overrides_defaults() => Isolation::RepeatableRead,
-                None => self.shared.distributed.server_isolation.level(),
+                None => self.shared.distributed.server_defaults.isolation(),
             },
         }
     }
@@ -125,7 +125,7 @@ impl Executor {
 
     /// Makes a new transaction REPEATABLE READ if a connection's default may be another level.
     pub(crate) fn pin_isolation(&mut self) {
-        if self.shared.distributed.server_isolation.has_differed()
+        if self.shared.distributed.server_defaults.has_isolation_differed()
             && self.settings.read_consistency != ReadConsistency::Local
             && self.transaction.is_transactional()
             && self.keeps_one_snapshot()

@@ -126,7 +126,7 @@ impl Executor {
     }
 
     pub(super) fn snapshot_start(&self) -> SnapshotStart {
-        let is_default = !self.shared.distributed.server_isolation.has_differed()
+        let is_default = !self.shared.distributed.server_defaults.has_isolation_differed()
             && self.state.isolation().is_none();
         SnapshotStart {
             pools: self.shared.pools.clone(),

@@ -187,6 +187,8 @@ async fn log_in(
     if accepted.login.user == crate::cluster::peers::PEER_USER {
         // A restore sends whole rows, which may have outgrown the clients' limit.
         accepted.connection.set_max_allowed_packet(1 << 30);
+    } else {
+        shutdown.or(shared.distributed.server_defaults.first_read()).await?;
     }
     let capabilities = accepted.login.capabilities;
     let client = Client::new(accepted.connection, capabilities);

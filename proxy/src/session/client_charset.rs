@@ -1,9 +1,13 @@
 //! Handling of the client character set.
 
 use super::Session;
-use crate::error::{SqlError, failure::Failure};
+use crate::{
+    cluster::peers::PEER_USER,
+    error::{SqlError, failure::Failure},
+};
 use data_encoding::HEXUPPER;
 use shardline_backend::state::{Names, SqlLiteral};
+use shardline_model::session_defaults::PLAIN_SQL_MODE;
 use shardline_router::lexer::multibyte::{AsciiUnsafeCharset, TranscodeError};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, literal::unquote},
@@ -35,13 +39,33 @@ impl Session {
     /// # Errors
     /// The client character set is not supported.
     pub(super) fn take_handshake(&mut self, collation: u16) -> Result<(), SqlError> {
-        if self.exec.client.capabilities.contains(Capabilities::IGNORE_SPACE) {
-            let mode = "CONCAT_WS(',',NULLIF(@@global.sql_mode,''),'IGNORE_SPACE')";
-            let set = self.exec.state.set_variable("sql_mode", SqlLiteral::from_trusted(mode));
-            set.map_err(|error| SqlError::internal(error.to_string()))?;
-            self.exec.mode.ignore_space = true;
-        }
+        self.reset_sql_mode()?;
         self.take_names(Names::of_login(collation, self.exec.mode))
+    }
+
+    /// Gives a new session state the servers' SQL mode. Shardline's own sessions keep the plain syntax.
+    pub(super) fn reset_sql_mode(&mut self) -> Result<(), SqlError> {
+        let shared = &self.exec.shared;
+        let global =
+            shared.distributed.server_defaults.syntax_mode().filter(|_| self.user != PEER_USER);
+        let plain = SqlMode::of_server(&shared.startup.server_version);
+        // ORACLE comes with the modes that it implies.
+        let known = global.as_ref().and_then(|it| plain.changed_to(&it.replace("ORACLE", "")).ok());
+        self.exec.mode = known.unwrap_or(plain);
+
+        let ignores_space = self.exec.client.capabilities.contains(Capabilities::IGNORE_SPACE);
+        self.exec.mode.ignore_space |= ignores_space;
+        let added = if ignores_space { ",IGNORE_SPACE" } else { "" };
+        let value = match global {
+            Some(global) => SqlLiteral::text((global + added).as_bytes(), None)
+                .map_err(|error| SqlError::internal(error.to_string()))?,
+            None if ignores_space => {
+                SqlLiteral::from_trusted(&format!("CONCAT({},'{added}')", *PLAIN_SQL_MODE))
+            }
+            None => return Ok(()),
+        };
+        let set = self.exec.state.set_variable("sql_mode", value);
+        set.map_err(|error| SqlError::internal(error.to_string()))
     }
 
     /// Call after `character_set_client` changes. If the proxy transcodes it, servers get UTF-8.

@@ -11,7 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SessionState};
-use shardline_router::{lexer::SqlMode, plan::SessionList, router::pieces};
+use shardline_router::{plan::SessionList, router::pieces};
 use shardline_txn_driver::announce::link;
 use shardline_wire::{
     OkPacket,
@@ -188,7 +188,7 @@ impl Session {
         self.statements = Statements::new(&self.exec.shared.settings().config.limits);
         let database = self.exec.state.database().map(str::to_owned);
         self.exec.state = SessionState::new(self.exec.state.names().clone(), database.as_deref());
-        self.exec.mode = SqlMode::of_server(&self.exec.shared.startup.server_version);
+        self.reset_sql_mode()?;
         self.reads_utf8();
         self.exec.settings =
             crate::execute::settings::Settings::new(&self.exec.shared.settings().config);

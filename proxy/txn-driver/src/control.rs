@@ -7,7 +7,9 @@ use shardline_backend::{
     BackendConnection, BackendError, PacketResponse, PoolSet, TextLimits, TextResult,
 };
 use shardline_base::chain;
-use shardline_model::{id::ShardId, server_collation::WeightSource};
+use shardline_model::{
+    id::ShardId, server_collation::WeightSource, session_defaults::UNRESTRICTED,
+};
 use shardline_txn::sql::{CONTROL_SESSION, Packet};
 use shardline_wire::ErrPacket;
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -131,7 +133,7 @@ impl Control {
             return Ok(ControlConnection { connection, address, lane, _place: place });
         }
         let mut connection = self.pools.connect_control(shard).await.map_err(unreachable)?;
-        for sql in CONTROL_SESSION {
+        for sql in CONTROL_SESSION.into_iter().chain([UNRESTRICTED]) {
             connection.query_ok(sql.as_bytes()).await.map_err(unreachable)?;
         }
         Ok(ControlConnection { connection, address, lane, _place: place })

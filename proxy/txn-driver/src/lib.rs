@@ -19,6 +19,7 @@ pub mod hold;
 
 pub mod announce;
 pub mod isolation;
+pub mod server_defaults;
 pub mod snapshot;
 pub mod ticket;
 
@@ -62,9 +63,9 @@ use error::TxnError;
 use forget::LedgerDriver;
 use guard::GuardRaises;
 use hold::BlockedStatements;
-use isolation::ServerIsolation;
 use resolve::Recovery;
 use resolve_branch::BranchResolver;
+use server_defaults::ServerDefaults;
 use setup::{Readiness, Setup, SetupError};
 use shardline_backend::PoolSet;
 use shardline_base::Shutdown;
@@ -113,8 +114,8 @@ pub struct Distributed {
     pub slow_reads: DigestSet,
     /// The writes and locking reads that turned out to open their transaction's snapshot.
     pub snapshot_openers: DigestSet,
-    /// The isolation level of sessions that choose none.
-    pub server_isolation: ServerIsolation,
+    /// The settings of sessions that choose none.
+    pub server_defaults: ServerDefaults,
     /// Allocates xids and forgets committed transactions.
     pub ledgers: Arc<LedgerDriver>,
     /// Resolves abandoned transactions and tracks stuck branches.
@@ -146,7 +147,7 @@ impl Distributed {
             announcements: ArcSwap::new(none),
             slow_reads: DigestSet::default(),
             snapshot_openers: DigestSet::default(),
-            server_isolation: ServerIsolation::default(),
+            server_defaults: ServerDefaults::default(),
             meta,
             control,
             setup,

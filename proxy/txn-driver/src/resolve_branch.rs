@@ -30,15 +30,10 @@ use std::{sync::Arc, time::Duration};
 /// Interval between statements on the idle transaction during the binlog search, which keep the
 /// server from ending it.
 const KEEPALIVE_PERIOD: Duration = Duration::from_millis(500);
-/// Lifts the server's limits, and keeps the undo's SQL text out of the binlog. Each server family
-/// rejects the other's variables.
+/// Keeps the undo's SQL text out of the binlog. MySQL rejects these variables.
 /// An old row may violate a CHECK constraint, for example in this time zone.
-const OPTIONAL_SETTINGS: [&str; 4] = [
-    "SET SESSION check_constraint_checks = 0",
-    "SET SESSION max_statement_time = 0, sql_big_selects = 1",
-    "SET SESSION max_execution_time = 0, sql_big_selects = 1",
-    "SET SESSION binlog_annotate_row_events = 0",
-];
+const OPTIONAL_SETTINGS: [&str; 2] =
+    ["SET SESSION check_constraint_checks = 0", "SET SESSION binlog_annotate_row_events = 0"];
 
 /// Fences or compensates the branches of aborted transactions.
 pub struct BranchResolver {

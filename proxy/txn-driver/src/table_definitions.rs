@@ -14,6 +14,8 @@ use shardline_binlog::{
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::{Epoch, ShardId},
+    schema::SchemaObject,
+    swap::INTERNAL_DATABASE,
 };
 use shardline_router::plan::TableName;
 use shardline_txn::{
@@ -231,7 +233,7 @@ async fn check(
     }
     let recorded = catalog.table(database, table).filter(|_| catalog.has_all_details());
     if recorded.is_some() {
-        found.cascades.clear();
+        found.cascades.retain(|cascade| is_into_unregistered(catalog, cascade));
     }
     found.check().map_err(|error| refusal(&error))?;
     let has_stored_columns =
@@ -272,6 +274,17 @@ async fn check(
     Ok(UndoRequirement::Logged { children: spaces, has_stored_columns })
 }
 
+/// Whether the child in one of [`TableDefinition::cascades`] is unknown, so that no proxy runs it.
+fn is_into_unregistered(catalog: &Catalog, cascade: &str) -> bool {
+    let child_in = |database: &str| cascade.split_once(&format!(" of {database}.")).map(|it| it.1);
+    let is_known = catalog.databases.iter().any(|(name, database)| {
+        let is_changing =
+            || catalog.schema_change_of(&SchemaObject::Database(name.clone())).is_some();
+        child_in(name).is_some_and(|child| database.tables.contains_key(child) || is_changing())
+    });
+    !is_known && child_in(INTERNAL_DATABASE).is_none()
+}
+
 fn children_of(database: &str, table: &str) -> String {
     let text = |name: &str| literal::text("utf8mb4", name.as_bytes());
     format!(
@@ -302,8 +315,8 @@ fn refusal(error: &UndoError) -> TxnError {
             "Drop the triggers, or write the table only in single-shard transactions"
         }
         UndoError::Cascades { .. } => {
-            "Change the foreign key actions to RESTRICT, or write the table only in single-shard \
-             transactions"
+            "Register the child with CREATE DATABASE IF NOT EXISTS, change the foreign key actions \
+             to RESTRICT, or write the table only in single-shard transactions"
         }
         UndoError::UnsupportedType { .. }
         | UndoError::NoDefinition { .. }

@@ -180,12 +180,10 @@ impl Address {
                 .await?;
         }
         let own = match server.family() {
-            Family::Mariadb => {
-                "max_statement_time = 0, check_constraint_checks = 0, innodb_strict_mode = 0"
-            }
-            Family::Mysql => "max_execution_time = 0, information_schema_stats_expiry = 0",
+            Family::Mariadb => "check_constraint_checks = 0, innodb_strict_mode = 0",
+            Family::Mysql => "information_schema_stats_expiry = 0",
         };
-        server.run(format!("SET sql_quote_show_create = 1, {own}")).await?;
+        server.run(format!("{}, {own}", shardline_model::session_defaults::UNRESTRICTED)).await?;
         Ok(server)
     }
 }

@@ -5,6 +5,7 @@ use crate::{
     bind::find_table,
     lexer::TokenKind,
     parse::Pieces,
+    plan::Refusal,
     planner::{functions, session_call::SessionCall},
     table_refs,
 };
@@ -34,6 +35,26 @@ pub(crate) fn calls(pieces: &Pieces<'_>) -> impl Iterator<Item = SequenceCall> {
 /// Whether a statement changes a sequence.
 pub(crate) fn is_changed(pieces: &Pieces<'_>) -> bool {
     calls(pieces).any(|call| call.changes())
+}
+
+/// Refuses a sequence that the catalog lacks. A server may have it, and no privilege would protect it.
+pub(crate) fn check_known(
+    pieces: &Pieces<'_>,
+    catalog: &Catalog,
+    database: Option<&str>,
+) -> Result<(), Refusal> {
+    for call in calls(pieces) {
+        let before = call.pieces.start.saturating_sub(1);
+        let is_other_name = pieces.is(before, TokenKind::Dot)
+            || pieces.is_any_word(before, &["INTO", "INSERT", "REPLACE", "IGNORE", "WITH"]);
+        if let Some((database, name)) = table_refs::named(pieces, &call.name, database)
+            && !is_other_name
+            && find_table(catalog, &database, &name).is_none()
+        {
+            return Err(Refusal::unknown_table(&database, &name));
+        }
+    }
+    Ok(())
 }
 
 impl SequenceCall {
@@ -74,7 +95,7 @@ impl SequenceCall {
         find_table(catalog, &database, &name)
     }
 
-    /// The call's replacement; `None` for SETVAL or an unknown sequence, which servers report.
+    /// The call's replacement; `None` for SETVAL or an unknown sequence.
     pub(crate) fn written(
         self,
         pieces: &Pieces<'_>,

@@ -43,6 +43,10 @@ impl Fixture {
     }
 
     async fn fetch(&self) -> Result<PathBuf> {
+        Ok(self.fetch_with_warnings().await?.0)
+    }
+
+    async fn fetch_with_warnings(&self) -> Result<(PathBuf, String)> {
         let to = self.scratch.path().join("fetched");
         fs::remove_dir_all(&to).ok();
         let mut command = tokio::process::Command::new(process::shardline()?);
@@ -53,7 +57,7 @@ impl Fixture {
         }
         let output = command.envs(self.bucket.variables()).output().await?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(to)
+        Ok((to, String::from_utf8(output.stderr)?))
     }
 
     /// Inserts a row, and waits until it is recoverable from the directory and from the bucket.
@@ -157,6 +161,20 @@ mod slow {
         let recovered =
             UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
         released::until_compensated(recovered.options()).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn fetch_names_a_deleted_file() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        fixture.insert().await?;
+        fixture.cluster.stop().await?;
+        for part in [".environment", "points-", "catalog-"] {
+            fixture.bucket.objects.lock().retain(|name, _| !name.contains(part));
+            let (folder, warnings) = fixture.fetch_with_warnings().await?;
+            ensure!(warnings.contains(part), "{warnings}");
+            ensure!(RecoveryPlan::find(&folder, None).is_err());
+        }
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -29,6 +29,7 @@ mod paused;
 mod rebuilds;
 mod restarted_history;
 mod restore;
+mod server_defaults;
 mod server_dump;
 mod server_environment;
 mod settings;

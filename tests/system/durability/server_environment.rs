@@ -84,6 +84,9 @@ async fn recovery_on_another_machine_keeps_the_system_zone_and_definers() -> Res
     let archive = cluster.dir().join("backups/archive");
     json(&cluster, &["backup", "archive", "set"]).await?;
     wait_until_archived(&archive).await?;
+    let event =
+        "CREATE EVENT d.nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM d.t";
+    sql::run(&mut cluster.connect_shard("s1").await?, &[event]).await?;
     let changes = ["CREATE DATABASE IF NOT EXISTS d", "ALTER TABLE d.t MODIFY at TIMESTAMP NULL"];
     sql::run(&mut cluster.connect().await?, &changes).await?;
     wait_until_archived(&archive).await?;
@@ -93,5 +96,9 @@ async fn recovery_on_another_machine_keeps_the_system_zone_and_definers() -> Res
     let times = "SELECT UNIX_TIMESTAMP(at), HOUR(at) FROM d.v ORDER BY id";
     let rows = sql::rows(&mut recovered.connect().await?, times).await?;
     ensure!(rows == [["1585443599", "1"], ["1585443600", "3"]], "{rows:?}");
+    let status = "SELECT status FROM information_schema.events";
+    ensure!(
+        sql::value(&mut recovered.connect_shard("s1").await?, status).await?.ends_with("DISABLED")
+    );
     Ok(())
 }

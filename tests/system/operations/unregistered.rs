@@ -146,3 +146,41 @@ async fn outdated_sharding_declarations_do_not_stop_a_restore() -> Result<()> {
     ensure!(sql::value(&mut client, "SELECT id FROM c").await? == "5");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leftovers_and_unregistered_children_change_no_rows() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut both = vec!["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"];
+    both.extend((!server::is_mysql()).then_some("CREATE SEQUENCE d.ids"));
+    let leftover = ["CREATE TRIGGER d.zero BEFORE INSERT ON d.t FOR EACH ROW SET NEW.id = 0"];
+    let live = [
+        "INSERT INTO d.t VALUES (1)",
+        "CREATE TABLE d.parent (id INT PRIMARY KEY)",
+        "CREATE DATABASE e",
+        "CREATE TABLE e.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES d.parent (id) ON DELETE CASCADE)",
+        "INSERT INTO d.parent VALUES (1)",
+    ];
+    sql::run(&mut cluster.connect_shard("s1").await?, &[&both, &leftover[..]].concat()).await?;
+    let mut owner = cluster.connect_shard("s2").await?;
+    sql::run(&mut owner, &[&both, &live[..]].concat()).await?;
+
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE IF NOT EXISTS d"]).await?;
+    let warnings = sql::rows(&mut client, "SHOW WARNINGS").await?.concat().concat();
+    ensure!(
+        warnings.contains("`t` is not registered") && warnings.contains("e.child"),
+        "{warnings}"
+    );
+    ensure!(sql::rows(&mut owner, "SHOW TRIGGERS FROM d").await?.is_empty());
+    ensure!(
+        server::is_mysql() || sql::error_of(&mut client, "SELECT NEXTVAL(d.ids)").await? == 1146
+    );
+
+    sql::run(&mut client, &["CREATE TABLE d.other (id INT PRIMARY KEY) SINGLE ON s1"]).await?;
+    let transaction =
+        ["BEGIN", "INSERT INTO d.other VALUES (1), (2)", "DELETE FROM d.parent", "COMMIT"];
+    let refused = sql::run(&mut client, &transaction).await;
+    ensure!(refused.is_err_and(|error| format!("{error:#}").contains("e.child")));
+    sql::run(&mut client, &["ROLLBACK", "CREATE DATABASE IF NOT EXISTS e"]).await?;
+    sql::run(&mut client, &transaction).await
+}

@@ -20,6 +20,8 @@ use std::{
 pub(super) const DAY_MS: u64 = 86_400_000;
 /// How long a recovery point stays valid after a sample: the sampling interval plus a margin.
 const LOOK_MS: u64 = 2_500;
+/// Interval between recovery points on an idle cluster.
+pub(super) const STILL_MS: u64 = 5_000;
 /// Bytes searched for the first or the last point. A recovery point of 1,000 shards is smaller.
 const TAIL_BYTES: u64 = 1 << 20;
 const RECORD_BYTES_MAX: u64 = 1 << 30;
@@ -302,9 +304,14 @@ impl ArchiveDir {
             Err(error) => return Err(failed("open", &path, &error)),
         };
         let mut points = Vec::new();
+        let mut follows_damage = false;
         for line in BufReader::new(file).split(b'\n') {
             let line = line.map_err(|error| failed("read", &path, &error))?;
-            points.extend(serde_json::from_slice::<RecoveryPoint>(&line).ok());
+            let mut point = serde_json::from_slice::<RecoveryPoint>(&line).ok();
+            // `seen_ms` is about the previous line.
+            point.iter_mut().filter(|_| follows_damage).for_each(|it| it.seen_ms = 0);
+            follows_damage = point.is_none();
+            points.extend(point);
         }
         Ok(points)
     }
@@ -371,8 +378,11 @@ impl ArchiveDir {
         let next = around.partition_point(|point| point.at_ms <= at_ms);
         let (seen_ms, next_ms) = around.get(next).map(|next| (next.seen_ms, next.at_ms)).unzip();
         let mut found = next.checked_sub(1).map(|place| around.swap_remove(place));
-        // The first sample of a process says nothing about earlier times.
-        let seen = |point: &RecoveryPoint| at_ms <= seen_ms.unwrap_or(0).max(point.at_ms) + LOOK_MS;
+        let seen = |point: &RecoveryPoint| {
+            // A later time is about a point that was lost. The first sample of a process has none.
+            let seen_ms = seen_ms.filter(|it| *it <= point.at_ms + STILL_MS);
+            at_ms <= seen_ms.unwrap_or(0).max(point.at_ms) + LOOK_MS
+        };
         if let Some(point) = found.take_if(|point| seen(point)) {
             return Ok(point);
         }
@@ -482,6 +492,16 @@ mod tests {
         place.add_points(&[point((day + 30_000, 0))]).expect("kept");
         assert_eq!(found(day + 9_000), Some(day + 9_000), "also when nobody looked for long");
         assert_eq!(found(day - 501), None, "before the first");
+    }
+
+    #[test]
+    fn a_lost_day_is_a_gap() {
+        let folder = tempfile::tempdir().expect("folder");
+        let place = ArchiveDir::at(folder.path()).expect("a place");
+        place
+            .add_points(&[(DAY_MS - 1, 0), (2 * DAY_MS, 2 * DAY_MS - 1)].map(point))
+            .expect("stored");
+        assert_eq!(place.point(DAY_MS + 60_000).expect_err("a gap").code, "no_moment");
     }
 
     #[test]

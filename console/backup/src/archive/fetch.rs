@@ -2,12 +2,14 @@
 //! it needs, and may need nothing that is damaged.
 
 use super::{
-    generation::GenerationId,
+    directory::ArchiveDir,
+    generation::{Fingerprint, GenerationId, GenerationIndex},
     inventory::FileKind,
     mirror::{CHUNK_BYTES_MAX, ChunkRange, list_chunks, name, read_index},
+    replay_check::{DumpCheck, plan_point},
 };
 use crate::logical::{bucket::Bucket, encryption::Identities, store::failed};
-use shardline_admin::error::OperationError;
+use shardline_admin::{error::OperationError, time::format_utc};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{DirBuilder, File, OpenOptions},
@@ -20,13 +22,15 @@ use std::{
 const READ_MAX: u64 = 2 * CHUNK_BYTES_MAX;
 /// Maximum attempts to download a chunk that an upload replaces meanwhile.
 const FETCH_ATTEMPTS_MAX: usize = 5;
+/// How far the recovery points of an intact copy may lag behind its index, in milliseconds.
+const LAG_MAX_MS: u64 = 20_000;
 
 /// The result of a download.
 #[derive(Debug, Default)]
 pub struct Fetched {
     /// The number of bytes written.
     pub bytes: u64,
-    /// The first unreadable file of each earlier generation that has one.
+    /// What is unreadable in earlier generations, and what is missing from any.
     pub warnings: Vec<String>,
 }
 
@@ -40,11 +44,12 @@ pub async fn fetch(
     folder: &Path,
 ) -> Result<Fetched, OperationError> {
     let (all, _) = list_chunks(bucket).await?;
-    let mut latest = None;
+    let mut indexes = BTreeMap::new();
     for id in BTreeSet::from_iter(all.keys().map(|file| GenerationId::split(file).0)) {
-        latest = latest.max(Some((read_index(bucket, id).await?.updated_ms, id)));
+        indexes.insert(id, read_index(bucket, id).await?);
     }
-    let (_, latest) =
+    let latest = indexes.iter().max_by_key(|(_, index)| index.updated_ms);
+    let (&latest, _) =
         latest.ok_or_else(|| OperationError::not_found("archive in", bucket.url()))?;
 
     let mut download = Download { bucket, keys, folder, bytes: 0 };
@@ -57,14 +62,55 @@ pub async fn fetch(
         }
     }
 
+    let mut warnings = Vec::new();
+    for (id, index) in &indexes {
+        let root = folder.join(id.path(""));
+        if let Some(file) = changed_file(&root, index) {
+            damage.entry(*id).or_insert(format!("{}/{} is corrupt", bucket.url(), id.path(file)));
+        }
+        let shortfall =
+            shortfall(&root, index).map(|it| format!("{}/{} {it}", bucket.url(), id.path("")));
+        warnings.extend(
+            damage
+                .get(id)
+                .map(|it| format!("an earlier generation is incomplete: {it}"))
+                .or(shortfall),
+        );
+    }
     match damage.remove(&latest).map(|it| OperationError::precondition("damaged", it)) {
-        None => Ok(Fetched { bytes: download.bytes, warnings: damage.into_values().collect() }),
+        None => Ok(Fetched { bytes: download.bytes, warnings }),
         Some(error) if download.bytes == 0 => Err(error),
         Some(error) => Err(error.hint(format!(
             "the rest is in {}, and may lack the latest times; try shardline up --archive on it",
             folder.display()
         ))),
     }
+}
+
+/// Finds a downloaded file that has its length in the index, but not its checksum.
+fn changed_file<'a>(root: &Path, index: &'a GenerationIndex) -> Option<&'a String> {
+    index.files.iter().find_map(|(name, expected)| {
+        let found = Fingerprint::of(&File::open(root.join(name)).ok()?, expected.length).ok()?;
+        (found != *expected).then_some(name)
+    })
+}
+
+/// Describes what a generation lacks. Its index is uploaded first, so this need not be damage.
+fn shortfall(root: &Path, index: &GenerationIndex) -> Option<String> {
+    if let Some(name) = index.files.keys().find(|name| !root.join(name).exists()) {
+        return Some(format!("lacks {name}, which was deleted or not uploaded yet"));
+    }
+    let place = ArchiveDir::at(&std::path::absolute(root).ok()?).ok()?;
+    let last = place.last().ok()?;
+    let [reached, updated] = [last.at_ms, index.updated_ms].map(|it| format_utc(it / 1_000));
+    if let Err(error) = plan_point(&place, &last, DumpCheck::Checksum) {
+        return Some(format!(
+            "cannot be recovered to its latest time, {reached}: {}",
+            error.message
+        ));
+    }
+    (last.at_ms + LAG_MAX_MS < index.updated_ms)
+        .then(|| format!("has recovery points only until {reached}, but was updated at {updated}"))
 }
 
 struct Download<'a> {

@@ -1,7 +1,7 @@
 //! Samples all shards' GTID positions, and records each sample once its binlogs are archived.
 
 use super::{
-    directory::ArchiveDir,
+    directory::{ArchiveDir, STILL_MS},
     follow::Follower,
     record::{RecoveryPoint, ShardPosition},
     recovered_catalog::essence,
@@ -25,8 +25,6 @@ use std::{
 const ASK_MAX: Duration = Duration::from_millis(500);
 /// Maximum number of points waiting for their binlogs. The oldest are dropped.
 const WAITING_MAX: usize = 600;
-/// Interval between recovery points on an idle cluster.
-const STILL_MS: u64 = 5_000;
 
 /// Samples recovery points and queues them until their binlogs are archived.
 #[derive(Default)]

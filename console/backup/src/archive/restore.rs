@@ -3,7 +3,6 @@
 use super::{
     binlog_window::read_window,
     consistent_cut::compute_cut,
-    definers,
     directory::ArchiveDir,
     files::unpack,
     large_statements::split,
@@ -13,6 +12,7 @@ use super::{
     replay_check::{DumpCheck, plan_point},
     replay_filter::adapt,
     replay_plan::{BinlogRange, ReplayPlan},
+    server_programs,
     tools::{LoginFile, Tool, Toolset},
 };
 use crate::server_dump::views::resolve_placeholders;
@@ -158,7 +158,8 @@ impl RecoveryPlan {
             let Some(home) = homes.get(&shard) else { continue };
             let mut server = Server::connect("restored", &home.address, login).await?;
             past.check(shard, &mut server).await?;
-            definers::create_missing(&mut server).await?;
+            server_programs::create_definers(&mut server).await?;
+            server_programs::disable_events(&mut server).await?;
             resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }

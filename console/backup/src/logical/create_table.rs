@@ -6,7 +6,7 @@ use super::{
     manifest::{GlobalIndexEntry, TableEntry},
 };
 use shardline_model::sql::{quote_identifier, quote_qualified};
-use shardline_syntax::ddl::{AttributeKind, ElementKind, ShownTable};
+use shardline_syntax::ddl::{ElementKind, ShownTable};
 
 /// The names of a system-versioned table's period columns, unless it declares its own.
 pub(super) const IMPLICIT_PERIOD: [&str; 2] = ["row_start", "row_end"];
@@ -48,23 +48,6 @@ pub(super) fn omit_unsupported_defaults(table: &mut TableEntry, name: &str) -> V
         format!("{LOST} {default} of {name}.{column}: a cluster does not support it; INSERT must give the value")
     });
     notes.collect()
-}
-
-/// MySQL prints the table's collation on each column that inherits it. A copy would take that as
-/// explicit, and print differently from the original.
-pub(crate) fn without_inherited_collations(create: &str) -> String {
-    let shown = ShownTable::parse(create);
-    shown.with_replaced(|element| {
-        let inherited = AttributeKind::Collate(shown.option("COLLATE")?.value.clone());
-        let clause = &element.column()?.attributes.first().filter(|it| it.kind == inherited)?.span;
-        Some(
-            [
-                create[element.span.start..clause.start].trim_end(),
-                &create[clause.end..element.span.end],
-            ]
-            .concat(),
-        )
-    })
 }
 
 fn carrier(clause: &str) -> String {
@@ -123,7 +106,9 @@ pub(super) fn adapt_create_table(table: &TableEntry, before: &[String], now: &[S
             None => Some(shown.line(element)),
         }
     });
-    let create = shown.with_lines(&Vec::from_iter(lines));
+    let mut create = shown.with_lines(&Vec::from_iter(lines));
+    // A server may print the name in lower case.
+    create.replace_range(shown.name.span.clone(), &quote_identifier(&table.name));
     let Some(clause) = &table.clause else { return create };
     let mut placed = clause.clone();
     for (place, name) in before.iter().enumerate() {
@@ -145,7 +130,12 @@ mod tests {
         let clause = "SHARD BY RANGE (`d`) (VALUES LESS THAN (1) ON `s1`, VALUES LESS THAN (MAXVALUE) ON `s3`)";
         let create =
             format!("CREATE TABLE `t` (\n  `d` int\n) /*!999999 {clause} */ ENGINE=InnoDB");
-        let table = TableEntry { create, clause: Some(clause.into()), ..TableEntry::default() };
+        let table = TableEntry {
+            name: "t".into(),
+            create,
+            clause: Some(clause.into()),
+            ..TableEntry::default()
+        };
         let names =
             |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let before = names(&["s1", "s2", "s3"]);

@@ -33,10 +33,18 @@ pub(super) async fn read(
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
     let databases = manifest.database_names();
     let mut all: Vec<DefinitionEntry> = Vec::new();
-    for server in servers.values_mut() {
+    for (shard, server) in servers {
+        let mut stray = BTreeMap::new();
+        for name in &databases {
+            stray.insert(
+                name.as_str(),
+                objects::stray_triggers(server, Some(*shard), catalog, name).await?,
+            );
+        }
         let known = BTreeSet::from_iter(all.iter().map(|it| (&*it.kind, &*it.database, &*it.name)));
         let is_new = |kind: &str, database: &str, name: &str| {
             !known.contains(&(kind, database, name))
+                && (kind != "TRIGGER" || stray[database].iter().all(|it| it != name))
                 && (kind != "EVENT" || catalog.event(database, name).is_none())
         };
         let more = objects::read_verbatim(server, &databases, is_new).await?;

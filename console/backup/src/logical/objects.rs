@@ -13,7 +13,11 @@ use super::{
 use data_encoding::HEXLOWER;
 use references::References;
 use shardline_admin::error::OperationError;
-use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
+use shardline_model::{
+    catalog::{Catalog, TableKind},
+    id::ShardId,
+    sql::{quote_identifier, quote_qualified, quote_string},
+};
 use shardline_router::{
     lexer::{Lexer, SqlMode},
     utf8_literal,
@@ -38,7 +42,7 @@ pub fn list_sql(kind: &str, database: &str) -> String {
     let name = quote_string(database);
     format!(
         "SELECT {noun}_name FROM information_schema.{noun}s WHERE {noun}_schema = {name} \
-         AND CAST({noun}_schema AS BINARY) = {name} {rest} 1"
+         AND (@@lower_case_table_names OR CAST({noun}_schema AS BINARY) = {name}) {rest} 1"
     )
 }
 
@@ -55,6 +59,31 @@ pub async fn read(
     // A trigger runs as the backend account, whose host may differ between servers.
     all.iter_mut().filter(|it| it.kind == "TRIGGER").for_each(|it| it.set_definer(""));
     Ok(all)
+}
+
+/// The names of the triggers whose tables the cluster does not serve from `shard`, or from any.
+///
+/// # Errors
+/// A query fails.
+pub async fn stray_triggers(
+    server: &mut Session,
+    shard: Option<ShardId>,
+    catalog: &Catalog,
+    database: &str,
+) -> Result<Vec<String>, OperationError> {
+    let list = format!(
+        "SELECT trigger_name, event_object_table FROM information_schema.triggers WHERE CAST(trigger_schema AS BINARY) = {0} \
+         AND event_object_schema = {0} AND @@lower_case_table_names = 0",
+        quote_string(database)
+    );
+    let is_served = |name: &str| {
+        catalog.table(database, name).is_some_and(|table| match table.kind {
+            TableKind::Single { shard: owner } => shard.is_none_or(|it| it == owner),
+            TableKind::Broadcast | TableKind::Sharded(_) => true,
+        })
+    };
+    let rows = server.texts(&list).await?.into_iter();
+    Ok(rows.filter(|row| !is_served(&row[1])).map(|mut row| row.swap_remove(0)).collect())
 }
 
 /// Reads the objects whose kind, database and name `is_wanted` accepts, as the server prints them.

@@ -7,6 +7,7 @@ use super::{
     foreign_keys,
     losses::may_depend_on_time_zone,
     manifest::{Manifest, TableEntry},
+    objects::stray_triggers,
     restore::SINGLE,
     session::Session,
     target::Target,
@@ -109,14 +110,12 @@ impl<'a> Replacement<'a> {
         let (originals, mut staged) = (&self.manifest.tables, self.manifest.tables.clone());
         for (at, table) in staged.iter_mut().enumerate() {
             let name = temporary_name(STAGED_PREFIX, catalog, at, &table.name);
-            let [old, new] = [&table.name, &name].map(|name| quote_identifier(name));
-            let create = match self.keeps_checks(table) {
+            table.create = match self.keeps_checks(table) {
                 true => unnamed_checks(&table.definition()),
                 false => table
                     .definition()
                     .without(|it| it.is_foreign_key() || self.is_deferred_check(it)),
             };
-            table.create = create.replacen(&old, &new, 1);
             if table.clause.is_none() {
                 // Rules go by the final name.
                 let rule = catalog.rule_for(&table.database, &table.name);
@@ -288,7 +287,7 @@ impl<'a> Replacement<'a> {
         }
         for database in &self.manifest.databases {
             if self.databases.contains(&database.name) {
-                drop_programs(&mut session, &database.name).await?;
+                drop_programs(&mut session, self.target, &database.name).await?;
                 session.run(&database.create.replacen("CREATE", "ALTER", 1)).await?;
             }
         }
@@ -388,7 +387,17 @@ fn temporary_name(prefix: &str, catalog: &Catalog, at: usize, name: &str) -> Str
     name.chars().take(NAME_CHARS_MAX).collect::<String>().trim_end().to_owned()
 }
 
-async fn drop_programs(session: &mut Session, database: &str) -> Result<(), OperationError> {
+/// Keeps the triggers of unregistered tables, which are in no backup.
+async fn drop_programs(
+    session: &mut Session,
+    target: &Target,
+    database: &str,
+) -> Result<(), OperationError> {
+    let catalog = target.catalog().await?;
+    let mut kept = Vec::new();
+    for mut server in target.servers(&catalog).await?.into_values() {
+        kept.extend(stray_triggers(&mut server, None, &catalog, database).await?);
+    }
     for (kind, noun) in
         [("'EVENT'", "event"), ("'TRIGGER'", "trigger"), ("routine_type", "routine")]
     {
@@ -398,6 +407,9 @@ async fn drop_programs(session: &mut Session, database: &str) -> Result<(), Oper
         );
         for row in session.texts(&list).await? {
             let [kind, name] = &row[..] else { continue };
+            if kind == "TRIGGER" && kept.contains(name) {
+                continue;
+            }
             session
                 .run(&format!("DROP {kind} IF EXISTS {}", quote_qualified(database, name)))
                 .await?;

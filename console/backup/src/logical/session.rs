@@ -1,6 +1,6 @@
 //! A session on a proxy or on a shard's server, which transfers values exactly as they are stored.
 
-use super::{create_table::without_inherited_collations, part::SETTINGS};
+use super::part::SETTINGS;
 use mysql_async::{Conn, Error, OptsBuilder, Row, Value, prelude::Queryable};
 use shardline_admin::{
     error::OperationError,
@@ -11,7 +11,8 @@ use shardline_codec::{
     Query, ReadError,
     definition::{TableSchema, read_table},
 };
-use shardline_model::catalog::ServerAddress;
+use shardline_ddl::inherited_collation::without_inherited_collations;
+use shardline_model::{catalog::ServerAddress, session_defaults::UNRESTRICTED};
 use shardline_mysql::account::Account;
 use std::{
     fmt,
@@ -94,7 +95,7 @@ impl Session {
             .stmt_cache_size(0);
         let mut session = Self::connect(options, "proxy", format!("{login:?}")).await?;
         // Restored rows keep their AUTO_INCREMENT values.
-        session.run("SET shardline_allow_explicit_ids = 1").await?;
+        session.run(&format!("{UNRESTRICTED}, shardline_allow_explicit_ids = 1")).await?;
         Ok(session)
     }
 

@@ -4,10 +4,11 @@ use super::{
     programs,
     source::{Source, texts},
 };
-use crate::{engines::REMOTE_ENGINES, logical::create_table::without_inherited_collations};
+use crate::engines::REMOTE_ENGINES;
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
+use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
     catalog::Catalog,
     sql::{quote_identifier, quote_qualified},

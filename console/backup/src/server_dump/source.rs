@@ -40,19 +40,12 @@ impl Source {
         let opened = Connection::open(&endpoint(address, account)).await;
         let mut connection = opened.map_err(|error| failed(address, error))?;
         connection.timeout = STALL_MAX;
-        let time_limit = match connection.family() {
-            Family::Mariadb => "max_statement_time",
-            Family::Mysql => "max_execution_time",
-        };
         // MariaDB would log the savepoints of a snapshot that has used a temporary table.
         let settings = format!(
-            "{}, character_set_results = binary, autocommit = 1, {time_limit} = 0, \
-             sql_select_limit = {}, sql_big_selects = 1, sql_safe_updates = 0, \
-             sql_quote_show_create = 1, sql_log_bin = 0, lock_wait_timeout = {LOCK_WAIT_S}, \
+            "{}, character_set_results = binary, sql_log_bin = 0, lock_wait_timeout = {LOCK_WAIT_S}, \
              net_write_timeout = {}, wait_timeout = {}; \
              SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
             shardline_codec::SESSION,
-            u64::MAX,
             STALL_MAX.as_secs(),
             IDLE_MAX.as_secs()
         );

@@ -25,7 +25,13 @@ impl ControlPlane {
                 )
             }));
             let own = objects::read(&mut server, &databases).await?;
+            let stray =
+                objects::stray_triggers(&mut server, Some(shard.id), &catalog, &databases[0])
+                    .await?;
             for program in own.iter().filter(|it| it.kind != "VIEW") {
+                if program.kind == "TRIGGER" && stray.contains(&program.name) {
+                    continue;
+                }
                 match programs.iter().find(|it| program.is_same_object(it)) {
                     Some(first) if program.has_definition_of(first) => {}
                     Some(_) => problems

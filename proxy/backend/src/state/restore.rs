@@ -2,6 +2,7 @@
 //! write as the session's own command.
 
 use super::{NOT_RESTORABLE, SessionState};
+use shardline_model::session_defaults::default_of;
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 
@@ -124,7 +125,9 @@ fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
         }
         match OFF_BY_DEFAULT.contains(&name) {
             true => push_assignment(&mut list, format_args!("@@session.{name}=@@global.{name}")),
-            false => push_assignment(&mut list, format_args!("@@session.{name}=DEFAULT")),
+            false => {
+                push_assignment(&mut list, format_args!("@@session.{name}={}", default_of(name)))
+            }
         }
     }
     for (name, value) in &wanted.variables {

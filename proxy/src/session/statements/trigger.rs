@@ -253,8 +253,13 @@ impl Session {
         let control = &self.exec.shared.distributed.control;
         // Use a throwaway connection: these settings are only for the trigger, which keeps them.
         let mut connection: ControlConnection = control.new_connection(shard).await?;
-        let mode =
-            self.exec.state.variable("sql_mode").map_or("@@global.sql_mode", |mode| mode.as_str());
+        let mode = self
+            .exec
+            .state
+            .variable("sql_mode")
+            .map_or(shardline_model::session_defaults::default_of("sql_mode"), |mode| {
+                mode.as_str()
+            });
         let settings = format!(
             "SET NAMES utf8mb4 COLLATE {}, sql_mode = {mode}, lock_wait_timeout = {WAIT_S}",
             self.trigger_collation(),

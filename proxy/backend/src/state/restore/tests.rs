@@ -3,6 +3,7 @@
 
 use crate::state::*;
 use proptest::prelude::*;
+use shardline_model::session_defaults::default_of;
 use std::collections::BTreeMap;
 
 /// A simulated connection that implements just enough of SET, COM_INIT_DB and SET NAMES.
@@ -64,7 +65,7 @@ impl Simulated {
         if let Some(name) = name.strip_prefix("@@session.") {
             // Two names for the same variable.
             let name = if name == "tx_isolation" { "transaction_isolation" } else { name };
-            if value == "DEFAULT" {
+            if value == default_of(name) {
                 self.variables.remove(name);
             } else {
                 self.variables.insert(name.into(), value);
@@ -154,7 +155,7 @@ fn change() -> impl Strategy<Value = Change> {
     let variables = [
         "sql_mode",
         "time_zone",
-        "autocommit",
+        "sql_warnings",
         "tx_isolation",
         "transaction_isolation",
         "character_set_database",
@@ -247,7 +248,10 @@ fn one_difference_is_one_command() {
     );
     assert_eq!(
         diff(&other, &one).unwrap().commands.to_vec(),
-        [query("SET @@session.sql_mode=DEFAULT,@`x`=CAST(NULL AS BINARY)")]
+        [query(&format!(
+            "SET @@session.sql_mode={},@`x`=CAST(NULL AS BINARY)",
+            default_of("sql_mode")
+        ))]
     );
     other = one.clone();
     other.set_database(Some("shop"));

@@ -13,9 +13,10 @@ use shardline_codec::{Query, Row};
 use shardline_model::{id::ShardId, schema::SchemaWork};
 
 /// A lock holder may itself be waiting for the backfill, so it waits only briefly.
-const SETTINGS: [(&str, &str); 3] = [
+const SETTINGS: [(&str, &str); 4] = [
     ("innodb_lock_wait_timeout", "1"),
     ("sql_mode", "'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'"),
+    ("sql_big_selects", "1"),
     ("sql_safe_updates", "0"),
 ];
 const LIMITS: TextLimits = TextLimits { rows_max: 10_000, bytes_max: 64 << 20 };

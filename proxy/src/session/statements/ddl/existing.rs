@@ -12,6 +12,7 @@ use crate::{
     error::{SqlError, failure::Failure, number},
 };
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
+use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
     binlog::Logged, catalog::Catalog, change::Change, definer::SqlSecurity, id::ShardId,
     schema::ApplyDetection, sql::quote_identifier, table_definition::TableSharding,
@@ -74,6 +75,7 @@ pub(super) async fn register(shared: &Arc<Shared>, database: &str, is_new: bool)
         }
     }
     problems.extend(register_all(shared, database, views).await);
+    problems.extend(outside_children(shared, database).await);
     problems
 }
 
@@ -162,11 +164,11 @@ async fn register_one(
     let TableName { database, table } = name;
     let missing = || SqlError::no_such_table(database, table);
     let shard = if is_view { shards[0] } else { owner(shared, name, shards).await? };
+    check_copies(shared, name, shard, shards).await?;
     let columns = query(shared, shard, &schema::columns_sql(database, table)).await?;
     let keys = query(shared, shard, &schema::unique_keys_sql(database, table)).await?;
     let definition = schema::definition(columns, keys).ok_or_else(missing)?;
-    let shown = query(shared, shard, &format!("SHOW CREATE TABLE {}", full_name(name))).await?;
-    let create = shown.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
+    let create = show_create(shared, shard, name).await?;
     let create =
         correct_on_shard(shared, shard, name, create).await.map_err(|failure| match failure {
             Failure::Sql(error) => error,
@@ -174,9 +176,10 @@ async fn register_one(
         })?;
     let (sql, change) = match is_view {
         true => view_change(&shared.meta.catalog(), name, definition, &create)?,
-        false => {
-            (ShownTable::parse(&create).without_counter(), table_change(name, definition, shard))
-        }
+        false => (
+            without_inherited_collations(&ShownTable::parse(&create).without_counter()),
+            table_change(name, definition, shard),
+        ),
     };
     let wanted = SchemaChangeSpec {
         back: Some(NOTHING.into()),
@@ -206,11 +209,79 @@ async fn register_one(
     Ok(defaults.into_iter().map(warning).collect())
 }
 
+async fn show_create(
+    shared: &Shared,
+    shard: ShardId,
+    name: &TableName,
+) -> Result<String, SqlError> {
+    let shown = query(shared, shard, &format!("SHOW CREATE TABLE {}", full_name(name))).await?;
+    let create = shown.into_iter().flatten().nth(1).flatten();
+    create.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))
+}
+
+/// Refuses an object if another server has one of its name with another definition or other triggers.
+async fn check_copies(
+    shared: &Shared,
+    name: &TableName,
+    owner: ShardId,
+    shards: &[ShardId],
+) -> Result<(), SqlError> {
+    let triggers = format!(
+        "SELECT trigger_name, action_timing, event_manipulation, action_statement \
+         FROM information_schema.triggers WHERE event_object_schema = {} AND event_object_table = {}",
+        utf8_literal(&name.database),
+        utf8_literal(&name.table)
+    );
+    let essence = |create: String| match create.starts_with("CREATE TABLE") {
+        true => Some(ShownTable::parse(&create).without_counter()),
+        false => expand::of_create(&create),
+    };
+    for shard in shards.iter().filter(|it| **it != owner) {
+        let own = query(shared, owner, &triggers).await?;
+        if essence(show_create(shared, owner, name).await?)
+            != essence(show_create(shared, *shard, name).await?)
+            || query(shared, *shard, &triggers).await?.iter().any(|it| !own.contains(it))
+        {
+            let [owner, other] = [owner, *shard].map(|it| shared.meta.catalog().shard_name(it));
+            return Err(SqlError::not_supported(
+                format!("its definition or triggers differ between shards {owner} and {other}"),
+                "drop the outdated one on its server, then run CREATE DATABASE IF NOT EXISTS again",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a message for each unregistered table with a foreign key into the database.
+async fn outside_children(shared: &Shared, database: &str) -> Vec<String> {
+    let sql = format!(
+        "SELECT DISTINCT constraint_schema, table_name FROM information_schema.referential_constraints \
+         WHERE unique_constraint_schema = {}",
+        utf8_literal(database)
+    );
+    let mut messages = Vec::new();
+    for shard in shards(shared) {
+        for row in query(shared, shard, &sql).await.unwrap_or_default() {
+            if let [Some(other), Some(table)] = row.as_slice()
+                && shared.meta.catalog().table(other, table).is_none()
+            {
+                messages.push(format!(
+                    "{other}.{table} has a foreign key to this database; register it too"
+                ));
+            }
+        }
+    }
+    messages
+}
+
 /// The shard that has a table's rows. `shard add` has copied its definition to the others.
 async fn owner(shared: &Shared, name: &TableName, shards: &[ShardId]) -> Result<ShardId, SqlError> {
     let mut with_rows = Vec::new();
     for shard in shards {
-        if !query(shared, *shard, &format!("SELECT 1 FROM {} LIMIT 1", full_name(name)))
+        let create = show_create(shared, *shard, name).await?;
+        let history =
+            if ShownTable::parse(&create).is_versioned() { " FOR SYSTEM_TIME ALL" } else { "" };
+        if !query(shared, *shard, &format!("SELECT 1 FROM {}{history} LIMIT 1", full_name(name)))
             .await?
             .is_empty()
         {

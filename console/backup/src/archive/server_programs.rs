@@ -1,7 +1,7 @@
-//! An archive has no server accounts, but triggers, and objects from before the cluster, run as one.
+//! Prepares the programs that a recovered server runs itself: triggers, and those from before the cluster.
 
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_model::sql::quote_identifier;
+use shardline_model::sql::{quote_identifier, quote_qualified};
 use std::collections::BTreeSet;
 
 const DEFINERS: [&str; 3] = [
@@ -10,8 +10,8 @@ const DEFINERS: [&str; 3] = [
     "routines WHERE security_type = 'DEFINER'",
 ];
 
-/// Creates each definer that a recovered server lacks, as an account that cannot log in.
-pub(super) async fn create_missing(server: &mut Server) -> Result<(), OperationError> {
+/// An archive has no server accounts. Creates each missing definer, as one that cannot log in.
+pub(super) async fn create_definers(server: &mut Server) -> Result<(), OperationError> {
     let mut missing = BTreeSet::new();
     for objects in DEFINERS {
         let query = format!("SELECT DISTINCT definer FROM information_schema.{objects}");
@@ -28,6 +28,16 @@ pub(super) async fn create_missing(server: &mut Server) -> Result<(), OperationE
         server.run(&create).await?;
         let privileges = "SELECT, INSERT, UPDATE, DELETE, EXECUTE, TRIGGER";
         server.run(&format!("GRANT {privileges} ON *.* TO {account}")).await?;
+    }
+    Ok(())
+}
+
+/// A physical dump and a binlog have a server's own events enabled.
+pub(super) async fn disable_events(server: &mut Server) -> Result<(), OperationError> {
+    let list =
+        "SELECT event_schema, event_name FROM information_schema.events WHERE status = 'ENABLED'";
+    for row in server.texts(list).await? {
+        server.run(&format!("ALTER EVENT {} DISABLE", quote_qualified(&row[0], &row[1]))).await?;
     }
     Ok(())
 }

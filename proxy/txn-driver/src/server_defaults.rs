@@ -1,0 +1,94 @@
+//! The servers' global settings that a proxy must know, because its sessions start with them.
+
+use crate::{Distributed, isolation::Isolation};
+use futures_util::{StreamExt, stream::FuturesOrdered};
+use shardline_base::Shutdown;
+use shardline_model::session_defaults::SYNTAX_MODES;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::sync::watch;
+
+/// Interval between reads, and while no server has responded.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const READ: &str = "SHOW GLOBAL VARIABLES \
+     WHERE Variable_name IN ('sql_mode', 'tx_isolation', 'transaction_isolation')";
+
+/// The settings of the first shard that responds.
+#[derive(Debug, Default)]
+pub struct ServerDefaults {
+    isolation: AtomicUsize,
+    has_isolation_differed: AtomicBool,
+    /// `None` until the first attempt to read it has ended.
+    sql_mode: watch::Sender<Option<String>>,
+}
+
+impl ServerDefaults {
+    /// The isolation level.
+    pub fn isolation(&self) -> Isolation {
+        Isolation::ALL[self.isolation.load(Relaxed)]
+    }
+
+    /// Whether a connection may have begun with another level than REPEATABLE READ.
+    pub fn has_isolation_differed(&self) -> bool {
+        self.has_isolation_differed.load(Relaxed)
+    }
+
+    /// The SQL mode, if a session must set it because it has one of the [`SYNTAX_MODES`].
+    pub fn syntax_mode(&self) -> Option<String> {
+        self.sql_mode
+            .borrow()
+            .as_ref()
+            .filter(|it| it.split(',').any(|it| SYNTAX_MODES.contains(&it)))
+            .cloned()
+    }
+
+    /// Waits for the first attempt to read them.
+    pub async fn first_read(&self) {
+        let _ = self.sql_mode.subscribe().wait_for(Option::is_some).await;
+    }
+
+    fn observe(&self, name: &[u8], value: &str, is_first: bool) {
+        if name != b"sql_mode" {
+            let level = Isolation::of(value);
+            self.has_isolation_differed.fetch_or(level != Isolation::RepeatableRead, Relaxed);
+            if is_first {
+                self.isolation.store(level as usize, Relaxed);
+            }
+        } else if is_first {
+            self.sql_mode.send_replace(Some(value.to_owned()));
+        }
+    }
+}
+
+/// Keeps [`Distributed::server_defaults`] current, until shutdown.
+pub async fn follow(distributed: Arc<Distributed>, stop: Shutdown) {
+    let Distributed { control, meta, server_defaults, .. } = &*distributed;
+    let poll = async {
+        loop {
+            let shards = meta.catalog().shard_ids();
+            let mut reads =
+                FuturesOrdered::from_iter(shards.into_iter().map(|it| control.query(it, READ)));
+            let mut is_first = true;
+            while let Some(result) = reads.next().await {
+                let Ok(result) = result else { continue };
+                for row in result.rows.iter().rev() {
+                    if let [Some(name), Some(value)] = &row[..] {
+                        server_defaults.observe(name, &String::from_utf8_lossy(value), is_first);
+                    }
+                }
+                is_first = false;
+            }
+            server_defaults
+                .sql_mode
+                .send_modify(|mode| *mode = Some(mode.take().unwrap_or_default()));
+            tokio::time::sleep(if is_first { RETRY_INTERVAL } else { POLL_INTERVAL }).await;
+        }
+    };
+    let _: Option<()> = stop.or(poll).await;
+}

@@ -1,0 +1,71 @@
+//! A server's global defaults neither undo a commit nor shorten a copy.
+
+use crate::operations::json;
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_and_copies_ignore_them() -> Result<()> {
+    let script = tempfile::NamedTempFile::new()?;
+    let globals = "autocommit = 0, completion_type = 1, sql_select_limit = 5, sql_safe_updates = 1, \
+                   sql_quote_show_create = 0";
+    std::fs::write(&script, format!("SET GLOBAL {globals};\n"))?;
+    let yaml = format!(
+        "apiVersion: shardline/v1\nlocal: {{options: ['--init-file={}']}}\n",
+        script.path().display()
+    );
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(&yaml)).await?;
+    let mut client = cluster.connect().await?;
+    let rows = Vec::from_iter((1..=40).map(|id| format!("({id}, {id})"))).join(", ");
+    let writes = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, v INT NOT NULL) SINGLE ON s1",
+        "SET autocommit = 0",
+        "SELECT * FROM d.t",
+        "SET autocommit = 1",
+        &format!("INSERT INTO d.t VALUES {rows}"),
+    ];
+    sql::run(&mut client, &writes).await?;
+    ensure!(
+        sql::value(&mut cluster.connect_shard("s1").await?, "SELECT COUNT(*) FROM d.t").await?
+            == "40"
+    );
+
+    sql::run(
+        &mut client,
+        &["ALTER TABLE d.t SHARD BY HASH (id)", "CREATE UNIQUE INDEX v ON d.t (v)"],
+    )
+    .await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    let id = backup["id"].as_str().unwrap_or_default();
+    json(&cluster, &["restore", "start", id, "--overwrite", "--yes"]).await?;
+    ensure!(
+        sql::value(&mut client, "SELECT COUNT(*) FROM d.t a JOIN d.t b ON a.v = b.id").await?
+            == "40"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_are_read_in_the_global_sql_mode() -> Result<()> {
+    let yaml =
+        "apiVersion: shardline/v1\nlocal: {options: ['--sql-mode=ANSI,NO_BACKSLASH_ESCAPES']}\n";
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(yaml)).await?;
+    let mut client = cluster.connect().await?;
+    let schema = [
+        "CREATE DATABASE d",
+        r#"CREATE TABLE d."t" (k VARBINARY(9) PRIMARY KEY, secret INT) SHARD BY HASH (k)"#,
+        "CREATE USER u IDENTIFIED BY 'secret'",
+        "GRANT SELECT (k) ON d.t TO u",
+    ];
+    sql::run(&mut client, &schema).await?;
+    for digit in 0..10 {
+        sql::run(&mut client, &[format!(r"INSERT INTO d.t VALUES ('\n{digit}', 7)")]).await?;
+        client.reset().await?;
+        let query = format!("SELECT secret || 1 FROM d.t WHERE k = x'5c6e3{digit}'");
+        ensure!(sql::value(&mut client, &query).await? == "71");
+    }
+    let mut user = sql::connect(cluster.options().user(Some("u")).pass(Some("secret"))).await?;
+    ensure!(sql::error_of(&mut user, r#"SELECT "secret" FROM d.t"#).await? == 1143);
+    Ok(())
+}
