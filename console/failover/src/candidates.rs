@@ -86,9 +86,6 @@ pub(crate) fn choose_by_force<'a>(
     let chosen = complete().find(|one| one.name == wanted).ok_or_else(|| {
         format!("cannot promote {wanted}: it is not responding, or has an incomplete copy")
     })?;
-    if chosen.status.is_delaying() {
-        return Err(format!("cannot promote {wanted} until its MASTER_DELAY has passed"));
-    }
     // Naming the primary accepts its data, as after it was restored on purpose.
     match usable.iter().find(|other| {
         let can_apply = other.status.replication.as_ref().is_none_or(|it| !it.apply_failed);

@@ -147,7 +147,11 @@ impl ForcedSwitchover {
         fence(supervisor, &shard.primary, &premise).await;
         let drained = try_join_all(usable(probe).map(|server| async {
             let mut claim = supervisor.claim(&server.address, &premise).await?;
-            let applied = claim.drain().await;
+            let mut applied = claim.drain().await;
+            if applied.is_ok() && self.wanted == Some(server.place()) {
+                // Naming a delayed replica ends its delay.
+                applied = claim.apply_all().await.map(drop);
+            }
             let candidate = Candidate { name: server.place(), status: claim.status().await? };
             if apply_failure(&candidate).is_none() {
                 applied?;

@@ -41,18 +41,38 @@ impl Member {
 }
 
 impl Claim {
-    /// Starts the SQL thread of a replica in the given state, unless it runs.
+    /// Starts the SQL thread of a replica in the given state, unless it runs. Removes a delay that
+    /// would hold it up.
     pub(super) async fn start_applier(&mut self, status: &ServerStatus) -> Result<(), MemberError> {
         let is_applying = status.replication.as_ref().is_some_and(|one| one.applying);
-        if is_applying && !status.has_unread_relay_log() {
+        let must_replay = status.has_unread_relay_log() || status.is_delaying();
+        if is_applying && !must_replay {
             return Ok(());
         }
         // After a restart, the SQL thread's own commits would wait for a replica.
         self.step_down().await?;
-        if self.dialect == Dialect::Mariadb && status.has_unread_relay_log() {
-            self.replay_relay_log().await?;
+        match self.dialect {
+            Dialect::Mariadb if must_replay => self.replay_relay_log().await?,
+            Dialect::Mysql if status.is_delaying() => self.replay_without_delay().await?,
+            Dialect::Mariadb | Dialect::Mysql => {}
         }
         self.execute_translated("START SLAVE SQL_THREAD").await
+    }
+
+    /// MySQL keeps the relay log of a stopped replica only if the change names a position in it.
+    async fn replay_without_delay(&mut self) -> Result<(), MemberError> {
+        self.execute("STOP REPLICA").await?;
+        let [file, offset] = self.columns(["Relay_Log_File", "Relay_Log_Pos"]).await?;
+        self.execute(&format!(
+            "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_DELAY = 0, \
+             RELAY_LOG_FILE = {}, RELAY_LOG_POS = {offset}",
+            quote_string(&file)
+        ))
+        .await?;
+        self.execute("START REPLICA SQL_THREAD").await?;
+        self.wait_for_applier(ServerStatus::has_applied_all).await?;
+        self.execute("STOP REPLICA").await?;
+        self.execute("CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1").await
     }
 
     /// Logs the GTIDs that the SQL thread has passed without logging them, if nothing else keeps
@@ -93,7 +113,7 @@ impl Claim {
         if let Some(Position { file, offset }) = tail.start.filter(|_| !tail.complete.is_empty()) {
             let file = quote_string(&file);
             self.execute(&format!(
-                "CHANGE MASTER TO MASTER_USE_GTID = no, RELAY_LOG_FILE = {file}, \
+                "CHANGE MASTER TO MASTER_USE_GTID = no, MASTER_DELAY = 0, RELAY_LOG_FILE = {file}, \
                  RELAY_LOG_POS = {offset}"
             ))
             .await?;

@@ -406,8 +406,8 @@ async fn empty_replicas_get_rows_that_were_never_logged() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn failover_passes_over_a_delayed_replica_and_unblocks_a_locked_one() -> Result<()> {
+/// Starts a group whose first replica has a delay.
+async fn start_delayed() -> Result<ReplicatedCluster> {
     let mut group = start(&[]).await?;
     let delay = if is_mysql() {
         "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600"
@@ -419,6 +419,26 @@ async fn failover_passes_over_a_delayed_replica_and_unblocks_a_locked_one() -> R
     sql::run(&mut group.server(0, 1).connect().await?, &["STOP REPLICA", delay, "START REPLICA"])
         .await?;
     group.cluster.proxies[0].process.thaw()?;
+    Ok(group)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delayed_replica_with_the_last_commit_can_be_promoted() -> Result<()> {
+    let mut group = start_delayed().await?;
+    group.server(0, 2).kill().await?;
+    write(&group, "a").await?;
+    group.server(0, 0).kill().await?;
+    group.server(0, 2).restart().await?;
+    let port = group.server(0, 1).port();
+    group.run(&format!("shard switchover s1 --force --yes --to 127.0.0.1:{port}")).await?;
+    write(&group, "b").await?;
+    group.server(0, 0).restart().await?;
+    expect_rows(&mut group, "a,b").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failover_passes_over_a_delayed_replica_and_unblocks_a_locked_one() -> Result<()> {
+    let mut group = start_delayed().await?;
     let mut locker = group.server(0, 2).connect().await?;
     sql::run(&mut locker, &["LOCK TABLES d.t READ"]).await?;
     // Only the locked replica acknowledges this.

@@ -1,6 +1,5 @@
-//! Adapts a decoded binlog to a server that has its own accounts and its own system time zone.
+//! Filters account statements out of a binlog that is replayed on servers with their own accounts.
 
-use crate::server_dump::system_zone;
 use std::io::{self, BufRead, Write};
 
 /// Statement terminator in `mariadb-binlog` output, at the end of a line.
@@ -24,16 +23,13 @@ const ABOUT_ACCOUNTS: [&str; 12] = [
 const INSTEAD: &[u8] = b"CREATE DATABASE IF NOT EXISTS `_shardline`\n/*!*/;\n";
 
 /// Copies decoded binlog text, replacing account statements with a no-op.
-pub(super) fn adapt(mut text: impl BufRead, mut out: impl Write) -> io::Result<()> {
+pub(super) fn without_accounts(mut text: impl BufRead, mut out: impl Write) -> io::Result<()> {
     let (mut line, mut inside, mut dropped) = (Vec::new(), false, false);
     while text.read_until(b'\n', &mut line)? > 0 {
         // Lines between statements are comments. MySQL's client would send them as statements,
         // which the server rejects inside a CREATE TABLE .. SELECT.
         if !inside && !line.starts_with(b"#") {
             (inside, dropped) = (true, is_about_accounts(&line));
-            if line.starts_with(b"SET @@session.time_zone='SYSTEM'") {
-                line = format!("SET time_zone = {}/*!*/;\n", system_zone::in_replay()).into_bytes();
-            }
         }
         if inside && !dropped {
             out.write_all(&line)?;
@@ -68,7 +64,7 @@ mod tests {
         let log = "# at 4\n#261221 GRANT\nSET TIMESTAMP=1/*!*/;\ncreate  user 'a'\n  identified by 'x'\n/*!*/;\n# at 9\n\
                    create table grant_me (a int)\n/*!*/;\nINSERT INTO t VALUES ('\ngrant all on x')\n/*!*/;\n";
         let mut out = Vec::new();
-        adapt(log.as_bytes(), &mut out).expect("copied");
+        without_accounts(log.as_bytes(), &mut out).expect("copied");
         let statements = log.replace("# at 4\n#261221 GRANT\n", "").replace("# at 9\n", "");
         let expected = statements.replace(
             "create  user 'a'\n  identified by 'x'\n",
