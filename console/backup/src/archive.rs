@@ -26,12 +26,12 @@ pub mod archiver;
 pub mod generation;
 pub mod mirror;
 
+mod accounts;
 mod binlog_window;
 mod consistent_cut;
 pub mod fetch;
 mod files;
 mod large_statements;
-mod replay_filter;
 mod server_programs;
 mod unresolved;
 

@@ -7,8 +7,8 @@ mod rows;
 mod schema;
 pub mod sink;
 mod source;
-pub(crate) mod system_zone;
 pub mod views;
+pub mod zone_rules;
 
 use schema::{Rows, Schema, Table};
 use shardline_admin::error::OperationError;

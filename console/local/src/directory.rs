@@ -24,8 +24,11 @@ const LOCK: &str = "lock";
 const RUN: &str = "run.json";
 /// File name of the API token that local commands use.
 pub const CONSOLE_TOKEN: &str = "console.token";
+/// The time zone of servers that were recovered from a machine in another one.
+const ZONE: &str = "localtime";
 /// The entries that Shardline may create in the directory; `purge` deletes these.
-const ENTRIES: [&str; 16] = [
+const ENTRIES: [&str; 17] = [
+    ZONE,
     CLAIM,
     "template",
     "template.draft",
@@ -361,6 +364,11 @@ impl ClusterDir {
                 path.display()
             ),
         ))
+    }
+
+    /// The files that may set the named server's time zone: its own, and else the cluster's.
+    pub fn zone_files(&self, name: &str) -> [PathBuf; 2] {
+        [self.shard_data(name).with_file_name(ZONE), self.path(ZONE)]
     }
 
     /// Returns the data directory of the named server.

@@ -102,6 +102,7 @@ impl Servers {
                 tuning: self.tuning.clone(),
             },
             replicated: is_replicated,
+            zone_files: folder.zone_files(&server.name),
             programs: self.programs.clone(),
             account: self.account.clone(),
             spawner: self.spawner.clone(),

@@ -50,6 +50,8 @@ pub enum ServerState {
 /// Keeps one database server running.
 #[derive(Debug)]
 pub struct Supervisor {
+    /// The first of these that exists is the server's time zone.
+    pub zone_files: [std::path::PathBuf; 2],
     /// Server name, used in logs.
     pub name: String,
     /// Startup settings. Their `replicated` field is overridden by the channel below.
@@ -148,11 +150,12 @@ impl Supervisor {
             .map_err(LocalError::file("open", path))?;
         let replicated = *self.replicated.borrow();
         let settings = ServerSettings { replicated, ..self.settings.clone() };
+        let zone = self.zone_files.iter().find_map(|file| file.canonicalize().ok());
         self.spawner
             .spawn(ChildCommand {
                 program: self.programs.server.clone(),
                 arguments: settings.arguments(&self.programs),
-                environment: Vec::new(),
+                environment: Vec::from_iter(zone.map(|file| ("TZ".into(), file.into()))),
                 stdout: Stdio::null(),
                 stderr: Stdio::from(log),
             })

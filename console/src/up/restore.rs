@@ -9,7 +9,7 @@ use shardline_admin::{
 use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
-use shardline_backup::server_dump::environment::VARIABLES;
+use shardline_backup::server_dump::{environment::VARIABLES, zone_rules::ZoneRules};
 use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
 use shardline_local::{
@@ -23,6 +23,8 @@ use shardline_model::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
     sync::Arc,
 };
 
@@ -59,6 +61,25 @@ pub(super) fn check(
     }
 }
 
+/// A replay needs each original's system time zone. Afterwards all servers get their sessions' zone,
+/// which thereby also applies after a restart, and on new servers.
+fn write_time_zones(past: &RecoveryPlan, folder: &ClusterDir) -> io::Result<()> {
+    let write = |path: &Path, rules: &ZoneRules| {
+        fs::create_dir_all(path.parent().unwrap_or(path))?;
+        fs::write(path, rules.to_tzif()).and_then(|()| fs::File::open(path)?.sync_all())
+    };
+    let all = past.time_zones();
+    let shared = all.first().map(|it| &it.1.default).filter(|it| !it.is_local());
+    for (shard, zones) in &all {
+        let [own, of_cluster] = folder.zone_files(shard);
+        shared.map_or(Ok(()), |rules| write(&of_cluster, rules))?;
+        if shared.map_or_else(|| !zones.system.is_local(), |it| *it != zones.system) {
+            write(&own, &zones.system)?;
+        }
+    }
+    Ok(())
+}
+
 /// Creates the data directories of servers that have a physical copy in the archive.
 pub(super) async fn unpack(
     past: &RecoveryPlan,
@@ -66,6 +87,9 @@ pub(super) async fn unpack(
     programs: &ServerBinaries,
     account: &Account,
 ) -> Result<(), Failure> {
+    write_time_zones(past, folder).map_err(|error| {
+        Failure::new(ExitReason::Failed, format!("cannot write the servers' time zone: {error}"))
+    })?;
     let (past, folder) = (past.clone(), folder.clone());
     let (programs, account) = (programs.clone(), account.clone());
     let unpacked = tokio::task::spawn_blocking(move || {
@@ -104,6 +128,9 @@ pub(super) async fn restore_servers(
     };
     let own = server_options(&homes, &login).await?;
     past.bring(&homes, &login).await?;
+    for shard in &seed.shards {
+        drop(fs::remove_file(&folder.zone_files(&shard.name)[0]));
+    }
     let options = &server_options(&homes, &login).await? - &own;
     let mut catalog = relocate_catalog(&past.catalog, &homes);
     // These name files and hosts of the original.

@@ -55,7 +55,11 @@ mod slow {
         for (change, restarts) in [("DO 0", false), ("UPDATE d.a SET v = 2 WHERE id = 1", true)] {
             sql::run(&mut client, &["DROP DATABASE d"]).await?;
             cancel(&cluster, &restore, "status", "loading rows", 5_001).await?;
-            sql::run(&mut client, &[change]).await?;
+            sql::run(&mut client, &["CREATE VIEW d.later AS SELECT 1"]).await?;
+            ensure!(
+                ends_with(&cluster, 1, &restore).await?.contains("d.later is not from the backup")
+            );
+            sql::run(&mut client, &["DROP VIEW d.later", change]).await?;
             let mut again = restore.to_vec();
             if restarts {
                 let changed = checksums(&mut client, "d").await?;

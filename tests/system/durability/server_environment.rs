@@ -77,6 +77,8 @@ async fn recovery_on_another_machine_keeps_the_system_zone_and_definers() -> Res
         "GRANT ALL ON d.* TO own@localhost",
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, at DATETIME)",
+        "CREATE TABLE d.days (id INT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at)), KEY (day))",
+        "INSERT INTO d.days (id, at) VALUES (1, '2020-03-29 03:00:00')",
         "CREATE DEFINER = own@localhost VIEW d.v AS SELECT id, at FROM d.t",
         "INSERT INTO d.t VALUES (1, '2020-03-29 01:59:59'), (2, '2020-03-29 03:00:00')",
     ];
@@ -93,6 +95,10 @@ async fn recovery_on_another_machine_keeps_the_system_zone_and_definers() -> Res
 
     let arguments = ["--archive", &archive.to_string_lossy()];
     let recovered = UpCluster::start_with(&arguments, None, &[("TZ", "UTC")]).await?;
+    json(&recovered, &["shard", "add-replica", "s1", "--local"]).await?;
+    json(&recovered, &["shard", "switchover", "s1", "--yes"]).await?;
+    let day = "SELECT UNIX_TIMESTAMP(at) FROM d.days";
+    ensure!(sql::value(&mut recovered.connect().await?, day).await? == "1585443600");
     let times = "SELECT UNIX_TIMESTAMP(at), HOUR(at) FROM d.v ORDER BY id";
     let rows = sql::rows(&mut recovered.connect().await?, times).await?;
     ensure!(rows == [["1585443599", "1"], ["1585443600", "3"]], "{rows:?}");
@@ -100,5 +106,60 @@ async fn recovery_on_another_machine_keeps_the_system_zone_and_definers() -> Res
     ensure!(
         sql::value(&mut recovered.connect_shard("s1").await?, status).await?.ends_with("DISABLED")
     );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_follows_a_primary_that_was_seeded_by_a_copy() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    sql::run(
+        &mut cluster.connect().await?,
+        &["CREATE DATABASE d", "CREATE TABLE d.t (id SERIAL PRIMARY KEY)"],
+    )
+    .await?;
+    let mut primary = cluster.connect_shard("s1").await?;
+    sql::run(&mut primary, &["FLUSH BINARY LOGS"]).await?;
+    wait::until("the first binlog is purged", HANG, async || {
+        sql::run(
+            &mut cluster.connect_shard("s1").await?,
+            &["PURGE BINARY LOGS TO 'binlog.000002'"],
+        )
+        .await?;
+        let files = sql::rows(&mut cluster.connect_shard("s1").await?, "SHOW BINARY LOGS").await?;
+        ensure!(files[0][0] == "binlog.000002");
+        Ok(())
+    })
+    .await?;
+    let archive = cluster.dir().join("backups/archive");
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    wait_until_archived(&archive).await?;
+
+    json(&cluster, &["shard", "add-replica", "s1", "--local"]).await?;
+    json(&cluster, &["shard", "switchover", "s1", "--yes"]).await?;
+    for id in 1..=2 {
+        if id == 2 {
+            cluster.stop().await?;
+            cluster.restart(&[]).await?;
+        }
+        let write = [format!("REPLACE INTO d.t VALUES ({id})")];
+        wait::until("a write", HANG, async || {
+            sql::run(&mut cluster.connect().await?, &write).await
+        })
+        .await?;
+        wait_until_archived(&archive).await?;
+    }
+    ensure!(!archive.join("shard-1/log-3").exists(), "the run was not resumed");
+    let mut recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+    if shardline_tests::server::is_mysql() {
+        // Loading a dump does this.
+        let own = recovered.dir().join("backups/archive");
+        json(&recovered, &["backup", "archive", "set"]).await?;
+        let unlogged = "SET GLOBAL gtid_purged = '+3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9'";
+        wait_until_archived(&own).await?;
+        sql::run(&mut recovered.connect_shard("s1").await?, &[unlogged]).await?;
+        wait_until_archived(&own).await?;
+        recovered = UpCluster::start(&["--archive", &own.to_string_lossy()], None).await?;
+    }
+    ensure!(sql::value(&mut recovered.connect().await?, "SELECT COUNT(*) FROM d.t").await? == "2");
     Ok(())
 }

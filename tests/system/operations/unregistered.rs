@@ -87,7 +87,7 @@ async fn existing_programs_are_checked_and_backed_up() -> Result<()> {
         mysql_async::Conn::new(cluster.options().user(Some("u")).pass(Some("secret"))).await?;
     sql::run(&mut user, &["USE old"]).await?;
     ensure!(sql::error_of(&mut user, "SELECT total()").await? == 1370);
-    sql::run(&mut client, &["GRANT EXECUTE ON old.* TO u"]).await?;
+    sql::run(&mut client, &["GRANT EXECUTE ON old.* TO u", "GRANT SELECT ON defined TO u"]).await?;
     ensure!(sql::error_of(&mut client, "ALTER TABLE log SHARD BY HASH (id)").await? == 1235);
     if !server::is_mysql() {
         ensure!(
@@ -113,6 +113,7 @@ async fn existing_programs_are_checked_and_backed_up() -> Result<()> {
         }
         ensure!(sql::error_of(&mut user, "SELECT total()").await? == 1142);
         ensure!(sql::error_of(&mut user, "SELECT id FROM invoked").await? == 1356);
+        ensure!(sql::error_of(&mut user, "SELECT total FROM defined").await? == 1356);
         sql::run(&mut client, &["INSERT INTO t VALUES (1)"]).await?;
         ensure!(sql::value(&mut client, "SELECT total FROM defined").await? == "8");
     }

@@ -2,7 +2,7 @@
 
 use super::{
     directory::ArchiveDir,
-    log_file::{MAGIC, scan_extent},
+    log_file::{MAGIC, scan_extent, with_unlogged},
     record::BinlogRun,
 };
 use parking_lot::Mutex;
@@ -37,6 +37,8 @@ use std::{
 /// Interval between syncs to disk while events keep arriving.
 const SYNC_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Interval between checks for transactions that the binlog lacks.
+const UNLOGGED_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum time spent reading the rest of a former primary's binlog.
 const LAST_MAX: Duration = Duration::from_secs(5);
 /// Number of finished runs whose final position is remembered.
@@ -119,6 +121,7 @@ impl Follower {
             Some(begin) => begin,
             None => self.begin(&mut server).await?,
         };
+        let is_mysql = Dialect::of_server(&mut server).await? == Dialect::Mysql;
         drop(server);
         let RunStart { run, at, reached } = begin;
         tracing::info!(shard = shard.name, run = run.number, %at, "archiving binlog");
@@ -130,6 +133,7 @@ impl Follower {
         let mut copy = BinlogWriter::new(self, run, reached);
         let copied = async {
             let mut replaced = None::<Instant>;
+            let mut checked = Instant::now();
             while let Some(piece) = stop.or(reader.next()).await {
                 match piece.map_err(lost)? {
                     BinlogItem::File(at) => copy.open(&at)?,
@@ -145,6 +149,10 @@ impl Follower {
                 if copy.synced.elapsed() >= SYNC_PAUSE {
                     copy.sync()?;
                 }
+                if is_mysql && checked.elapsed() >= UNLOGGED_PAUSE {
+                    self.check_all_logged(shard, &copy.reached).await?;
+                    checked = Instant::now();
+                }
                 if replaced.is_none() && !self.is_primary(&shard.primary) {
                     replaced = Some(Instant::now());
                 }
@@ -157,6 +165,23 @@ impl Follower {
         let copied = copied.await;
         copy.sync()?;
         copied
+    }
+
+    /// Fails if a MySQL server has gained transactions outside its binlog, as by loading a dump.
+    async fn check_all_logged(
+        &self,
+        shard: &Shard,
+        reached: &ExecutedGtids,
+    ) -> Result<(), OperationError> {
+        let query = format!("SELECT 1 WHERE NOT GTID_SUBSET(@@global.gtid_purged, '{reached}')");
+        let unlogged =
+            async { Server::connect_primary(shard, &self.account).await?.rows(&query).await };
+        match tokio::time::timeout(RETRY_PAUSE, unlogged).await {
+            Ok(Ok(rows)) if !rows.is_empty() => {
+                Err(OperationError::failed("log", "gtid_purged was changed; a new dump is needed"))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Finds where to resume the last run, if it is this server's and the binlog is not purged.
@@ -178,8 +203,8 @@ impl Follower {
                 }
                 Dialect::Mariadb | Dialect::Mysql => {
                     let theirs = before(server, dialect, &file).await?;
-                    let begins_alike = theirs.has(&extent.start) && extent.start.has(&theirs);
-                    length >= extent.end && begins_alike
+                    let ours = with_unlogged(extent.start, &run.start);
+                    length >= extent.end && theirs.has(&ours) && ours.has(&theirs)
                 }
             },
             Some(_) | None => false,
@@ -192,7 +217,7 @@ impl Follower {
         let cut = opened.and_then(|file| file.set_len(extent.end));
         cut.map_err(|error| OperationError::failed("files", error.to_string()))?;
         let at = Position { file, offset: extent.end };
-        Ok(Some(RunStart { run, at, reached: extent.reached }))
+        Ok(Some(RunStart { reached: with_unlogged(extent.reached, &run.start), run, at }))
     }
 
     /// Starts a new run, from a binlog file old enough to continue the previous run if possible.
@@ -254,7 +279,7 @@ impl Follower {
                 for file in files.iter().rev() {
                     let extent = scan_extent(file, None)?;
                     if extent.begun {
-                        return Ok(extent.complete.has(start));
+                        return Ok(with_unlogged(extent.complete, &run.start).has(start));
                     }
                 }
                 return Ok(false);
@@ -343,9 +368,12 @@ async fn before(
     let events = server.texts(&format!("SHOW BINLOG EVENTS IN {file} LIMIT 2")).await?;
     let says = |row: &Vec<String>| row.get(2).is_some_and(|kind| kind == "Previous_gtids");
     let text = events.into_iter().find(says).and_then(|row| row.into_iter().nth(5));
-    let text = text.unwrap_or_default();
-    text.parse()
-        .map_err(|_| OperationError::failed("position", format!("invalid GTID set: {text}")))
+    let purged = server.texts("SELECT @@global.gtid_purged").await?.concat().concat();
+    let [logged, purged] = [text.unwrap_or_default(), purged].map(|text| {
+        text.parse()
+            .map_err(|_| OperationError::failed("position", format!("invalid GTID set: {text}")))
+    });
+    Ok(with_unlogged(logged?, &purged?))
 }
 
 /// The GTID position at the given binlog coordinates; `None` if they do not exist.

@@ -160,6 +160,16 @@ pub(super) fn scan_extent(
     Ok(extent)
 }
 
+/// Completes a state from a file with an `earlier` one. MySQL's files do not list the transactions
+/// that a server got from a clone or a dump.
+pub(super) fn with_unlogged(state: ExecutedGtids, earlier: &ExecutedGtids) -> ExecutedGtids {
+    let ExecutedGtids::Mysql(mut all) = earlier.clone() else { return state };
+    if let ExecutedGtids::Mysql(logged) = &state {
+        all.extend(logged);
+    }
+    ExecutedGtids::Mysql(all)
+}
+
 /// Selects the files that hold the transactions after `at`. Skips files without a header yet.
 pub(super) fn files_after(
     files: Vec<PathBuf>,

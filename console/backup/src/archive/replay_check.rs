@@ -4,7 +4,7 @@
 use super::{
     directory::ArchiveDir,
     dump,
-    log_file::{files_after, scan_extent, start},
+    log_file::{files_after, scan_extent, start, with_unlogged},
     record::{BinlogRun, RecoveryPoint, ShardPosition},
     replay_plan::{BinlogRange, ReplayPlan, plan_replay},
     unresolved::UnresolvedBranches,
@@ -41,7 +41,7 @@ pub(super) fn reaches_head(place: &ArchiveDir, shard: ShardId, run: &BinlogRun) 
     let newest = place.bases(shard).ok().and_then(|mut bases| bases.pop());
     let Some(dumped) = newest.map(|base| base.has) else { return false };
     let head = place.logs(shard, run.number).iter().rev().find_map(|file| start(file).ok()?);
-    let head = head.unwrap_or_else(|| run.start.clone());
+    let head = head.map_or_else(|| run.start.clone(), |it| with_unlogged(it, &run.start));
     let gtid = if dumped.has(&head) { dumped } else { head };
     plan_shard(place, shard, &ShardPosition { run: run.number, gtid }, DumpCheck::Size).is_ok()
 }
@@ -101,10 +101,11 @@ fn check_range(
         if reached.has(&range.to) || !start(file)?.is_some_and(|start| reached.has(&start)) {
             break;
         }
-        reached = match files.get(at + 1).filter(|next| rotates_to(file, next) == Some(true)) {
+        let end = match files.get(at + 1).filter(|next| rotates_to(file, next) == Some(true)) {
             Some(next) => start(next)?.unwrap_or_default(),
             None => scan_extent(file, None)?.complete,
         };
+        reached = with_unlogged(end, &range.from);
     }
     if reached.has(&range.to) {
         return Ok(());

@@ -1,6 +1,7 @@
 //! Point-in-time recovery onto new servers: loads each shard's dump, then replays its binlog.
 
 use super::{
+    accounts::without_accounts,
     binlog_window::read_window,
     consistent_cut::compute_cut,
     directory::ArchiveDir,
@@ -10,12 +11,11 @@ use super::{
     record::{BaseDump, DumpFormat, RecoveryPoint},
     recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
-    replay_filter::adapt,
     replay_plan::{BinlogRange, ReplayPlan},
     server_programs,
     tools::{LoginFile, Tool, Toolset},
 };
-use crate::server_dump::views::resolve_placeholders;
+use crate::server_dump::{environment::ServerZones, views::resolve_placeholders};
 use shardline_admin::{
     dialect::Dialect,
     error::OperationError,
@@ -133,6 +133,16 @@ impl RecoveryPlan {
     pub fn shard_names(&self) -> Vec<(String, bool)> {
         let shards = self.catalog.shards.values();
         shards.map(|shard| (shard.name.clone(), self.catalog.is_compute_node(shard.id))).collect()
+    }
+
+    /// The time zones of each shard's server, by the shard's name, if its dump has them.
+    pub fn time_zones(&self) -> Vec<(String, ServerZones)> {
+        let zones = self.routes.iter().filter_map(|(shard, route)| {
+            let file = File::open(self.place.environment(*shard, route.base.began_ms));
+            let script = BufReader::new(file.and_then(zstd::Decoder::new).ok()?);
+            Some((self.catalog.shard_name(*shard), ServerZones::of_script(script)?))
+        });
+        zones.collect()
     }
 
     /// Time of the recovery point, in Unix milliseconds.
@@ -326,7 +336,7 @@ impl RecoveryPlan {
                 b"SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */;\n",
             )?;
             if let Some(text) = text {
-                adapt(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
+                without_accounts(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
             }
             match kit.dialect {
                 Dialect::Mariadb => stdin.write_all(CONSUME_LAST_GTID.as_bytes()),

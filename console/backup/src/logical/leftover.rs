@@ -3,6 +3,7 @@
 
 use super::{
     manifest::TableEntry,
+    objects::{KINDS, list_sql},
     progress::Progress,
     replace::{DISPLACED_PREFIX, tables_of},
     restore::has_own_rows,
@@ -57,7 +58,7 @@ impl RowFilter {
     }
 }
 
-/// Refuses a database that has a row which is not from `backup`.
+/// Refuses a database that has a row or an object which is not from `backup`.
 ///
 /// # Errors
 /// It has one, or cannot be read.
@@ -89,6 +90,16 @@ async fn check_tables(
 ) -> Result<(), OperationError> {
     let catalog = target.catalog().await?;
     let mut session = Session::open(&target.login).await?;
+    for kind in KINDS {
+        let definitions = backup.manifest.definitions.iter();
+        let known =
+            Vec::from_iter(definitions.filter(|it| it.kind == kind && it.database == database));
+        let names = session.texts(&list_sql(kind, database)).await?.concat();
+        if let Some(name) = names.iter().find(|name| known.iter().all(|it| it.name != **name)) {
+            let message = format!("{kind} {database}.{name} is not from the backup");
+            return Err(OperationError::precondition("occupied", message));
+        }
+    }
     for table in Vec::from_iter(tables_of(&catalog, database)) {
         let name = quote_qualified(database, &table.name);
         let entry = backup
@@ -96,11 +107,16 @@ async fn check_tables(
             .tables
             .iter()
             .find(|it| it.database == database && it.name == table.name);
+        let is_sequence = entry.is_some_and(|it| it.definition().is_sequence);
+        let written = if is_sequence { "next_not_cached_value <> start_value" } else { "TRUE" };
         if table.is_view()
             || is_staged(&table.name)
             || table.name.starts_with(DISPLACED_PREFIX)
-            || entry.is_some_and(|it| it.definition().is_sequence || !has_own_rows(it))
-            || session.rows(format!("SELECT 1 FROM {name} LIMIT 1")).await?.is_empty()
+            || entry.is_some_and(|it| !has_own_rows(it))
+            || session
+                .rows(format!("SELECT 1 FROM {name} WHERE {written} LIMIT 1"))
+                .await?
+                .is_empty()
         {
             continue;
         }
@@ -116,9 +132,16 @@ async fn check_tables(
         let filter = RowFilter::read(backup, entry)
             .map_err(|it| OperationError::precondition("damaged", it.to_string()))?;
         let bytes = entry.parts.iter().map(|part| part.text_bytes).sum();
+        let mut rows = 0;
         for slice in reader.slices(&mut session, bytes).await? {
-            let check =
-                |row: &[u8]| if filter.may_contain(row) { progress.check() } else { Err(used()) };
+            let check = |row: &[u8]| {
+                rows += 1;
+                if rows <= entry.content.rows && filter.may_contain(row) {
+                    progress.check()
+                } else {
+                    Err(used())
+                }
+            };
             reader.rows(&mut session, slice, check).await?;
         }
     }

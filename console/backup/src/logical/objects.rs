@@ -33,7 +33,9 @@ const SYNTAX_MODES: [&str; 4] = ["", ",ANSI_QUOTES", ",NO_BACKSLASH_ESCAPES", ",
 /// Triggers are in firing order.
 pub fn list_sql(kind: &str, database: &str) -> String {
     let (noun, rest) = match kind {
-        "FUNCTION" | "PROCEDURE" => ("routine", format!("AND routine_type = '{kind}' ORDER BY")),
+        "FUNCTION" | "PROCEDURE" | "PACKAGE" => {
+            ("routine", format!("AND routine_type = '{kind}' ORDER BY"))
+        }
         "TRIGGER" => ("trigger", "ORDER BY action_order,".to_owned()),
         "EVENT" => ("event", "ORDER BY".to_owned()),
         "VIEW" => ("table", "AND table_type = 'VIEW' ORDER BY".to_owned()),

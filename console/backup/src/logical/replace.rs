@@ -387,7 +387,7 @@ fn temporary_name(prefix: &str, catalog: &Catalog, at: usize, name: &str) -> Str
     name.chars().take(NAME_CHARS_MAX).collect::<String>().trim_end().to_owned()
 }
 
-/// Keeps the triggers of unregistered tables, which are in no backup.
+/// Keeps packages and the triggers of unregistered tables, which are in no backup.
 async fn drop_programs(
     session: &mut Session,
     target: &Target,
@@ -407,7 +407,7 @@ async fn drop_programs(
         );
         for row in session.texts(&list).await? {
             let [kind, name] = &row[..] else { continue };
-            if kind == "TRIGGER" && kept.contains(name) {
+            if kind.starts_with("PACKAGE") || (kind == "TRIGGER" && kept.contains(name)) {
                 continue;
             }
             session

@@ -5,8 +5,9 @@ use super::{
     schema::{Rows, Table},
     sink::{Script, Sink},
     source::{Source, texts},
-    system_zone,
+    zone_rules::ZoneRules,
 };
+use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_model::catalog::ServerAddress;
 use shardline_mysql::account::Account;
@@ -27,6 +28,25 @@ pub const VARIABLES: [&str; 6] = [
     "default_storage_engine",
     "innodb_default_row_format",
 ];
+
+/// Starts the first line of a script in format 1.
+const ZONES_MARK: &str = "-- zones 1: ";
+
+/// The time zones that a server's data and binlog refer to without their names.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ServerZones {
+    /// Its machine's.
+    pub system: ZoneRules,
+    /// Its sessions'.
+    pub default: ZoneRules,
+}
+
+impl ServerZones {
+    /// Reads them from a script. Those of earlier releases have none.
+    pub(crate) fn of_script(script: impl std::io::BufRead) -> Option<Self> {
+        serde_json::from_str(script.lines().next()?.ok()?.strip_prefix(ZONES_MARK)?).ok()
+    }
+}
 
 /// Sends the named time zones to `sink`, if the server has any.
 ///
@@ -58,24 +78,46 @@ pub async fn dump_time_zones(
 pub(crate) fn write_script(
     address: &ServerAddress,
     account: &Account,
-    out: impl std::io::Write,
+    mut out: impl std::io::Write,
 ) -> Result<(), OperationError> {
     super::block_on(async {
+        let mut source = Source::open(address, account).await?;
+        let zones = ServerZones {
+            system: ZoneRules::read(&mut source, "'SYSTEM'").await?,
+            default: ZoneRules::read(&mut source, "@@global.time_zone").await?,
+        };
+        writeln!(out, "{ZONES_MARK}{}", serde_json::json!(zones))
+            .map_err(|it| source.failed(it))?;
+
         let sink = &mut Script(out);
         dump_time_zones(address, account, sink).await?;
-
-        let mut source = Source::open(address, account).await?;
         for name in VARIABLES {
             let [value, mut literal] = texts(
                 &source.row(&format!("SELECT @@global.{name}, QUOTE(@@global.{name})")).await?,
             );
             if value.bytes().all(|it| it.is_ascii_digit()) {
                 literal = value;
-            } else if value == "SYSTEM" {
-                literal = system_zone::dump(&mut source, sink).await?;
             }
             sink.execute(format!("SET GLOBAL {name} = {literal}").as_bytes()).await?;
         }
         Ok(())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_gives_zone_files() {
+        let zones =
+            ServerZones::of_script(&include_bytes!("environment-1.sql")[..]).expect("zones");
+        let offsets = |rules: ZoneRules| {
+            let zone = jiff::tz::TimeZone::tzif("test", &rules.to_tzif()).expect("a valid file");
+            [1, 1_585_443_599, 1_585_443_600]
+                .map(|it| zone.to_offset(jiff::Timestamp::constant(it, 0)).seconds())
+        };
+        assert_eq!(offsets(zones.system), [3_600, 3_600, 7_200]);
+        assert_eq!(offsets(zones.default), [-12_600; 3]);
+    }
 }

@@ -3,7 +3,8 @@
 use super::{
     schema::{Rows, Table},
     sink::Sink,
-    source::Source,
+    source::{Source, texts},
+    zone_rules::fingerprint_sql,
 };
 use crate::empty_geometry;
 use shardline_admin::error::OperationError;
@@ -184,10 +185,24 @@ impl<S: Sink> RowWriter<'_, S> {
                     "no time zone gives the stored generated values; the copy computes them in UTC"
                 );
             }
-            self.sink.execute(zone.unwrap_or_default().statement().as_bytes()).await?;
+            let settings = zone.unwrap_or_default();
+            if settings.zone == "SYSTEM" {
+                self.require_system_zone().await?;
+            }
+            self.sink.execute(settings.statement().as_bytes()).await?;
             self.insert(&rows).await?;
         }
         self.sink.execute(RowSettings::default().statement().as_bytes()).await
+    }
+
+    /// Makes the load fail on a machine in another zone, where local times are other instants.
+    async fn require_system_zone(&mut self) -> Result<(), OperationError> {
+        let fingerprint = fingerprint_sql("'SYSTEM'", &Vec::from_iter((1975..=2035).step_by(5)));
+        let [own] = texts(&self.control.row(&format!("SELECT {fingerprint} zone")).await?);
+        let check = format!(
+            "SET time_zone = IF({fingerprint} = {own}, 'SYSTEM', 'start this server with the TZ of the original')"
+        );
+        self.sink.execute(check.as_bytes()).await
     }
 
     async fn insert(&mut self, rows: &[Literals]) -> Result<(), OperationError> {

@@ -5,7 +5,9 @@ use super::ControlPlane;
 use shardline_admin::error::OperationError;
 use shardline_backup::logical::{manifest::DefinitionEntry, objects, session::Session};
 use shardline_model::{account::AccountName, function::FunctionDependencies};
-use shardline_router::{definer::Clauses, function_dependencies, lexer::SqlMode};
+use shardline_router::{
+    definer::Clauses, function_dependencies, lexer::SqlMode, trigger::unwrap_body,
+};
 
 impl ControlPlane {
     /// Returns a message for each program that does not work as it did on its server.
@@ -24,6 +26,11 @@ impl ControlPlane {
                     shard.name
                 )
             }));
+            let packages =
+                server.texts(&objects::list_sql("PACKAGE", &databases[0])).await?.concat();
+            problems.extend(
+                packages.iter().map(|it| format!("PACKAGE {it} is not supported; backups omit it")),
+            );
             let own = objects::read(&mut server, &databases).await?;
             let stray =
                 objects::stray_triggers(&mut server, Some(shard.id), &catalog, &databases[0])
@@ -42,6 +49,12 @@ impl ControlPlane {
             servers.push((&shard.name, server, own));
         }
 
+        let triggers = programs
+            .iter()
+            .filter(|it| it.kind == "TRIGGER" && unwrap_body(&it.create) == it.create);
+        problems.extend(triggers.map(|it| {
+            format!("{} sees one shard, and the proxy's account as USER(); create it again through a proxy", it.label())
+        }));
         for function in programs.iter_mut().filter(|it| it.kind == "FUNCTION") {
             if self.catalog().function(&function.database, &function.name).is_none() {
                 problems.extend(self.record_function(function).await?);

@@ -373,7 +373,9 @@ impl Recovery {
     async fn unregistered_tables(&self, databases: &[String]) -> Vec<String> {
         let sql = format!(
             "SELECT table_schema, table_name FROM information_schema.tables \
-             WHERE table_type <> 'VIEW' AND table_schema NOT IN {NOT_OURS}"
+             WHERE table_type <> 'VIEW' AND table_schema NOT IN {NOT_OURS} UNION ALL \
+             SELECT routine_schema, CONCAT(routine_name, ' (package)') COLLATE utf8mb3_bin \
+             FROM information_schema.routines WHERE routine_type = 'PACKAGE'"
         );
         let (mut found, mut unasked) = (BTreeSet::new(), Vec::new());
         let mut shards = self.control.catalog().shards.clone();

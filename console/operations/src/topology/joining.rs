@@ -88,6 +88,9 @@ impl Topology {
         if !joining {
             self.refuse_known_server(&catalog, &primary)?;
             self.refuse_same_server(&catalog, &mut target).await?;
+            if !request.local {
+                new_server::refuse_other_zone(&mut target, &mut from).await?;
+            }
             new_server::prepare(&catalog, &mut target).await?;
         }
         let servers = [&source.primary, &primary];

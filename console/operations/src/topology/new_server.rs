@@ -67,6 +67,26 @@ async fn was_used(catalog: &Catalog, server: &mut Server) -> Result<bool, Operat
     Ok(!marks.is_empty())
 }
 
+/// Refuses a server on which one session would read and write other times than on the `existing` one.
+pub(super) async fn refuse_other_zone(
+    new: &mut Server,
+    existing: &mut Server,
+) -> Result<(), OperationError> {
+    let query = format!(
+        "SELECT {}, IF(@@global.time_zone = 'SYSTEM', @@system_time_zone, @@global.time_zone)",
+        shardline_backup::server_dump::zone_rules::fingerprint_sql("@@global.time_zone", &[2025])
+    );
+    match (&new.texts(&query).await?.concat()[..], &existing.texts(&query).await?.concat()[..]) {
+        ([own, name], [other, expected]) if own != other => {
+            let message =
+                format!("the new server's time zone is {name}, but the cluster's is {expected}");
+            Err(OperationError::precondition("time_zone", message)
+                .hint("start it with the same default_time_zone or TZ"))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Topology {
     /// Marks the server of a shard that is being removed, so that it can be added again.
     pub(super) async fn mark_former_shard(&self, catalog: &Catalog, shard: &Shard) {

@@ -200,6 +200,9 @@ impl Topology {
                 let mut server = self.control.server(&shard.name, &address).await?;
                 self.refuse_same_server(&self.control.catalog(), &mut server).await?;
                 server.refuse_binlog_filter(&self.control.catalog()).await?;
+                if let Ok(mut primary) = self.control.server(&shard.name, &shard.primary).await {
+                    super::new_server::refuse_other_zone(&mut server, &mut primary).await?;
+                }
                 if !server.rows(LOGS_NO_UPDATES).await?.is_empty() {
                     let message = format!(
                         "{text} could never be promoted; start it with log_bin and log_slave_updates"

@@ -14,8 +14,14 @@ use crate::{
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
-    binlog::Logged, catalog::Catalog, change::Change, definer::SqlSecurity, id::ShardId,
-    schema::ApplyDetection, sql::quote_identifier, table_definition::TableSharding,
+    binlog::Logged,
+    catalog::Catalog,
+    change::Change,
+    definer::{Definer, SqlSecurity},
+    id::ShardId,
+    schema::ApplyDetection,
+    sql::quote_identifier,
+    table_definition::TableSharding,
     version::ClusterVersion,
 };
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
@@ -174,8 +180,9 @@ async fn register_one(
             Failure::Sql(error) => error,
             Failure::Forwarded | Failure::Client(_) => missing(),
         })?;
+    let mut warnings = Vec::new();
     let (sql, change) = match is_view {
-        true => view_change(&shared.meta.catalog(), name, definition, &create)?,
+        true => view_change(&shared.meta.catalog(), name, definition, &create, &mut warnings)?,
         false => (
             without_inherited_collations(&ShownTable::parse(&create).without_counter()),
             table_change(name, definition, shard),
@@ -206,7 +213,7 @@ async fn register_one(
             full_name(name)
         )
     };
-    Ok(defaults.into_iter().map(warning).collect())
+    Ok(defaults.into_iter().map(warning).chain(warnings).collect())
 }
 
 async fn show_create(
@@ -314,6 +321,7 @@ fn view_change(
     name: &TableName,
     definition: Definition,
     create: &str,
+    warnings: &mut Vec<String>,
 ) -> Result<(String, Change), SqlError> {
     let select = expand::of_create(create).ok_or_else(|| {
         SqlError::not_supported(
@@ -321,17 +329,25 @@ fn view_change(
             "recreate the view in utf8mb4",
         )
     })?;
-    // Server accounts are not cluster accounts: keep the definer only if the cluster has it.
-    let clauses = Clauses::of(create.as_bytes(), SqlMode::default()).in_catalog(catalog);
-    let head = create.split(" VIEW ").next().unwrap_or_default();
-    let definer = Some(match head.ends_with(" INVOKER") {
-        true => Clauses { security: Some(SqlSecurity::Invoker), ..clauses }.or_default("root"),
-        false => clauses.or_default(""),
-    });
-    let definer = definer.filter(|definer| {
-        catalog.version >= ClusterVersion(3)
-            && definer.runs_as().is_none_or(|account| catalog.users.contains_key(account))
-    });
+    let Clauses { account, .. } =
+        Clauses::of(create.as_bytes(), SqlMode::default()).in_catalog(catalog);
+    let mut is_invoker =
+        create.split(" VIEW ").next().is_some_and(|head| head.ends_with(" INVOKER"));
+    // Server accounts are not cluster accounts, and no proxy knows their privileges.
+    if let Some(unknown) =
+        account.as_ref().filter(|it| !is_invoker && !catalog.users.contains_key(*it))
+    {
+        warnings.push(format!(
+            "VIEW {} runs with its invoker's privileges, because the cluster has no account {unknown}",
+            full_name(name)
+        ));
+        is_invoker = true;
+    }
+    let security = if is_invoker { SqlSecurity::Invoker } else { SqlSecurity::Definer };
+    let account = account.or_else(|| is_invoker.then(|| "root".to_owned()));
+    let definer = account
+        .filter(|_| catalog.version >= ClusterVersion(3))
+        .map(|account| Definer { account, security });
     let sql = format!("CREATE SQL SECURITY INVOKER VIEW {} AS {select}", full_name(name));
     Ok((sql, view::created(name, definition, select, definer)))
 }
