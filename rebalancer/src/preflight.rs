@@ -70,10 +70,14 @@ impl fmt::Display for Finding {
 pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     let mut source = Session::open(Side::Source, endpoint(spec, Side::Source), READING).await?;
     let mut target = Session::open(Side::Target, endpoint(spec, Side::Target), READING).await?;
-    let facts = ServerFacts::read(&mut source, Side::Source).await?;
-    let target_facts = ServerFacts::read(&mut target, Side::Target).await?;
+    let facts = ServerFacts::read(&mut source).await?;
+    let target_facts = ServerFacts::read(&mut target).await?;
     let mut findings = facts.findings(Side::Source);
     findings.extend(target_facts.findings(Side::Target));
+    for (facts, side) in [(&facts, Side::Source), (&target_facts, Side::Target)] {
+        findings
+            .extend(facts.check_logged(side, spec.tables.iter().map(|it| it.database.as_str())));
+    }
     findings.extend(server::pair(&facts, &target_facts));
     for (session, side) in [(&mut source, Side::Source), (&mut target, Side::Target)] {
         findings.extend(server::check_privileges(session, side, spec).await?);
@@ -120,8 +124,11 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
 pub(crate) async fn check_server(
     session: &mut Session,
     side: Side,
+    database: &str,
 ) -> Result<Option<String>, MoveError> {
-    let findings = ServerFacts::read(session, side).await?.findings(side).into_iter();
+    let facts = ServerFacts::read(session).await?;
+    let findings =
+        facts.findings(side).into_iter().chain(facts.check_logged(side, [database].into_iter()));
     let blocking = findings.filter(|finding| finding.severity == Severity::Blocking);
     Ok(blocking.map(|finding| finding.to_string()).reduce(|all, one| format!("{all}; {one}")))
 }

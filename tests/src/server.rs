@@ -82,7 +82,7 @@ fn template(programs: &ServerBinaries) -> Result<Template> {
         .open(folder.join("lock"))
         .context("opening the template's lock")?;
     lock.lock().context("locking the template")?;
-    Ok(Template::prepare(programs, &folder.join("data"), &account(), &LOOPBACK)?)
+    Ok(Template::prepare(programs, &folder.join("data"), &account(), &LOOPBACK, &[])?)
 }
 
 impl Server {

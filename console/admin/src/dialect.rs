@@ -67,11 +67,13 @@ impl Dialect {
         Ok(Self::of(&version))
     }
 
-    /// The query for a server's `server_id` and executed GTIDs.
+    /// The query for a server's `server_id` and executed GTIDs. Gives no row if it may log without them.
     pub fn reached(self) -> &'static str {
         match self {
             Self::Mariadb => "SELECT @@global.server_id, @@global.gtid_binlog_pos",
-            Self::Mysql => "SELECT @@global.server_id, @@global.gtid_executed",
+            Self::Mysql => {
+                "SELECT @@global.server_id, @@global.gtid_executed WHERE @@gtid_mode = 'ON'"
+            }
         }
     }
 

@@ -4,6 +4,8 @@ use crate::error::OperationError;
 use mysql_async::{Conn, OptsBuilder, Row, SslOpts, Value, prelude::Queryable};
 use shardline_base::chain;
 use shardline_model::catalog::{Catalog, ServerAddress, Shard};
+use shardline_model::swap::INTERNAL_DATABASE;
+use shardline_mysql::binlog_filter::is_logged;
 use shardline_mysql::{account::Account, version::unsupported_server};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -101,11 +103,9 @@ impl Server {
             Err(_) => self.texts("SHOW BINARY LOG STATUS").await?,
         };
         let [_, _, only, ignored, ..] = &status.concat()[..] else { return Ok(Vec::new()) };
-        let lists = |list: &str, name: &str| format!(",{list},").contains(&format!(",{name},"));
-        let is_unlogged = |name: &&String| {
-            if only.is_empty() { lists(ignored, name) } else { !lists(only, name) }
-        };
-        Ok(catalog.databases.keys().filter(is_unlogged).cloned().collect())
+        let all =
+            [INTERNAL_DATABASE].into_iter().chain(catalog.databases.keys().map(String::as_str));
+        Ok(all.filter(|name| !is_logged(only, ignored, name)).map(str::to_owned).collect())
     }
 
     /// Refuses a primary whose replicas or archive would lack a database's changes.

@@ -4,10 +4,7 @@
 //! no alternative: MySQL goes on waiting, and so does MariaDB once the connection is closed.
 
 use crate::member::{Member, MemberError, ORDER_MAX};
-use shardline_binlog::{
-    Decoder, EventBody, EventHeader, EventKind, Family, Position, control::Checksum,
-    request::DumpFlags,
-};
+use shardline_binlog::{EventHeader, EventKind, Family, Position, request::DumpFlags};
 use shardline_mysql::{
     account::{Endpoint, endpoint},
     connection::{Connection, Error},
@@ -87,11 +84,7 @@ async fn read_to_end(connection: Connection, mut end: Position) -> Result<Positi
             EventKind::from_byte(header.kind) == Some(EventKind::Rotate) && header.end == 0
         });
         if starts_file {
-            let event = Decoder::new(Checksum::Crc32).decode(event);
-            let event = event.map_err(|error| Error::Binlog(error.to_string()))?;
-            if let EventBody::Rotate(rotate) = event.body {
-                end.file = rotate.file.to_string();
-            }
+            end.file = shardline_mysql::log_reader::rotation(event)?.file;
         }
         end.offset = events.offset();
     }

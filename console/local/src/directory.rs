@@ -26,8 +26,11 @@ const RUN: &str = "run.json";
 pub const CONSOLE_TOKEN: &str = "console.token";
 /// The time zone of servers that were recovered from a machine in another one.
 const ZONE: &str = "localtime";
+/// Exists if the servers were recovered from ones with `lower_case_table_names = 1`.
+pub const LOWER_CASE_NAMES: &str = "lower-case-names";
 /// The entries that Shardline may create in the directory; `purge` deletes these.
-const ENTRIES: [&str; 17] = [
+const ENTRIES: [&str; 18] = [
+    LOWER_CASE_NAMES,
     ZONE,
     CLAIM,
     "template",
@@ -364,6 +367,11 @@ impl ClusterDir {
                 path.display()
             ),
         ))
+    }
+
+    /// The options that all its servers need, from their initialization on.
+    pub fn fixed_options(&self) -> &'static [&'static str] {
+        if self.path(LOWER_CASE_NAMES).exists() { &["--lower-case-table-names=1"] } else { &[] }
     }
 
     /// The files that may set the named server's time zone: its own, and else the cluster's.

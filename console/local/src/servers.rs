@@ -81,6 +81,7 @@ impl Servers {
             sockets: folder.socket_folder(state)?,
             running: BTreeMap::new(),
         };
+        servers.tuning.options.extend(folder.fixed_options().iter().map(|it| (*it).to_owned()));
         for server in state.servers() {
             servers.start_one(folder, &server);
         }
@@ -389,9 +390,9 @@ pub(super) async fn prepare_folders(
 ) -> Result<(), Failure> {
     let data: Vec<_> = wanted.iter().map(|server| folder.shard_data(&server.name)).collect();
     let (programs, account) = (programs.clone(), account.clone());
-    let template = folder.path("template");
+    let (template, options) = (folder.path("template"), folder.fixed_options());
     let work = tokio::task::spawn_blocking(move || -> Result<(), Failure> {
-        let template = Template::prepare(&programs, &template, &account, &LOOPBACK)?;
+        let template = Template::prepare(&programs, &template, &account, &LOOPBACK, options)?;
         std::thread::scope(|scope| {
             let copies: Vec<_> = data
                 .iter()

@@ -25,6 +25,7 @@ impl Template {
         path: &Path,
         account: &Account,
         places: &[&str],
+        options: &[&str],
     ) -> Result<Self, LocalError> {
         if let Some(creator) = incompatible_creator(path, &programs.version) {
             let (server, version) = (programs.server.clone(), programs.version.clone());
@@ -40,7 +41,7 @@ impl Template {
             // other servers, so it needs its own.
             let temporary = path.with_extension("tmp");
             fs::create_dir_all(&temporary).map_err(LocalError::file("create", &temporary))?;
-            let made = initialize(programs, &draft, &sql_file, &temporary);
+            let made = initialize(programs, &draft, &sql_file, &temporary, options);
             remove_if_there(&sql_file)?;
             remove_if_there(&temporary)?;
             made?;
@@ -87,6 +88,7 @@ fn initialize(
     path: &Path,
     sql_file: &Path,
     temporary: &Path,
+    options: &[&str],
 ) -> Result<(), LocalError> {
     let mut command = match &programs.installer {
         Installer::Script(script) => {
@@ -114,7 +116,7 @@ fn initialize(
     };
     // The installer must not notify systemd, which may be waiting for the real server.
     command.env_remove("NOTIFY_SOCKET");
-    command.arg(format!("--tmpdir={}", temporary.display()));
+    command.arg(format!("--tmpdir={}", temporary.display())).args(options);
     if running_as_root() {
         command.arg("--user=root");
     }

@@ -209,6 +209,7 @@ impl ControlPlane {
         let mut is_mariadb = true;
         for one in catalog.shards.values() {
             let mut server = self.server(&one.name, &one.primary).await?;
+            server.refuse_binlog_filter(catalog).await?;
             let sql = format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ({names}, 'version')");
             for row in server.texts(&sql).await? {
                 let [name, value] = row.as_slice() else { continue };

@@ -254,7 +254,7 @@ pub fn exec_server(name: &str) -> Failure {
             fs::create_dir_all(folder)
                 .map_err(shardline_local::LocalError::file("create", folder))?;
         }
-        Template::prepare(&programs, &settings.data_dir, &account, &EVERYWHERE)?;
+        Template::prepare(&programs, &settings.data_dir, &account, &EVERYWHERE, &[])?;
         let mut command = Command::new(&programs.server);
         command.args(settings.arguments(&programs));
         Ok(command)

@@ -14,7 +14,7 @@ use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
 use shardline_local::{
     Account, ServerBinaries,
-    directory::{ClusterDir, ClusterDirState},
+    directory::{ClusterDir, ClusterDirState, LOWER_CASE_NAMES},
 };
 use shardline_meta_client::MetaClient;
 use shardline_model::{
@@ -63,12 +63,15 @@ pub(super) fn check(
 
 /// A replay needs each original's system time zone. Afterwards all servers get their sessions' zone,
 /// which thereby also applies after a restart, and on new servers.
-fn write_time_zones(past: &RecoveryPlan, folder: &ClusterDir) -> io::Result<()> {
+fn write_startup_settings(past: &RecoveryPlan, folder: &ClusterDir) -> io::Result<()> {
     let write = |path: &Path, rules: &ZoneRules| {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         fs::write(path, rules.to_tzif()).and_then(|()| fs::File::open(path)?.sync_all())
     };
-    let all = past.time_zones();
+    let all = past.startup_settings();
+    if all.iter().any(|it| it.1.lower_case_names) {
+        fs::File::create(folder.path(LOWER_CASE_NAMES))?.sync_all()?;
+    }
     let shared = all.first().map(|it| &it.1.default).filter(|it| !it.is_local());
     for (shard, zones) in &all {
         let [own, of_cluster] = folder.zone_files(shard);
@@ -87,8 +90,8 @@ pub(super) async fn unpack(
     programs: &ServerBinaries,
     account: &Account,
 ) -> Result<(), Failure> {
-    write_time_zones(past, folder).map_err(|error| {
-        Failure::new(ExitReason::Failed, format!("cannot write the servers' time zone: {error}"))
+    write_startup_settings(past, folder).map_err(|error| {
+        Failure::new(ExitReason::Failed, format!("cannot write the servers' settings: {error}"))
     })?;
     let (past, folder) = (past.clone(), folder.clone());
     let (programs, account) = (programs.clone(), account.clone());

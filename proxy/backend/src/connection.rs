@@ -70,6 +70,8 @@ pub struct BackendConnection {
     scratch: bool,
     kept_tables: KeptTables,
     pub(super) told: PacketSessionState,
+    /// Whether it writes full row images to the binlog. `SET GLOBAL` changes only later connections.
+    pub logs_rows: bool,
     /// The account that the connection is logged in with.
     login: Option<Login>,
     /// The registration that lets the pool abort the connection when the primary changes.
@@ -106,6 +108,7 @@ impl BackendConnection {
             scratch: false,
             kept_tables: KeptTables::default(),
             told: PacketSessionState::default(),
+            logs_rows: false,
             login: None,
             cuttable: None,
         }

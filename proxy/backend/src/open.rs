@@ -1,7 +1,7 @@
 //! Opens a pool's connections, with the current session login and to the current primary.
 
 use crate::{
-    BackendError, ConnClass, config::BackendAccount, connect::connect,
+    BackendError, ConnClass, TextLimits, config::BackendAccount, connect::connect,
     connection::BackendConnection, failover_wait::read_only, logins::Login, pool::ShardPool,
     pool_set::KillKind,
 };
@@ -85,7 +85,9 @@ impl ShardPool {
         &self,
         class: ConnClass,
     ) -> Result<BackendConnection, BackendError> {
-        let connection = self.log_in(class).await?;
+        let mut connection = self.log_in(class).await?;
+        let logged = connection.query_rows(LOGS_ROWS, TextLimits::default()).await?;
+        connection.logs_rows = !logged.rows.is_empty();
         if let Some(gate) = self.config().gate.clone() {
             gate.admit_clients(self.home()).await.map_err(|reason| self.no_login(reason))?;
         }
@@ -123,6 +125,10 @@ impl ShardPool {
         BackendError::Connect { name, address, reason, server: None, at_login: false }
     }
 }
+
+/// Returns a row if the connection's changes can be compensated from the binlog.
+const LOGS_ROWS: &[u8] = b"SELECT 1 FROM DUAL WHERE @@sql_log_bin AND @@binlog_format = 'ROW' \
+    AND @@binlog_row_image = 'FULL' /*!80003 AND @@binlog_row_value_options = '' */";
 
 /// Maximum login attempts for one connection.
 const LOGINS_MAX: usize = 3;

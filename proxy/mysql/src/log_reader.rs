@@ -56,13 +56,8 @@ impl LogReader {
                     return Ok(BinlogItem::Heartbeat);
                 }
                 Some(EventKind::Rotate) if header.end == 0 || header.flags.is_artificial() => {
-                    let event = Decoder::new(Checksum::Crc32).decode(event);
-                    let event = event.map_err(|error| unreadable(error.to_string()))?;
-                    if let EventBody::Rotate(rotate) = event.body {
-                        self.at =
-                            Position { file: rotate.file.to_string(), offset: rotate.position };
-                        return Ok(BinlogItem::File(self.at.clone()));
-                    }
+                    self.at = rotation(event)?;
+                    return Ok(BinlogItem::File(self.at.clone()));
                 }
                 // A dump that starts within a file repeats the file's first events.
                 Some(EventKind::FormatDescription | EventKind::StartEncryption)
@@ -89,4 +84,17 @@ impl LogReader {
             }
         }
     }
+}
+
+/// The position that a rotate event names. It has a checksum only if the previous file has them.
+///
+/// # Errors
+/// It is no such event.
+pub fn rotation(event: Bytes) -> Result<Position, Error> {
+    let decode = |checksum| match Decoder::new(checksum).decode(event.clone()).ok()?.body {
+        EventBody::Rotate(it) => Some(Position { file: it.file.to_string(), offset: it.position }),
+        _ => None,
+    };
+    let found = decode(Checksum::Crc32).or_else(|| decode(Checksum::None));
+    found.ok_or_else(|| Error::Binlog("a rotate event is corrupt".to_owned()))
 }

@@ -5,6 +5,7 @@ use futures_util::{StreamExt, stream::FuturesOrdered};
 use shardline_base::Shutdown;
 use shardline_model::session_defaults::SYNTAX_MODES;
 use std::{
+    collections::HashMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -16,8 +17,10 @@ use tokio::sync::watch;
 /// Interval between reads, and while no server has responded.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-const READ: &str = "SHOW GLOBAL VARIABLES \
-     WHERE Variable_name IN ('sql_mode', 'tx_isolation', 'transaction_isolation')";
+/// If one of these changes, the pooled connections that have its old value are closed.
+const READ: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('binlog_format', 'binlog_row_image', \
+     'binlog_row_value_options', 'default_week_format', 'div_precision_increment', 'lc_time_names', \
+     'sql_mode', 'time_zone', 'transaction_isolation', 'tx_isolation')";
 
 /// The settings of the first shard that responds.
 #[derive(Debug, Default)]
@@ -54,13 +57,13 @@ impl ServerDefaults {
     }
 
     fn observe(&self, name: &[u8], value: &str, is_first: bool) {
-        if name != b"sql_mode" {
+        if name.ends_with(b"_isolation") {
             let level = Isolation::of(value);
             self.has_isolation_differed.fetch_or(level != Isolation::RepeatableRead, Relaxed);
             if is_first {
                 self.isolation.store(level as usize, Relaxed);
             }
-        } else if is_first {
+        } else if is_first && name == b"sql_mode" {
             self.sql_mode.send_replace(Some(value.to_owned()));
         }
     }
@@ -70,17 +73,22 @@ impl ServerDefaults {
 pub async fn follow(distributed: Arc<Distributed>, stop: Shutdown) {
     let Distributed { control, meta, server_defaults, .. } = &*distributed;
     let poll = async {
+        let mut known = HashMap::new();
         loop {
             let shards = meta.catalog().shard_ids();
-            let mut reads =
-                FuturesOrdered::from_iter(shards.into_iter().map(|it| control.query(it, READ)));
+            let mut reads = FuturesOrdered::from_iter(
+                shards.into_iter().map(|it| async move { (it, control.query(it, READ).await) }),
+            );
             let mut is_first = true;
-            while let Some(result) = reads.next().await {
+            while let Some((shard, result)) = reads.next().await {
                 let Ok(result) = result else { continue };
                 for row in result.rows.iter().rev() {
                     if let [Some(name), Some(value)] = &row[..] {
                         server_defaults.observe(name, &String::from_utf8_lossy(value), is_first);
                     }
+                }
+                if known.insert(shard, result.rows.clone()).is_some_and(|old| old != result.rows) {
+                    control.pools.retire_connections(Some(shard));
                 }
                 is_first = false;
             }

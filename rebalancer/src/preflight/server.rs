@@ -9,7 +9,8 @@ use crate::{
     table::Table,
 };
 use shardline_binlog::{Family, literal};
-use shardline_mysql::connection::text;
+use shardline_model::swap::INTERNAL_DATABASE;
+use shardline_mysql::{binlog_filter::is_logged, connection::text, version::status_statement};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Minimum binlog retention; it should cover the time for which a move may be paused.
@@ -26,7 +27,7 @@ pub(super) struct ServerFacts {
 }
 
 impl ServerFacts {
-    pub(super) async fn read(session: &mut Session, side: Side) -> Result<Self, MoveError> {
+    pub(super) async fn read(session: &mut Session) -> Result<Self, MoveError> {
         const NAMES: &str = "'log_bin', 'binlog_format', 'binlog_row_image', 'binlog_row_metadata', \
             'binlog_row_value_options', 'binlog_expire_logs_seconds', 'expire_logs_days', \
             'binlog_order_commits', 'max_binlog_size', 'max_allowed_packet', 'read_only', \
@@ -36,9 +37,15 @@ impl ServerFacts {
         let rows = session.one(WHAT, &sql).await?.rows;
         let pair = |row| Some((text(row, 0)?.to_lowercase(), text(row, 1)?));
         let mut variables: BTreeMap<String, String> = rows.iter().filter_map(pair).collect();
-        let status = crate::binlog_stream::end_of_log(session, side).await;
-        if matches!(status, Err(MoveError::Answer { .. })) {
-            variables.insert("log_bin".into(), "OFF".into());
+        // The check of the privileges reports a refusal.
+        match session.one(WHAT, status_statement(session.version())).await {
+            Err(MoveError::Refused { .. }) => {}
+            status => {
+                let status = status?;
+                variables.extend(status.rows.is_empty().then(|| ("log_bin".into(), "OFF".into())));
+                variables.extend(status.text(2).map(|it| ("binlog_do_db".into(), it)));
+                variables.extend(status.text(3).map(|it| ("binlog_ignore_db".into(), it)));
+            }
         }
         Ok(Self { family: session.family(), version: session.version().to_owned(), variables })
     }
@@ -118,6 +125,23 @@ impl ServerFacts {
             ));
         }
         findings
+    }
+
+    /// Checks that the binlog has the changes of these databases, and the copy's own markers.
+    pub(super) fn check_logged<'a>(
+        &self,
+        side: Side,
+        databases: impl Iterator<Item = &'a str>,
+    ) -> Option<Finding> {
+        let (only, ignored) = (self.get("binlog_do_db"), self.get("binlog_ignore_db"));
+        let database =
+            databases.chain([INTERNAL_DATABASE]).find(|it| !is_logged(only, ignored, it))?;
+        Some(Finding::blocking(
+            "binlog",
+            format!("the {side}"),
+            format!("the server does not log the changes of database {database}"),
+            "restart it without binlog_do_db and binlog_ignore_db",
+        ))
     }
 
     fn retention(&self, place: &str) -> Option<Finding> {

@@ -121,7 +121,9 @@ impl ShardLink {
 
     /// Creates an empty shadow table, and records where its changes begin.
     async fn create(&mut self, mut session: Session) -> Result<(), MoveError> {
-        if let Some(problems) = preflight::check_server(&mut session, SIDE).await? {
+        if let Some(problems) =
+            preflight::check_server(&mut session, SIDE, &self.job.table.database).await?
+        {
             return Err(MoveError::Step {
                 id: self.job.names.id.clone(),
                 step: "begin",

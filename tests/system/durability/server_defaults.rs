@@ -1,8 +1,9 @@
 //! A server's global defaults neither undo a commit nor shorten a copy.
 
-use crate::operations::json;
+use super::restarted_history::wait_until_archived;
+use crate::operations::{ends_with, json};
 use anyhow::{Result, ensure};
-use shardline_tests::{UpCluster, sql};
+use shardline_tests::{UpCluster, server, sql};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_and_copies_ignore_them() -> Result<()> {
@@ -67,5 +68,57 @@ async fn statements_are_read_in_the_global_sql_mode() -> Result<()> {
     }
     let mut user = sql::connect(cluster.options().user(Some("u")).pass(Some("secret"))).await?;
     ensure!(sql::error_of(&mut user, r#"SELECT "secret" FROM d.t"#).await? == 1143);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_branch_from_before_row_logging_is_not_prepared() -> Result<()> {
+    let yaml = "apiVersion: shardline/v1\nlocal: {options: ['--binlog-format=MIXED', '--loose-gtid-mode=OFF']}\n";
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(yaml)).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(
+        &mut client,
+        &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)"],
+    )
+    .await?;
+    let rows = Vec::from_iter((1..=20).map(|id| format!("INSERT INTO d.t VALUES ({id})")));
+    sql::run(&mut client, &rows).await?;
+    sql::run(&mut client, &["BEGIN", "DELETE FROM d.t WHERE id BETWEEN 1 AND 20"]).await?;
+    for shard in ["s1", "s2"] {
+        sql::run(&mut cluster.connect_shard(shard).await?, &["SET GLOBAL binlog_format = ROW"])
+            .await?;
+    }
+    ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await? == "20");
+    sql::run(&mut client, &["DELETE FROM d.t"]).await?;
+
+    if server::is_mysql() {
+        ensure!(ends_with(&cluster, 4, &["backup", "archive", "set"]).await?.contains("gtid_mode"));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlogged_tables_do_not_move_and_files_need_no_checksums() -> Result<()> {
+    let yaml = "apiVersion: shardline/v1\nlocal: {options: ['--binlog-ignore-db=d', '--binlog-checksum=NONE']}\n";
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(yaml)).await?;
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    for _ in 0..2 {
+        sql::run(
+            &mut cluster.connect_shard("s1").await?,
+            &["FLUSH BINARY LOGS", "DROP DATABASE IF EXISTS e"],
+        )
+        .await?;
+        wait_until_archived(&cluster.dir().join("backups/archive")).await?;
+    }
+
+    let mut client = cluster.connect().await?;
+    sql::run(
+        &mut client,
+        &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) SINGLE ON s1"],
+    )
+    .await?;
+    let refused = sql::run(&mut client, &["ALTER TABLE d.t SINGLE ON s2"]).await;
+    ensure!(format!("{refused:?}").contains("does not log"), "{refused:?}");
     Ok(())
 }

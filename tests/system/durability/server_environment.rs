@@ -118,6 +118,9 @@ async fn archive_follows_a_primary_that_was_seeded_by_a_copy() -> Result<()> {
     )
     .await?;
     let mut primary = cluster.connect_shard("s1").await?;
+    let idle_domain =
+        ["SET @a = 1 /*M! , gtid_domain_id = 5 */", "CREATE DATABASE IF NOT EXISTS d"];
+    sql::run(&mut primary, &idle_domain).await?;
     sql::run(&mut primary, &["FLUSH BINARY LOGS"]).await?;
     wait::until("the first binlog is purged", HANG, async || {
         sql::run(
@@ -161,5 +164,37 @@ async fn archive_follows_a_primary_that_was_seeded_by_a_copy() -> Result<()> {
         recovered = UpCluster::start(&["--archive", &own.to_string_lossy()], None).await?;
     }
     ensure!(sql::value(&mut recovered.connect().await?, "SELECT COUNT(*) FROM d.t").await? == "2");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_keeps_lower_case_table_names() -> Result<()> {
+    // MySQL takes this setting only when it is initialized.
+    let mut cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    cluster.stop().await?;
+    ensure!(cluster.command("down", &["--purge"]).await?.status.success());
+    shardline_local::directory::ClusterDir::open_or_take(&cluster.dir())
+        .map_err(|it| anyhow::anyhow!("{it:?}"))?;
+    std::fs::write(cluster.dir().join(shardline_local::directory::LOWER_CASE_NAMES), "")?;
+    cluster.restart(&["--shards", "1", "--compute", "0"]).await?;
+
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE d", "CREATE TABLE d.Camel (id INT PRIMARY KEY)"])
+        .await?;
+    let archive = cluster.dir().join("backups/archive");
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    wait_until_archived(&archive).await?;
+    sql::run(&mut client, &["INSERT INTO d.Camel VALUES (7)"]).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    json(
+        &cluster,
+        &["restore", "start", backup["id"].as_str().context("an id")?, "--overwrite", "--yes"],
+    )
+    .await?;
+    wait_until_archived(&archive).await?;
+
+    let recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+    let query = "SELECT id + @@lower_case_table_names FROM d.Camel";
+    ensure!(sql::value(&mut recovered.connect().await?, query).await? == "8");
     Ok(())
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
 use shardline_base::Shutdown;
 use shardline_binlog::{
+    EventKind,
     gtid::{
         GtidPosition,
         executed::{ExecutedGtids, Gtid},
@@ -117,11 +118,14 @@ impl Follower {
     /// Copies the binlog until the server is no longer the primary.
     async fn follow(&self, shard: &Shard, stop: &Shutdown) -> Result<(), OperationError> {
         let mut server = Server::connect_primary(shard, &self.account).await?;
+        let dialect = Dialect::of_server(&mut server).await?;
+        if server.rows(dialect.reached()).await?.is_empty() {
+            return Err(without_gtids());
+        }
         let begin = match self.resume(&mut server).await? {
             Some(begin) => begin,
             None => self.begin(&mut server).await?,
         };
-        let is_mysql = Dialect::of_server(&mut server).await? == Dialect::Mysql;
         drop(server);
         let RunStart { run, at, reached } = begin;
         tracing::info!(shard = shard.name, run = run.number, %at, "archiving binlog");
@@ -149,7 +153,7 @@ impl Follower {
                 if copy.synced.elapsed() >= SYNC_PAUSE {
                     copy.sync()?;
                 }
-                if is_mysql && checked.elapsed() >= UNLOGGED_PAUSE {
+                if dialect == Dialect::Mysql && checked.elapsed() >= UNLOGGED_PAUSE {
                     self.check_all_logged(shard, &copy.reached).await?;
                     checked = Instant::now();
                 }
@@ -189,7 +193,8 @@ impl Follower {
         let Some(run) = self.place.runs(self.shard)?.pop() else { return Ok(None) };
         let Some(last) = self.place.logs(self.shard, run.number).pop() else { return Ok(None) };
         let file = last.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let Some(extent) = scan_extent(&last, None).ok().filter(|extent| extent.begun) else {
+        let Some(extent) = scan_extent(&last, None).ok().filter(|it| it.begun && !it.has_anonymous)
+        else {
             return Ok(None);
         };
         let dialect = Dialect::of_server(server).await?;
@@ -309,6 +314,13 @@ impl Follower {
         }
         Ok(true)
     }
+}
+
+fn without_gtids() -> OperationError {
+    OperationError::precondition(
+        "no_log",
+        "a transaction without a GTID cannot be replayed; set gtid_mode = ON",
+    )
 }
 
 /// The position from which a run is copied.
@@ -445,6 +457,12 @@ impl<'a> BinlogWriter<'a> {
             ));
         };
         file.write_all(event).map_err(|error| disk(&error))?;
+        // It stays in the file, so that this run is never resumed.
+        if event.get(4).and_then(|kind| EventKind::from_byte(*kind))
+            == Some(EventKind::AnonymousGtid)
+        {
+            return Err(without_gtids());
+        }
         // A GTID event starts a transaction, so the previous one is complete.
         if let Some(gtid) = Gtid::of_event(event) {
             self.end_transaction();

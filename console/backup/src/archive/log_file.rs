@@ -93,6 +93,8 @@ pub(super) struct BinlogExtent {
     pub(super) end: u64,
     /// Whether the requested transaction is whole in the file, or in its starting GTID list.
     pub(super) found: bool,
+    /// Whether a transaction has no GTID.
+    pub(super) has_anonymous: bool,
 }
 
 impl BinlogExtent {
@@ -146,6 +148,7 @@ pub(super) fn scan_extent(
                 | EventKind::AnnotateRows
                 | EventKind::RowsQuery,
             ) => is_whole = false,
+            Some(EventKind::AnonymousGtid) => extent.has_anonymous = true,
             Some(EventKind::Query) => {
                 let body = decoder.decode(event).map(|event| event.body);
                 is_whole = !matches!(body, Ok(EventBody::Query(it)) if it.is("BEGIN") || it.starts_with("SAVEPOINT"));

@@ -30,6 +30,8 @@ const WAITING_MAX: usize = 600;
 #[derive(Default)]
 pub(super) struct PointRecorder {
     servers: BTreeMap<ShardId, (ServerAddress, Server, Dialect)>,
+    /// The databases that these servers are known to log.
+    databases: Vec<String>,
     waiting: VecDeque<RecoveryPoint>,
     last: Option<RecoveryPoint>,
     /// Unix milliseconds up to which the cluster still matched the last point.
@@ -52,12 +54,14 @@ async fn query_position(
     shard: Arc<Shard>,
     known: Option<(ServerAddress, Server, Dialect)>,
     account: &Account,
+    catalog: &Catalog,
 ) -> Result<(ShardId, (ServerAddress, Server, Dialect), u32, ExecutedGtids), OperationError> {
     let (mut server, dialect) = match known {
         Some((address, server, dialect)) if address == shard.primary => (server, dialect),
         _ => {
             let mut server = Server::connect_primary(&shard, account).await?;
             let dialect = Dialect::of_server(&mut server).await?;
+            server.refuse_binlog_filter(catalog).await?;
             (server, dialect)
         }
     };
@@ -67,7 +71,7 @@ async fn query_position(
     let (id, gtid) = understood.ok_or_else(|| {
         OperationError::failed(
             "position",
-            format!("shard {} did not return a valid GTID position", shard.name),
+            format!("shard {} has no GTID position; MySQL needs gtid_mode = ON", shard.name),
         )
     })?;
     Ok((shard.id, (shard.primary.clone(), server, dialect), id, gtid))
@@ -97,10 +101,14 @@ impl PointRecorder {
         followers: &BTreeMap<ShardId, Arc<Follower>>,
     ) -> Result<(Option<RecoveryPoint>, Catalog), OperationError> {
         let mut catalog = Catalog::clone(&meta.catalog());
+        if !catalog.databases.keys().eq(&self.databases) {
+            self.databases = catalog.databases.keys().cloned().collect();
+            self.servers.clear();
+        }
         let at_ms = now_ms();
         let asked = catalog.shards.values().map(|shard| {
             let known = self.servers.remove(&shard.id);
-            tokio::time::timeout(ASK_MAX, query_position(shard.clone(), known, account))
+            tokio::time::timeout(ASK_MAX, query_position(shard.clone(), known, account, &catalog))
         });
         let asked = futures_util::future::join_all(asked).await;
         let late =

@@ -15,13 +15,13 @@ use super::{
     server_programs,
     tools::{LoginFile, Tool, Toolset},
 };
-use crate::server_dump::{environment::ServerZones, views::resolve_placeholders};
+use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
 use shardline_admin::{
     dialect::Dialect,
     error::OperationError,
     server::{Server, number},
 };
-use shardline_binlog::gtid::executed::ExecutedGtids;
+use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
 use shardline_local::{self as local, ServerBinaries};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
@@ -135,12 +135,12 @@ impl RecoveryPlan {
         shards.map(|shard| (shard.name.clone(), self.catalog.is_compute_node(shard.id))).collect()
     }
 
-    /// The time zones of each shard's server, by the shard's name, if its dump has them.
-    pub fn time_zones(&self) -> Vec<(String, ServerZones)> {
+    /// The settings of each shard's server, by the shard's name, if its dump has them.
+    pub fn startup_settings(&self) -> Vec<(String, StartupSettings)> {
         let zones = self.routes.iter().filter_map(|(shard, route)| {
             let file = File::open(self.place.environment(*shard, route.base.began_ms));
             let script = BufReader::new(file.and_then(zstd::Decoder::new).ok()?);
-            Some((self.catalog.shard_name(*shard), ServerZones::of_script(script)?))
+            Some((self.catalog.shard_name(*shard), StartupSettings::of_script(script)?))
         });
         zones.collect()
     }
@@ -317,7 +317,9 @@ impl RecoveryPlan {
                 reader.arg(format!("--include-gtids={wanted}"));
             }
             (from, to) => {
-                reader.arg("--skip-annotate-row-events");
+                // Its own check of the range fails for a replication domain that is idle.
+                reader.args(["--skip-annotate-row-events", "--loose-skip-gtid-strict-mode"]);
+                let to = without_idle_domains(to, from);
                 let from = from.to_string();
                 if !from.is_empty() {
                     reader.arg(format!("--start-position={from}"));
@@ -375,13 +377,15 @@ impl RecoveryPlan {
 
     /// Verifies that a shard has reached its target GTID position.
     async fn check(&self, shard: ShardId, server: &mut Server) -> Result<(), OperationError> {
-        let has_logs = self.routes.get(&shard).is_some_and(|route| !route.stretches.is_empty());
+        let Some(first) = self.routes.get(&shard).and_then(|route| route.stretches.first()) else {
+            return Ok(());
+        };
         let dialect = Dialect::of_server(server).await?;
         let rows = server.texts(dialect.reached()).await?;
         let at = rows.first().and_then(|row| row.get(1)?.parse().ok());
         let at: ExecutedGtids = at.unwrap_or_default();
         match self.point.shards.get(&shard) {
-            Some(wanted) if has_logs && !at.has(&wanted.gtid) => {
+            Some(wanted) if !at.has(&without_idle_domains(&wanted.gtid, &first.from)) => {
                 let message =
                     format!("shard {shard} was restored to {at} instead of {}", wanted.gtid);
                 Err(OperationError::failed("incomplete", message))
@@ -389,6 +393,13 @@ impl RecoveryPlan {
             _ => Ok(()),
         }
     }
+}
+
+/// The MariaDB replication domains of `to` that have transactions after `from`.
+fn without_idle_domains(to: &ExecutedGtids, from: &ExecutedGtids) -> ExecutedGtids {
+    let ExecutedGtids::Mariadb(position) = to else { return to.clone() };
+    let active = position.iter().filter(|it| !from.has(&ExecutedGtids::of(Gtid::Mariadb(*it))));
+    ExecutedGtids::Mariadb(active.collect())
 }
 
 /// Fails on any error that the client has passed over, except for a trigger that names a dropped
@@ -401,7 +412,10 @@ fn check_client_errors(tool: Tool, log: &Path) -> Result<(), OperationError> {
         if error.starts_with("ERROR 1054 ") && is_of_trigger {
             tracing::warn!(%error, "skipped a trigger that was invalid; drop or replace it");
         } else if error.starts_with("ERROR") {
-            return Err(tool.failed(&error));
+            return Err(tool.failed(&error).hint(
+                "if the original's servers had plugins, keys or other settings, run `up --archive` \
+                 with a --config file that has them in local.options",
+            ));
         }
     }
     Ok(())

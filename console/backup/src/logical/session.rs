@@ -121,6 +121,8 @@ impl Session {
             .map_err(|error| refused(chain(&error)))?;
         let mut session = Self { connection };
         session.run(SETTINGS).await?;
+        // Otherwise a TIMESTAMP without a default would get one, and ON UPDATE.
+        let _ = session.run("SET explicit_defaults_for_timestamp = 1").await;
         // An existing table need not pass these checks. On MySQL, the account may lack the privilege.
         let _ = session.run("SET innodb_strict_mode = 0").await;
         Ok(session)

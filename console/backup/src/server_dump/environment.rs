@@ -30,21 +30,23 @@ pub const VARIABLES: [&str; 6] = [
 ];
 
 /// Starts the first line of a script in format 1.
-const ZONES_MARK: &str = "-- zones 1: ";
+const STARTUP_MARK: &str = "-- startup 1: ";
 
-/// The time zones that a server's data and binlog refer to without their names.
+/// What a server's data and binlog depend on, and no statement can set for good.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ServerZones {
-    /// Its machine's.
+pub struct StartupSettings {
+    /// Its machine's time zone.
     pub system: ZoneRules,
-    /// Its sessions'.
+    /// Its sessions' time zone.
     pub default: ZoneRules,
+    /// Whether `lower_case_table_names` is 1.
+    pub lower_case_names: bool,
 }
 
-impl ServerZones {
+impl StartupSettings {
     /// Reads them from a script. Those of earlier releases have none.
     pub(crate) fn of_script(script: impl std::io::BufRead) -> Option<Self> {
-        serde_json::from_str(script.lines().next()?.ok()?.strip_prefix(ZONES_MARK)?).ok()
+        serde_json::from_str(script.lines().next()?.ok()?.strip_prefix(STARTUP_MARK)?).ok()
     }
 }
 
@@ -82,11 +84,13 @@ pub(crate) fn write_script(
 ) -> Result<(), OperationError> {
     super::block_on(async {
         let mut source = Source::open(address, account).await?;
-        let zones = ServerZones {
+        let settings = StartupSettings {
+            lower_case_names: texts::<1>(&source.row("SELECT @@lower_case_table_names").await?)
+                == ["1"],
             system: ZoneRules::read(&mut source, "'SYSTEM'").await?,
             default: ZoneRules::read(&mut source, "@@global.time_zone").await?,
         };
-        writeln!(out, "{ZONES_MARK}{}", serde_json::json!(zones))
+        writeln!(out, "{STARTUP_MARK}{}", serde_json::json!(settings))
             .map_err(|it| source.failed(it))?;
 
         let sink = &mut Script(out);
@@ -111,7 +115,7 @@ mod tests {
     #[test]
     fn format_1_gives_zone_files() {
         let zones =
-            ServerZones::of_script(&include_bytes!("environment-1.sql")[..]).expect("zones");
+            StartupSettings::of_script(&include_bytes!("environment-1.sql")[..]).expect("zones");
         let offsets = |rules: ZoneRules| {
             let zone = jiff::tz::TimeZone::tzif("test", &rules.to_tzif()).expect("a valid file");
             [1, 1_585_443_599, 1_585_443_600]

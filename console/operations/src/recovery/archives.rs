@@ -232,6 +232,19 @@ impl Recovery {
     ) -> Result<ArchiveView, OperationError> {
         settings.check()?;
         self.check_vacant(&settings).await?;
+        for shard in self.control.catalog().shards.values() {
+            let position = async {
+                let mut server = self.control.server(&shard.name, &shard.primary).await?;
+                let query =
+                    shardline_admin::dialect::Dialect::of_server(&mut server).await?.reached();
+                server.rows(query).await
+            };
+            if position.await.is_ok_and(|rows| rows.is_empty()) {
+                let message =
+                    format!("an archive needs gtid_mode = ON, which shard {} lacks", shard.name);
+                return Err(OperationError::precondition("no_log", message));
+            }
+        }
         let known = self.archive_settings().map(|kept| kept.version);
         let noted = StoredArchiveSettings { settings, since_unix_s: unix_s() };
         self.control.keep(ARCHIVE, ARCHIVE, known, &noted).await?;

@@ -36,6 +36,10 @@ impl Branches {
         Some(self.held.swap_remove(at))
     }
 
+    pub(crate) fn get(&self, shard: ShardId) -> Option<&PooledConnection> {
+        self.held.iter().find(|connection| connection.shard() == shard)
+    }
+
     pub(crate) fn get_mut(&mut self, shard: ShardId) -> Option<&mut PooledConnection> {
         self.held.iter_mut().find(|connection| connection.shard() == shard)
     }

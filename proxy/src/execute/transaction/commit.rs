@@ -266,6 +266,12 @@ impl Executor {
                     return Err(SqlError::commit_blocked_by(&cause));
                 }
             }
+            if self.branches.get(*shard).is_some_and(|it| !it.logs_rows) {
+                self.shared.pools.retire_connections(None);
+                let cause =
+                    format!("a change of the binlog settings on shard {}", self.shard_name(*shard));
+                return Err(SqlError::commit_blocked_by(&cause));
+            }
             // The anchor is never compensated.
             if *shard != anchor {
                 let tables = written.on(*shard).tables;

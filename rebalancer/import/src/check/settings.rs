@@ -153,9 +153,8 @@ async fn check_stream(
         }
         status => status?,
     };
-    let is_listed = |list: &str, database: &String| list.split(',').any(|name| name == database);
     for database in &settings.databases {
-        if is_listed(&ignored, database) || !(only.is_empty() || is_listed(&only, database)) {
+        if !shardline_mysql::binlog_filter::is_logged(&only, &ignored, database) {
             let message = format!("The source does not log the changes of {database}.");
             report.add(Obstacle, "binlog", message, "Remove binlog_do_db and binlog_ignore_db.");
         }

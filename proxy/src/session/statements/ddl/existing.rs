@@ -140,17 +140,24 @@ pub(super) async fn is_unregistered(shared: &Shared, name: &TableName) -> Result
 
 async fn unregistered(shared: &Shared, database: &str) -> Result<Unregistered, SqlError> {
     let sql = format!(
-        "SELECT table_schema, table_name, table_type FROM information_schema.tables WHERE table_schema = {}",
+        "SELECT table_schema, table_name, table_type, @@lower_case_table_names \
+         FROM information_schema.tables WHERE table_schema = {}",
         utf8_literal(database)
     );
     let mut found: BTreeMap<_, Vec<ShardId>> = BTreeMap::new();
     for shard in shards(shared) {
         for row in query(shared, shard, &sql).await? {
-            let [Some(schema), Some(name), Some(kind)] = row.as_slice() else { continue };
+            let [Some(schema), Some(name), Some(kind), Some(lower_case)] = row.as_slice() else {
+                continue;
+            };
             let catalog = shared.meta.catalog();
             let object =
                 super::change::object(&TableName { database: schema.clone(), table: name.clone() });
             let is_known = catalog.table(schema, name).is_some()
+                || (lower_case == "1"
+                    && catalog
+                        .tables()
+                        .any(|it| it.database == *schema && it.name.to_lowercase() == *name))
                 || catalog.schema_change_of(&object).is_some();
             if schema == database && !is_known {
                 found.entry((kind == "VIEW", name.clone())).or_default().push(shard);
