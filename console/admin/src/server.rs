@@ -110,6 +110,11 @@ impl Server {
 
     /// Refuses a primary whose replicas or archive would lack a database's changes.
     pub async fn refuse_binlog_filter(&mut self, catalog: &Catalog) -> Result<(), OperationError> {
+        if self.rows("SELECT 1 FROM DUAL WHERE @@log_bin").await?.is_empty() {
+            let message =
+                format!("a server of shard {} has no binlog; start it with log_bin", self.name);
+            return Err(OperationError::precondition("no_log", message));
+        }
         let Some(database) = self.unlogged_databases(catalog).await?.pop() else { return Ok(()) };
         let message = format!(
             "a server of shard {} does not log database {database}; remove binlog_do_db and binlog_ignore_db",

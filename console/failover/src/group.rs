@@ -523,8 +523,8 @@ impl GroupState {
             }
             if replica.status().is_some_and(ServerStatus::is_filtered) {
                 return Err(format!(
-                    "cannot promote a replica: {place} has a replication filter or lacks \
-                     log_slave_updates, and may have skipped writes that it acknowledged; \
+                    "cannot promote a replica: {place} has a replication filter or does not log \
+                     all updates, and may have skipped writes that it acknowledged; \
                      bring the primary back online, {REMEDY}"
                 ));
             }

@@ -13,8 +13,11 @@ use shardline_admin::{
     server::{login, number, place},
 };
 use shardline_base::chain;
-use shardline_model::catalog::ServerAddress;
-use shardline_mysql::account::Account;
+use shardline_model::{
+    catalog::{Catalog, ServerAddress},
+    swap::INTERNAL_DATABASE,
+};
+use shardline_mysql::{account::Account, binlog_filter::is_logged, version::status_statement};
 use std::{collections::HashMap, io, time::Duration};
 
 /// Timeout of a status probe.
@@ -52,6 +55,8 @@ pub struct Member {
     connection: Option<Conn>,
     /// What was read over this connection, which ends with the server process.
     instance: ServerInstance,
+    /// The server's `binlog_do_db` and `binlog_ignore_db`, once this connection has read them.
+    binlog_filter: Option<[String; 2]>,
     /// Whether reconnecting is disabled.
     is_pinned: bool,
     /// The dialect of the connected server.
@@ -66,6 +71,7 @@ impl Member {
             account,
             connection: None,
             instance: ServerInstance::default(),
+            binlog_filter: None,
             is_pinned: false,
             dialect: Dialect::default(),
         }
@@ -86,6 +92,7 @@ impl Member {
                 let version: Option<String> = connection.query_first("SELECT VERSION()").await?;
                 self.dialect = Dialect::of(&version.unwrap_or_default());
                 self.instance = ServerInstance::default();
+                self.binlog_filter = None;
                 connection
             }
         };
@@ -245,6 +252,24 @@ impl Member {
             read_only: shardline_wire::variable::is_on(read_only),
             ..ServerStatus::default()
         })
+    }
+
+    /// A database of the cluster that the server is known not to log, so that no replica would get it.
+    pub(super) async fn unlogged_database(
+        &mut self,
+        status: &ServerStatus,
+        catalog: &Catalog,
+    ) -> Option<String> {
+        // The query would wait for such commits.
+        if self.binlog_filter.is_none() && !status.has_waiting_commit && !status.disk_full {
+            let version = self.value("SELECT VERSION()").await.ok()??;
+            let mut row = self.ask(status_statement(&version), LOOK_MAX).await.ok()?.pop();
+            self.binlog_filter =
+                Some([2, 3].map(|at| text(row.as_mut().and_then(|it| it.take(at)))));
+        }
+        let [only, ignored] = self.binlog_filter.as_ref()?;
+        let mut all = catalog.databases.keys().map(String::as_str).chain([INTERNAL_DATABASE]);
+        all.find(|name| !is_logged(only, ignored, name)).map(str::to_owned)
     }
 
     /// Whether `sql` returns any rows.

@@ -112,7 +112,7 @@ pub struct Replication {
     pub broken: bool,
     /// Whether the SQL thread has stopped at an error.
     pub apply_failed: bool,
-    /// Whether its GTIDs may not describe its rows: it has a replication filter, or logs no updates.
+    /// Whether its tables or its binlog may lack changes, because of a filter or `log_slave_updates`.
     pub is_filtered: bool,
     /// Whether `MASTER_DELAY` is set.
     pub is_delayed: bool,

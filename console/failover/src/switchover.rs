@@ -11,9 +11,9 @@ use crate::{
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use shardline_admin::server::{Server, place};
+use shardline_admin::server::place;
 use shardline_model::{
-    catalog::{Catalog, ServerAddress, Shard},
+    catalog::{ServerAddress, Shard},
     change::Change,
     id::{Epoch, ShardId},
     sql::kill_connection,
@@ -184,15 +184,11 @@ impl Supervisor {
                 Ok(status)
                     if status.follows(&source) && record.server(&place(replica)).fork.is_none() =>
                 {
-                    let catalog = Catalog::clone(&self.meta.catalog());
-                    let logs_all = async {
-                        let mut server =
-                            Server::connect(&shard.name, replica, &member.account).await?;
-                        server.refuse_binlog_filter(&catalog).await
-                    };
-                    match logs_all.await {
-                        Ok(()) => return Ok((primary, member)),
-                        Err(error) => reasons.push(error.message),
+                    match member.unlogged_database(&status, &self.catalog()).await {
+                        None => return Ok((primary, member)),
+                        Some(name) => {
+                            reasons.push(format!("{} does not log database {name}", place(replica)))
+                        }
                     }
                 }
                 Ok(_) => {

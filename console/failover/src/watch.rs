@@ -6,7 +6,7 @@ use crate::{
     data_marks,
     group::{Command, FailoverLimits, GroupState},
     member::Member,
-    probe::{ServerProbe, ShardProbe},
+    probe::{ProbeOutcome, ServerProbe, ShardProbe},
     provision::needs_copy,
     rebuild::Rebuilds,
     record::GroupRecord,
@@ -40,6 +40,18 @@ pub(super) struct ShardWatcher {
     rebuilds: Rebuilds,
     /// Whether the shard cannot commit until a promotion or a rebuild.
     pub(super) needs_repair: bool,
+}
+
+/// A replica's binlog filter counts as a replication filter: its log would serve no other server.
+async fn probe_replica(member: &mut Member, catalog: &Catalog) -> ServerProbe {
+    let mut probe = member.look().await;
+    if let ProbeOutcome::Status(status) = &mut probe.answer
+        && member.unlogged_database(status, catalog).await.is_some()
+        && let Some(replication) = &mut status.replication
+    {
+        replication.is_filtered = true;
+    }
+    probe
 }
 
 impl ShardWatcher {
@@ -167,7 +179,7 @@ impl ShardWatcher {
             }
         }
         let (primary, replicas) = self.members.split_at_mut(1);
-        let mut replicas = join_all(replicas.iter_mut().map(Member::look)).await;
+        let mut replicas = join_all(replicas.iter_mut().map(|it| probe_replica(it, catalog))).await;
         let primary = primary[0].look().await;
         let zone = |address: &ServerAddress| catalog.zone_of(&address.host, address.port);
         let own = zone(&shard.primary);
@@ -247,7 +259,19 @@ impl ShardWatcher {
             }
             Command::Note(kind, text) => self.supervisor.note(shard, *kind, text).await,
             Command::Lead => {
-                self.claim(&shard.primary, &premise).await?.lead().await?;
+                let mut claim = self.claim(&shard.primary, &premise).await?;
+                let status = claim.status().await?;
+                if status.read_only
+                    && let Some(database) = claim.unlogged_database(&status, catalog).await
+                {
+                    let text = format!(
+                        "the primary stays read-only, because it does not log database {database}; \
+                         restart it without binlog_do_db and binlog_ignore_db"
+                    );
+                    self.supervisor.note(shard, NoteKind::Refused, &text).await;
+                    return Ok(());
+                }
+                claim.lead().await?;
                 tracing::info!(shard = %shard.name, "the primary is accepting writes");
             }
             Command::Follow(replica, acknowledges) => {

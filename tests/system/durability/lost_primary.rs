@@ -13,7 +13,7 @@ use shardline_tests::{
 };
 use std::{collections::BTreeMap, fs, io::Write};
 
-async fn start(options: &[&str]) -> Result<ReplicatedCluster> {
+pub(super) async fn start(options: &[&str]) -> Result<ReplicatedCluster> {
     let mut config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..ClusterConfig::default() };
     config.tuning.options.extend(options.iter().map(|option| (*option).to_owned()));
     let group = ReplicatedCluster::start(config).await?;

@@ -3,7 +3,7 @@
 use super::restarted_history::wait_until_archived;
 use crate::operations::{ends_with, json};
 use anyhow::{Result, ensure};
-use shardline_tests::{UpCluster, server, sql};
+use shardline_tests::{UpCluster, server, sql, timing::HANG, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_and_copies_ignore_them() -> Result<()> {
@@ -93,15 +93,15 @@ async fn a_branch_from_before_row_logging_is_not_prepared() -> Result<()> {
     sql::run(&mut client, &["DELETE FROM d.t"]).await?;
 
     if server::is_mysql() {
-        ensure!(ends_with(&cluster, 4, &["backup", "archive", "set"]).await?.contains("gtid_mode"));
+        ensure!(ends_with(&cluster, 5, &["backup", "archive", "set"]).await?.contains("gtid_mode"));
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unlogged_tables_do_not_move_and_files_need_no_checksums() -> Result<()> {
+async fn unlogged_tables_do_not_move_and_are_dumped_again() -> Result<()> {
     let yaml = "apiVersion: shardline/v1\nlocal: {options: ['--binlog-ignore-db=d', '--binlog-checksum=NONE']}\n";
-    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(yaml)).await?;
+    let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(yaml)).await?;
     json(&cluster, &["backup", "archive", "set"]).await?;
     for _ in 0..2 {
         sql::run(
@@ -120,5 +120,45 @@ async fn unlogged_tables_do_not_move_and_files_need_no_checksums() -> Result<()>
     .await?;
     let refused = sql::run(&mut client, &["ALTER TABLE d.t SINGLE ON s2"]).await;
     ensure!(format!("{refused:?}").contains("does not log"), "{refused:?}");
+
+    sql::run(&mut client, &["INSERT INTO d.t VALUES (7)"]).await?;
+    let archive = cluster.dir().join("backups/archive");
+    wait::until("the gap is recorded", HANG, async || {
+        ensure!(
+            ["shard-1", "shard-2"].iter().all(|it| archive.join(it).join("log-2.json").exists())
+        );
+        Ok(())
+    })
+    .await?;
+    cluster.stop().await?;
+    let plain = tempfile::NamedTempFile::new()?;
+    std::fs::write(&plain, "apiVersion: shardline/v1\nlocal: {options: []}\n")?;
+    cluster.restart(&["--config", &plain.path().to_string_lossy()]).await?;
+    wait_until_archived(&archive).await?;
+    let recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+    ensure!(sql::value(&mut recovered.connect().await?, "SELECT id FROM d.t").await? == "7");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlogged_databases_keep_a_server_from_being_primary() -> Result<()> {
+    let mut group = super::lost_primary::start(&[]).await?;
+    for server in [1, 2] {
+        group.server(0, server).kill().await?;
+        group.server(0, server).restart_with("--binlog-ignore-db=d").await?;
+        let options = group.server(0, server).options();
+        wait::until("it replicates", HANG, async || {
+            let status =
+                sql::rows(&mut sql::connect(options.clone()).await?, "SHOW REPLICA STATUS").await?;
+            ensure!(status.first().is_some_and(|row| row[10] == "Yes"));
+            Ok(())
+        })
+        .await?;
+    }
+    group.server(0, 0).kill().await?;
+    group.wait_journal(0, "does not log all updates").await?;
+    group.server(0, 0).restart_with("--binlog-ignore-db=d").await?;
+    group.wait_journal(0, "stays read-only").await?;
+    ensure!(group.primary(0).await? == 0);
     Ok(())
 }

@@ -198,3 +198,26 @@ async fn recovery_keeps_lower_case_table_names() -> Result<()> {
     ensure!(sql::value(&mut recovered.connect().await?, query).await? == "8");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_takes_a_new_dump_after_a_binlog_reset() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let archive = cluster.dir().join("backups/archive");
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    wait_until_archived(&archive).await?;
+    let writes = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (v TEXT)",
+        "INSERT INTO d.t VALUES (REPEAT('x', 60000))",
+    ];
+    sql::run(&mut cluster.connect().await?, &writes).await?;
+    wait_until_archived(&archive).await?;
+
+    let reset =
+        ["RESET /*M! MASTER */ /*!80200 BINARY LOGS AND GTIDS */", "INSERT INTO d.t VALUES ('y')"];
+    sql::run(&mut cluster.connect_shard("s1").await?, &reset).await?;
+    wait_until_archived(&archive).await?;
+    let recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+    ensure!(sql::value(&mut recovered.connect().await?, "SELECT COUNT(*) FROM d.t").await? == "2");
+    Ok(())
+}

@@ -355,6 +355,7 @@ async fn who_was_there_before_goes_on_and_others_can_be_killed() -> Result<()> {
     ensure!(waiting.await? == Some(1317), "it was not interrupted");
     // SET reads rows too.
     let held = bench.set(id, MoveState::Held).await.unwrap_or(held);
+    bench.acknowledged(held).await?;
     other.query_drop(format!("SET @v = (SELECT v FROM d.h WHERE id = {key})")).await?;
     ensure!(bench.found(id)?.since > held, "SET did not wait for the hold's end");
     ensure!(sql::value(&mut other, "SELECT @v").await? == "1", "SET read something else");

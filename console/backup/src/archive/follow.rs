@@ -18,7 +18,7 @@ use shardline_binlog::{
 };
 use shardline_meta_client::MetaClient;
 use shardline_model::{
-    catalog::{ServerAddress, Shard},
+    catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
     sql::quote_string,
 };
@@ -54,6 +54,10 @@ pub(super) struct FollowerProgress {
     pub(super) reached: ExecutedGtids,
     /// The number and final position of each recently finished run.
     ended: VecDeque<(u32, ExecutedGtids)>,
+    /// The last sampled position, and its run.
+    sampled: (u32, ExecutedGtids),
+    /// The run whose server has gone back behind that, as after `RESET MASTER`.
+    reset: Option<u32>,
     /// Why copying is currently failing, if it is.
     pub(super) trouble: Option<String>,
 }
@@ -66,6 +70,16 @@ impl FollowerProgress {
         }
         let ended = self.ended.iter().find(|(number, _)| *number == run);
         Some(ended.is_some_and(|(_, reached)| reached.has(gtid)))
+    }
+
+    /// The number of the run that a server's sampled position belongs to, if any.
+    pub(super) fn run_of_sample(&mut self, server_id: u32, gtid: &ExecutedGtids) -> Option<u32> {
+        let run = self.run.as_ref().filter(|run| run.server_id == server_id)?.number;
+        let (earlier_run, earlier) = std::mem::replace(&mut self.sampled, (run, gtid.clone()));
+        if earlier_run == run && !gtid.has(&earlier) {
+            self.reset = Some(run);
+        }
+        (self.reset != Some(run)).then_some(run)
     }
 
     /// Marks the current run as finished.
@@ -122,6 +136,7 @@ impl Follower {
         if server.rows(dialect.reached()).await?.is_empty() {
             return Err(without_gtids());
         }
+        let mut databases = self.check_filter(&mut server).await?;
         let begin = match self.resume(&mut server).await? {
             Some(begin) => begin,
             None => self.begin(&mut server).await?,
@@ -137,7 +152,7 @@ impl Follower {
         let mut copy = BinlogWriter::new(self, run, reached);
         let copied = async {
             let mut replaced = None::<Instant>;
-            let mut checked = Instant::now();
+            let [mut checked, mut listed] = [Instant::now(); 2];
             while let Some(piece) = stop.or(reader.next()).await {
                 match piece.map_err(lost)? {
                     BinlogItem::File(at) => copy.open(&at)?,
@@ -152,6 +167,20 @@ impl Follower {
                 }
                 if copy.synced.elapsed() >= SYNC_PAUSE {
                     copy.sync()?;
+                }
+                if replaced.is_none() && copy.synced >= listed {
+                    if self.copied.lock().reset == Some(copy.run.number) {
+                        self.record_gap()?;
+                        return Err(OperationError::failed(
+                            "log",
+                            "the binlog was reset; a new dump is needed",
+                        ));
+                    }
+                    if !self.meta.catalog().databases.keys().eq(&databases) {
+                        let mut server = Server::connect_primary(shard, &self.account).await?;
+                        databases = self.check_filter(&mut server).await?;
+                    }
+                    listed = Instant::now();
                 }
                 if dialect == Dialect::Mysql && checked.elapsed() >= UNLOGGED_PAUSE {
                     self.check_all_logged(shard, &copy.reached).await?;
@@ -169,6 +198,26 @@ impl Follower {
         let copied = copied.await;
         copy.sync()?;
         copied
+    }
+
+    /// Returns the cluster's databases, if the server logs them all.
+    async fn check_filter(&self, server: &mut Server) -> Result<Vec<String>, OperationError> {
+        let catalog = Catalog::clone(&self.meta.catalog());
+        match server.refuse_binlog_filter(&catalog).await {
+            Err(error) if error.code == "no_log" => self.record_gap().and(Err(error)),
+            checked => checked.map(|()| catalog.databases.keys().cloned().collect()),
+        }
+    }
+
+    /// Adds an empty run, so that only a new dump leads to later ones.
+    fn record_gap(&self) -> Result<(), OperationError> {
+        if let Some(last) = self.place.runs(self.shard)?.pop()
+            && !self.place.logs(self.shard, last.number).is_empty()
+        {
+            let number = self.place.next_run(self.shard)?;
+            self.place.add_run(self.shard, &BinlogRun { number, joins: false, ..last })?;
+        }
+        Ok(())
     }
 
     /// Fails if a MySQL server has gained transactions outside its binlog, as by loading a dump.

@@ -118,10 +118,10 @@ impl PointRecorder {
             match one.map_err(late).flatten() {
                 Ok((shard, server, id, gtid)) => {
                     self.servers.insert(shard, server);
-                    let run = followers.get(&shard).and_then(|one| one.copied.lock().run.clone());
-                    if let Some(run) = run.filter(|run| run.server_id == id) {
-                        point.shards.insert(shard, ShardPosition { run: run.number, gtid });
-                    }
+                    let run = followers
+                        .get(&shard)
+                        .and_then(|it| it.copied.lock().run_of_sample(id, &gtid));
+                    point.shards.extend(run.map(|run| (shard, ShardPosition { run, gtid })));
                 }
                 Err(error) => failed = Some(error),
             }

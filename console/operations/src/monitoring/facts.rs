@@ -182,10 +182,17 @@ impl Monitoring {
         facts.disk = disk(&mut server, address, facts).await;
         if depth == FactDepth::Whole {
             super::schema_facts::ask(&mut server, facts).await?;
+        }
+        if depth == FactDepth::Whole || facts.replication.is_some() {
             let catalog = self.control.catalog();
             if let Ok(Ok(names)) =
                 tokio::time::timeout(BINLOG_STATUS_MAX, server.unlogged_databases(&catalog)).await
             {
+                if let Some((replication, name)) = facts.replication.as_mut().zip(names.last()) {
+                    replication.runs = false;
+                    replication.error =
+                        format!("it does not log database {name}; remove its binlog filter");
+                }
                 facts.unlogged_databases = names;
             }
         }
