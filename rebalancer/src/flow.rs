@@ -225,6 +225,8 @@ impl Flow {
         let mut receiver = Session::open(to, endpoint(&spec, to), WRITING).await?;
         transaction(&mut receiver, "claiming the move", &names.claim()).await?;
         let mut session = Session::open(from, endpoint(&spec, from), WRITING).await?;
+        let databases = Vec::from_iter(spec.tables.iter().map(|it| it.database.as_str()));
+        crate::preflight::require_logged(&mut session, from, &names.id, &databases).await?;
         self.follow_sender(&mut session, &mut receiver).await?;
         let (record, written, copied) = self.read_state(&mut receiver).await?;
         let tables =

@@ -124,13 +124,28 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
 pub(crate) async fn check_server(
     session: &mut Session,
     side: Side,
-    database: &str,
 ) -> Result<Option<String>, MoveError> {
-    let facts = ServerFacts::read(session).await?;
-    let findings =
-        facts.findings(side).into_iter().chain(facts.check_logged(side, [database].into_iter()));
+    let findings = ServerFacts::read(session).await?.findings(side).into_iter();
     let blocking = findings.filter(|finding| finding.severity == Severity::Blocking);
     Ok(blocking.map(|finding| finding.to_string()).reduce(|all, one| format!("{all}; {one}")))
+}
+
+/// Fails unless the server logs these databases. A restart or a failover may have changed that, so
+/// each change stream checks it.
+pub(crate) async fn require_logged(
+    session: &mut Session,
+    side: Side,
+    id: &str,
+    databases: &[&str],
+) -> Result<(), MoveError> {
+    let finding = ServerFacts::read(session).await?.check_logged(side, databases.iter().copied());
+    finding.map_or(Ok(()), |it| {
+        Err(MoveError::Step {
+            id: id.to_owned(),
+            step: "follow the binlog",
+            reason: it.to_string(),
+        })
+    })
 }
 
 /// Reports tables that already have rows of the moving units on the target.

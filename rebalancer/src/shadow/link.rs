@@ -121,9 +121,7 @@ impl ShardLink {
 
     /// Creates an empty shadow table, and records where its changes begin.
     async fn create(&mut self, mut session: Session) -> Result<(), MoveError> {
-        if let Some(problems) =
-            preflight::check_server(&mut session, SIDE, &self.job.table.database).await?
-        {
+        if let Some(problems) = preflight::check_server(&mut session, SIDE).await? {
             return Err(MoveError::Step {
                 id: self.job.names.id.clone(),
                 step: "begin",
@@ -185,6 +183,8 @@ impl ShardLink {
         let mapping = job.mapping(direction);
         let mapping =
             mapping.ok_or_else(|| cannot_revert("the old primary key cannot be restored"))?;
+        preflight::require_logged(&mut session, SIDE, &job.names.id, &[&job.table.database])
+            .await?;
         state::create_tables(&mut session).await?;
         session.one(WHAT, replay::POSITIONS).await?;
         let gtids = replay::read_position(&mut session, &job, direction).await?;

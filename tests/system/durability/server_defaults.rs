@@ -162,3 +162,33 @@ async fn unlogged_databases_keep_a_server_from_being_primary() -> Result<()> {
     ensure!(group.primary(0).await? == 0);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlogged_sources_stop_open_jobs() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let jobs = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.altered (id INT PRIMARY KEY, v INT) SINGLE ON s1",
+        "CREATE TABLE d.moved (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "ALTER TABLE d.altered MODIFY v BIGINT ASYNC UNTIL READY",
+    ];
+    sql::run(&mut cluster.connect().await?, &jobs).await?;
+    let start = "rebalance start --table d.moved --slots 0-99 --to s2 --until ready --yes";
+    ends_with(&cluster, 0, &Vec::from_iter(start.split(' '))).await?;
+    cluster.stop().await?;
+
+    let filtered = tempfile::NamedTempFile::new()?;
+    std::fs::write(
+        &filtered,
+        "apiVersion: shardline/v1\nlocal: {options: ['--binlog-ignore-db=d']}\n",
+    )?;
+    cluster.restart(&["--config", &filtered.path().to_string_lossy()]).await?;
+    wait::until("both jobs fail", HANG, async || {
+        let jobs =
+            sql::rows(&mut cluster.connect().await?, "SELECT last_error FROM shardline.jobs")
+                .await?;
+        ensure!(jobs.iter().filter(|it| it[0].contains("does not log")).count() == 2, "{jobs:?}");
+        Ok(())
+    })
+    .await
+}

@@ -16,7 +16,7 @@ use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::{Catalog, Table},
     id::TableId,
-    reserved_names::{STAGED_PREFIX, is_staged},
+    reserved_names::{STAGED_PREFIX, is_index_table, is_staged},
     schema::SchemaObject,
     sql::{quote_identifier, quote_qualified, quote_string},
     swap::Constraint,
@@ -63,7 +63,8 @@ pub(super) fn tables_of<'c>(
     database: &str,
 ) -> impl Iterator<Item = &'c Arc<Table>> + use<'c> {
     let tables = catalog.databases.get(database).into_iter().flat_map(|it| it.tables.values());
-    tables.filter(|table| !catalog.is_global_index(table.id))
+    // An index table outlives its index for a moment.
+    tables.filter(|table| !catalog.is_global_index(table.id) && !is_index_table(&table.name))
 }
 
 /// A restore that replaces existing tables.
