@@ -105,7 +105,33 @@ async fn replicas_show_what_a_session_has_written() -> Result<()> {
     }
     write_and_read(&mut client, &replicas, rows + 20, 10).await?;
 
-    // One that dies is not missed.
+    // Reads that are running on a replica when it dies are retried on the primary.
+    let mut replica = cluster.connect_shard("s1-r1").await?;
+    let id = sql::value(&mut replica, "SELECT MIN(id) FROM d.t").await?;
+    let server_id = sql::value(&mut replica, "SELECT @@server_id").await?;
+    let is_killed = Arc::new(AtomicBool::new(false));
+    let mut readers = Vec::new();
+    for column in ["id", "v"] {
+        let mut reader = cluster.connect().await?;
+        reader.query_drop(from).await?;
+        let read = format!(
+            "SELECT v + SLEEP(300 * (@@server_id = {server_id})) FROM d.t WHERE {column} = {id}"
+        );
+        let (is_killed, id) = (is_killed.clone(), id.clone());
+        readers.push(tokio::spawn(async move {
+            while !is_killed.load(Relaxed) {
+                ensure!(sql::rows(&mut reader, &read).await? == [[id.as_str()]], "{read}");
+            }
+            Ok(())
+        }));
+    }
+    let sleeping = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
+    let begun = Instant::now();
+    while sql::value(&mut replica, sleeping).await? != "2" {
+        ensure!(begun.elapsed() < timing::limit(LIMIT), "the reads did not reach the replica");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    is_killed.store(true, Relaxed);
     let folder = cluster.dir().join("shards/s1-r1/data");
     let pid = shardline_local::leftover::find(&folder.canonicalize()?);
     let pid = pid.first().context("its process")?;
@@ -114,6 +140,9 @@ async fn replicas_show_what_a_session_has_written() -> Result<()> {
     for _ in 0..50 {
         other.query_drop("SELECT COUNT(*), SUM(v) FROM d.t").await?;
         other.query_drop("SELECT v FROM d.t WHERE id IN (1, 2, 3, 4)").await?;
+    }
+    for reader in readers {
+        reader.await??;
     }
     Ok(())
 }

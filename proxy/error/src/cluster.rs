@@ -49,6 +49,12 @@ impl SqlError {
         self.metric == "shard_unreachable"
     }
 
+    /// Whether a server was unreachable or lost, and the statement changed nothing.
+    pub fn is_server_loss(&self) -> bool {
+        matches!(self.metric, "shard_unreachable" | "shard_lost")
+            && self.retry == RetryClass::Statement
+    }
+
     /// No shard is in the catalog.
     pub fn no_shards() -> Self {
         Self::new(

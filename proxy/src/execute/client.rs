@@ -99,7 +99,7 @@ impl Client {
     }
 
     /// Whether the running statement is restartable and has produced no output.
-    pub(super) fn may_restart(&self) -> bool {
+    pub(crate) fn may_restart(&self) -> bool {
         self.restart == Restart::Possible { unsent: self.connection.unsent() }
     }
 

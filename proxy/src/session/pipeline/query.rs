@@ -58,9 +58,8 @@ impl Session {
             self.exec.observed.enter(phase);
             planned = self.planned(&statement, known);
         }
-        if self.exec.settings.read_from != ReadFrom::Primary {
-            Box::pin(replicas::lead_to_replicas(&mut self.exec, &mut planned)).await;
-        }
+        let uses_replica = self.exec.settings.read_from != ReadFrom::Primary
+            && Box::pin(replicas::lead_to_replicas(&mut self.exec, &mut planned)).await;
         if self.exec.transaction.is_transactional() && planned.runs_on_shards() {
             self.exec.count_statement(now);
         }
@@ -101,6 +100,10 @@ impl Session {
                 self.exec.client.end_ticket();
                 Box::pin(self.carry_out(planned, statement)).await
             };
+        if uses_replica && replicas::falls_back_to_primaries(&mut self.exec, &done) {
+            self.exec.shared.metrics.count_retry();
+            return Box::pin(self.statement(statement, None, Instant::now())).await;
+        }
         match std::mem::take(&mut self.exec.client.restart) {
             Restart::Begun => Box::pin(self.finish_restart(done, statement, was_open)).await,
             Restart::Impossible | Restart::Possible { .. } => done,

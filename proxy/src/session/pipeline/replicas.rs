@@ -3,7 +3,7 @@
 //! data move or schema change.
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
-use crate::execute::Executor;
+use crate::{error::failure::Failure, execute::Executor};
 use shardline_backend::ReplicaRequest;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Plan, Single, StatementTraits, Target};
@@ -14,19 +14,22 @@ fn only_reads(traits: StatementTraits) -> bool {
     !traits.writes && !traits.locks && !traits.locks_names
 }
 
-/// Redirects the plan to replicas, if it is eligible and they have caught up.
-pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedStatement) {
+/// Redirects the plan to replicas, if it is eligible and they have caught up. Returns whether
+/// it now reads from any.
+pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedStatement) -> bool {
     let PlannedStatement { catalog, plan } = planned;
+    let is_retry = std::mem::take(&mut exec.seen.lost_replica);
     let noted = match plan {
         Ok(noted) => noted,
         Err(why) => {
             if why.may_write() {
                 exec.seen.ask_primary();
             }
-            return;
+            return false;
         }
     };
-    let may = catalog.under.is_none()
+    let may = !is_retry
+        && catalog.under.is_none()
         && !exec.transaction.is_transactional()
         && matches!(
             noted,
@@ -49,14 +52,17 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
         Plan::Scatter(scatter) if may && only_reads(scatter.traits) => {
             scatter.parts.iter_mut().map(|part| &mut part.shard).collect()
         }
-        Plan::Rewrite(..) | Plan::Refuse(_) => return,
+        Plan::Rewrite(..) | Plan::Refuse(_) => return false,
         Plan::Single(_)
         | Plan::Scatter(_)
         | Plan::Compute(_)
         | Plan::Write(_)
         | Plan::StagedWrite(_)
         | Plan::Ddl(_)
-        | Plan::Session(_) => return exec.seen.ask_primary(),
+        | Plan::Session(_) => {
+            exec.seen.ask_primary();
+            return false;
+        }
     };
     let now = Instant::now();
     let pools = exec.shared.pools.clone();
@@ -77,10 +83,12 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
         let shows = reader.shows(since);
         readers.push((target, reader, since, shows));
     }
+    let mut uses_replica = false;
     for (target, reader, since, shows) in readers {
         if shows || reader.wait_until_caught_up(since).await {
             exec.seen.read(*target, reader.id());
             *target = reader.id();
+            uses_replica = true;
             exec.shared.metrics.replica_reads.increment(1);
         } else {
             exec.seen.ask_primary();
@@ -93,4 +101,14 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
         // No replica took the read: let other shards serve it if this one is down.
         *target = Target::Any;
     }
+    uses_replica
+}
+
+/// Whether a read from replicas lost a server before it sent anything. If so, its next attempt
+/// uses the primaries.
+pub(super) fn falls_back_to_primaries(exec: &mut Executor, done: &Result<(), Failure>) -> bool {
+    exec.seen.lost_replica = matches!(done, Err(Failure::Sql(error)) if error.is_server_loss())
+        && exec.client.may_restart()
+        && exec.registration.kill.state().is_none();
+    exec.seen.lost_replica
 }
